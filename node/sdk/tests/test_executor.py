@@ -119,6 +119,17 @@ class Calls(Lab):
         with self.assertRaisesRegex(RuntimeError, "after shutdown"):
             pool.submit(abs, 1)
 
+    def test_calls_keep_the_pythonpath_of_their_node(self):
+        self.write("site/of_node.py", "VALUE = 7")
+        self.write("three/config.toml", "env = {{ PYTHONPATH = {} }}".format(json.dumps(self.path("site"))))
+        self.homes["three"] = self.path("three")
+        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name", "three")
+        self.fnode("--home", self.path("three"), *start, "--join", "-", stdin=self.fnode("invite"))
+        self.addCleanup(self.shut_down, "three")
+        self.until(lambda: "three" in self.fnode("node", "list"))
+        call = eval, "__import__('of_node').VALUE, __import__('calls').__name__"
+        self.assertEqual(result(self.executor(node="three").submit(*call)), (7, "calls"))
+
     def test_every_other_end_of_a_call_is_an_exception(self):
         pool = self.executor()
         for call, kind, text in (

@@ -67,6 +67,9 @@ class Submitter:
         self._directory = os.getcwd()
         body = dict(submission(shipping.command_task(["python", "-m", __package__]), values), options=words)
         self.job: Dict[str, Any] = _program.request("prepare", os.curdir, body)
+        # This default would replace the PYTHONPATH of the node, and ``python -m`` searches the directory anyway.
+        if self.job["env"].get("PYTHONPATH") == ".":
+            del self.job["env"]["PYTHONPATH"]
         self.arguments = ArgumentStore(self.job["project"])
         # Results refer to the classes of the script by the name that it has in jobs.
         sys.modules.setdefault(driver_script.MODULE_NAME, sys.modules["__main__"])
