@@ -205,13 +205,15 @@ class Client:
         """The output of the job's latest attempt until now."""
         return self._send("GET", "/jobs/{}/log".format(segment(job_id)), None, self._timeout_s).read()
 
-    def follow_log(self, job_id: str, attempt: str = "", offset: int = 0, after_attempt: str = "") -> Response:
+    def follow_log(self, job_id: str, attempt: str = "", offset: int = 0, after_attempt: str = "", rank: int = 0) -> Response:
         """The output of an attempt, until the attempt ends. The header `ATTEMPT_HEADER` contains the id of the attempt.
 
         :param attempt: id of the attempt. The default is the first attempt after `after_attempt`.
         :param offset: number of bytes to skip.
+        :param rank: the node of a job on several nodes.
         """
         parameters = {"follow": "1", "attempt": attempt, "offset": str(offset), "after_attempt": after_attempt}
+        parameters["rank"] = str(rank or "")
         path = "/jobs/{}/log?{}".format(segment(job_id), query(parameters))
         return self._send("GET", path, None, self._timeout_s, stream=True)
 

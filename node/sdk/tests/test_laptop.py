@@ -495,6 +495,16 @@ class TwoNodes(Lab):
         self.kill("one")
         self.assertRegex(self.laptop("jobs", code=1).stderr, r"\Afnode: no node of the lab can be used .*refused.*\n\Z")
 
+    def test_each_rank_has_a_log_and_an_ending(self):
+        script = "echo first; echo log $NODE_RANK; test $NODE_RANK = 0 || { sleep 1; exit 3; }"
+        job = self.json("submit", "--no-bundle", "--nodes", "2", "--", "sh", "-c", script)["id"]
+        self.assertEqual(self.laptop("logs", job, "--rank", "1", "-f").stdout, "first\nlog 1\n")
+        self.assertEqual(self.laptop("logs", job, "--rank", "1", "-f", "-n", "1").stdout, "log 1\n")
+        self.assertEqual(self.laptop("logs", job, "--rank", "1").stdout, "first\nlog 1\n")
+        self.assertIn("log 0\n", self.laptop("logs", job, "--rank", "0").stdout)
+        self.assertIn("give 0 to 1", self.laptop("logs", job, "--rank", "2", "-f", code=1).stderr)
+        self.assertRegex(self.laptop("job", "show", job).stdout, r"\nrank 0 +on \w+: .*\nrank 1 +on \w+: .*code 3")
+
     def test_a_bundle_is_sent_again_if_its_only_node_is_gone(self):
         self.write("p/a.txt", "hello")
         link = self.transport()

@@ -223,9 +223,10 @@ class Deployment:
 class _LogReader:
     """Reads the output of all attempts of a job. Continues without a gap when the daemon restarts."""
 
-    def __init__(self, job_id: str, on_start: Optional[Callable[[], None]]) -> None:
+    def __init__(self, job_id: str, on_start: Optional[Callable[[], None]], rank: int = 0) -> None:
         self._job_id = job_id
         self._on_start = on_start
+        self._rank = rank
         # The attempt that is being read, and the number of bytes that were read of it.
         self._attempt = ""
         self._offset = 0
@@ -249,7 +250,7 @@ class _LogReader:
 
     def _read_attempt(self) -> Iterator[bytes]:
         after = "" if self._attempt else self._previous_attempt
-        response = _client.default().follow_log(self._job_id, self._attempt, self._offset, after)
+        response = _client.default().follow_log(self._job_id, self._attempt, self._offset, after, self._rank)
         self._attempt = response.headers.get(_client.ATTEMPT_HEADER, self._attempt)
         if self._attempt:
             self._report_start()

@@ -117,6 +117,9 @@ def _parser() -> argparse.ArgumentParser:
         one.add_argument("--tail", "-n", type=_count, metavar="LINES", help="Only the last lines")
         one.add_argument("--since", type=_seconds, metavar="DURATION", help="Only the lines of this time, such as 10m")
         one.add_argument("--attempt", default="", help="The log of this attempt instead of the latest one")
+        one.add_argument(
+            "--rank", type=_rank, default=0, metavar="N", help="For a job on several nodes: the node, counted from 0"
+        )
         add(group, "stop", "Stop jobs", _stop, "+")
     add(verbs, "show", "Show the details of a job", _show, None)
     one = add(verbs, "wait", "Wait until jobs have ended. The exit code is 1 unless all have completed", _wait, "+")
@@ -141,6 +144,12 @@ def _seconds(given: str) -> int:
 def _count(given: str) -> int:
     if not re.fullmatch("[1-9][0-9]{0,6}", given):
         raise argparse.ArgumentTypeError("not a number from 1 to 9999999")
+    return int(given)
+
+
+def _rank(given: str) -> int:
+    if not re.fullmatch("[0-9]{1,7}", given):
+        raise argparse.ArgumentTypeError("not a number from 0 to 9999999")
     return int(given)
 
 
@@ -346,6 +355,10 @@ def _show(options: argparse.Namespace) -> None:
     fields = {"job": job["id"], **{name: job[name] for name in ("project", "name", "user")}}
     fields.update(state=_state(job, job.get("reason")), command=" ".join(job["command"]))
     fields.update({name: _date(job.get(name + "_unix_ms")) for name in ("submitted", "started", "ended")})
+    for last in job["attempts"][-1:]:
+        for part in [last, *last["ranks"]] if last.get("ranks") else []:
+            how = part.get("ending", {}).get("text", "running")
+            fields[f"rank {part.get('rank', 0)}"] = f"on {part['node']['name']}: {how}"
     for kind in "params", "metrics", "tags":
         fields[kind] = ", ".join(f"{key}={_value(job, kind, key)}" for key in job.get(kind, {}))
     _print(options.json, job, _fields(fields))
@@ -376,16 +389,18 @@ def _logs(options: argparse.Namespace) -> None:
     if "array" in job:
         raise CommandError(f"each job of an array has its own log; name one, as in: fnode logs {job['id']}/INDEX")
     since = str(max(int((time.time() - options.since) * 1000), 1)) if options.since else ""
-    query = _client.query({"tail": str(options.tail or ""), "since_unix_ms": since, "attempt": options.attempt})
+    numbers = {name: str(getattr(options, name) or "") for name in ("tail", "rank")}
+    query = _client.query(dict(numbers, since_unix_ms=since, attempt=options.attempt))
     if not options.follow or options.attempt:
         path = f"/jobs/{_client.segment(job['id'])}/log?{query}" + "&follow=1" * options.follow
         if not job["attempts"] and not options.follow:
             return _say(f"job {job['id']} has no output; it is {_state(job, job.get('reason'))}")
         return _write_log(client.download(path), options.json)
-    reader = _LogReader(job["id"], None)
-    if query and job["attempts"]:
+    reader = _LogReader(job["id"], None, options.rank)
+    if (options.tail or since) and job["attempts"]:
         start = client._send("GET", f"/jobs/{_client.segment(job['id'])}/log?{query}", None, _client.TIMEOUT_S)
-        reader._attempt, reader._offset = start.headers[_client.ATTEMPT_HEADER], int(start.headers["fnode-offset"])
+        reader._attempt = start.headers.get(_client.ATTEMPT_HEADER, "")
+        reader._offset = int(start.headers.get("fnode-offset", 0))
     _write_log(reader.pieces(), options.json)
     _exit_code(_ended(client, job["id"]), False)
 
