@@ -18,6 +18,16 @@ LOOK_EVERY_S = 0.05
 # Time that processes get to end after another one has.
 END_WITHIN_S = 10
 WAIT_FOR_DASK = "from distributed import Client; client = Client(timeout=600); client.wait_for_workers({}); client.close()"
+# The scheduler runs this before it closes its port. A worker that outlives it, or that ends without its nanny, logs errors.
+# Some nannies are ending already, so requests to them can fail or hang.
+END_DASK_WORKERS = """import asyncio, logging
+async def dask_teardown(scheduler):
+    logging.disable()
+    requests = asyncio.ensure_future(scheduler.broadcast(msg={"op": "terminate"}, nanny=True, on_error="ignore"))
+    for _ in range(50):
+        if scheduler.workers:
+            await asyncio.sleep(0.1)
+"""
 WAIT_FOR_RAY = "import ray, time; ray.init()\nwhile sum(node['Alive'] for node in ray.nodes()) < {}: time.sleep(0.2)"
 
 children: List[subprocess.Popen[bytes]] = []
@@ -110,7 +120,7 @@ def start_dask(is_first: bool) -> str:
     common = ["--host", own, "--protocol", "tls", "--dashboard-address", "127.0.0.1:0"]
     quiet = {"DASK_LOGGING__DISTRIBUTED": os.environ.get("DASK_LOGGING__DISTRIBUTED", "warning")}
     if is_first:
-        start([*dask, "scheduler", *common, "--port", os.environ["MASTER_PORT"]], **quiet)
+        start([*dask, "scheduler", *common, "--port", os.environ["MASTER_PORT"], "--preload", END_DASK_WORKERS], **quiet)
     workers = max(1, gpus)
     threads, memory = max(1, number("FNODE_JOB_CPUS") // workers), number("FNODE_JOB_MEMORY_BYTES") // workers
     cards = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
