@@ -7,11 +7,18 @@ import sys
 
 from test_ranks import TWO, RanksCase
 
-DASK = """import os
+DASK = """import os, dask.bag
 from distributed import Client
 with Client() as client:
     print(client.scheduler.address[:4], sorted(client.run(lambda: os.environ["NODE_RANK"]).values()))
     print(sum(client.gather(client.map(abs, range(-5, 0)))))
+    here = "/proc/self/cwd"
+    client.run(os.makedirs, "res", exist_ok=True)
+    lines = dask.bag.read_text(f"{here}/data/*.txt").map(lambda line: line + os.environ["NODE_RANK"])
+    for rank, worker in enumerate(sorted(ranks := client.run(os.getenv, "NODE_RANK"), key=ranks.get)):
+        parts = lines.to_textfiles(f"{here}/res/{rank}-*", compute=False)
+        client.gather(client.compute(parts, workers=worker))
+    print(sorted(client.run(os.listdir, "res").values()))
 """
 JAX = """import os, jax
 from jax.experimental.multihost_utils import process_allgather
@@ -67,6 +74,12 @@ class Frameworks(RanksCase):
         self.assertIn("ranks [0, 1]", self.ok("logs", job))
 
     def test_an_unchanged_client_finds_dask(self):
+        (self.project / "data").mkdir()
+        (self.project / "data" / "a.txt").write_text("read by ")
         job = self.run_on_two("--engine", "dask", "--", "python", "-c", DASK)
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
-        self.assertIn("tls: ['0', '1']\n15\n", self.ok("logs", job))
+        self.assertIn("tls: ['0', '1']\n15\n[['0-0'], ['1-0']]\n", self.ok("logs", job))
+        written = {path.name: path.read_text() for path in (self.get(job) / "res").iterdir()}
+        self.assertEqual(written, {"0-0": "read by 0", "1-0": "read by 1"})
+        for rank in "01":
+            self.assertNotRegex(self.ok("logs", job, "--rank", rank), "ERROR|TLS handshake")
