@@ -75,7 +75,8 @@ class Watch:
             try:
                 self._compare()
             except DaemonError as error:
-                _console.warning_once(f"The calls go on, and the executor waits for the node: {error}")
+                cause = "it does not run; start it with: fnode start" if _client.NO_SERVER in str(error) else error
+                _console.warning_once(f"The calls go on, and the executor waits for the node: {cause}")
             took = time.monotonic() - began
 
     def _compare(self) -> None:
