@@ -504,6 +504,7 @@ class TwoNodes(Lab):
         self.assertIn("log 0\n", self.laptop("logs", job, "--rank", "0").stdout)
         self.assertIn("give 0 to 1", self.laptop("logs", job, "--rank", "2", "-f", code=1).stderr)
         self.assertRegex(self.laptop("job", "show", job).stdout, r"\nrank 0 +on \w+: .*\nrank 1 +on \w+: .*code 3")
+        self.assertRegex(self.laptop("job", "wait", job, code=1).stderr, r"failed on \w+: rank 1 on \w+: .*code 3")
 
     def test_a_bundle_is_sent_again_if_its_only_node_is_gone(self):
         self.write("p/a.txt", "hello")

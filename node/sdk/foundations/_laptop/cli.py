@@ -283,7 +283,10 @@ def _submit(arguments: list[str]) -> int:
     return _exit_code(ended, plan["propagate"])
 
 
-def _state(job: dict[str, Any], reason: str | None) -> str:
+def _state(job: dict[str, Any], reason: str | None = None) -> str:
+    if job["state"] in ("failed", "stopped", "skipped") and "ending" in job:
+        reason = job["ending"]["text"]
+    reason = reason or job.get("reason")
     return job["state"] + (f" on {job['node']['name']}" if "node" in job else "") + (f": {reason}" if reason else "")
 
 
@@ -303,7 +306,7 @@ def _ended(client: _client.Client, given: str) -> dict[str, Any]:
 
 
 def _exit_code(job: dict[str, Any], propagate: bool) -> int:
-    _say(f"job {job['id']} {_state(job, job.get('reason'))}")
+    _say(f"job {job['id']} {_state(job)}")
     own = job.get("ending", {}).get("exit_code") or 1
     return 0 if job["state"] == "completed" else own if propagate else 1
 
@@ -353,7 +356,7 @@ def _date(unix_ms: int | None) -> str:
 def _show(options: argparse.Namespace) -> None:
     job = _connect().job(options.job, current=True)
     fields = {"job": job["id"], **{name: job[name] for name in ("project", "name", "user")}}
-    fields.update(state=_state(job, job.get("reason")), command=" ".join(job["command"]))
+    fields.update(state=_state(job), command=" ".join(job["command"]))
     fields.update({name: _date(job.get(name + "_unix_ms")) for name in ("submitted", "started", "ended")})
     for last in job["attempts"][-1:]:
         for part in [last, *last["ranks"]] if last.get("ranks") else []:
@@ -394,7 +397,7 @@ def _logs(options: argparse.Namespace) -> None:
     if not options.follow or options.attempt:
         path = f"/jobs/{_client.segment(job['id'])}/log?{query}" + "&follow=1" * options.follow
         if not job["attempts"] and not options.follow:
-            return _say(f"job {job['id']} has no output; it is {_state(job, job.get('reason'))}")
+            return _say(f"job {job['id']} has no output; it is {_state(job)}")
         return _write_log(client.download(path), options.json)
     reader = _LogReader(job["id"], None, options.rank)
     if (options.tail or since) and job["attempts"]:
