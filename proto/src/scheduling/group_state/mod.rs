@@ -219,7 +219,8 @@ impl GroupState {
     pub(crate) fn next_attempt(&self, job: JobId, record: Option<&JobRecord>) -> AttemptId {
         let logged = record.map_or(0, JobRecord::last_number);
         let unlogged = self.jobs.used_number(job.member);
-        AttemptId { job, epoch: self.claim.epoch, number: logged.max(unlogged).saturating_add(1) }
+        let number = logged.max(unlogged).saturating_add(1).min(crate::round::round_number(u32::MAX));
+        AttemptId { job, epoch: self.claim.epoch, number }
     }
 
     /// Cancels an attempt at a worker, now or when the worker reconnects.

@@ -32,7 +32,7 @@ fn each_attempt_has_its_own_number() {
     state.jobs.take_back(Member::Only);
     assert_eq!(state.next_attempt(job(7), Some(&logged)), attempt(7, 2, 7));
     let last = record([(1, u32::MAX, TWO, running())]);
-    assert_eq!(state.next_attempt(job(7), Some(&last)), attempt(7, 2, u32::MAX), "the highest possible number");
+    assert_eq!(state.next_attempt(job(7), Some(&last)), attempt(7, 2, 0xff_ffff), "the highest byte is the rank");
 }
 
 #[test]
