@@ -155,6 +155,18 @@ scenario('the owner labels, drains, pauses and removes nodes', async () => {
   gamma.kill();
 });
 
+scenario('a job on two nodes shows its ranks, and counts in the usage', async () => {
+  const delta = await lab.start('delta');
+  const script = 'echo from $NODE_RANK; exit $NODE_RANK';
+  const id = await node.ended(node.submit('pair', script, { node_count: { min: 2, max: 2 } }));
+  await open(`/job/${id}`);
+  await follow('2 nodes');
+  await see('rank 1');
+  await open('/people?tab=usage');
+  await see('CPU hours since');
+  delta.kill();
+});
+
 scenario(
   'after the serving node is killed, another one shows the job, and the old page recovers',
   async () => {
