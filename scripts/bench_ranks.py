@@ -5,16 +5,16 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import socket
 import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import slurm
 from lab import ROOT, Failed, until
 
 TRAINING = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "training" / "bin"
@@ -35,26 +35,6 @@ for step in range(int(sys.argv[1])):
 print("step", statistics.mean(times[20:]), flush=True)
 torch.distributed.destroy_process_group()
 """
-SLURM_CONF = """ClusterName=bench
-SlurmctldHost=localhost(127.0.0.1)
-SlurmUser=root
-AuthInfo=socket={0}/munge.socket
-ProctrackType=proctrack/linuxproc
-TaskPlugin=task/none
-SelectType=select/cons_tres
-SlurmdParameters=config_overrides
-StateSaveLocation={0}/state
-SlurmdSpoolDir={0}/spool-%n
-SlurmctldPidFile={0}/slurmctld.pid
-SlurmdPidFile={0}/%n.pid
-NodeName=s0 NodeAddr=127.0.0.1 Port=17001 CPUs=2
-NodeName=s1 NodeAddr=127.0.0.1 Port=17002 CPUs=2
-PartitionName=all Nodes=ALL Default=YES State=UP
-"""
-SLURM_START = """ip link set lo up; ip addr add 127.0.0.2/8 dev lo; hostname localhost; mungekey -c -k munge.key
-munged -f -F --key-file=munge.key -S $PWD/munge.socket --pid-file=munge.pid --seed-file=munge.seed &
-until [ -e munge.socket ]; do sleep 0.1; done
-slurmctld -D & slurmd -D -N s0 & slurmd -D -N s1 & wait"""
 
 
 def marks_after(marks: Path, start: Callable[[], object]) -> float:
@@ -65,29 +45,8 @@ def marks_after(marks: Path, start: Callable[[], object]) -> float:
     return max(mark.stat().st_mtime for mark in marks.iterdir()) - began
 
 
-@contextlib.contextmanager
-def slurm(below: Path) -> Iterator[Callable[..., str]]:
-    """Debian's Slurm with two nodes and its default settings, in namespaces of its own. Yields a way to run its commands."""
-    below.mkdir()
-    (below / "slurm.conf").write_text(SLURM_CONF.format(below))
-    options: dict[str, Any] = {"env": {**os.environ, "SLURM_CONF": str(below / "slurm.conf")}, "cwd": below}
-    apart = ["unshare", "--net", "--uts", "--pid", "--kill-child", "sh", "-ec", SLURM_START]
-    with subprocess.Popen(apart, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options) as daemons:
-
-        def call(*command: str) -> str:
-            inside = ["nsenter", "--target", str(daemons.pid), "--net", "--uts", *command]
-            return str(subprocess.run(inside, capture_output=True, text=True, check=False, **options).stdout)
-
-        try:
-            until("the start of Slurm", 60, lambda: (below / "slurmctld.pid").exists())
-            yield call
-        finally:
-            daemons.kill()
-
-
 def start(bench: Any) -> None:
-    has_slurm = shutil.which("slurmctld") and shutil.which("munged") and os.geteuid() == 0
-    with bench.lab(2) as lab, slurm(lab.base / "slurm") if has_slurm else contextlib.nullcontext() as call:
+    with bench.lab(2) as lab, slurm.start(lab.base / "slurm") if slurm.is_available() else contextlib.nullcontext() as call:
         (marks := lab.base / "marks").mkdir()
         submit = ["submit", "--no-bundle", "--project", "p", "--nodes", "2", "--wait", "--", "sh", "-c", MARK.format(marks)]
         ours, theirs = [], []
