@@ -29,7 +29,7 @@ pub struct Config {
     pub name: String,
     /// The ticket of a cluster to join.
     pub join: Option<proto::ticket::Ticket>,
-    /// Addresses at which other nodes can connect. Port 0 stands for any free port.
+    /// Addresses at which other nodes can connect. Port 0 stands for any free port. Empty if the node only dials out.
     pub listen: Vec<SocketAddr>,
     /// Addresses that other nodes try in addition to those of the network interfaces.
     pub advertise: Vec<net::AdvertisedAddr>,

@@ -25,6 +25,7 @@ use super::addrs;
 use super::book::Book;
 use super::bulk::BulkCommand;
 use super::control::{Control, ControlEvent};
+use super::dial_back::DIAL_BACK;
 use super::events::EventSender;
 use super::gate::Gate;
 use super::handle::{DialError, NetCommand, NetEvent, NetShared};
@@ -276,10 +277,14 @@ impl ControlActor {
 
     fn on_control(&mut self, event: ControlEvent) {
         match event {
+            ControlEvent::Frame { node, bytes } if bytes == DIAL_BACK.as_bytes() => {
+                self.notify_bulk(BulkCommand::DialBack(node));
+            }
             ControlEvent::Frame { node, bytes } => self.deliver(NetEvent::Frame { from: node, bytes }),
             ControlEvent::Up { node, hello, remote, dialled_here } => self.on_up(node, hello, &remote, dialled_here),
             ControlEvent::Down { node } => {
                 tracing::info!(peer = %node.short(), "disconnected");
+                self.notify_bulk(BulkCommand::Down(node));
                 self.book.on_down(node, Instant::now());
                 self.deliver(NetEvent::Disconnected(node));
                 self.dial_due();
@@ -309,7 +314,8 @@ impl ControlActor {
         let has_one_port = hello.protocols.iter().any(|name| name == ONE_PORT);
         let (first, others) = if has_one_port { (addr, listens) } else { (at_ip_of(remote, &bulk), bulk) };
         let addrs = first.into_iter().chain(others).collect();
-        self.notify_bulk(BulkCommand::Learn { node, addrs, has_one_port });
+        let dials_back = hello.protocols.iter().any(|name| name == DIAL_BACK);
+        self.notify_bulk(BulkCommand::Learn { node, addrs, has_one_port, dials_back });
         let waiting: Vec<ConnectionId> =
             self.dials.iter().filter(|(_, dial)| dial.node == Some(node)).map(|(&id, _)| id).collect();
         waiting.into_iter().for_each(|id| self.answer_dial(id, |_| Ok(node)));

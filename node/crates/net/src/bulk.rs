@@ -14,11 +14,13 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::futures::StreamExt as _;
+use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{
     ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, Stream, SwarmEvent, ToSwarm,
 };
@@ -26,12 +28,14 @@ use libp2p::{Multiaddr, PeerId, Swarm, connection_limits};
 use proto::NodeId;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::MissedTickBehavior;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
 
 use super::actor::dial_opts;
 use super::addrs;
 use super::bulk_handler::{ACCEPTED, BUSY, BulkHandler, OpenStream};
 use super::control::NotANode;
+use super::dial_back::{DIAL_BACK, DueAction, LOOK_EVERY, PendingConnections};
 use super::gate::Gate;
 use super::handle::NetShared;
 use super::identity::{node_id_of, peer_id_of};
@@ -117,7 +121,13 @@ pub(super) enum BulkCommand {
         addrs: Vec<Multiaddr>,
         /// Whether they are also its addresses for control connections.
         has_one_port: bool,
+        /// Whether its hello contains [`DIAL_BACK`].
+        dials_back: bool,
     },
+    /// The control connection to this node has ended.
+    Down(NodeId),
+    /// This node wants a connection, and cannot establish it.
+    DialBack(NodeId),
     /// Closes all connections to a node that was removed from the cluster.
     Forget(NodeId),
     Shutdown {
@@ -137,7 +147,11 @@ pub(super) struct BulkActor {
     pub(super) one_port: OnePortPeers,
     pub(super) failed_dials: mpsc::Sender<(NodeId, Multiaddr)>,
     /// Requests that wait for a connection.
-    pub(super) waiting: HashMap<NodeId, Vec<OpenStream>>,
+    pub(super) waiting: PendingConnections<OpenStream>,
+    /// The peers with a control connection, and whether each of them knows [`DIAL_BACK`].
+    pub(super) dials_back: HashMap<NodeId, bool>,
+    /// Whether this node accepts no connections.
+    pub(super) is_dial_only: bool,
 }
 
 /// The behaviour of the bulk swarm. The limits come first, as in the control swarm.
@@ -157,19 +171,33 @@ pub(super) struct BulkStreams {
 impl BulkActor {
     /// Runs until the shutdown. Returns the sender for the confirmation that everything is closed.
     pub(super) async fn run(mut self) -> Option<oneshot::Sender<()>> {
+        let mut look = tokio::time::interval(LOOK_EVERY);
+        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let is_waiting = !self.waiting.is_empty() || self.cut_off_peers().next().is_some();
             tokio::select! {
                 biased; // local commands come first, so that other nodes cannot delay them
                 command = self.commands.recv() => match command {
                     Some(BulkCommand::Open { to, protocol, reply }) => self.on_open(to, OpenStream { protocol, reply }),
-                    Some(BulkCommand::Learn { node, addrs, has_one_port }) => {
+                    Some(BulkCommand::Learn { node, addrs, has_one_port, dials_back }) => {
                         self.one_port.set(peer_id_of(node), has_one_port);
                         self.addrs.insert(node, addrs);
+                        self.dials_back.insert(node, dials_back);
                     }
+                    Some(BulkCommand::Down(node)) => {
+                        self.dials_back.remove(&node);
+                        self.run_due();
+                    }
+                    Some(BulkCommand::DialBack(node)) => self.dial_back(node),
                     Some(BulkCommand::Forget(node)) => self.on_forget(node),
                     Some(BulkCommand::Shutdown { done }) => return Some(done),
                     None => return None,
                 },
+                _ = look.tick(), if is_waiting => {
+                    let cut_off: Vec<NodeId> = self.cut_off_peers().collect();
+                    cut_off.into_iter().for_each(|node| self.dial_back(node));
+                    self.run_due();
+                }
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
             }
         }
@@ -179,32 +207,61 @@ impl BulkActor {
         let Some(open) = self.swarm.behaviour_mut().streams.open(&peer_id_of(to), open) else {
             return;
         };
-        if self.waiting.values().map(Vec::len).sum::<usize>() >= WAITING_MAX {
+        if self.waiting.request_count() >= WAITING_MAX {
             return open.fail(BulkError::Busy);
         }
-        if let Some(waiting) = self.waiting.get_mut(&to) {
-            return waiting.push(open);
-        }
-        let Some(addrs) = self.addrs.get(&to).filter(|addrs| !addrs.is_empty()).cloned() else {
+        let Some(addrs) = self.addrs.get(&to).cloned() else {
             return open.fail(BulkError::Unknown);
         };
-        match self.swarm.dial(dial_opts(peer_id_of(to), addrs)) {
-            Ok(()) => {
-                self.waiting.insert(to, vec![open]);
-            }
-            Err(error) => {
-                tracing::debug!(peer = %to.short(), %error, "bulk dial failed");
-                open.fail(BulkError::Unreachable);
+        if self.waiting.push(to, open, Instant::now()) && !addrs.is_empty() {
+            let dial = self.swarm.dial(dial_opts(peer_id_of(to), addrs));
+            let dial = dial.inspect_err(|error| tracing::debug!(peer = %to.short(), %error, "bulk dial failed"));
+            self.waiting.set_dialling(to, dial.is_ok());
+        }
+        self.run_due();
+    }
+
+    fn run_due(&mut self) {
+        let dials_back = &self.dials_back;
+        for action in self.waiting.take_due(Instant::now(), |node| dials_back.get(&node) == Some(&true)) {
+            match action {
+                DueAction::Ask(node) => {
+                    // If the frame is dropped, the requests fail after their timeout.
+                    let _ = self.shared.outboxes.send(node, Bytes::from_static(DIAL_BACK.as_bytes()));
+                }
+                DueAction::GiveUp(node, requests) => {
+                    if let Some(best) = self.addrs.get(&node).and_then(|addrs| addrs.first()) {
+                        // If the channel is full, the next failure is reported.
+                        let _ = self.failed_dials.try_send((node, best.clone()));
+                    }
+                    requests.into_iter().for_each(|open| open.fail(BulkError::Unreachable));
+                }
             }
         }
     }
 
+    /// Dials even if there is a connection, because the peer has lost it if it asks.
+    fn dial_back(&mut self, node: NodeId) {
+        let addrs = self.addrs.get(&node).cloned().unwrap_or_default();
+        let opts = DialOpts::peer_id(peer_id_of(node)).condition(PeerCondition::NotDialing).addresses(addrs);
+        if let Err(error) = self.swarm.dial(opts.allocate_new_port().build()) {
+            tracing::trace!(peer = %node.short(), %error, "did not dial back");
+        }
+    }
+
+    /// The releases up to 0.2.0 cannot ask for a connection. A node that accepts none keeps one open for each of them.
+    fn cut_off_peers(&self) -> impl Iterator<Item = NodeId> {
+        let released = self.dials_back.iter().filter(|&(_, &dials_back)| self.is_dial_only && !dials_back);
+        released.map(|(&node, _)| node).filter(|&node| !self.swarm.is_connected(&peer_id_of(node)))
+    }
+
     fn on_forget(&mut self, node: NodeId) {
         self.addrs.remove(&node);
+        self.dials_back.remove(&node);
         self.one_port.set(peer_id_of(node), false);
         // An error means that there is no connection.
         let _ = self.swarm.disconnect_peer_id(peer_id_of(node));
-        for open in self.waiting.remove(&node).unwrap_or_default() {
+        for open in self.waiting.take(node) {
             open.fail(BulkError::Unknown);
         }
     }
@@ -214,15 +271,9 @@ impl BulkActor {
             SwarmEvent::ConnectionEstablished { peer_id, .. } => self.on_established(&peer_id),
             SwarmEvent::OutgoingConnectionError { peer_id: Some(peer), error, .. } => {
                 tracing::debug!(%peer, %error, "bulk dial failed");
-                // If the peer has connected to this node in the meantime, that connection can be used.
-                if let Some(node) = node_id_of(&peer).filter(|_| !self.swarm.is_connected(&peer)) {
-                    if let Some(best) = self.addrs.get(&node).and_then(|addrs| addrs.first()) {
-                        // If the channel is full, the next failure is reported.
-                        let _ = self.failed_dials.try_send((node, best.clone()));
-                    }
-                    for open in self.waiting.remove(&node).unwrap_or_default() {
-                        open.fail(BulkError::Unreachable);
-                    }
+                if let Some(node) = node_id_of(&peer) {
+                    self.waiting.set_dialling(node, false);
+                    self.run_due();
                 }
             }
             SwarmEvent::ConnectionClosed { peer_id, cause, .. } => {
@@ -250,7 +301,7 @@ impl BulkActor {
             // The node was removed from the cluster during the handshake.
             return self.on_forget(node);
         }
-        for open in self.waiting.remove(&node).unwrap_or_default() {
+        for open in self.waiting.take(node) {
             if let Some(open) = self.swarm.behaviour_mut().streams.open(peer, open) {
                 open.fail(BulkError::Lost);
             }

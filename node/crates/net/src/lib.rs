@@ -18,6 +18,7 @@ mod bulk;
 mod bulk_handler;
 mod control;
 mod control_handler;
+mod dial_back;
 mod events;
 mod frame_buffers;
 mod gate;

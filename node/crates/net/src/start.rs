@@ -21,6 +21,7 @@ use super::advertise::AdvertisedAddr;
 use super::book::Book;
 use super::bulk::{BulkActor, BulkBehaviour, BulkStreams, IDLE_MAX, InboundBulk};
 use super::control::Control;
+use super::dial_back::{DIAL_BACK, PendingConnections};
 use super::events::{self, NetEvents};
 use super::gate::{Gate, GateRules};
 use super::handle::{NetError, NetEvent, NetHandle, NetShared};
@@ -61,6 +62,7 @@ pub struct NetConfig {
     /// The secrets, and the rules for admission.
     pub gate: GateRules,
     /// Addresses for connections of both planes: `/ip4/…/tcp/…` or `/ip6/…`. Port 0 selects a free port.
+    /// Without any, the node only dials out, and announces no address.
     pub listen: Vec<Multiaddr>,
     /// Addresses that other nodes try in addition to those of the network interfaces.
     pub advertise: Vec<AdvertisedAddr>,
@@ -127,7 +129,9 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
             addrs: HashMap::new(),
             one_port,
             failed_dials: failures,
-            waiting: HashMap::new(),
+            waiting: PendingConnections::new(),
+            dials_back: HashMap::new(),
+            is_dial_only: listen.is_empty(),
         };
         if go_on { actor.run().await } else { None }
     })
@@ -145,7 +149,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let hello = Hello {
             cluster: config.cluster,
             version: config.version,
-            protocols: config.protocols.into_iter().chain([ONE_PORT.to_owned()]).collect(),
+            protocols: config.protocols.into_iter().chain([ONE_PORT, DIAL_BACK].map(str::to_owned)).collect(),
             session: rand::random(),
             listen_addrs: Vec::new(),
             bulk_addrs: Vec::new(),

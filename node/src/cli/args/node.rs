@@ -16,6 +16,7 @@ EXAMPLES:
   fnode start                        create a cluster, or return to the previous one
   fnode start --join                 join a cluster; asks for the ticket from fnode invite
   fnode start --detach --join -      the same in the background, with a ticket from standard input
+  fnode start --join --dial-only     join from behind a firewall
   fnode start --advertise lab-a.example.org:4680    behind a router, or in a cloud
   fnode start --name alpha --label rack=b --cpus 8 --memory 32GiB --gpus 0";
 
@@ -36,6 +37,9 @@ pub(crate) struct StartArgs {
     /// DNS name or public address at which other nodes reach this one, also for tickets; repeatable
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) advertise: Vec<String>,
+    /// Accept no connections from other nodes, and dial them instead: behind a firewall or a router
+    #[arg(long, conflicts_with = "advertise")]
+    pub(crate) dial_only: bool,
     /// Address of the HTTP API on this machine: 127.0.0.1:PORT, or a port; 0 chooses a free port
     #[arg(long, value_name = "ADDR")]
     pub(crate) api: Option<String>,

@@ -245,6 +245,7 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
         add("--users", users.to_string());
     }
     args.labels.iter().for_each(|(key, value)| add("--label", format!("{key}={value}")));
+    words.extend(args.dial_only.then(|| "--dial-only".to_owned()));
     if args.no_mdns {
         words.push("--no-mdns".to_owned());
     }

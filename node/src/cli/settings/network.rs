@@ -17,6 +17,7 @@ const ADVERTISED_MAX: usize = 4;
 #[derive(Clone, Debug)]
 pub(super) struct NetworkSettings {
     pub(super) advertise: Setting<Vec<AdvertisedAddr>>,
+    pub(super) dial_only: Setting<bool>,
     pub(super) gateway_tls: Setting<Option<Certificate>>,
 }
 
@@ -26,19 +27,22 @@ impl NetworkSettings {
         let in_file = file.advertise.take().map(|addrs| advertised(&addrs.texts().join(",")));
         let names = ("--advertise", "FNODE_ADVERTISE");
         let advertise = source.pick("advertise", flag, names, advertised, in_file, Vec::new)?;
+        let (flag, names) = (args.dial_only.then_some(Ok(true)), ("--dial-only", "FNODE_DIAL_ONLY"));
+        let dial_only = source.pick("dial_only", flag, names, yes_or_no, file.dial_only.map(Ok), || false)?;
         let (chain, key) = (file.gateway_cert.as_deref(), file.gateway_key.as_deref());
         let tls = |is_on: bool| is_on.then(|| certificate("gateway", chain, key)).transpose();
         // A certificate alone turns TLS on, because nobody expects plain text after naming one.
         let in_file = file.gateway_tls.or(chain.or(key).map(|_| true)).map(tls);
         let parse = |text: &str| tls(yes_or_no(text)?);
         let gateway_tls = source.pick("gateway_tls", None, ("", "FNODE_GATEWAY_TLS"), parse, in_file, || None)?;
-        Ok(Self { advertise, gateway_tls })
+        Ok(Self { advertise, dial_only, gateway_tls })
     }
 
-    pub(super) fn shown(&self) -> [SettingInfo; 2] {
+    pub(super) fn shown(&self) -> [SettingInfo; 3] {
         let addrs: Vec<String> = self.advertise.value.iter().map(ToString::to_string).collect();
         [
             shown("advertise", addrs.join(","), &self.advertise.origin),
+            shown("dial_only", self.dial_only.value.to_string(), &self.dial_only.origin),
             shown("gateway_tls", self.gateway_tls.value.is_some().to_string(), &self.gateway_tls.origin),
         ]
     }

@@ -1,5 +1,5 @@
-//! Finds the nodes that are alive, but to which this node cannot open a connection for files. A firewall or a router
-//! lets such a node dial out only. The result is a fact about this machine, so every member can explain why jobs wait.
+//! Finds the nodes that are alive, but to which this node cannot open a connection for files. Such a node does not
+//! dial back either. The result is a fact about this machine, so every member can explain why jobs wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +17,8 @@ use net::{BulkError, BulkProtocol, Multiaddr};
 
 /// The name of the fact. Its value lists the nodes with their addresses: `beta (192.0.2.7:4680)`.
 pub const UNREACHABLE_FACT: &str = "cannot reach for files";
+/// The name of the fact that a node with `--dial-only` has.
+const CONNECTIONS_FACT: &str = "connections";
 /// Pause before the unreachable nodes are dialled again.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// Maximum number of nodes that the fact names. It is part of every advert.
@@ -28,6 +30,9 @@ pub(crate) async fn watch(
     mut failed_dials: mpsc::Receiver<(NodeId, Multiaddr)>,
     machine: Machine,
 ) {
+    if context.net.listen_addrs().is_empty() {
+        machine.set_facts([(CONNECTIONS_FACT, Some("dials out only".to_owned()))]);
+    }
     let mut suspects = BTreeMap::new();
     loop {
         if suspects.is_empty() && !machine.capacity().facts.contains_key(UNREACHABLE_FACT) {
