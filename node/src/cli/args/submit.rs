@@ -29,8 +29,12 @@ pub(crate) struct SubmitArgs {
     #[arg(value_name = "DIR", default_value = ".")]
     pub(crate) dir: PathBuf,
     /// Program and arguments
-    #[arg(value_name = "COMMAND", last = true, required_unless_present = "image", num_args = 1.., allow_hyphen_values = true)]
+    #[arg(value_name = "COMMAND", last = true, required_unless_present_any = ["image", "sbatch"], num_args = 1.., allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
+    /// Run this batch script of Slurm in DIR on one node, as its #SBATCH lines say. All later words are its arguments
+    #[arg(long, value_name = "SCRIPT", num_args = 1.., allow_hyphen_values = true,
+          conflicts_with_all = ["command", "no_bundle", "node_count", "processes", "engine"])]
+    pub(crate) sbatch: Vec<String>,
 
     /// Name of the project [default: in a job its project, else the setting default_project or the name of DIR]
     #[arg(long, value_name = "NAME", value_parser = values::project)]

@@ -443,9 +443,12 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     let mut argv: Vec<std::ffi::OsString> = argv.into_iter().map(Into::into).collect();
     argv.extend((!is_given("--no-bundle")).then(|| request.directory.clone().into_os_string()));
     argv.push("--".into());
-    argv.extend(request.command.iter().map(Into::into));
+    // A batch script replaces the default command. The parser refuses any other command beside it.
+    if !is_given("--sbatch") || request.command.last().is_none_or(|word| word != "main.py") {
+        argv.extend(request.command.iter().map(Into::into));
+    }
     match Cli::try_parse_from(&argv).map(|cli| cli.command) {
-        Ok(Command::Submit(args)) => Ok(*args),
+        Ok(Command::Submit(args)) => crate::cli::submit::sbatch::apply(*args),
         Ok(_) => Err(CliError::Wrong("the arguments are not a valid submission".to_owned())),
         Err(error) => {
             let (text, _) = explain_usage(&error, &argv);

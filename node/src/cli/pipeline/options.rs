@@ -13,7 +13,7 @@ use crate::cli::args::SubmitArgs;
 use yaml::{Value, YamlEntry, truth};
 
 /// Options that make no sense for a single step.
-const LEFT_OUT: [&str; 4] = ["project", "follow", "wait", "propagate"];
+const LEFT_OUT: [&str; 5] = ["project", "follow", "wait", "propagate", "sbatch"];
 /// Characters that have a meaning for a shell. A command with them must be written as a list.
 const SHELL_CHARACTERS: [char; 11] = ['"', '\'', '\\', '|', '&', ';', '<', '>', '(', '`', '\n'];
 

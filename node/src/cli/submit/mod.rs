@@ -7,6 +7,7 @@ pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
 mod launchers;
 pub(crate) mod package_files;
+pub(crate) mod sbatch;
 pub(crate) mod slips;
 
 use std::collections::BTreeMap;
@@ -231,6 +232,9 @@ async fn finish(
 }
 
 pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
+    if !args.sbatch.is_empty() {
+        return Err(CliError::usage("only fnode submit reads batch scripts", "give a command instead of --sbatch"));
+    }
     let id = GroupId::v7(now_unix_ms(), rand::random());
     Ok(SubmitRequest {
         id: id.to_string(),
