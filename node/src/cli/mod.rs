@@ -14,6 +14,7 @@ mod environment;
 mod error;
 pub mod exit;
 mod guess;
+mod hosts;
 mod image;
 mod jobs;
 mod output;

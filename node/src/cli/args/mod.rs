@@ -5,6 +5,7 @@
 mod backup;
 mod cache;
 mod environment;
+mod hosts;
 mod image;
 mod job;
 mod node;
@@ -27,6 +28,7 @@ use clap::{Args, Parser, Subcommand};
 pub(crate) use backup::{BackupArgs, RestoreArgs};
 pub(crate) use cache::{CacheArgs, CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs, CacheVerifyArgs};
 pub(crate) use environment::{EnvCommand, EnvGcArgs};
+pub(crate) use hosts::{AddNodeArgs, InitNodeArgs, NewTicketArgs};
 pub(crate) use image::{ImageCommand, image_name};
 pub(crate) use job::{
     CompareArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs, GraphArgs, JobArgs,

@@ -107,6 +107,12 @@ pub(crate) enum NodeCommand {
     /// Show the CPUs, memory, GPUs, labels and addresses of a node
     #[command(after_help = "EXAMPLES:\n  fnode node show          this node\n  fnode node show alpha")]
     Show(NodeNameArgs),
+    /// Install fnode on other machines through ssh, and let them join. Repeat it to upgrade them
+    Add(super::AddNodeArgs),
+    /// Create the secret of a new cluster before any node runs, and print a ticket that does not expire
+    Ticket(super::NewTicketArgs),
+    /// Make the data directory the first node of the cluster from fnode node ticket, unless it has a cluster
+    Init(super::InitNodeArgs),
     /// Let a node finish its jobs and accept no new ones. With --gpu, only that GPU gets no new jobs
     #[command(after_help = "\
             EXAMPLES:\n  \

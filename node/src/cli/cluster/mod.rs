@@ -271,6 +271,9 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Print
         }
         NodeCommand::Drain(args) => drain(client, &args.node, args.gpus, true, output).await,
         NodeCommand::Undrain(args) => drain(client, &args.node, args.gpus, false, output).await,
+        NodeCommand::Add(args) => super::hosts::add(client, &args, output).await,
+        NodeCommand::Ticket(args) => super::hosts::first_node::ticket(&args, output),
+        NodeCommand::Init(args) => super::hosts::first_node::init(client.home(), &args, output),
         NodeCommand::Label(args) => label(client, args, output).await,
         NodeCommand::Remove(args) => remove_node(client, &args, output).await,
     }
