@@ -23,7 +23,7 @@ const EXECUTION: &str = "config/execution";
 const ENVIRONMENTS: &str = "config";
 
 /// Key that selects where the jobs of an environment run.
-const DEPLOYMENT: &str = "job_deployment_env";
+pub(super) const DEPLOYMENT: &str = "job_deployment_env";
 
 /// Key of the project for work that names none, and the variable that has precedence over it.
 const DEFAULT_PROJECT: (&str, &str) = ("default_project", "FOUNDATIONS_DEFAULT_PROJECT");

@@ -8,6 +8,7 @@
 mod args;
 pub(crate) mod config;
 mod console;
+mod deployment;
 mod error;
 mod job_config;
 mod job_values;

@@ -133,7 +133,7 @@ impl Submission {
 
     /// Sends `directory`, and returns the request that would submit it. The trials of a sweep are made from it.
     pub(crate) async fn prepare(
-        self,
+        mut self,
         client: &mut Client,
         directory: &Path,
         console: Console,
@@ -141,6 +141,7 @@ impl Submission {
         let places = ConfigDirs::of_process();
         let config = self.task.config_file(&places)?;
         let stores = self.stores(&places, config.as_deref(), console)?;
+        self.place(client, config.as_deref(), console).await?;
         // Each trial has its own parameters.
         let request = JobRequest { params: None, ..self.into_request(directory, stores, console)? };
         let request = request.with_image(client, console).await?;
@@ -151,7 +152,7 @@ impl Submission {
 
     /// Submits `directory`.
     pub(crate) async fn submit(
-        self,
+        mut self,
         client: &mut Client,
         directory: &Path,
         console: Console,
@@ -160,6 +161,7 @@ impl Submission {
         let config = self.task.config_file(&places)?;
         let is_local = self.task.is_local(config.as_deref())?;
         let stores = self.stores(&places, config.as_deref(), console)?;
+        self.place(client, config.as_deref(), console).await?;
         let task = self.task.clone();
         let request = self.into_request(directory, stores, console)?.with_image(client, console).await?;
         let id = launch(client, &request, console).await?.answer.id;
@@ -191,6 +193,12 @@ impl Submission {
             write_parameters(&request.directory, params)?;
         }
         Ok((arguments(&request)?, is_local))
+    }
+
+    async fn place(&mut self, client: &mut Client, config: Option<&Path>, console: Console) -> Result<(), AtlasError> {
+        let option = super::deployment::option(client, config, &self.options, console).await?;
+        self.options.extend(option);
+        Ok(())
     }
 
     /// The object stores for the job. A configuration that was chosen for it replaces those of the process.
