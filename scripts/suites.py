@@ -306,6 +306,9 @@ def environment_tests():
 def system_tests():
     test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/system"}
     yield with_nodes("machines with a shared home", [*test, "test_machines"], **more)
+    hosts = {"directory": "node/tests/hosts"}
+    yield with_nodes("a ticket before the first node", [*test, "test_ticket"], **hosts)
+    yield with_nodes("SSH hosts and the Helm chart", [*test, "test_ssh", "test_chart"], tier=THOROUGH, **hosts)
     # It emulates a processor, which would slow down the nodes of the Rust tests.
     more.update(tier=THOROUGH, wants=("earlier versions",), after=("Rust tests",), cpus=2, timeout_s=3600)
     yield with_nodes("system service in a virtual machine", [*test, "test_systemd"], **more)

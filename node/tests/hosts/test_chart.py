@@ -1,0 +1,50 @@
+"""Installs the chart on a real API server, and runs the commands of its pods as local processes."""
+
+import subprocess
+
+from network import PROGRAM, ROOT, NetworkTest
+
+import kubernetes  # isort: skip
+from lab import until  # isort: skip
+
+
+class Chart(NetworkTest):
+    def install(self):
+        subprocess.run([ROOT / "scripts/test-tools", "kubernetes"], check=True)
+        with kubernetes.start(self.dir / "kubernetes") as cluster:
+            helm = ["helm", "upgrade", "--install", "lab", ROOT / "scripts/chart"]
+            self.assertIn("set image", cluster.run(*helm).stderr)
+            cluster(*helm, "--set", "image=fnode:test,gpus=2")
+            limits = cluster.get("statefulset", "lab")["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]
+            self.assertEqual(limits, {"memory": "8704Mi", "nvidia.com/gpu": "2"})
+            cluster(*helm, "--set", "image=fnode:test,gpus=0,cpus=1,memoryGiB=1")
+            self.assertEqual(cluster.get("service", "lab")["spec"]["clusterIP"], "None")
+            return cluster.get("statefulset", "lab")["spec"]["template"]["spec"]["containers"][0]
+
+    def start_pod(self, container, number):
+        """Pods share the network here, so each listens on an address of its own."""
+        name = f"lab-{number}"
+        variables = {it["name"]: it.get("value", "") for it in container["env"]}
+        variables.update(FNODE_NAME=name, FNODE_HOME=str(self.dir / name), TICKET_FILE=str(self.dir / "ticket"))
+        words = [word.replace("$(FNODE_NAME)", name) for word in container["command"] + container["args"]]
+        words = [word.replace("--listen=", f"--listen=127.0.1.{number + 1}:") for word in words]
+        self.assertEqual(words[:2], ["tini", "--"])
+        pod = subprocess.Popen([*self.inside, *words[2:]], env={**self.environment, **variables}, stdout=subprocess.DEVNULL)
+        probe = [*self.inside, *container["readinessProbe"]["exec"]["command"]]
+        options = {"env": {**self.environment, **variables}, "capture_output": True}
+        until(f"the start of {name}", 120, lambda: subprocess.run(probe, check=False, **options).returncode == 0)
+        return pod
+
+    def test_the_pods_form_a_cluster_also_after_a_restart(self):
+        container, names = self.install(), ["lab-0", "lab-1", "lab-2"]
+        (self.dir / "hosts").write_text("".join(f"127.0.1.{n + 1} lab-{n}.lab.default.svc\n" for n in range(3)))
+        self.call("mount", "--bind", self.dir / "hosts", "/etc/hosts")
+        (self.dir / "ticket").write_text(self.fnode("node", "ticket", "lab", "--address", "lab-0.lab.default.svc")["ticket"])
+        for order in ([0, 1, 2], [2, 1, 0]):
+            pods = [self.start_pod(container, number) for number in order]
+            until("a cluster of three", 120, lambda: self.alive("--home", "lab-2") == names)
+            job = ["submit", "--no-bundle", "--follow", "--node", "lab-1", "--", "printenv", "FNODE_NODE"]
+            self.assertEqual(self.call(PROGRAM, "--home", "lab-2", *job).stdout, "lab-1\n")
+            for name in names:
+                self.fnode("--home", name, "shutdown", "--jobs")
+            self.assertEqual([pod.wait(60) for pod in pods], [0, 0, 0])

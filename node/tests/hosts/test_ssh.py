@@ -1,0 +1,92 @@
+"""Adds machines through real OpenSSH servers. The machines have names of their own, and share a home."""
+
+import shlex
+
+from network import PROGRAM, SETTINGS, NetworkTest
+
+HOSTS = {"beta": "127.0.0.2", "gamma": "127.0.0.3"}
+
+
+class SshHosts(NetworkTest):
+    def setUp(self):
+        super().setUp()
+        self.home = self.dir / "far home"
+        self.home.mkdir()
+        self.call("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "key")
+        (self.dir / "known").write_text("* " + (self.dir / "key.pub").read_text())
+        config = f"IdentityFile {self.dir}/key\nUserKnownHostsFile {self.dir}/known\nBatchMode yes\nIdentityAgent none\n"
+        for name, address in HOSTS.items():
+            config += f"Host {name}\nHostName {address}\n"
+            variables = {**SETTINGS, "HOME": self.home, "FNODE_LISTEN": f"{address}:4680"}
+            (self.dir / name).write_text(
+                f"ListenAddress {address}\nHostKey {self.dir}/key\nAuthorizedKeysFile {self.dir}/key.pub\n"
+                "StrictModes no\nUsePAM yes\nPidFile none\nSetEnv "
+                + " ".join(f'"{key}={value}"' for key, value in variables.items())
+            )
+            (self.dir / f"{name}.id").write_text(name[0] * 32)
+            become = f"hostname {name}; mount --bind {name}.id /etc/machine-id; /usr/sbin/sshd -f {self.dir / name}"
+            self.call("unshare", "--uts", "--mount", "sh", "-ec", become)
+        (self.dir / "ssh").write_text(config)
+        self.fnode("start", "--detach", "--name", "alpha", "--listen", "127.0.0.1:4680")
+
+    def add(self, *arguments, code=0):
+        return self.fnode("node", "add", "-F", "ssh", *arguments, code=code)["hosts"]
+
+    def far(self, command):
+        return self.call("ssh", "-F", "ssh", "beta", command).stdout
+
+    def test_machines_join_and_are_upgraded_while_a_job_runs(self):
+        added = self.add("root@beta", "gamma", "--", "--label", "rack=b")
+        self.assertEqual([(it["name"], it["is_new"]) for it in added], [("beta", True), ("gamma", True)])
+        self.assertEqual(self.alive(), ["alpha", "beta", "gamma"])
+        daemon = "~/.local/bin/fnode --json status | grep '\"pid\"'"
+        before = self.far(daemon)
+        flag = shlex.quote(str(self.dir / "end"))
+        script = f"echo $FNODE_ATTEMPT; until [ -e {flag} ]; do sleep 0.1; done"
+        job = self.fnode("submit", "--no-bundle", "--node", "beta", "--", "sh", "-c", script)["id"]
+        self.call("sh", "-c", f"until fnode logs {job} | grep -q .; do sleep 0.1; done")
+        log = self.call(PROGRAM, "logs", job).stdout
+
+        self.assertFalse(self.add("beta")[0]["is_new"])
+        self.assertNotEqual(self.far(daemon), before)
+        self.assertIn("4680", self.add("beta", "--", "--listen", "127.0.0.1:4680", code=1)[0]["error"])
+        self.assertIn("rack=b", self.far("~/.local/bin/fnode node show"), "the old node runs, with its options")
+        (self.dir / "end").touch()
+        self.call(PROGRAM, "job", "wait", job)
+        self.assertEqual(self.call(PROGRAM, "logs", job).stdout, log)
+
+    def test_a_failure_leaves_nothing(self):
+        self.assertIn("refused", self.add("-p", "23", "beta", code=1)[0]["error"])
+        self.assertIn("4680", self.add("beta", "--", "--listen", "127.0.0.1:4680", code=1)[0]["error"])
+        self.assertIn("--nonsense", self.call(PROGRAM, "node", "add", "-F", "ssh", "beta", "--", "--nonsense", code=2).stderr)
+        self.assertEqual(list(self.home.rglob("*")), [])
+        self.assertEqual(len(self.fnode("node", "list")["nodes"]), 1)
+        self.assertNotIn("far home", self.call("ps", "-eww", "-o", "args").stdout)
+
+    def test_a_node_that_fails_after_joining_is_removed(self):
+        stand_ins = {"loginctl": "echo Linger=yes", "systemctl": '[ "$2" != enable ] || { echo no space; exit 1; }'}
+        (self.dir / "bin").mkdir()
+        for name, script in stand_ins.items():
+            (self.dir / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
+            (self.dir / "bin" / name).chmod(0o755)
+        (self.home / ".bashrc").write_text(f"PATH={self.dir}/bin:$PATH\n")
+        self.assertIn("cannot start fnode-beta.service: no space", self.add("beta", code=1)[0]["error"])
+        self.assertEqual([path.name for path in self.home.rglob("*")], [".bashrc"])
+        self.assertEqual(len(self.fnode("node", "list")["nodes"]), 1)
+        self.assertNotIn("far home", self.call("ps", "-eww", "-o", "args").stdout)
+
+    def test_a_configuration_of_foundations_chooses_the_host(self):
+        project = self.dir / "project"
+        (project / "config").mkdir(parents=True)
+        (project / "main.py").write_text("import os; print('ran on', os.environ['FNODE_NODE'])")
+        (self.dir / "foundations").symlink_to(PROGRAM)
+
+        def deploy(kind):
+            text = f"job_deployment_env: {kind}\nssh_config: {{host: beta, user: lou}}\n"
+            (project / "config/far.config.yaml").write_text(text)
+            return self.call("sh", "-c", "cd project; ../foundations deploy --env far --entrypoint main.py 2>&1").stdout
+
+        self.assertRegex(deploy("ssh"), "(?s)fnode node add lou@beta.*ran on alpha")
+        self.assertRegex(deploy("gcp"), "(?s)fnode pool add gcp.*ran on alpha")
+        self.add("beta")
+        self.assertIn("ran on beta", deploy("ssh"))
