@@ -118,7 +118,8 @@ if [ -n "$is_new" ]; then
     report "new $("$program" --home "$home" node show | sed -n 's/^id  *//p')"
     if can_have_service; then
         stop --jobs
-        said=$(write_unit && systemctl --user enable "$unit" 2>&1 && start) || fail "cannot start $unit: $said"
+        write_unit || fail "cannot write $unit_file"
+        said=$(systemctl --user enable "$unit" 2>&1 && start) || fail "cannot start $unit: $said"
     fi
 else
     report step restarting the node, while its jobs continue
