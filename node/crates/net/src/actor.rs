@@ -19,18 +19,20 @@ use libp2p::{Multiaddr, PeerId, Swarm, connection_limits, mdns};
 use proto::codec;
 use proto::{ClusterId, NodeId};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Sleep, sleep_until};
+use tokio::time::{MissedTickBehavior, Sleep, sleep_until};
 
 use super::addrs;
 use super::book::Book;
 use super::bulk::BulkCommand;
 use super::control::{Control, ControlEvent};
+use super::detours::{Detours, LOOK_EVERY};
 use super::dial_back::DIAL_BACK;
 use super::events::EventSender;
 use super::gate::Gate;
 use super::handle::{DialError, NetCommand, NetEvent, NetShared};
 use super::hello::{ADDRS_MAX, Hello};
 use super::identity::{node_id_of, peer_id_of};
+use super::relay::{RELAY, Relaying, relay_of};
 use super::sockets::ONE_PORT;
 use super::transport::{Obstacle, obstacle};
 
@@ -48,6 +50,7 @@ const DRAIN_LOOK: Duration = Duration::from_millis(2);
 pub(super) struct Behaviour {
     limits: connection_limits::Behaviour,
     control: Control,
+    relaying: Relaying,
     mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
@@ -62,6 +65,7 @@ pub(super) struct ControlActor {
     pub(super) bulk: mpsc::Sender<BulkCommand>,
     pub(super) hello: Hello,
     pub(super) book: Book,
+    pub(super) detours: Detours,
     /// Events for which the reader's channel has no space. While there are any, the actor does not read from the
     /// network. The TCP windows of the peers then close, so memory stays bounded. Only commands and timers can add a
     /// few more events.
@@ -90,10 +94,11 @@ pub(super) struct Wake {
 impl Behaviour {
     pub(super) fn new(
         control: Control,
+        relaying: Relaying,
         limits: connection_limits::Behaviour,
         mdns: Option<mdns::tokio::Behaviour>,
     ) -> Self {
-        Self { limits, control, mdns: mdns.into() }
+        Self { limits, control, relaying, mdns: mdns.into() }
     }
 }
 
@@ -115,6 +120,8 @@ impl ControlActor {
     /// Runs until the shutdown. Returns the sender for the confirmation that everything is closed.
     pub(super) async fn run(mut self) -> Option<oneshot::Sender<()>> {
         let events = self.events.clone();
+        let mut look = tokio::time::interval(LOOK_EVERY);
+        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if self.wake.stale {
                 let next_answer = self.dials.values().map(|dial| dial.deadline).min();
@@ -134,6 +141,7 @@ impl ControlActor {
                 // The reader has space again. The loop itself never waits for a slow reader.
                 () = events.room(), if !self.outbox.is_empty() => self.deliver_queued(),
                 () = self.wake.sleep.as_mut(), if self.wake.at.is_some() => self.on_time(),
+                _ = look.tick(), if self.detours.needs_look => self.look_for_detours(),
                 // The network is not read while the reader is too slow.
                 event = self.swarm.select_next_some(), if self.outbox.is_empty() => self.on_swarm_event(event),
             }
@@ -154,6 +162,7 @@ impl ControlActor {
                 nodes.remove(&self.shared.local);
                 nodes.retain(|&node| !self.gate.is_removed_member(node));
                 self.book.keep(&nodes, now);
+                self.detours.needs_look = true;
             }
             NetCommand::Dial { addr, reply } => self.on_dial_request(addr, reply),
             NetCommand::Forget(node) => {
@@ -244,12 +253,14 @@ impl ControlActor {
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(mdns::Event::Discovered(found))) => self.on_discovered(found),
             // An expired mDNS record does not mean that the peer is gone.
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(mdns::Event::Expired(_))) => {}
-            SwarmEvent::ConnectionEstablished { peer_id, connection_id, .. } => {
-                self.on_established(connection_id, &peer_id);
+            SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
+                self.on_established(connection_id, &peer_id, endpoint.is_relayed());
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, cause, .. } => {
                 tracing::debug!(peer = %peer_id, cause = cause.map(tracing::field::display), "control connection closed");
                 self.on_closed(connection_id, &peer_id, num_established);
+            }
+            SwarmEvent::OutgoingConnectionError { connection_id, .. } if self.detours.on_dial_failed(connection_id) => {
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
                 self.answer_dial(connection_id, |addr| Err(explain(addr, &error)));
@@ -265,6 +276,11 @@ impl ControlActor {
                 self.deliver(NetEvent::Listening(address));
             }
             SwarmEvent::ExpiredListenAddr { .. } => self.refresh_listen_addrs(),
+            SwarmEvent::ListenerClosed { listener_id, .. }
+                if self.detours.reservations.on_closed(&mut self.swarm, listener_id) =>
+            {
+                self.detours.needs_look = true;
+            }
             SwarmEvent::ListenerClosed { addresses, reason, .. } => {
                 // The existing connections continue to work. New ones can only be started by this node.
                 tracing::error!(?addresses, ?reason, "no longer listening");
@@ -285,6 +301,7 @@ impl ControlActor {
             ControlEvent::Down { node } => {
                 tracing::info!(peer = %node.short(), "disconnected");
                 self.notify_bulk(BulkCommand::Down(node));
+                self.detours.on_down(node, Instant::now());
                 self.book.on_down(node, Instant::now());
                 self.deliver(NetEvent::Disconnected(node));
                 self.dial_due();
@@ -306,7 +323,10 @@ impl ControlActor {
         let listens: Vec<Multiaddr> = readable(&hello.listen_addrs, node);
         let bulk: Vec<Multiaddr> = readable(&hello.bulk_addrs, node);
         let addr = if dialled_here { addrs::split_for(remote, node) } else { way_back(remote, &listens) };
-        tracing::info!(peer = %node.short(), version = hello.version, addr = addr.as_ref().map(tracing::field::display), "connected to a peer");
+        let via = relay_of(remote);
+        let does_relay = !listens.is_empty() && hello.protocols.iter().any(|name| name == RELAY);
+        self.detours.on_up(node, via, does_relay, Instant::now());
+        tracing::info!(peer = %node.short(), version = hello.version, relay = via.map(|relay| relay.short()), addr = addr.as_ref().map(tracing::field::display), "connected to a peer");
         self.book.learn(node, listens.clone(), Instant::now());
         self.book.on_up(node, addr.clone());
         self.wake.stale = true;
@@ -315,7 +335,7 @@ impl ControlActor {
         let (first, others) = if has_one_port { (addr, listens) } else { (at_ip_of(remote, &bulk), bulk) };
         let addrs = first.into_iter().chain(others).collect();
         let dials_back = hello.protocols.iter().any(|name| name == DIAL_BACK);
-        self.notify_bulk(BulkCommand::Learn { node, addrs, has_one_port, dials_back });
+        self.notify_bulk(BulkCommand::Learn { node, addrs, has_one_port, dials_back, via });
         let waiting: Vec<ConnectionId> =
             self.dials.iter().filter(|(_, dial)| dial.node == Some(node)).map(|(&id, _)| id).collect();
         waiting.into_iter().for_each(|id| self.answer_dial(id, |_| Ok(node)));
@@ -340,13 +360,16 @@ impl ControlActor {
         self.dial_due();
     }
 
-    fn on_established(&mut self, id: ConnectionId, peer: &PeerId) {
+    fn on_established(&mut self, id: ConnectionId, peer: &PeerId, is_circuit: bool) {
         let Some(node) = node_id_of(peer) else {
             return;
         };
         if self.gate.is_removed_member(node) {
             // The node was removed from the cluster during the handshake.
             return self.drop_node(node);
+        }
+        for circuit in self.detours.on_established(id, node, is_circuit) {
+            self.swarm.close_connection(circuit);
         }
         self.book.on_connection(node);
         let is_up = self.swarm.behaviour().control.is_up(node);
@@ -362,6 +385,7 @@ impl ControlActor {
         let Some(node) = node_id_of(peer) else {
             return;
         };
+        self.detours.on_closed(id);
         self.book.on_connection_closed(node, remaining, Instant::now(), rand::random());
         if remaining == 0 {
             self.answer_dial(id, |addr| Err(DialError::NotAdmitted(addr)));

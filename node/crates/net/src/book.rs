@@ -102,6 +102,14 @@ impl Book {
         self.peers.get(&node).is_some_and(|peer| peer.wanted)
     }
 
+    pub(super) fn wanted(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|(_, peer)| peer.wanted).map(|(&node, _)| node)
+    }
+
+    pub(super) fn addrs(&self, node: NodeId) -> Vec<Multiaddr> {
+        self.peers.get(&node).map(|peer| peer.addrs.clone()).unwrap_or_default()
+    }
+
     /// Whether frames for `node` can probably be sent soon.
     pub(super) fn is_reachable_soon(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.connections > 0 || peer.dial == Dial::Running)

@@ -39,6 +39,7 @@ use super::dial_back::{DIAL_BACK, DueAction, LOOK_EVERY, PendingConnections};
 use super::gate::Gate;
 use super::handle::NetShared;
 use super::identity::{node_id_of, peer_id_of};
+use super::relay::{self, Relaying, Reservations};
 use super::sockets::OnePortPeers;
 
 /// Time after which a bulk connection without streams is closed. The next blob of a stage is usually requested earlier.
@@ -123,6 +124,8 @@ pub(super) enum BulkCommand {
         has_one_port: bool,
         /// Whether its hello contains [`DIAL_BACK`].
         dials_back: bool,
+        /// The relay of the control connection. Bulk connections then go through the same node.
+        via: Option<NodeId>,
     },
     /// The control connection to this node has ended.
     Down(NodeId),
@@ -152,6 +155,9 @@ pub(super) struct BulkActor {
     pub(super) dials_back: HashMap<NodeId, bool>,
     /// Whether this node accepts no connections.
     pub(super) is_dial_only: bool,
+    /// The peers without a direct connection, each with its relay.
+    pub(super) relayed: HashMap<NodeId, NodeId>,
+    pub(super) reservations: Reservations,
 }
 
 /// The behaviour of the bulk swarm. The limits come first, as in the control swarm.
@@ -159,6 +165,7 @@ pub(super) struct BulkActor {
 pub(super) struct BulkBehaviour {
     pub(super) limits: connection_limits::Behaviour,
     pub(super) streams: BulkStreams,
+    pub(super) relaying: Relaying,
 }
 
 /// Assigns requests to connections, and creates the handler of each connection.
@@ -174,33 +181,63 @@ impl BulkActor {
         let mut look = tokio::time::interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let is_waiting = !self.waiting.is_empty() || self.cut_off_peers().next().is_some();
+            let is_waiting =
+                !self.waiting.is_empty() || self.cut_off_peers().chain(self.missing_relays()).next().is_some();
             tokio::select! {
-                biased; // local commands come first, so that other nodes cannot delay them
-                command = self.commands.recv() => match command {
-                    Some(BulkCommand::Open { to, protocol, reply }) => self.on_open(to, OpenStream { protocol, reply }),
-                    Some(BulkCommand::Learn { node, addrs, has_one_port, dials_back }) => {
-                        self.one_port.set(peer_id_of(node), has_one_port);
-                        self.addrs.insert(node, addrs);
-                        self.dials_back.insert(node, dials_back);
-                    }
-                    Some(BulkCommand::Down(node)) => {
-                        self.dials_back.remove(&node);
-                        self.run_due();
-                    }
-                    Some(BulkCommand::DialBack(node)) => self.dial_back(node),
-                    Some(BulkCommand::Forget(node)) => self.on_forget(node),
-                    Some(BulkCommand::Shutdown { done }) => return Some(done),
-                    None => return None,
-                },
-                _ = look.tick(), if is_waiting => {
-                    let cut_off: Vec<NodeId> = self.cut_off_peers().collect();
-                    cut_off.into_iter().for_each(|node| self.dial_back(node));
-                    self.run_due();
-                }
-                event = self.swarm.select_next_some() => self.on_swarm_event(event),
+                           biased; // local commands come first, so that other nodes cannot delay them
+                           command = self.commands.recv() => match command {
+                               Some(BulkCommand::Open { to, protocol, reply }) => self.on_open(to, OpenStream { protocol, reply }),
+                               Some(BulkCommand::Learn { node, addrs, has_one_port, dials_back, via }) => {
+            self.relayed.remove(&node);
+            self.relayed.extend(via.map(|relay| (node, relay)));
+                                   self.one_port.set(peer_id_of(node), has_one_port);
+                                   self.addrs.insert(node, addrs);
+                                   self.dials_back.insert(node, dials_back);
+                               }
+                               Some(BulkCommand::Down(node)) => {
+            self.relayed.remove(&node);
+                                   self.dials_back.remove(&node);
+                                   self.run_due();
+                               }
+                               Some(BulkCommand::DialBack(node)) => self.dial_back(node),
+                               Some(BulkCommand::Forget(node)) => self.on_forget(node),
+                               Some(BulkCommand::Shutdown { done }) => return Some(done),
+                               None => return None,
+                           },
+                           _ = look.tick(), if is_waiting => self.on_look(),
+                           event = self.swarm.select_next_some() => self.on_swarm_event(event),
+                       }
+        }
+    }
+
+    fn on_look(&mut self) {
+        let mut wanted: Vec<NodeId> = self.cut_off_peers().collect();
+        for relay in self.missing_relays().collect::<Vec<_>>() {
+            if self.swarm.is_connected(&peer_id_of(relay)) {
+                self.reservations.reserve(&mut self.swarm, relay);
+            } else {
+                wanted.push(relay);
             }
         }
+        // A circuit fails until both ends are connected to the relay.
+        wanted.extend(self.relayed.keys().filter(|&&node| self.waiting.contains(node)));
+        wanted.into_iter().for_each(|node| self.dial_back(node));
+        self.run_due();
+    }
+
+    /// The relays of control connections at which this plane has no reservation yet.
+    fn missing_relays(&self) -> impl Iterator<Item = NodeId> {
+        self.relayed.values().copied().filter(|&relay| !self.reservations.contains(relay))
+    }
+
+    fn route(&self, node: NodeId) -> Option<Vec<Multiaddr>> {
+        let circuit = self.relayed.get(&node).map(|&via| vec![relay::through(via)]);
+        circuit.or_else(|| self.addrs.get(&node).cloned())
+    }
+
+    fn ask_to_dial(&self, node: NodeId) {
+        // If the frame is dropped, the requests fail after their timeout.
+        let _ = self.shared.outboxes.send(node, Bytes::from_static(DIAL_BACK.as_bytes()));
     }
 
     fn on_open(&mut self, to: NodeId, open: OpenStream) {
@@ -210,7 +247,7 @@ impl BulkActor {
         if self.waiting.request_count() >= WAITING_MAX {
             return open.fail(BulkError::Busy);
         }
-        let Some(addrs) = self.addrs.get(&to).cloned() else {
+        let Some(addrs) = self.route(to) else {
             return open.fail(BulkError::Unknown);
         };
         if self.waiting.push(to, open, Instant::now()) && !addrs.is_empty() {
@@ -225,10 +262,7 @@ impl BulkActor {
         let dials_back = &self.dials_back;
         for action in self.waiting.take_due(Instant::now(), |node| dials_back.get(&node) == Some(&true)) {
             match action {
-                DueAction::Ask(node) => {
-                    // If the frame is dropped, the requests fail after their timeout.
-                    let _ = self.shared.outboxes.send(node, Bytes::from_static(DIAL_BACK.as_bytes()));
-                }
+                DueAction::Ask(node) => self.ask_to_dial(node),
                 DueAction::GiveUp(node, requests) => {
                     if let Some(best) = self.addrs.get(&node).and_then(|addrs| addrs.first()) {
                         // If the channel is full, the next failure is reported.
@@ -242,7 +276,7 @@ impl BulkActor {
 
     /// Dials even if there is a connection, because the peer has lost it if it asks.
     fn dial_back(&mut self, node: NodeId) {
-        let addrs = self.addrs.get(&node).cloned().unwrap_or_default();
+        let addrs = self.route(node).unwrap_or_default();
         let opts = DialOpts::peer_id(peer_id_of(node)).condition(PeerCondition::NotDialing).addresses(addrs);
         if let Err(error) = self.swarm.dial(opts.allocate_new_port().build()) {
             tracing::trace!(peer = %node.short(), %error, "did not dial back");
@@ -257,6 +291,7 @@ impl BulkActor {
 
     fn on_forget(&mut self, node: NodeId) {
         self.addrs.remove(&node);
+        self.relayed.remove(&node);
         self.dials_back.remove(&node);
         self.one_port.set(peer_id_of(node), false);
         // An error means that there is no connection.
@@ -272,6 +307,9 @@ impl BulkActor {
             SwarmEvent::OutgoingConnectionError { peer_id: Some(peer), error, .. } => {
                 tracing::debug!(%peer, %error, "bulk dial failed");
                 if let Some(node) = node_id_of(&peer) {
+                    if !self.swarm.is_connected(&peer) && self.missing_relays().any(|relay| relay == node) {
+                        self.ask_to_dial(node);
+                    }
                     self.waiting.set_dialling(node, false);
                     self.run_due();
                 }
@@ -286,6 +324,8 @@ impl BulkActor {
                 let addrs = addrs::advertised_addrs(self.swarm.listeners());
                 *self.shared.bulk_addrs.write().unwrap_or_else(PoisonError::into_inner) = addrs;
             }
+            SwarmEvent::ListenerClosed { listener_id, .. }
+                if self.reservations.on_closed(&mut self.swarm, listener_id) => {}
             SwarmEvent::ListenerClosed { addresses, reason, .. } => {
                 tracing::error!(?addresses, ?reason, "no longer listening for bulk connections");
             }

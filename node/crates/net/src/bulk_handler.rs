@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::{Ready, ready};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use libp2p::StreamProtocol;
 use libp2p::core::upgrade::{InboundUpgrade, OutboundUpgrade, UpgradeInfo};
@@ -30,6 +31,9 @@ pub(super) const BUSY: u8 = 2;
 /// Maximum number of responses that are being written. Further streams are dropped. The peer sees them as lost and
 /// tries again.
 const RESPONSES_MAX: usize = 512;
+/// libp2p's relay keeps a new connection alive for 10 s, but sets no timer. Without a wake-up after that time, an idle
+/// connection would never be closed.
+const RELAY_KEEP_ALIVE: Duration = Duration::from_secs(11);
 
 /// The handler of one bulk connection.
 pub(super) struct BulkHandler {
@@ -92,7 +96,8 @@ impl OpenStream {
 
 impl BulkHandler {
     pub(super) fn new(peer: NodeId, inbound: mpsc::Sender<InboundBulk>) -> Self {
-        Self { peer, inbound, wanted: VecDeque::new(), answers: FuturesUnordered::new() }
+        let answers = FuturesUnordered::from_iter([tokio::time::sleep(RELAY_KEEP_ALIVE).boxed()]);
+        Self { peer, inbound, wanted: VecDeque::new(), answers }
     }
 
     fn on_inbound(&mut self, mut stream: Stream, protocol: BulkProtocol) {

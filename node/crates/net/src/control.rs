@@ -21,6 +21,7 @@ use super::hello::{Hello, HelloError};
 use super::identity::{node_id_of, peer_id_of};
 use super::links::{LinkAction, Links};
 use super::outbox::{Outbox, Outboxes};
+use super::relay;
 
 /// The behaviour of the control swarm.
 pub(super) struct Control {
@@ -110,9 +111,11 @@ impl Control {
             .peers
             .entry(node)
             .or_insert_with(|| ControlPeer { links: Links::default(), outbox: outboxes.open(node) });
-        let remote = event.endpoint.get_remote_address().clone();
+        let remote = relay::remote_of(event.endpoint).clone();
         let mut remotes = outboxes.remotes.write().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if event.endpoint.is_dialer() || event.other_established == 0 {
+        if !event.endpoint.is_relayed()
+            && (event.endpoint.is_dialer() || !remotes.contains_key(&node) || event.other_established == 0)
+        {
             remotes.insert(node, remote.clone());
         }
         peer.links.on_established(event.connection_id, event.endpoint.is_dialer(), remote, Instant::now());

@@ -42,6 +42,10 @@ impl<T> PendingConnections<T> {
         self.0.is_empty()
     }
 
+    pub(super) fn contains(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
+    }
+
     pub(super) fn request_count(&self) -> usize {
         self.0.values().map(|pending| pending.requests.len()).sum()
     }

@@ -21,6 +21,7 @@ use super::advertise::AdvertisedAddr;
 use super::book::Book;
 use super::bulk::{BulkActor, BulkBehaviour, BulkStreams, IDLE_MAX, InboundBulk};
 use super::control::Control;
+use super::detours::Detours;
 use super::dial_back::{DIAL_BACK, PendingConnections};
 use super::events::{self, NetEvents};
 use super::gate::{Gate, GateRules};
@@ -28,6 +29,7 @@ use super::handle::{NetError, NetEvent, NetHandle, NetShared};
 use super::hello::Hello;
 use super::identity::{NetIdentity, peer_id_of};
 use super::outbox::Outboxes;
+use super::relay::{self, RELAY, Relaying, Reservations};
 use super::sockets::{ONE_PORT, OnePortPeers, Sockets};
 use super::transport;
 
@@ -113,7 +115,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     let bulk_parts = (gate.clone(), shared.clone(), second_ports);
     spawn("fnode-bulk", move |ready| async move {
         let (gate, shared, listen) = bulk_parts;
-        let streams = BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound) };
+        let streams = |relaying| BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound), relaying };
         let mut swarm = build_swarm(bulk_sockets, &gate, shared.local, streams, IDLE_MAX, BULK_READ_BUFFER);
         let listening = listen_on(&mut swarm, &listen).await;
         *shared.bulk_addrs.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
@@ -132,6 +134,8 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
             waiting: PendingConnections::new(),
             dials_back: HashMap::new(),
             is_dial_only: listen.is_empty(),
+            relayed: HashMap::new(),
+            reservations: Reservations::default(),
         };
         if go_on { actor.run().await } else { None }
     })
@@ -143,13 +147,13 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let (gate, shared, bulk) = parts;
         let mdns = config.mdns.then(|| start_mdns(shared.local)).flatten();
         let control = Control::new(shared.local, config.cluster, shared.outboxes.clone());
-        let behaviour = Behaviour::new(control, limits(), mdns);
+        let behaviour = |relaying| Behaviour::new(control, relaying, limits(), mdns);
         let mut swarm = build_swarm(control_sockets, &gate, shared.local, behaviour, CONTROL_IDLE_MAX, 0);
         let listening = listen_on(&mut swarm, &config.listen).await;
         let hello = Hello {
             cluster: config.cluster,
             version: config.version,
-            protocols: config.protocols.into_iter().chain([ONE_PORT, DIAL_BACK].map(str::to_owned)).collect(),
+            protocols: config.protocols.into_iter().chain([ONE_PORT, DIAL_BACK, RELAY].map(str::to_owned)).collect(),
             session: rand::random(),
             listen_addrs: Vec::new(),
             bulk_addrs: Vec::new(),
@@ -164,6 +168,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
             bulk,
             hello,
             book: Book::default(),
+            detours: Detours::default(),
             outbox: VecDeque::new(),
             dials: HashMap::new(),
             wake: Wake::new(),
@@ -218,14 +223,18 @@ fn build_swarm<B: swarm::NetworkBehaviour>(
     sockets: Sockets,
     gate: &Gate,
     local: NodeId,
-    behaviour: B,
+    behaviour: impl FnOnce(Relaying) -> B,
     idle: Duration,
     read_buffer: usize,
 ) -> Swarm<B> {
     let config = swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(idle)
         .with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
-    Swarm::new(transport::build(sockets, gate.clone(), read_buffer), behaviour, peer_id_of(local), config)
+    let (circuits, relaying) = relay::new(local);
+    let transport = transport::build(sockets, circuits, gate.clone(), read_buffer);
+    let mut swarm = Swarm::new(transport, behaviour(relaying), peer_id_of(local), config);
+    relay::offer(&mut swarm);
+    swarm
 }
 
 /// Incoming handshakes are not limited here but in the transport (`handshakes.rs`), because libp2p would reject the

@@ -1,4 +1,4 @@
-//! The transport of both swarms: TCP, the gate (noise) and yamux. It is defined only here, so that a faster variant can
+//! The transport of both swarms: TCP or a circuit, the gate (noise) and yamux. It is defined only here, so that a faster variant can
 //! replace it in one place. Noise with a prologue is as fast as standard noise (measured). Noise must be the only
 //! security upgrade, because any other one would bypass the gate.
 
@@ -24,6 +24,7 @@ use super::addrs;
 use super::gate::{Gate, GateError, Rejection};
 use super::handshakes::Guarded;
 use super::identity::node_id_of;
+use super::relay::{self, Circuits};
 use super::sockets::Sockets;
 use super::streams::{YAMUX, YamuxStreams};
 
@@ -80,15 +81,23 @@ pub(super) enum Obstacle {
 }
 
 /// `read_buffer` is the size of the buffer of each connection. Without one, noise reads 8 KiB with each system call.
-pub(super) fn build(sockets: Sockets, gate: Gate, read_buffer: usize) -> Boxed<(PeerId, StreamMuxerBox)> {
+pub(super) fn build(
+    sockets: Sockets,
+    circuits: Circuits,
+    gate: Gate,
+    read_buffer: usize,
+) -> Boxed<(PeerId, StreamMuxerBox)> {
     let rules = gate.clone();
     let muxer = move |peer: &PeerId, _: &ConnectedPoint| Muxer { refusal: rules.refusal(peer) };
     let handshakes = sockets.handshakes.clone();
     let begun = handshakes.clone();
-    let reached = sockets
+    let reached = circuits
+        .map_err(relay::as_silence)
+        .or_transport(sockets.map(|stream, _| watched(stream)))
+        .map_err(|error| error.into_inner())
         .map(move |stream, point| match remote(&point) {
-            Some(from) => begun.begin(watched(stream), from),
-            None => Guarded::outgoing(watched(stream)),
+            Some(from) => begun.begin(stream, from),
+            None => Guarded::outgoing(stream),
         })
         .map(move |stream, _| BufReader::with_capacity(read_buffer, stream))
         .upgrade(Version::V1)
