@@ -73,6 +73,8 @@ pub struct Context {
     pub running: bool,
     /// Whether the node uses mDNS. Otherwise no check sends a multicast packet.
     pub mdns: bool,
+    /// Whether the node only dials out. It then needs no port.
+    pub dial_only: bool,
     /// The program that probes GPUs.
     pub probe: ProbeProgram,
 }
@@ -81,7 +83,7 @@ impl Context {
     /// The properties of a node with the data directory `home` and this port.
     #[must_use]
     pub fn new(home: &Path, port: u16, running: bool) -> Self {
-        Self { home: home.to_path_buf(), port, running, mdns: false, probe: ProbeProgram::this() }
+        Self { home: home.to_path_buf(), port, running, mdns: false, dial_only: false, probe: ProbeProgram::this() }
     }
 }
 

@@ -35,6 +35,9 @@ pub(super) fn addresses(_: &Context) -> CheckResult {
 }
 
 pub(super) fn port(context: &Context) -> CheckResult {
+    if context.dial_only {
+        return CheckResult::ok("none, because this node only dials out");
+    }
     if context.running {
         return CheckResult::ok(format!("TCP {} is in use by this node", context.port));
     }
@@ -70,6 +73,9 @@ pub(super) fn firewall(context: &Context) -> CheckResult {
     let output = |program: &str, arguments: &[&str]| {
         command::run(Command::new(program).args(arguments), TOOL_LIMIT).ok().and_then(command::Finished::success)
     };
+    if context.dial_only {
+        return CheckResult::ok("no rule is needed, because this node only dials out");
+    }
     if context.port == 0 {
         return CheckResult::skipped("the rules cannot be checked, because the node uses any free port");
     }

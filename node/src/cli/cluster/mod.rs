@@ -110,9 +110,13 @@ pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer)
     } else {
         (settings.port(), settings.shown())
     };
-    let mdns = used.iter().any(|setting| setting.name == "mdns" && setting.value == "true");
-    let checks =
-        crate::doctor::checks(&crate::doctor::Context { mdns, ..crate::doctor::Context::new(&home, port, running) });
+    let is_on = |name: &str| used.iter().any(|setting| setting.name == name && setting.value == "true");
+    let machine = crate::doctor::Context::new(&home, port, running);
+    let checks = crate::doctor::checks(&crate::doctor::Context {
+        mdns: is_on("mdns"),
+        dial_only: is_on("dial_only"),
+        ..machine
+    });
     let mut findings = Findings { findings: checks.into_iter().map(Finding::from).collect() };
     if running {
         // The daemon makes these checks, because it uses its own credentials.

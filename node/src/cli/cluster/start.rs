@@ -167,7 +167,11 @@ fn greeting(info: &NodeInfo, is_new_cluster: bool) -> String {
         ("  data", info.home.clone()),
         (
             "  peers",
-            info.addrs.iter().filter(|addr| !is_local_twin(addr, info)).cloned().collect::<Vec<_>>().join("\n"),
+            if info.addrs.is_empty() {
+                "this node only dials out".to_owned()
+            } else {
+                info.addrs.iter().filter(|addr| !is_local_twin(addr, info)).cloned().collect::<Vec<_>>().join("\n")
+            },
         ),
         ("  api", format!("{api}http://{}", info.api)),
         (

@@ -157,6 +157,10 @@ pub(crate) async fn invite(
     if ttl.is_zero() || ttl > INVITE_MAX {
         return Err(ErrorBody::bad_input("a ticket can be valid for 1 s to 30 days", "choose another --ttl").into());
     }
+    if api.facts.addrs.is_empty() {
+        let help = "run fnode invite on a node that accepts connections";
+        return Err(ErrorBody::bad_input("this node only dials out, so nobody can join through it", help).into());
+    }
     let ticket = api.node.membership().invite(ttl, request.revoke).await?;
     let text = ticket.to_text().map_err(|error| ErrorBody::bad_input(error.to_string(), ""))?;
     Ok(Json(Invitation { ticket: text, cluster_name: ticket.cluster_name, expires_unix_ms: ticket.expires_unix_ms }))
