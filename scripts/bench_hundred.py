@@ -1,0 +1,49 @@
+"""100 real nodes in network namespaces while 10,000 jobs run. A third of them is temporary and behind a firewall."""
+
+import pathlib
+import re
+import statistics
+import time
+from typing import Any
+
+from lab import until
+from lab_namespaces import NamespaceLab, can_make_namespaces
+
+
+def measure(bench: Any) -> None:
+    if not can_make_namespaces():
+        print("  hundred: skipped, it needs root, iproute2 and nftables")
+        return
+    nodes, jobs = (9, 300) if bench.quick else (100, 10_000)
+    lab = NamespaceLab(bench.program)
+    try:
+        _start(lab, nodes)
+        began = time.monotonic()
+        # Each job leaves a mark, so that the count does not depend on the cluster's own records.
+        marks = lab.base / "marks"
+        lean = ["--no-bundle", "--no-capture", "--no-outputs", "--interruptible", "--array", f"1-{jobs}", "--wait"]
+        lab.run("n0", "submit", *lean, "--", "sh", "-c", f"echo $FNODE_ARRAY_INDEX >> {marks}", timeout=3600)
+        seconds = time.monotonic() - began
+        ran = marks.read_text().split()
+        memory = [_memory_mb(lab.daemons[node].pid) for node in lab.nodes]
+    finally:
+        lab.close()
+    lost, what = jobs - len(set(ran)), f"{nodes} nodes, {nodes // 3} behind firewalls"
+    bench.report.add(f"{what}: jobs lost of {jobs:,}", lost, "", "0", lost == 0, f"{len(ran) - len(set(ran))} ran twice")
+    bench.report.add(f"{what}: jobs a second", f"{jobs / seconds:.0f}", "/s")
+    bench.report.add(f"{what}: memory of a daemon", f"{statistics.median(memory):.0f}", "MB", note=f"at most {max(memory):.0f} MB")
+
+
+def _start(lab: NamespaceLab, count: int) -> None:
+    for number in range(count):
+        node, is_outside = f"n{number}", number % 3 == 2
+        lab.plug(node, firewall=is_outside)
+        lab.start(node, "--cpus", "1", "--gpus", "0", *(["--temporary", "--dial-only"] if is_outside else []))
+    for node in lab.nodes:
+        until(f"{node} sees all nodes", 600, lambda node=node: len(lab.alive(node)) == count)
+
+
+def _memory_mb(process: int) -> float:
+    """The proportional size, because all nodes share the pages of the program."""
+    sizes = pathlib.Path(f"/proc/{process}/smaps_rollup").read_text()
+    return int(re.findall(r"^Pss:\s+(\d+)", sizes, re.MULTILINE)[0]) * 1024 / 1e6
