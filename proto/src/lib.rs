@@ -20,6 +20,7 @@ mod scheduling;
 pub mod service;
 mod storage;
 pub mod sweep;
+pub mod temporary;
 #[cfg(test)]
 mod test_support;
 pub mod text;

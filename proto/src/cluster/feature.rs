@@ -72,6 +72,8 @@ features! {
     Sessions: "sessions", "fnode shell",
     /// It also understands [`crate::round_message::RoundMessage`].
     SeveralNodes: "several-nodes", "--nodes, --processes and --engine",
+    /// It knows the rules of [`crate::temporary`].
+    Temporary: "temporary-nodes", "--outside, --interruptible and --pool",
 }
 
 impl Feature {
@@ -171,11 +173,12 @@ impl View {
     }
 }
 
-/// The labels that users see: all but those of features, tools and GPUs.
+/// The labels that users see: all but those of features, tools, GPUs and temporary nodes.
 #[must_use]
 pub fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let own = labels.iter().filter(|(key, _)| Feature::purpose_of(key).is_none() && !crate::gpus::is_gpu_key(key));
-    own.filter(|(key, _)| *key != CONDA_LABEL).map(|(key, value)| (key.clone(), value.clone())).collect()
+    let own = own.filter(|(key, _)| *key != CONDA_LABEL && !crate::temporary::is_temporary_key(key));
+    own.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 #[cfg(test)]

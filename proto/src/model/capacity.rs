@@ -205,7 +205,9 @@ impl Capacity {
         if !requirement.python.is_empty() && !self.pythons.contains(&requirement.python) {
             lacks.push(UnmetRequirement::Python);
         }
-        for (key, value) in requirement.labels.iter().filter(|(key, _)| !crate::gpus::is_gpu_key(key)) {
+        lacks.extend(self.lacks_as_temporary(requirement));
+        let has_own_rule = |key: &str| crate::gpus::is_gpu_key(key) || key == crate::temporary::TIME_LABEL;
+        for (key, value) in requirement.labels.iter().filter(|(key, _)| !has_own_rule(key)) {
             if self.labels.get(key).is_none_or(|has| !value.is_empty() && has != value) {
                 lacks.push(UnmetRequirement::Label(key.clone()));
             }
@@ -232,7 +234,7 @@ impl Capacity {
     pub fn fits(&self, requirement: &Requirement, used: &Reservation) -> bool {
         let cpu = used.cpu_milli.saturating_add(requirement.cpu_milli) <= self.cpu_milli;
         let memory = used.memory.0.saturating_add(requirement.memory.0) <= self.memory.0;
-        let nowhere_special = requirement.labels.is_empty() && requirement.data.is_empty();
+        let nowhere_special = requirement.labels.is_empty() && requirement.data.is_empty() && !self.is_temporary();
         let simple = requirement.gpus == 0 && requirement.python.is_empty() && nowhere_special;
         cpu && memory && (simple || self.lacks(requirement, used).is_empty())
     }

@@ -129,6 +129,10 @@ impl GroupRecord {
             let spec = Arc::make_mut(&mut submitted.spec);
             spec.priority = priority.map_or(spec.priority, |(_, priority)| priority);
             spec.timeout_s = timeout_s.unwrap_or(spec.timeout_s);
+            if spec.requirement.outside_time().is_some() {
+                let time_s = Some(spec.timeout_s).filter(|&time_s| time_s > 0).unwrap_or(u32::MAX.into());
+                spec.requirement.allow_outside(Some(std::time::Duration::from_secs(time_s)));
+            }
         }
     }
 

@@ -262,6 +262,15 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
         UnmetRequirement::Label(key) if key == proto::feature::CONDA_LABEL => {
             "has neither micromamba nor conda for the environment file (install one, and restart the node)".to_owned()
         }
+        UnmetRequirement::Label(key) if key == proto::temporary::OUTSIDE_LABEL => {
+            "is temporary, and the job has neither --outside nor --interruptible".to_owned()
+        }
+        UnmetRequirement::Label(key) if key == proto::temporary::TIME_LABEL => {
+            "leaves before the timeout of the job, which is not --interruptible".to_owned()
+        }
+        UnmetRequirement::Label(key) if key == proto::temporary::POOL_LABEL => {
+            format!("is not in pool {}", required.pool().unwrap_or_default())
+        }
         UnmetRequirement::Label(key) if key == GPUS_LABEL => "cannot give GPUs to containers".to_owned(),
         UnmetRequirement::Label(key) if key == ARCHITECTURE_LABEL => {
             format!("cannot run images for {}", required.labels.get(key).map_or("", String::as_str))

@@ -12,11 +12,11 @@ from typing import Any, Callable, Dict, List, Tuple
 
 from .. import _config, _program
 
-_FLAGS = "no_entrypoint no_bundle no_env active_env no_capture no_outputs warm preemptible".split()
+_FLAGS = "no_entrypoint no_bundle no_env active_env no_capture no_outputs warm preemptible outside interruptible".split()
 _DURATIONS = ["timeout", "grace", "hang_timeout"]
 _REPEATED = "label node data dataset model env secret after".split()
 _SINGLE = """project name cpus memory gpus gpu_memory gpu_model gpu_vendor gpu_share python image packages environment
-    archive cache_store array retries on_lost priority checkpoint signal nodes processes engine sbatch""".split()
+    archive cache_store array retries on_lost priority checkpoint signal nodes processes engine sbatch pool""".split()
 # The options that describe a job.
 NAMES = (*_FLAGS, *_DURATIONS, *_REPEATED, *_SINGLE)
 # The options that say what the caller does after the submission.

@@ -92,3 +92,17 @@ impl NodeOptions {
         }
     }
 }
+
+/// The options that let a job or a trial run on temporary nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub(crate) struct OutsideOptions {
+    /// Allow temporary nodes, such as those of a pool, if their remaining time covers --timeout
+    #[arg(long, help_heading = "Outside the lab")]
+    pub(crate) outside: bool,
+    /// Allow all temporary nodes. If one leaves, the job saves and continues elsewhere without using a retry
+    #[arg(long, help_heading = "Outside the lab")]
+    pub(crate) interruptible: bool,
+    /// Run only on the nodes of this pool. Without --timeout, the job is interruptible
+    #[arg(long, value_name = "NAME", help_heading = "Outside the lab")]
+    pub(crate) pool: Option<String>,
+}

@@ -60,6 +60,8 @@ pub(crate) struct SubmitArgs {
     pub(crate) data: Vec<String>,
     #[command(flatten)]
     pub(crate) several: NodeOptions,
+    #[command(flatten)]
+    pub(crate) beyond: super::resources::OutsideOptions,
 
     /// Run in a container of this image, for example python:3.12. Without a command, the image's command runs
     #[arg(long, value_name = "IMAGE", value_parser = super::image_name, conflicts_with_all = ["python", "active_env"],

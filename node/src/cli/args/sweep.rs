@@ -206,6 +206,8 @@ pub(crate) struct TrialOptions {
     pub(crate) preemptible: bool,
     #[command(flatten)]
     pub(crate) several: super::resources::NodeOptions,
+    #[command(flatten)]
+    pub(crate) beyond: super::resources::OutsideOptions,
 }
 
 /// What a command does after it has started trials.

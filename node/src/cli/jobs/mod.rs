@@ -350,6 +350,8 @@ fn marks_text(job: &JobDetails) -> String {
         (job.kept, "kept"),
         (job.on_hold, "on hold"),
         (job.preemptible, "preemptible"),
+        (job.outside && !job.interruptible, "may run outside"),
+        (job.interruptible, "interruptible"),
         (job.stop_requested, "asked to stop"),
     ];
     marks.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect::<Vec<_>>().join(", ")

@@ -98,6 +98,7 @@ fn submission(args: &SweepStartArgs, file: TrialOptions, command: Vec<String>) -
         priority: args.priority,
         several: given.several.or(&file.several),
         preemptible: given.preemptible || file.preemptible,
+        beyond: given.beyond,
         ..SubmitArgs::default()
     }
 }

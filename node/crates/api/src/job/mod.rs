@@ -288,6 +288,15 @@ pub struct JobDetails {
     /// Whether the job gives way to other jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub preemptible: bool,
+    /// Whether the job may run on temporary nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outside: bool,
+    /// Whether it may also run on those that will leave before its timeout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interruptible: bool,
+    /// The only pool whose nodes may run the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
     /// Number of nodes on which the job runs at the same time. CPUs, memory and GPUs count for each of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_count: Option<super::submit::NodeCountInfo>,
@@ -380,6 +389,9 @@ impl From<&proto::GroupSpec> for JobDetails {
             on_lost: spec.on_lost.into(),
             priority: spec.priority,
             preemptible: requirement.is_preemptible(),
+            outside: requirement.allows_outside(),
+            interruptible: requirement.allows_outside() && requirement.outside_time().is_none(),
+            pool: requirement.pool().map(str::to_owned),
             node_count: spec.options.nodes.map(Into::into),
             processes: spec.options.processes,
             engine: spec.options.engine.map(Into::into),

@@ -6,6 +6,7 @@ mod fields;
 mod gpus;
 pub mod laptop;
 mod nodes;
+mod outside;
 mod rerun;
 mod saving;
 
@@ -143,6 +144,15 @@ pub struct SubmitRequest {
     /// Whether the job only uses what is idle, also beyond its quotas, and gives way to other jobs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub preemptible: bool,
+    /// Whether the job may run on temporary nodes whose remaining time covers its timeout.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outside: bool,
+    /// Whether the job may run on all temporary nodes. It continues elsewhere when its node leaves.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub interruptible: bool,
+    /// The only pool whose nodes may run the job. Without a timeout, the job is interruptible.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
     /// Number of nodes on which the job runs at the same time. CPUs, memory and GPUs count for each of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_count: Option<NodeCountInfo>,
@@ -315,6 +325,9 @@ impl Default for SubmitRequest {
             grace_s: None,
             signal: None,
             preemptible: false,
+            outside: false,
+            interruptible: false,
+            pool: None,
             node_count: None,
             processes: None,
             engine: None,
@@ -337,6 +350,7 @@ impl SubmitRequest {
         check_text("the job's name", &self.name)?;
         self.check_amounts()?;
         self.check_gpu_choice()?;
+        self.check_outside()?;
         self.options()?;
         for (key, value) in &self.labels {
             check_label(key, value)?;
@@ -492,6 +506,7 @@ impl SubmitRequest {
         };
         requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
         requirement.share_gpus(self.gpu_share());
+        self.allow_outside(&mut requirement);
         proto::feature::Feature::Preemption.require(&mut requirement, self.preemptible);
         proto::feature::Feature::Sessions.require(&mut requirement, crate::job::session::is_shell(&self.command));
         requirement

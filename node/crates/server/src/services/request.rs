@@ -50,8 +50,11 @@ pub(super) fn check_revision(request: &RevisionRequest) -> Result<(), ErrorBody>
         let message = "a replica cannot have an id, an array, dependencies, retries or a timeout of its job";
         return Err(ErrorBody::bad_input(message, "leave them out; a replica that ends is always replaced"));
     }
-    if job.preemptible || job.has_ranks() {
-        return Err(ErrorBody::bad_input("a replica cannot be preemptible or have ranks", "leave that out"));
+    if job.preemptible || job.has_ranks() || job.allows_outside() {
+        return Err(ErrorBody::bad_input(
+            "a replica cannot be preemptible, run outside or have ranks",
+            "leave that out",
+        ));
     }
     if !request.from_job.is_empty() && !job.bundle.is_empty() {
         return Err(ErrorBody::bad_input("both a job and a directory are given", "give only one of them"));

@@ -140,8 +140,11 @@ fn check(request: &StartWorkspaceRequest) -> Result<(), ErrorBody> {
     if request.save_every_s == Some(0) || request.idle_s == Some(1) {
         return Err(ErrorBody::bad_input("the time between saves or the idle time is too short", "use at least 2s"));
     }
-    if request.job.as_ref().is_some_and(|job| job.preemptible || job.has_ranks()) {
-        return Err(ErrorBody::bad_input("a workspace cannot be preemptible or have ranks", "leave that out"));
+    if request.job.as_ref().is_some_and(|job| job.preemptible || job.has_ranks() || job.allows_outside()) {
+        return Err(ErrorBody::bad_input(
+            "a workspace cannot be preemptible, run outside or have ranks",
+            "leave that out",
+        ));
     }
     let is_plain = |job: &SubmitRequest| job.command.is_empty() && job.array.is_empty() && job.after.is_empty();
     if !request.job.as_ref().is_none_or(is_plain) {

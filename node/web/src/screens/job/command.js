@@ -86,9 +86,11 @@ export function submitCommand(job) {
     retries: job.retries,
     'on-lost': job.on_lost === 'fail' && 'fail',
     priority: job.priority,
+    pool: job.pool,
     after: job.after.map(({ job, trigger }) => `${job}:${trigger}`),
   };
   const flag = ([name, values]) => [values].flat().flatMap((value) => (value ? [`--${name}`, String(value)] : []));
-  const switches = [job.preemptible && '--preemptible', !job.bundle && '--no-bundle'].filter(Boolean);
+  const outside = job.interruptible ? '--interruptible' : job.outside && '--outside';
+  const switches = [job.preemptible && '--preemptible', outside, !job.bundle && '--no-bundle'].filter(Boolean);
   return joinWords(['fnode', 'submit', ...Object.entries(options).flatMap(flag), ...switches, '--', ...job.command]);
 }
