@@ -39,6 +39,9 @@ struct Args {
     /// Like --contention, with many jobs on several nodes
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules", "upgrades", "contention"])]
     rounds: bool,
+    /// Add temporary hosts, which leave or are wiped
+    #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules", "upgrades", "contention", "rounds"])]
+    temporary: bool,
     /// Instead, print as JSON how well the GPUs of 16 nodes are used in a week, beside a strict queue
     #[arg(long)]
     week: bool,
@@ -118,6 +121,7 @@ fn main() -> ExitCode {
             None if args.upgrades => Plan::upgrades(seed),
             None if args.contention => Plan::contention(seed),
             None if args.rounds => Plan::rounds(seed),
+            None if args.temporary => Plan::temporary(seed),
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
@@ -242,6 +246,7 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
         (args.upgrades, " --upgrades"),
         (args.contention, " --contention"),
         (args.rounds, " --rounds"),
+        (args.temporary, " --temporary"),
     ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
     println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{kind}{faults}");

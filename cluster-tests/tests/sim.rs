@@ -27,6 +27,16 @@ fn seeds() -> Range<u64> {
 }
 
 #[test]
+fn no_accepted_job_and_no_outcome_is_lost_with_temporary_hosts() {
+    for seed in 0..seeds().end / 4 {
+        if let Err(failure) = run(&Plan::temporary(seed), 0) {
+            let command = format!("cargo run -p cluster-tests --bin sim -- --temporary --seed {seed}");
+            panic!("seed {seed} broke {}\nreproduce: {command}", failure.violation);
+        }
+    }
+}
+
+#[test]
 fn every_invariant_holds_while_hosts_are_upgraded() {
     let mut coverage = Coverage::default();
     for seed in 0..seeds().end / 5 {
@@ -239,6 +249,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I11" | "I12" => &["--services", "--seeds", SEEDS_TO_FIND],
         "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
         "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
+        "I18" => &["--temporary", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ if invariant == "I17" || name == "own-claim-order" => &["--rounds", "--seeds", SEEDS_TO_FIND],
         _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],

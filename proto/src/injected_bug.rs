@@ -71,10 +71,14 @@ pub enum InjectedBug {
     StartAlone = 29,
     /// I5: each worker serves the claims of jobs on several nodes in an order of its own.
     OwnClaimOrder = 30,
+    /// I18: counts the disk of a temporary node as a copy.
+    CountTemporary = 31,
+    /// I18: a temporary node writes the end of an attempt before a permanent node has its files.
+    EndBeforeHandover = 32,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 30] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 32] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -105,6 +109,8 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 30] = [
     (InjectedBug::FirstRankDecides, "first-rank-decides", "I17"),
     (InjectedBug::StartAlone, "start-alone", "I17"),
     (InjectedBug::OwnClaimOrder, "own-claim-order", "I5"),
+    (InjectedBug::CountTemporary, "count-temporary", "I18"),
+    (InjectedBug::EndBeforeHandover, "end-before-handover", "I18"),
 ];
 
 #[cfg(debug_assertions)]

@@ -18,25 +18,51 @@ use super::world::{SimEvent, World};
 /// A fault, or its end.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    DaemonStarts { host: usize },
+    DaemonStarts {
+        host: usize,
+    },
     DaemonDies,
     HostDies,
-    HostReturns { host: usize },
+    HostReturns {
+        host: usize,
+    },
     StreamBreaks,
     Partition,
     Heal,
     Forgery,
     OwnerActs,
     OwnersResume,
-    RemoveGone { host: usize },
+    RemoveGone {
+        host: usize,
+    },
     HostLost,
     DiskFills,
-    DiskHasRoom { host: usize },
-    HoldersGoAway { hosts: Vec<usize> },
-    DaemonDiesInLoop { host: usize, deaths_left: u32 },
+    DiskHasRoom {
+        host: usize,
+    },
+    HoldersGoAway {
+        hosts: Vec<usize>,
+    },
+    DaemonDiesInLoop {
+        host: usize,
+        deaths_left: u32,
+    },
     AnyClockJumps,
-    ClockJumps { host: usize, by_ms: i64 },
-    Upgrade { host: usize },
+    ClockJumps {
+        host: usize,
+        by_ms: i64,
+    },
+    Upgrade {
+        host: usize,
+    },
+    /// A temporary host is told to leave.
+    TemporaryLeaves,
+    /// All temporary hosts disappear with their disks.
+    TemporariesVanish,
+    /// A temporary host that has left disappears.
+    Wipe {
+        host: usize,
+    },
 }
 
 impl World {
@@ -69,6 +95,9 @@ impl World {
         if self.plan.upgrades {
             self.plan_upgrades();
         }
+        if self.plan.permanent.is_some() {
+            self.plan_departures();
+        }
         if self.plan.crash_loop {
             let host = self.rng.random_range(0..self.hosts.len());
             let at = self.rng.random_range(0..self.plan.phase_one_us / 2);
@@ -86,6 +115,9 @@ impl World {
                 return self.start_daemon(host);
             }
             Fault::Upgrade { host } => return self.upgrade(host),
+            Fault::TemporaryLeaves => return self.any_temporary_leaves(),
+            Fault::TemporariesVanish => return self.wipe_temporaries(),
+            Fault::Wipe { host } => return self.wipe(host),
             Fault::OwnersResume => return self.resume_all_nodes(),
             Fault::DiskHasRoom { host } => return self.set_disk_full(host, false),
             Fault::ClockJumps { host, by_ms } => self.jump_clock(host, by_ms),
@@ -201,7 +233,7 @@ impl World {
         self.after(after, SimEvent::Fault(Fault::RemoveGone { host }));
     }
 
-    fn forget_disk(&mut self, host: usize) {
+    pub(crate) fn forget_disk(&mut self, host: usize) {
         self.hosts[host].lost_disk = true;
         self.hosts[host].disk = Disk::new(!self.plan.churn);
         self.checks.accepted.on_disk_lost(host);

@@ -123,6 +123,7 @@ impl Host {
             disk_full: false,
         }
         .with_release(index, plan)
+        .with_kind(index, plan)
     }
 
     /// Starts a daemon with the data on the disk.

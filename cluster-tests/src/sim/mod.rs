@@ -30,6 +30,7 @@ mod shell;
 mod snapshots;
 mod successors;
 mod sweeps;
+mod temporary;
 mod trace;
 mod upgrades;
 pub mod week;

@@ -93,6 +93,8 @@ pub struct Plan {
     pub rounds: bool,
     /// Whether jobs run exactly as long as their commands say.
     pub week: bool,
+    /// Number of permanent hosts, if the others are temporary.
+    pub permanent: Option<usize>,
 }
 
 /// Number of crashes of a daemon in a crash loop.
@@ -167,6 +169,7 @@ impl Plan {
             contention: false,
             rounds: false,
             week: false,
+            permanent: None,
         }
     }
 

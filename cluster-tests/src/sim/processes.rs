@@ -161,7 +161,7 @@ impl World {
             usage: Usage::default(),
             started_unix_ms,
             ended_unix_ms,
-            outputs: None,
+            outputs: self.outputs_of(host, attempt),
             log: None,
             runtime_info: None,
         });

@@ -10,7 +10,7 @@ use proto::{ContentId, JobState, NodeId, codec};
 use rand::RngExt as _;
 
 use super::invariants::i14_features;
-use super::invariants::{Violation, limits};
+use super::invariants::{Violation, i18_temporary, limits};
 use super::runner::Phase;
 use super::trace::brief_message;
 use super::world::{SimEvent, SimMessage, World};
@@ -60,6 +60,8 @@ impl World {
                 let length_us = self.copy_us(bundles_of(&artifacts));
                 self.after(length_us, SimEvent::Copied { host, life, artifacts, providers, skip_if_replicated });
             }
+            Effect::Take { from, files } => self.take(host, from, files),
+            Effect::Exit { has_handed_over, .. } => self.on_exit(host, has_handed_over),
             Effect::Review { .. } => {
                 self.coverage.count("ended jobs reviewed");
                 let input = Box::new(Input::Reviewed(Vec::new()));
@@ -92,6 +94,7 @@ impl World {
         let holders: Vec<usize> = held_by.iter().map(|node| self.index[node]).collect();
         self.trace(|| format!("{host} -> accepts {group}, which is stored on {holders:?}"));
         self.coverage.count(if holders.len() > 1 { "accepted, held by two" } else { "accepted, held by one" });
+        i18_temporary::on_accepted(group, &holders, &self.hosts)?;
         let submission = self.submissions.get_mut(&group).expect("only submissions are accepted");
         submission.held_by = Some(holders.clone());
         submission.accepted_us = Some(self.now_us);
@@ -107,7 +110,7 @@ impl World {
             self.trace(|| format!("{host} -> {news:?}"));
         }
         match news {
-            News::NodeUp(_) => {}
+            News::NodeUp(_) | News::Leaving(_) => {}
             News::NodeDown(_) => self.coverage.count("node down"),
             News::TookOver(_) => self.coverage.count("take-over"),
             News::Quarantined(node) => {
@@ -131,6 +134,7 @@ impl World {
                 if let Some(submission) = self.submissions.get(&group) {
                     self.checks.faults.on_decided(group, &jobs, submission, &self.hosts)?;
                 }
+                i18_temporary::on_decided(host, group, &jobs, &self.hosts)?;
                 self.checks.rounds.on_decided(&jobs)?;
                 self.checks.sweeps.on_decided(group, &jobs, &self.hosts[host])?;
                 return self.checks.outcome.on_decided(host, &self.hosts, group, &jobs, self.now_us, calm_for_us);

@@ -115,6 +115,7 @@ impl World {
         if self.plan.contention {
             super::contention::add_options(&mut spec, &mut self.rng);
         }
+        self.maybe_allow_outside(&mut spec);
         if self.plan.rounds {
             // With a timeout, a job can fill room that is kept.
             spec.timeout_s = if self.rng.random_bool(0.5) { Behaviour::of(&spec).length_ms / 500 + 1 } else { 0 };

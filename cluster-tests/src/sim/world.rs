@@ -68,6 +68,7 @@ pub(crate) enum SimEvent {
     Synced { host: usize, life: u64 },
     Fetched { host: usize, life: u64, position: Position, bundle: BundleRef, from: usize },
     Copied { host: usize, life: u64, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool },
+    Taken { host: usize, life: u64, from: NodeId, files: proto::temporary::Files },
     Checkpoint { host: usize, life: u64, attempt: AttemptId, saved_unix_ms: u64 },
     Snapshot { host: usize, life: u64, order: SnapshotOrder },
     Starts { host: usize, attempt: AttemptId, serial: u64 },
@@ -280,6 +281,7 @@ impl World {
             SimEvent::Checkpoint { host, life, attempt, saved_unix_ms } => {
                 self.on_checkpoint(host, life, attempt, saved_unix_ms)
             }
+            SimEvent::Taken { host, life, from, files } => self.on_taken(host, life, from, files),
             SimEvent::Snapshot { host, life, order } => self.on_snapshot_order(host, life, order),
             SimEvent::Starts { host, attempt, serial } => self.on_starts(host, attempt, serial),
             SimEvent::Ends { host, attempt, serial, ending } => self.on_ends(host, attempt, serial, ending),
@@ -346,6 +348,9 @@ impl World {
         }
         if self.meter.is_some() {
             return Ok(());
+        }
+        if self.plan.permanent.is_some() {
+            super::invariants::i18_temporary::check_held(host, &self.hosts)?;
         }
         self.checks.after_step(host, &self.hosts, self.now_us)
     }

@@ -48,6 +48,7 @@ use exit::Exit;
 use output::{Printer, say, write_out};
 use settings::{SOCKET_VARIABLE, Setting, SettingOrigin, Settings, Variables, home};
 
+use api::ShutdownRequest;
 use exec::inventory::gpu::{ProbeArgs, probe_main};
 use proto::version::AssetKind;
 use server::SHARED_SOCKET;
@@ -108,6 +109,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
     }
     let home = home(cli.common.home.as_deref(), &variables)?;
     match cli.command {
+        Command::Start(args) if args.temporary.is_on => cluster::temporary::start(home, *args, &variables, output),
         Command::Start(args) => cluster::start::start(Settings::for_start(home, &args, &variables)?, &args, output),
         Command::Config(args) => {
             let ConfigCommand::Show = args.command;
@@ -128,8 +130,10 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         // This only connects to the daemon of the data directory. If that one has already stopped, the command must
         // not stop the node that serves the whole machine.
         Command::Shutdown(args) => {
-            small_runtime()?.block_on(cluster::shutdown(Client::new(&home.value), &args, output))
+            let request = ShutdownRequest { stop_jobs: args.jobs, leave_within_s: None };
+            small_runtime()?.block_on(cluster::shutdown(Client::new(&home.value), &request, output))
         }
+        Command::Leave(args) => small_runtime()?.block_on(cluster::temporary::leave(&home, &args, output)),
         command => small_runtime()?.block_on(ask(command, client(&home, &variables), output)),
     }
 }
@@ -221,6 +225,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         | Command::Doctor
         | Command::Restore(_)
         | Command::Sdk(_)
+        | Command::Leave(_)
         | Command::Shutdown(_) => Ok(Exit::Done),
     }
 }

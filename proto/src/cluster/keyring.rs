@@ -103,6 +103,11 @@ impl Keyring {
         true
     }
 
+    /// Forgets members that will not return. Returns whether there were any. This needs no new secret.
+    pub fn forget_members(&mut self, is_gone: impl Fn(NodeId) -> bool) -> bool {
+        self.latest.members.extract_if(.., |&node| is_gone(node)).count() > 0
+    }
+
     /// Changes the secret. `removed` contains all removed members, which do not receive the new one.
     pub fn change(&mut self, key: [u8; 32], removed: &BTreeSet<NodeId>) {
         let secret = Secret { number: self.latest.secret.number.saturating_add(1), key };

@@ -35,6 +35,8 @@ pub struct View {
     pub removed: BTreeSet<NodeId>,
     /// Their names.
     pub removed_names: BTreeSet<String>,
+    /// Temporary nodes that have left.
+    pub retired: BTreeSet<NodeId>,
     /// All groups with unfinished jobs.
     pub groups: BTreeMap<GroupId, LiveGroup>,
     /// For each log that this node has written, also before restarts, the last entry that another node has on disk.
@@ -108,6 +110,7 @@ impl View {
             nodes,
             removed: BTreeSet::new(),
             removed_names: BTreeSet::new(),
+            retired: BTreeSet::new(),
             groups: BTreeMap::new(),
             held,
             policy,
@@ -143,11 +146,13 @@ impl View {
         self.nodes.iter().filter(is_up).map(|(&node, _)| node)
     }
 
-    /// Whether `node` is available and has the features that `group` needs. Every node can end a stopped group.
+    /// Whether `node` is available and permanent, and has the features that `group` needs. Every node can end a stopped group.
     pub(crate) fn can_coordinate(&self, node: NodeId, group: GroupId) -> bool {
         let is_stopped = || self.groups.get(&group).is_some_and(|live| live.record.stop.is_some());
         let has_features = || self.spec(group).is_none_or(|spec| self.missing_feature(node, spec).is_none());
-        self.is_up(node) && ((has_features() && !self.ignores_edits(node, group)) || is_stopped())
+        self.is_up(node)
+            && !self.is_temporary(node)
+            && ((has_features() && !self.ignores_edits(node, group)) || is_stopped())
     }
 
     /// The next coordinator of `group` if the current one is lost: the node with the highest rank that can coordinate it.
@@ -187,6 +192,11 @@ impl View {
                     self.removed.insert(*node);
                     self.removed_names.extend(record.joined.map(|(_, name, _)| name));
                 } else {
+                    if record.is_retired() {
+                        self.retired.insert(*node)
+                    } else {
+                        self.retired.remove(node)
+                    };
                     let view = self.nodes.entry(*node).or_default();
                     view.record = record;
                     view.merge_labels();
@@ -291,7 +301,7 @@ impl View {
         wanted
     }
 
-    /// Whether `node` can store copies of files. It must be available, and its last advert must not show a full disk.
+    /// Whether `node` can store copies of files. It must be available and permanent, and its last advert must not show a full disk.
     #[must_use]
     pub fn has_room(&self, node: NodeId) -> bool {
         self.nodes.get(&node).map_or(node == self.me, |seen| self.has_room_as_seen(node, seen))
@@ -304,7 +314,7 @@ impl View {
 
     fn has_room_as_seen(&self, node: NodeId, seen: &NodeView) -> bool {
         let is_up = node == self.me || seen.presence() == Presence::Up;
-        is_up && !(seen.advert.is_some() && seen.capacity.is_disk_full())
+        is_up && !self.is_temporary(node) && !(seen.advert.is_some() && seen.capacity.is_disk_full())
     }
 
     /// The requirements that `node` does not meet when `used` is reserved. This includes reasons that concern the node

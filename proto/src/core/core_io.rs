@@ -15,6 +15,7 @@ use crate::record::{GroupRecord, JobRecord, Record, RecordKey};
 use crate::snapshot::{SnapshotInput, SnapshotOrder};
 use crate::sweep::Definition;
 use crate::sweep::history::SweepHistory;
+use crate::temporary::{Departure, Files, TemporaryInput};
 use crate::time::Timestamp;
 
 /// Identifies a request of a local user until the core sends its [`Reply`]. Unique within one run of the daemon.
@@ -161,6 +162,8 @@ pub enum Input {
     Addrs(Vec<String>),
     /// The list of complete bundles on this node changed. Each is given by the first bytes of its manifest's hash.
     Bundles(Vec<[u8; 8]>),
+    /// Something about a temporary node.
+    Temporary(TemporaryInput),
     /// The daemon is shutting down. The core informs the other nodes.
     Leave,
 }
@@ -232,6 +235,14 @@ pub enum Effect {
         providers: Vec<NodeId>,
         /// If true, no copy is needed when two of `providers` already have all files.
         skip_if_replicated: bool,
+    },
+    /// Copy files of a temporary node to this node's disk at full speed, then report [`TemporaryInput::Taken`].
+    Take { from: NodeId, files: Files },
+    /// This temporary node has left. Shut down, together with the runner.
+    Exit {
+        why: Departure,
+        /// False if some of its work may be only on its own disk.
+        has_handed_over: bool,
     },
     /// Find the files of the jobs that ended most recently, then report [`Input::Reviewed`]. The number of jobs is
     /// limited.
@@ -322,6 +333,8 @@ pub enum News {
     NodeUp(NodeId),
     /// A node was declared dead.
     NodeDown(NodeId),
+    /// This temporary node begins to leave.
+    Leaving(Departure),
     /// This node now coordinates a group.
     TookOver(GroupId),
     /// A node has written two different entries at the same position of its log. Its disk was cloned or its key was

@@ -177,7 +177,7 @@ impl Core {
                 }
                 _ => {
                     // The removed member may have coordinated groups or run jobs.
-                    self.members_changed |= matches!(&record, Record::Node(node) if node.removed);
+                    self.members_changed |= matches!(&record, Record::Node(node) if node.removed || node.is_retired());
                     self.view.on_record(&key, record);
                     if key == RecordKey::Node(self.view.me) {
                         self.worker.set_labels(self.view.own_labels());
@@ -257,6 +257,7 @@ impl Core {
             effects.push(Effect::News(News::Decided(group, jobs.clone())));
             out.events.extend(Event::outcomes(group, epoch, jobs));
         }
+        self.hand_over(now, out);
         for event in out.events.drain(..) {
             if let Some(Dropped { kind, bytes }) = self.outbox.push(event) {
                 effects.push(Effect::News(News::EventDropped { kind, bytes }));

@@ -49,6 +49,13 @@ impl Core {
         self.coordinator.on_connected(now, node, &self.view, out);
     }
 
+    pub(super) fn on_disconnected(&mut self, node: NodeId) {
+        if let Some(seen) = self.view.nodes.get_mut(&node) {
+            seen.connected = false;
+            self.members_changed |= seen.spoke_after_death_at.take().is_some() || self.view.retired.contains(&node);
+        }
+    }
+
     pub(super) fn on_advert(&mut self, from: NodeId, advert: Advert) {
         let features = |core: &Self| core.view.nodes.get(&from).map_or(0, |seen| seen.features());
         let (before, is_announcing) =

@@ -5,9 +5,11 @@ use crate::core_io::{Effect, Now};
 use crate::entry::Position;
 use crate::event::Frame;
 use crate::id::{JobId, NodeId};
+use crate::log::VersionVector;
 use crate::message::{Message, Offer};
 use crate::outbox::Out;
 use crate::round_message::RoundMessage;
+use crate::temporary::TemporaryMessage;
 
 impl Core {
     pub(super) fn on_message(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out) {
@@ -32,17 +34,17 @@ impl Core {
                 }
             }
             Message::Vector(theirs) => {
-                let theirs_of_own: Vec<Position> = theirs.of(self.view.me).collect();
-                self.on_held(from, &theirs_of_own);
+                self.on_vector_of(from, &theirs);
                 self.replication.on_vector(now, from, &theirs, &self.snapshotting, out);
             }
             Message::VectorPart { first, last, vector } => {
-                self.on_held(from, &vector.of(self.view.me).collect::<Vec<_>>());
+                self.on_vector_of(from, &vector);
                 self.replication.on_vector_part(now, from, (first, last, &vector), &self.snapshotting, out);
             }
             Message::VectorDigests(digests) => self.replication.on_vector_digests(from, &digests, out),
             Message::Want(ranges) => self.replication.on_want(from, ranges, &self.snapshotting, out),
             Message::Held(positions) => self.on_held(from, &positions),
+            Message::Hold { .. } if self.view.is_temporary(self.view.me) => {}
             Message::Hold { position, bundle } => self.replication.on_store_request(now, from, position, bundle, out),
             Message::HoldDone { position, bundle } => {
                 self.replication.on_hold_done(from, position, bundle, &self.view, out);
@@ -85,8 +87,18 @@ impl Core {
         self.replication.durable().of(self.view.me).collect()
     }
 
+    /// Another node has sent its version vector or a part of it. That may come before its advert.
+    pub(super) fn on_vector_of(&mut self, from: NodeId, vector: &VersionVector) {
+        if !vector.of(from).any(|head| head.log.is_temporary()) {
+            self.on_held(from, &vector.of(self.view.me).collect::<Vec<_>>());
+        }
+    }
+
     /// Another node reported how much of some logs it has on disk.
     fn on_held(&mut self, from: NodeId, heads: &[Position]) {
+        if self.view.is_temporary(from) {
+            return;
+        }
         let own = self.log.own();
         self.view.on_held(heads.iter().copied());
         if let Some(seen) = self.view.nodes.get_mut(&from) {
@@ -116,7 +128,9 @@ impl Core {
                 self.coordinator.on_pull(now, from, group, (1, Some(seconds)), &self.view, out);
             }
             Some(message) => self.worker.on_round_message(now, from, message, &self.view, out),
-            None => {}
+            None => {
+                TemporaryMessage::of(frame).into_iter().for_each(|it| self.on_temporary_message(now, from, it, out))
+            }
         }
     }
 }

@@ -53,6 +53,7 @@ pub mod core_io;
 mod core_log;
 mod core_members;
 mod core_messages;
+mod core_temporary;
 
 /// Interval between ticks while jobs or requests are in progress.
 const TICK_BUSY: Duration = Duration::from_millis(25);
@@ -111,6 +112,7 @@ pub struct Core {
     coordinator: Coordinator,
     output_replication: OutputReplication,
     checkpoints: Checkpoints,
+    temporary: core_temporary::Temporary,
     view: View,
     rng: StdRng,
     advert: OwnAdvert,
@@ -176,6 +178,7 @@ impl Core {
             coordinator: Coordinator::default(),
             output_replication: OutputReplication::default(),
             checkpoints: Checkpoints::default(),
+            temporary: core_temporary::Temporary::default(),
             view,
             rng: StdRng::seed_from_u64(boot.seed ^ 0x5eed),
             advert: OwnAdvert::new(boot.incarnation, boot.name.clone(), boot.software.clone(), boot.addrs),
@@ -195,6 +198,7 @@ impl Core {
             requested_wake: None,
         };
         core.worker.set_labels(core.view.own_labels());
+        core.view.forget_retired();
         core.worker.set_last_alive(boot.hlc.unix_ms);
         core.join(boot.name, boot.software);
         core.reclaim();
@@ -293,8 +297,15 @@ impl Core {
     }
 
     /// Processes one input at the time `now`. Returns the effects that the daemon must execute, in this order.
-    pub fn step(&mut self, now: Now, input: Input) -> Vec<Effect> {
+    pub fn step(&mut self, now: Now, mut input: Input) -> Vec<Effect> {
         self.started_at.get_or_insert(now.at);
+        match &mut input {
+            Input::Write { event, .. } | Input::Tracked(event) if self.is_temporary() => {
+                self.temporary.handover.note(event)
+            }
+            Input::Ended { finished, .. } => self.note_interruption(finished),
+            _ => {}
+        }
         let mut out = Out::default();
         self.on_input(now, input, &mut out);
         let ticked = self.members_changed || self.tick_at <= now.at;
@@ -344,12 +355,7 @@ impl Core {
                 self.on_entries(now, from, entries, fresh, more, out);
             }
             Input::Connected(node) => self.on_connected(now, node, out),
-            Input::Disconnected(node) => {
-                if let Some(seen) = self.view.nodes.get_mut(&node) {
-                    seen.connected = false;
-                    self.members_changed |= seen.spoke_after_death_at.take().is_some();
-                }
-            }
+            Input::Disconnected(node) => self.on_disconnected(node),
             Input::Refused(node) => self.on_refused(now, node),
             Input::Submit { request, group, mut spec, inline } => {
                 self.view.require_features(&mut spec);
@@ -360,6 +366,7 @@ impl Core {
             }
             Input::Write { request, event } => self.outbox.push_request(event, PendingRequest::Write(request), out),
             Input::Tracked(event) => self.outbox.push_unless_overloaded(event),
+            Input::Temporary(input) => self.on_temporary(now, input, out),
             Input::Stored { ticket, changed } => self.on_stored(now, ticket, changed, out),
             Input::Fetched { position, bundle, complete } => {
                 self.replication.on_fetched(position, bundle, complete, out);
@@ -414,6 +421,7 @@ impl Core {
         let news = self.membership.on_tick(now.at);
         self.on_membership(now, news, out);
         self.refresh_liveness(now);
+        self.tend_temporary(now, out);
         self.replication.on_tick(now, &self.view, &mut self.rng, out);
         self.snapshotting.on_tick(now, self.replication.durable(), &self.view, out);
         self.worker.on_tick(now, &self.view, out);

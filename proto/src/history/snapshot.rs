@@ -29,7 +29,7 @@ pub const FORMAT: [u16; 3] = [LAYOUT, Record::KIND, FOLDED_KINDS];
 pub const FOLDED_KINDS: u16 = 25;
 /// The first element of [`FORMAT`]. Version 2 added [`SnapshotPart::RuntimeInfo`] and the line times of large logs.
 const LAYOUT: u16 = 2;
-/// Number of members that must sign a snapshot. In a cluster with one member, its signature is enough.
+/// Number of members that must sign a snapshot. In a cluster with one permanent member, its signature is enough.
 pub const SIGNERS: usize = 2;
 /// Maximum size of a snapshot's name in bytes. A larger one is signed and sent without its version vector, so that it
 /// fits into a message together with the signatures. A vector exceeds this size after about 25,000 starts of daemons.
@@ -405,8 +405,13 @@ impl SignedSnapshot {
         if name.brief() != self.name.brief() {
             return Err(SnapshotError::NotAsNamed);
         }
-        let members = self.signatures.keys().filter(|node| head.members.contains(node)).count();
-        if members >= SIGNERS || (members == 1 && head.members.len() == 1) {
+        let temporary = head.logs.keys().filter(|log| log.is_temporary()).map(|log| log.author).collect();
+        let permanent = &head.members - &temporary;
+        let members = self.signatures.keys().filter(|node| permanent.contains(node)).count();
+        // A node that erases names only itself, also if it is temporary.
+        let is_alone =
+            |nodes: &BTreeSet<NodeId>| nodes.len() == 1 && nodes.iter().all(|node| self.signatures.contains_key(node));
+        if members >= SIGNERS || is_alone(&permanent) || is_alone(&head.members) {
             return Ok(Self { name, signatures: self.signatures.clone() });
         }
         Err(SnapshotError::Unsigned)

@@ -39,7 +39,7 @@ impl VersionVector {
         parts.map(|(part, _)| logs_of(part, count).into_inner()).collect()
     }
 
-    fn digests_of(&self, count: usize) -> Vec<PartDigest> {
+    pub(crate) fn digests_of(&self, count: usize) -> Vec<PartDigest> {
         let digest = |part| {
             let (first, last) = logs_of(part, count).into_inner();
             let digest = self.within(first, last).digest();

@@ -65,8 +65,9 @@ impl RunState {
 /// The available nodes in the order in which they act for a schedule. Those with a full disk come last.
 #[must_use]
 pub fn firing_order(schedule: GroupId, nodes: Nodes<'_>) -> Vec<NodeId> {
-    let able =
-        nodes.all.iter().filter(|&(&node, seen)| nodes.presence(node) == Presence::Up && seen.has(Feature::Schedules));
+    let able = nodes.all.iter().filter(|&(&node, seen)| {
+        nodes.presence(node) == Presence::Up && seen.has(Feature::Schedules) && !seen.is_temporary()
+    });
     let mut able: Vec<_> = able.collect();
     able.sort_by_cached_key(|&(&node, seen)| {
         (seen.advert.is_some() && seen.capacity.is_disk_full(), Reverse(rank(schedule, node)))

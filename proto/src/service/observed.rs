@@ -125,8 +125,9 @@ impl Nodes<'_> {
     #[must_use]
     pub fn controller(&self, name: &str) -> NodeId {
         let key = GroupId(ContentId::of(name.as_bytes()).0.first_chunk().copied().unwrap_or_default());
-        let able =
-            self.all.iter().filter(|&(&node, seen)| self.presence(node) == Presence::Up && seen.has(Feature::Services));
+        let able = self.all.iter().filter(|&(&node, seen)| {
+            self.presence(node) == Presence::Up && seen.has(Feature::Services) && !seen.is_temporary()
+        });
         able.map(|(&node, _)| node).max_by_key(|&node| rank(key, node)).unwrap_or(self.me)
     }
 

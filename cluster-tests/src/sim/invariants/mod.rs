@@ -9,6 +9,7 @@ pub(crate) mod i14_features;
 pub(crate) mod i15_holds;
 pub(crate) mod i16_preemption;
 mod i17_rounds;
+pub(crate) mod i18_temporary;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -32,7 +33,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I17`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I18`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,

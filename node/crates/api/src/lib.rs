@@ -46,7 +46,7 @@ use utoipa::ToSchema;
 #[serde(remote = "Self")]
 pub struct Done {
     /// Name of the operation: `stop`, `delete`, `mark`, `drain`, `undrain`, `label`, `remove`, `pause`, `resume`,
-    /// `limit`, `shutdown`, `describe`, `note`, `purge`, `set`, `forget`, `export`, `hold`, `release`, `edit`.
+    /// `limit`, `shutdown`, `leave`, `describe`, `note`, `purge`, `set`, `forget`, `export`, `hold`, `release`, `edit`.
     pub action: String,
     /// Id of the job that was changed. Empty if none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -100,6 +100,9 @@ pub struct ShutdownRequest {
     /// Whether to stop the jobs on this node. By default, they continue.
     #[serde(default)]
     pub stop_jobs: bool,
+    /// For a temporary node: hand over and leave, within this number of seconds. 0: as long as it takes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leave_within_s: Option<u64>,
 }
 
 /// Names of secrets. The API never returns their values.

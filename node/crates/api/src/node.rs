@@ -122,6 +122,18 @@ pub struct NodeStatus {
     pub facts: BTreeMap<String, String>,
     /// Whether the node has stored the complete log of the answering node.
     pub holds_log: bool,
+    /// Absent for a permanent node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub temporary: Option<TemporaryInfo>,
+}
+
+/// A node that will leave, and whose disk never counts as a copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TemporaryInfo {
+    /// When it ends, in milliseconds since 1970.
+    pub until_unix_ms: Option<u64>,
+    /// The pool that has started it.
+    pub pool: Option<String>,
 }
 
 /// A GPU.

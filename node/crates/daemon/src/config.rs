@@ -66,6 +66,8 @@ pub struct Config {
     pub cache_trust: CacheTrust,
     /// If set, the owner of this machine comes first.
     pub when_idle: Option<crate::desktop::WhenIdle>,
+    /// If set, the node will leave, and its disk never counts as a copy.
+    pub temporary: Option<crate::temporary::TemporaryConfig>,
     /// Which container engines may be used.
     pub containers: ContainerConfig,
     /// Path of this program, which is also used to start the runner.
@@ -102,6 +104,7 @@ impl Config {
             job_users: JobUsers::Node,
             cache_trust: CacheTrust::default(),
             when_idle: None,
+            temporary: None,
             containers: ContainerConfig::default(),
             exe,
             respawn_args: Vec::new(),

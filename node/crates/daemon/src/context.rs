@@ -21,6 +21,9 @@ pub const CLUSTER_LOG_TARGET: &str = "fnode::cluster";
 pub(crate) struct Context {
     pub(crate) home: Home,
     pub(crate) me: NodeId,
+    pub(crate) is_temporary: bool,
+    /// Why this temporary node has left, and whether it has handed over everything.
+    pub(crate) departure: std::sync::OnceLock<(proto::temporary::Departure, bool)>,
     pub(crate) name: String,
     /// The ID and the name of the cluster.
     pub(crate) cluster: (ClusterId, String),

@@ -48,6 +48,7 @@ pub(crate) enum LoopCommand {
         job: JobId,
         reply: oneshot::Sender<Option<Explanation>>,
     },
+    IsTemporary(NodeId, oneshot::Sender<bool>),
     Unfinished(oneshot::Sender<Unfinished>),
     Ledger(oneshot::Sender<proto::people::Ledger>),
     Pause(bool, oneshot::Sender<()>),
@@ -63,6 +64,7 @@ pub(crate) enum LoopCommand {
         keep_jobs: bool,
         reply: oneshot::Sender<Result<(), RequestError>>,
     },
+    Leave(proto::temporary::Departure, Option<Duration>, oneshot::Sender<()>),
     Shutdown {
         jobs: bool,
         reply: oneshot::Sender<()>,
@@ -87,7 +89,7 @@ pub struct ViewSnapshot {
     pub own: VersionVector,
     /// Entries that this node wrote and that are also on the disk of another node.
     pub held: VersionVector,
-    /// Whether no other node is up.
+    /// Whether no other permanent node is up.
     pub is_alone: bool,
     /// Nodes that the log contains but that are not members. They joined with a secret that had already been replaced.
     pub outsiders: BTreeSet<NodeId>,
@@ -120,6 +122,10 @@ impl EventLoop {
 
     pub(crate) async fn view(&self) -> Result<ViewSnapshot, NodeError> {
         self.ask(LoopCommand::View).await
+    }
+
+    pub(crate) async fn is_temporary(&self, node: NodeId) -> Result<bool, NodeError> {
+        self.ask(|reply| LoopCommand::IsTemporary(node, reply)).await
     }
 
     /// The connected nodes, from which blobs can be fetched.

@@ -8,6 +8,7 @@ use proto::event::{Event, Mark};
 use proto::explain::Explanation;
 use proto::people::Policy;
 use proto::record::{GroupRecord, JobRecord, NodeRecord};
+use proto::temporary::Departure;
 use proto::{ClusterId, ContentId, DocumentKey, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
 use tokio::sync::broadcast;
 
@@ -205,6 +206,26 @@ impl NodeHandle {
     /// [`NodeError`].
     pub async fn shutdown(&self, jobs: bool) -> Result<(), NodeError> {
         self.context.event_loop.ask(|reply| LoopCommand::Shutdown { jobs, reply }).await
+    }
+
+    /// Whether the disk of this node will vanish.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        self.context.is_temporary
+    }
+
+    /// Lets this temporary node begin to hand over. It then shuts down by itself.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn leave(&self, why: Departure, within: Option<std::time::Duration>) -> Result<(), NodeError> {
+        self.context.event_loop.ask(|reply| LoopCommand::Leave(why, within, reply)).await
+    }
+
+    /// Why this temporary node has left, and whether it has handed over everything.
+    #[must_use]
+    pub fn departure(&self) -> Option<(Departure, bool)> {
+        self.context.departure.get().copied()
     }
 
     /// # Errors

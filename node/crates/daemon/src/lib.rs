@@ -45,6 +45,7 @@ pub mod spawn;
 mod start;
 mod sweeps;
 mod task_report;
+pub mod temporary;
 pub mod tunnels;
 mod unfinished;
 pub mod versions;

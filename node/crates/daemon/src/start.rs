@@ -10,6 +10,7 @@ use proto::core::Boot;
 use proto::entry::Identity as Signer;
 use proto::keyring::Keyring;
 use proto::record::{Record, RecordKey};
+use proto::temporary::{FIRST_INCARNATION, TemporaryInput};
 use proto::ticket::{Ticket, TicketError};
 use proto::{Core, NodeId};
 use tokio::sync::{Semaphore, broadcast, mpsc};
@@ -86,6 +87,9 @@ pub enum StartError {
     /// A restore was interrupted. The node would found an empty cluster.
     #[error("a restore has not finished; run fnode restore again, or remove {0} to start without the backup")]
     Restoring(PathBuf),
+    /// Other nodes rely on a permanent node staying so, and the other way round.
+    #[error("{dir} is the data directory of a {kind} node, and that cannot change; start with another --home")]
+    OtherKind { dir: PathBuf, kind: &'static str },
     /// The store cannot be used. The most common reason is another daemon that uses it.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -181,6 +185,12 @@ fn forget(home: &Home) {
 async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Running, StartError> {
     let keys = net::load_or_create_identity(&config.home.identity())?;
     let me = keys.node_id();
+    // A damaged incarnation file must not lead to a number that was already used. The log contains the last one, too.
+    let lived = recovered.heads.keys().filter(|log| log.author == me).map(|log| log.incarnation + 1).max();
+    if lived.is_some_and(|next| (next > FIRST_INCARNATION) != config.temporary.is_some()) {
+        let kind = if config.temporary.is_some() { "permanent" } else { "temporary" };
+        return Err(StartError::OtherKind { dir: config.home.dir().to_owned(), kind });
+    }
     let (mut cluster, is_new) = choose_cluster(&config, me, &recovered)?;
     if cluster.keyring.latest().members.is_empty() {
         // Version 0.2 and earlier did not write the members into the cluster file.
@@ -193,13 +203,15 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         join(&net, ticket).await?;
     }
     cluster.save(&config.home.cluster())?;
-    // A damaged incarnation file must not lead to a number that was already used. The log contains the last one, too.
-    let lived = recovered.heads.keys().filter(|log| log.author == me).map(|log| log.incarnation + 1).max();
-    let incarnation = store.bump_incarnation(unix_ms().max(lived.unwrap_or(0)))?;
+    let first = unix_ms() + if config.temporary.is_some() { FIRST_INCARNATION } else { 0 };
+    let incarnation = store.bump_incarnation(first.max(lived.unwrap_or(0)))?;
     let conda = exec::environment::find_conda().map(|_| (proto::feature::CONDA_LABEL.to_owned(), String::new()));
-    let labels = config.labels.clone().into_iter().chain(proto::feature::Feature::labels()).chain(conda).collect();
+    let labels = config.labels.clone().into_iter().chain(proto::feature::Feature::labels()).chain(conda);
+    let labels = labels.chain(config.temporary.iter().flat_map(|temporary| temporary.labels())).collect();
     let caps = Caps { cpu_milli: config.cpu_milli_max, memory: config.memory_max, gpus: config.gpus_max };
     let machine = Machine::probe(caps, config.home.dir(), labels);
+    let until = config.temporary.as_ref().and_then(|temporary| temporary.until_unix_ms);
+    machine.set_facts([(crate::temporary::UNTIL_FACT, until.map(|until| until.to_string()))]);
     let blobs = BlobStore::open(&config.home.blobs())?;
     let (news, _) = broadcast::channel(NEWS_MAX);
     let mut notices = recovered.notices.clone();
@@ -213,6 +225,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let context = Arc::new(Context {
         home: config.home.clone(),
         me,
+        is_temporary: config.temporary.is_some(),
+        departure: Default::default(),
         name: config.name.clone(),
         cluster: (cluster.id, cluster.name.clone()),
         blob_link: BlobLink::new(blobs.clone(), store.clone(), net.clone(), config.copy_rate),
@@ -290,6 +304,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         seed: rand::random(),
     });
     let net_orders = NetOrders::start(node.context.net.clone());
+    let lifespan = config.temporary.as_ref().map(|temporary| TemporaryInput::Lifespan(temporary.lifespan()));
     let actor = LoopActor {
         core,
         attempts: LocalAttempts::new(node.jobs.clone(), runner, done),
@@ -303,7 +318,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         reports: mpsc::unbounded_channel(),
         peers: Peers::load(config.home.peers()),
         started: Instant::now(),
-        state: LoopState::default(),
+        state: LoopState::with_inputs(lifespan.map(proto::Input::Temporary)),
         context: node.context.clone(),
         membership: node.membership.clone(),
         replication: node.replication.clone(),

@@ -18,6 +18,7 @@ mod service;
 mod session;
 mod submit;
 mod sweep;
+pub(crate) mod temporary;
 mod version;
 mod workspace;
 
@@ -98,6 +99,9 @@ pub(crate) enum Command {
     #[command(after_help = "EXAMPLES:\n  fnode shutdown          jobs continue, and the next start finds them\n  \
                             fnode shutdown --jobs   also interrupt the jobs on this machine")]
     Shutdown(ShutdownArgs),
+    /// Let the temporary node of this machine hand its work over and exit
+    #[command(after_help = "EXAMPLES:\n  fnode leave\n  fnode leave --within 90s    after the notice of a cloud")]
+    Leave(temporary::LeaveArgs),
     /// Print a ticket with which another machine can join the cluster
     #[command(after_help = "\
             EXAMPLES:\n  \

@@ -18,6 +18,7 @@ EXAMPLES:
   fnode start --detach --join -      the same in the background, with a ticket from standard input
   fnode start --join --dial-only     join from behind a firewall
   fnode start --advertise lab-a.example.org:4680    behind a router, or in a cloud
+  fnode start --temporary --until 4h --idle-exit 5m --join ticket    on a machine that will be taken away
   fnode start --name alpha --label rack=b --cpus 8 --memory 32GiB --gpus 0";
 
 #[derive(Debug, Default, Args)]
@@ -91,6 +92,8 @@ pub(crate) struct StartArgs {
     /// Do not search the local network for nodes of this cluster
     #[arg(long)]
     pub(crate) no_mdns: bool,
+    #[command(flatten)]
+    pub(crate) temporary: super::temporary::TemporaryArgs,
 }
 
 #[derive(Debug, Args)]

@@ -4,7 +4,7 @@ use super::args::{ServerStartArgs, Setup};
 use super::console::Console;
 use super::error::AtlasError;
 use super::queue::print;
-use crate::cli::args::{ShutdownArgs, StartArgs};
+use crate::cli::args::StartArgs;
 use crate::cli::client::Client;
 use crate::cli::cluster::start;
 use crate::cli::error::CliError;
@@ -95,7 +95,8 @@ fn ignored(options: &ServerStartArgs) -> Option<String> {
 
 /// `atlas-server stop`: the same as `fnode shutdown`. Jobs continue.
 pub(crate) async fn stop(client: Client) -> Result<Exit, AtlasError> {
-    Ok(cluster::shutdown(client, &ShutdownArgs { jobs: false }, Printer::new(false)).await?)
+    Ok(cluster::shutdown(client, &api::ShutdownRequest { stop_jobs: false, leave_within_s: None }, Printer::new(false))
+        .await?)
 }
 
 /// `atlas-server version`.

@@ -7,6 +7,7 @@ pub(crate) mod gc;
 pub(crate) mod join;
 pub(crate) mod people;
 pub(crate) mod start;
+pub(crate) mod temporary;
 pub(crate) mod usage;
 
 use std::io::{IsTerminal as _, Read as _, Write as _};
@@ -19,7 +20,7 @@ use serde::Serialize;
 
 use super::args::{
     DescribeArgs, InviteArgs, LabelArgs, NodeCommand, ProjectCommand, ProjectNoteArgs, RemoveNodeArgs, SecretCommand,
-    SecretSetArgs, ShutdownArgs, StatusArgs,
+    SecretSetArgs, StatusArgs,
 };
 use super::client::{Client, segment};
 use super::error::CliError;
@@ -46,10 +47,10 @@ const GONE_MAX: Duration = Duration::from_secs(15);
 /// Number of jobs in `project show`.
 const PROJECT_JOBS: u32 = 10;
 
-pub(crate) async fn shutdown(client: Client, args: &ShutdownArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn shutdown(client: Client, request: &ShutdownRequest, output: Printer) -> Result<Exit, CliError> {
     let mut client = client.with_any_version();
     let info: NodeInfo = client.get("/node").await?;
-    let done: Done = client.post("/shutdown", &ShutdownRequest { stop_jobs: args.jobs }).await?;
+    let done: Done = client.post("/shutdown", request).await?;
     let exited = async {
         while std::path::Path::new(&format!("/proc/{}", info.pid)).exists() && is_that_process(info.pid) {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -57,7 +58,7 @@ pub(crate) async fn shutdown(client: Client, args: &ShutdownArgs, output: Printe
     };
     let mut exited = std::pin::pin!(exited);
     if tokio::time::timeout(GONE_MAX, &mut exited).await.is_err() {
-        if !args.jobs {
+        if !request.stop_jobs && done.action != "leave" {
             return Err(client.broken(format!(
                 "is still running after {} s (process {})",
                 GONE_MAX.as_secs(),
@@ -237,6 +238,9 @@ fn state(node: &NodeStatus, output: Printer) -> Cell {
         (PresenceState::Unknown, _) => output.cell("unknown", Color::Yellow),
         (PresenceState::Alive, AcceptingState::Yes) if node.facts.contains_key(proto::owner::ACTIVE_FACT) => {
             output.cell("owner active", Color::Yellow)
+        }
+        (PresenceState::Alive, AcceptingState::Yes) if let Some(info) = &node.temporary => {
+            output.cell(&temporary::state(info), Color::Green)
         }
         (PresenceState::Alive, AcceptingState::Yes) => output.cell("alive", Color::Green),
         (PresenceState::Alive, AcceptingState::Starting) => output.cell("starting", Color::Yellow),

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::temporary::Departure;
 use proto::ticket::Ticket;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -49,7 +50,7 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
     let home = Home::new(&settings.home.value).dir().display().to_string();
     let respawn = [respawn_arguments(args), vec!["--home".to_owned(), home]].concat();
     let (sharing, shown) = (settings.sharing(), settings.shown());
-    let config = settings.into_config(ticket, exe, respawn);
+    let config = Config { temporary: args.temporary.to_config(), ..settings.into_config(ticket, exe, respawn) };
     start_logging();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::Start(format!("cannot start threads: {}", plain(&error))))?;
@@ -108,15 +109,20 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     let api = Api { node: handle.clone(), facts: Arc::new(facts) };
     let (close, closing) = watch::channel(false);
     let directory = server::Directory::new(handle.clone());
-    let controllers = controllers::start(&handle, directory.clone());
+    let controllers = (!handle.is_temporary()).then(|| controllers::start(&handle, directory.clone()));
     let served = tokio::spawn(listener.serve(api, directory, closing));
     notices.iter().for_each(|notice| say(&format!("fnode: {notice}")));
     let info: NodeInfo = Client::new(home.dir()).get("/node").await?;
     output.print(&info, |info| greeting(info, is_new_cluster))?;
+    let node = handle.clone();
     let on_signal = tokio::spawn(async move {
-        if end_signal().await {
+        if end_signal(node.is_temporary()).await {
             // This has a time limit. A second signal ends the process at once.
-            let _ = handle.shutdown(false).await;
+            let _ = if node.is_temporary() {
+                node.leave(Departure::Signal, None).await
+            } else {
+                node.shutdown(false).await
+            };
         }
     });
     let panicked = ended.await.is_err();
@@ -129,25 +135,27 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
             "the daemon stopped because of a bug; please report the messages above and the output of fnode version";
         return Err(CliError::Start(what.to_owned()));
     }
-    Ok(Exit::Done)
+    handle.departure().map_or(Ok(Exit::Done), |(why, is_whole)| super::temporary::ending(&home, why, is_whole))
 }
 
-/// Waits for SIGTERM or Ctrl-C. After that, another signal ends the process at once.
-async fn end_signal() -> bool {
+/// Waits for SIGTERM or Ctrl-C. After that, another signal ends the process at once. A temporary node ignores further
+/// SIGTERMs, because engines and their scripts send several.
+async fn end_signal(is_temporary: bool) -> bool {
     let (Ok(mut interrupt), Ok(mut terminate)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
     else {
         return std::future::pending().await;
     };
     tokio::select! {
         _ = interrupt.recv() => {
-            say("fnode: the daemon shuts down, and its jobs continue; press Ctrl-C again to stop it at once");
+            let what = if is_temporary { "the node hands its work over" } else { "the daemon shuts down, and its jobs continue" };
+            say(&format!("fnode: {what}; press Ctrl-C again to stop it at once"));
         }
         _ = terminate.recv() => {}
     }
     tokio::spawn(async move {
         tokio::select! {
             _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+            _ = terminate.recv(), if !is_temporary => {}
         }
         std::process::exit(i32::from(Exit::Interrupted.code()));
     });
@@ -253,6 +261,7 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
     if args.no_mdns {
         words.push("--no-mdns".to_owned());
     }
+    words.extend(args.temporary.words());
     words
 }
 

@@ -279,6 +279,7 @@ impl Settings {
             cache_trust: self.cache_trust.value,
             snapshot_rules: SnapshotRules { every: self.log_snapshot_every.value, horizon: self.log_horizon.value },
             when_idle: self.desktop.into_config(),
+            temporary: None,
             idle_gpus: self.idle_gpus.into_config(),
             exe,
             respawn_args: respawn,
@@ -290,6 +291,10 @@ impl Settings {
         let (lab, gateway) = (self.page.value.clone(), Some(self.gateway.value));
         let gateway_tls = self.network.gateway_tls.value.clone();
         Sharing { users: self.users.value.clone(), socket: self.socket.value.clone(), lab, gateway, gateway_tls }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name.value
     }
 
     /// The first port for connections from other nodes.
@@ -589,7 +594,7 @@ fn last_name(home: &Path) -> Option<String> {
     check_name(text.trim()).ok()
 }
 
-fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     let uname = rustix::system::uname();
     let host = uname.nodename().to_string_lossy();
     let short = host.split('.').next().unwrap_or_default();

@@ -26,6 +26,8 @@ use crate::time::Timestamp;
 use crate::vector_digests::PartDigest;
 use crate::view::View;
 
+mod retired;
+
 /// Up to this number of peers, new entries are sent to all of them directly.
 const DIRECT_MAX: usize = 16;
 /// From this number of peers on, a node forwards new entries. It is lower than `DIRECT_MAX`, because their author may
@@ -79,6 +81,8 @@ struct Submission {
     position: Position,
     bundle: Option<BundleRef>,
     asked: BTreeSet<NodeId>,
+    /// The permanent nodes that have stored it.
+    holders: Vec<NodeId>,
     ask_next: Timestamp,
     give_up: Timestamp,
 }
@@ -128,6 +132,7 @@ impl Replication {
             position,
             bundle,
             asked: BTreeSet::new(),
+            holders: (!position.log.is_temporary()).then_some(position.log.author).into_iter().collect(),
             ask_next: now.at,
             give_up: now.at + HOLD_GIVE_UP,
         });
@@ -152,7 +157,8 @@ impl Replication {
         // An author needs to know that others have its entries, but not about a thousand of them. In a large cluster,
         // only the nodes that got an entry from its author confirm it.
         let is_small = !has_peers(view, DIRECT_MAX + 1);
-        let says_so = |log: &LogId| log.author != view.me && (is_small || from == Some(log.author));
+        let counts = !view.is_temporary(view.me);
+        let says_so = |log: &LogId| counts && log.author != view.me && (is_small || from == Some(log.author));
         for (&log, &seq) in heads.iter().filter(|(log, _)| says_so(log)) {
             out.send(log.author, Message::Held(vec![Position { log, seq }]));
         }
@@ -185,13 +191,19 @@ impl Replication {
         if is_same || !may_compare(&mut self.answered_at, now, view) {
             return is_same;
         }
+        if !self.send_open_digests(from, view, out) {
+            self.send_digests(from, view, out);
+        }
+        false
+    }
+
+    fn send_digests(&self, from: NodeId, view: &View, out: &mut Out) {
         let is_older = view.nodes.get(&from).is_some_and(|seen| !seen.has(Feature::LargeClusters));
         match self.durable.part_digests().filter(|_| !is_older && !injected_bug::is_injected(InjectedBug::WholeVector))
         {
             Some(digests) => out.send(from, Message::VectorDigests(digests)),
             None => self.send_vector(from, out),
         }
-        false
     }
 
     /// Sends those parts of the version vector that differ from the one of `from`.
@@ -223,7 +235,7 @@ impl Replication {
         for (&log, state) in logs {
             let position = Position { log, seq: state.head.seq };
             self.note_durable(position);
-            if log.author != view.me && connected(&log.author) {
+            if log.author != view.me && connected(&log.author) && !view.is_temporary(view.me) {
                 held.entry(log.author).or_default().push(position);
             }
         }
@@ -369,10 +381,15 @@ impl Replication {
         view: &View,
         out: &mut Out,
     ) {
-        self.submissions.retain(|submission| {
-            let held = submission.position == position && submission.bundle == bundle;
+        self.submissions.retain_mut(|submission| {
+            if (submission.position, submission.bundle) != (position, bundle) || submission.holders.contains(&from) {
+                return true;
+            }
+            submission.holders.push(from);
+            submission.ask_next = Timestamp::default();
+            let held = submission.holders.len() > 1 || view.permanent_peers().all(|node| node == from);
             if let Some(request) = submission.request.filter(|_| held) {
-                let answer = Reply::Accepted { held_by: vec![view.me, from] };
+                let answer = Reply::Accepted { held_by: submission.holders.clone() };
                 out.effects.push(Effect::Reply { request, answer });
             }
             !held
@@ -387,14 +404,15 @@ impl Replication {
         }
         let durable = &self.durable;
         let connected = |node: &NodeId| view.nodes.get(node).is_some_and(|seen| seen.connected);
-        let peers: Vec<NodeId> = view.peers().filter(connected).collect();
+        let peers: Vec<NodeId> = view.permanent_peers().filter(connected).collect();
         self.submissions.retain_mut(|submission| {
             if !durable.covers(submission.position) {
                 return true;
             }
             let has_time = !peers.is_empty() && now.at < submission.give_up;
-            if let Some(request) = submission.request.take_if(|_| !has_time) {
-                out.effects.push(Effect::Reply { request, answer: Reply::Accepted { held_by: vec![view.me] } });
+            if let Some(request) = submission.request.take_if(|_| !has_time && !submission.holders.is_empty()) {
+                out.effects
+                    .push(Effect::Reply { request, answer: Reply::Accepted { held_by: submission.holders.clone() } });
             }
             // The entry itself reaches other nodes anyway. Only the files need a node that fetches them.
             let is_over = submission.give_up <= now.at && !view.groups.contains_key(&submission.group);
@@ -427,6 +445,11 @@ impl Replication {
         }
         self.promises.retain(|promise| now.at < promise.until);
         self.seek_holders(now, view, out);
+    }
+
+    /// Whether a submission still needs a node that stores it.
+    pub(crate) fn has_submissions(&self) -> bool {
+        !self.submissions.is_empty()
     }
 
     /// Whether a user or another node waits for an answer.

@@ -128,7 +128,7 @@ impl Snapshotting {
 
     /// Starts a snapshot if one is due, because `peer` has the same entries as this node.
     pub(crate) fn on_equal(&mut self, now: Now, peer: NodeId, durable: &VersionVector, view: &View, out: &mut Out) {
-        if self.may_begin(now, durable) {
+        if self.may_begin(now, durable) && !view.is_temporary(peer) && !view.is_temporary(view.me) {
             send(peer, SnapshotMessage::Proposal { vector: durable.digest(), format: FORMAT }, out);
             self.begin(now, Some(peer), view, out);
         }
@@ -142,7 +142,7 @@ impl Snapshotting {
             self.fetching = None;
         }
         self.declined.retain(|_, until| now.at < *until);
-        let is_alone = || view.nodes.keys().all(|node| *node == view.me || view.removed.contains(node));
+        let is_alone = || view.nodes.keys().all(|&node| (node == view.me) != view.is_temporary(node));
         if is_alone() && self.may_begin(now, durable) {
             self.begin(now, None, view, out);
         }
@@ -169,7 +169,7 @@ impl Snapshotting {
     ) {
         match message {
             SnapshotMessage::Proposal { vector, format } => {
-                let is_free = self.attempt.is_none() && self.fetching.is_none();
+                let is_free = !view.is_temporary(view.me) && self.attempt.is_none() && self.fetching.is_none();
                 if is_free && format == FORMAT && vector == durable.digest() {
                     self.begin(now, Some(from), view, out);
                 } else if self.attempt.as_ref().is_none_or(|attempt| attempt.with != Some(from)) {

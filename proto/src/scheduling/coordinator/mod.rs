@@ -135,7 +135,7 @@ impl Coordinator {
     pub(crate) fn on_group(&mut self, now: Now, group: GroupId, fresh: bool, view: &View, out: &mut Out) {
         let live = view.groups.get(&group);
         let claim = live.and_then(|live| live.record.claim);
-        let mine = claim.filter(|claim| claim.coordinator == view.me);
+        let mine = claim.filter(|claim| claim.coordinator == view.me && !view.is_temporary(view.me));
         let (Some(live), Some(claim)) = (live, mine) else {
             if !injected_bug::is_injected(InjectedBug::NoFence) || live.is_none() {
                 self.groups.remove(&group);
@@ -486,7 +486,7 @@ impl Coordinator {
                 // there is no other node, one copy is enough.
                 let needed = *state.waits_for[0].held_seq.get_or_insert(own_seq);
                 let held = view.peers().any(|peer| view.nodes[&peer].acked_seq >= needed);
-                if held || view.peers().next().is_none() {
+                if held || view.permanent_peers().next().is_none() {
                     state.waits_for.clear();
                     self.needs_placement = true;
                 }

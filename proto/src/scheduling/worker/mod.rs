@@ -41,6 +41,7 @@ mod edited;
 mod handover;
 mod invariants;
 mod kept_room;
+mod leaving;
 mod offers;
 mod preemption;
 mod ranks;
@@ -160,7 +161,8 @@ impl Worker {
     }
 
     pub(crate) fn set_capacity(&mut self, capacity: Capacity) {
-        self.own_capacity = capacity;
+        let left = std::mem::replace(&mut self.own_capacity, capacity).time_left();
+        left.into_iter().for_each(|left| self.own_capacity.set_time_left(left));
         self.merge_labels();
     }
 
@@ -308,7 +310,7 @@ impl Worker {
         if self.announced.is_empty() {
             return;
         }
-        let alone = view.peers().next().is_none();
+        let alone = view.permanent_peers().next().is_none();
         let known = |at: u64| alone || view.nodes.iter().any(|(&node, seen)| node != view.me && seen.acked_seq >= at);
         for attempt in self.announced.clone() {
             let Some(Phase::Announced { reservation, until, seq }) = self.slots.get(&attempt).map(|slot| &slot.phase)

@@ -154,10 +154,10 @@ fn ranked(group: GroupId, worker: NodeId, view: &View) -> Vec<NodeId> {
 }
 
 /// Whether this node is one of the two that should have a copy. These are the node that created the files and the other
-/// node with the highest rank. If the former is lost, they are the two nodes with the highest ranks. Nodes with a full
+/// node with the highest rank. If the former is lost or temporary, they are the two nodes with the highest ranks. Nodes with a full
 /// disk do not count.
 fn should_keep_copy(artifacts: &JobArtifacts, view: &View) -> bool {
-    let keepers = if view.is_up(artifacts.worker) { 1 } else { 2 };
+    let keepers = if view.is_up(artifacts.worker) && !view.is_temporary(artifacts.worker) { 1 } else { 2 };
     let is_able = artifacts.worker != view.me && view.has_room(view.me);
     is_able && better_ranked(artifacts, view).take(keepers).count() < keepers
 }
@@ -271,7 +271,7 @@ impl OutputReplication {
         let due = *self.review_at.get_or_insert(now.at + REVIEW_AFTER);
         if due <= now.at {
             self.review_at = Some(now.at + REVIEW_EVERY);
-            if view.peers().next().is_some() {
+            if view.peers().next().is_some() && !view.is_temporary(view.me) {
                 let oldest_unix_ms = now.unix_ms.saturating_sub(REVIEW_DAYS * 24 * 3_600_000);
                 out.effects.push(Effect::Review { oldest_unix_ms });
                 self.search = Some(GroupScan::default());

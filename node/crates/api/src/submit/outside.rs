@@ -27,9 +27,9 @@ impl SubmitRequest {
             let hint = "add --timeout, or --interruptible if the job can start again from its checkpoint";
             return Err(ErrorBody::bad_input("a temporary node must know whether the job ends in time", hint));
         }
-        if self.allows_outside() && self.can_be_interrupted() && self.on_lost == OnLostOption::Fail {
-            let hint = "leave out --on-lost fail, or give --timeout instead of --interruptible";
-            return Err(ErrorBody::bad_input("an interruptible job may run more than once", hint));
+        if self.allows_outside() && self.on_lost == OnLostOption::Fail {
+            let hint = "leave out --on-lost fail";
+            return Err(ErrorBody::bad_input("a job runs again if its temporary node leaves early", hint));
         }
         Ok(())
     }

@@ -43,6 +43,7 @@ impl LoopActor {
             }
             LoopCommand::View(reply) => drop(reply.send(self.snapshot())),
             LoopCommand::Explain { job, reply } => drop(reply.send(self.core.explain(job))),
+            LoopCommand::IsTemporary(node, reply) => drop(reply.send(self.core.view().is_temporary(node))),
             LoopCommand::Unfinished(reply) => drop(reply.send(Unfinished::of(self.core.view()))),
             LoopCommand::Ledger(reply) => drop(reply.send(self.core.view().ledger.clone())),
             LoopCommand::RefreshCapacity(reply) => {
@@ -60,6 +61,10 @@ impl LoopActor {
                     self.write(event);
                 }
                 let _ = reply.send(self.ticket(ttl));
+            }
+            LoopCommand::Leave(why, within, reply) => {
+                self.state.inputs.push(Input::Temporary(proto::temporary::TemporaryInput::Leave(why, within)));
+                let _ = reply.send(());
             }
             LoopCommand::Shutdown { jobs, reply } => self.begin_shutdown(jobs, reply),
         }
@@ -104,7 +109,7 @@ impl LoopActor {
             preparing: self.attempts.preparing().map(|job| (job, view.me)).collect(),
             own: VersionVector(self.core.durable().of(view.me).map(|head| (head.log, head.seq)).collect()),
             held: view.held.clone(),
-            is_alone: view.peers().next().is_none(),
+            is_alone: view.permanent_peers().next().is_none(),
             outsiders: self.admission.outsiders(view),
         }
     }

@@ -64,6 +64,8 @@ impl LoopActor {
             Effect::Keep { artifacts, providers, skip_if_replicated } => {
                 self.keep(artifacts, providers, skip_if_replicated)
             }
+            Effect::Take { from, files } => self.take(from, files),
+            Effect::Exit { why, has_handed_over } => self.exit(why, has_handed_over),
             Effect::Review { oldest_unix_ms } => self.review(oldest_unix_ms),
             Effect::Snapshot(order) => {
                 crate::replication::snapshots::run(self.context.clone(), self.reports.0.clone(), order)

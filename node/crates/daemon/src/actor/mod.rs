@@ -15,6 +15,7 @@ mod news;
 mod refresh;
 mod reports;
 mod shutdown;
+mod temporary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -98,6 +99,12 @@ pub(crate) struct LoopState {
     commits: CommitQueue,
 }
 
+impl LoopState {
+    pub(crate) fn with_inputs(first: impl IntoIterator<Item = Input>) -> Self {
+        Self { inputs: first.into_iter().collect(), ..Self::default() }
+    }
+}
+
 struct Closing {
     /// Whether the runner has received the order to stop all jobs.
     has_stopped_jobs: bool,
@@ -154,6 +161,7 @@ impl LoopActor {
             }
             self.drain();
             self.note_addrs();
+            self.forget_retired();
             self.peers.save_changes();
             self.keep_connected();
             for (from, change) in std::mem::take(&mut self.state.secret_changes) {

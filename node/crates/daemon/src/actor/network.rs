@@ -103,7 +103,7 @@ impl LoopActor {
     pub(super) fn note_addrs(&mut self) {
         for (node, addrs) in std::mem::take(&mut self.state.reported_addrs) {
             let known = self.peers.known().contains_key(&node);
-            if node == self.context.me || known || self.admission.is_removed(node) {
+            if node == self.context.me || known || self.admission.is_removed(node) || self.is_gone(node) {
                 continue;
             }
             self.peers.met(node, &addrs);

@@ -24,7 +24,9 @@ impl LoopActor {
                     self.admission.shut_out(*node);
                     self.peers.forget(*node);
                 }
-                (RecordKey::Node(node), Record::Node(NodeRecord { joined: Some((_, name, _)), .. })) => {
+                (RecordKey::Node(node), Record::Node(NodeRecord { joined: Some((stamp, name, _)), .. }))
+                    if !stamp.position.log.is_temporary() =>
+                {
                     self.check_namesakes(*node, name);
                 }
                 (RecordKey::Group(group), Record::Group(record)) => {
@@ -100,6 +102,7 @@ impl LoopActor {
                     node.short()
                 ),
             },
+            News::Leaving(why) => return self.on_leaving(*why),
             News::Decided(..) => return,
         };
         if let NodeNews::Notice { text } = &reported {

@@ -34,8 +34,8 @@ impl LoopActor {
     pub(super) fn may_close(&self) -> bool {
         let Some(closing) = &self.state.closing else { return false };
         let view = self.core.view();
-        let is_replicated =
-            view.peers().next().is_none() || self.core.durable().of(view.me).all(|head| view.held.covers(head));
+        let is_replicated = view.permanent_peers().next().is_none()
+            || self.core.durable().of(view.me).all(|head| view.held.covers(head));
         let is_late = closing.deadline <= Instant::now() && !(closing.has_stopped_jobs && self.attempts.is_storing());
         is_late || (self.attempts.is_empty() && is_replicated)
     }

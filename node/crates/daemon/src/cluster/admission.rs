@@ -87,7 +87,7 @@ impl Admission {
     /// Gives the cluster a new secret, which only the current members learn. Returns an event that must be written to
     /// the log.
     pub(crate) fn change_secret(&mut self, view: &View) -> Event {
-        self.cluster.keyring.add_members(connected(view));
+        self.update_members(view);
         self.cluster.keyring.change(rand::random(), &self.removed);
         self.spread(view, None);
         Event::SecretRotated { number: self.secret().number }
@@ -103,7 +103,7 @@ impl Admission {
         }
         // Nodes that have just connected must be considered, too: they are either members in the change or must be
         // disconnected.
-        self.cluster.keyring.add_members(connected(view));
+        self.update_members(view);
         match self.cluster.keyring.adopt(change) {
             Adoption::Outdated => {}
             Adoption::Same { is_news } => {
@@ -113,7 +113,7 @@ impl Admission {
                 }
             }
             Adoption::New { dismissed } => {
-                for &node in dismissed.iter().filter(|&&node| node != me) {
+                for &node in dismissed.iter().filter(|&&node| node != me && !view.retired.contains(&node)) {
                     self.dismiss(node);
                 }
                 self.spread(view, Some(from));
@@ -156,14 +156,15 @@ impl Admission {
 
     /// Called regularly. Returns an event that must be written to the log, if there is one.
     pub(crate) fn refresh(&mut self, view: &View) -> Option<Event> {
-        if self.cluster.keyring.add_members(connected(view)) {
+        if self.update_members(view) {
             self.set_gate();
             self.mark_unsaved();
         }
         // The connected member with the lowest ID changes the secret. If it cannot reach some members, one of these
         // does the same, and one of the two secrets wins.
         let is_alone = connected(view).all(|node| node == self.context.me);
-        let leads = !is_alone && connected(view).all(|node| node >= self.context.me);
+        let leads =
+            !is_alone && connected(view).filter(|&node| !view.is_temporary(node)).min() == Some(self.context.me);
         if leads && self.cluster.keyring.must_change(&self.removed) {
             return Some(self.change_secret(view));
         }
@@ -221,6 +222,13 @@ impl Admission {
         if connected(view).all(|node| node == self.context.me) {
             self.membership.exclude(Exclusion::TicketNeeded);
         }
+    }
+
+    /// Adds the connected nodes to the members, and forgets those that have retired. Returns whether that is a change.
+    fn update_members(&mut self, view: &View) -> bool {
+        let keyring = &mut self.cluster.keyring;
+        let has_shrunk = keyring.forget_members(|node| view.retired.contains(&node) && !view.nodes.contains_key(&node));
+        keyring.add_members(connected(view)) || has_shrunk
     }
 
     fn mark_unsaved(&mut self) {

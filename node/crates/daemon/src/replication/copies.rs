@@ -105,7 +105,8 @@ impl Replication {
     pub async fn holders_of(&self, artifacts: &JobArtifacts) -> Result<Vec<NodeId>, NodeError> {
         let others = self.context.event_loop.providers().await?;
         let (here, there) = tokio::join!(is_here(&self.context, artifacts), holders(&self.context, artifacts, &others));
-        let mut holders: Vec<NodeId> = here.then_some(self.context.me).into_iter().collect();
+        let mut holders: Vec<NodeId> =
+            (here && !self.context.is_temporary).then_some(self.context.me).into_iter().collect();
         holders.extend(there);
         Ok(holders)
     }
@@ -141,8 +142,10 @@ pub(crate) async fn keep(
     {
         return Ok(());
     }
+    let is_urgent = context.event_loop.is_temporary(artifacts.worker).await?;
+    let link = if is_urgent { &context.blob_link } else { &replication.copying.link };
     if let Some(log) = &artifacts.log {
-        replication.copying.link.fetch(&[(log.content, log.size)], providers).await?;
+        link.fetch(&[(log.content, log.size)], providers).await?;
     }
     let record = context.job(artifacts.job)?.filter(|_| artifacts.bundle.is_none()).unwrap_or_default();
     let last = record.checkpoints.values().next_back().map(|checkpoint| checkpoint.bundle);
@@ -150,12 +153,12 @@ pub(crate) async fn keep(
         context.blobs.note_checkpoint(artifacts.job, checkpoint.manifest);
     }
     for bundle in bundles_of(artifacts) {
-        replication.copying.link.fetch_bundle(bundle.manifest, providers).await?;
+        link.fetch_bundle(bundle.manifest, providers).await?;
     }
     // The outputs of an ended job have the files of its last checkpoint. Resuming it also needs the manifest and the
     // metrics. Earlier releases have not kept these, so their lack is no error.
     if let Some(last) = last.filter(|_| record.outcome.is_some())
-        && let Ok(files) = replication.copying.link.fetch_bundle(last.manifest, providers).await
+        && let Ok(files) = link.fetch_bundle(last.manifest, providers).await
     {
         let blobs = context.blobs.clone();
         let _ = spawn::blocking(move || blobs.sync(&contents(last.manifest, &files))).await;
@@ -197,10 +200,10 @@ pub(crate) async fn blob_holders(context: &Arc<Context>, content: ContentId, nod
     ask_all(context, nodes, request).await
 }
 
-/// Handles the request of a peer: whether this node has all these files.
+/// Handles the request of a peer: whether this node has all these files. Those of a temporary node do not count.
 pub(crate) async fn answer(context: &Arc<Context>, request: HeldRequest) -> bool {
     let blobs = context.blobs.clone();
-    spawn::blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
+    !context.is_temporary && spawn::blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
 }
 
 /// The files of the newest jobs that ended at `oldest_unix_ms` (milliseconds since 1970) or later. Deleted jobs are

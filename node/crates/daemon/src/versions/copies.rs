@@ -29,13 +29,16 @@ const HOLD_MAX: Duration = Duration::from_secs(5);
 const ASKED_MAX: usize = 4_096;
 
 impl Versions {
-    /// The reachable nodes that have room, the highest rank first.
+    /// The reachable permanent nodes that have room, the highest rank first.
     async fn candidates(&self) -> Result<Vec<NodeId>, NodeError> {
         let view = self.context.event_loop.view().await?;
         let mut nodes = self.context.event_loop.providers().await?;
         nodes.push(view.me);
         nodes.retain(|node| {
-            !view.nodes.get(node).is_some_and(|seen| seen.advert.is_some() && seen.capacity.is_disk_full())
+            !view
+                .nodes
+                .get(node)
+                .is_some_and(|seen| seen.is_temporary() || (seen.advert.is_some() && seen.capacity.is_disk_full()))
         });
         Ok(nodes)
     }

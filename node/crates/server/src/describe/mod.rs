@@ -28,6 +28,7 @@ use api::runtime_info::RuntimeInfo;
 use api::submit::{DependencyInfo, EnvironmentInfo, RankInfo};
 use api::track::TrackingInfo;
 use daemon::ViewSnapshot;
+use daemon::temporary::UNTIL_FACT;
 use owner::Present;
 /// Maximum number of characters of a command that stands for a name.
 const COMMAND_MAX: usize = 80;
@@ -131,7 +132,16 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
         gpus: (0..).zip(&capacity.gpus).map(|(at, gpu)| gpu_info(at, gpu, capacity, &used)).collect(),
         gpu_notes: capacity.gpu_notes(),
         pythons: capacity.pythons.clone(),
-        facts: capacity.facts.clone().into_iter().filter(|(key, _)| !proto::gpus::is_gpu_key(key)).collect(),
+        facts: capacity
+            .facts
+            .clone()
+            .into_iter()
+            .filter(|(key, _)| !proto::gpus::is_gpu_key(key) && key != UNTIL_FACT)
+            .collect(),
+        temporary: seen.is_temporary().then(|| api::node::TemporaryInfo {
+            until_unix_ms: capacity.facts.get(UNTIL_FACT).and_then(|until| until.parse().ok()),
+            pool: capacity.pool().map(str::to_owned),
+        }),
         holds_log: is_me || (view.own_seq > 0 && seen.acked_seq >= view.own_seq),
     }
 }

@@ -184,6 +184,18 @@ pub(crate) async fn shutdown(
     State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<ShutdownRequest>,
 ) -> ApiResult<Done> {
+    if api.node.is_temporary() {
+        let within = request.leave_within_s.filter(|&seconds| seconds > 0).map(Duration::from_secs);
+        api.node.leave(proto::temporary::Departure::Requested, within).await?;
+        let text = format!("{} hands its work over and leaves; its jobs continue on other nodes", api.node.name());
+        return Ok(done("leave", To::Node(api.node.me()), text));
+    }
+    if request.leave_within_s.is_some() {
+        let hint = "stop it with fnode shutdown, or let another member run fnode node remove";
+        return Err(
+            api::error::ErrorBody::bad_input(format!("{} is not a temporary node", api.node.name()), hint).into()
+        );
+    }
     match api.node.shutdown(request.stop_jobs).await {
         // Jobs may take their whole grace period to save their work.
         Err(daemon::NodeError::Timeout) if request.stop_jobs => {}

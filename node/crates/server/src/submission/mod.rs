@@ -279,8 +279,9 @@ fn ended_state(node: &NodeHandle, id: JobId) -> JobStatus {
 
 /// Warning for a job that only this node has stored although others are connected.
 fn held_warning(holders: usize, view: &ViewSnapshot) -> String {
-    let others = view.nodes.iter().filter(|(node, seen)| **node != view.me && seen.connected).count();
-    if holders > 1 || others == 0 {
+    let others =
+        view.nodes.iter().filter(|(node, seen)| **node != view.me && seen.connected && !seen.is_temporary()).count();
+    if holders > 1 || others < 1 + usize::from(view.nodes[&view.me].is_temporary()) {
         return String::new();
     }
     "no other node has stored the job and its files within 5 s; if this node is lost now, the job is lost".to_owned()

@@ -12,6 +12,7 @@ export const reservation = (job) => (job.gpus ? plural(job.gpus, 'GPU') : cpus(j
 export function nodeState(node) {
   if (!isReachable(node)) return PRESENCE[node.presence];
   if (node.accepting === 'yes' && node.facts?.owner_active) return 'paused for its owner';
+  if (acceptsJobs(node) && node.temporary) return 'ready, temporary';
   return acceptsJobs(node) ? 'ready' : node.accepting;
 }
 

@@ -1,0 +1,52 @@
+//! The settings of a temporary node, and the copies that a permanent node makes for one. The rules are in
+//! `proto::temporary`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::temporary::{Files, Lifespan};
+use proto::{Capacity, NodeId};
+
+use crate::bundle::contents;
+use crate::context::{Context, unix_ms};
+use crate::error::{NodeError, blocking};
+
+/// The fact with the time at which a temporary node ends, in milliseconds since 1970.
+pub const UNTIL_FACT: &str = "fnode.temporary/until";
+
+/// The settings of a temporary node.
+#[derive(Clone, Debug, Default)]
+pub struct TemporaryConfig {
+    /// When its machine is taken away, in milliseconds since 1970.
+    pub until_unix_ms: Option<u64>,
+    pub idle_exit: Option<Duration>,
+    pub pool: Option<String>,
+    pub allocation: Option<String>,
+}
+
+impl TemporaryConfig {
+    pub(crate) fn labels(&self) -> BTreeMap<String, String> {
+        let mut capacity = Capacity::default();
+        capacity.make_temporary(self.pool.as_deref(), self.allocation.as_deref());
+        capacity.labels
+    }
+
+    pub(crate) fn lifespan(&self) -> Lifespan {
+        let left = self.until_unix_ms.map(|until| Duration::from_millis(until.saturating_sub(unix_ms())));
+        Lifespan { left, idle_exit: self.idle_exit }
+    }
+}
+
+/// Copies files of the temporary node `from`. They are durable when this returns.
+pub(crate) async fn take(context: &Arc<Context>, from: NodeId, files: &Files) -> Result<(), NodeError> {
+    let mut ids: Vec<_> = files.blobs.iter().map(|&(id, _)| id).collect();
+    for bundle in &files.bundles {
+        ids.extend(contents(bundle.manifest, &context.blob_link.fetch_bundle(bundle.manifest, &[from]).await?));
+    }
+    if !files.blobs.is_empty() {
+        context.blob_link.fetch(&files.blobs, &[from]).await?;
+    }
+    let blobs = context.blobs.clone();
+    blocking(move || Ok(blobs.sync(&ids)?)).await
+}

@@ -1,0 +1,100 @@
+"""Temporary nodes: which jobs they take, and what is left when they go."""
+
+import os
+import signal
+import subprocess
+
+import nodes
+import tiers
+
+# It saves when it is told to stop and then exits with 0, as Lightning does.
+TRAINING = """
+if [ -e $C/step ]; then echo "resumed at $(cat $C/step)"; exit; fi
+trap 'echo 7 > $C/step; exit 0' TERM; echo begun; while :; do sleep 0.05; done"""
+
+
+@tiers.slow
+class TemporaryNodes(nodes.NodesCase):
+    def rent(self, *options):
+        """Starts the temporary node t in the foreground, with a data directory of its own choice."""
+        (ticket := self.lab.base / "ticket").write_text(self.ok("invite").strip().splitlines()[-1])
+        (self.lab.base / "t").mkdir(exist_ok=True)
+        self.lab.nodes.append("t")
+        self.lab.down.add("t")
+        self.outside = {**self.lab.environment, "TMPDIR": str(self.lab.home("t")), "HOME": str(self.lab.base)}
+        command = [self.lab.program, "start", "--temporary", "--name", "t", "--listen", "127.0.0.1:0", "--join", ticket]
+        node = subprocess.Popen([*command, "--cpus", "4", "--pool", "p", *options], env=self.outside, stdout=subprocess.DEVNULL)
+        self.addCleanup(node.wait)
+        self.addCleanup(node.kill)
+        self.until("the temporary node", lambda: any(it.get("temporary") and it["accepting"] == "yes" for it in self.nodes()))
+        return node
+
+    def nodes(self):
+        return self.lab.json("a", "node", "list")["nodes"]
+
+    def assert_gone(self, node):
+        self.assertEqual(node.wait(nodes.PATIENCE_S), 0)
+        self.until("a list without it", lambda: not any(it.get("temporary") for it in self.nodes()))
+        self.assertEqual(list(self.lab.home("t").glob("fnode-temporary-*")), [])
+
+    def interrupt(self, how):
+        self.start("a")
+        self.ok("pause")
+        node = self.rent()
+        job = self.submit(TRAINING, "--interruptible")
+        self.printed(job, "begun")
+        how(node)
+        self.assert_gone(node)
+        self.ok("resume")
+        self.assertEqual(self.ended(job)["state"], "completed")
+        self.assertIn("resumed at 7", self.lines(job))
+
+    @tiers.gate
+    def test_after_sigterm_the_job_continues_in_the_lab_without_a_retry(self):
+        self.interrupt(lambda node: node.terminate())
+
+    def test_the_same_if_all_its_processes_get_the_signal(self):
+        def cancel(node):
+            for process in {node.pid, *self.lab.processes("t")}:
+                try:
+                    os.kill(process, signal.SIGTERM)
+                except ProcessLookupError:
+                    continue
+
+        self.interrupt(cancel)
+
+    def test_the_same_after_fnode_leave(self):
+        self.interrupt(lambda _: subprocess.run([self.lab.program, "leave", "--within", "90s"], env=self.outside, check=True))
+
+    def test_it_takes_only_jobs_that_allow_it_and_fit_and_is_no_copy(self):
+        self.start("a")
+        self.ok("pause")
+        self.rent("--until", "1h")
+        plain = self.lab.json("a", "submit", "--", "true", cwd=self.project)
+        self.assertEqual([node["name"] for node in plain["held_by"]], ["a"])
+        long = self.submit("true", "--outside", "--timeout", "2h")
+        short = self.submit("true", "--outside", "--timeout", "10m")
+        self.assertEqual(self.ended(short)["state"], "completed")
+        self.assertIn("neither --outside nor --interruptible", self.ok("job", "explain", plain["id"]))
+        self.assertIn("leaves before the timeout", self.ok("job", "explain", long))
+        self.assertIn("add --timeout", self.fnode("submit", "--outside", "--", "true").stderr)
+        self.assertIn("not a temporary node", self.fnode("leave").stderr)
+
+    def test_a_completed_job_has_its_files_on_two_permanent_nodes(self):
+        self.start("a", "b")
+        self.rent()
+        job = self.submit("head -c 20000000 /dev/urandom > model; seq 20000", "--interruptible", "--node", "t")
+        self.assertEqual(self.ended(job)["state"], "completed")
+        self.lab.kill("t")
+        self.assertEqual(sorted(node["name"] for node in self.job(job)["held_by"]), ["a", "b"])
+        self.assertEqual((self.get(job) / "model").stat().st_size, 20_000_000)
+        self.assertEqual(self.lines(job)[-1], "20000")
+
+    def test_it_leaves_when_idle_and_before_its_end_and_old_tickets_stay_valid(self):
+        self.start("a")
+        ticket = self.ok("invite").strip().splitlines()[-1]
+        for options in (["--idle-exit", "5s"], ["--until", "30s"]):
+            self.assert_gone(self.rent(*options))
+        self.lab.nodes.append("b")
+        self.lab.run("b", "start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--join", "-", input=ticket)
+        self.until("two nodes", lambda: len(self.nodes()) == 2)
