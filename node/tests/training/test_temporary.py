@@ -11,6 +11,11 @@ import tiers
 TRAINING = """
 if [ -e $C/step ]; then echo "resumed at $(cat $C/step)"; exit; fi
 trap 'echo 7 > $C/step; exit 0' TERM; echo begun; while :; do sleep 0.05; done"""
+CACHED = """import foundations, os
+@foundations.cache
+def draw():
+    return os.urandom(1 << 20)
+print(draw()[:8].hex())"""
 
 
 @tiers.slow
@@ -86,7 +91,7 @@ class TemporaryNodes(nodes.NodesCase):
         job = self.submit("head -c 20000000 /dev/urandom > model; seq 20000", "--interruptible", "--node", "t")
         self.assertEqual(self.ended(job)["state"], "completed")
         self.lab.kill("t")
-        self.assertEqual(sorted(node["name"] for node in self.job(job)["held_by"]), ["a", "b"])
+        self.assertEqual(sorted(self.job(job)["held_by"]), ["a", "b"])
         self.assertEqual((self.get(job) / "model").stat().st_size, 20_000_000)
         self.assertEqual(self.lines(job)[-1], "20000")
 
@@ -98,3 +103,18 @@ class TemporaryNodes(nodes.NodesCase):
         self.lab.nodes.append("b")
         self.lab.run("b", "start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--join", "-", input=ticket)
         self.until("two nodes", lambda: len(self.nodes()) == 2)
+
+    def test_its_models_cached_results_and_submissions_outlive_it(self):
+        self.start("a")
+        self.write("slow.py", CACHED)
+        node = self.rent()
+        fnode = self.lab.program
+        script = f"set -e; python3 slow.py; seq 99999 > weights; {fnode} model add net weights; {fnode} submit --name later -- cat weights"
+        job = self.submit(script, "--interruptible", "--node", "t")
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        node.terminate()
+        self.assert_gone(node)
+        self.assertEqual(self.ended("later")["state"], "completed")
+        again = self.submit("python3 slow.py; wc -l < models/net/weights", "--model", "net")
+        self.ended(again)
+        self.assertEqual(self.lines(again), [self.lines(job)[0], "99999"])
