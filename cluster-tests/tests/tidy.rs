@@ -59,6 +59,7 @@ const BELOW_FEATURES: &[&str] = &[
     "records",
     "peer_requests",
     "counters",
+    "temporary",
 ];
 
 /// The modules of the daemon that use features. No feature uses them, and each uses only those before it.

@@ -65,7 +65,7 @@ pub(crate) struct Setting<T> {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) home: Setting<PathBuf>,
-    name: Setting<String>,
+    pub(crate) name: Setting<String>,
     listen: Setting<Vec<SocketAddr>>,
     api: Setting<SocketAddr>,
     gateway: Setting<SocketAddr>,
@@ -291,10 +291,6 @@ impl Settings {
         let (lab, gateway) = (self.page.value.clone(), Some(self.gateway.value));
         let gateway_tls = self.network.gateway_tls.value.clone();
         Sharing { users: self.users.value.clone(), socket: self.socket.value.clone(), lab, gateway, gateway_tls }
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        &self.name.value
     }
 
     /// The first port for connections from other nodes.
