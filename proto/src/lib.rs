@@ -15,6 +15,7 @@ pub mod injected_bug;
 mod model;
 pub mod people;
 pub mod pipeline;
+pub mod pool;
 pub mod schedule;
 mod scheduling;
 pub mod service;

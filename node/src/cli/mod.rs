@@ -20,6 +20,7 @@ mod jobs;
 mod output;
 mod page;
 mod pipeline;
+mod pool;
 mod schedule;
 mod sdk;
 mod service;
@@ -188,6 +189,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::SshProxy(args) => session::ssh::proxy(client, args).await,
         Command::Pipeline(command) => pipeline::pipeline(client, command, output).await,
         Command::Sweep(command) => sweep::sweep(client, command, output).await,
+        Command::Pool(command) => pool::pool(client, command, output).await,
         Command::Schedule(command) => schedule::schedule(client, command, output).await,
         Command::Service(command) => service::service(client, command, output).await,
         Command::Workspace(command) => workspace::workspace(client, command, output).await,

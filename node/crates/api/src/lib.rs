@@ -24,6 +24,7 @@ pub mod page;
 pub mod part;
 pub mod people;
 pub mod pipeline;
+pub mod pool;
 pub mod project;
 pub mod record;
 pub mod replica;

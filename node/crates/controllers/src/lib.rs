@@ -1,10 +1,11 @@
 //! The work that a node does by itself, without a request: it fires schedules, starts and stops the replicas of services,
-//! lets services follow their models, saves and stops workspaces, and calls webhooks.
+//! lets services follow their models, saves and stops workspaces, asks for the machines of pools, and calls webhooks.
 //!
 //! Each controller follows the changes of the log, asks `proto` what to do, and does it. To submit something, it uses
 //! [`server::actions`], so the same checks apply as to a user's request.
 
 mod models;
+mod pools;
 mod schedules;
 mod services;
 mod webhooks;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 pub fn start(node: &NodeHandle, directory: Directory) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(as_node(models::run(node.clone())));
+    tasks.spawn(as_node(pools::run(node.clone())));
     tasks.spawn(as_node(schedules::run(node.clone())));
     tasks.spawn(services::run(node.clone(), directory));
     tasks.spawn(as_node(webhooks::run(node.clone())));

@@ -17,11 +17,13 @@ pub struct Unfinished {
     pub running: Vec<(JobId, Arc<GroupSpec>)>,
     /// The oldest groups with waiting jobs, and the number of these jobs.
     pub waiting: Vec<(GroupId, Arc<GroupSpec>, u64)>,
+    /// The groups for which pools may ask for machines.
+    pub outside: Vec<proto::pool::WaitingGroup>,
 }
 
 impl Unfinished {
     pub(crate) fn of(view: &View) -> Self {
-        let mut all = Self::default();
+        let mut all = Self { outside: proto::pool::waiting_groups(view), ..Self::default() };
         for (&group, live) in &view.groups {
             let Some(spec) = live.record.submitted.as_ref().map(|submitted| &submitted.spec) else { continue };
             let tally = live.record.tally;

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 pub use crate::auth::blocking::blocking;
 pub use crate::auth::rights::as_node;
 pub use crate::error::ApiError;
+pub use crate::lookup::pools as all_pools;
+pub use crate::pools::engine::{Action as PoolAction, LocalPool};
 pub use crate::schedules::work::start as start_run;
 pub use crate::schedules::{Runs, StoredSchedule, all as all_schedules};
 pub use crate::services::find as find_service;

@@ -15,6 +15,7 @@ use api::job::JobStatus;
 use daemon::ViewSnapshot;
 
 pub(crate) const NEEDS_NODES: &str = "it needs";
+const WAITS_FOR_POOL: &str = "it waits for pool";
 const NEEDS_UPGRADE: &str = "needs an upgrade of fnode";
 
 /// Whether at least one node could run the job if that node were idle.
@@ -46,8 +47,10 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         })
         .collect();
     let needed = spec.map_or(1, |spec| spec.node_count().min as usize);
-    let (summary, help) =
-        of_several(explanation, needed, &nodes).unwrap_or_else(|| sentences(explanation, &nodes, names));
+    let pool = proto::pool::pool_for(&names.pools, &requirement);
+    let (summary, help) = of_pool(explanation, &requirement, names)
+        .or_else(|| of_several(explanation, needed, &nodes))
+        .unwrap_or_else(|| sentences(explanation, &nodes, names));
     let quota = explanation.quota.as_ref().filter(|_| explanation.state == proto::JobState::Queued);
     let files_on = explanation.unreachable_files.iter().flatten();
     let files_on =
@@ -61,11 +64,28 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         coordinator_up: explanation.coordinator_up,
         worker: explanation.worker.map(|node| names.of(node)),
         waits_for: explanation.waits_for.iter().map(JobId::to_string).collect(),
-        fits_somewhere: fits_somewhere(explanation) && (needed == 1 || explanation.alike >= needed),
+        fits_somewhere: pool.is_some() || (fits_somewhere(explanation) && (needed == 1 || explanation.alike >= needed)),
         nodes,
         files_on: files_on.collect(),
         quota: quota.map(ToString::to_string).unwrap_or_default(),
     }
+}
+
+/// The reason and the remedy for a job that waits only for a machine of a pool.
+fn of_pool(explanation: &Explanation, requirement: &Requirement, names: &Names) -> Option<(String, String)> {
+    let Explanation { state, coordinator_up, waits_for, quota, unreachable_files, nodes, .. } = explanation;
+    let has_other_reason = !coordinator_up || !waits_for.is_empty() || quota.is_some() || unreachable_files.is_some();
+    if *state != proto::JobState::Queued || has_other_reason || nodes.iter().any(|(_, lacks)| lacks.is_empty()) {
+        return None;
+    }
+    let (name, status) = match proto::pool::pool_for(&names.pools, requirement) {
+        Some((pool, state)) => (pool.name.as_str(), names.pool_status(pool, state)),
+        None => {
+            let name = requirement.pool().filter(|name| names.pool(name).is_ok())?;
+            (name, "has no machines of this size, lifetime or labels".to_owned())
+        }
+    };
+    Some((format!("{WAITS_FOR_POOL} {name}, which {status}"), format!("see fnode pool show {name}")))
 }
 
 /// The reason and the remedy for a job that waits only because it needs several nodes.
@@ -116,7 +136,7 @@ pub(crate) fn short_reason(explanation: &JobExplanation) -> String {
     if let Some(away) = files_on.first() {
         return format!("its files are on {}, which cannot be reached", away.node.name);
     }
-    if explanation.summary.starts_with(NEEDS_NODES) {
+    if explanation.summary.starts_with(NEEDS_NODES) || explanation.summary.starts_with(WAITS_FOR_POOL) {
         return explanation.summary.clone();
     }
     let Some(nearest) = nodes.iter().find(|node| node.is_passing).or(nodes.first()) else {

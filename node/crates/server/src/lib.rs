@@ -31,6 +31,7 @@ mod page;
 mod page_size;
 mod people;
 mod pipelines;
+mod pools;
 mod reasons;
 mod routes;
 mod scheduled_work;

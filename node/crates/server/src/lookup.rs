@@ -4,6 +4,7 @@
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::NAME_MAX;
 use daemon::{NodeError, NodeHandle, Resolved, ViewSnapshot};
+use proto::pool::{POOL_STATES, POOLS, Pool, PoolState};
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member, NodeId};
 use store::GroupFilter;
@@ -27,9 +28,14 @@ const DESCRIBED_MAX: usize = 40;
 pub(crate) async fn view(node: &NodeHandle) -> Result<(ViewSnapshot, Names), ApiError> {
     let view = node.view().await?;
     let handle = node.clone();
-    let records = blocking(move || handle.nodes()).await?;
-    let names = Names::new(&records, &view);
+    let (records, pools) = blocking(move || Ok::<_, daemon::NodeError>((handle.nodes()?, pools(&handle)?))).await?;
+    let names = Names::new(&records, &view).with_pools(pools, &view);
     Ok((view, names))
+}
+
+/// All pools, sorted by name. Blocks.
+pub fn pools(node: &NodeHandle) -> Result<Vec<(Pool, PoolState)>, daemon::NodeError> {
+    Ok(proto::pool::read(node.documents(POOLS)?, node.documents(POOL_STATES)?))
 }
 
 /// Finds a job by id, unique prefix or name. If several jobs have the name, the newest is meant. `/INDEX` after any of

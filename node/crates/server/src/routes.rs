@@ -183,7 +183,7 @@ impl Route {
         Self { method, prefix, path, summary, query, body, response, right, is_deprecated: false, body_max: 0, handler }
     }
 
-    fn asks<Q: ToSchema>(mut self) -> Self {
+    pub(crate) fn asks<Q: ToSchema>(mut self) -> Self {
         self.query = Some(Described::of::<Q>);
         self
     }
@@ -252,7 +252,7 @@ pub fn described_routes() -> Vec<Route> {
         .chain(session_routes())
         .chain(environment_routes())
         .chain(image_routes())
-        .chain(crate::laptops::routes())
+        .chain(crate::laptops::routes().into_iter().chain(crate::pools::routes()))
         .chain(atlas_routes())
         .chain(crate::deprecated::routes(cache_routes()))
         .collect()

@@ -12,6 +12,7 @@ mod node;
 mod page;
 mod people;
 mod pipeline;
+mod pool;
 mod resources;
 mod schedule;
 mod service;
@@ -41,6 +42,7 @@ pub(crate) use people::{
     AuditArgs, Limit, MemberCommand, ProjectQuotaArgs, QuotaOptions, TokenCommand, UsageArgs, UserArgs, UserCommand,
 };
 pub(crate) use pipeline::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
+pub(crate) use pool::{PoolAddArgs, PoolCommand};
 pub(crate) use schedule::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs, ScheduleOptions};
 pub(crate) use service::{
     PolicyOptions, ReplicaOptions, RevisionOptions, ScalingOptions, ServiceCallArgs, ServiceCommand, ServiceLogsArgs,
@@ -184,6 +186,9 @@ pub(crate) enum Command {
     /// Store trained models under a name, with versions and aliases
     #[command(subcommand, after_help = version::MODEL_EXAMPLES, mut_subcommands = version::with_model_examples)]
     Model(VersionCommand),
+    /// Get machines from Slurm, Kubernetes or a cloud while jobs wait
+    #[command(subcommand)]
+    Pool(PoolCommand),
     /// Run jobs at fixed times, like cron
     #[command(subcommand)]
     Schedule(ScheduleCommand),

@@ -12,6 +12,7 @@ use proto::fields::{ROUND_CAUSE, SKIP_REASON, STOP_REASON};
 use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
+use proto::pool::{Pool, PoolState};
 use proto::record::{AttemptKey, AttemptRecord, GroupRecord, JobRecord, Marks, NodeRecord, Tally};
 use proto::verdict::visible_state;
 use proto::view::NodeView;
@@ -42,6 +43,9 @@ pub(crate) struct Names {
     present: BTreeMap<NodeId, Present>,
     gpu_notes: BTreeMap<NodeId, Vec<String>>,
     unreachable: BTreeMap<NodeId, String>,
+    pub(crate) pools: Vec<(Pool, PoolState)>,
+    /// The owners of pools that cannot be reached.
+    absent_owners: Vec<NodeId>,
 }
 
 impl Names {
@@ -61,7 +65,23 @@ impl Names {
             present: present.collect(),
             gpu_notes: notes.filter(|(_, notes)| !notes.is_empty()).collect(),
             unreachable: view.nodes.iter().filter_map(|(node, seen)| Some((*node, unreachable(seen)?))).collect(),
+            ..Self::default()
         }
+    }
+
+    pub(crate) fn with_pools(self, pools: Vec<(Pool, PoolState)>, view: &ViewSnapshot) -> Self {
+        let is_up = |node| node == view.me || view.nodes.get(&node).is_some_and(|seen| seen.connected);
+        let absent_owners = pools.iter().map(|(pool, _)| pool.owner).filter(|&owner| !is_up(owner)).collect();
+        Self { pools, absent_owners, ..self }
+    }
+
+    pub(crate) fn pool(&self, name: &str) -> Result<&(Pool, PoolState), api::error::ErrorBody> {
+        let unknown = || api::error::ErrorBody::not_found(format!("there is no pool {name:?}"), "see fnode pool list");
+        self.pools.iter().find(|(pool, _)| pool.name == name).ok_or_else(unknown)
+    }
+
+    pub(crate) fn pool_status(&self, pool: &Pool, state: &PoolState) -> String {
+        pool.status(state, !self.absent_owners.contains(&pool.owner))
     }
 
     pub(crate) fn gpu_notes(&self, node: NodeId) -> &[String] {

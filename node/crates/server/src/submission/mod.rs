@@ -317,8 +317,14 @@ fn check_places(request: &SubmitRequest, view: &ViewSnapshot, names: &Names) -> 
     for wanted in &request.nodes {
         node_id(view, names, wanted)?;
     }
-    let keys: BTreeSet<String> =
+    // Nodes that were started by hand can also form a pool.
+    let has_nodes = |name: &str| view.nodes.values().any(|seen| seen.capacity.pool() == Some(name));
+    if let Some(name) = request.pool.as_deref().filter(|name| !has_nodes(name)) {
+        names.pool(name)?;
+    }
+    let mut keys: BTreeSet<String> =
         view.nodes.values().flat_map(|seen| user_labels(&seen.capacity.labels).into_keys()).collect();
+    keys.extend(names.pools.iter().flat_map(|(pool, _)| pool.labels.keys().cloned()));
     if let Some(unknown) = request.labels.keys().find(|key| !keys.contains(*key)) {
         let existing: Vec<&str> = keys.iter().take(10).map(String::as_str).collect();
         let existing = if existing.is_empty() { "none".to_owned() } else { existing.join(", ") };

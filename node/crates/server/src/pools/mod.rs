@@ -1,0 +1,210 @@
+//! The routes about pools. They write the settings. The crate `controllers` starts and stops the machines.
+
+pub(crate) mod engine;
+mod manifests;
+
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::pool::{AddPoolRequest, AllocationInfo, PoolEngine, PoolInfo, PoolScript, Pools, RemovePoolQuery};
+use axum::Json;
+use axum::extract::State;
+use axum::http::Method;
+use daemon::NodeHandle;
+use proto::ByteSize;
+use proto::pool::{Allocation, Mode, NODES_MAX, POOL_STATES, POOLS, Pool, PoolState};
+use proto::version::to_text;
+
+use self::engine::{Action, LocalPool};
+use crate::auth::rights;
+use crate::describe::Names;
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::view;
+use crate::routes::Right::{Admin, Owner, Reader};
+use crate::routes::Route;
+use crate::state::RouterState;
+
+const POOLS_MAX: usize = 100;
+const YEAR_S: u64 = 365 * 24 * 3_600;
+
+#[rustfmt::skip]
+pub(crate) fn routes() -> Vec<Route> {
+    use Method as M;
+    vec![
+        Route::new(M::GET, "/pools", Reader, "List the pools", list).gives::<Pools>(),
+        Route::new(M::POST, "/pools", Owner, "Check a pool with its engine, and add it on this node", add).takes::<AddPoolRequest>().at_most(16 << 10).gives::<PoolInfo>(),
+        Route::new(M::GET, "/pools/{name}", Reader, "Get a pool with its allocations", show).gives::<PoolInfo>(),
+        Route::new(M::DELETE, "/pools/{name}", Admin, "Stop the machines of a pool, and then remove it", remove).asks::<RemovePoolQuery>().gives::<Done>(),
+        Route::new(M::POST, "/pools/{name}/pause", Admin, "Ask for no more machines", pause).gives::<PoolInfo>(),
+        Route::new(M::POST, "/pools/{name}/resume", Admin, "Ask for machines again, also after failures", resume).gives::<PoolInfo>(),
+        Route::new(M::POST, "/pools/{name}/script", Owner, "Renew the ticket of a pool, and get the script for one machine", script).gives::<PoolScript>(),
+    ]
+}
+
+fn info(pool: &Pool, state: &PoolState, names: &Names) -> PoolInfo {
+    let allocation = |it: &Allocation| AllocationInfo {
+        id: it.id.clone(),
+        state: format!("{:?}", it.phase).to_lowercase(),
+        reason: it.reason.clone(),
+        asked_unix_ms: it.asked_unix_ms,
+        started_unix_ms: it.started_unix_ms,
+    };
+    let has_failed = pool.mode == Mode::Active && pool.has_failed(state);
+    PoolInfo {
+        name: pool.name.clone(),
+        engine: pool.engine.clone(),
+        options: pool.options.clone(),
+        owner: names.of(pool.owner),
+        state: if has_failed { "failed".to_owned() } else { format!("{:?}", pool.mode).to_lowercase() },
+        status: names.pool_status(pool, state),
+        time_s: pool.time_s,
+        max_nodes: pool.max_nodes,
+        idle_exit_s: pool.idle_exit_s,
+        cpu_milli: pool.cpu_milli,
+        memory_bytes: pool.memory.0,
+        gpus: pool.gpus,
+        labels: pool.labels.clone(),
+        allocations: state.allocations.iter().map(allocation).collect(),
+    }
+}
+
+async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Pools> {
+    let (_, names) = view(&api.node).await?;
+    Ok(Json(Pools { pools: names.pools.iter().map(|(pool, state)| info(pool, state, &names)).collect() }))
+}
+
+async fn show(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolInfo> {
+    let (_, names) = view(&api.node).await?;
+    let (pool, state) = names.pool(&name)?;
+    Ok(Json(info(pool, state, &names)))
+}
+
+fn check(request: &AddPoolRequest) -> Result<(), ErrorBody> {
+    let AddPoolRequest { name, labels, .. } = request;
+    let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    let is_odd = |text: &String| text.contains(char::is_control);
+    let (message, hint) = if !is_plain || name.is_empty() || name.len() > 40 || name.starts_with('-') {
+        (format!("{name:?} cannot be the name of a pool"), "use up to 40 lowercase letters, digits and -")
+    } else if !(1..=NODES_MAX).contains(&request.max_nodes) {
+        (format!("a pool can have 1 to {NODES_MAX} nodes"), "choose another --max-nodes")
+    } else if !(60..=YEAR_S).contains(&request.time_s) || !(1..=YEAR_S).contains(&request.idle_exit_s) {
+        (
+            "a machine lives from a minute to a year, and is idle for at least 1 s".to_owned(),
+            "see --time and --idle-exit",
+        )
+    } else if request.cpu_milli == 0 || request.memory_bytes < 1 << 20 || request.gpus > 64 {
+        ("a machine needs CPUs and memory, and has at most 64 GPUs".to_owned(), "see --cpus, --memory and --gpus")
+    } else if request.options.iter().chain(labels.keys()).chain(labels.values()).any(is_odd) {
+        ("an option or a label contains a control character".to_owned(), "remove it")
+    } else {
+        return Ok(());
+    };
+    Err(ErrorBody::bad_input(message, hint))
+}
+
+async fn add(
+    State(RouterState { api, .. }): State<RouterState>,
+    ValidJson(request): ValidJson<AddPoolRequest>,
+) -> ApiResult<PoolInfo> {
+    static ADDING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    if let Some(rights) = rights::to_check()? {
+        rights.policy.check_admin(&rights.actor)?;
+    }
+    check(&request)?;
+    let (node, _only_one) = (&api.node, ADDING.lock().await);
+    let (_, names) = view(node).await?;
+    if names.pool(&request.name).is_ok() || names.pools.len() >= POOLS_MAX {
+        let message = format!("there is already a pool {}, or there are {POOLS_MAX} pools", request.name);
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "see fnode pool list, and remove one first").into());
+    }
+    let AddPoolRequest { name, engine, options, time_s, max_nodes, idle_exit_s, cpu_milli, gpus, labels, .. } = request;
+    let pool = Pool {
+        id: format!("fnode-{:08x}", rand::random::<u32>()),
+        owner: node.me(),
+        engine: match &engine {
+            PoolEngine::Slurm { ssh: None } => "slurm".to_owned(),
+            PoolEngine::Slurm { ssh: Some(host) } => format!("slurm on {host}"),
+            PoolEngine::Kubernetes { image } => format!("kubernetes with {image}"),
+            PoolEngine::Skypilot => "skypilot".to_owned(),
+            PoolEngine::Commands { .. } => "commands".to_owned(),
+        },
+        memory: ByteSize(request.memory_bytes),
+        mode: Mode::Active,
+        generation: 0,
+        name,
+        options,
+        time_s,
+        max_nodes,
+        idle_exit_s,
+        cpu_milli,
+        gpus,
+        labels,
+    };
+    let local = LocalPool::create(node, pool, engine).map_err(|error| {
+        ErrorBody::new(ErrorCode::Internal, format!("cannot store the pool: {error}"), "check the data directory")
+    })?;
+    if let Err(error) = try_out(node, &local).await {
+        local.delete().await;
+        return Err(error);
+    }
+    Ok(Json(info(&local.pool, &PoolState::default(), &names)))
+}
+
+/// Stores the pool if its engine accepts it.
+async fn try_out(node: &NodeHandle, local: &LocalPool) -> Result<(), ApiError> {
+    local.renew_ticket(node).await.map_err(refused)?;
+    local.run(Action::Check, &format!("{}-0", local.pool.id)).await.map_err(refused)?;
+    local.prepare(node).await.map_err(refused)?;
+    Ok(node.write_document(POOLS, &local.pool.name, Some(to_text(&local.pool))).await?)
+}
+
+fn refused(message: String) -> ErrorBody {
+    ErrorBody::bad_input(format!("the engine refuses the pool: {message}"), "check the options, and the node's access")
+}
+
+async fn set_mode(node: &NodeHandle, name: &str, mode: Mode) -> ApiResult<PoolInfo> {
+    let (_, names) = view(node).await?;
+    let (old, state) = names.pool(name)?;
+    if old.mode == Mode::Removing && mode != old.mode {
+        let message = format!("pool {name} is being removed");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "add it again when it is gone").into());
+    }
+    let pool = Pool { mode, generation: old.generation + u64::from(mode == Mode::Active), ..old.clone() };
+    node.write_document(POOLS, name, Some(to_text(&pool))).await?;
+    Ok(Json(info(&pool, state, &names)))
+}
+
+async fn pause(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolInfo> {
+    set_mode(&api.node, &name, Mode::Paused).await
+}
+
+async fn resume(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolInfo> {
+    set_mode(&api.node, &name, Mode::Active).await
+}
+
+async fn remove(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(name): Path<String>,
+    ValidQuery(query): ValidQuery<RemovePoolQuery>,
+) -> ApiResult<Done> {
+    let done = if query.force {
+        let id = view(&api.node).await?.1.pool(&name)?.0.id.clone();
+        api.node.write_document(POOLS, &name, None).await?;
+        api.node.write_document(POOL_STATES, &id, None).await?;
+        format!("pool {name} was removed; look in its engine for machines whose names begin with {id}")
+    } else {
+        let Json(pool) = set_mode(&api.node, &name, Mode::Removing).await?;
+        format!("pool {name} disappears when {} has stopped its machines", pool.owner.name)
+    };
+    Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
+}
+
+async fn script(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolScript> {
+    let (_, names) = view(&api.node).await?;
+    let (pool, _) = names.pool(&name)?;
+    let Some(local) = LocalPool::all(&api.node).into_iter().find(|local| local.pool.id == pool.id) else {
+        let message = format!("pool {name} belongs to {}", names.name(pool.owner));
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "run the command there").into());
+    };
+    local.prepare(&api.node).await.map_err(refused)?;
+    Ok(Json(PoolScript { script: local.run(Action::Script, "").await.map_err(refused)? }))
+}

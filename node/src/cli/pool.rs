@@ -1,0 +1,97 @@
+//! `fnode pool`: manages the pools that ask Slurm, Kubernetes or a cloud for machines.
+
+use std::time::Duration;
+
+use api::pool::{AddPoolRequest, AllocationInfo, PoolEngine, PoolInfo, PoolScript, Pools};
+use comfy_table::Cell;
+use hyper::Method;
+use proto::ByteSize;
+
+use super::args::{PoolAddArgs, PoolCommand};
+use super::client::{Client, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::time::{ago, exact, now_unix_ms};
+use super::output::{Printer, fields, print_done, say, table};
+
+pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Printer) -> Result<Exit, CliError> {
+    let path = |name: &str, rest: &str| format!("/pools/{}{rest}", segment(name));
+    let pool: PoolInfo = match command {
+        PoolCommand::Add(args) => {
+            say("checking the pool with its engine");
+            client.post("/pools", &request(*args)).await?
+        }
+        PoolCommand::Show(pool) => client.get(&path(&pool.name, "")).await?,
+        PoolCommand::Pause(pool) => client.json(Method::POST, &path(&pool.name, "/pause"), None::<&()>).await?,
+        PoolCommand::Resume(pool) => client.json(Method::POST, &path(&pool.name, "/resume"), None::<&()>).await?,
+        PoolCommand::List => return output.print(&client.get("/pools").await?, list).map(|()| Exit::Done),
+        PoolCommand::Remove { pool, force } => {
+            let path = path(&pool.name, &format!("?force={force}"));
+            return print_done(&client.json(Method::DELETE, &path, None::<&()>).await?, output);
+        }
+        PoolCommand::Script(pool) => {
+            let script: PoolScript = client.json(Method::POST, &path(&pool.name, "/script"), None::<&()>).await?;
+            return output.print(&script, |it| it.script.trim_end().to_owned()).map(|()| Exit::Done);
+        }
+    };
+    output.print(&pool, details).map(|()| Exit::Done)
+}
+
+fn request(args: PoolAddArgs) -> AddPoolRequest {
+    let engine = match (args.image, args.start, args.list.zip(args.stop)) {
+        (Some(image), ..) => PoolEngine::Kubernetes { image },
+        (_, Some(start), Some((list, stop))) => PoolEngine::Commands { start, list, stop },
+        _ if args.slurm => PoolEngine::Slurm { ssh: args.ssh },
+        _ => PoolEngine::Skypilot,
+    };
+    AddPoolRequest {
+        name: args.name,
+        engine,
+        options: args.options,
+        time_s: args.time.as_secs(),
+        max_nodes: args.max_nodes,
+        idle_exit_s: args.idle_exit.as_secs(),
+        cpu_milli: args.cpus,
+        memory_bytes: args.memory.map_or(u64::from(args.cpus.div_ceil(1_000)) << 31, |memory| memory.0),
+        gpus: args.gpus,
+        labels: args.labels.into_iter().collect(),
+    }
+}
+
+fn machine(pool: &PoolInfo) -> String {
+    let gpus = if pool.gpus > 0 { format!(", {} GPU", pool.gpus) } else { String::new() };
+    format!("{} CPU, {}{gpus}", f64::from(pool.cpu_milli) / 1_000.0, ByteSize(pool.memory_bytes))
+}
+
+fn list(all: &Pools) -> String {
+    if all.pools.is_empty() {
+        return "there are no pools; see fnode pool add --help".to_owned();
+    }
+    let row = |pool: &PoolInfo| {
+        let count = format!("{} of {}", pool.allocations.len(), pool.max_nodes);
+        [&pool.name, &pool.engine, &machine(pool), &count, &pool.status].map(Cell::new).into()
+    };
+    table(&["name", "engine", "machine", "machines", "status"], all.pools.iter().map(row))
+}
+
+fn details(pool: &PoolInfo) -> String {
+    let time = |seconds| exact(Duration::from_secs(seconds));
+    let head = fields(&[
+        ("pool", pool.name.clone()),
+        ("status", pool.status.clone()),
+        ("engine", format!("{} {}", pool.engine, pool.options.join(" ")).trim_end().to_owned()),
+        ("owner", pool.owner.name.clone()),
+        ("machine", machine(pool)),
+        (
+            "limits",
+            format!("{} at a time, each for {}, or {} idle", pool.max_nodes, time(pool.time_s), time(pool.idle_exit_s)),
+        ),
+    ]);
+    if pool.allocations.is_empty() {
+        return head;
+    }
+    let row = |it: &AllocationInfo| {
+        [&it.id, &it.state, &ago(it.asked_unix_ms, now_unix_ms()), &it.reason].map(Cell::new).into()
+    };
+    format!("{head}\n\n{}", table(&["allocation", "state", "asked", "reason"], pool.allocations.iter().map(row)))
+}

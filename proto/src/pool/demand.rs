@@ -1,0 +1,122 @@
+//! Counts the machines that a pool needs: waiting jobs go into the free room of the nodes first, and the rest into
+//! machines of the pool's size.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Pool, PoolState};
+use crate::capacity::{Capacity, Gpu, Requirement, Reservation, UnmetRequirement};
+use crate::id::{GroupId, NodeId};
+use crate::job::GroupSpec;
+use crate::view::{NodeView, Presence, View};
+
+/// More groups than this fill every pool.
+const GROUPS_MAX: usize = 10_000;
+
+/// Jobs that may run on outside machines, and that wait only for room.
+#[derive(Clone, Debug)]
+pub struct WaitingGroup {
+    pub group: GroupId,
+    pub spec: Arc<GroupSpec>,
+    pub jobs: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Demand {
+    /// Number of machines that are needed beside the nodes that have joined.
+    pub machines: usize,
+    /// The allocations whose nodes are up, and whether each has a job.
+    pub nodes: BTreeMap<String, bool>,
+}
+
+#[must_use]
+pub fn waiting_groups(view: &View) -> Vec<WaitingGroup> {
+    let waiting = view.groups.iter().filter_map(|(&group, live)| {
+        let (record, spec) = (&live.record, &live.record.submitted.as_ref()?.spec);
+        let is_ready = spec.requirement.allows_outside()
+            && record.stop.is_none()
+            && !record.is_on_hold(None)
+            && spec.after.iter().all(|dependency| view.has_outcome(dependency.on));
+        let jobs = spec.len().saturating_sub(u64::from(record.tally.running) + u64::from(record.tally.ended()));
+        let allowed = record.array_limit().map_or(jobs, |limit| limit.saturating_sub(record.tally.running).into());
+        let jobs = jobs.min(allowed);
+        (is_ready && jobs > 0).then(|| WaitingGroup { group, spec: spec.clone(), jobs })
+    });
+    waiting.take(GROUPS_MAX).collect()
+}
+
+/// The pool that provides machines for a job: the first active one that can, or else the first one that can.
+#[must_use]
+pub fn pool_for<'a>(pools: &'a [(Pool, PoolState)], requirement: &Requirement) -> Option<&'a (Pool, PoolState)> {
+    let able = pools.iter().filter(|(pool, _)| pool.can_run(requirement));
+    able.min_by_key(|(pool, state)| !pool.is_active(state))
+}
+
+impl Pool {
+    /// What a node of the pool will offer, as far as that is known before it runs.
+    fn machine(&self) -> Capacity {
+        let gpus = (0..self.gpus).map(|index| Gpu { uuid: index.to_string(), ..Gpu::default() }).collect();
+        Capacity { cpu_milli: self.cpu_milli, memory: self.memory, gpus, ..Capacity::default() }
+    }
+
+    /// Whether one of its machines could run the job. The kind of the GPUs, Python and data are assumed to fit.
+    #[must_use]
+    pub fn can_run(&self, requirement: &Requirement) -> bool {
+        let has_label =
+            |(key, value): (&String, &String)| self.labels.get(key).is_some_and(|has| value.is_empty() || has == value);
+        requirement.allows_outside()
+            && requirement.pool().is_none_or(|name| name == self.name)
+            && requirement.outside_time().is_none_or(|time| time.as_secs() < self.time_s)
+            && requirement.nodes.is_empty()
+            && crate::feature::user_labels(&requirement.labels).iter().all(has_label)
+            && self.machine().fits(&size_of(requirement), &Reservation::default())
+    }
+
+    /// `waiting` has the requirements that this pool is chosen for, each with the number of jobs or ranks.
+    #[must_use]
+    pub fn demand(&self, waiting: &[(&Requirement, u64)], me: NodeId, nodes: &BTreeMap<NodeId, NodeView>) -> Demand {
+        let up = nodes.iter().filter(|(node, seen)| **node == me || seen.presence() == Presence::Up);
+        let up: Vec<&NodeView> = up.map(|(_, seen)| seen).collect();
+        let mut room: Vec<_> = up.iter().map(|seen| (*seen, seen.used())).collect();
+        let (machine, mut machines) = (self.machine(), Vec::<Reservation>::new());
+        for &(requirement, mut count) in waiting {
+            for (seen, used) in room.iter_mut().filter(|(seen, _)| is_open(seen, requirement)) {
+                count = fill(&seen.capacity, used, requirement, count);
+            }
+            let size = size_of(requirement);
+            for index in 0..self.max_nodes as usize {
+                if count == 0 {
+                    break;
+                }
+                machines.resize_with(machines.len().max(index + 1), Reservation::default);
+                count = fill(&machine, &mut machines[index], &size, count);
+            }
+        }
+        let own = |seen: &&NodeView| {
+            Some((seen.capacity.allocation().filter(|id| self.owns(id))?.to_owned(), seen.used().cpu_milli > 0))
+        };
+        Demand { machines: machines.len(), nodes: up.iter().filter_map(own).collect() }
+    }
+}
+
+fn is_open(seen: &NodeView, requirement: &Requirement) -> bool {
+    let is_starting = seen.accepting() == crate::message::Accepting::Starting;
+    let lacks = seen.capacity.lacks(requirement, &Reservation::default());
+    (is_starting || seen.accepting().takes(requirement)) && lacks.iter().all(UnmetRequirement::is_passing)
+}
+
+fn size_of(requirement: &Requirement) -> Requirement {
+    let Requirement { cpu_milli, memory, gpus, .. } = *requirement;
+    Requirement { cpu_milli: cpu_milli.max(1), memory, gpus, ..Requirement::default() }
+}
+
+/// Reserves room for up to `count` jobs. Returns the number that did not fit.
+fn fill(capacity: &Capacity, used: &mut Reservation, requirement: &Requirement, mut count: u64) -> u64 {
+    while count > 0
+        && let Some(taken) = capacity.reserve(requirement, used)
+    {
+        used.add(&taken);
+        count -= 1;
+    }
+    count
+}

@@ -1,0 +1,117 @@
+use std::time::Duration;
+
+use super::controller::APPEARS_WITHIN_MS;
+use super::*;
+use crate::capacity::Requirement;
+
+fn pool() -> Pool {
+    Pool {
+        name: "hpc".to_owned(),
+        id: "fnode-1".to_owned(),
+        owner: NodeId([1; 32]),
+        engine: String::new(),
+        options: Vec::new(),
+        time_s: 600,
+        max_nodes: 3,
+        idle_exit_s: 60,
+        cpu_milli: 4_000,
+        memory: ByteSize(8 << 30),
+        gpus: 1,
+        labels: BTreeMap::new(),
+        mode: Mode::Active,
+        generation: 0,
+    }
+}
+
+fn needs(machines: usize) -> Demand {
+    Demand { machines, ..Demand::default() }
+}
+
+#[test]
+fn jobs_are_packed_into_machines_that_can_run_them() {
+    let mut job = Requirement::default();
+    assert!(!pool().can_run(&job), "it does not allow outside machines");
+    job.allow_outside(Some(Duration::from_secs(601)));
+    assert!(!pool().can_run(&job), "it is too long");
+    job.allow_outside(None);
+    assert!(pool().can_run(&job) && !pool().can_run(&Requirement { gpus: 2, ..job.clone() }));
+    let machines = |job: &Requirement, count| pool().demand(&[(job, count)], pool().owner, &BTreeMap::new()).machines;
+    assert_eq!([0, 4, 5, 1_000_000].map(|count| machines(&job, count)), [0, 1, 2, 3]);
+    assert_eq!(machines(&Requirement { gpus: 1, ..job }, 2), 2);
+}
+
+#[test]
+fn waiting_allocations_are_cancelled_when_the_demand_is_gone() {
+    let mut state = PoolState::default();
+    assert_eq!(state.step(&pool(), &needs(2), Some(&[]), 0).start, ["fnode-1-1", "fnode-1-2"]);
+    let listed = Listed::parse("fnode-1-1 RUNNING None\nfnode-1-2 PENDING Priority\nother\n");
+    assert_eq!(state.step(&pool(), &needs(2), Some(&listed), 1), Orders::default());
+    assert_eq!(pool().status(&state, true), "has asked for 1 machine (Priority)");
+    assert_eq!(state.step(&pool(), &needs(0), None, 2), Orders::default(), "the list has failed");
+    assert_eq!(state.step(&pool(), &needs(0), Some(&listed), 3).stop, ["fnode-1-2"]);
+}
+
+#[test]
+fn a_pool_backs_off_and_pauses_until_it_is_resumed() {
+    let (mut state, mut starts) = (PoolState::default(), Vec::new());
+    for second in 0..10_000 {
+        let Orders { start, .. } = state.step(&pool(), &needs(1), Some(&[]), second * 1_000);
+        starts.extend(start.first().map(|_| second));
+        state.on_started(start.into_iter().map(|id| (id, Err("no".to_owned()))).collect(), second * 1_000);
+    }
+    assert_eq!(starts, [0, 15, 75, 315, 1_275]);
+    assert_eq!(pool().status(&state, true), "is paused after 5 failures: no");
+    assert_eq!(state.step(&Pool { generation: 1, ..pool() }, &needs(1), Some(&[]), 10_000_000).start.len(), 1);
+}
+
+/// The engine fails, answers wrongly after it has acted, and lists late. Nodes are cut off, and the owner crashes.
+#[test]
+fn no_fault_exceeds_the_maximum_or_loses_a_machine() {
+    let mut started = 0;
+    for seed in 0..100_u64 {
+        let mut bits = blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof();
+        let mut below = |limit: u64| {
+            let mut bytes = [0; 8];
+            bits.fill(&mut bytes);
+            u64::from_le_bytes(bytes) % limit
+        };
+        // The machines of the engine, with the times from which they are listed and run.
+        let (mut pool, mut stored, mut machines) =
+            (pool(), PoolState::default(), BTreeMap::<String, (u64, u64)>::new());
+        for step in 0..600 {
+            let (now, is_calm) = (step * 10_000, step >= 400);
+            pool.mode = if is_calm { Mode::Removing } else { Mode::Active };
+            pool.generation += u64::from(below(30) == 0);
+            machines.retain(|_, _| is_calm || below(25) != 0);
+            let seen = machines.iter().filter(|(_, (_, runs))| *runs <= now).filter(|_| below(3) != 0);
+            let nodes = seen.map(|(id, _)| (id.clone(), true)).collect();
+            let demand = Demand { machines: usize::try_from(below(6)).unwrap(), nodes };
+            let line = |(id, &(listed, runs)): (&String, &(u64, u64))| {
+                (listed <= now).then(|| Listed { id: id.clone(), is_running: runs <= now, reason: String::new() })
+            };
+            let listed = (is_calm || below(4) != 0).then(|| Vec::from_iter(machines.iter().filter_map(line)));
+            let mut state = stored.clone();
+            let orders = state.step(&pool, &demand, listed.as_deref(), now);
+            if !is_calm && below(10) == 0 {
+                continue;
+            }
+            stored = state.clone();
+            let mut results = Vec::new();
+            for id in orders.start {
+                let (listed, fate) = (now + below(APPEARS_WITHIN_MS), below(6));
+                assert!(fate == 0 || machines.insert(id.clone(), (listed, listed + below(60_000))).is_none());
+                results.push((id, if fate < 2 { Err(String::new()) } else { Ok(()) }));
+                started += 1;
+            }
+            machines.retain(|id, _| !orders.stop.contains(id) || (!is_calm && below(3) == 0));
+            state.on_started(results, now);
+            if below(10) != 0 {
+                stored = state;
+            }
+            assert!(machines.len() <= 3, "seed {seed}: {machines:?}");
+            assert!(machines.keys().all(|id| stored.allocations.iter().any(|it| it.id == *id)), "seed {seed}");
+        }
+        assert!(machines.is_empty() && stored.allocations.is_empty(), "seed {seed}: {stored:?}");
+    }
+    assert!(started > 1_000, "{started}");
+}
