@@ -13,6 +13,7 @@ import { Icon } from '../../ui/icons.js';
 import { WithJobNames } from '../../ui/job-names.js';
 import { Command } from '../../ui/overlays.js';
 import { acceptsJobs, combineArrays, freeGpus, headline, isReachable, reservation, room } from './capacity.js';
+import { Pools } from './pools.js';
 import { Topology } from './topology.js';
 
 const RUNNING_MAX = 30;
@@ -54,6 +55,7 @@ export default function Now() {
     <${ErrorNotice} error=${error ?? ended.error} />
     <div class="sections">
       <${Section} title="Nodes" actions=${legend}><${Topology} ...${data} /><//>
+      <${Pools} />
       <div class="columns now">
         <div class="sections">
           <${Running} ...${data} />
