@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -53,6 +54,13 @@ class Slurm:
     def __call__(self, *command: str) -> str:
         """Runs a command, and returns what it printed."""
         return self.run(*command).stdout
+
+    def wrap(self, program: Path) -> Path:
+        """Returns a program that runs `program` in the network of Slurm."""
+        wrapper = self.directory / "inside"
+        wrapper.write_text(f'#!/bin/sh\nexec {shlex.join([*self.inside, str(program)])} "$@"\n')
+        wrapper.chmod(0o755)
+        return wrapper
 
     def is_idle(self) -> bool:
         return self("sinfo", "-h", "-p", "all", "-o", "%T %D").strip() == "idle 2"

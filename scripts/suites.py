@@ -304,6 +304,14 @@ def environment_tests():
     yield with_nodes("environments, tools", [*test, "test_tools"], ["install poetry", "install build-wheels"], **more)
 
 
+def pool_tests():
+    for name in ("slurm", "kubernetes"):
+        yield tool(name, "it cannot be installed, so its pools are not tested", tier=THOROUGH)
+    for step in modules_of("node/tests/pools", "pools", ["commands"]):
+        step.wants = tuple(f"install {name}" for name in ("slurm", "kubernetes") if step.name.endswith(name))
+        yield step
+
+
 def system_tests():
     test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/system"}
     yield with_nodes("machines with a shared home", [*test, "test_machines"], **more)
@@ -352,6 +360,7 @@ def all_steps(tier):
         *logger_tests(),
         *modules_of("node/tests/data", "data", ["erase", "backup"]),
         *environment_tests(),
+        *pool_tests(),
         *python_tests_without_a_node(),
         *python_tests(),
         *dependency_checks(),

@@ -1,0 +1,26 @@
+"""A pool of three shell commands that start real temporary nodes."""
+
+from pool_case import PoolCase
+
+START = """(sh -c "$FNODE_NODE_COMMAND" sh "$FNODE_PROGRAM" "$FNODE_TICKET_FILE" & echo $! > "$1/$FNODE_ALLOCATION"
+    wait; rm "$1/$FNODE_ALLOCATION") > "$1.log" 2>&1 &"""
+COMMANDS = ["--start", START, "--list", 'ls "$1"', "--stop", 'kill "$(cat "$1/$FNODE_ALLOCATION")"']
+
+
+class Commands(PoolCase):
+    def test_a_machine_comes_for_a_job_and_goes_with_its_pool(self):
+        self.lab.start("owner")
+        machines = self.base / "machines"
+        self.assertIn("no pool", self.refusal(self.submit, "--", "true"))
+        self.assertIn("No such file", self.refusal(self.add, *COMMANDS, "--", machines))
+        machines.mkdir()
+        self.add(*COMMANDS, "--", machines)
+        self.fnode("pool", "pause", "p")
+        job = self.submit("--", "true")
+        self.assertEqual(job["explanation"]["summary"], "it waits for pool p, which is paused")
+        self.assertFalse(job.get("warning"))
+        self.fnode("pool", "resume", "p")
+        self.completes(job["id"])
+        self.assertEqual(self.allocations("joined"), [path.name for path in machines.iterdir()])
+        self.remove()
+        self.assertEqual(list(machines.iterdir()), [])

@@ -1,0 +1,77 @@
+"""Pools on a real Slurm, also through a real sshd. `scripts/test-tools slurm` installs Slurm."""
+
+import shutil
+import unittest
+
+from pool_case import PoolCase
+
+import slurm
+
+SSHD = shutil.which("sshd", path=slurm.PATH)
+
+
+@unittest.skipUnless(slurm.is_available(), "needs root and Slurm")
+class Slurm(PoolCase):
+    engine = ["--slurm"]
+
+    def setUp(self):
+        super().setUp()
+        self.slurm = self.enter(slurm.start(self.base / "slurm", more="PartitionName=short Nodes=ALL MaxTime=1"))
+        self.lab.program = self.slurm.wrap(self.lab.program)
+        self.prepare()
+        self.lab.start("owner")
+
+    def prepare(self):
+        self.lab.environment.update(self.slurm.variables)
+
+    def queue(self):
+        return self.slurm("squeue", "-h", "-o", "%j").split()
+
+    def test_jobs_run_in_allocations_that_end_when_they_are_idle(self):
+        self.add(*self.engine, "--idle-exit", "3s")
+        self.completes(self.submit("--array", "1-4", "--", "true")["id"])
+        self.allocations()
+        self.assertEqual(self.queue(), [])
+
+    def test_a_waiting_allocation_shows_its_reason_survives_a_crash_and_is_cancelled(self):
+        self.assertIn("invalid partition", self.refusal(self.add, *self.engine, "--", "--partition=nowhere"))
+        self.add(*self.engine, "--", "--partition=short", "--comment=it's $HOME")
+        job = self.submit("--array", "1-5", "--", "true")["id"]
+        ids = self.allocations("queued", "queued")
+        self.until("the reason", lambda: "PartitionTimeLimit" in self.fnode("job", "explain", job)["summary"])
+        self.assertEqual(self.slurm("squeue", "-h", "-o", "%k").splitlines(), ["it's $HOME"] * 2)
+        ticket = next(self.base.glob("user/.fnode-pools/*/ticket"))
+        self.assertEqual(ticket.stat().st_mode & 0o777, 0o600)
+        stored = [path.read_text() for path in self.base.glob("slurm/state/hash.*/job.*/script")]
+        self.assertTrue(stored and not any(ticket.read_text() in script for script in stored))
+        self.lab.kill("owner")
+        self.lab.restart("owner")
+        self.assertEqual(self.allocations("queued", "queued"), ids)
+        self.assertEqual(sorted(self.queue()), ids)
+        self.fnode("stop", job)
+        self.allocations()
+        self.assertEqual(self.queue(), [])
+        self.remove()
+        self.until("the deletion of the ticket", lambda: not ticket.exists())
+
+
+@unittest.skipUnless(SSHD, "needs OpenSSH")
+class ThroughSsh(Slurm):
+    """Only the sessions of sshd know where Slurm is."""
+
+    engine = ["--slurm", "--ssh", "root@login"]
+
+    def prepare(self):
+        base = self.base
+        self.slurm("ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", f"{base}/key")
+        self.slurm("mkdir", "-p", "/run/sshd", f"{base}/bin")
+        variables = f"HOME={base}/user TMPDIR={base} FNODE_JOBS_AS=node SLURM_CONF={self.slurm.variables['SLURM_CONF']}"
+        server = f"HostKey {base}/key\nAuthorizedKeysFile {base}/key.pub\nStrictModes no\nSetEnv {variables}\n"
+        (base / "sshd_config").write_text(server)
+        client = f"ProxyCommand {SSHD} -i -f {base}/sshd_config\nIdentityFile {base}/key\nIdentitiesOnly yes\n"
+        (base / "ssh_config").write_text(f"{client}UserKnownHostsFile {base}/known\nLogLevel ERROR\n")
+        (base / "known").write_text(f"login {(base / 'key.pub').read_text()}")
+        (base / "bin/ssh").write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {base}/ssh_config "$@"\n')
+        (base / "bin/ssh").chmod(0o755)
+        self.lab.environment["PATH"] = f"{base}/bin:{slurm.PATH}"
+        self.lab.environment["SLURM_CONF"] = str(base / "sshd_config")
