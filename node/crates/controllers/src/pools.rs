@@ -54,7 +54,9 @@ struct Controller {
     state: PoolState,
     stored: PoolState,
     /// The demand at the last look. Adverts and the log arrive apart, so only what two looks show counts.
-    machines: usize,
+    machines: Option<usize>,
+    /// The mode, the number of nodes that are up, and whether jobs wait. A change calls for a new list.
+    situation: (Mode, usize, bool),
     listed_at: Option<Instant>,
     list_after: Duration,
     renewed_at: Option<Instant>,
@@ -68,7 +70,8 @@ async fn control(node: NodeHandle, local: LocalPool) {
         }
     };
     let (stored, list_after) = (state.clone(), LIST_AFTER_MIN);
-    let mut it = Controller { node, local, state, stored, machines: 0, listed_at: None, list_after, renewed_at: None };
+    let (machines, situation, listed_at, renewed_at) = (None, (Mode::Active, 0, false), None, None);
+    let mut it = Controller { node, local, state, stored, machines, situation, listed_at, list_after, renewed_at };
     loop {
         match it.look().await {
             Ok(true) => return it.local.delete().await,
@@ -88,10 +91,11 @@ impl Controller {
         // Without its document, it was removed by force, or another pool got its name in a partition.
         let (mode, generation) = shared.map_or((Mode::Removing, 0), |pool| (pool.mode, pool.generation));
         let pool = Pool { mode, generation, ..self.local.pool.clone() };
-        let (demand, before) = self.demand(&pool, &pools).await?;
+        let Some(demand) = self.demand(&pool, &pools).await? else { return Ok(false) };
         self.state.step(&pool, &demand, None, unix_ms());
         let is_missing = self.state.missing(&pool, &demand, unix_ms()) > 0;
-        let has_news = self.state != self.stored || (before > 0 && demand.machines == 0);
+        let situation = (mode, demand.nodes.len(), demand.machines > 0);
+        let has_news = std::mem::replace(&mut self.situation, situation) != situation || self.state != self.stored;
         if self.state.engine_error.is_empty() && (is_missing || has_news || mode == Mode::Removing) {
             self.list_after = LIST_AFTER_MIN;
         }
@@ -111,8 +115,8 @@ impl Controller {
         self.store().await.map(|()| false)
     }
 
-    /// Also returns the number of machines at the last look.
-    async fn demand(&mut self, pool: &Pool, pools: &[(Pool, PoolState)]) -> Result<(Demand, usize), ApiError> {
+    /// `None` at the first look.
+    async fn demand(&mut self, pool: &Pool, pools: &[(Pool, PoolState)]) -> Result<Option<Demand>, ApiError> {
         let mut groups = self.node.jobs().unfinished().await?.outside;
         groups.retain(|it| pool_for(pools, &it.spec.requirement).is_some_and(|(chosen, _)| chosen.id == pool.id));
         let mut view = self.node.view().await?;
@@ -124,8 +128,8 @@ impl Controller {
             (&it.spec.requirement, it.jobs.saturating_sub(preparing) * u64::from(it.spec.node_count().min))
         }));
         let demand = pool.demand(&waiting, view.me, &view.nodes);
-        let before = std::mem::replace(&mut self.machines, demand.machines);
-        Ok((Demand { machines: demand.machines.min(before), ..demand }, before))
+        let before = self.machines.replace(demand.machines);
+        Ok(before.map(|before| Demand { machines: demand.machines.min(before), ..demand }))
     }
 
     /// The inner error is that of the engine.
