@@ -1,5 +1,6 @@
 """Real nodes in network namespaces, behind nftables rules that drop new incoming connections."""
 
+import os
 import pathlib
 import sys
 import unittest
@@ -67,3 +68,19 @@ class Firewalls(unittest.TestCase):
         self.assert_log_is_live("one", job)
         self.assert_output_arrives("one", job)
         self.assertEqual(len(self.lab.json("one", "job", "show", job)["attempts"]), 1)
+
+    def test_a_large_file_enters_a_site_once(self):
+        self.add("lab")
+        self.lab.spaces["lab"].run("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", "40mbit", "burst", "64kb", "latency", "1s")
+        site = ["far1", "far2", "far3"]
+        for node in site:
+            self.add(node, "--label", "site=far", "--cpus", "1")
+        self.lab.meet()
+        bundle = self.lab.base / "bundle"
+        bundle.mkdir()
+        (bundle / "large.bin").write_bytes(os.urandom(SIZE))
+        before = self.lab.sent_bytes("lab")
+        jobs = [self.lab.json("lab", "submit", "--node", node, bundle, "--", "test", "-s", "large.bin")["id"] for node in site]
+        for job in jobs:
+            until("the job ends", 120, lambda job=job: self.lab.json("lab", "job", "show", job)["state"] == "completed")
+        self.assertAlmostEqual((self.lab.sent_bytes("lab") - before) / SIZE, 1.2, delta=0.2)

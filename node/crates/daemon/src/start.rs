@@ -229,7 +229,13 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         departure: Default::default(),
         name: config.name.clone(),
         cluster: (cluster.id, cluster.name.clone()),
-        blob_link: BlobLink::new(blobs.clone(), store.clone(), net.clone(), config.copy_rate),
+        blob_link: BlobLink::new(
+            blobs.clone(),
+            store.clone(),
+            net.clone(),
+            EventLoop(commands.clone()),
+            config.copy_rate,
+        ),
         store,
         blobs,
         net,
@@ -580,6 +586,7 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
                         tracing::debug!(peer = %from.short(), %error, "a blob transfer ended early");
                     }
                 }
+                net::BulkProtocol::Import => drop(node.context.blob_link.serve_import(stream).await),
                 net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
                 net::BulkProtocol::Ask => crate::peer_server::serve(node, from, stream).await,
                 net::BulkProtocol::Session => {

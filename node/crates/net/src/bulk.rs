@@ -66,6 +66,8 @@ pub enum BulkProtocol {
     Copies,
     /// Terminals, commands and ports in running jobs.
     Session,
+    /// A request to fetch large files for the other nodes of a site.
+    Import,
 }
 
 /// Reasons why a bulk stream could not be opened.

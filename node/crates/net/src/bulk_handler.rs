@@ -60,7 +60,8 @@ pub(super) struct BulkName {
 }
 
 impl BulkProtocol {
-    const ALL: [Self; 6] = [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies, Self::Session];
+    const ALL: [Self; 7] =
+        [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies, Self::Session, Self::Import];
 
     /// The protocol name and version on the wire.
     #[must_use]
@@ -72,6 +73,7 @@ impl BulkProtocol {
             Self::Ask => "/fnode/ask/1",
             Self::Copies => "/fnode/copies/1",
             Self::Session => "/fnode/session/1",
+            Self::Import => "/fnode/import/1",
         }
     }
 
@@ -83,6 +85,7 @@ impl BulkProtocol {
             Self::Ask => &[Self::Ask],
             Self::Copies => &[Self::Copies],
             Self::Session => &[Self::Session],
+            Self::Import => &[Self::Import],
         }
     }
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod rate;
 mod share;
+mod site;
 mod traffic;
 
 use std::io;
@@ -15,6 +16,7 @@ use proto::{ByteSize, ContentId, Manifest, NodeId};
 use crate::blob_link::traffic::{BackgroundFetch, PacedStream, Role, Traffic};
 use crate::bundle::read_manifest;
 use crate::error::NodeError;
+use crate::event_loop::EventLoop;
 use crate::spawn;
 use blobs::{BlobStore, FetchProgress, OpenStream, ServeError, UnpackError, Wanted, fetch};
 use net::{BulkError, BulkProtocol, BulkStream, NetHandle};
@@ -29,6 +31,7 @@ pub(crate) struct BlobLink {
     pub(crate) blobs: BlobStore,
     pub(crate) store: Store,
     pub(crate) net: NetHandle,
+    event_loop: Arc<EventLoop>,
     traffic: Arc<Traffic>,
     /// Whether this link fetches copies that nobody waits for.
     is_background: bool,
@@ -60,8 +63,15 @@ impl OpenStream for Opener<'_> {
 
 impl BlobLink {
     /// Copies in the background are fetched with at most `copy_rate` bytes per second.
-    pub(crate) fn new(blobs: BlobStore, store: Store, net: NetHandle, copy_rate: Option<ByteSize>) -> Self {
-        Self { blobs, store, net, traffic: Arc::new(Traffic::new(copy_rate)), is_background: false }
+    pub(crate) fn new(
+        blobs: BlobStore,
+        store: Store,
+        net: NetHandle,
+        event_loop: EventLoop,
+        copy_rate: Option<ByteSize>,
+    ) -> Self {
+        let (event_loop, traffic) = (Arc::new(event_loop), Arc::new(Traffic::new(copy_rate)));
+        Self { blobs, store, net, event_loop, traffic, is_background: false }
     }
 
     /// A link that fetches into another store.
@@ -106,18 +116,24 @@ impl BlobLink {
         let look = move || wanted.into_iter().filter(|wanted| !is_here(wanted)).collect::<Vec<Wanted>>();
         let missing = spawn::blocking(look).await.map_err(|_| NodeError::Closing)?;
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
-        let ids = missing.iter().map(|wanted| wanted.id);
+        let opener = self.opener(&missing);
+        self.fetch_in_site(&missing, &opener, &progress).await;
+        fetch(&self.blobs, &missing, providers, &opener, progress)
+            .await
+            .map(drop)
+            .map_err(|_| NodeError::Unreachable(format!("blob {}", first.short())))
+    }
+
+    /// Registers a fetch of `wanted`. If somebody waits for it, copies of the same blobs no longer give way.
+    fn opener(&self, wanted: &[Wanted]) -> Opener<'_> {
+        let ids = wanted.iter().map(|wanted| wanted.id);
         let background = if self.is_background {
             Some(self.traffic.begin_background(ids))
         } else {
             self.traffic.hurry(ids);
             None
         };
-        let opener = Opener { link: self, background };
-        fetch(&self.blobs, &missing, providers, &opener, progress)
-            .await
-            .map(drop)
-            .map_err(|_| NodeError::Unreachable(format!("blob {}", first.short())))
+        Opener { link: self, background }
     }
 
     /// Fetches a manifest without its files.
