@@ -142,7 +142,11 @@ impl Snapshotting {
             self.fetching = None;
         }
         self.declined.retain(|_, until| now.at < *until);
-        let is_alone = || view.nodes.keys().all(|&node| (node == view.me) != (view.is_temporary(node) || view.removed.contains(&node)));
+        let is_alone = || {
+            view.nodes
+                .keys()
+                .all(|&node| (node == view.me) != (view.is_temporary(node) || view.removed.contains(&node)))
+        };
         if is_alone() && self.may_begin(now, durable) {
             self.begin(now, None, view, out);
         }
