@@ -282,13 +282,17 @@ def logger_tests():
 
 def training_tests():
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    yield from modules_of("node/tests/training", "training", ["checkpoints", "files", "ranks", "temporary"])
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "files", "ranks", "sbatch", "temporary"])
     yield tool("training", tier=THOROUGH)
     lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
     more = {"needs": ["install training"], "tier": THOROUGH}
     yield with_nodes("training with Lightning", lightning, directory="node/tests/training", **more)
     ranks = [*lightning[:-1], "with_ranks.Frameworks"]
     yield with_nodes("training on several nodes", ranks, directory="node/tests/training", cpus=2, timeout_s=3600, **more)
+    batch = {"directory": "node/tests/training", "cpus": 2, "tier": THOROUGH}
+    yield with_nodes("batch scripts that train", [*lightning[:-1], "with_slurm.Frameworks"], ["install training"], **batch)
+    compared = [sys.executable, *lightning[1:-1], "with_slurm.Comparison"]
+    yield with_nodes("batch scripts beside a real Slurm", compared, ["install slurm"], **batch)
     on_two = ["scripts/demo", "--train", "--nodes", "2"]
     yield with_nodes("demonstration of a training on two nodes", on_two, cpus=2, timeout_s=3600, **more)
     yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=3600, **more)

@@ -14,6 +14,7 @@ fn main() -> ExitCode {
         Some(arg) if arg == exec::container::COMMAND => exec::container::main(args),
         Some(arg) if arg == exec::session::COMMAND => exec::session::main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
+        Some(arg) if arg == "batch" => node::cli::batch(args),
         Some(arg) if arg == "replica" => replica::main(),
         Some(arg) if arg == "gpu-probe" => node::cli::gpu_probe(args),
         Some(arg) if arg == "sdk-request" => node::cli::sdk_request(args),

@@ -147,7 +147,7 @@ class Submit(Case):
     @unittest.skipUnless(test_projects.PROGRAM, "the program fnode is missing")
     def test_every_option_of_the_program_is_an_argument(self):
         shown = subprocess.run([test_projects.PROGRAM, "submit", "--help"], capture_output=True, text=True).stdout
-        options = set(re.findall(r"^  (?:-\w,|   ) --([\w-]+)", shown, re.MULTILINE)) - {"help", "home", "json"}
+        options = set(re.findall(r"^  (?:-\w,|   ) --([\w-]+)", shown, re.MULTILINE)) - {"help", "home", "json", "dry-run"}
         self.assertGreater(len(options), 35)
         known = {*submit_options.NAMES, *submit_options.AFTER_SUBMISSION, "params"}
         missing = {option.replace("-", "_") for option in options} - known

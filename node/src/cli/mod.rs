@@ -41,6 +41,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser as _};
 
 pub use atlas::{atlas_server, foundations, sdk_request};
+pub use submit::sbatch::job::main as batch;
 
 use args::{Cli, Command, ConfigCommand, SdkCommand, StartArgs};
 use client::{Client, SharedSocket, When};
@@ -176,7 +177,7 @@ fn project_or_default(given: Option<&str>) -> Result<Option<String>, CliError> {
 /// Executes the commands that need the daemon.
 async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
     match command {
-        Command::Submit(args) => submit::submit(client, &submit::sbatch::apply(*args)?, output).await,
+        Command::Submit(args) => submit::sbatch::submit(client, *args, output).await,
         Command::Jobs(args) => jobs::list(client, &args, output).await,
         Command::Export(args) => jobs::export::export(client, &args, output).await,
         Command::Job(args) => jobs::job_command::job(client, args.command, output).await,

@@ -18,6 +18,7 @@ EXAMPLES:
   fnode submit -- python train.py --epochs 10
   fnode submit --gpus 1 --memory 16GiB --follow ~/mnist -- python train.py
   fnode submit --nodes 2 --gpus 4 -- torchrun train.py
+  fnode submit --follow --sbatch train.sh --epochs 10
   fnode submit --image pytorch/pytorch --gpus 1 -- python train.py
   fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
@@ -31,10 +32,13 @@ pub(crate) struct SubmitArgs {
     /// Program and arguments
     #[arg(value_name = "COMMAND", last = true, required_unless_present_any = ["image", "sbatch"], num_args = 1.., allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
-    /// Run this batch script of Slurm in DIR on one node, as its #SBATCH lines say. All later words are its arguments
+    /// Run this batch script of Slurm in DIR, as its #SBATCH lines say. All later words are its arguments
     #[arg(long, value_name = "SCRIPT", num_args = 1.., allow_hyphen_values = true,
-          conflicts_with_all = ["command", "no_bundle", "node_count", "processes", "engine"])]
+          conflicts_with_all = ["command", "no_bundle", "processes", "engine"])]
     pub(crate) sbatch: Vec<String>,
+    /// Only print the options that the headers of --sbatch mean, and submit nothing
+    #[arg(long, requires = "sbatch", conflicts_with = "command")]
+    pub(crate) dry_run: bool,
 
     /// Name of the project [default: in a job its project, else the setting default_project or the name of DIR]
     #[arg(long, value_name = "NAME", value_parser = values::project)]

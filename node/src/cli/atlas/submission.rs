@@ -241,8 +241,14 @@ impl Submission {
         // Stages have their own parameters.
         let params =
             if is_stages { None } else { self.params.or_else(|| config.params.as_ref().map(AtlasParams::from)) };
+        let has_script = self.options.iter().any(|option| option.starts_with("--sbatch="));
+        let command = match self.task {
+            AtlasTask::Command { entrypoint: None, command, .. } if has_script => command.split()?,
+            _ if has_script => return Err(CliError::usage("sbatch replaces the program", "give only one").into()),
+            task => task.command(config.entrypoint.as_deref(), &directory, console)?,
+        };
         Ok(JobRequest {
-            command: self.task.command(config.entrypoint.as_deref(), &directory, console)?,
+            command,
             project,
             params,
             memory_bytes: values.ram_bytes.unwrap_or(0),
@@ -392,7 +398,12 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
     console.info("Job submission started. Ctrl-C to cancel.");
     // Check that the daemon runs before anything is written or read.
     let _: NodeInfo = client.get("/node").await?;
-    let args = arguments(request)?;
+    let mut args = arguments(request)?;
+    if let Some(report) = crate::cli::submit::sbatch::apply(&mut args)? {
+        report.refuse_dry_run(&args)?;
+        console.info(&report.summary());
+        report.warnings.iter().for_each(|warning| console.warning(warning));
+    }
     if let Some(params) = &request.params {
         write_parameters(&request.directory, params)?;
     }
@@ -451,12 +462,11 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     let mut argv: Vec<std::ffi::OsString> = argv.into_iter().map(Into::into).collect();
     argv.extend((!is_given("--no-bundle")).then(|| request.directory.clone().into_os_string()));
     argv.push("--".into());
-    // A batch script replaces the default command. The parser refuses any other command beside it.
-    if !is_given("--sbatch") || request.command.last().is_none_or(|word| word != "main.py") {
-        argv.extend(request.command.iter().map(Into::into));
-    }
+    // Beside a batch script, the command has its arguments.
+    let (command, of_script) = request.command.split_at(if is_given("--sbatch") { 0 } else { request.command.len() });
+    argv.extend(command.iter().map(Into::into));
     match Cli::try_parse_from(&argv).map(|cli| cli.command) {
-        Ok(Command::Submit(args)) => crate::cli::submit::sbatch::apply(*args),
+        Ok(Command::Submit(args)) => Ok(SubmitArgs { sbatch: [&args.sbatch[..], of_script].concat(), ..*args }),
         Ok(_) => Err(CliError::Wrong("the arguments are not a valid submission".to_owned())),
         Err(error) => {
             let (text, _) = explain_usage(&error, &argv);

@@ -13,7 +13,7 @@ use crate::cli::args::SubmitArgs;
 use yaml::{Value, YamlEntry, truth};
 
 /// Options that make no sense for a single step.
-const LEFT_OUT: [&str; 5] = ["project", "follow", "wait", "propagate", "sbatch"];
+const LEFT_OUT: [&str; 6] = ["project", "follow", "wait", "propagate", "sbatch", "dry_run"];
 /// Characters that have a meaning for a shell. A command with them must be written as a list.
 const SHELL_CHARACTERS: [char; 11] = ['"', '\'', '\\', '|', '&', ';', '<', '>', '(', '`', '\n'];
 

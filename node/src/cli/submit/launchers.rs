@@ -15,7 +15,10 @@ pub(super) fn warn(dir: Option<&PathBuf>, request: &SubmitRequest) {
         let is_script = |path: &PathBuf| path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() < SCRIPT_MAX);
         std::fs::read_to_string(Some(Path::join(dir?, word)).filter(is_script)?).ok()
     };
-    if request.node_count.is_some_and(|count| count.max > 1) && request.engine.is_none() {
+    if request.node_count.is_some_and(|count| count.max > 1)
+        && request.engine.is_none()
+        && !super::sbatch::is_batch(&request.command)
+    {
         let line = request.command.join(" ");
         let scripts = |text: &str, ending: &str| -> String {
             text.split_whitespace().filter(|word| word.ends_with(ending)).filter_map(read).collect()

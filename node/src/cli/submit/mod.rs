@@ -232,8 +232,9 @@ async fn finish(
 }
 
 pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
-    if !args.sbatch.is_empty() {
-        return Err(CliError::usage("only fnode submit reads batch scripts", "give a command instead of --sbatch"));
+    if !args.sbatch.is_empty() || args.dry_run {
+        let what = "only fnode submit and foundations.submit on a node read batch scripts";
+        return Err(CliError::usage(what, "submit it there, or give a command instead of --sbatch"));
     }
     let id = GroupId::v7(now_unix_ms(), rand::random());
     Ok(SubmitRequest {

@@ -1,55 +1,176 @@
-//! `fnode submit --sbatch`: runs a batch script of Slurm on one node.
+//! `fnode submit --sbatch`: runs a batch script of Slurm. The files here translate its headers, and `job` is what runs
+//! on the nodes. `docs/design/batch-scripts.md` explains the design.
 
 mod headers;
+pub(crate) mod job;
+mod options;
+mod resources;
+mod translation;
+mod values;
 
+use std::path::Path;
+
+use api::submit::{OnLostOption, SubmitRequest};
 use clap::{Args as _, FromArgMatches as _};
+use proto::text::shell::is_plain;
+use serde::Serialize;
 
 use crate::cli::args::SubmitArgs;
+use crate::cli::client::Client;
 use crate::cli::error::{CliError, plain};
-use crate::cli::output::say;
+use crate::cli::exit::Exit;
+use crate::cli::output::{Printer, say};
+use crate::cli::text_file;
+use translation::Translation;
 
-/// Prints the translation of the script, if there is one, and adds it to `args`. The command line wins.
-pub(crate) fn apply(mut args: SubmitArgs) -> Result<SubmitArgs, CliError> {
+/// Slurm's default limit for the size of a script.
+const SCRIPT_MAX: u64 = 4 << 20;
+/// The command of the job, before the script and its arguments.
+const COMMAND: [&str; 4] = ["sh", "-c", r#"exec "$FNODE_BIN" batch run "$@""#, "sbatch"];
+
+/// What the user is told about a script.
+#[derive(Serialize)]
+pub(crate) struct ScriptReport {
+    script: String,
+    options: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The output of `--dry-run`.
+#[derive(Serialize)]
+struct DryRun {
+    #[serde(flatten)]
+    report: ScriptReport,
+    request: SubmitRequest,
+}
+
+impl ScriptReport {
+    fn options_text(&self) -> String {
+        let quoted =
+            |word: &String| if is_plain(word) { word.clone() } else { format!("'{}'", word.replace('\'', r"'\''")) };
+        self.options.iter().map(quoted).collect::<Vec<_>>().join(" ")
+    }
+
+    /// For callers that must return a job.
+    pub(crate) fn refuse_dry_run(&self, args: &SubmitArgs) -> Result<(), CliError> {
+        if !args.dry_run {
+            return Ok(());
+        }
+        Err(CliError::usage(format!("{} has #SBATCH --test-only", self.script), "remove that header"))
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let options = if self.options.is_empty() { "no further options".to_owned() } else { self.options_text() };
+        format!("the headers of {} mean: {options}", self.script)
+    }
+}
+
+/// `fnode submit`, with or without a script.
+pub(crate) async fn submit(client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+    if let Some(report) = apply(&mut args)? {
+        let request = super::request(&args)?;
+        request.check().map_err(CliError::Refused)?;
+        if !args.dry_run {
+            say(&format!("fnode: {}", report.summary()));
+        }
+        report.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
+        if args.dry_run {
+            return output.print(&DryRun { report, request }, |run| run.report.options_text()).map(|()| Exit::Done);
+        }
+    }
+    super::submit(client, &args, output).await
+}
+
+pub(super) fn is_batch(command: &[String]) -> bool {
+    command.first_chunk::<4>().is_some_and(|start| *start == COMMAND)
+}
+
+/// Replaces `--sbatch` in `args` by what the script asks for. `None` if there is no script.
+pub(crate) fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
     let words = std::mem::take(&mut args.sbatch);
-    let Some(script) = words.first() else { return Ok(args) };
-    let wrong = |line: String| CliError::Wrong(format!("{script}: {line}"));
-    if std::path::Path::new(script).is_absolute() || script.split('/').any(|part| part == "..") {
-        return Err(wrong("the job gets only its directory; give a relative path inside it".to_owned()));
-    }
-    let bytes = std::fs::read(args.dir.join(script))
-        .map_err(|error| wrong(format!("{}; name a script in the directory of the job", plain(&error))))?;
-    let text = String::from_utf8_lossy(&bytes);
-    let first = text.lines().next().and_then(|line| line.strip_prefix("#!")).filter(|_| !text.contains("\r\n"));
-    let interpreter = first.filter(|line| !line.trim().is_empty()).ok_or_else(|| {
-        wrong("it must begin with #! and have Unix line ends; add #!/bin/bash, or run dos2unix".to_owned())
-    })?;
-    let headers = headers::read(&text).map_err(wrong)?;
-    let options = headers::translate(&headers).map_err(wrong)?;
-    let parser = SubmitArgs::augment_args(clap::Command::new("submit").no_binary_name(true));
-    let matches = parser.try_get_matches_from(options.iter().map(String::as_str).chain(["--", "true"]));
-    let read = matches.and_then(|matches| SubmitArgs::from_arg_matches(&matches)).map_err(|error| {
-        let cause = error.to_string();
-        wrong(format!("{}; correct the header", cause.lines().next().unwrap_or_default().trim_start_matches("error: ")))
-    })?;
-    say(&format!("fnode: the headers of {script} mean: {}", options.join(" ")));
-    for name in headers::IGNORED.into_iter().filter(|name| headers.contains_key(name)) {
-        let hint = if matches!(name, "output" | "error") { "; read the output with fnode logs" } else { "" };
-        say(&format!("fnode: warning: #SBATCH --{name} is ignored{hint}"));
-    }
-    args.resources = args.resources.or(read.resources);
-    args.timeout = args.timeout.or(read.timeout);
-    args.array = args.array.or(read.array);
-    if args.labels.is_empty() {
-        args.labels = read.labels;
-    }
+    let Some((given, arguments)) = words.split_first() else { return Ok(None) };
+    let wrong = |line: String| CliError::Wrong(format!("{given}: {line}"));
+    super::check_directory(&args.dir)?;
+    let script = locate(&args.dir, given).map_err(wrong)?;
+    let text = text_file::read(&args.dir.join(&script), SCRIPT_MAX, "name a script that you can read")?;
+    interpreter(&text).map_err(wrong)?;
+    let mut warnings = slips(&text, arguments);
+    let headers = headers::read(&text, &mut warnings).map_err(wrong)?;
+    let mut translation = Translation::new(headers, args).map_err(wrong)?;
+    merge(args, parse(&translation.options).map_err(wrong)?);
     if args.name.is_empty() {
-        args.name = read.name;
+        script.rsplit('/').next().unwrap_or_default().clone_into(&mut args.name);
     }
-    let name = if args.name.is_empty() { script } else { &args.name };
-    let [tasks, cpus] =
-        [headers::tasks(&headers), headers.get("cpus-per-task")].map(|value| value.map_or("", String::as_str));
-    let start = ["sh", "-c", include_str!("start.sh"), "sbatch", name, tasks, cpus];
-    let command = start.into_iter().chain(interpreter.split_whitespace()).chain(words.iter().map(String::as_str));
-    args.command = command.map(str::to_owned).collect();
-    Ok(args)
+    translation.variable("SLURM_JOB_NAME", Some(&args.name));
+    translation.variable(job::IMAGE_VARIABLE, args.image.as_ref());
+    // Of variables with the same name, the last one counts.
+    args.env.splice(..0, translation.variables);
+    args.command = [&COMMAND.map(str::to_owned)[..], std::slice::from_ref(&script), arguments].concat();
+    warnings.extend(translation.warnings);
+    Ok(Some(ScriptReport { script, options: translation.options, warnings }))
+}
+
+/// The path of the script inside `dir`. The user may also give it as seen from the working directory.
+fn locate(dir: &Path, given: &str) -> Result<String, String> {
+    let unreadable = |error| format!("{}; name a script in the directory of the job", plain(&error));
+    let root = dir.canonicalize().map_err(unreadable)?;
+    let path = root.join(given).canonicalize().or_else(|_| Path::new(given).canonicalize()).map_err(unreadable)?;
+    match path.strip_prefix(&root).ok().and_then(Path::to_str) {
+        _ if !path.is_file() => Err("it is not a file; name a script in the directory of the job".to_owned()),
+        Some(inside) => Ok(inside.to_owned()),
+        None => Err(format!("the job gets only the files in {}; copy the script there", root.display())),
+    }
+}
+
+/// The words after `#!`.
+fn interpreter(script: &str) -> Result<Vec<&str>, String> {
+    let first = script.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or_default();
+    let words = Some(first.split_whitespace().collect::<Vec<_>>()).filter(|words| !words.is_empty());
+    words.ok_or_else(|| "the first line names no interpreter; begin the script with #!/bin/bash".to_owned())
+}
+
+/// Warnings about what works differently here, or was probably meant differently.
+fn slips(script: &str, arguments: &[String]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let has = |starts: &[&str]| script.lines().any(|line| starts.iter().any(|it| line.trim_start().starts_with(it)));
+    if has(&["module load", "module add", "conda activate", "source activate"]) {
+        let text = "nodes may lack your modules and environments; list the packages in requirements.txt or \
+                    environment.yml, or use --image";
+        warnings.push(text.to_owned());
+    }
+    let is_ours = |word: &&String| ["--dry-run", "--follow", "--wait", "--json"].contains(&word.as_str());
+    if let Some(word) = arguments.iter().find(is_ours) {
+        warnings.push(format!("{word} is an argument of the script; options of fnode come before --sbatch"));
+    }
+    warnings
+}
+
+fn parse(options: &[String]) -> Result<SubmitArgs, String> {
+    let parser = SubmitArgs::augment_args(clap::Command::new("submit").no_binary_name(true));
+    let matches = parser.try_get_matches_from(options.iter().map(String::as_str).chain(["--sbatch=script"]));
+    matches.and_then(|matches| SubmitArgs::from_arg_matches(&matches)).map_err(|error| {
+        let cause = error.to_string();
+        format!("{}; correct the header", cause.lines().next().unwrap_or_default().trim_start_matches("error: "))
+    })
+}
+
+/// The translation has already left out what the command line replaces.
+fn merge(args: &mut SubmitArgs, read: SubmitArgs) {
+    args.resources = args.resources.clone().or(read.resources);
+    // The translation begins with the number on the command line, and may have lowered it to that of the tasks.
+    args.several.node_count = read.several.node_count;
+    args.timeout = args.timeout.or(read.timeout);
+    args.array = args.array.take().or(read.array);
+    args.signal = args.signal.take().or(read.signal);
+    args.name.push_str(&read.name);
+    args.labels.extend(read.labels);
+    args.nodes.extend(read.nodes);
+    args.after.extend(read.after);
+    args.data.extend(read.data);
+    args.env.splice(..0, read.env);
+    args.propagate |= read.propagate;
+    args.dry_run |= read.dry_run;
+    if read.on_lost == OnLostOption::Fail {
+        args.on_lost = read.on_lost;
+    }
 }

@@ -1,0 +1,53 @@
+//! The `scontrol` of a batch script: the few commands that scripts and libraries call.
+
+use api::job::JobDetails;
+
+use super::super::values;
+use super::link::{self, KeeperRequest};
+use super::{own_variables, text};
+use crate::cli::client::segment;
+use crate::cli::output::{say, write_out};
+
+/// The exit code of an attempt that has asked for the next one. It is `EX_TEMPFAIL`.
+const REQUEUED: u8 = 75;
+
+pub(super) async fn run(words: &[String]) -> Result<u8, String> {
+    let (own, words) = (own_variables(), words.iter().map(String::as_str).collect::<Vec<_>>());
+    let is_own = |id: &str| {
+        let in_array = format!("{}_{}", text(&own, "SLURM_ARRAY_JOB_ID"), text(&own, "SLURM_ARRAY_TASK_ID"));
+        id == text(&own, "SLURM_JOB_ID") || id == in_array
+    };
+    let job = async || {
+        let path = format!("/jobs/{}", segment(text(&own, "FNODE_JOB_ID")));
+        link::client()?.get::<JobDetails>(&path).await.map_err(|error| error.to_string())
+    };
+    let lines = match words.as_slice() {
+        ["show", "hostname" | "hostnames", list @ ..] => {
+            let list = if list.is_empty() { text(&own, "SLURM_JOB_NODELIST").to_owned() } else { list.join(",") };
+            values::hosts(&list).ok_or_else(|| format!("{list:?} is not a list of hosts; give $SLURM_JOB_NODELIST"))?
+        }
+        ["show", "job" | "jobid", ids @ ..] if ids.iter().all(|id| is_own(id)) => {
+            let fields = [
+                ("JobId", "SLURM_JOB_ID"),
+                ("JobName", "SLURM_JOB_NAME"),
+                ("NodeList", "SLURM_JOB_NODELIST"),
+                ("NumNodes", "SLURM_JOB_NUM_NODES"),
+                ("WorkDir", "SLURM_SUBMIT_DIR"),
+            ];
+            let script = job().await?.line.command.get(super::super::COMMAND.len()).cloned().unwrap_or_default();
+            let command = format!("Command={}/{script}", text(&own, "SLURM_SUBMIT_DIR"));
+            fields.iter().map(|(field, name)| format!("{field}={}", text(&own, name))).chain([command]).collect()
+        }
+        ["requeue", id] if is_own(id) => {
+            if job().await?.retries == 0 {
+                return Err("this job cannot run again; submit it with --retries N and --checkpoint DIR".to_owned());
+            }
+            say("scontrol: the attempt ends now, and the next one uses one of the --retries");
+            return link::ask(0, &KeeperRequest::End(REQUEUED)).await.map(|_| 0);
+        }
+        _ => return Err("fnode has only show hostnames, and show job and requeue for this job; use one".to_owned()),
+    };
+    // The reader may be `head`.
+    let _ = write_out((lines.join("\n") + "\n").as_bytes());
+    Ok(0)
+}

@@ -1,0 +1,258 @@
+//! Translates headers to options of `fnode submit`. Each header is translated, ignored with a warning, or refused.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use api::submit::{parse_array, signal_name};
+
+use super::job::{DIRECTORY_VARIABLE, SIGNAL_VARIABLE};
+use super::options::{SlurmOptions, take};
+use super::{resources, values};
+use crate::cli::args::SubmitArgs;
+
+/// Headers without which the script computes the same, and what to use instead.
+const IGNORED: [(&str, &str); 5] = [
+    ("output error open-mode", "read the output with fnode logs"),
+    ("mail-type mail-user", "fnode webhook sends notifications"),
+    ("account qos nice priority wckey comment", "see --project, --priority and --preemptible"),
+    (
+        "hint threads-per-core ntasks-per-core ntasks-per-socket sockets-per-node cores-per-socket cpu-freq gpu-freq \
+         mem-bind gpu-bind gres-flags",
+        "tasks are not bound to parts of a node",
+    ),
+    (
+        "acctg-freq contiguous get-user-env kill-on-invalid-dep network no-kill oversubscribe parsable power prefer \
+         profile propagate quiet spread-job switches time-min tmp use-min-nodes verbose wait-all-nodes",
+        "fnode has no such setting",
+    ),
+];
+/// Remedies for common headers that are refused.
+const REFUSED: [(&str, &str); 5] = [
+    ("exclusive", "remove it, or give all CPUs of a node with --cpus before --sbatch"),
+    ("exclude", "remove it, or name the allowed nodes with --node before --sbatch"),
+    ("begin", "remove it; fnode schedule starts jobs at a time"),
+    ("hold", "remove it; fnode job hold holds a waiting job"),
+    ("container", "remove it, and give --image before --sbatch"),
+];
+
+#[derive(Debug, Default)]
+pub(super) struct Translation {
+    /// Words for `fnode submit`.
+    pub(super) options: Vec<String>,
+    /// The variables of Slurm that are known before the job starts.
+    pub(super) variables: BTreeMap<String, String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Translation {
+    /// `given` is the command line. Its options replace the headers about the same thing.
+    pub(super) fn new(mut headers: SlurmOptions, given: &SubmitArgs) -> Result<Self, String> {
+        let replaced = [
+            (!given.name.is_empty(), "job-name"),
+            (given.resources.cpus.is_some(), "exclusive"),
+            (!given.nodes.is_empty(), "nodelist exclude"),
+            (!given.labels.is_empty(), "partition constraint"),
+            (!given.after.is_empty(), "dependency"),
+            (given.timeout.is_some(), "time"),
+            (given.signal.is_some(), "signal"),
+            (given.array.is_some(), "array"),
+        ];
+        headers.retain(|name, _| !replaced.iter().any(|&(is_given, names)| is_given && has(names, name)));
+        let mut out = Self::default();
+        resources::translate(&mut headers, given, &mut out)?;
+        out.add_limits(&mut headers, given)?;
+        out.add_array(&mut headers, given)?;
+        for (name, value) in &headers {
+            out.add(name, value)?;
+        }
+        for (names, hint) in IGNORED {
+            let found: Vec<&str> = names.split(' ').filter(|name| headers.contains_key(name)).collect();
+            if !found.is_empty() {
+                out.warnings.push(format!("ignoring --{}; {hint}", found.join(", --")));
+            }
+        }
+        Ok(out)
+    }
+
+    pub(super) fn option(&mut self, name: &str, value: impl Display) {
+        self.options.push(format!("--{name}={value}"));
+    }
+
+    pub(super) fn variable(&mut self, name: &str, value: Option<impl Display>) {
+        self.variables.extend(value.map(|value| (name.to_owned(), value.to_string())));
+    }
+
+    fn add_limits(&mut self, headers: &mut SlurmOptions, given: &SubmitArgs) -> Result<(), String> {
+        let minutes = take(headers, "time", values::minutes, "write 30, 2:00:00 or 1-12")?.filter(|&it| it > 0);
+        if let Some(minutes) = minutes {
+            self.option("timeout", format!("{minutes}m"));
+        }
+        let signal = take(headers, "signal", signal, "write for example USR1@600")?;
+        match &signal {
+            Some(_) if minutes.is_none() && given.timeout.is_none() => {
+                self.warnings.push("ignoring --signal, because the job has no time limit; add --time".to_owned());
+            }
+            Some((name, seconds)) => {
+                self.option("signal", format!("{name}@{seconds}s"));
+                self.warnings
+                    .push(format!("SIG{name} goes to every process that handles it, in the script and in its tasks"));
+                self.variable(SIGNAL_VARIABLE, Some(name));
+            }
+            None => self.variable(SIGNAL_VARIABLE, given.signal.as_ref().map(|signal| short_name(&signal.name))),
+        }
+        if headers.get("gpu-bind").is_some_and(|value| value == "none") {
+            self.variable("SLURM_GPU_BIND", headers.remove("gpu-bind"));
+        }
+        Ok(())
+    }
+
+    fn add_array(&mut self, headers: &mut SlurmOptions, given: &SubmitArgs) -> Result<(), String> {
+        let array = take(headers, "array", values::array, "write for example 0-15:4%2")?;
+        if let Some(array) = &array {
+            self.option("array", array);
+        }
+        // The parser of the option reports a wrong limit.
+        if let Some(Ok((indices, _))) = array.as_ref().or(given.array.as_ref()).map(|text| parse_array(text)) {
+            let (first, last) = (indices.nth(0).unwrap_or(0), indices.last().unwrap_or(0));
+            let step = indices.nth(1).map_or(1, |second| second - first);
+            let is_regular = indices.iter().zip(indices.iter().skip(1)).all(|(index, next)| next - index == step);
+            self.variable("SLURM_ARRAY_TASK_COUNT", Some(indices.len()));
+            self.variable("SLURM_ARRAY_TASK_MIN", Some(first));
+            self.variable("SLURM_ARRAY_TASK_MAX", Some(last));
+            self.variable("SLURM_ARRAY_TASK_STEP", Some(if is_regular { step } else { 1 }));
+        }
+        Ok(())
+    }
+
+    /// Translates a header that does not depend on others.
+    fn add(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let bad = |remedy: &str| format!("--{name}={value} cannot be used; {remedy}");
+        match name {
+            "job-name" => self.option("name", value),
+            "account" => self.variable("SLURM_JOB_ACCOUNT", Some(value)),
+            "partition" | "constraint" => {
+                if value.contains([',', '|', '[', '(', '*', '=', '$']) {
+                    return Err(bad("name one label of nodes, or give --label before --sbatch"));
+                }
+                value.split('&').for_each(|label| self.option("label", label));
+                self.variable("SLURM_JOB_PARTITION", Some(value).filter(|_| name == "partition"));
+            }
+            "dependency" => self.add_dependencies(value).map_err(bad)?,
+            "export" => self.add_exports(value),
+            "chdir" => {
+                if value.starts_with('/') {
+                    self.option("data", value);
+                    self.warnings.push(format!("the script runs in {value} of its node, so its files are no outputs"));
+                }
+                self.variable(DIRECTORY_VARIABLE, Some(value));
+            }
+            "distribution" if matches!(value.split(':').next(), Some("block" | "cyclic" | "*")) => {
+                self.variable("SLURM_DISTRIBUTION", Some(value));
+            }
+            // A job runs again after the loss of its node anyway.
+            "requeue" => {}
+            "no-requeue" => self.option("on-lost", "fail"),
+            "wait" => self.options.push("--propagate".to_owned()),
+            "test-only" => self.options.push("--dry-run".to_owned()),
+            _ if IGNORED.iter().any(|(names, _)| has(names, name)) => {}
+            _ => {
+                let remedy = REFUSED.iter().find(|refused| refused.0 == name).map_or("remove it", |refused| refused.1);
+                return Err(format!("fnode cannot honour --{name}; {remedy}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_dependencies(&mut self, value: &str) -> Result<(), &'static str> {
+        let (is_any, kinds) = (value.contains('?'), value.split([',', '?']).map(|part| part.split(':').next()));
+        let has_lists = value.split('?').any(|part| part.matches(':').count() != 1);
+        if is_any && (has_lists || kinds.collect::<std::collections::BTreeSet<_>>().len() > 1) {
+            return Err("with ?, write one job in each part, and the same condition in all parts");
+        }
+        for part in value.split([',', '?']) {
+            let (trigger, jobs) = match part.split_once(':') {
+                Some(("afterok", jobs)) => ("succeeded", jobs),
+                Some(("afterany", jobs)) => ("done", jobs),
+                Some(("afternotok", jobs)) => ("failed", jobs),
+                _ => return Err("write afterok:JOB, afterany:JOB or afternotok:JOB"),
+            };
+            for job in jobs.split(':') {
+                if job.contains('$') || job.chars().all(|letter| letter.is_ascii_digit() || letter == '_') {
+                    return Err("write the name or the whole id of a job of fnode, or give --after before --sbatch");
+                }
+                self.option("after", format!("{job}:{}_{trigger}", if is_any { "one" } else { "all" }));
+            }
+        }
+        if is_any {
+            self.warnings.push("if a dependency is an array, one of its jobs satisfies the condition".to_owned());
+        } else if value.contains("afternotok:") {
+            self.warnings.push("if afternotok names an array, all of its jobs must fail".to_owned());
+        }
+        Ok(())
+    }
+
+    fn add_exports(&mut self, value: &str) {
+        for item in value.split(',').filter(|item| !item.is_empty()) {
+            match item.to_uppercase().as_str() {
+                "ALL" => self.warnings.push("--export=ALL passes no variables; list them, or use --env".to_owned()),
+                "NONE" | "NIL" => {}
+                _ => self.option("env", item),
+            }
+        }
+    }
+}
+
+fn has(names: &str, name: &str) -> bool {
+    names.split(' ').any(|other| other == name)
+}
+
+/// The name and the seconds in `B:USR1@600`.
+fn signal(text: &str) -> Option<(String, u64)> {
+    let (flags, text) = text.split_once(':').unwrap_or(("", text));
+    let (name, seconds) = text.split_once('@').unwrap_or((text, "60"));
+    flags.chars().all(|flag| "BRbr".contains(flag)).then_some((short_name(name), values::count(seconds)?))
+}
+
+fn short_name(signal: &str) -> String {
+    signal.parse().map_or_else(|_| signal.to_uppercase().trim_start_matches("SIG").to_owned(), signal_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(headers: &str, given: &SubmitArgs) -> Result<String, String> {
+        let headers = super::super::headers::read(&format!("#SBATCH {headers}"), &mut Vec::new())?;
+        Ok(Translation::new(headers, given)?.options.join(" "))
+    }
+
+    #[test]
+    fn headers_become_options() {
+        for (headers, expected) in [
+            ("-n2 -c 4 --mem-per-cpu=1G", "--cpus=8 --memory=8192MiB"),
+            ("-N 2-4 -n 6 --gpus-per-task=a100:1", "--nodes=2:4 --gpus=3 --gpu-model=a100 --cpus=3"),
+            ("-n 8 --ntasks-per-node=4 -G 4", "--nodes=2 --gpus=2 --cpus=4"),
+            ("-w n[1-2] --no-requeue", "--node=n1 --node=n2 --nodes=2 --cpus=1 --on-lost=fail"),
+            ("-t 1-12 -a 0-15:4%2 --sig=B:10", "--cpus=1 --timeout=2160m --signal=USR1@60s --array=0,4,8,12%2"),
+            ("-d afterok:a,afterany:b", "--cpus=1 --after=a:all_succeeded --after=b:all_done"),
+            ("--export=NONE,A=1 -p big -A lab", "--cpus=1 --env=A=1 --label=big"),
+        ] {
+            assert_eq!(options(headers, &SubmitArgs::default()).as_deref(), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_honoured_is_refused() {
+        let wrong = "--mem=0|--gres=gpu:1,fpga:1|--exclusive|-p a,b|-c $N|-N2 -G3|-N2 -w a|-d afterok:7|-d singleton";
+        for headers in wrong.split('|') {
+            assert!(options(headers, &SubmitArgs::default()).unwrap_err().contains("; "), "{headers}");
+        }
+    }
+
+    #[test]
+    fn the_command_line_replaces_headers() {
+        let mut given = SubmitArgs { nodes: vec!["a".to_owned()], ..SubmitArgs::default() };
+        given.resources.cpus = Some(3_000);
+        assert_eq!(options("--exclusive -x b -c 8 --mem-per-cpu=10", &given).as_deref(), Ok("--memory=30MiB"));
+    }
+}

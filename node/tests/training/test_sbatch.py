@@ -1,0 +1,112 @@
+"""Batch scripts of Slurm on real nodes. `with_slurm.py` compares them with a real Slurm."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+from nodes import tiers
+from test_ranks import RanksCase
+
+TWO_NODES = """#!/bin/bash -l
+#SBATCH --nodes=2 --ntasks-per-n 2 -t 10
+#SBATCH --export=ALL,GREETING=hello
+set -e
+module load cuda
+export DATA=$PWD/README
+hosts=($(scontrol show hostnames "$SLURM_JOB_NODELIST"))
+echo "script $1 ${SLURM_PROCID-none} $SLURM_NTASKS ${hosts[*]}"
+srun sh -c 'test $DATA = $PWD/README && echo task $SLURM_PROCID $SLURM_NODEID $SLURM_LOCALID $GREETING' | sort
+echo input | srun -l -N1 -n1 -w "${hosts[1]}" sh -c 'cat; echo $SLURMD_NODENAME > second'
+srun python -c "import foundations, os; foundations.log_metric('loss', int(os.environ['SLURM_PROCID']), step=1)"
+srun sh -c 'exit $SLURM_PROCID' 2> /dev/null || echo code $?
+"""
+
+
+class BatchCase(RanksCase):
+    def sbatch(self, headers, script, *options):
+        gate = f'gate() {{ until [ -e "{self.lab.base}/$1" ]; do sleep 0.05; done; }}; export -f gate'
+        self.write("job.sh", f"#!/bin/bash\n#SBATCH {headers}\n{gate}\n{script}\n")
+        return json.loads(self.ok("--json", "submit", *options, "--sbatch", "job.sh"))["id"]
+
+    def completed(self, job):
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        return self.lines(job)
+
+
+class Scripts(BatchCase):
+    def test_a_script_from_windows_runs_once_and_its_tasks_on_all_nodes(self):
+        self.start("a", "b")
+        (self.project / "job.sh").write_bytes(TWO_NODES.replace("\n", "\r\n").encode("utf-8-sig"))
+        options = self.ok("submit", "--dry-run", "--sbatch", "job.sh")
+        self.assertEqual(options, "--nodes=2 --cpus=2 --timeout=10m --env=GREETING=hello\n")
+        job = json.loads(self.ok("--json", "submit", "--sbatch", "job.sh", "--fast"))["id"]
+        tasks = [f"task {rank} {rank // 2} {rank % 2} hello" for rank in range(4)]
+        self.assertEqual(self.completed(job), ["script --fast none 4 127.0.0.1 127.0.0.2", *tasks, "0: input", "code 3"])
+        self.assertEqual(self.curve(job, "loss"), [(1, 0)])
+        self.assertEqual((self.get(job) / "second").read_text(), "127.0.0.2\n")
+        self.assertEqual(len(self.lab.json("a", "jobs")["jobs"]), 1)
+
+
+@tiers.slow
+class Details(BatchCase):
+    def test_the_python_package_submits_a_script_with_arguments(self):
+        self.start("a")
+        logs = "import foundations, os; foundations.log_metric('loss', int(os.environ['SLURM_PROCID']), step=1)"
+        self.write("job.sh", f'#!/bin/sh\n#SBATCH -n2 -J named\necho "$SLURM_JOB_NAME $2"\nsrun python -c "{logs}"\n')
+        code = "import foundations; print(foundations.submit(sbatch='job.sh', command=['main.py', 'a b']).job_name())"
+        paths = {"FNODE_HOME": self.lab.home("a"), "FNODE_BIN": self.lab.program, "PYTHONPATH": Path(__file__).parents[2] / "sdk"}
+        environment = {**self.lab.environment, **{name: str(path.resolve()) for name, path in paths.items()}}
+        printed = subprocess.check_output([sys.executable, "-B", "-c", code], cwd=self.project, env=environment, text=True)
+        self.assertEqual(self.completed(job := printed.split()[-1]), ["named a b"])
+        self.assertEqual((self.job(job)["cpu_milli"], self.curve(job, "loss")), (2000, [(1, 0)]))
+
+    def test_an_array_waits_for_its_dependency(self):
+        self.start("a")
+        self.sbatch("-J first", "gate go")
+        script = "echo $SLURM_ARRAY_JOB_ID $SLURM_JOB_ID $SLURM_ARRAY_TASK_ID $SLURM_ARRAY_TASK_COUNT"
+        array = self.sbatch("-a 1-3:2 -d afterok:first", script)
+        self.assertEqual(self.job(array)["state"], "queued")
+        self.open_gate("go")
+        one, three = (self.completed(f"{array}/{index}")[0].split() for index in (1, 3))
+        self.assertEqual((one[0], one[2:], three[2:]), (three[0], ["1", "2"], ["3", "2"]))
+        self.assertNotEqual(one[1], three[1])
+
+    def test_steps_share_the_nodes_and_a_failure_can_end_one(self):
+        self.start("a", "b")
+        script = """for i in 1 2 3; do srun -n1 bash -c 'echo on $SLURMD_NODENAME; gate go' & done; wait
+            srun -K sh -c '[ $SLURM_PROCID = 1 ] && exit 7; sleep 1000'; echo code $?
+            srun -N3 -n3 true; srun --pty true; srun nothing; echo code $?; srun seq 300000 | wc -l"""
+        job = self.sbatch("-N 2-4", script)
+        self.printed(job, "waiting for the CPUs")
+        self.assertEqual(sorted(self.lines(job)[:2]), ["on 127.0.0.1", "on 127.0.0.2"])
+        self.open_gate("go")
+        log = "\n".join(self.completed(job))
+        self.assertRegex(log, "(?s)code 7.*do not fit.*cannot honour --pty.*cannot run nothing.*code 127\n600000")
+
+    def test_tasks_survive_the_restart_of_each_daemon(self):
+        self.start("a", "b", "c")
+        job = self.sbatch("-w b,c", "srun -l bash -c 'echo before; gate go; echo after'")
+        self.printed(job, "1: before")
+        for node in self.ranks(job):
+            self.lab.run(node, "shutdown")
+            self.lab.restart(node)
+            self.lab.meet()
+        self.open_gate("go")
+        self.assertEqual(sorted(self.completed(job)), ["0: after", "0: before", "1: after", "1: before"])
+
+    def test_tasks_save_when_the_job_is_stopped(self):
+        self.start("a", "b")
+        script = """srun bash -c 'trap "sleep 1; touch saved-$SLURM_PROCID; exit" TERM; echo up $SLURM_PROCID; gate never'"""
+        job = self.sbatch("-N2", script)
+        self.until("both tasks", lambda: {"up 0", "up 1"} <= set(self.lines(job)))
+        self.ok("stop", job)
+        self.until("the end of the attempt", lambda: "ending" in self.job(job)["attempts"][0])
+        self.assertEqual(sorted(path.name for path in self.get(job).iterdir()), ["saved-0", "saved-1"])
+
+    def test_a_warned_task_requeues_its_job(self):
+        self.start("a", "b")
+        script = """[ -n "$SLURM_RESTART_COUNT" ] && exec echo again $SLURM_RESTART_COUNT
+            srun bash -c 'trap "[ $SLURM_PROCID = 0 ] || scontrol requeue $SLURM_JOB_ID" USR1; gate never'"""
+        job = self.sbatch("-N2 -t 2 --signal=USR1@118 --requeue", script, "--retries", "1")
+        self.assertEqual(self.completed(job)[-1], "again 1")
