@@ -2,7 +2,7 @@
 
 from pool_case import PoolCase
 
-START = """(sh -c "$FNODE_NODE_COMMAND" sh "$FNODE_PROGRAM" "$FNODE_TICKET_FILE" & echo $! > "$1/$FNODE_ALLOCATION"
+START = """(FNODE_LISTEN=127.0.0.1:0 sh -c "$FNODE_NODE_COMMAND" sh "$FNODE_PROGRAM" "$FNODE_TICKET_FILE" & echo $! > "$1/$FNODE_ALLOCATION"
     wait; rm "$1/$FNODE_ALLOCATION") > "$1.log" 2>&1 &"""
 COMMANDS = ["--start", START, "--list", 'ls "$1"', "--stop", 'kill "$(cat "$1/$FNODE_ALLOCATION")"']
 

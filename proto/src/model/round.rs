@@ -102,12 +102,21 @@ impl GroupSpec {
     }
 }
 
+pub(crate) type NodeKind<'a> = (Option<&'a str>, &'a str);
+
 impl Capacity {
-    /// Nodes of one round have the same value, because the slowest card sets the pace of all.
-    pub(crate) fn gpu_kind(&self, requirement: &Requirement) -> &str {
+    /// The nodes of a site reach each other, and share a link to the others. By default, each pool is a site.
+    #[must_use]
+    pub fn site(&self) -> Option<&str> {
+        self.labels.get("site").map(String::as_str).or(self.pool())
+    }
+
+    /// The site and the kind of GPU. Nodes of one round have the same value, because the ranks must reach each other,
+    /// and the slowest card sets the pace of all.
+    pub(crate) fn kind(&self, requirement: &Requirement) -> NodeKind<'_> {
         let may_differ = requirement.gpus == 0 || requirement.gpu_model() == Some(crate::gpus::ANY_MODEL);
         let mut accepted = self.gpus.iter().filter(|gpu| !may_differ && requirement.accepts(gpu));
-        accepted.next().map_or("", |gpu| gpu.name.as_str())
+        (self.site(), accepted.next().map_or("", |gpu| gpu.name.as_str()))
     }
 }
 

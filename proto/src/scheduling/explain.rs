@@ -95,9 +95,9 @@ pub(crate) fn explain(
     let unreachable_files =
         submitted.map(|submitted| unreachable_files(submitted.position.log.author, &submitted.spec, view));
     nodes.sort_by_key(|(node, lacks)| (lacks.iter().max().cloned(), lacks.len(), *node));
-    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut kinds: BTreeMap<_, usize> = BTreeMap::new();
     for (node, _) in nodes.iter().filter(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing)) {
-        *kinds.entry(requirement.map_or("", |it| view.nodes[node].capacity.gpu_kind(it))).or_default() += 1;
+        *kinds.entry(requirement.map(|it| view.nodes[node].capacity.kind(it))).or_default() += 1;
     }
     Some(Explanation {
         alike: kinds.into_values().max().unwrap_or(0),

@@ -13,7 +13,7 @@ use crate::id::{JobId, NodeId};
 use crate::job::GroupSpec;
 use crate::outbox::Out;
 use crate::record::rank;
-use crate::round::NodeCount;
+use crate::round::{NodeCount, NodeKind};
 use crate::round_message::{Outlook, RoomClaim, RoundMessage};
 use crate::time::Timestamp;
 use crate::view::View;
@@ -49,7 +49,7 @@ struct Gathering {
 /// A node that could run a rank.
 struct AbleNode<'a> {
     node: NodeId,
-    gpu_kind: &'a str,
+    kind: NodeKind<'a>,
     /// According to its advert.
     is_free: bool,
 }
@@ -82,12 +82,12 @@ impl Gathering {
         wanted.into_iter().map(|it| it.node).filter(|node| !self.nodes.contains_key(node)).collect()
     }
 
-    /// The claimed nodes with equal GPUs of which `min` will be free first, the best first.
+    /// The claimed nodes of one kind of which `min` will be free first, the best first.
     fn best(&self, able: &[AbleNode], min: usize) -> Vec<(Outlook, NodeId)> {
-        let mut kinds: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        let mut kinds: BTreeMap<NodeKind, Vec<_>> = BTreeMap::new();
         for (order, it) in able.iter().enumerate() {
             if let Some(&(since, outlook)) = self.nodes.get(&it.node) {
-                kinds.entry(it.gpu_kind).or_default().push((outlook.unwrap_or(Outlook::Never), since, order, it.node));
+                kinds.entry(it.kind).or_default().push((outlook.unwrap_or(Outlook::Never), since, order, it.node));
             }
         }
         kinds.values_mut().for_each(|nodes| nodes.sort_unstable());
@@ -233,13 +233,13 @@ impl Coordinator {
             {
                 let wastes_gpu = requirement.gpus == 0 && !seen.capacity.gpus.is_empty();
                 let load = u64::from(used.cpu_milli) * 4 / u64::from(seen.capacity.cpu_milli.max(1));
-                let found = AbleNode { node, gpu_kind: seen.capacity.gpu_kind(requirement), is_free: lacks.is_empty() };
+                let found = AbleNode { node, kind: seen.capacity.kind(requirement), is_free: lacks.is_empty() };
                 able.push(((wastes_gpu, load, Reverse(rank(job.group, node))), found));
             }
         }
         able.sort_by_key(|(score, _)| *score);
-        let kinds: Vec<&str> = able.iter().map(|(_, it)| it.gpu_kind).collect();
+        let kinds: Vec<NodeKind> = able.iter().map(|(_, it)| it.kind).collect();
         let are_enough = |kind| kinds.iter().filter(|other| **other == kind).count() >= spec.node_count().min as usize;
-        able.into_iter().map(|(_, it)| it).filter(|it| are_enough(it.gpu_kind)).collect()
+        able.into_iter().map(|(_, it)| it).filter(|it| are_enough(it.kind)).collect()
     }
 }

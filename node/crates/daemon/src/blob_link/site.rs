@@ -1,4 +1,4 @@
-//! Lets a large file cross the link to a site only once. A site consists of the nodes with the same label `site`.
+//! Lets a large file cross the link to a site only once. [`proto::Capacity::site`] says which nodes belong together.
 //!
 //! All nodes of a site choose the same one of them for a file. That node fetches it from outside, and the others fetch
 //! it from each other. If anything fails, each node fetches the file by itself.
@@ -15,7 +15,6 @@ use crate::peer_messages::{read_message, write_message};
 use blobs::{FetchProgress, Wanted, fetch};
 use net::{BulkProtocol, BulkStream};
 
-const SITE_LABEL: &str = "site";
 /// Minimum size of a large file in bytes. Smaller ones are not worth the additional round trips.
 const LARGE_MIN: u64 = 1 << 20;
 /// Maximum number of files in a request. The largest ones are chosen.
@@ -74,10 +73,9 @@ impl BlobLink {
     /// This node and the directly connected ones of its site. A relay may be on the other side of the slow link.
     async fn site(&self) -> Vec<NodeId> {
         let Ok(view) = self.event_loop.view().await else { return Vec::new() };
-        let label = |seen: &NodeView| seen.capacity.labels.get(SITE_LABEL).cloned();
-        let own = view.nodes.get(&view.me).and_then(label);
+        let own = view.nodes.get(&view.me).and_then(|seen| seen.capacity.site());
         let is_near = |node: NodeId, seen: &NodeView| seen.connected && self.net.remote_addr(node).is_some();
-        let site = view.nodes.iter().filter(|(_, seen)| own.is_some() && label(seen) == own);
+        let site = view.nodes.iter().filter(|(_, seen)| own.is_some() && seen.capacity.site() == own);
         site.filter(|&(&node, seen)| node == view.me || is_near(node, seen)).map(|(&node, _)| node).collect()
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn node_command(pool: &Pool, allocation: &str) -> String {
         format!("--name {allocation} --allocation {allocation}")
     };
     format!(
-        "unset FNODE_HOME; FNODE_DIAL_ONLY=true exec \"$1\" start --temporary --join \"$2\" --pool {name} {identity} \
+        "unset FNODE_HOME; exec \"$1\" start --temporary --join \"$2\" --pool {name} {identity} \
          --until {time_s}s --idle-exit {idle_exit_s}s --cpus {cpus} --memory {memory_mb}MiB --gpus {gpus}{labels}"
     )
 }
