@@ -33,6 +33,12 @@ class Slurm(PoolCase):
         self.allocations()
         self.assertEqual(self.queue(), [])
 
+    def test_a_job_on_two_nodes_gets_two_allocations(self):
+        self.add(*self.engine, "--cpus", "2")
+        self.completes(self.submit("--nodes", "2", "--", "true")["id"])
+        self.allocations("joined", "joined")
+        self.remove()
+
     def test_a_waiting_allocation_shows_its_reason_survives_a_crash_and_is_cancelled(self):
         self.assertIn("invalid partition", self.refusal(self.add, *self.engine, "--", "--partition=nowhere"))
         self.add(*self.engine, "--", "--partition=short", "--comment=it's $HOME")

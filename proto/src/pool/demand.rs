@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Pool, PoolState};
 use crate::capacity::{Capacity, Gpu, Requirement, Reservation, UnmetRequirement};
 use crate::id::{GroupId, NodeId};
 use crate::job::GroupSpec;
+use crate::temporary::usable_time;
 use crate::view::{NodeView, Presence, View};
 
 /// More groups than this fill every pool.
@@ -47,8 +49,9 @@ pub fn waiting_groups(view: &View) -> Vec<WaitingGroup> {
 
 /// The pool that provides machines for a job: the first active one that can, or else the first one that can.
 #[must_use]
-pub fn pool_for<'a>(pools: &'a [(Pool, PoolState)], requirement: &Requirement) -> Option<&'a (Pool, PoolState)> {
-    let able = pools.iter().filter(|(pool, _)| pool.can_run(requirement));
+pub fn pool_for<'a>(pools: &'a [(Pool, PoolState)], spec: &GroupSpec) -> Option<&'a (Pool, PoolState)> {
+    let can_run = |pool: &Pool| pool.can_run(&spec.requirement) && spec.node_count().min <= pool.max_nodes;
+    let able = pools.iter().filter(|(pool, _)| can_run(pool));
     able.min_by_key(|(pool, state)| !pool.is_active(state))
 }
 
@@ -66,22 +69,30 @@ impl Pool {
             |(key, value): (&String, &String)| self.labels.get(key).is_some_and(|has| value.is_empty() || has == value);
         requirement.allows_outside()
             && requirement.pool().is_none_or(|name| name == self.name)
-            && requirement.outside_time().is_none_or(|time| time.as_secs() < self.time_s)
+            && requirement.outside_time().is_none_or(|time| time < usable_time(Duration::from_secs(self.time_s)))
             && requirement.nodes.is_empty()
             && crate::feature::user_labels(&requirement.labels).iter().all(has_label)
             && self.machine().fits(&size_of(requirement), &Reservation::default())
     }
 
-    /// `waiting` has the requirements that this pool is chosen for, each with the number of jobs or ranks.
+    /// `waiting` has the requirements that this pool is chosen for, each with the number of jobs and of the nodes of
+    /// a job. A job has one rank on each of its nodes, and they are of one site.
     #[must_use]
-    pub fn demand(&self, waiting: &[(&Requirement, u64)], me: NodeId, nodes: &BTreeMap<NodeId, NodeView>) -> Demand {
+    pub fn demand(
+        &self,
+        waiting: &[(&Requirement, u64, u32)],
+        me: NodeId,
+        nodes: &BTreeMap<NodeId, NodeView>,
+    ) -> Demand {
         let up = nodes.iter().filter(|(node, seen)| **node == me || seen.presence() == Presence::Up);
         let up: Vec<&NodeView> = up.map(|(_, seen)| seen).collect();
         let mut room: Vec<_> = up.iter().map(|seen| (*seen, seen.used())).collect();
         let (machine, mut machines) = (self.machine(), Vec::<Reservation>::new());
-        for &(requirement, mut count) in waiting {
-            for (seen, used) in room.iter_mut().filter(|(seen, _)| is_open(seen, requirement)) {
-                count = fill(&seen.capacity, used, requirement, count);
+        for &(requirement, jobs, ranks) in waiting {
+            let mut count = jobs * u64::from(ranks);
+            let is_near = |seen: &NodeView| ranks == 1 || seen.capacity.pool() == Some(&self.name);
+            for (seen, used) in room.iter_mut().filter(|(seen, _)| is_near(seen) && is_open(seen, requirement)) {
+                count -= fill(&seen.capacity, used, requirement, count.min(jobs));
             }
             let size = size_of(requirement);
             for index in 0..self.max_nodes as usize {
@@ -89,7 +100,7 @@ impl Pool {
                     break;
                 }
                 machines.resize_with(machines.len().max(index + 1), Reservation::default);
-                count = fill(&machine, &mut machines[index], &size, count);
+                count -= fill(&machine, &mut machines[index], &size, count.min(jobs));
             }
         }
         let own = |seen: &&NodeView| {
@@ -110,13 +121,7 @@ fn size_of(requirement: &Requirement) -> Requirement {
     Requirement { cpu_milli: cpu_milli.max(1), memory, gpus, ..Requirement::default() }
 }
 
-/// Reserves room for up to `count` jobs. Returns the number that did not fit.
-fn fill(capacity: &Capacity, used: &mut Reservation, requirement: &Requirement, mut count: u64) -> u64 {
-    while count > 0
-        && let Some(taken) = capacity.reserve(requirement, used)
-    {
-        used.add(&taken);
-        count -= 1;
-    }
-    count
+/// Reserves room for up to `count` jobs. Returns the number that fit.
+fn fill(capacity: &Capacity, used: &mut Reservation, requirement: &Requirement, count: u64) -> u64 {
+    (0..count).map_while(|_| capacity.reserve(requirement, used).map(|taken| used.add(&taken))).count() as u64
 }

@@ -35,8 +35,10 @@ fn jobs_are_packed_into_machines_that_can_run_them() {
     assert!(!pool().can_run(&job), "it is too long");
     job.allow_outside(None);
     assert!(pool().can_run(&job) && !pool().can_run(&Requirement { gpus: 2, ..job.clone() }));
-    let machines = |job: &Requirement, count| pool().demand(&[(job, count)], pool().owner, &BTreeMap::new()).machines;
+    let machines =
+        |job: &Requirement, count| pool().demand(&[(job, count, 1)], pool().owner, &BTreeMap::new()).machines;
     assert_eq!([0, 4, 5, 1_000_000].map(|count| machines(&job, count)), [0, 1, 2, 3]);
+    assert_eq!(pool().demand(&[(&job, 2, 2)], pool().owner, &BTreeMap::new()).machines, 2, "ranks share no node");
     assert_eq!(machines(&Requirement { gpus: 1, ..job }, 2), 2);
 }
 

@@ -118,14 +118,14 @@ impl Controller {
     /// `None` at the first look.
     async fn demand(&mut self, pool: &Pool, pools: &[(Pool, PoolState)]) -> Result<Option<Demand>, ApiError> {
         let mut groups = self.node.jobs().unfinished().await?.outside;
-        groups.retain(|it| pool_for(pools, &it.spec.requirement).is_some_and(|(chosen, _)| chosen.id == pool.id));
+        groups.retain(|it| pool_for(pools, &it.spec).is_some_and(|(chosen, _)| chosen.id == pool.id));
         let mut view = self.node.view().await?;
         if !groups.is_empty() {
             self.node.jobs().add_preparing(&mut view).await;
         }
         let waiting = Vec::from_iter(groups.iter().map(|it| {
             let preparing = view.preparing.keys().filter(|job| job.group == it.group).count() as u64;
-            (&it.spec.requirement, it.jobs.saturating_sub(preparing) * u64::from(it.spec.node_count().min))
+            (&it.spec.requirement, it.jobs.saturating_sub(preparing), it.spec.node_count().min)
         }));
         let demand = pool.demand(&waiting, view.me, &view.nodes);
         let before = self.machines.replace(demand.machines);

@@ -47,8 +47,8 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         })
         .collect();
     let needed = spec.map_or(1, |spec| spec.node_count().min as usize);
-    let pool = proto::pool::pool_for(&names.pools, &requirement);
-    let (summary, help) = of_pool(explanation, &requirement, names)
+    let pool = spec.and_then(|spec| proto::pool::pool_for(&names.pools, spec));
+    let (summary, help) = of_pool(explanation, needed, pool, &requirement, names)
         .or_else(|| of_several(explanation, needed, &nodes))
         .unwrap_or_else(|| sentences(explanation, &nodes, names));
     let quota = explanation.quota.as_ref().filter(|_| explanation.state == proto::JobState::Queued);
@@ -72,17 +72,24 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
 }
 
 /// The reason and the remedy for a job that waits only for a machine of a pool.
-fn of_pool(explanation: &Explanation, requirement: &Requirement, names: &Names) -> Option<(String, String)> {
+fn of_pool(
+    explanation: &Explanation,
+    needed: usize,
+    pool: Option<&(proto::pool::Pool, proto::pool::PoolState)>,
+    requirement: &Requirement,
+    names: &Names,
+) -> Option<(String, String)> {
     let Explanation { state, coordinator_up, waits_for, quota, unreachable_files, nodes, .. } = explanation;
     let has_other_reason = !coordinator_up || !waits_for.is_empty() || quota.is_some() || unreachable_files.is_some();
-    if *state != proto::JobState::Queued || has_other_reason || nodes.iter().any(|(_, lacks)| lacks.is_empty()) {
+    let free = nodes.iter().filter(|(_, lacks)| lacks.is_empty()).count();
+    if *state != proto::JobState::Queued || has_other_reason || free >= needed {
         return None;
     }
-    let (name, status) = match proto::pool::pool_for(&names.pools, requirement) {
+    let (name, status) = match pool {
         Some((pool, state)) => (pool.name.as_str(), names.pool_status(pool, state)),
         None => {
             let name = requirement.pool().filter(|name| names.pool(name).is_ok())?;
-            (name, "has no machines of this size, lifetime or labels".to_owned())
+            (name, "has no machines of this size, number, lifetime or labels".to_owned())
         }
     };
     Some((format!("{WAITS_FOR_POOL} {name}, which {status}"), format!("see fnode pool show {name}")))
@@ -105,8 +112,8 @@ fn of_several(explanation: &Explanation, needed: usize, nodes: &[UnmetRequiremen
             )
         }
         _ if *alike < needed => (
-            format!("{start} with equal GPUs, but only {alike} are alike"),
-            "submit it with --gpu-model any".to_owned(),
+            format!("{start} of one site with equal GPUs, but only {alike} are alike"),
+            "submit it with --gpu-model any, or give nodes that reach each other the same label site".to_owned(),
         ),
         _ => {
             let free = nodes.iter().filter(|node| node.lacks.is_empty()).count().min(needed);
