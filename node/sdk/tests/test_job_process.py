@@ -228,6 +228,11 @@ class JobProcess(test_projects.Nodes):
         self.assertEqual({name: found.get(name) for name in expected}, expected)
         self.assertRegex(self.fnode("config", "show"), r"env +LEVEL,NCCL_DEBUG,SITE ")
 
+    def test_a_job_that_only_adds_its_directory_keeps_the_python_path_of_the_node(self):
+        self.start('[env]\nPYTHONPATH = "/lab"')
+        self.assertEqual(self.variables("--env", "PYTHONPATH=.")["PYTHONPATH"].split(":")[1], "/lab")
+        self.assertNotIn("/lab", self.variables("--env", "PYTHONPATH=src")["PYTHONPATH"].split(":"))
+
     def test_a_wrong_variable_in_the_configuration_is_refused(self):
         mistakes = {"TMPDIR = '/x'": "for each job", "FNODE_USER = 'a'": "set by the node", "A = [1]": "a number"}
         for line, reason in {**mistakes, "'A=B' = 1": "cannot name a variable"}.items():

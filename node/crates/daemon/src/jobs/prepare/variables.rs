@@ -75,7 +75,11 @@ pub(crate) fn variables(
     env.extend(spec.variables().into_iter().filter(|variable| !chooses_cards(variable)));
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
-    let given = env.remove("PYTHONPATH").unwrap_or_default();
+    let mut given = env.remove("PYTHONPATH").unwrap_or_default();
+    // `foundations.submit` only adds the job's directory. The packages of the node stay.
+    if let Some(of_node) = jobs.programs.variables.get("PYTHONPATH").filter(|_| given == ".") {
+        given = format!(".:{of_node}");
+    }
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);
     env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), text(sdk))));
