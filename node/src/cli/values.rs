@@ -145,6 +145,14 @@ fn bounded_duration(text: &str, capital_m: CapitalM) -> Result<Duration, String>
     Ok(length)
 }
 
+/// Parses the lifetime of a machine. It needs a unit, because Slurm reads `240` as minutes.
+pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
+    match text.trim().parse::<u64>() {
+        Ok(number) => Err(format!("{UNCLEAR_UNIT} missing; write for example {number}m or {number}h")),
+        Err(_) => duration(text),
+    }
+}
+
 /// Parses the age of files to remove. It needs a unit, because a user who writes `30` may mean days.
 pub(crate) fn age(text: &str) -> Result<Duration, String> {
     match text.trim().parse::<u64>() {

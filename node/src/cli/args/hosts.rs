@@ -36,7 +36,9 @@ pub(crate) struct AddNodeArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "EXAMPLES:\n  fnode node ticket lab --address lab-0.lab:4680 > ticket")]
+#[command(
+    after_help = "EXAMPLES:\n  fnode node ticket lab --address lab-0.lab:4680 > ticket\n  fnode node init ticket"
+)]
 pub(crate) struct NewTicketArgs {
     /// Name of the new cluster
     #[arg(value_name = "CLUSTER")]
@@ -47,7 +49,7 @@ pub(crate) struct NewTicketArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "EXAMPLES:\n  fnode node init ticket && fnode start")]
+#[command(after_help = "EXAMPLES:\n  fnode node init ticket\n  fnode node init - < ticket")]
 pub(crate) struct InitNodeArgs {
     /// File with the ticket from fnode node ticket, or - for standard input
     #[arg(value_name = "FILE")]

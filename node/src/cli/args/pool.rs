@@ -83,7 +83,7 @@ pub(crate) struct PoolAddArgs {
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["slurm", "kubernetes", "skypilot"])]
     pub(crate) stop: Option<String>,
     /// Maximum lifetime of a machine
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::lifetime)]
     pub(crate) time: Duration,
     /// Maximum number of machines, including those that wait
     #[arg(long, value_name = "N")]
@@ -98,7 +98,7 @@ pub(crate) struct PoolAddArgs {
     #[arg(long, value_name = "N", value_parser = values::gpus, default_value = "0")]
     pub(crate) gpus: u32,
     /// Time without a job after which a machine is given back
-    #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "5m")]
+    #[arg(long, value_name = "DURATION", value_parser = values::lifetime, default_value = "5m")]
     pub(crate) idle_exit: Duration,
     /// Label of the nodes; can be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = values::label)]

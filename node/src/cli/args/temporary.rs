@@ -16,7 +16,7 @@ pub(crate) struct TemporaryArgs {
     #[arg(long, value_name = "TIME", requires = "is_on", value_parser = until, help_heading = "Temporary nodes")]
     pub(crate) until: Option<u64>,
     /// Leave after this time without a job
-    #[arg(long, value_name = "DURATION", requires = "is_on", value_parser = values::duration, help_heading = "Temporary nodes")]
+    #[arg(long, value_name = "DURATION", requires = "is_on", value_parser = values::lifetime, help_heading = "Temporary nodes")]
     pub(crate) idle_exit: Option<Duration>,
     /// The pool to which the node belongs, for fnode submit --pool
     #[arg(long, value_name = "NAME", requires = "is_on", help_heading = "Temporary nodes")]
@@ -48,7 +48,7 @@ fn until(text: &str) -> Result<u64, String> {
             humantime::parse_rfc3339_weak(&time).ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
         since.map(|since| since.as_secs() * 1_000)
     } else {
-        Some(now + values::duration(text)?.as_secs() * 1_000)
+        Some(now + values::lifetime(text)?.as_secs() * 1_000)
     };
     match at.filter(|&at| at < now + 366 * 86_400_000) {
         Some(at) if at > now => Ok(at),
@@ -70,7 +70,7 @@ mod tests {
             assert_eq!(until(&text), Ok(soon), "{text}");
         }
         assert!(until("90m").is_ok_and(|at| at.abs_diff(soon) <= 120_000));
-        for wrong in ["2020-01-01 10:00", "4:00", "@x", "soon", "", "@99999999999999999"] {
+        for wrong in ["2020-01-01 10:00", "4:00", "4", "@x", "soon", "", "@99999999999999999"] {
             assert!(until(wrong).is_err(), "{wrong}");
         }
     }

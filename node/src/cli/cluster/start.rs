@@ -114,6 +114,9 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     notices.iter().for_each(|notice| say(&format!("fnode: {notice}")));
     let info: NodeInfo = Client::new(home.dir()).get("/node").await?;
     output.print(&info, |info| greeting(info, is_new_cluster))?;
+    if handle.is_temporary() {
+        say("fnode: this node is temporary, and runs only jobs with --outside, --interruptible or --pool");
+    }
     let node = handle.clone();
     let on_signal = tokio::spawn(async move {
         if end_signal(node.is_temporary()).await {

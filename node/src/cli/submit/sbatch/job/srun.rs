@@ -287,9 +287,7 @@ async fn follow(
                         worst.set(worst.get().max(code));
                     }
                     first_exit.notify_one();
-                    if code != 0 && limits.on_failure {
-                        must_end.notify_one();
-                    }
+                    (code != 0 && limits.on_failure).then(|| must_end.notify_one());
                 }
                 _ => {}
             }
