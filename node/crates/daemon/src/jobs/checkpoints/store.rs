@@ -82,13 +82,17 @@ pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::Unb
     }
 }
 
-/// Whether no second node has a checkpoint that was stored at `since`, and one may still get it.
+/// Whether no other node has a checkpoint that was stored at `since`, and one may still get it.
 pub(crate) async fn is_being_copied(jobs: &Jobs, attempt: AttemptId, bundle: BundleRef, since: Instant) -> bool {
     let is_in_time = since.elapsed() < COPY_PATIENCE + Duration::from_secs(bundle.total_bytes / COPY_BYTES_PER_S);
     let artifacts = JobArtifacts::outputs_of(attempt.job, jobs.context.me, bundle);
     is_in_time
         && jobs.context.event_loop.providers().await.is_ok_and(|others| !others.is_empty())
-        && jobs.replication.holders_of(&artifacts).await.is_ok_and(|holders| holders.len() < 2)
+        && jobs
+            .replication
+            .holders_of(&artifacts)
+            .await
+            .is_ok_and(|holders| holders.iter().all(|&it| it == jobs.context.me))
 }
 
 /// Returns the directory if it should be stored now, and else why it has not been stored for long. Blocks.
