@@ -122,7 +122,9 @@ class Lab:
 
     def alive(self, node):
         """Names of the nodes that `node` sees alive, itself included."""
-        return [seen["name"] for seen in self.json(node, "status")["nodes"] if seen["presence"] == "alive"]
+        # A node that is only known by hearsay has its id as its name.
+        nodes = self.json(node, "status")["nodes"]
+        return [seen["name"] for seen in nodes if seen["presence"] == "alive" and seen["name"] != seen["id"][:8]]
 
     def meet(self):
         """Waits until every node sees every other."""
