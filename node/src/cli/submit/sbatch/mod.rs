@@ -68,13 +68,14 @@ impl ScriptReport {
 /// `fnode submit`, with or without a script.
 pub(crate) async fn submit(client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, CliError> {
     if let Some(report) = apply(&mut args)? {
+        let is_dry_run = std::mem::take(&mut args.dry_run);
         let request = super::request(&args)?;
         request.check().map_err(CliError::Refused)?;
-        if !args.dry_run {
+        if !is_dry_run {
             say(&format!("fnode: {}", report.summary()));
         }
         report.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
-        if args.dry_run {
+        if is_dry_run {
             return output.print(&DryRun { report, request }, |run| run.report.options_text()).map(|()| Exit::Done);
         }
     }

@@ -95,8 +95,10 @@ fn prepare() -> io::Result<(Variables, UnixListener)> {
     let directory = link::directory(&all);
     let tools = directory.join("bin");
     std::fs::create_dir_all(&tools)?;
+    // Other shells drop the functions that the script exports.
+    let shell = if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" };
     let write = |name: &str, line: &str| {
-        std::fs::write(tools.join(name), format!("#!/bin/sh\nexec {line} \"$@\"\n"))?;
+        std::fs::write(tools.join(name), format!("#!{shell}\nexec {line} \"$@\"\n"))?;
         std::fs::set_permissions(tools.join(name), std::fs::Permissions::from_mode(0o755))
     };
     for name in ["srun", "scontrol", "module"].into_iter().chain(MISSING.map(|missing| missing.0)) {
