@@ -18,7 +18,7 @@ HEADERS = """-c 2|-n2 -c3 --mem-per-cpu=1G|-N2 --ntasks-per-node=2 --mem=1500K|-
 --no-requeue --requeue|--gres=gpu:2 -N2|-N2 -G4|--gpus-per-node=3|-n2 --gpus-per-task=2|--gres=gpu:2 --ntasks-per-gpu=2"""
 WRONG = "--cpus=2|--mem=1.5G|--mem=1G --mem-per-cpu=1G|-c=2|-c 2 foo|-w s0,s1 -N1|-c $N|--nope|-t soon|-N 2-1"
 STEPS = """#!/bin/bash
-#SBATCH -N2 --ntasks-per-node=2 -c2 --mem=1G -a 3 -J same -o out
+#SBATCH -N2 --ntasks-per-node=2 -c1 --mem=1G -a 3 -J same -o out
 echo = $SLURM_{JOB_NAME,NNODES,JOB_NUM_NODES,NTASKS,NPROCS,NTASKS_PER_NODE,TASKS_PER_NODE,CPUS_PER_TASK,CPUS_ON_NODE}
 echo = $SLURM_{JOB_CPUS_PER_NODE,MEM_PER_NODE,NODEID} $SLURM_ARRAY_TASK_{ID,COUNT,MIN,MAX,STEP}
 echo = $(scontrol show hostnames 'a[08-10],b')
@@ -89,7 +89,7 @@ class Comparison(BatchCase):
             job = json.loads(self.ok("--json", "submit", "--sbatch", "job.sh"))["id"]
             real.run("sbatch", "--wait", str(self.project / "job.sh"))
             expected = [line for line in (real.directory / "out").read_text().splitlines() if line.startswith("=")]
-        self.assertEqual(len(expected), 25)
+        self.assertEqual(len(expected), 21)
         self.assertEqual([line for line in self.completed(f"{job}/3") if line.startswith("=")], expected)
 
 
