@@ -51,6 +51,17 @@ scenario('the first screen shows what runs, and why a job waits', async () => {
   await page.getByRole('alert').getByText('No node can run it').waitFor();
 });
 
+scenario('the first screen shows what a pool has asked for', async () => {
+  const engine = ['--start', 'echo "$FNODE_ALLOCATION pending Priority" >> asked', '--list', 'touch asked; cat asked'];
+  await node.run('pool', 'add', 'hpc', '--time', '4h', '--max-nodes', '8', ...engine, '--stop', ': > asked');
+  const id = await node.submit('outside', 'true', { pool: 'hpc' });
+  await open('/');
+  await see('It has asked for 1 machine (Priority)');
+  await see('1 of 8');
+  await node.run('stop', id);
+  await node.run('pool', 'remove', 'hpc');
+});
+
 scenario('a guest reads over TLS, has no actions, and can be locked out', async () => {
   const { page, messages } = await newPage(browser);
   const guest = controls(page);
