@@ -44,7 +44,7 @@ def submit(
     An argument that is not given is taken from ``job.config.yaml`` in the directory, then from `set_project_name` and
     `set_job_resources`, then from the defaults.
 
-    :param scheduler_config: name of a file in ``config/submission/``. Every configuration means this cluster. The
+    :param scheduler_config: name of a file in ``config/submission/``. It may choose a node or a pool. The
         default is ``scheduler``, which needs no file.
     :param job_directory: path of the directory. The default is the working directory.
     :param job_dir: an older name of `job_directory`.
@@ -116,7 +116,7 @@ def deploy(
     """Submits a directory as a job, with the arguments of earlier releases of Foundations.
 
     :param project_name: name of the project, as for `submit`.
-    :param env: ``local``, ``scheduler``, or the name of a file in ``config/``. Every environment means this cluster.
+    :param env: ``local``, ``scheduler``, or the name of a file in ``config/``. It may choose a node or a pool.
         With ``local``, or a file that contains ``job_deployment_env: local``, the function returns when the job has
         ended. Otherwise, it returns when the job is accepted.
     :param entrypoint: path of a script in the directory, or its name as a module: ``package.module``.

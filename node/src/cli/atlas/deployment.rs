@@ -18,8 +18,7 @@ pub(super) async fn option(
     options: &[String],
     console: Console,
 ) -> Result<Option<String>, AtlasError> {
-    let is_placed = options.iter().any(|option| option.starts_with("--node=") || option.starts_with("--pool="));
-    let Some(settings) = config.filter(|_| !is_placed).map(read_map).transpose()? else { return Ok(None) };
+    let Some(settings) = settings(config, options)? else { return Ok(None) };
     let (missing, command) = match text(&settings, DEPLOYMENT) {
         Some("ssh") => {
             let ssh = |key| match &settings.get("ssh_config")?.value {
@@ -41,12 +40,27 @@ pub(super) async fn option(
             if answer["pools"].as_array().into_iter().flatten().any(|pool| pool["name"] == cloud) {
                 return Ok(Some(format!("--pool={cloud}")));
             }
-            (format!("there is no pool {cloud}"), format!("fnode pool add {cloud}"))
+            (format!("there is no pool {cloud}"), format!("fnode pool add {cloud} --skypilot --time 4h --max-nodes 1 -- --infra {cloud}"))
         }
         _ => return Ok(None),
     };
     console.warning(&format!("{missing}, so the job runs on this cluster; add it with: {command}"));
     Ok(None)
+}
+
+/// A laptop's submission is read without the cluster, so its place is not looked up.
+pub(super) fn warn_laptop(config: Option<&Path>, options: &[String], console: Console) -> Result<(), AtlasError> {
+    if let Some(kind @ ("ssh" | "gcp" | "aws")) = settings(config, options)?.as_ref().and_then(|it| text(it, DEPLOYMENT)) {
+        let remedy = "choose its place with the option node or pool";
+        console.warning(&format!("a laptop ignores {DEPLOYMENT}: {kind}, so the job runs on this cluster; {remedy}"));
+    }
+    Ok(())
+}
+
+/// `None` if the options already choose a place.
+fn settings(config: Option<&Path>, options: &[String]) -> Result<Option<Map>, AtlasError> {
+    let is_placed = options.iter().any(|option| option.starts_with("--node=") || option.starts_with("--pool="));
+    Ok(config.filter(|_| !is_placed).map(read_map).transpose()?)
 }
 
 fn text<'a>(settings: &'a Map, key: &str) -> Option<&'a str> {

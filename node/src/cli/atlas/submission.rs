@@ -187,6 +187,7 @@ impl Submission {
         let config = self.task.config_file(&places)?;
         let is_local = self.task.is_local(config.as_deref())?;
         let stores = self.stores(&places, config.as_deref(), console)?;
+        super::deployment::warn_laptop(config.as_deref(), &self.options, console)?;
         let mut request = self.into_request(directory, stores, console)?.with_image_if(has_engine, console)?;
         request.params = request.params.take().filter(|_| !is_template);
         if let Some(params) = &request.params {
