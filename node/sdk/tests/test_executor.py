@@ -4,6 +4,7 @@
 """
 
 import concurrent.futures
+import functools
 import json
 import os
 import signal
@@ -118,6 +119,13 @@ class Calls(Lab):
             self.assertEqual(next(iter(_client.default().request("GET", "/jobs")["jobs"]))["array"]["total"], 32)
         with self.assertRaisesRegex(RuntimeError, "after shutdown"):
             pool.submit(abs, 1)
+
+    def test_calls_of_one_job_do_not_see_each_other_s_changes(self):
+        pool, pop = self.executor(), list.pop
+        for size in (3, 5000):
+            values = list(range(size))
+            self.assertEqual(list(pool.map(pop, [values] * 4, chunksize=4)), [size - 1] * 4)
+            self.assertEqual(list(pool.map(functools.partial(pop, values), [0] * 4, chunksize=4)), [0] * 4)
 
     def test_calls_keep_the_pythonpath_of_their_node(self):
         self.write("site/of_node.py", "VALUE = 7")

@@ -49,6 +49,7 @@ def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, functio
         run = _Run(context, function)
         futures = pool.add(pool.submitter.pack(run, [[((own,), {})] for own in configs]), is_batch=False)
         for future in as_completed(futures):
+            log.info(f"\t#{first + futures.index(future)} has ended; see: fnode logs {future.job_id}")  # type: ignore[attr-defined]
             if is_own and future.job_id:  # type: ignore[attr-defined]
                 _fetch_outputs(future.job_id, remote_dir.as_posix())  # type: ignore[attr-defined]
     finally:

@@ -27,6 +27,11 @@ _ARRAY_TYPES = {"ndarray", "memmap", "DataFrame", "Series", "Tensor"}
 _PLAIN_TYPES = {str, bytes, int, float, bool, type(None)}
 
 
+def is_plain(call: Tuple[Tuple[Any, ...], Dict[str, Any]]) -> bool:
+    """Whether the arguments of a call cannot be changed."""
+    return not call[1] and _PLAIN_TYPES.issuperset(map(type, call[0]))
+
+
 def may_be_shared(value: Any) -> bool:
     """Whether a value is worth a file of its own, at least if several calls have it, like the indices of a
     cross-validation. It must not share changeable objects with the rest of the call."""

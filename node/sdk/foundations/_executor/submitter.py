@@ -83,10 +83,17 @@ class Submitter:
         memo = memo or Memo()
         name = str(getattr(function, "__name__", type(function).__name__))
         shared = self._pack(function, memo)
-        tasks = [Task(name, shared, self._pack(batch, memo)) for batch in batches]
+        tasks = [Task(name, shared, self._pack_apart(batch, memo)) for batch in batches]
         for file in shared.files * (len(tasks) - 1):
             self.arguments.use(file)
         return tasks
+
+    def _pack_apart(self, batch: Sequence[Any], memo: Memo) -> Packed:
+        """A call may change its arguments. So unless they are plain, it is a pickle of its own within the batch."""
+        apart = {at: self._pack(call, memo) for at, call in enumerate(batch) if len(batch) > 1 and not pickling.is_plain(call)}
+        whole = self._pack([apart[at].data if at in apart else call for at, call in enumerate(batch)], memo)
+        parts = [whole, *apart.values()]
+        return Packed(whole.data, [file for it in parts for file in it.files], any(it.has_code for it in parts))
 
     def _pack(self, value: Any, memo: Memo) -> Packed:
         # Each value is kept until the end, because another one could get its identity.

@@ -13,7 +13,7 @@ from . import outcome
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, List, Optional, Union
+    from typing import Any, Dict, Iterator, List, Optional, Tuple, Union
 
 # The plan of the array in Base64, or the version and the name of its file.
 VARIABLE = "FOUNDATIONS_CALLS"
@@ -21,6 +21,10 @@ VARIABLE = "FOUNDATIONS_CALLS"
 RANKS_VARIABLE = "FOUNDATIONS_CALLS_RANKS"
 
 _is_worker = False
+# The directory of the job. A call may go to another one.
+_directory = ""
+# The files that the node has provided, by version and name.
+_paths: Dict[Tuple[str, str], str] = {}
 
 
 def stop_loading_script() -> None:
@@ -36,14 +40,13 @@ def is_loading_script() -> bool:
 
 def main() -> None:
     """Stores the results of the calls up to the first exception. Raises that, so that the job fails, too."""
-    global _is_worker
-    _is_worker = True
+    global _is_worker, _directory
+    _is_worker, _directory = True, os.getcwd()
     rank = int(os.environ.get("RANK", 0)) if os.environ.pop(RANKS_VARIABLE, "") else 0
     path, pid = os.path.abspath(outcome.file_of(rank)), os.getpid()
     results: List[Any] = []
     try:
-        function, calls = _receive()
-        for args, kwargs in calls:
+        for function, (args, kwargs) in _receive():
             results.append(function(*args, **kwargs))
         outcome.write(path, results, None)
     except BaseException as error:
@@ -53,7 +56,8 @@ def main() -> None:
         raise
 
 
-def _receive() -> List[Any]:
+def _receive() -> Iterator[Tuple[Any, Any]]:
+    """Yields the function and the arguments of each call, unchanged by the calls before it."""
     version, is_file, name = os.environ.pop(VARIABLE).partition(":")
     data = _open(version, name) if is_file else binascii.a2b_base64(version)
     plan = serialization.deserialize(zlib.decompress(data))
@@ -65,9 +69,14 @@ def _receive() -> List[Any]:
     elif plan["script"]:
         # The cache looks there for the project of a class, and for the settings of packages.
         sys.modules["__main__"].__file__ = os.path.abspath(plan["script"])
-    task = plan["tasks"][int(os.environ.get("FNODE_ARRAY_INDEX", 0))]
+    (code, calls), versions = plan["tasks"][int(os.environ.get("FNODE_ARRAY_INDEX", 0))], plan["versions"]
     try:
-        return [_load(data, plan["versions"]) for data in task]
+        function = None
+        for call in _load(calls, versions):
+            # A partial, a method or a closure carries values. A plain function keeps its globals, as in any process.
+            if type(function) is not type(main) or getattr(function, "__closure__", None):
+                function = _load(code, versions)
+            yield function, call if isinstance(call, tuple) else _load(call, versions)
     except AttributeError as error:
         if driver_script.MODULE_NAME not in str(error):
             raise
@@ -79,7 +88,7 @@ def load_code(data: bytes, path: str, lines: Optional[List[str]]) -> Any:
     """Returns the code of a function, with the path that its file has here. Pickles contain calls of this function."""
     import marshal
 
-    path = path if path.startswith("<") else os.path.abspath(path)
+    path = path if path.startswith("<") else os.path.normpath(os.path.join(_directory or os.getcwd(), path))
     if lines is not None:
         import linecache
 
@@ -97,7 +106,7 @@ def _load(data: Union[bytes, str], versions: Dict[str, str]) -> Any:
 
     def resolve(reference: Any) -> Any:
         if isinstance(reference, str):
-            return os.path.abspath(reference)
+            return os.path.normpath(os.path.join(_directory, reference))
         if reference not in loaded:
             loaded[reference] = _load(reference[0], versions)
         return loaded[reference]
@@ -113,8 +122,10 @@ def _open(version: str, name: str) -> memoryview:
     from .. import _client
     from .._jobs.deployment import _retry
 
-    route, use = f"/datasets/{_client.segment(version)}/uses", {"is_ready": False, "path": ""}
-    while not use["is_ready"]:
+    route = f"/datasets/{_client.segment(version)}/uses"
+    while (version, name) not in _paths:
         use = _retry(lambda: _client.default().request("POST", route, {"pattern": name}))
-    with open(os.path.join(str(use["path"]), name), "rb") as file:
+        if use["is_ready"]:
+            _paths[version, name] = os.path.join(use["path"], name)
+    with open(_paths[version, name], "rb") as file:
         return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))

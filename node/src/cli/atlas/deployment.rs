@@ -40,7 +40,10 @@ pub(super) async fn option(
             if answer["pools"].as_array().into_iter().flatten().any(|pool| pool["name"] == cloud) {
                 return Ok(Some(format!("--pool={cloud}")));
             }
-            (format!("there is no pool {cloud}"), format!("fnode pool add {cloud} --skypilot --time 4h --max-nodes 1 -- --infra {cloud}"))
+            (
+                format!("there is no pool {cloud}"),
+                format!("fnode pool add {cloud} --skypilot --time 4h --max-nodes 1 -- --infra {cloud}"),
+            )
         }
         _ => return Ok(None),
     };
@@ -50,7 +53,9 @@ pub(super) async fn option(
 
 /// A laptop's submission is read without the cluster, so its place is not looked up.
 pub(super) fn warn_laptop(config: Option<&Path>, options: &[String], console: Console) -> Result<(), AtlasError> {
-    if let Some(kind @ ("ssh" | "gcp" | "aws")) = settings(config, options)?.as_ref().and_then(|it| text(it, DEPLOYMENT)) {
+    if let Some(kind @ ("ssh" | "gcp" | "aws")) =
+        settings(config, options)?.as_ref().and_then(|it| text(it, DEPLOYMENT))
+    {
         let remedy = "choose its place with the option node or pool";
         console.warning(&format!("a laptop ignores {DEPLOYMENT}: {kind}, so the job runs on this cluster; {remedy}"));
     }
