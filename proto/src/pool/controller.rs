@@ -115,7 +115,8 @@ impl PoolState {
             allocation.phase = allocation.phase.max(Phase::Joined);
             allocation.started_unix_ms.get_or_insert(now_unix_ms);
             allocation.expected_until_unix_ms = 0;
-            if is_busy && !allocation.has_worked {
+            // A start command that has failed may still have made a machine.
+            if is_busy && !allocation.has_worked && allocation.phase == Phase::Joined {
                 (allocation.has_worked, self.failures, self.retry_unix_ms) = (true, 0, 0);
             }
         }

@@ -54,6 +54,15 @@ fn waiting_allocations_are_cancelled_when_the_demand_is_gone() {
 }
 
 #[test]
+fn a_machine_whose_start_has_failed_does_not_end_the_back_off() {
+    let mut state = PoolState::default();
+    let id = state.step(&pool(), &needs(1), Some(&[]), 0).start.remove(0);
+    state.on_started(vec![(id.clone(), Err("connection reset".to_owned()))], 0);
+    let busy = Demand { machines: 1, nodes: [(id.clone(), true)].into() };
+    assert_eq!(state.step(&pool(), &busy, Some(&Listed::parse(&id)), 1), Orders { start: vec![], stop: vec![id] });
+}
+
+#[test]
 fn a_pool_backs_off_and_pauses_until_it_is_resumed() {
     let (mut state, mut starts) = (PoolState::default(), Vec::new());
     for second in 0..10_000 {
