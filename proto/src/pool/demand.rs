@@ -50,8 +50,7 @@ pub fn waiting_groups(view: &View) -> Vec<WaitingGroup> {
 /// The pool that provides machines for a job: the first active one that can, or else the first one that can.
 #[must_use]
 pub fn pool_for<'a>(pools: &'a [(Pool, PoolState)], spec: &GroupSpec) -> Option<&'a (Pool, PoolState)> {
-    let can_run = |pool: &Pool| pool.can_run(&spec.requirement) && spec.node_count().min <= pool.max_nodes;
-    let able = pools.iter().filter(|(pool, _)| can_run(pool));
+    let able = pools.iter().filter(|(pool, _)| pool.refusal(&spec.requirement, spec.node_count().min).is_none());
     able.min_by_key(|(pool, state)| !pool.is_active(state))
 }
 
@@ -62,17 +61,28 @@ impl Pool {
         Capacity { cpu_milli: self.cpu_milli, memory: self.memory, gpus, ..Capacity::default() }
     }
 
-    /// Whether one of its machines could run the job. The kind of the GPUs, Python and data are assumed to fit.
+    /// Why its machines could not run a job on this number of nodes, as the rest of a sentence that begins with its
+    /// name. The kind of the GPUs, Python and data are assumed to fit.
     #[must_use]
-    pub fn can_run(&self, requirement: &Requirement) -> bool {
+    pub fn refusal(&self, requirement: &Requirement, nodes: u32) -> Option<String> {
+        let usable = usable_time(Duration::from_secs(self.time_s));
         let has_label =
             |(key, value): (&String, &String)| self.labels.get(key).is_some_and(|has| value.is_empty() || has == value);
-        requirement.allows_outside()
-            && requirement.pool().is_none_or(|name| name == self.name)
-            && requirement.outside_time().is_none_or(|time| time < usable_time(Duration::from_secs(self.time_s)))
-            && requirement.nodes.is_empty()
-            && crate::feature::user_labels(&requirement.labels).iter().all(has_label)
-            && self.machine().fits(&size_of(requirement), &Reservation::default())
+        let is_allowed = requirement.allows_outside() && requirement.pool().is_none_or(|name| name == self.name);
+        Some(if !is_allowed || !requirement.nodes.is_empty() {
+            "is not among the places that the job allows".to_owned()
+        } else if requirement.outside_time().is_some_and(|time| time >= usable) {
+            format!("takes only jobs that are --interruptible, or have a --timeout below {}s", usable.as_secs())
+        } else if !crate::feature::user_labels(&requirement.labels).iter().all(has_label) {
+            "lacks a label of the job".to_owned()
+        } else if !self.machine().fits(&size_of(requirement), &Reservation::default()) {
+            let cpus = f64::from(self.cpu_milli) / 1_000.0;
+            format!("has machines with only {cpus} CPUs, {} and {} GPUs", self.memory, self.gpus)
+        } else if nodes > self.max_nodes {
+            format!("has --max-nodes {}", self.max_nodes)
+        } else {
+            return None;
+        })
     }
 
     /// `waiting` has the requirements that this pool is chosen for, each with the number of jobs and of the nodes of

@@ -29,12 +29,12 @@ fn needs(machines: usize) -> Demand {
 
 #[test]
 fn jobs_are_packed_into_machines_that_can_run_them() {
-    let mut job = Requirement::default();
-    assert!(!pool().can_run(&job), "it does not allow outside machines");
-    job.allow_outside(Some(Duration::from_secs(601)));
-    assert!(!pool().can_run(&job), "it is too long");
+    let (mut job, can_run) = (Requirement::default(), |job: &Requirement| pool().refusal(job, 3).is_none());
+    assert!(!can_run(&job), "it does not allow outside machines");
+    job.allow_outside(Some(Duration::from_secs(540)));
+    assert!(!can_run(&job), "it is too long");
     job.allow_outside(None);
-    assert!(pool().can_run(&job) && !pool().can_run(&Requirement { gpus: 2, ..job.clone() }));
+    assert!(can_run(&job) && !can_run(&Requirement { gpus: 2, ..job.clone() }));
     let machines =
         |job: &Requirement, count| pool().demand(&[(job, count, 1)], pool().owner, &BTreeMap::new()).machines;
     assert_eq!([0, 4, 5, 1_000_000].map(|count| machines(&job, count)), [0, 1, 2, 3]);

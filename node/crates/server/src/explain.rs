@@ -15,7 +15,7 @@ use api::job::JobStatus;
 use daemon::ViewSnapshot;
 
 pub(crate) const NEEDS_NODES: &str = "it needs";
-const WAITS_FOR_POOL: &str = "it waits for pool";
+pub(crate) const WAITS_FOR_POOL: &str = "it waits for pool";
 const NEEDS_UPGRADE: &str = "needs an upgrade of fnode";
 
 /// Whether at least one node could run the job if that node were idle.
@@ -88,8 +88,17 @@ fn of_pool(
     let (name, status) = match pool {
         Some((pool, state)) => (pool.name.as_str(), names.pool_status(pool, state)),
         None => {
-            let name = requirement.pool().filter(|name| names.pool(name).is_ok())?;
-            (name, "has no machines of this size, number, lifetime or labels".to_owned())
+            let name = requirement.pool()?;
+            let lacks_pool = UnmetRequirement::Label(proto::temporary::POOL_LABEL.to_owned());
+            match names.pool(name) {
+                Ok((pool, _)) => (name, pool.refusal(requirement, u32::try_from(needed).ok()?)?),
+                // Nodes that were started by hand can also form a pool.
+                Err(_) if nodes.iter().any(|(_, lacks)| !lacks.contains(&lacks_pool)) => return None,
+                Err(_) => {
+                    let help = "add the pool again, or submit the job without --pool".to_owned();
+                    return Some((format!("{WAITS_FOR_POOL} {name}, which is gone"), help));
+                }
+            }
         }
     };
     Some((format!("{WAITS_FOR_POOL} {name}, which {status}"), format!("see fnode pool show {name}")))

@@ -113,7 +113,8 @@ async fn add(
     let (node, _only_one) = (&api.node, ADDING.lock().await);
     let (_, names) = view(node).await?;
     if names.pool(&request.name).is_ok() || names.pools.len() >= POOLS_MAX {
-        let message = format!("there is already a pool {}, or there are {POOLS_MAX} pools", request.name);
+        let taken = names.pool(&request.name).map(|_| format!("there is already a pool {}", request.name));
+        let message = taken.unwrap_or_else(|_| format!("there are already {POOLS_MAX} pools"));
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "see fnode pool list, and remove one first").into());
     }
     let AddPoolRequest { name, engine, options, time_s, max_nodes, idle_exit_s, cpu_milli, gpus, labels, .. } = request;

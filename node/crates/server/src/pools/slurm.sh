@@ -28,6 +28,9 @@ check)
     for option; do
         case $option in -a* | --ar* | -M* | --clusters* | --wrap* | -W | --wait)
             echo "a pool cannot use $option, because it submits and watches single jobs" >&2
+            exit 1 ;;
+        -t* | --time | --time=* | -J* | --job* | -N* | --nodes | --nodes=*)
+            echo "a pool sets $option itself; give its own --time and --max-nodes before the --" >&2
             exit 1
         esac
     done

@@ -292,7 +292,10 @@ fn warning(explanation: Option<&JobExplanation>) -> String {
     let Some(explanation) = explanation.filter(|explanation| !explanation.fits_somewhere) else {
         return String::new();
     };
-    if explanation.summary.starts_with(crate::explain::NEEDS_NODES) {
+    if [crate::explain::NEEDS_NODES, crate::explain::WAITS_FOR_POOL]
+        .iter()
+        .any(|it| explanation.summary.starts_with(it))
+    {
         return format!("the job waits: {}; {}", explanation.summary, explanation.help);
     }
     let nearest = explanation
