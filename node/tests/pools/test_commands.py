@@ -2,6 +2,8 @@
 
 from pool_case import PoolCase
 
+import tiers
+
 START = """(FNODE_LISTEN=127.0.0.1:0 sh -c "$FNODE_NODE_COMMAND" sh "$FNODE_PROGRAM" "$FNODE_TICKET_FILE" & echo $! > "$1/$FNODE_ALLOCATION"
     wait; rm "$1/$FNODE_ALLOCATION") > "$1.log" 2>&1 &"""
 COMMANDS = ["--start", START, "--list", 'ls "$1"', "--stop", 'kill "$(cat "$1/$FNODE_ALLOCATION")"']
@@ -27,3 +29,15 @@ class Commands(PoolCase):
         self.remove()
         self.assertEqual(list(machines.iterdir()), [])
         self.until("the reason", lambda: "is gone" in self.fnode("job", "explain", long["id"])["summary"])
+
+    @tiers.slow
+    def test_a_job_that_outlives_its_machine_goes_on_only_with_a_checkpoint(self):
+        self.lab.start("owner")
+        (machines := self.base / "machines").mkdir()
+        limits = ["--time", "60s", "--max-nodes", "2", "--memory", "1GiB"]
+        self.fnode("pool", "add", "p", *limits, *COMMANDS, "--", machines)
+        saves = 'cd $FNODE_CHECKPOINT_DIR; [ -e step ] && exit; trap "echo 1 > step; exit" TERM; sleep 1000 & wait'
+        endless, resumed = (self.submit("--", "sh", "-c", script)["id"] for script in ("sleep 1000", saves))
+        self.completes(resumed)
+        self.assertEqual(self.fnode("job", "show", endless)["state"], "failed")
+        self.remove()

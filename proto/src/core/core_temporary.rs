@@ -89,11 +89,21 @@ impl Core {
         }
     }
 
-    /// A job that has got the signal of the engine was interrupted, whatever its exit code is.
+    /// A job that has got the signal of the engine was interrupted, whatever its exit code is. One that needs more than
+    /// a machine of its pool lives, and saves nothing, would use up one machine after another.
     pub(super) fn note_interruption(&self, finished: &mut AttemptFinished) {
-        let leaving = self.temporary.leaving.as_ref().filter(|leaving| leaving.why == Departure::Signal);
-        if leaving.is_some_and(|leaving| leaving.since_unix_ms <= finished.ended_unix_ms + SIGNAL_SPREAD_MS) {
+        let Temporary { leaving: Some(leaving), handover, lifetime, .. } = &self.temporary else { return };
+        let AttemptFinished { attempt, started_unix_ms, ended_unix_ms, .. } = *finished;
+        if leaving.why == Departure::Signal && leaving.since_unix_ms <= ended_unix_ms + SIGNAL_SPREAD_MS {
             finished.ending = Ending::Stopped;
+        }
+        let is_bound = self.view.spec(attempt.job.group).is_some_and(|spec| spec.requirement.pool().is_some())
+            && self.view.nodes[&self.view.me].capacity.allocation().is_some();
+        let ran = Duration::from_millis(ended_unix_ms.saturating_sub(started_unix_ms));
+        let is_in_vain = started_unix_ms > 0 && lifetime.is_whole(ran) && !handover.has_saved(attempt);
+        let is_cut_off = leaving.why == Departure::End && finished.ending == Ending::Stopped;
+        if is_bound && is_in_vain && is_cut_off && attempt.node_rank() == 0 {
+            finished.ending = Ending::TimedOut;
         }
     }
 

@@ -122,6 +122,10 @@ impl Handover {
         done.into_iter().filter_map(|transfer| transfer.waiting).collect()
     }
 
+    pub(crate) fn has_saved(&self, attempt: AttemptId) -> bool {
+        self.checkpoints.contains_key(&attempt)
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.transfers.is_empty()
     }

@@ -64,6 +64,7 @@ pub(crate) struct Situation {
 pub(crate) struct Lifetime {
     /// When the jobs must have ended, and when the machine is taken away.
     end: Option<(Timestamp, Timestamp)>,
+    usable: Option<Duration>,
     idle_exit: Option<Duration>,
     busy_at: Option<Timestamp>,
     connected_at: Option<Timestamp>,
@@ -73,12 +74,18 @@ impl Lifetime {
     pub(crate) fn limit(&mut self, now: Timestamp, lifespan: Lifespan) {
         self.end = lifespan.left.map(|left| (now + usable_time(left), now + left));
         self.idle_exit = lifespan.idle_exit;
+        self.usable = lifespan.left.map(usable_time);
     }
 
     /// The time that a job can still use. It is rounded down, because each change is sent to all nodes.
     pub(crate) fn time_left(&self, now: Timestamp) -> Option<Duration> {
         let left_s = (self.end?.0 - now).as_secs();
         Some(Duration::from_secs(left_s - left_s % if left_s > 600 { 30 } else { 2 }))
+    }
+
+    /// Whether a job that has run for this time had nearly all that such a machine can give.
+    pub(crate) fn is_whole(&self, ran: Duration) -> bool {
+        self.usable.is_some_and(|usable| ran >= usable * 9 / 10)
     }
 
     /// When a node that begins to leave now exits at the latest.

@@ -24,8 +24,12 @@ impl LoopActor {
 
     pub(super) fn on_leaving(&self, why: Departure) {
         tracing::info!(target: CLUSTER_LOG_TARGET, "this node hands its work over and leaves, because {why}");
+        let view = self.core.view();
+        let is_over = why == Departure::End && view.nodes[&view.me].capacity.allocation().is_some();
+        let unless = if is_over { ", unless it has used its pool's whole --time without a checkpoint" } else { "" };
         for (attempt, _) in self.core.holding().filter(|(_, has_begun)| *has_begun) {
-            let text = format!("the node leaves, because {why}; the job runs again elsewhere, and uses no retry");
+            let text =
+                format!("the node leaves, because {why}; the job runs again elsewhere, and uses no retry{unless}");
             self.attempts.note(attempt, text);
         }
     }
