@@ -2,12 +2,15 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::error::{BlobError, at};
 
 /// Disk space in bytes that is always left free for the journal, the users' files and the system.
 pub const RESERVE_BYTES: u64 = 256 << 20;
+/// What is left of it on a machine that will be taken away. The journal needs 16 MiB.
+const LAST_RESERVE_BYTES: u64 = 20 << 20;
 
 /// Returns the free space of the file system that contains a path, in bytes. It is a parameter, so that tests can
 /// simulate a full disk.
@@ -16,6 +19,7 @@ pub type FreeSpace = Arc<dyn Fn(&Path) -> io::Result<u64> + Send + Sync>;
 /// The free disk space, and the space that is reserved for current writers.
 pub(super) struct Space {
     probe: FreeSpace,
+    left_free: AtomicU64,
     reserved: Mutex<u64>,
 }
 
@@ -34,14 +38,18 @@ pub(super) fn statvfs_free(path: &Path) -> io::Result<u64> {
 
 impl Space {
     pub(super) fn new(probe: FreeSpace) -> Self {
-        Self { probe, reserved: Mutex::new(0) }
+        Self { probe, left_free: AtomicU64::new(RESERVE_BYTES), reserved: Mutex::new(0) }
+    }
+
+    pub(super) fn release_reserve(&self) {
+        self.left_free.store(LAST_RESERVE_BYTES, Ordering::Relaxed);
     }
 
     /// Reserves `need` bytes on the file system of `dir`. Fails if there is not enough space.
     pub(super) fn reserve(&self, dir: &Path, need: u64) -> Result<Reservation<'_>, BlobError> {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let free = (self.probe)(dir).map_err(at("ask for free space of", dir))?;
-        let wanted = need.saturating_add(*reserved).saturating_add(RESERVE_BYTES);
+        let wanted = need.saturating_add(*reserved).saturating_add(self.left_free.load(Ordering::Relaxed));
         // Writing nothing is always allowed, so an empty file does not fail on a full disk.
         if need > 0 && free < wanted {
             return Err(BlobError::DiskFull { dir: dir.to_owned(), need, free });
@@ -82,5 +90,7 @@ mod tests {
         drop(first);
         assert!(space.reserve(dir, 100).is_ok());
         assert!(space.reserve(dir, 101).is_err());
+        space.release_reserve();
+        assert!(space.reserve(dir, 200 << 20).is_ok());
     }
 }

@@ -424,6 +424,11 @@ impl BlobStore {
         self.inner.space.reserve(&self.inner.dir, 1).is_err_and(|error| error.is_disk_full())
     }
 
+    /// Lets blobs use most of [`crate::RESERVE_BYTES`]. What a node that leaves cannot store is lost.
+    pub fn release_reserve(&self) {
+        self.inner.space.release_reserve();
+    }
+
     /// Converts an error to [`BlobError::DiskFull`] if the disk became full during a write.
     pub(super) fn full(&self, error: BlobError, need: u64) -> BlobError {
         let dir = &self.inner.dir;

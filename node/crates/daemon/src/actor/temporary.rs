@@ -24,6 +24,7 @@ impl LoopActor {
 
     pub(super) fn on_leaving(&self, why: Departure) {
         tracing::info!(target: CLUSTER_LOG_TARGET, "this node hands its work over and leaves, because {why}");
+        self.context.blobs.release_reserve();
         let view = self.core.view();
         let is_over = why == Departure::End && view.nodes[&view.me].capacity.allocation().is_some();
         let unless = if is_over { ", unless it has used its pool's whole --time without a checkpoint" } else { "" };
