@@ -107,6 +107,7 @@ class Details(BatchCase):
     def test_a_warned_task_requeues_its_job(self):
         self.start("a", "b")
         script = """[ -n "$SLURM_RESTART_COUNT" ] && exec echo again $SLURM_RESTART_COUNT
+            scontrol requeue $SLURM_JOB_ID 2>&1 | grep -q "begin anew" && echo 1 > $FNODE_CHECKPOINT_DIR/step
             srun bash -c 'trap "[ $SLURM_PROCID = 0 ] || scontrol requeue $SLURM_JOB_ID" USR1; gate never'"""
         job = self.sbatch("-N2 -t 2 --signal=USR1@118 --requeue", script, "--retries", "1")
         self.assertEqual(self.completed(job)[-1], "again 1")

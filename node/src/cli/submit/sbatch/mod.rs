@@ -99,6 +99,11 @@ pub(crate) fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliEr
     let headers = headers::read(&text, &mut warnings).map_err(wrong)?;
     let mut translation = Translation::new(headers, args).map_err(wrong)?;
     merge(args, parse(&translation.options).map_err(wrong)?);
+    if args.signal.is_some() && args.checkpoint.is_none() {
+        let text = "a requeued job keeps only the directory that --checkpoint names; let the script save there, as \
+                    with Lightning's default_root_dir, and give --retries";
+        warnings.push(text.to_owned());
+    }
     if args.name.is_empty() {
         script.rsplit('/').next().unwrap_or_default().clone_into(&mut args.name);
     }

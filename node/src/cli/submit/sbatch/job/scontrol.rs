@@ -42,6 +42,9 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
             if job().await?.retries == 0 {
                 return Err("this job cannot run again; submit it with --retries N and --checkpoint DIR".to_owned());
             }
+            if std::fs::read_dir(text(&own, "FNODE_CHECKPOINT_DIR")).is_ok_and(|mut files| files.next().is_none()) {
+                return Err("the next attempt would begin anew; save in a directory that --checkpoint names".to_owned());
+            }
             say("scontrol: the attempt ends now, and the next one uses one of the --retries");
             return link::ask(0, &KeeperRequest::End(REQUEUED)).await.map(|_| 0);
         }
