@@ -104,6 +104,18 @@ class TemporaryNodes(nodes.NodesCase):
         self.lab.run("b", "start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--join", "-", input=ticket)
         self.until("two nodes", lambda: len(self.nodes()) == 2)
 
+    def test_it_returns_with_its_directory_and_runs_each_job_once(self):
+        self.start("a")
+        self.ok("pause")
+        home, runs = self.lab.base / "kept", self.lab.base / "runs"
+        for count in (1, 2, 3):
+            job = self.submit(f"echo run >> {runs}", "--interruptible")
+            node = self.rent("--home", home)
+            self.until("a live node", lambda: "t" in self.lab.alive("a"))
+            self.assertEqual((self.ended(job)["state"], runs.read_text()), ("completed", "run\n" * count))
+            node.terminate()
+            self.assert_gone(node)
+
     def test_its_models_cached_results_and_submissions_outlive_it(self):
         self.start("a")
         self.write("slow.py", CACHED)

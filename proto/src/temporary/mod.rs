@@ -88,7 +88,8 @@ impl View {
 
     /// Removes the retired nodes that are gone. One that is still there takes its retirement back.
     pub(crate) fn forget_retired(&mut self) {
-        let is_here = |seen: &NodeView| seen.presence() == Presence::Up && seen.connected;
+        // The two signs of a return arrive apart, and each only once.
+        let is_here = |seen: &NodeView| seen.presence() == Presence::Up || seen.connected;
         self.nodes.retain(|node, seen| *node == self.me || !self.retired.contains(node) || is_here(seen));
     }
 
