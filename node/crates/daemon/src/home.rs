@@ -83,6 +83,12 @@ impl Home {
         self.0.join("removed")
     }
 
+    /// Exists from when a temporary node begins to leave until it has handed everything over.
+    #[must_use]
+    pub fn leaving(&self) -> PathBuf {
+        self.0.join("leaving")
+    }
+
     /// The Unix socket of the HTTP API, for the owner and for jobs.
     #[must_use]
     pub fn api_socket(&self) -> PathBuf {

@@ -114,7 +114,10 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     notices.iter().for_each(|notice| say(&format!("fnode: {notice}")));
     let info: NodeInfo = Client::new(home.dir()).get("/node").await?;
     output.print(&info, |info| greeting(info, is_new_cluster))?;
-    if handle.is_temporary() {
+    if handle.is_temporary() && home.leaving().exists() {
+        let node = handle.clone();
+        tokio::spawn(async move { node.leave(Departure::Requested, None).await });
+    } else if handle.is_temporary() {
         say("fnode: this node is temporary, and runs only jobs with --outside, --interruptible or --pool");
     }
     let node = handle.clone();

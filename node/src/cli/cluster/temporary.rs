@@ -84,8 +84,8 @@ pub(super) fn ending(home: &Home, why: Departure, has_handed_over: bool) -> Resu
         (_, true) => Ok(Exit::Done),
         (_, false) => Err(CliError::Start(format!(
             "this node has left before it could hand everything over, and its jobs run again; to send the rest, run: \
-             fnode start --temporary --detach --home {dir} && fnode leave --home {dir}",
-            dir = home.dir().display()
+             fnode start --temporary --home {}",
+            home.dir().display()
         ))),
     }
 }

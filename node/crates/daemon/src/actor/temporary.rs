@@ -25,6 +25,8 @@ impl LoopActor {
     pub(super) fn on_leaving(&self, why: Departure) {
         tracing::info!(target: CLUSTER_LOG_TARGET, "this node hands its work over and leaves, because {why}");
         self.context.blobs.release_reserve();
+        // Without the file, the next daemon would take jobs again. It still hands over what it finds.
+        let _ = std::fs::write(self.context.home.leaving(), "");
         let view = self.core.view();
         let is_over = why == Departure::End && view.nodes[&view.me].capacity.allocation().is_some();
         let unless = if is_over { ", unless it has used its pool's whole --time without a checkpoint" } else { "" };
@@ -37,6 +39,9 @@ impl LoopActor {
 
     pub(super) fn exit(&mut self, why: Departure, has_handed_over: bool) {
         self.context.departure.get_or_init(|| (why, has_handed_over));
+        if has_handed_over {
+            let _ = std::fs::remove_file(self.context.home.leaving());
+        }
         self.begin_shutdown(true, oneshot::channel().0);
     }
 
