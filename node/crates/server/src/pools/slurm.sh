@@ -26,7 +26,7 @@ submit() {
 case $action in
 check)
     for option; do
-        case $option in -a* | --ar* | -M* | --clusters* | --wrap* | -W | --wait)
+        case $option in -a* | --ar* | -M* | --clusters* | --wrap* | -W | --wait | --test* | -h | --help)
             echo "a pool cannot use $option, because it submits and watches single jobs" >&2
             exit 1 ;;
         -t* | --time | --time=* | -J* | --job* | -N* | --nodes | --nodes=*)
