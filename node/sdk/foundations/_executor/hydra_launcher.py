@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import posixpath
+import re
 from concurrent.futures import as_completed
 from pathlib import Path
 from typing import Any, Dict, List, Sequence
@@ -42,6 +43,7 @@ def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, functio
             job_config.hydra.sweep.dir = remote_dir.as_posix()
     options = OmegaConf.to_container(config.hydra.launcher, resolve=True)
     del options["_target_"]
+    _warn_of_variables(configs, str(options.get("env")))
     limit = options.pop("max_workers", None)
     options["name"] = options.get("name") or config.hydra.job.name
     pool = Pool(submitter.Submitter("hydra.launcher", options), limit)
@@ -110,11 +112,19 @@ def _track(returned: Any) -> None:
         log_metric("objective", value)
 
 
+def _warn_of_variables(configs: Sequence[Any], passed: str) -> None:
+    """A job has other variables than this process, so ``${oc.env:NAME,default}`` would silently get its default."""
+    names = {name for config in configs for name in re.findall(r"oc\.env:\s*(\w+)", OmegaConf.to_yaml(config))}
+    for name in sorted(names.intersection(os.environ) - {"HOME", "PWD", "USER", *re.findall(r"\w+", passed)}):
+        log.warning(f"The jobs do not get the variable {name}; pass it with +hydra.launcher.env=[{name}]")
+
+
 def _job_return(future: Any, config: Any) -> Any:
     hydra_config = OmegaConf.masked_copy(config, "hydra")
     with read_write(config), open_dict(config):
         del config["hydra"]
-    returned = JobReturn(list(hydra_config.hydra.overrides.task), config, hydra_config)
+    overrides: Any = OmegaConf.to_container(hydra_config.hydra.overrides.task, resolve=False)
+    returned = JobReturn(overrides, config, hydra_config)
     returned.task_name, error = hydra_config.hydra.job.name, future.exception()
     returned.status = JobStatus.COMPLETED if error is None else JobStatus.FAILED
     returned.return_value, folder = future.result() if error is None else (error, os.curdir)
