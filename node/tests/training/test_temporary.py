@@ -119,15 +119,16 @@ class TemporaryNodes(nodes.NodesCase):
     def test_it_goes_on_leaving_after_its_daemon_was_killed(self):
         self.start("a")
         self.ok("pause")
+        del self.lab.environment["FNODE_RESPAWN"]
         node = self.rent()
-        job = self.submit("trap 'echo saving; gate go; exit' TERM; echo begun; gate never", "--interruptible", "--grace", "5m")
+        job = self.submit("trap 'echo saving; gate go; echo 7 > $C/step; exit' TERM; echo begun; gate never", "--interruptible", "--grace", "5m")
         self.printed(job, "begun")
         node.terminate()
         self.printed(job, "saving")
         node.kill()
         self.open_gate("go")
         self.until("a list without it", lambda: not any(it.get("temporary") for it in self.nodes()))
-        self.assertEqual(self.job(job)["state"], "queued")
+        self.assertEqual((self.job(job)["state"], self.job(job)["checkpoint"]["files"]), ("queued", 1))
 
     def test_its_models_cached_results_and_submissions_outlive_it(self):
         self.start("a")

@@ -13,7 +13,7 @@ use crate::message::Accepting;
 use crate::outbox::Out;
 use crate::temporary::handover::Handover;
 use crate::temporary::lifetime::{Lifetime, Situation};
-use crate::temporary::{Departure, Files, RETIRE_AFTER, TemporaryInput, TemporaryMessage};
+use crate::temporary::{Departure, Files, RETIRE_AFTER, SIGNAL_SPREAD, TemporaryInput, TemporaryMessage};
 use crate::time::Timestamp;
 use crate::view::NodeView;
 
@@ -21,8 +21,6 @@ use crate::view::NodeView;
 const RETIRE_EVERY: Duration = Duration::from_secs(10);
 /// Maximum number of copies that a permanent node makes for temporary ones at a time. Further requests are repeated.
 const TAKING_MAX: usize = 128;
-/// An engine sends its signal to all processes. A job may end this long before the daemon has seen it, in milliseconds.
-const SIGNAL_SPREAD_MS: u64 = 500;
 
 #[derive(Debug, Default)]
 pub(super) struct Temporary {
@@ -94,7 +92,8 @@ impl Core {
     pub(super) fn note_interruption(&self, finished: &mut AttemptFinished) {
         let Temporary { leaving: Some(leaving), handover, lifetime, .. } = &self.temporary else { return };
         let AttemptFinished { attempt, started_unix_ms, ended_unix_ms, .. } = *finished;
-        if leaving.why == Departure::Signal && leaving.since_unix_ms <= ended_unix_ms + SIGNAL_SPREAD_MS {
+        if leaving.why == Departure::Signal && leaving.since_unix_ms <= ended_unix_ms + SIGNAL_SPREAD.as_millis() as u64
+        {
             finished.ending = Ending::Stopped;
         }
         let is_bound = self.view.spec(attempt.job.group).is_some_and(|spec| spec.requirement.pool().is_some())

@@ -26,6 +26,8 @@ use crate::view::{NodeView, Presence, View};
 pub const FIRST_INCARNATION: u64 = 1 << 62;
 /// A temporary node is retired when it has been silent for this time.
 pub const RETIRE_AFTER: Duration = Duration::from_secs(180);
+/// An engine sends its signal to all processes. A job may end this long before the daemon has seen it.
+pub const SIGNAL_SPREAD: Duration = Duration::from_millis(500);
 /// In the record of a node: it has left. Older nodes show it as a label.
 const RETIRED_LABEL: &str = "fnode.temporary/retired";
 

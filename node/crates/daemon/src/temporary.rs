@@ -38,6 +38,12 @@ impl TemporaryConfig {
     }
 }
 
+/// When this node began to leave, in milliseconds since 1970. Its engine, or an earlier daemon, has signalled the jobs then.
+pub(crate) fn leaving_since(home: &crate::Home) -> Option<u64> {
+    let since = home.leaving().metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+    u64::try_from(since.as_millis()).ok()
+}
+
 /// Copies files of the temporary node `from`. They are durable when this returns.
 pub(crate) async fn take(context: &Arc<Context>, from: NodeId, files: &Files) -> Result<(), NodeError> {
     let mut ids: Vec<_> = files.blobs.iter().map(|&(id, _)| id).collect();

@@ -26,7 +26,7 @@ impl LoopActor {
         tracing::info!(target: CLUSTER_LOG_TARGET, "this node hands its work over and leaves, because {why}");
         self.context.blobs.release_reserve();
         // Without the file, the next daemon would take jobs again. It still hands over what it finds.
-        let _ = std::fs::write(self.context.home.leaving(), "");
+        let _ = std::fs::File::create_new(self.context.home.leaving());
         let view = self.core.view();
         let is_over = why == Departure::End && view.nodes[&view.me].capacity.allocation().is_some();
         let unless = if is_over { ", unless it has used its pool's whole --time without a checkpoint" } else { "" };

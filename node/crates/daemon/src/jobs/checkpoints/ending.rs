@@ -19,6 +19,7 @@ use crate::jobs::Jobs;
 use crate::jobs::prepare::checkpoint_dir;
 use crate::jobs::results::collect::note_in_log;
 use crate::jobs::results::tracking::lock;
+use crate::temporary::leaving_since;
 
 /// The ranks of one job get a signal within this time of each other, in milliseconds.
 const SIGNALS_APART_MS: u64 = 1_000;
@@ -58,7 +59,9 @@ fn process_end(jobs: &Jobs, run: &Run, finished: &AttemptFinished, signalled_uni
         Ending::Exited { code: ..=128 } => return ProcessEnd::Failed,
         Ending::Lost(LostReason::NodeDown | LostReason::NotFound) => return ProcessEnd::Vanished,
         Ending::TimedOut => Some(finished.started_unix_ms.saturating_add(jobs.timeout_s(run).saturating_mul(1_000))),
-        Ending::Stopped | Ending::Lost(_) => signalled_unix_ms,
+        Ending::Stopped | Ending::Lost(_) => {
+            signalled_unix_ms.into_iter().chain(leaving_since(&jobs.context.home)).min()
+        }
         _ => None,
     };
     let is_in_time =

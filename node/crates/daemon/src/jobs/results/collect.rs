@@ -108,6 +108,10 @@ pub(crate) async fn collect(
     round_end: Option<oneshot::Receiver<RoundEnd>>,
     done: &mpsc::UnboundedSender<AttemptUpdate>,
 ) -> Option<Collected> {
+    // The signal of an engine may have reached the job or the runner first.
+    if jobs.context.is_temporary && !matches!(ended.ending, Ending::Exited { code: 0 } | Ending::Stopped) {
+        tokio::time::sleep(proto::temporary::SIGNAL_SPREAD).await;
+    }
     if proto::image::has_image(&run.spec) {
         jobs.end_container(&mut ended).await;
     }
