@@ -42,7 +42,10 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
             if job().await?.retries == 0 {
                 return Err("this job cannot run again; submit it with --retries N and --checkpoint DIR".to_owned());
             }
-            if std::fs::read_dir(text(&own, "FNODE_CHECKPOINT_DIR")).is_ok_and(|mut files| files.next().is_none()) {
+            let is_empty =
+                std::fs::read_dir(text(&own, "FNODE_CHECKPOINT_DIR")).is_ok_and(|mut it| it.next().is_none());
+            // A task on another node does not see what the first one has saved.
+            if is_empty && text(&own, link::RANK) == "0" {
                 return Err("the next attempt would begin anew; save in a directory that --checkpoint names".to_owned());
             }
             say("scontrol: the attempt ends now, and the next one uses one of the --retries");
