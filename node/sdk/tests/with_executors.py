@@ -165,6 +165,12 @@ class Hydra(Lab):
 
 
 class Submitit(Lab):
+    def setUp(self):
+        super().setUp()
+        # `AutoExecutor` would prefer a Slurm that is installed on this machine.
+        without_slurm = [folder for folder in os.get_exec_path() if not os.path.exists(os.path.join(folder, "srun"))]
+        self.enter(mock.patch.dict(os.environ, PATH=os.pathsep.join(without_slurm)))
+
     def test_jobs_arrays_exceptions_logs_and_cancelling(self):
         script = """
             import calls, foundations.submitit, pickle, submitit
