@@ -1,7 +1,7 @@
 //! Decides which allocations of a pool start and stop. An allocation counts towards the maximum from before the engine
 //! is asked until a list that succeeded no longer has it.
 
-use super::{Allocation, Demand, Mode, Phase, Pool, PoolState};
+use super::{Allocation, AllocationPhase, Demand, Mode, Pool, PoolState};
 
 /// Number of failures in a row after which a pool pauses itself.
 pub const FAILURES_MAX: u32 = 5;
@@ -19,7 +19,7 @@ const REASON_MAX: usize = 100;
 
 /// A line that the list command has printed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedMachine {
     pub id: String,
     pub is_running: bool,
     pub reason: String,
@@ -27,12 +27,12 @@ pub struct Listed {
 
 /// The ids for which the start and the stop command must run, after the state was stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Orders {
+pub struct PoolOrders {
     pub start: Vec<String>,
     pub stop: Vec<String>,
 }
 
-impl Listed {
+impl ListedMachine {
     /// Reads lines of the form `ID [pending [REASON]]`. Any other word after the id means that the machine runs.
     #[must_use]
     pub fn parse(text: &str) -> Vec<Self> {
@@ -49,19 +49,25 @@ impl Listed {
 
 impl PoolState {
     /// `listed` is `None` unless the list command has just succeeded. Without it, nothing starts, stops or ends.
-    pub fn step(&mut self, pool: &Pool, demand: &Demand, listed: Option<&[Listed]>, now_unix_ms: u64) -> Orders {
+    pub fn step(
+        &mut self,
+        pool: &Pool,
+        demand: &Demand,
+        listed: Option<&[ListedMachine]>,
+        now_unix_ms: u64,
+    ) -> PoolOrders {
         if self.generation != pool.generation {
             (self.generation, self.failures, self.retry_unix_ms) = (pool.generation, 0, 0);
         }
         self.allocations.retain(|allocation| pool.owns(&allocation.id));
         self.on_nodes(demand, now_unix_ms);
-        let Some(listed) = listed else { return Orders::default() };
+        let Some(listed) = listed else { return PoolOrders::default() };
         self.on_list(pool, demand, listed, now_unix_ms);
         self.choose_stops(pool, demand, now_unix_ms);
-        let stopping = self.allocations.iter().filter(|it| it.phase == Phase::Stopping);
+        let stopping = self.allocations.iter().filter(|it| it.phase == AllocationPhase::Stopping);
         let stop = stopping.filter(|it| listed.iter().any(|line| line.id == it.id)).map(|it| it.id.clone()).collect();
         let start = (0..self.missing(pool, demand, now_unix_ms)).map(|_| self.request(pool, now_unix_ms)).collect();
-        Orders { start, stop }
+        PoolOrders { start, stop }
     }
 
     /// Number of allocations that should start now.
@@ -82,14 +88,14 @@ impl PoolState {
             let Some(allocation) = self.allocations.iter_mut().find(|it| it.id == id) else { continue };
             allocation.expected_until_unix_ms = now_unix_ms + APPEARS_WITHIN_MS;
             if let Err(error) = result {
-                allocation.phase = Phase::Stopping;
+                allocation.phase = AllocationPhase::Stopping;
                 self.fail(error, now_unix_ms);
             }
         }
     }
 
     fn coming(&self) -> usize {
-        self.allocations.iter().filter(|it| it.phase < Phase::Joined).count()
+        self.allocations.iter().filter(|it| it.phase < AllocationPhase::Joined).count()
     }
 
     fn request(&mut self, pool: &Pool, now_unix_ms: u64) -> String {
@@ -112,17 +118,17 @@ impl PoolState {
     fn on_nodes(&mut self, demand: &Demand, now_unix_ms: u64) {
         for allocation in &mut self.allocations {
             let Some(&is_busy) = demand.nodes.get(&allocation.id) else { continue };
-            allocation.phase = allocation.phase.max(Phase::Joined);
+            allocation.phase = allocation.phase.max(AllocationPhase::Joined);
             allocation.started_unix_ms.get_or_insert(now_unix_ms);
             allocation.expected_until_unix_ms = 0;
             // A start command that has failed may still have made a machine.
-            if is_busy && !allocation.has_worked && allocation.phase == Phase::Joined {
+            if is_busy && !allocation.has_worked && allocation.phase == AllocationPhase::Joined {
                 (allocation.has_worked, self.failures, self.retry_unix_ms) = (true, 0, 0);
             }
         }
     }
 
-    fn on_list(&mut self, pool: &Pool, demand: &Demand, listed: &[Listed], now_unix_ms: u64) {
+    fn on_list(&mut self, pool: &Pool, demand: &Demand, listed: &[ListedMachine], now_unix_ms: u64) {
         for line in listed {
             let Some(serial) = pool.serial_of(&line.id) else { continue };
             self.serial = self.serial.max(serial);
@@ -132,7 +138,8 @@ impl PoolState {
                 self.allocations.len() - 1
             });
             let allocation = &mut self.allocations[index];
-            allocation.phase = allocation.phase.max(if line.is_running { Phase::Starting } else { Phase::Queued });
+            allocation.phase =
+                allocation.phase.max(if line.is_running { AllocationPhase::Starting } else { AllocationPhase::Queued });
             allocation.started_unix_ms = allocation.started_unix_ms.or(line.is_running.then_some(now_unix_ms));
             allocation.expected_until_unix_ms = 0;
             allocation.reason.clone_from(&line.reason);
@@ -142,9 +149,9 @@ impl PoolState {
             !is_there && now_unix_ms >= it.expected_until_unix_ms
         };
         for Allocation { id, phase, has_worked, .. } in Vec::from_iter(self.allocations.extract_if(.., has_ended)) {
-            if phase < Phase::Joined {
+            if phase < AllocationPhase::Joined {
                 self.fail(format!("{id} ended before its node joined"), now_unix_ms);
-            } else if phase == Phase::Joined && !has_worked && demand.machines > 0 {
+            } else if phase == AllocationPhase::Joined && !has_worked && demand.machines > 0 {
                 self.fail(format!("{id} ended without a job, although jobs wait"), now_unix_ms);
             }
         }
@@ -153,18 +160,18 @@ impl PoolState {
     fn choose_stops(&mut self, pool: &Pool, demand: &Demand, now_unix_ms: u64) {
         let needed = if pool.is_active(self) { demand.machines } else { 0 };
         let (mut surplus, mut silent) = (self.coming().saturating_sub(needed), None);
-        let mut beyond_max = self.allocations.iter().filter(|it| it.phase != Phase::Stopping).count();
+        let mut beyond_max = self.allocations.iter().filter(|it| it.phase != AllocationPhase::Stopping).count();
         beyond_max = beyond_max.saturating_sub(pool.max_nodes as usize);
-        for allocation in self.allocations.iter_mut().rev().filter(|it| it.phase != Phase::Stopping) {
+        for allocation in self.allocations.iter_mut().rev().filter(|it| it.phase != AllocationPhase::Stopping) {
             let age_ms = allocation.started_unix_ms.map_or(0, |started| now_unix_ms.saturating_sub(started));
-            let is_silent = allocation.phase == Phase::Starting && age_ms > JOINS_WITHIN_MS;
-            let is_unneeded = allocation.phase == Phase::Queued && surplus > 0;
+            let is_silent = allocation.phase == AllocationPhase::Starting && age_ms > JOINS_WITHIN_MS;
+            let is_unneeded = allocation.phase == AllocationPhase::Queued && surplus > 0;
             let is_over = age_ms > pool.time_s * 1_000 + OVERTIME_MS;
             if is_silent {
                 silent = Some(format!("the node of {} did not join; can it reach this cluster?", allocation.id));
             }
             if is_silent || is_unneeded || is_over || beyond_max > 0 || pool.mode == Mode::Removing {
-                allocation.phase = Phase::Stopping;
+                allocation.phase = AllocationPhase::Stopping;
                 (surplus, beyond_max) = (surplus - usize::from(is_unneeded), beyond_max.saturating_sub(1));
             }
         }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::NodeId;
 use crate::size::ByteSize;
 use crate::version::from_text;
-pub use controller::{FAILURES_MAX, Listed, Orders, START_MAX_MS};
+pub use controller::{FAILURES_MAX, ListedMachine, PoolOrders, START_MAX_MS};
 pub use demand::{Demand, WaitingGroup, pool_for, waiting_groups};
 
 /// The collection of [`Pool`] documents, by name.
@@ -77,7 +77,7 @@ pub struct PoolState {
 #[serde(default)]
 pub struct Allocation {
     pub id: String,
-    pub phase: Phase,
+    pub phase: AllocationPhase,
     pub asked_unix_ms: u64,
     /// Until this time, it counts although the engine does not list it. 0 once the engine has listed it.
     pub expected_until_unix_ms: u64,
@@ -89,7 +89,7 @@ pub struct Allocation {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Phase {
+pub enum AllocationPhase {
     #[default]
     Requested,
     Queued,
@@ -136,9 +136,10 @@ impl Pool {
     #[must_use]
     pub fn status(&self, state: &PoolState, is_owner_up: bool) -> String {
         let count = |phase| state.allocations.iter().filter(|it| it.phase == phase).count();
-        let (asked, joined) = (count(Phase::Requested) + count(Phase::Queued), count(Phase::Joined));
+        let (asked, joined) =
+            (count(AllocationPhase::Requested) + count(AllocationPhase::Queued), count(AllocationPhase::Joined));
         let machines = |count| if count == 1 { "1 machine".to_owned() } else { format!("{count} machines") };
-        let queued = state.allocations.iter().find(|it| it.phase == Phase::Queued && !it.reason.is_empty());
+        let queued = state.allocations.iter().find(|it| it.phase == AllocationPhase::Queued && !it.reason.is_empty());
         match self.mode {
             _ if !is_owner_up => "cannot act, because the node that owns it cannot be reached".to_owned(),
             _ if !state.engine_error.is_empty() => format!("cannot use its engine: {}", state.engine_error),
@@ -149,7 +150,9 @@ impl Pool {
                 let reason = queued.map(|it| format!(" ({})", it.reason)).unwrap_or_default();
                 format!("has asked for {}{reason}", machines(asked))
             }
-            _ if count(Phase::Starting) > 0 => format!("is starting {}", machines(count(Phase::Starting))),
+            _ if count(AllocationPhase::Starting) > 0 => {
+                format!("is starting {}", machines(count(AllocationPhase::Starting)))
+            }
             _ if state.failures > 0 => format!("will try again after a failure: {}", state.failure),
             _ if joined > 0 => format!("has {} of at most {}", machines(joined), self.max_nodes),
             _ => "has no machines, and asks for some while jobs wait".to_owned(),

@@ -1,3 +1,5 @@
+//! The rules of pools, also under crashes and a failing engine.
+
 use std::time::Duration;
 
 use super::controller::APPEARS_WITHIN_MS;
@@ -46,10 +48,10 @@ fn jobs_are_packed_into_machines_that_can_run_them() {
 fn waiting_allocations_are_cancelled_when_the_demand_is_gone() {
     let mut state = PoolState::default();
     assert_eq!(state.step(&pool(), &needs(2), Some(&[]), 0).start, ["fnode-1-1", "fnode-1-2"]);
-    let listed = Listed::parse("fnode-1-1 RUNNING None\nfnode-1-2 PENDING Priority\nother\n");
-    assert_eq!(state.step(&pool(), &needs(2), Some(&listed), 1), Orders::default());
+    let listed = ListedMachine::parse("fnode-1-1 RUNNING None\nfnode-1-2 PENDING Priority\nother\n");
+    assert_eq!(state.step(&pool(), &needs(2), Some(&listed), 1), PoolOrders::default());
     assert_eq!(pool().status(&state, true), "has asked for 1 machine (Priority)");
-    assert_eq!(state.step(&pool(), &needs(0), None, 2), Orders::default(), "the list has failed");
+    assert_eq!(state.step(&pool(), &needs(0), None, 2), PoolOrders::default(), "the list has failed");
     assert_eq!(state.step(&pool(), &needs(0), Some(&listed), 3).stop, ["fnode-1-2"]);
 }
 
@@ -59,14 +61,17 @@ fn a_machine_whose_start_has_failed_does_not_end_the_back_off() {
     let id = state.step(&pool(), &needs(1), Some(&[]), 0).start.remove(0);
     state.on_started(vec![(id.clone(), Err("connection reset".to_owned()))], 0);
     let busy = Demand { machines: 1, nodes: [(id.clone(), true)].into() };
-    assert_eq!(state.step(&pool(), &busy, Some(&Listed::parse(&id)), 1), Orders { start: vec![], stop: vec![id] });
+    assert_eq!(
+        state.step(&pool(), &busy, Some(&ListedMachine::parse(&id)), 1),
+        PoolOrders { start: vec![], stop: vec![id] }
+    );
 }
 
 #[test]
 fn a_pool_backs_off_and_pauses_until_it_is_resumed() {
     let (mut state, mut starts) = (PoolState::default(), Vec::new());
     for second in 0..10_000 {
-        let Orders { start, .. } = state.step(&pool(), &needs(1), Some(&[]), second * 1_000);
+        let PoolOrders { start, .. } = state.step(&pool(), &needs(1), Some(&[]), second * 1_000);
         starts.extend(start.first().map(|_| second));
         state.on_started(start.into_iter().map(|id| (id, Err("no".to_owned()))).collect(), second * 1_000);
     }
@@ -98,7 +103,11 @@ fn no_fault_exceeds_the_maximum_or_loses_a_machine() {
             let nodes = seen.map(|(id, _)| (id.clone(), true)).collect();
             let demand = Demand { machines: usize::try_from(below(6)).unwrap(), nodes };
             let line = |(id, &(listed, runs)): (&String, &(u64, u64))| {
-                (listed <= now).then(|| Listed { id: id.clone(), is_running: runs <= now, reason: String::new() })
+                (listed <= now).then(|| ListedMachine {
+                    id: id.clone(),
+                    is_running: runs <= now,
+                    reason: String::new(),
+                })
             };
             let listed = (is_calm || below(4) != 0).then(|| Vec::from_iter(machines.iter().filter_map(line)));
             let mut state = stored.clone();

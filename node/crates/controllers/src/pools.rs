@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use daemon::{Change, NodeHandle, unix_ms};
 use futures::future::join_all;
-use proto::pool::{Demand, Listed, Mode, POOL_STATES, POOLS, Phase, Pool, PoolState, pool_for};
+use proto::pool::{AllocationPhase, Demand, ListedMachine, Mode, POOL_STATES, POOLS, Pool, PoolState, pool_for};
 use proto::version::{from_text, to_text};
 use server::actions::{ApiError, LocalPool, PoolAction, all_pools, as_node, blocking};
 use tokio::sync::broadcast::error::RecvError;
@@ -48,7 +48,7 @@ pub(crate) async fn run(node: NodeHandle) {
     }
 }
 
-struct Controller {
+struct PoolController {
     node: NodeHandle,
     local: LocalPool,
     state: PoolState,
@@ -71,7 +71,7 @@ async fn control(node: NodeHandle, local: LocalPool) {
     };
     let (stored, list_after) = (state.clone(), LIST_AFTER_MIN);
     let (machines, situation, listed_at, renewed_at) = (None, (Mode::Active, 0, false), None, None);
-    let mut it = Controller { node, local, state, stored, machines, situation, listed_at, list_after, renewed_at };
+    let mut it = PoolController { node, local, state, stored, machines, situation, listed_at, list_after, renewed_at };
     loop {
         match it.look().await {
             Ok(true) => return it.local.delete().await,
@@ -82,7 +82,7 @@ async fn control(node: NodeHandle, local: LocalPool) {
     }
 }
 
-impl Controller {
+impl PoolController {
     /// Returns whether the pool is gone.
     async fn look(&mut self) -> Result<bool, ApiError> {
         let node = self.node.clone();
@@ -135,7 +135,7 @@ impl Controller {
     /// The inner error is that of the engine.
     async fn call_engine(&mut self, pool: &Pool, demand: &Demand) -> Result<Result<(), String>, ApiError> {
         let listed = match self.local.run(PoolAction::List, "").await {
-            Ok(text) => Listed::parse(&text),
+            Ok(text) => ListedMachine::parse(&text),
             Err(error) => return Ok(Err(error)),
         };
         let mut next = self.state.clone();
@@ -147,7 +147,7 @@ impl Controller {
             return Err(error);
         }
         let stopped = join_all(orders.stop.iter().map(|id| self.local.run(PoolAction::Stop, id))).await;
-        let waits = self.state.allocations.iter().any(|it| it.phase < Phase::Joined);
+        let waits = self.state.allocations.iter().any(|it| it.phase < AllocationPhase::Joined);
         let mut prepared = Ok(());
         if !orders.start.is_empty() || (waits && self.renewed_at.is_none_or(|at| at.elapsed() > RENEW_EVERY)) {
             prepared = self.local.prepare(&self.node).await;

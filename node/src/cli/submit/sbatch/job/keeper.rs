@@ -23,7 +23,7 @@ use tokio::time::sleep;
 
 use super::link::{self, KeeperRequest};
 use super::tasks::Step;
-use super::{DIRECTORY_VARIABLE, IMAGE_VARIABLE, MISSING, SIGNAL_VARIABLE, Variables};
+use super::{DIRECTORY_VARIABLE, IMAGE_VARIABLE, MISSING, SIGNAL_VARIABLE, VariableMap};
 use super::{exit_code, number, own_variables, text, variables};
 use crate::cli::error::plain;
 
@@ -37,7 +37,7 @@ const BY_TERM: u8 = 143;
 
 struct Keeper {
     /// What the script and all tasks on this node begin with.
-    variables: Variables,
+    variables: VariableMap,
     steps: Mutex<Steps>,
     is_stopping: AtomicBool,
     exit_code: OnceLock<u8>,
@@ -90,7 +90,7 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
 }
 
 /// Writes the commands of Slurm, and opens the socket.
-fn prepare() -> io::Result<(Variables, UnixListener)> {
+fn prepare() -> io::Result<(VariableMap, UnixListener)> {
     let mut all = own_variables();
     let directory = link::directory(&all);
     let tools = directory.join("bin");
@@ -229,7 +229,7 @@ fn touch_port(port: &str) -> Option<()> {
     Some(())
 }
 
-fn start_script(words: &[String], all: &Variables) -> Result<Child, String> {
+fn start_script(words: &[String], all: &VariableMap) -> Result<Child, String> {
     let (name, arguments) = words.split_first().ok_or("there is no script; use fnode submit --sbatch")?;
     let root = Path::new(text(all, "SLURM_SUBMIT_DIR"));
     let mut path = root.join(name);

@@ -16,7 +16,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
 
 use super::tasks::StepOrder;
-use super::{Variables, number, own_variables, text};
+use super::{VariableMap, number, own_variables, text};
 use crate::cli::client::{Client, segment};
 use crate::cli::error::plain;
 
@@ -46,12 +46,12 @@ pub(super) enum KeeperRequest {
     End(u8),
 }
 
-pub(super) fn directory(variables: &Variables) -> PathBuf {
+pub(super) fn directory(variables: &VariableMap) -> PathBuf {
     variables.get(DIRECTORY).map_or_else(|| PathBuf::from(text(variables, "TMPDIR")).join("batch"), PathBuf::from)
 }
 
 /// Other jobs may be able to reach the socket. They do not know the token that the node has given to this job.
-pub(super) fn key(variables: &Variables) -> String {
+pub(super) fn key(variables: &VariableMap) -> String {
     let derived = || blake3::derive_key("fnode batch keeper 1", text(variables, "LAB_API_TOKEN").as_bytes());
     variables.get(KEY).cloned().unwrap_or_else(|| blake3::Hash::from(derived()).to_hex().to_string())
 }
@@ -88,7 +88,7 @@ pub(super) async fn call(
         line.push(b'\n');
         let opened = if is_local {
             let stream = connect(&variables, &line).await;
-            Ok(Box::new(stream.map_err(|error| format!("the job has ended: {}", plain(&error)))?) as Response)
+            Ok(Box::new(stream.map_err(|error| format!("the job has ended: {}", plain(&error)))?) as KeeperStream)
         } else {
             through_session(&variables, rank, &line).await?
         };
@@ -134,23 +134,27 @@ pub(super) async fn ask(rank: u64, request: &KeeperRequest) -> Result<Vec<u8>, S
     call(rank, request, keep).await.map(|()| response)
 }
 
-pub(super) async fn variables_of(rank: u64, names: Option<&[&str]>) -> Result<Variables, String> {
+pub(super) async fn variables_of(rank: u64, names: Option<&[&str]>) -> Result<VariableMap, String> {
     let names = names.map(|names| names.iter().map(|&name| name.to_owned()).collect());
     let response = ask(rank, &KeeperRequest::Variables(names)).await?;
     serde_json::from_slice(&response)
         .map_err(|_| format!("rank {rank} has another version of fnode; upgrade the nodes"))
 }
 
-type Response = Box<dyn AsyncRead + Unpin>;
+type KeeperStream = Box<dyn AsyncRead + Unpin>;
 
-async fn connect(variables: &Variables, line: &[u8]) -> io::Result<UnixStream> {
+async fn connect(variables: &VariableMap, line: &[u8]) -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(directory(variables).join("socket")).await?;
     stream.write_all(&[key(variables).as_bytes(), line].concat()).await?;
     Ok(stream)
 }
 
 /// The inner error may pass. The request travels as input, because the audit records the command of a session.
-async fn through_session(variables: &Variables, rank: u64, line: &[u8]) -> Result<Result<Response, String>, String> {
+async fn through_session(
+    variables: &VariableMap,
+    rank: u64,
+    line: &[u8],
+) -> Result<Result<KeeperStream, String>, String> {
     let (command, rank) = (RELAY.map(str::to_owned).to_vec(), u32::try_from(rank).unwrap_or(u32::MAX));
     let request = SessionRequest { command, rank, ..SessionRequest::default() };
     let path = format!("/jobs/{}/sessions", segment(text(variables, "FNODE_JOB_ID")));

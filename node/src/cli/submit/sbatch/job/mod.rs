@@ -34,7 +34,7 @@ const MISSING: [(&str, &str); 6] = [
     ("sbcast", "use srun --ntasks-per-node=1 sh -c 'cat > TARGET' < SOURCE"),
 ];
 
-type Variables = BTreeMap<String, String>;
+type VariableMap = BTreeMap<String, String>;
 
 /// `args` are the arguments after `fnode batch`.
 #[must_use]
@@ -69,16 +69,16 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 /// The variables of this process that are text.
-fn own_variables() -> Variables {
+fn own_variables() -> VariableMap {
     std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect()
 }
 
 /// Empty if the variable is not set.
-fn text<'a>(variables: &'a Variables, name: &str) -> &'a str {
+fn text<'a>(variables: &'a VariableMap, name: &str) -> &'a str {
     variables.get(name).map_or("", String::as_str)
 }
 
-fn number(variables: &Variables, name: &str) -> Option<u64> {
+fn number(variables: &VariableMap, name: &str) -> Option<u64> {
     text(variables, name).parse().ok()
 }
 

@@ -22,7 +22,7 @@ use super::link::{self, KeeperRequest};
 use super::placement::{Allocation, Part, StepRequest, place};
 use super::tasks::{StepOrder, TaskOrder};
 use super::variables::{HOSTS, NAMES, PLACES, StepVariables};
-use super::{SIGNAL_VARIABLE, Variables, number, own_variables, text};
+use super::{SIGNAL_VARIABLE, VariableMap, number, own_variables, text};
 use crate::cli::error::plain;
 use crate::cli::output::{say, write_out};
 
@@ -47,7 +47,7 @@ struct Limits {
 
 /// The steps that run. All `srun` of a node share this in a file.
 #[derive(Default, Serialize, Deserialize)]
-struct Ledger {
+struct StepLedger {
     next_step: u64,
     running: Vec<(ProcessId, Vec<Part>)>,
 }
@@ -88,7 +88,7 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
 /// Reads the options about nodes and tasks. Like Slurm's, this `srun` has its defaults from the variables.
 fn request(
     given: &mut SlurmOptions,
-    own: &mut Variables,
+    own: &mut VariableMap,
     hosts: &[String],
 ) -> Result<(Allocation, StepRequest), String> {
     let (required, mut excluded) = (nodes(given, "nodelist", own, hosts)?, nodes(given, "exclude", own, hosts)?);
@@ -143,7 +143,7 @@ fn request(
 }
 
 /// The ranks of the nodes in a list of addresses or names.
-fn nodes(given: &mut SlurmOptions, option: &str, own: &Variables, hosts: &[String]) -> Result<Vec<usize>, String> {
+fn nodes(given: &mut SlurmOptions, option: &str, own: &VariableMap, hosts: &[String]) -> Result<Vec<usize>, String> {
     let names: Vec<&str> = text(own, NAMES).split(',').collect();
     let read = |list: &str| {
         let mut ranks = Vec::new();
@@ -171,8 +171,8 @@ fn limits(given: &mut SlurmOptions) -> Result<Limits, String> {
 fn order(
     given: &mut SlurmOptions,
     command: &[String],
-    mut own: Variables,
-    base: &Variables,
+    mut own: VariableMap,
+    base: &VariableMap,
 ) -> Result<StepOrder, String> {
     if let Some(list) = given.remove("export") {
         let listed: Vec<&str> = list.split(',').collect();
@@ -228,13 +228,13 @@ async fn reserve(
     job: &Allocation,
     step: &StepRequest,
     overlaps: bool,
-    base: &Variables,
+    base: &VariableMap,
 ) -> Result<(u64, Vec<Part>), String> {
     let attempt = || -> io::Result<Option<(u64, Vec<Part>)>> {
         let path = link::directory(base).join("steps.json");
         let file = std::fs::File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         file.lock()?;
-        let mut ledger: Ledger = serde_json::from_str(&io::read_to_string(&file)?).unwrap_or_default();
+        let mut ledger: StepLedger = serde_json::from_str(&io::read_to_string(&file)?).unwrap_or_default();
         ledger.running.retain(|(process, _)| exec::process::exists(*process));
         let taken: Vec<Part> =
             ledger.running.iter().filter(|_| !overlaps).flat_map(|(_, parts)| parts.clone()).collect();

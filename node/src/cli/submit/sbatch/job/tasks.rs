@@ -16,8 +16,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc};
 
-use super::variables::{self, Places};
-use super::{Variables, exit_code, link, text};
+use super::variables::{self, JobPaths};
+use super::{VariableMap, exit_code, link, text};
 use crate::cli::error::plain;
 
 /// Number of frames that wait for `srun`. Then the tasks have to wait.
@@ -38,7 +38,7 @@ pub(super) struct StepOrder {
     /// The variables in which `srun` differs from its keeper. `None`: it is removed.
     pub(super) changes: BTreeMap<String, Option<String>>,
     /// The directories of the job on the node of `srun`.
-    pub(super) places: Variables,
+    pub(super) places: VariableMap,
     pub(super) input: Vec<u8>,
     pub(super) has_labels: bool,
     pub(super) tasks: Vec<TaskOrder>,
@@ -47,7 +47,7 @@ pub(super) struct StepOrder {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct TaskOrder {
     pub(super) rank: u64,
-    pub(super) variables: Variables,
+    pub(super) variables: VariableMap,
     /// The positions of its GPUs among those of the job on this node. `None`: all.
     pub(super) gpus: Option<Vec<u64>>,
 }
@@ -55,10 +55,10 @@ pub(super) struct TaskOrder {
 pub(super) struct Step {
     /// The process group of each task, or 0 after its end.
     groups: Vec<Arc<AtomicU32>>,
-    output: Mutex<Backlog>,
+    output: Mutex<StepOutput>,
 }
 
-struct Backlog {
+struct StepOutput {
     unsent: mpsc::Receiver<SessionFrame>,
     kept: VecDeque<Vec<u8>>,
     kept_bytes: usize,
@@ -72,7 +72,7 @@ pub(super) fn lost() -> SessionFrame {
 
 impl Step {
     /// `base` has the variables of this node.
-    pub(super) fn start(order: &StepOrder, base: &Variables) -> Arc<Self> {
+    pub(super) fn start(order: &StepOrder, base: &VariableMap) -> Arc<Self> {
         let (sender, unsent) = mpsc::channel(UNSENT_MAX);
         let start = |task: &TaskOrder| {
             let child = spawn(order, task, base);
@@ -82,7 +82,7 @@ impl Step {
             tokio::spawn(TaskOutput { name, label, group: group.clone(), unsent: sender.clone() }.watch(child));
             group
         };
-        let output = Mutex::new(Backlog { unsent, kept: VecDeque::new(), kept_bytes: 0, dropped: 0 });
+        let output = Mutex::new(StepOutput { unsent, kept: VecDeque::new(), kept_bytes: 0, dropped: 0 });
         Arc::new(Self { groups: order.tasks.iter().map(start).collect(), output })
     }
 
@@ -112,7 +112,7 @@ impl Step {
     }
 }
 
-impl Backlog {
+impl StepOutput {
     fn keep(&mut self, bytes: Vec<u8>) {
         self.kept_bytes += bytes.len() + FRAME_COST;
         self.kept.push_back(bytes);
@@ -130,8 +130,8 @@ fn signal_group(group: u32, signal: Signal) {
     let _ = Some(group).filter(|&group| group != 0).and_then(raw_pid).map(|group| kill_process_group(group, signal));
 }
 
-fn spawn(order: &StepOrder, task: &TaskOrder, base: &Variables) -> Result<Child, String> {
-    let places = Places::new(&order.places, base);
+fn spawn(order: &StepOrder, task: &TaskOrder, base: &VariableMap) -> Result<Child, String> {
+    let places = JobPaths::new(&order.places, base);
     let all = variables::of_task(base, order, task, &places);
     let directory = places.translate(&order.directory);
     // The script has created its directories only on the first node.
@@ -151,7 +151,7 @@ fn spawn(order: &StepOrder, task: &TaskOrder, base: &Variables) -> Result<Child,
     start().map_err(|error| format!("cannot run {program}: {}; {remedy}", plain(&error)))
 }
 
-fn input(bytes: &[u8], base: &Variables) -> io::Result<Stdio> {
+fn input(bytes: &[u8], base: &VariableMap) -> io::Result<Stdio> {
     if bytes.is_empty() {
         return Ok(Stdio::null());
     }

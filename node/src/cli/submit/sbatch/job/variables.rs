@@ -6,7 +6,7 @@ use std::path::Path;
 use super::super::values::{repeated, spread};
 use super::placement::Part;
 use super::tasks::{StepOrder, TaskOrder};
-use super::{Variables, number, text};
+use super::{VariableMap, number, text};
 
 /// The addresses and the names of the nodes, in the order of their ranks.
 pub(super) const HOSTS: &str = "FNODE_BATCH_HOSTS";
@@ -18,12 +18,12 @@ pub(super) const PLACES: &str = "PATH PYTHONPATH HOME TMPDIR VIRTUAL_ENV CONDA_P
 const OF_TORCHRUN: [&str; 5] =
     ["PET_NNODES", "PET_NODE_RANK", "PET_NPROC_PER_NODE", "PET_MASTER_ADDR", "PET_MASTER_PORT"];
 
-pub(super) fn set<'a>(all: &mut Variables, pairs: impl IntoIterator<Item = (&'a str, String)>) {
+pub(super) fn set<'a>(all: &mut VariableMap, pairs: impl IntoIterator<Item = (&'a str, String)>) {
     all.extend(pairs.into_iter().map(|(name, value)| (name.to_owned(), value)));
 }
 
 /// Adds what a node knows without the others.
-pub(super) fn add_those_of_node(all: &mut Variables, directory: &Path) {
+pub(super) fn add_those_of_node(all: &mut VariableMap, directory: &Path) {
     // Libraries need a number, and derive ports and names of files from it. It stays the same in all attempts.
     let [a, b, c, d, ..] = *blake3::hash(text(all, "FNODE_GROUP_ID").as_bytes()).as_bytes();
     let group = 10_000_000 + u64::from(u32::from_le_bytes([a, b, c, d])) % 50_000_000;
@@ -49,9 +49,9 @@ pub(super) fn add_those_of_node(all: &mut Variables, directory: &Path) {
 }
 
 /// Adds the rest for the script. `nodes` has the name and the address of each node.
-pub(super) fn add_those_of_job(all: &mut Variables, nodes: &[Variables]) {
+pub(super) fn add_those_of_job(all: &mut VariableMap, nodes: &[VariableMap]) {
     // Names of nodes need not be names of hosts, so the list has addresses. Nodes on loopback each get their own.
-    let host = |(rank, node): (u32, &Variables)| match text(node, "FNODE_NODE_ADDR").parse::<IpAddr>() {
+    let host = |(rank, node): (u32, &VariableMap)| match text(node, "FNODE_NODE_ADDR").parse::<IpAddr>() {
         Ok(address) if !address.is_loopback() => address.to_string(),
         _ => Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + rank).to_string(),
     };
@@ -90,8 +90,8 @@ pub(super) struct StepVariables<'a> {
 
 impl StepVariables<'_> {
     /// The variables of Slurm for the task `local` of the part `node`.
-    pub(super) fn of_slurm(&self, node: usize, local: usize) -> Variables {
-        let (part, mut all) = (&self.parts[node], Variables::new());
+    pub(super) fn of_slurm(&self, node: usize, local: usize) -> VariableMap {
+        let (part, mut all) = (&self.parts[node], VariableMap::new());
         let counts: Vec<u64> = self.parts.iter().map(|part| part.ranks.len() as u64).collect();
         let hosts: Vec<&str> = self.parts.iter().map(|part| self.hosts[part.node].as_str()).collect();
         let groups = [
@@ -112,8 +112,8 @@ impl StepVariables<'_> {
     }
 
     /// The variables of PyTorch. The Python package also finds the first process by them. The script may set its own.
-    pub(super) fn of_frameworks(&self, node: usize, local: usize) -> Variables {
-        let (part, mut all) = (&self.parts[node], Variables::new());
+    pub(super) fn of_frameworks(&self, node: usize, local: usize) -> VariableMap {
+        let (part, mut all) = (&self.parts[node], VariableMap::new());
         let (tasks, host) = (self.parts.iter().map(|part| part.ranks.len()).sum::<usize>(), &self.hosts[part.node]);
         if tasks > 1 {
             let ranks = [
@@ -146,7 +146,7 @@ impl StepVariables<'_> {
 }
 
 /// All variables of a task. `base` has those of its node.
-pub(super) fn of_task(base: &Variables, order: &StepOrder, task: &TaskOrder, places: &Places) -> Variables {
+pub(super) fn of_task(base: &VariableMap, order: &StepOrder, task: &TaskOrder, places: &JobPaths) -> VariableMap {
     let mut all = base.clone();
     if let Some(threads) = number(base, "OMP_NUM_THREADS") {
         let share = number(base, "FNODE_JOB_CPUS").unwrap_or(1) / order.tasks.len() as u64;
@@ -177,10 +177,10 @@ pub(super) fn of_task(base: &Variables, order: &StepOrder, task: &TaskOrder, pla
 }
 
 /// Pairs of a path on the node of `srun` and the same path here, the longest first.
-pub(super) struct Places(Vec<(String, String)>);
+pub(super) struct JobPaths(Vec<(String, String)>);
 
-impl Places {
-    pub(super) fn new(there: &Variables, here: &Variables) -> Self {
+impl JobPaths {
+    pub(super) fn new(there: &VariableMap, here: &VariableMap) -> Self {
         let pair = |(name, path): (&String, &String)| Some((path.clone(), here.get(name)?.clone()));
         let mut pairs: Vec<_> = there.iter().filter_map(pair).filter(|(path, _)| path.len() > 1).collect();
         pairs.sort_by_key(|(path, _)| std::cmp::Reverse(path.len()));
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn paths_of_the_first_node_become_those_of_this_one() {
         let of = |home: &str, job: &str| [("H".to_owned(), home.to_owned()), ("J".to_owned(), job.to_owned())].into();
-        let places = Places::new(&of("/home/al", "/home/al/job"), &of("/root", "/jobs/7"));
+        let places = JobPaths::new(&of("/home/al", "/home/al/job"), &of("/root", "/jobs/7"));
         let text = "--to=/home/al/job/é:/home/al /home/alice /mnt/home/al";
         assert_eq!(places.translate(text), "--to=/jobs/7/é:/root /home/alice /mnt/home/al");
     }
