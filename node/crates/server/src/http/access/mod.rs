@@ -39,7 +39,7 @@ fn area(path: &str) -> Option<Area> {
         // The hash of a blob is its secret. The handlers of the cache and of images check the project of each entry.
         "blobs" | "cache" | "images" => Area::Shared,
         "nodes" | "secrets" | "views" | "webhooks" | "journals" | "users" | "tokens" => Area::Shared,
-        "environments" => Area::Shared,
+        "environments" | "pools" => Area::Shared,
         _ if !path.contains('{') => Area::Shared,
         _ => return None,
     })
