@@ -1,5 +1,6 @@
 //! Answers the requests of other nodes (`peer_requests.rs`), by passing each to the feature that it concerns.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::Reduction;
@@ -7,6 +8,7 @@ use proto::NodeId;
 use proto::lease::Process;
 use proto::track::Tracked;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::archive::restore;
 use crate::cache::{evict, single_flight};
@@ -24,6 +26,47 @@ use crate::spawn;
 
 /// Maximum number of jobs in [`PeerResponse::Preparing`].
 const PREPARING_MAX: usize = 1_000;
+/// Maximum number of streams that are served to peers at the same time. Further streams are closed at once.
+const SERVED_MAX: usize = 256;
+
+/// Serves the streams that peers open, each in a task of its own.
+pub(crate) async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
+    let others = Arc::new(Semaphore::new(SERVED_MAX));
+    // A busy service keeps many tunnels open. They must not block the transfers of files.
+    let tunnels = Arc::new(Semaphore::new(crate::tunnels::served_max()));
+    while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
+        let is_tunnel = matches!(protocol, net::BulkProtocol::Tunnel | net::BulkProtocol::Session);
+        let served = if is_tunnel { &tunnels } else { &others };
+        let Ok(permit) = served.clone().try_acquire_owned() else {
+            tracing::debug!(peer = %from.short(), ?protocol, "rejected a stream because too many are open");
+            continue;
+        };
+        let node = node.clone();
+        spawn::task(async move {
+            match protocol {
+                net::BulkProtocol::Blobs | net::BulkProtocol::Copies => {
+                    if let Err(error) = node.context.blob_link.serve(protocol, stream).await {
+                        tracing::debug!(peer = %from.short(), %error, "a blob transfer ended early");
+                    }
+                }
+                net::BulkProtocol::Import => drop(node.context.blob_link.serve_import(stream).await),
+                net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
+                net::BulkProtocol::Ask => serve(node, from, stream).await,
+                net::BulkProtocol::Session => {
+                    if let Err(error) = crate::sessions::serve(&node, stream).await {
+                        tracing::debug!(peer = %from.short(), %error, "a session ended early");
+                    }
+                }
+                net::BulkProtocol::Tunnel => {
+                    if let Err(error) = crate::tunnels::serve(node.jobs.clone(), stream).await {
+                        tracing::debug!(peer = %from.short(), %error, "a tunnel ended early");
+                    }
+                }
+            }
+            drop(permit);
+        });
+    }
+}
 
 /// Serves the requests of the peer `from` until it closes the stream.
 pub(crate) async fn serve<S>(node: NodeHandle, from: NodeId, mut stream: S)

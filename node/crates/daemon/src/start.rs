@@ -13,10 +13,10 @@ use proto::record::{Record, RecordKey};
 use proto::temporary::{FIRST_INCARNATION, TemporaryInput};
 use proto::ticket::{Ticket, TicketError};
 use proto::{Core, NodeId};
-use tokio::sync::{Semaphore, broadcast, mpsc};
+use tokio::sync::{broadcast, mpsc};
 use tokio::time::Instant;
 
-use crate::actor::{LoopActor, LoopState, SERVED_MAX};
+use crate::actor::{LoopActor, LoopState};
 use crate::archive;
 use crate::archive::Archives;
 use crate::backup::Backups;
@@ -281,7 +281,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         cache,
         context,
     };
-    spawn::task(serve_bulk(node.clone(), bulk));
+    spawn::task(crate::peer_server::serve_bulk(node.clone(), bulk));
     if node.jobs.accounts().are_used() && !runner.has_rights() {
         node.jobs.accounts().turn_off();
         notices.push(
@@ -564,43 +564,4 @@ fn runner_launch(config: &Config) -> Result<RunnerLaunch, StartError> {
     let files =
         RunnerFiles::new(&config.home.run()).map_err(|source| StartError::Home { dir: config.home.run(), source })?;
     Ok(RunnerLaunch { files, exe, daemon_command: daemon })
-}
-
-/// Serves the streams that peers open, each in a task of its own.
-async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
-    let others = Arc::new(Semaphore::new(SERVED_MAX));
-    // A busy service keeps many tunnels open. They must not block the transfers of files.
-    let tunnels = Arc::new(Semaphore::new(crate::tunnels::served_max()));
-    while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
-        let is_tunnel = matches!(protocol, net::BulkProtocol::Tunnel | net::BulkProtocol::Session);
-        let served = if is_tunnel { &tunnels } else { &others };
-        let Ok(permit) = served.clone().try_acquire_owned() else {
-            tracing::debug!(peer = %from.short(), ?protocol, "rejected a stream because too many are open");
-            continue;
-        };
-        let node = node.clone();
-        spawn::task(async move {
-            match protocol {
-                net::BulkProtocol::Blobs | net::BulkProtocol::Copies => {
-                    if let Err(error) = node.context.blob_link.serve(protocol, stream).await {
-                        tracing::debug!(peer = %from.short(), %error, "a blob transfer ended early");
-                    }
-                }
-                net::BulkProtocol::Import => drop(node.context.blob_link.serve_import(stream).await),
-                net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
-                net::BulkProtocol::Ask => crate::peer_server::serve(node, from, stream).await,
-                net::BulkProtocol::Session => {
-                    if let Err(error) = crate::sessions::serve(&node, stream).await {
-                        tracing::debug!(peer = %from.short(), %error, "a session ended early");
-                    }
-                }
-                net::BulkProtocol::Tunnel => {
-                    if let Err(error) = crate::tunnels::serve(node.jobs.clone(), stream).await {
-                        tracing::debug!(peer = %from.short(), %error, "a tunnel ended early");
-                    }
-                }
-            }
-            drop(permit);
-        });
-    }
 }

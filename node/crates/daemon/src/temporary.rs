@@ -11,6 +11,7 @@ use proto::{Capacity, NodeId};
 use crate::bundle::contents;
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
+use crate::home::Home;
 
 /// The fact with the time at which a temporary node ends, in milliseconds since 1970.
 pub const UNTIL_FACT: &str = "fnode.temporary/until";
@@ -39,7 +40,7 @@ impl TemporaryConfig {
 }
 
 /// When this node began to leave, in milliseconds since 1970. Its engine, or an earlier daemon, has signalled the jobs then.
-pub(crate) fn leaving_since(home: &crate::Home) -> Option<u64> {
+pub(crate) fn leaving_since(home: &Home) -> Option<u64> {
     let since = home.leaving().metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
     u64::try_from(since.as_millis()).ok()
 }

@@ -49,8 +49,6 @@ use store::CommitQueue;
 const BATCH_MAX: usize = 256;
 /// Interval between checks for changes of the capacity that have causes outside of this program.
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
-/// Maximum number of streams that are served to peers at the same time. Further streams are closed at once.
-pub(crate) const SERVED_MAX: usize = 256;
 
 /// The event loop and everything that it owns.
 pub(crate) struct LoopActor {

@@ -75,11 +75,7 @@ pub(crate) fn variables(
     env.extend(spec.variables().into_iter().filter(|variable| !chooses_cards(variable)));
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
-    let mut given = env.remove("PYTHONPATH").unwrap_or_default();
-    // `foundations.submit` only adds the job's directory. The packages of the node stay.
-    if let Some(of_node) = jobs.programs.variables.get("PYTHONPATH").filter(|_| given == ".") {
-        given = format!(".:{of_node}");
-    }
+    let given = with_that_of_node(jobs, env.remove("PYTHONPATH").unwrap_or_default());
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);
     env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), text(sdk))));
@@ -120,6 +116,12 @@ fn of_share(bytes: u64, card_bytes: u64, given: &BTreeMap<String, String>) -> Ve
             .push(("XLA_PYTHON_CLIENT_MEM_FRACTION", format!("{:.4}", pool as f64 / card_bytes.max(bytes) as f64)));
     }
     variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// `foundations.submit` only adds the job's directory to `PYTHONPATH`. The packages of the node stay.
+fn with_that_of_node(jobs: &Jobs, given: String) -> String {
+    let of_node = jobs.programs.variables.get("PYTHONPATH").filter(|_| given == ".");
+    of_node.map_or(given, |of_node| format!(".:{of_node}"))
 }
 
 /// The job's `PYTHONPATH`. It starts with the entries that the job sets. In these, `.` is replaced by the job's
