@@ -84,6 +84,11 @@ class Details(BatchCase):
         log = "\n".join(self.completed(job))
         self.assertRegex(log, "(?s)code 7.*do not fit.*cannot honour --pty.*cannot run nothing.*code 127\n600000")
 
+    def test_a_step_fails_if_its_output_cannot_be_written(self):
+        self.start("a")
+        job = self.sbatch("-n1", "srun echo result > /dev/full; echo code $?")
+        self.assertEqual(self.completed(job)[-1], "code 1")
+
     def test_tasks_survive_the_restart_of_each_daemon(self):
         self.start("a", "b", "c")
         job = self.sbatch("-w b,c", "srun -l bash -c 'echo before; gate go; echo after'")

@@ -23,7 +23,7 @@ use super::placement::{Allocation, Part, StepRequest, place};
 use super::tasks::{StepOrder, TaskOrder};
 use super::variables::{HOSTS, NAMES, PLACES, StepVariables};
 use super::{SIGNAL_VARIABLE, VariableMap, number, own_variables, text};
-use crate::cli::error::plain;
+use crate::cli::error::{CliError, plain};
 use crate::cli::output::{say, write_out};
 
 /// Options that change nothing here.
@@ -276,8 +276,13 @@ async fn follow(
         link::call(part.node as u64, request, move |frame| {
             match frame {
                 SessionFrame::Output(bytes) => {
-                    // The reader of the output may have ended.
-                    let _ = write_out(&bytes).inspect_err(|_| must_end.notify_one());
+                    if let Err(error) = write_out(&bytes) {
+                        // A reader such as `head` may end early. Any other error loses output.
+                        if !matches!(error, CliError::OutputClosed) && worst.replace(worst.get().max(1)) == 0 {
+                            say(&format!("srun: {error}"));
+                        }
+                        must_end.notify_one();
+                    }
                 }
                 SessionFrame::Errors(bytes) => drop(io::stderr().write_all(&bytes)),
                 SessionFrame::Exit(code) => {
