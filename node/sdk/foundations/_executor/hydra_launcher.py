@@ -8,7 +8,7 @@ import posixpath
 import re
 from concurrent.futures import as_completed
 from pathlib import Path
-from typing import Any, Dict, List, Sequence
+from typing import Any, Dict, Iterator, List, Sequence, cast
 
 from hydra.core.hydra_config import HydraConfig
 from hydra.core.singleton import Singleton
@@ -19,7 +19,7 @@ from omegaconf.basecontainer import BaseContainer
 from .. import _client
 from .._errors import DaemonError
 from . import outcome, pickling, submitter, worker
-from .pool import Pool
+from .pool import JobFuture, Pool
 
 log = logging.getLogger(__name__)
 
@@ -50,10 +50,10 @@ def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, functio
     try:
         run = _Run(context, function)
         futures = pool.add(pool.submitter.pack(run, [[((own,), {})] for own in configs]), is_batch=False)
-        for future in as_completed(futures):
-            log.info(f"\t#{first + futures.index(future)} has ended; see: fnode logs {future.job_id}")  # type: ignore[attr-defined]
-            if is_own and future.job_id:  # type: ignore[attr-defined]
-                _fetch_outputs(future.job_id, remote_dir.as_posix())  # type: ignore[attr-defined]
+        for future in cast(Iterator[JobFuture], as_completed(futures)):
+            log.info(f"\t#{first + futures.index(future)} has ended; see: fnode logs {future.job_id}")
+            if is_own and future.job_id:
+                _fetch_outputs(future.job_id, remote_dir.as_posix())
     finally:
         pool.terminate()
     return [_job_return(*ended) for ended in zip(futures, configs)]
