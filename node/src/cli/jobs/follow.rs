@@ -289,10 +289,10 @@ pub(crate) async fn wait(
             Ok(job) if job.line.waits_for_storage && !std::mem::replace(&mut is_explained, true) => {
                 say(&format!("fnode: still waiting: {}", job.line.reason));
             }
-            Ok(_) if left.is_some_and(|left| left.is_zero()) => return Ok(None),
+            Err(error) if !is_passing(&error) => return Err(error),
+            _ if left.is_some_and(|left| left.is_zero()) => return Ok(None),
             Ok(_) => {}
-            Err(error) if is_passing(&error) => reconnect(client, error).await?,
-            Err(error) => return Err(error),
+            Err(error) => reconnect(client, error).await?,
         }
     }
 }
@@ -405,11 +405,12 @@ fn print_part(position: &mut LogPosition, data: &[u8], output: Printer) -> Resul
     output.print_json_line(&LogLine { log: &String::from_utf8_lossy(&text) })
 }
 
-/// Whether the command can continue after the daemon has restarted. A daemon that starts or stops on a fixed port can
-/// look like another program. Each new connection checks it again.
+/// Whether the command can continue after the daemon has restarted or was overloaded. A daemon that starts or stops
+/// on a fixed port can look like another program. Each new connection checks it again.
 pub(crate) fn is_passing(error: &CliError) -> bool {
     matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_) | CliError::Stranger { .. })
         || error.has_code(ErrorCode::ShuttingDown)
+        || error.has_code(ErrorCode::Timeout)
 }
 
 /// Waits until the daemon responds again. After the maximum time, returns the original error.
@@ -419,6 +420,7 @@ pub(crate) async fn reconnect(client: &mut Client, error: CliError) -> Result<()
         tokio::time::sleep(RECONNECT_EVERY).await;
         match client.get::<api::node::NodeInfo>("/node").await {
             Ok(_) => return Ok(()),
+            Err(slow) if slow.has_code(ErrorCode::Timeout) => return Ok(()),
             Err(_) if Instant::now() >= deadline => return Err(error),
             Err(_) => {}
         }
@@ -459,5 +461,17 @@ fn exit_of(job: &JobDetails, propagate: bool) -> Exit {
         JobStatus::Completed => Exit::Done,
         _ if propagate && code != 0 => Exit::Job(code),
         _ => Exit::Failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overloaded_node_does_not_end_a_wait() {
+        let refusal = |code| CliError::Refused(api::error::ErrorBody::new(code, "", ""));
+        assert!(is_passing(&refusal(ErrorCode::Timeout)));
+        assert!(!is_passing(&refusal(ErrorCode::NotFound)));
     }
 }
