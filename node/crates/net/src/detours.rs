@@ -18,7 +18,8 @@ use super::relay::{self, Reservations};
 
 /// Time between two looks at the members, while one of them has no direct connection.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Direct dials get this head start. Each further pause is twice as long, up to [`PAUSE_MAX`].
+/// Direct dials get this head start. Each further pause is twice as long, up to [`PAUSE_MAX`] for each
+/// member without a connection. So a node dials no more often when many machines are off.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// Time between two attempts to replace a circuit with a direct connection.
@@ -48,7 +49,8 @@ impl Detours {
             self.relays.entry(via).and_modify(|has_worked| *has_worked = true);
             self.plans.insert(node, (now + PAUSE_MAX, PAUSE_MIN));
         } else {
-            self.plans.remove(&node);
+            // Without a relay, the pauses have grown in vain.
+            self.plans.retain(|&other, _| other != node && !(does_relay && self.relays.is_empty()));
             self.relays.extend(does_relay.then_some((node, false)));
         }
     }
@@ -103,6 +105,7 @@ impl ControlActor {
         let indirect: BTreeSet<NodeId> = self.book.wanted().filter(is_indirect).collect();
         detours.plans.retain(|node, _| indirect.contains(node));
         detours.needs_look = !indirect.is_empty() && !detours.relays.is_empty();
+        let missing = u32::try_from(indirect.difference(&relayed).count()).unwrap_or(u32::MAX);
         for node in indirect {
             let (at, pause) = *detours.plans.entry(node).or_insert((now + PAUSE_MIN, PAUSE_MIN));
             if at > now || detours.dials.values().any(|&to| to == node) {
@@ -113,7 +116,7 @@ impl ControlActor {
             } else {
                 (through_one_of(&detours.candidates(), node), pause)
             };
-            detours.plans.insert(node, (now + pause, PAUSE_MAX.min(pause * 2)));
+            detours.plans.insert(node, (now + pause, (PAUSE_MAX * missing.max(1)).min(pause * 2)));
             let id = opts.connection_id();
             // An error means that there is no address or no relay.
             detours.dials.extend(self.swarm.dial(opts).ok().map(|()| (id, node)));
