@@ -32,6 +32,8 @@ const PROVIDERS_MAX: usize = 8;
 const PROVIDERS_LIMIT: usize = 128;
 /// Time between a change of the available nodes, or a start, and the next review. It lets the situation settle.
 const REVIEW_AFTER: Duration = Duration::from_secs(5);
+/// Minimum interval between reviews, for each known node. In a large cluster, nodes come and go all the time.
+const REVIEW_PAUSE_PER_NODE: Duration = Duration::from_secs(1);
 /// Interval between reviews if nothing else requests one. They find missed copies.
 const REVIEW_EVERY: Duration = Duration::from_secs(600);
 /// Jobs that ended more days ago are not reviewed.
@@ -67,6 +69,7 @@ pub(crate) struct OutputReplication {
     /// Number of copies that are in progress.
     under_way: usize,
     review_at: Option<Timestamp>,
+    next_review_from: Timestamp,
     search: Option<GroupScan>,
     /// When to search again. Set when a group ended before its bundle was copied, because another group may need the
     /// same bundle.
@@ -247,7 +250,7 @@ impl OutputReplication {
 
     /// A node became reachable or unreachable.
     pub(crate) fn on_alarm(&mut self, now: Now) {
-        let soon = now.at + REVIEW_AFTER;
+        let soon = self.next_review_from.max(now.at + REVIEW_AFTER);
         self.review_at = Some(self.review_at.map_or(soon, |at| at.min(soon)));
     }
 
@@ -271,6 +274,7 @@ impl OutputReplication {
         let due = *self.review_at.get_or_insert(now.at + REVIEW_AFTER);
         if due <= now.at {
             self.review_at = Some(now.at + REVIEW_EVERY);
+            self.next_review_from = now.at + REVIEW_PAUSE_PER_NODE * view.nodes.len() as u32;
             if view.peers().next().is_some() && !view.is_temporary(view.me) {
                 let oldest_unix_ms = now.unix_ms.saturating_sub(REVIEW_DAYS * 24 * 3_600_000);
                 out.effects.push(Effect::Review { oldest_unix_ms });

@@ -328,6 +328,16 @@ fn a_few_copies_are_made_at_a_time() {
 }
 
 #[test]
+fn reviews_are_rarer_in_a_large_cluster() {
+    let large = view(node(1), &(1..=100).map(node).collect::<Vec<_>>());
+    let mut replication = OutputReplication::default();
+    for (ms, reviews) in [(0, 0), (5_000, 1), (10_000, 0), (104_999, 0), (105_000, 1)] {
+        assert_eq!(tick(&mut replication, at(ms), &large).len(), reviews, "after {ms} ms");
+        replication.on_alarm(at(ms));
+    }
+}
+
+#[test]
 fn ended_jobs_are_reviewed_after_a_start_and_after_membership_changes() {
     let (me, other) = (node(1), node(2));
     let view_of = |up: &[NodeId]| view(me, up);
