@@ -23,6 +23,8 @@ const ALL_MAX: usize = 16;
 /// With more peers, the interval between adverts to all of them is this time multiplied by the number of peers. This
 /// limits the rate to 25 messages per second.
 const PAUSE_PER_PEER: Duration = Duration::from_millis(40);
+/// A change reaches peers without waiting jobs after this multiple of the delay in [`crate::congestion`].
+const LOG_DELAYS: u32 = 4;
 
 /// This node's advert, and when it was last sent.
 #[derive(Debug)]
@@ -34,8 +36,9 @@ pub(crate) struct OwnAdvert {
     sent_to_all_at: Timestamp,
     /// Minimum interval between adverts to all peers if only the reserved resources have changed.
     pause: Duration,
-    /// Whether some peers did not get the last advert.
-    has_outdated_peers: bool,
+    /// Since when some peers lack a change.
+    changed_at: Option<Timestamp>,
+    log_delay: Duration,
 }
 
 impl OwnAdvert {
@@ -43,7 +46,12 @@ impl OwnAdvert {
     pub(crate) fn new(life: u64, name: String, software: String, addrs: Vec<String>) -> Self {
         let base = Advert { version: (life, 0), name, software, addrs, ..Advert::default() };
         let (sent_at, sent_to_all_at) = (Timestamp::default(), Timestamp::default());
-        Self { base, last: None, sent_at, sent_to_all_at, pause: Duration::ZERO, has_outdated_peers: false }
+        let (pause, log_delay) = (Duration::ZERO, Duration::ZERO);
+        Self { base, last: None, sent_at, sent_to_all_at, pause, changed_at: None, log_delay }
+    }
+
+    pub(crate) fn set_log_delay(&mut self, delay: Duration) {
+        self.log_delay = delay;
     }
 
     pub(crate) fn set_addrs(&mut self, addrs: Vec<String>) {
@@ -70,12 +78,12 @@ impl OwnAdvert {
     pub(crate) fn next_advert(&mut self, now: Now, worker: &Worker, view: &View, out: &mut Out) -> Option<Advert> {
         let is_outdated = self.is_outdated(worker);
         let changed = is_outdated || self.last.as_ref().is_none_or(|last| self.differs(last, worker));
-        let all_after = if changed || self.has_outdated_peers {
-            self.pause.max(ADVERT_AFTER)
-        } else {
-            ADVERT_EVERY.max(self.pause * 6)
+        self.changed_at = self.changed_at.or(changed.then_some(now.at));
+        let all_at = match self.changed_at {
+            Some(at) => (self.sent_to_all_at + self.pause.max(ADVERT_AFTER)).max(at + self.log_delay * LOG_DELAYS),
+            None => self.sent_to_all_at + ADVERT_EVERY.max(self.pause * 6),
         };
-        let to_all = is_outdated || self.sent_to_all_at + all_after <= now.at;
+        let to_all = is_outdated || all_at <= now.at;
         if !to_all && (!changed || now.at < self.sent_at + ADVERT_AFTER) {
             return None;
         }
@@ -92,8 +100,8 @@ impl OwnAdvert {
         } else {
             worker.pull().coordinators().into_iter().filter(|node| *node != view.me).filter(is_connected).collect()
         };
-        self.has_outdated_peers = !to_all;
         if to_all {
+            self.changed_at = None;
             self.sent_to_all_at = now.at;
             let count = u32::try_from(peers.len()).unwrap_or(u32::MAX);
             self.pause = if peers.len() > ALL_MAX { PAUSE_PER_PEER * count } else { Duration::ZERO };
@@ -157,6 +165,17 @@ mod tests {
             view.nodes.insert(NodeId([number; 32]), seen);
         }
         view
+    }
+
+    #[test]
+    fn a_change_waits_while_the_log_is_congested() {
+        let (view, worker) = (view_of(50), Worker::new(capacity(4_000)));
+        let mut own = OwnAdvert::new(1, String::new(), String::new(), Vec::new());
+        own.set_log_delay(Duration::from_secs(2));
+        for (ms, count) in [(0, 50), (10_000, 0), (17_999, 0), (18_000, 50)] {
+            assert_eq!(did(|out| drop(own.next_advert(at(ms), &worker, &view, out))).sends.len(), count, "{ms} ms");
+            own.set_bundles(vec![[1; 8]]);
+        }
     }
 
     #[test]

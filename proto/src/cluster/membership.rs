@@ -106,6 +106,14 @@ impl Membership {
         self.take_foca_output(now)
     }
 
+    /// Moves all timers into the future. A node that is slow itself must not take late replies for failures.
+    pub(crate) fn postpone(&mut self, by: Duration) {
+        if !by.is_zero() {
+            let timers = std::mem::take(&mut self.timers).into_iter();
+            self.timers = timers.map(|((at, number), timer)| ((at + by, number), timer)).collect();
+        }
+    }
+
     /// Handles all timers that are due.
     pub fn on_tick(&mut self, now: Timestamp) -> Vec<News> {
         let mut news = Vec::new();
@@ -335,6 +343,20 @@ mod tests {
         pair.run(Duration::from_secs(8), false);
         assert!(pair.heard.contains(&(0, News::Up(two))), "{:?}", pair.heard);
         assert_eq!(pair.nodes[0].1.nodes().find(|(node, _)| *node == two), Some((two, Liveness::Alive)));
+    }
+
+    #[test]
+    fn a_slow_node_waits_longer_before_it_declares_another_one_dead() {
+        let mut pair = Pair::new();
+        let news = pair.nodes[0].1.announce(Timestamp(0), pair.nodes[1].0);
+        pair.deliver(0, news, false);
+        let downs = |pair: &Pair| pair.heard.iter().filter(|(_, news)| matches!(news, News::Down(_))).count();
+        pair.run(Duration::from_secs(3), true);
+        pair.nodes[0].1.postpone(Duration::from_secs(10));
+        pair.run(Duration::from_secs(10), true);
+        assert_eq!(downs(&pair), 1);
+        pair.run(Duration::from_secs(3), true);
+        assert_eq!(downs(&pair), 2);
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub struct View {
     pub policy: Policy,
     /// What the jobs of `groups` use, according to the log.
     pub ledger: Ledger,
+    /// The factor by which this node waits longer for replies, because it is overloaded. It is usually 1.
+    pub slowdown: u32,
 }
 
 /// What this node knows about a node.
@@ -115,6 +117,7 @@ impl View {
             held,
             policy,
             ledger,
+            slowdown: 1,
         }
     }
 

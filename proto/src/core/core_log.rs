@@ -60,7 +60,7 @@ impl Core {
             }
         }
         if !taken.is_empty() {
-            self.store(taken, (Some(from), fresh), Vec::new(), out);
+            self.store(now, taken, (Some(from), fresh), Vec::new(), out);
         }
         if !gaps.is_empty() {
             self.replication.want(now, from, gaps.into_values().collect(), out);
@@ -82,6 +82,7 @@ impl Core {
 
     fn store(
         &mut self,
+        now: Now,
         entries: Vec<VerifiedEntry>,
         source: (Option<NodeId>, bool),
         writes: Vec<RequestId>,
@@ -90,7 +91,7 @@ impl Core {
         self.tickets += 1;
         let ticket = StoreTicket(self.tickets);
         out.effects.push(Effect::Store { ticket, entries: entries.clone() });
-        self.storing.push_back(Storing { ticket, entries, source, writes });
+        self.storing.push_back(Storing { ticket, began: now.at, entries, source, writes });
     }
 
     pub(super) fn on_stored(
@@ -103,6 +104,7 @@ impl Core {
         let mut reported = Vec::new();
         while self.storing.front().is_some_and(|storing| storing.ticket <= ticket) {
             let storing = self.storing.pop_front().expect("just seen");
+            self.congestion.on_stored(now.at, storing.began, self.view.nodes.len());
             for entry in storing.entries.iter().filter(|entry| entry.position().log == self.log.own()) {
                 self.own_in_flight = false;
                 for event in entry.events() {
@@ -268,15 +270,18 @@ impl Core {
             return;
         }
         self.own_in_flight = true;
+        self.collecting_since = None;
         self.pace.on_written(now.at);
         let (mut events, waiting) = self.outbox.take();
         self.append(now, &mut events, waiting, out);
     }
 
-    /// Whether new events should wait for more events. They never wait if a user waits for one of them.
+    /// Whether new events should wait for more events. They never wait if a user waits for one of them, or if the node leaves.
     fn should_collect_events(&mut self, now: Now) -> bool {
-        let is_asked = self.outbox.is_asked();
-        self.collect_events_until = self.pace.waits_until(now.at, self.worker.backlog()).filter(|_| !is_asked);
+        let is_urgent = self.outbox.is_asked() || self.temporary.is_leaving();
+        let congested = *self.collecting_since.get_or_insert(now.at) + self.congestion.patience(now.at, self.view.me);
+        let until = self.pace.waits_until(now.at, self.worker.backlog()).max(Some(congested));
+        self.collect_events_until = until.filter(|&until| now.at < until && !is_urgent);
         self.collect_events_until.is_some()
     }
 
@@ -300,6 +305,6 @@ impl Core {
             }
             entries.push(entry);
         }
-        self.store(entries, (None, false), writes, out);
+        self.store(now, entries, (None, false), writes, out);
     }
 }

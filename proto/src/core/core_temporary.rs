@@ -40,6 +40,12 @@ struct Leaving {
     has_exited: bool,
 }
 
+impl Temporary {
+    pub(super) fn is_leaving(&self) -> bool {
+        self.leaving.is_some()
+    }
+}
+
 impl Core {
     pub(super) fn is_temporary(&self) -> bool {
         self.log.own().is_temporary()

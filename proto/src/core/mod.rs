@@ -29,6 +29,7 @@ use rand::rngs::StdRng;
 use crate::advert::OwnAdvert;
 use crate::capacity::{Capacity, Reservation};
 use crate::checkpoint::Checkpoints;
+use crate::congestion::Congestion;
 use crate::coordinator::Coordinator;
 use crate::core_io::{Effect, Input, Now, RequestId, StoreTicket};
 use crate::entry::{Identity, LogId, VerifiedEntry};
@@ -121,6 +122,9 @@ pub struct Core {
     tickets: u64,
     own_in_flight: bool,
     pace: Pace,
+    congestion: Congestion,
+    /// Since when events wait for an entry.
+    collecting_since: Option<Timestamp>,
     /// New events are not written before this time, so that one log entry can contain more of them.
     collect_events_until: Option<Timestamp>,
     /// A node that has more entries to send, and the batch that must be on disk before we request them.
@@ -142,6 +146,7 @@ pub struct Core {
 #[derive(Debug)]
 struct Storing {
     ticket: StoreTicket,
+    began: Timestamp,
     entries: Vec<VerifiedEntry>,
     /// The sender of the entries (`None` if they are our own), and whether to forward them to other nodes.
     source: (Option<NodeId>, bool),
@@ -187,6 +192,8 @@ impl Core {
             tickets: 0,
             own_in_flight: false,
             pace: Pace::default(),
+            congestion: Congestion::default(),
+            collecting_since: None,
             collect_events_until: None,
             more_from: None,
             taking: BTreeMap::new(),
@@ -306,11 +313,13 @@ impl Core {
             Input::Ended { finished, .. } => self.note_interruption(finished),
             _ => {}
         }
+        self.view.slowdown = self.congestion.slowdown(now.at);
         let mut out = Out::default();
         self.on_input(now, input, &mut out);
         let ticked = self.members_changed || self.tick_at <= now.at;
         if ticked {
-            self.ticked_at = now.at;
+            let passed = now.at - std::mem::replace(&mut self.ticked_at, now.at);
+            self.membership.postpone(passed - passed / self.view.slowdown);
             self.on_tick(now, &mut out);
         }
         let mut rounds = 0;
@@ -447,6 +456,7 @@ impl Core {
     }
 
     fn send_advert(&mut self, now: Now, out: &mut Out) {
+        self.advert.set_log_delay(self.congestion.delay(now.at));
         if let Some(advert) = self.advert.next_advert(now, &self.worker, &self.view, out) {
             self.on_advert(self.view.me, advert);
         }
@@ -458,7 +468,7 @@ impl Core {
         if self.advert.is_outdated(&self.worker) {
             self.send_advert(now, out);
         }
-        self.worker.set_log_behind(self.outbox.is_behind());
+        self.worker.set_log_behind(self.outbox.is_behind(self.view.slowdown > 1));
         self.worker.run_next(now, &self.view, out);
         if !self.coordinator.is_idle() {
             let worker = &self.worker;
@@ -473,9 +483,10 @@ impl Core {
             || self.coordinator.needs_tick_soon(now)
             || self.replication.is_busy()
             || self.output_replication.needs_tick_soon();
-        let membership = self.membership.next_wake().map(|at| at.max(self.ticked_at + TICK_BUSY));
-        let tick_after = |pause| {
-            let tick = self.ticked_at + pause;
+        let slowdown = self.view.slowdown;
+        let membership = self.membership.next_wake().map(|at| at.max(self.ticked_at + TICK_BUSY * slowdown));
+        let tick_after = |pause: Duration| {
+            let tick = self.ticked_at + TICK_IDLE.min(pause * slowdown);
             membership.map_or(tick, |membership| tick.min(membership))
         };
         self.tick_at = tick_after(if busy { TICK_BUSY } else { TICK_CALM });

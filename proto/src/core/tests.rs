@@ -184,6 +184,24 @@ fn events_that_arrive_during_a_write_share_the_next_entry() {
 }
 
 #[test]
+fn a_slow_node_of_a_large_cluster_collects_its_events_unless_a_user_waits() {
+    let mut host = Host::new();
+    host.core.view.nodes.extend((2..=20).map(|number| (NodeId([number; 32]), Default::default())));
+    let event = |number| Event::SecretRotated { number };
+    host.step(10, Input::Write { request: RequestId(3), event: event(1) });
+    host.sync(810);
+    let patience = host.core.congestion.patience(at(810).at, identity(1).node()).as_millis() as u64;
+    assert!((2_000..6_000).contains(&patience), "{patience}");
+    assert_eq!(host.step(810, Input::Tracked(event(2))), []);
+    assert_eq!(host.step(2_809, Input::Tracked(event(3))), []);
+    assert_eq!(host.step(810 + patience, Input::Tick), [Done::Stores(vec![event(2), event(3)])]);
+    host.sync(7_000);
+    assert_eq!(host.step(7_000, Input::Tracked(event(4))), []);
+    let asked = host.step(7_001, Input::Write { request: RequestId(4), event: event(5) });
+    assert_eq!(asked, [Done::Stores(vec![event(4), event(5)])]);
+}
+
+#[test]
 fn a_change_is_confirmed_when_it_is_on_disk() {
     let mut host = Host::new();
     let event = Event::ProjectDescribed { project: "p".to_owned(), description: "d".to_owned() };

@@ -126,8 +126,8 @@ impl Outbox {
     }
 
     /// Whether so much is waiting that this node should accept no more jobs.
-    pub(crate) fn is_behind(&self) -> bool {
-        self.bytes > PAUSE_BYTES
+    pub(crate) fn is_behind(&self, is_congested: bool) -> bool {
+        self.bytes > PAUSE_BYTES || (is_congested && self.events.len() >= crate::congestion::EVENTS_MAX)
     }
 }
 
@@ -174,7 +174,7 @@ mod tests {
     fn a_slow_disk_first_stops_new_jobs_and_then_new_changes() {
         let mut outbox = Outbox::default();
         let mut out = Out::default();
-        while !outbox.is_behind() {
+        while !outbox.is_behind(false) {
             outbox.push_request(described(100_000), PendingRequest::Write(RequestId(1)), &mut out);
         }
         assert_eq!(out.effects, []);

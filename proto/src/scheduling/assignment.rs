@@ -69,7 +69,7 @@ impl Assignment {
         }
     }
 
-    pub(crate) fn check(&self, now: Now, presence: Presence) -> Check {
+    pub(crate) fn check(&self, now: Now, presence: Presence, slowdown: u32) -> Check {
         match presence {
             Presence::Up => {}
             _ if !self.started => return Check::TakeBack,
@@ -79,7 +79,7 @@ impl Assignment {
         if self.missing_until.is_some_and(|until| until <= now.at) {
             return if self.started { Check::Lost(LostReason::NotFound) } else { Check::TakeBack };
         }
-        if self.confirmed || now.at < self.since + OFFER_RETRY {
+        if self.confirmed || now.at < self.since + OFFER_RETRY * slowdown {
             Check::Fine
         } else if self.tries < OFFER_TRIES {
             Check::OfferAgain

@@ -436,7 +436,7 @@ impl Replication {
 
     /// Compares entries with a random peer at regular intervals, and asks the next node to store waiting submissions.
     pub(crate) fn on_tick(&mut self, now: Now, view: &View, rng: &mut StdRng, out: &mut Out) {
-        if self.synced_at + SYNC_EVERY <= now.at {
+        if self.synced_at + SYNC_EVERY * view.slowdown <= now.at {
             self.synced_at = now.at;
             let peers: Vec<NodeId> = connected_peers(view).collect();
             if let Some(&peer) = rand::seq::IndexedRandom::choose(peers.as_slice(), rng) {

@@ -339,7 +339,7 @@ impl Coordinator {
         }
         self.index(group, view);
         if !reply.refused.is_empty() && unprepared.is_none() {
-            self.backlog.note_busy(group, from, now.at + REFUSED_FOR);
+            self.backlog.note_busy(group, from, now.at + REFUSED_FOR * view.slowdown);
         }
     }
 
@@ -418,7 +418,7 @@ impl Coordinator {
         let mut taken_back = Vec::new();
         for (&member, assignment) in state.jobs.assignments() {
             let presence = *presences.entry(assignment.worker).or_insert_with(|| view.presence(assignment.worker));
-            match assignment.check(now, presence) {
+            match assignment.check(now, presence, view.slowdown) {
                 Check::Fine => {}
                 Check::OfferAgain => again.entry(assignment.worker).or_default().push(member),
                 Check::TakeBack => taken_back.push((member, None)),

@@ -162,7 +162,7 @@ impl Coordinator {
                 }
             }
         }
-        let again = state.note_missing(now, from, holding);
+        let again = state.note_missing(now.at + UNKNOWN_GRACE * view.slowdown, from, holding);
         self.replies_due_until = now.at + UNSURE_FOR;
         self.needs_placement = true;
         self.offer_again(now, group, from, &again, view, out);
@@ -208,7 +208,7 @@ impl Coordinator {
 impl GroupState {
     /// Handles jobs that were assigned to `from`, but are not in its list. Returns the offers that it has not received,
     /// so that they can be repeated. The other attempts have probably just ended.
-    fn note_missing(&mut self, now: Now, from: NodeId, holding: &[AttemptId]) -> Vec<Member> {
+    fn note_missing(&mut self, until: Timestamp, from: NodeId, holding: &[AttemptId]) -> Vec<Member> {
         let asked = self.asked.get(&from).copied().unwrap_or_default();
         let epoch = self.claim.epoch;
         let holding: BTreeSet<AttemptId> = holding.iter().copied().collect();
@@ -224,7 +224,7 @@ impl GroupState {
             if !assignment.started && assignment.attempt.epoch == epoch {
                 again.push(member);
             } else {
-                assignment.missing_until.get_or_insert(now.at + UNKNOWN_GRACE);
+                assignment.missing_until.get_or_insert(until);
             }
         }
         again

@@ -57,7 +57,13 @@ fn assignments_depend_on_the_presence_and_the_replies_of_the_worker() {
         (&started, 29_999, down(0), "fine"),
         (&started, 30_000, down(0), "lost: NodeDown"),
     ] {
-        assert_eq!(names(&assignment.check(at(now), presence)), expected, "{assignment:?} at {now} ms, {presence:?}");
+        assert_eq!(
+            names(&assignment.check(at(now), presence, 1)),
+            expected,
+            "{assignment:?} at {now} ms, {presence:?}"
+        );
+        let slowed = names(&assignment.check(at(now), presence, 100));
+        assert!(presence != Presence::Up || assignment.confirmed || slowed == "fine", "{assignment:?} at {now} ms");
     }
 }
 

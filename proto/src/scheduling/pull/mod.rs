@@ -79,8 +79,8 @@ struct Heard {
 }
 
 impl Asked {
-    fn new(now: Now, coordinator: NodeId, group: GroupId, is_claim: bool) -> Self {
-        Self { coordinator, group, until: now.at + REQUEST_RETRY, is_being_answered: false, is_claim }
+    fn new(now: Now, coordinator: NodeId, group: GroupId, is_claim: bool, view: &View) -> Self {
+        Self { coordinator, group, until: now.at + REQUEST_RETRY * view.slowdown, is_being_answered: false, is_claim }
     }
 }
 
@@ -243,7 +243,7 @@ impl Pull {
             if let Some(limit_s) = worker.time_limit_for(now, (&demand.user, requirement), held, view) {
                 let knows_limits = view.nodes.get(&coordinator).is_some_and(|seen| seen.has(Feature::SeveralNodes));
                 if limit_s > 1 && knows_limits && lacks.is_empty() && !worker.is_blocked_by_claims(requirement) {
-                    self.asked = Some(Asked::new(now, coordinator, group, false));
+                    self.asked = Some(Asked::new(now, coordinator, group, false, view));
                     return out.send(coordinator, RoundMessage::PullWithin(group, limit_s - 1).into());
                 }
                 continue;
@@ -260,7 +260,7 @@ impl Pull {
                 let abreast = if held.is_some() { 1 } else { abreast(requirement, &planned, worker.offered()) };
                 let count = (abreast + ahead.saturating_sub(waiting)).clamp(1, u64::from(demand.waiting));
                 let count = if is_claim { 1 } else { u32::try_from(count).unwrap_or(u32::MAX) };
-                self.asked = Some(Asked::new(now, coordinator, group, is_claim));
+                self.asked = Some(Asked::new(now, coordinator, group, is_claim, view));
                 out.send(coordinator, Message::Pull { group, count });
                 return;
             }
