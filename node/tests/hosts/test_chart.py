@@ -4,14 +4,14 @@ import subprocess
 
 from network import PROGRAM, ROOT, NetworkTest
 
-import kubernetes  # isort: skip
+import lab_kubernetes  # isort: skip
 from lab import until  # isort: skip
 
 
 class Chart(NetworkTest):
     def install(self):
         subprocess.run([ROOT / "scripts/test-tools", "kubernetes"], check=True)
-        with kubernetes.start(self.dir / "kubernetes") as cluster:
+        with lab_kubernetes.start(self.dir / "kubernetes") as cluster:
             helm = ["helm", "upgrade", "--install", "lab", ROOT / "scripts/chart"]
             self.assertIn("set image", cluster.run(*helm).stderr)
             cluster(*helm, "--set", "image=fnode:test,gpus=2")

@@ -5,15 +5,15 @@ import unittest
 
 from pool_case import PoolCase
 
-import kubernetes
+import lab_kubernetes
 
 ENGINE = ["--kubernetes", "--image", "fnode:test"]
 
 
-@unittest.skipUnless(kubernetes.is_available(), "needs an API server")
+@unittest.skipUnless(lab_kubernetes.is_available(), "needs an API server")
 class Kubernetes(PoolCase):
     def test_jobs_are_created_listed_and_deleted(self):
-        cluster = self.enter(kubernetes.start(self.base / "kubernetes"))
+        cluster = self.enter(lab_kubernetes.start(self.base / "kubernetes"))
         self.lab.environment.update(cluster.variables)
         self.lab.start("owner")
         self.assertIn('"ml" not found', self.refusal(self.add, *ENGINE, "--", "--namespace=ml"))
@@ -37,7 +37,7 @@ class Kubernetes(PoolCase):
     def test_without_a_context_nothing_is_dialled(self):
         calls, stand_in = self.base / "calls", self.base / "bin" / "kubectl"
         stand_in.parent.mkdir()
-        only_config = f'[ "$1" = config ] && exec {kubernetes.TOOLS}/kubectl "$@"'
+        only_config = f'[ "$1" = config ] && exec {lab_kubernetes.TOOLS}/kubectl "$@"'
         stand_in.write_text(f'#!/bin/sh\necho "$1" >> {calls}\n{only_config}\n')
         stand_in.chmod(0o755)
         (self.base / "empty").touch()
