@@ -281,16 +281,18 @@ impl OutputReplication {
                 self.search = Some(GroupScan::default());
             }
         }
-        self.follow_members(view);
+        self.follow_members(now, view);
         self.go_on_searching(now, view);
         self.begin(now, view, out);
     }
 
     /// Checks which nodes joined, left or filled their disk since the last tick.
-    fn follow_members(&mut self, view: &View) {
+    fn follow_members(&mut self, now: Now, view: &View) {
         if view.with_room().eq(self.able.iter().copied()) {
             return;
         }
+        // A node with a full disk drops the copies that it has not made yet, also those of jobs that have ended.
+        self.on_alarm(now);
         let able: Vec<NodeId> = view.with_room().collect();
         // Both lists are sorted. So one pass through the new list finds all nodes that are still available.
         let mut rest = able.iter();

@@ -328,6 +328,17 @@ fn a_few_copies_are_made_at_a_time() {
 }
 
 #[test]
+fn ended_jobs_are_reviewed_when_the_disk_of_a_node_fills() {
+    let mut view = view(node(1), &[node(1), node(2), node(3)]);
+    let mut replication = OutputReplication::default();
+    let mut reviews = |ms, view: &View| tick(&mut replication, at(ms), view).len();
+    assert_eq!([reviews(0, &view), reviews(5_000, &view), reviews(20_000, &view)], [0, 1, 0]);
+    let full = view.nodes.get_mut(&node(3)).expect("a member");
+    (full.advert, full.capacity.disk_free) = (Some(Advert::default()), ByteSize(1));
+    assert_eq!([reviews(21_000, &view), reviews(25_999, &view), reviews(26_000, &view)], [0, 0, 1]);
+}
+
+#[test]
 fn reviews_are_rarer_in_a_large_cluster() {
     let large = view(node(1), &(1..=100).map(node).collect::<Vec<_>>());
     let mut replication = OutputReplication::default();
@@ -452,11 +463,11 @@ fn lost_copies_are_searched_when_a_node_goes_but_not_when_others_come() {
     let mut replication = OutputReplication::default();
     let _ = tick(&mut replication, at(0), &view);
     set_liveness(&mut view, nodes[3], Liveness::Alive);
-    replication.follow_members(&view);
+    replication.follow_members(at(0), &view);
     assert!(replication.search.is_none());
     // One node is lost while another one comes.
     set_liveness(&mut view, nodes[2], Liveness::Down);
     set_liveness(&mut view, nodes[4], Liveness::Alive);
-    replication.follow_members(&view);
+    replication.follow_members(at(0), &view);
     assert!(replication.search.is_some());
 }
