@@ -1,6 +1,7 @@
 //! The parts of the core that handle other nodes: connections, and which nodes are alive.
 
 use super::{Core, TICK_IDLE, UNHEARD_GRACE};
+use crate::congestion::Congestion;
 use crate::core_io::{Effect, News, Now};
 use crate::id::NodeId;
 use crate::membership::{self, Liveness};
@@ -9,8 +10,9 @@ use crate::outbox::Out;
 use crate::time::Timestamp;
 
 impl Core {
-    /// Tells the other nodes that this one shuts down.
+    /// Tells the other nodes that this one shuts down. Events that wait because of congestion are written now.
     pub(super) fn on_leave(&mut self, now: Now, out: &mut Out) {
+        self.congestion = Congestion::default();
         for node in self.view.peers() {
             out.send(node, Message::Leaving);
         }

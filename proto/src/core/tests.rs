@@ -202,6 +202,21 @@ fn a_slow_node_of_a_large_cluster_collects_its_events_unless_a_user_waits() {
 }
 
 #[test]
+fn a_slow_node_takes_no_jobs_while_many_events_wait_and_writes_them_at_its_shutdown() {
+    let mut host = Host::new();
+    host.core.view.nodes.extend((2..=20).map(|number| (NodeId([number; 32]), Default::default())));
+    let event = |number| Event::SecretRotated { number };
+    host.step(10, Input::Write { request: RequestId(3), event: event(0) });
+    host.sync(810);
+    for number in 1..=12 {
+        assert!(!host.core.outbox.is_behind(true));
+        assert_eq!(host.step(810, Input::Tracked(event(number))), []);
+    }
+    assert!(host.core.outbox.is_behind(host.core.view.slowdown > 1));
+    assert!(host.step(811, Input::Leave).contains(&Done::Stores((1..=12).map(event).collect())));
+}
+
+#[test]
 fn a_change_is_confirmed_when_it_is_on_disk() {
     let mut host = Host::new();
     let event = Event::ProjectDescribed { project: "p".to_owned(), description: "d".to_owned() };
