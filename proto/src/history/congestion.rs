@@ -15,7 +15,7 @@ const SMALL: usize = 16;
 const DELAY_MAX: Duration = Duration::from_secs(30);
 /// A longer write counts as this, so that a disk that was full for an hour is soon forgotten.
 const WRITE_MAX: Duration = Duration::from_secs(1);
-/// Timers run slower by one factor for each such part of the delay, up to [`SLOWDOWN_MAX`].
+/// The slowdown is the delay divided by this time, and at most [`SLOWDOWN_MAX`].
 const SLOWDOWN_PER: Duration = Duration::from_secs(1);
 const SLOWDOWN_MAX: u32 = 10;
 /// A node that is slowed down takes no jobs while this many of its events wait. So jobs cannot outrun the log.

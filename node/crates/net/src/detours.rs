@@ -19,7 +19,7 @@ use super::relay::{self, Reservations};
 /// Time between two looks at the members, while one of them has no direct connection.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Direct dials get this head start. Each further pause is twice as long, up to [`PAUSE_MAX`] for each
-/// member without a connection. So a node dials no more often when many machines are off.
+/// member without a connection. This limits the rate of dials when many machines are off.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// Time between two attempts to replace a circuit with a direct connection.

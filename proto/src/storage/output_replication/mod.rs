@@ -248,7 +248,7 @@ impl OutputReplication {
         self.begin(now, view, out);
     }
 
-    /// A node became reachable or unreachable.
+    /// Plans a review, because a node came, went or filled its disk.
     pub(crate) fn on_alarm(&mut self, now: Now) {
         let soon = self.next_review_from.max(now.at + REVIEW_AFTER);
         self.review_at = Some(self.review_at.map_or(soon, |at| at.min(soon)));
