@@ -152,7 +152,8 @@ fn operation(route: &Route) -> Value {
         }
         Body::Bytes => bytes(),
     };
-    operation["requestBody"] = json!({ "required": !matches!(route.body, Body::OptionalJson(_)), "content": body });
+    // Bytes may be missing, because a file may be empty.
+    operation["requestBody"] = json!({ "required": matches!(route.body, Body::Json(_)), "content": body });
     operation
 }
 
