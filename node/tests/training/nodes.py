@@ -26,6 +26,17 @@ class NodesCase(unittest.TestCase):
             self.lab.start(name, "--cpus", "4", "--gpus", "0")
         self.lab.meet()
 
+    def limit_room(self, node, mib):
+        """Leaves a node this much room for stored files, beside its reserve. The first call precedes its start."""
+        blobs, size = self.lab.home(node) / "blobs", f"size={256 + mib}m"
+        if blobs.is_mount():
+            subprocess.run(["mount", "-o", f"remount,{size}", blobs], check=True)
+            return
+        blobs.mkdir(parents=True)
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", size, "tmpfs", blobs], capture_output=True, check=False).returncode:
+            self.skipTest("it needs the right to mount a small disk")
+        self.addCleanup(subprocess.run, ["umount", "--lazy", blobs], check=False)
+
     def write(self, path, text):
         (self.project / path).parent.mkdir(parents=True, exist_ok=True)
         (self.project / path).write_text(text)

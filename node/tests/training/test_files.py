@@ -46,11 +46,7 @@ class Outputs(NodesCase):
 
     def test_outputs_wait_for_room_and_outlive_a_restart_of_the_machine(self):
         self.start()
-        blobs = self.lab.home("a") / "blobs"
-        blobs.mkdir(parents=True)
-        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=260m", "tmpfs", blobs], capture_output=True, check=False).returncode:
-            self.skipTest("it needs the right to mount a small disk")
-        self.addCleanup(subprocess.run, ["umount", "--lazy", blobs], check=False)
+        self.limit_room("a", 4)
         self.lab.start("a")
         job = self.submit("head -c 8000000 /dev/urandom > model; sha256sum model")
         self.until("the notice", lambda: self.job(job).get("waits_for_storage"))
@@ -60,11 +56,21 @@ class Outputs(NodesCase):
         self.assertEqual((waited.returncode, "not stored yet" in waited.stderr), (1, True), waited)
         self.assertIn("not stored yet", self.fnode("job", "get", job, "--to", self.lab.base / "early").stderr)
         self.lab.kill("a")
-        subprocess.run(["mount", "-o", "remount,size=300m", blobs], check=True)
+        self.limit_room("a", 44)
         self.lab.restart("a")
         ended = self.ended(job)
         self.assertEqual((ended["state"], len(ended["attempts"])), ("completed", 1))
         subprocess.run(["sha256sum", "--check", "--quiet"], input=self.lines(job)[0], text=True, cwd=self.get(job), check=True)
+
+    def test_a_node_without_room_for_the_outputs_of_another_says_so(self):
+        self.start()
+        self.limit_room("a", 4)
+        for node in "ab":
+            self.lab.start(node)
+        self.lab.meet()
+        job = self.submit("head -c 8000000 /dev/urandom > model", "--node", "b")
+        self.assertEqual(self.ended(job)["state"], "completed")
+        self.assertIn("too full", self.fnode("job", "get", job, "--to", self.lab.base / "early").stderr)
 
 
 @tiers.slow

@@ -18,7 +18,7 @@ use crate::bundle::read_manifest;
 use crate::error::NodeError;
 use crate::event_loop::EventLoop;
 use crate::spawn;
-use blobs::{BlobStore, FetchProgress, OpenStream, ServeError, UnpackError, Wanted, fetch};
+use blobs::{BlobStore, FetchError, FetchProgress, OpenStream, ServeError, UnpackError, Wanted, fetch};
 use net::{BulkError, BulkProtocol, BulkStream, NetHandle};
 use store::Store;
 
@@ -118,10 +118,11 @@ impl BlobLink {
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
         let opener = self.opener(&missing);
         self.fetch_in_site(&missing, &opener, &progress).await;
-        fetch(&self.blobs, &missing, providers, &opener, progress)
-            .await
-            .map(drop)
-            .map_err(|_| NodeError::Unreachable(format!("blob {}", first.short())))
+        match fetch(&self.blobs, &missing, providers, &opener, progress).await {
+            Ok(_) => Ok(()),
+            Err(FetchError::Store(error)) if error.is_disk_full() => Err(error.into()),
+            Err(_) => Err(NodeError::Unreachable(format!("blob {}", first.short()))),
+        }
     }
 
     /// Registers a fetch of `wanted`. If somebody waits for it, copies of the same blobs no longer give way.

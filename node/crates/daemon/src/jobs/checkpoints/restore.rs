@@ -51,6 +51,7 @@ pub(crate) async fn restore(
     for checkpoint in &candidates {
         let manifest = match unpack(jobs, run, checkpoint, &providers).await {
             Ok(unpacked) => unpacked?,
+            // An older checkpoint must not be chosen only because this disk has no room for the newest.
             Err(NodeError::Blob(error)) if error.is_disk_full() => return Err(StartFailure::DiskFull),
             Err(error) => {
                 tracing::info!(attempt = %run.attempt, %error, "cannot fetch a checkpoint; trying an older one");
@@ -122,11 +123,7 @@ async fn unpack(
     if context.blobs.free_bytes()? < checkpoint.bundle.total_bytes {
         return Ok(Err(StartFailure::DiskFull));
     }
-    match context.blob_link.fetch_bundle(checkpoint.bundle.manifest, providers).await {
-        // An older checkpoint must not be chosen only because this disk has no room for the newest.
-        Err(_) if !has_room_for(jobs, &manifest) => return Ok(Err(StartFailure::DiskFull)),
-        fetched => fetched?,
-    };
+    context.blob_link.fetch_bundle(checkpoint.bundle.manifest, providers).await?;
     let files = context.blobs.put_bytes(&codec::encode(&without_history(&manifest)))?;
     let emptied = dir.clone();
     if let Err(failure) = spawn::blocking(move || remove(&emptied)).await.map_err(|_| NodeError::Closing)? {
@@ -135,12 +132,6 @@ async fn unpack(
     let unpacked = context.blob_link.unpack_bundle(files, providers, &dir).await;
     let _ = std::fs::create_dir(&dir);
     Ok(unpacked?.map(|()| manifest).map_err(unpack_failure))
-}
-
-fn has_room_for(jobs: &Jobs, manifest: &Manifest) -> bool {
-    let blobs = &jobs.context.blobs;
-    let missing: u64 = manifest.contents().filter(|&(id, _)| blobs.has(id).is_none()).map(|(_, size)| size).sum();
-    blobs.free_bytes().is_ok_and(|free| free >= missing.saturating_add(blobs::RESERVE_BYTES))
 }
 
 fn remove(dir: &Path) -> Result<(), StartFailure> {
