@@ -155,6 +155,24 @@ class Faults(RanksCase):
         got = self.get(job)
         self.assertEqual([(got / path).read_text() for path in ("f", "rank-1/f", "rank-1_/f")], ["0\n", "mine\n", "1\n"])
 
+    def test_outputs_of_a_rank_wait_for_room_on_rank_0(self):
+        self.start()
+        for node in "ab":
+            self.limit_room(node, 44)
+            self.lab.start(node, "--cpus", "4", "--gpus", "0")
+        self.lab.meet()
+        job = self.submit("gate go; [ $NODE_RANK = 0 ] || head -c 8000000 /dev/urandom > part", *TWO)
+        first, _ = self.ranks(job)
+        self.limit_room(first, 4)
+        self.open_gate("go")
+        self.until("the notice", lambda: self.job(job).get("waits_for_storage"))
+        early = self.fnode("job", "get", job, "--to", self.lab.base / "early")
+        self.assertRegex(early.stderr, "lacks the files of rank 1.*too full")
+        self.limit_room(first, 44)
+        ended = self.ended(job)
+        self.assertEqual((ended["state"], len(ended["attempts"])), ("completed", 1))
+        self.assertEqual((self.get(job) / "part").stat().st_size, 8_000_000)
+
     def test_room_is_kept_and_filled_with_short_jobs(self):
         self.start("a", "b")
         blocker = self.submit("gate end", "--node", "b", "--timeout", "1h")

@@ -88,17 +88,14 @@ pub(crate) async fn conclude(
 /// The outputs of another rank, which are then on this node. `None` if it has not ended, or if it has taken them away.
 async fn fetch_outputs(jobs: &Jobs, run: &Run, rank: usize, is_patient: bool) -> Option<Manifest> {
     let Some(outputs) = finished(jobs, run, rank)?.outputs else { return Some(Manifest::default()) };
-    let (worker, mut since, mut has_warned) = (run.spec.round()[rank], Instant::now(), false);
+    let (worker, mut since, storing) = (run.spec.round()[rank], Instant::now(), jobs.storing.of(run.attempt));
     loop {
         match jobs.context.blob_link.fetch_bundle(outputs.manifest, &[worker]).await {
             Ok(files) => return Some(files),
-            Err(_) if is_patient && jobs.context.blobs.free_bytes().is_ok_and(|free| free < outputs.total_bytes) => {
-                if !std::mem::replace(&mut has_warned, true) {
-                    note_in_log(
-                        jobs,
-                        run,
-                        &format!("the outputs of rank {rank} wait for room on {}", jobs.context.name),
-                    );
+            Err(NodeError::Blob(error)) if is_patient && error.is_disk_full() => {
+                let text = format!("it lacks the files of rank {rank}, which wait on their node: {error}");
+                if std::mem::replace(&mut lock(&storing.notices).outputs, text.clone()).is_empty() {
+                    note_in_log(jobs, run, &format!("the job has ended, but {text}"));
                 }
                 since = Instant::now();
             }
