@@ -182,7 +182,8 @@ class Faults(RanksCase):
         self.assertEqual(self.ended(self.submit("true", "--timeout", "1m"))["state"], "completed")
         endless, spare = self.submit("true"), self.submit("gate again", "--preemptible", "--node", "a", "--cpus", "0.5")
         self.assertEqual(self.ended(self.submit("true", "--timeout", "1m", "--cpus", "0.5"))["state"], "completed")
-        self.assertEqual([self.job(job)["state"] for job in (large, endless)], ["queued"] * 2)
+        # The state is "preparing" until a node has refused an offer.
+        self.assertEqual([self.job(job)["attempts"] for job in (large, endless)], [[], []])
         self.assertIn("needs 2 nodes at the same time", self.ok("job", "explain", large))
         self.open_gate("end")
         self.assertLessEqual(self.ended(large)["started_unix_ms"], self.ended(endless)["started_unix_ms"])
