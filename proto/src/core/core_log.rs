@@ -10,7 +10,7 @@ use crate::event::{Event, FramedEvent};
 use crate::id::{GroupId, JobId, NodeId};
 use crate::log::{EntryRange, Offered};
 use crate::outbox::{Dropped, Out, PendingRequest};
-use crate::output_replication::JobArtifacts;
+use crate::output_replication::{JobArtifacts, is_fresh};
 use crate::record::{JobRecord, Record, RecordKey};
 use crate::snapshot::{Installed, SnapshotInput};
 
@@ -224,7 +224,8 @@ impl Core {
             || JobArtifacts::checkpoint_of(job, record).filter(|artifacts| Some(artifacts) != known.as_ref());
         let artifacts = JobArtifacts::of(job, record).or_else(checkpoint);
         if let Some(artifacts) = artifacts {
-            self.output_replication.add_new_artifacts(now, artifacts, &self.view);
+            let is_fresh = is_fresh(now, self.started_at.unwrap_or(now.at), record);
+            self.output_replication.want(now, artifacts, is_fresh, &self.view);
             self.output_replication.begin(now, &self.view, out);
         }
     }

@@ -43,6 +43,8 @@ const REVIEW_DAYS: u64 = 7;
 const RANKS_PER_TICK: usize = 20_000;
 /// When two nodes should get a copy but one copy may be enough, the second node waits for this time.
 const HEAD_START: Duration = Duration::from_secs(1);
+/// Files that are older may have their second copy already.
+const FRESH_MAX: Duration = Duration::from_secs(10);
 
 /// Files that should be on two nodes: the outputs of a job, or the bundle of an unfinished group. Small files in the
 /// log itself are not included.
@@ -148,6 +150,15 @@ impl JobArtifacts {
     }
 }
 
+/// Whether the job has just ended or saved a checkpoint, so that only its worker can have the files. A node that joins
+/// or returns also learns of older files, which others have copied in the meantime.
+pub(crate) fn is_fresh(now: Now, daemon_started: Timestamp, record: &JobRecord) -> bool {
+    let saved = || record.checkpoints.values().next_back().map(|checkpoint| checkpoint.saved_unix_ms);
+    let made_unix_ms = record.outcome.as_ref().map(|outcome| outcome.hlc.unix_ms).or_else(saved).unwrap_or(0);
+    let age = Duration::from_millis(now.unix_ms.saturating_sub(made_unix_ms));
+    age <= FRESH_MAX && daemon_started + age <= now.at
+}
+
 /// All reachable nodes except `worker`, sorted by their rank for the group, the highest first.
 fn ranked(group: GroupId, worker: NodeId, view: &View) -> Vec<NodeId> {
     let others = view.nodes.keys().copied().filter(|&node| node != worker && view.is_up(node));
@@ -193,12 +204,8 @@ fn says_that_it_has(node: NodeId, artifacts: &JobArtifacts, view: &View) -> bool
 }
 
 impl OutputReplication {
-    /// Handles new files of a job on `artifacts.worker`.
-    pub(crate) fn add_new_artifacts(&mut self, now: Now, artifacts: JobArtifacts, view: &View) {
-        self.want(now, artifacts, true, view);
-    }
-
-    fn want(&mut self, now: Now, artifacts: JobArtifacts, is_fresh: bool, view: &View) {
+    /// Plans a copy, if this node should have one. Unless the files are fresh, other nodes are asked first.
+    pub(crate) fn want(&mut self, now: Now, artifacts: JobArtifacts, is_fresh: bool, view: &View) {
         let key = artifacts.key();
         let is_known =
             self.wanted.get(&key).is_some_and(|copy| copy.artifacts == artifacts || artifacts.bundle.is_some());

@@ -11,7 +11,7 @@ use crate::id::AttemptId;
 use crate::job::{Ending, GroupSpec, Usage};
 use crate::membership::Liveness;
 use crate::message::Advert;
-use crate::record::{AttemptRecord, Claim, GroupRecord, Outcome, Submitted};
+use crate::record::{AttemptRecord, Checkpoint, Claim, GroupRecord, Outcome, Submitted};
 use crate::size::ByteSize;
 use crate::time::Hlc;
 use crate::view::{ADOPTION_GRACE, LiveGroup, NodeView};
@@ -159,6 +159,22 @@ fn a_bundle_is_copied_as_soon_as_one_of_its_nodes_is_lost() {
 }
 
 #[test]
+fn files_are_fresh_only_for_a_node_that_saw_them_appear() {
+    let mut ended = ended_at(node(2), job(1), 1);
+    ended.outcome.as_mut().expect("it has ended").hlc.unix_ms = at(60_000).unix_ms;
+    let mut running = JobRecord::default();
+    let bundle = BundleRef { manifest: ContentId([7; 32]), total_bytes: 300_000, files: 3 };
+    let saved = Checkpoint { bundle, saved_unix_ms: at(60_000).unix_ms };
+    running.checkpoints.insert((AttemptKey { epoch: 1, number: 1, worker: node(2) }, 1), saved);
+    for record in [ended, running] {
+        assert!(is_fresh(at(60_100), Timestamp(0), &record));
+        assert!(is_fresh(at(59_000), Timestamp(0), &record), "the other clock is ahead");
+        assert!(!is_fresh(at(60_100), Timestamp(60_050), &record), "this node has joined since");
+        assert!(!is_fresh(at(90_000), Timestamp(0), &record), "this node was cut off");
+    }
+}
+
+#[test]
 fn a_node_without_daemon_counts_as_lost() {
     let (me, author, other) = (node(1), node(2), node(3));
     let mut view = view(me, &[me, author, other]);
@@ -281,7 +297,7 @@ fn a_failed_copy_is_retried_with_increasing_delays() {
     let view = view(me, &[me, worker]);
     let mut replication = OutputReplication::default();
     let artifacts = artifacts(job(9), worker);
-    replication.add_new_artifacts(at(0), artifacts.clone(), &view);
+    replication.want(at(0), artifacts.clone(), true, &view);
     assert_eq!(tick(&mut replication, at(0), &view), [kept(&artifacts, &[worker], false)]);
     assert_eq!(tick(&mut replication, at(900), &view), [], "the copy is in progress");
     let mut now = 1_000;
@@ -306,7 +322,7 @@ fn unnecessary_copies_are_removed_from_the_queue() {
     let mut replication = OutputReplication::default();
     // While `me` is not reachable, the other node should make the copy. When it is back, this is not necessary any
     // more.
-    replication.add_new_artifacts(at(0), artifacts, &view(other, &[other, worker]));
+    replication.want(at(0), artifacts, true, &view(other, &[other, worker]));
     assert_eq!(replication.wanted.len(), 1);
     let _ = tick(&mut replication, at(1), &view(other, &nodes));
     assert!(replication.wanted.is_empty());
@@ -407,7 +423,7 @@ fn each_retry_asks_twice_as_many_nodes() {
     let mut all = (0..).map(|number| artifacts(JobId::only(group(number)), worker));
     let artifacts = all.find(|artifacts| should_keep_copy(artifacts, &view)).expect("one group in 249");
     let mut replication = OutputReplication::default();
-    replication.add_new_artifacts(at(0), artifacts.clone(), &view);
+    replication.want(at(0), artifacts.clone(), true, &view);
     for (now, expected) in (0..).step_by(600_000).zip([8, 16, 32, 64, 128, 128]) {
         let asked = tick(&mut replication, at(now), &view).into_iter().find_map(|effect| match effect {
             Effect::Keep { providers, .. } => Some(providers.len()),
@@ -443,11 +459,11 @@ fn a_newer_checkpoint_is_copied_in_place_of_the_older_one() {
     };
     let (older, newer) = (checkpoint(1), checkpoint(2));
     let mut replication = OutputReplication::default();
-    replication.add_new_artifacts(at(0), older.clone(), &view);
+    replication.want(at(0), older.clone(), true, &view);
     assert_eq!(tick(&mut replication, at(0), &view), [kept(&older, &[worker], false)]);
-    replication.add_new_artifacts(at(1), older.clone(), &view);
+    replication.want(at(1), older.clone(), true, &view);
     assert_eq!(tick(&mut replication, at(1), &view), [], "this copy is in progress");
-    replication.add_new_artifacts(at(2), newer.clone(), &view);
+    replication.want(at(2), newer.clone(), true, &view);
     assert_eq!(tick(&mut replication, at(2), &view), [kept(&newer, &[worker], false)]);
     assert_eq!(finish(&mut replication, at(3), &older, true, &view), []);
     assert_eq!(replication.pending(), 1, "the newer one is not there yet");
