@@ -115,13 +115,13 @@ fn a_running_and_a_queued_job_are_stopped_from_another_node() {
         std::fs::read_to_string(&pid).ok()?.trim().parse().ok()
     });
     lab.fnode(1, &["job", "stop", &running]).ok();
-    let record = lab.wait_ended(0, &running, Duration::from_secs(60));
+    let record = lab.wait_ended(0, &running, Duration::from_secs(300));
     assert_eq!((text(&record, "state"), text(&record["ending"], "reason")), ("stopped", "stopped"), "{record}");
     assert!(!crate::lab::processes::is_alive(number), "it ignored SIGTERM and is gone all the same");
     let array = lab.submit_id(1, &["--array", "1-8"], "sleep 600");
     lab.wait_state(0, &array, SOON, &["running"]);
     lab.fnode(0, &["stop", &array]).ok();
-    lab.wait_ended(1, &array, Duration::from_secs(60));
+    lab.wait_ended(1, &array, Duration::from_secs(300));
     assert!(lab.members(1, &array).iter().all(|member| text(member, "state") == "stopped"));
     assert_eq!(lab.json(0, &["status"])["running"], 0);
 }

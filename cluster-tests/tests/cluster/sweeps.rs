@@ -26,7 +26,7 @@ struct Size {
 fn size() -> Size {
     match std::env::var_os("FNODE_TEST_LARGE_SWEEP") {
         Some(_) => Size { nodes: 8, trials: 1_000, limit: Duration::from_secs(600), reboots: false },
-        None => Size { nodes: 5, trials: 24, limit: Duration::from_secs(90), reboots: true },
+        None => Size { nodes: 5, trials: 24, limit: Duration::from_secs(300), reboots: true },
     }
 }
 

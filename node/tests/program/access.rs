@@ -256,7 +256,7 @@ impl Machine {
 #[test]
 fn users_who_are_let_in_have_jobs_of_their_own() {
     let Some(machine) = Machine::new() else { return };
-    let job = machine.submit(ADA, &["--name", "training"], &["sleep", "60"]);
+    let job = machine.submit(ADA, &["--name", "training"], &["sleep", "600"]);
     assert_eq!(machine.json(BOB, &["job", "show", &job])["user"], ADA.0, "everybody can read");
     let belongs = format!("job {job} belongs to {}, and you are {}; ask that user", ADA.0, BOB.0);
     machine.refused(BOB, &["stop", &job], &belongs);

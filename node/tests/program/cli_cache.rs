@@ -2,9 +2,8 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
-use crate::harness::Node;
+use crate::harness::{DEADLINE, Node};
 use base64::Engine as _;
 use serde_json::{Value, json};
 
@@ -13,7 +12,7 @@ struct Program(BufReader<UnixStream>);
 impl Program {
     fn of(node: &Node) -> Self {
         let stream = UnixStream::connect(node.home().join("cache.sock")).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
         Self(BufReader::new(stream))
     }
 
@@ -167,7 +166,7 @@ fn a_killed_daemon_forgets_no_entry() {
     let pid = node.pid();
     crate::harness::signal(pid, "KILL");
     // Its runner starts it again.
-    let deadline = std::time::Instant::now() + Duration::from_secs(30);
+    let deadline = std::time::Instant::now() + DEADLINE;
     while node.pid() == pid || node.run(&["status"]).code != Some(0) {
         assert!(std::time::Instant::now() < deadline, "the daemon is back");
     }

@@ -54,11 +54,11 @@ fn exit_codes_show_how_the_job_ended() {
     let missing = submit("--propagate", &["no-such-program"]);
     assert_eq!(missing.code, Some(127));
     assert!(missing.out.contains("command not found: \"no-such-program\""), "{}", missing.out);
-    let id = node.submit(&["--timeout", "1s"], &["sleep", "60"]);
+    let id = node.submit(&["--timeout", "1s"], &["sleep", "600"]);
     let waited = node.ended(&id);
     assert_eq!(waited.code, Some(1));
     assert!(waited.out.contains("ran longer than its --timeout"), "{}", waited.out);
-    let id = node.submit(&[], &["sleep", "60"]);
+    let id = node.submit(&[], &["sleep", "600"]);
     assert_eq!(node.run(&["job", "wait", &id, "--timeout", "1s"]).code, Some(1));
     assert_eq!(node.ok(&["stop", &id]), format!("job {id} will be stopped\n"));
     node.until(&["job", "show", &id], "/state", &json!("stopped"));
@@ -169,7 +169,7 @@ fn a_job_that_waits_to_be_tried_again_shows_the_log_of_its_last_attempt() {
     let script = format!("echo first; while [ ! -e {} ]; do sleep 0.05; done; exit 1", go.display());
     let tried = node.submit(&["--retries", "1"], &["sh", "-c", &script]);
     node.until(&["job", "show", &tried], "/state", &json!("running"));
-    let urgent = node.submit(&["--priority", "10"], &["sleep", "60"]);
+    let urgent = node.submit(&["--priority", "10"], &["sleep", "600"]);
     write(&go, "");
     node.until(&["job", "show", &urgent], "/state", &json!("running"));
     node.until(&["job", "show", &tried], "/attempts/0/ending/reason", &json!("exited"));
@@ -288,7 +288,7 @@ fn jobs_wait_for_jobs() {
 fn marks_change_what_lists_show() {
     let node = Node::started("alpha");
     let id = node.submit(&["--name", "first"], &["true"]);
-    let other = node.submit(&[], &["sleep", "60"]);
+    let other = node.submit(&[], &["sleep", "600"]);
     node.completed(&id);
     assert_eq!(
         node.ok(&["job", "tag", &id, "best", "paper=v2"]),
@@ -568,7 +568,7 @@ fn a_watched_status_is_shown_again_when_something_happens() {
     let node = Node::started("alpha");
     let mut watcher = Background::of(node.command(&["status", "--watch", "--json"]));
     watcher.read_until("\"running\":0");
-    let job = node.submit(&[], &["sleep", "60"]);
+    let job = node.submit(&[], &["sleep", "600"]);
     watcher.read_until("\"running\":1");
     watcher.signal("INT");
     assert_eq!(watcher.finish().code, Some(130));

@@ -113,7 +113,7 @@ fn a_job_records_its_runtime_info() {
 #[test]
 fn a_running_job_already_has_runtime_info() {
     let node = Node::started("alpha");
-    let id = node.submit(&[], &["sleep", "60"]);
+    let id = node.submit(&[], &["sleep", "600"]);
     let job = node.until(&["job", "show", &id], "/state", &json!("running"));
     let job = if job["attempts"][0]["runtime_info"].is_null() { node.json(&["job", "show", &id]) } else { job };
     assert!(job["attempts"][0]["runtime_info"]["hostname"].is_string(), "{job:#}");

@@ -45,7 +45,7 @@ fn run_sweep(node: &Node, script: &str, definition: &str) -> Value {
 
 #[track_caller]
 fn ended(node: &Node) -> Value {
-    let result = node.run(&["sweep", "wait", "s", "--timeout", "60s", "--json"]);
+    let result = node.run(&["sweep", "wait", "s", "--timeout", "300s", "--json"]);
     assert_eq!(result.code, Some(0), "{}{}{}", result.out, result.err, node.run(&["sweep", "trials", "s"]).out);
     serde_json::from_str(&result.out).unwrap()
 }

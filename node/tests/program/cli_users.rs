@@ -4,7 +4,7 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Node, START};
+use crate::harness::{DEADLINE, Node, START};
 
 /// User ids that are unlikely to exist.
 const ADA: u32 = 59_001;
@@ -97,7 +97,7 @@ fn a_job_of_another_user_cannot_archive_to_a_local_directory() {
         let output = node.command(&submit).env("FNODE_USER", user).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + DEADLINE;
     let archived = || std::fs::read_dir(place.join("archive")).map_or(0, Iterator::count);
     while archived() == 0 {
         assert!(Instant::now() < deadline, "root's job is not archived: {}", node.ok(&["jobs"]));

@@ -24,7 +24,7 @@ fn a_requirement_that_no_node_meets_is_reported_at_once_and_in_lists() {
         let jobs = node.ok(&["jobs"]);
         assert!(jobs.contains(&format!("fits on no node: alpha {lacks}")), "{jobs}");
     }
-    let runs = node.submit(&[], &["sleep", "60"]);
+    let runs = node.submit(&[], &["sleep", "600"]);
     node.until(&["job", "show", &runs], "/state", &json!("running"));
     let busy = node.submit(&[], &["true"]);
     let after = node.submit(&["--after", &runs], &["true"]);
@@ -61,7 +61,7 @@ fn a_job_shows_since_when_its_node_is_unreachable() {
         "{}",
         result.err
     );
-    let id = alpha.submit(&["--node", "beta"], &["sleep", "60"]);
+    let id = alpha.submit(&["--node", "beta"], &["sleep", "600"]);
     alpha.until(&["job", "show", &id], "/state", &json!("running"));
     beta.ok(&["shutdown"]);
     let expected = |text: &str| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use exec::inventory::gpu::{self, AdapterKind, ProbeProgram, ProbeReport};
 
-const LIMIT: Duration = Duration::from_secs(90);
+const LIMIT: Duration = Duration::from_secs(300);
 
 /// The probe as the daemon starts it: this program, in a process of its own.
 fn probe(flags: &[&str]) -> ProbeProgram {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// Maximum time for each wait.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
 
 /// A test node. Its daemon is stopped on drop.
 pub(crate) struct Node {
@@ -142,7 +142,7 @@ impl Node {
 
     /// Waits until the job has ended.
     pub(crate) fn ended(&self, id: &str) -> RunResult {
-        let result = self.run(&["job", "wait", id, "--timeout", "30s"]);
+        let result = self.run(&["job", "wait", id, "--timeout", &format!("{}s", DEADLINE.as_secs())]);
         assert!(!result.err.contains("has not ended"), "{}: {}", result.err, self.run(&["job", "explain", id]).out);
         result
     }

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -207,7 +207,7 @@ fn a_webhook_gets_each_chosen_event_once_and_again_after_an_error() {
 fn open_stream(node: &Node, path: &str, headers: &str) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(node.api()["addr"].as_str().unwrap()).unwrap();
     // Streams of events send a comment every 15 seconds, so a longer timeout would never expire.
-    stream.set_read_timeout(Some(DEADLINE / 3)).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\n{headers}\r\n").unwrap();
     let mut start = [0; 12];
     stream.read_exact(&mut start).unwrap();

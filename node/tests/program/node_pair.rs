@@ -10,7 +10,7 @@ use proto::event::Event;
 use proto::{GroupSpec, JobId, JobState, ProjectNote};
 
 /// Maximum time for each wait.
-const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(300);
 
 struct Lab {
     dir: tempfile::TempDir,

@@ -51,8 +51,8 @@ fn outputs_get_a_second_copy() {
 #[test]
 fn copy_rate_does_not_hold_up_a_user_who_waits_for_the_same_file() {
     let (alpha, beta) = pair("copy_rate = \"1MiB\"");
-    // The copy alone would take longer than the deadline.
-    let size = (2 * DEADLINE.as_secs()) << 20;
+    let copy_alone_s: u64 = 60;
+    let size = copy_alone_s << 20;
     let job = alpha.submit(&["--node", "alpha"], &["truncate", "-s", &size.to_string(), "model"]);
     let deadline = Instant::now() + DEADLINE;
     while beta.home().join("blobs/partial").read_dir().unwrap().next().is_none() {
@@ -60,6 +60,8 @@ fn copy_rate_does_not_hold_up_a_user_who_waits_for_the_same_file() {
         beta.ok(&["status"]);
     }
     assert_eq!(alpha.json(&["job", "show", &job])["held_by"], json!(["alpha"]));
+    let began = Instant::now();
     let _get = Background::of(beta.command(&["job", "get", &job, "--to", "got"]));
     alpha.until(&["job", "show", &job], "/held_by", &json!(["alpha", "beta"]));
+    assert!(began.elapsed().as_secs() < copy_alone_s * 3 / 4, "it took {:?}", began.elapsed());
 }

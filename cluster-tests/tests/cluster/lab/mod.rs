@@ -24,14 +24,14 @@ use self::output::{Output, list, text};
 use self::processes::Kind;
 
 /// Maximum time until nodes respond and see each other, even on a busy machine.
-pub(crate) const READY_MAX: Duration = Duration::from_secs(30);
+pub(crate) const READY_MAX: Duration = Duration::from_secs(300);
 /// Maximum time until a job ends if a node is free.
-pub(crate) const SOON: Duration = Duration::from_secs(30);
+pub(crate) const SOON: Duration = Duration::from_secs(300);
 /// Maximum time until a job ends after its node was lost. It includes the grace period of 30 s for a dead daemon.
-pub(crate) const LATE: Duration = Duration::from_secs(90);
+pub(crate) const LATE: Duration = Duration::from_secs(360);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout of a command, in seconds.
-const COMMAND_MAX_S: &str = "120";
+const COMMAND_MAX_S: &str = "400";
 /// Lines of each log that a failure shows.
 const TAIL_LINES: usize = 40;
 

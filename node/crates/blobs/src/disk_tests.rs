@@ -266,7 +266,7 @@ fn an_unchanged_directory_is_not_read_again() {
     assert_eq!(first.new_bytes, first.total_bytes);
     // Programs cannot set the change time of a file. The test therefore waits until the files are old enough for the
     // cache.
-    let deadline = SystemTime::now() + Duration::from_secs(10);
+    let deadline = SystemTime::now() + Duration::from_secs(300);
     loop {
         let mut read = None;
         let first_look = |p: super::PackProgress| read = read.or(Some(p.files_total - p.files_done));

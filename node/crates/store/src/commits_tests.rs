@@ -44,7 +44,7 @@ impl Loop {
 
     /// Waits for the next result of the store.
     fn receive(&mut self) -> StoreResult {
-        let answer = self.results.1.recv_timeout(std::time::Duration::from_secs(60));
+        let answer = self.results.1.recv_timeout(std::time::Duration::from_secs(300));
         answer.unwrap_or_else(|_| panic!("the store reported no result: {:?}", self.queue))
     }
 

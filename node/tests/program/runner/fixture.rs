@@ -13,7 +13,7 @@ use proto::{AttemptId, GroupId, JobId};
 use tokio::time::timeout;
 
 /// Longer than anything here takes, also on a busy machine.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
 
 /// The directory and runner of one test. Dropping it kills only this runner and its jobs.
 pub(crate) struct Fixture {

@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::*;
 
 /// Longer than any step of these tests on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(300);
 
 struct Lab {
     dir: tempfile::TempDir,

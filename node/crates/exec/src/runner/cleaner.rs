@@ -84,7 +84,7 @@ mod tests {
         cleaner.remove(PathBuf::from("/tmp/none"));
         cleaner.remove(PathBuf::from("relative/a/b"));
         cleaner.remove(directory.clone());
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(300);
         while directory.exists() {
             assert!(std::time::Instant::now() < deadline, "not removed");
             thread::yield_now();

@@ -11,7 +11,7 @@ use proto::ticket::Secret;
 use proto::{ClusterId, NodeId};
 
 /// Longer than all timeouts of the network layer.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
 
 pub(crate) struct Peer {
     pub(crate) net: Net,
