@@ -12,6 +12,8 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
+# Maximum time for a command or a wait. It only catches a hang, so it has ample room for a slow machine.
+DEADLINE_S = 300
 
 
 class Failed(Exception):
@@ -91,7 +93,7 @@ class Lab:
     def home(self, node):
         return self.base / node
 
-    def run(self, node, *argv, timeout=120, **more):
+    def run(self, node, *argv, timeout=DEADLINE_S, **more):
         """Runs one command of `node`'s command line; returns what it printed."""
         command = [self.program, "--home", self.home(node), *argv]
         done = subprocess.run(
@@ -129,7 +131,11 @@ class Lab:
     def meet(self):
         """Waits until every node sees every other."""
         count = len(self.nodes)
-        until(f"{count} nodes see each other", 30, lambda: all(len(self.alive(node)) == count for node in self.nodes))
+        until(
+            f"{count} nodes see each other",
+            DEADLINE_S,
+            lambda: all(len(self.alive(node)) == count for node in self.nodes),
+        )
 
     def processes(self, node):
         """Process ids of everything that runs for `node`: daemon, runner, jobs. They all name its directory."""

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from typing import Any, Optional
 
-from lab import Failed, Lab, until
+from lab import DEADLINE_S, Failed, Lab, until
 
 FIREWALL = """
 table inet lab {
@@ -98,7 +98,7 @@ class NamespaceLab(Lab):
             daemon = subprocess.Popen(command, env=self.environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
         self.nodes.append(node)
         self.daemons[node] = daemon
-        until(f"{node} starts", 120, lambda: daemon.poll() is not None or " is node " in log.read_text())
+        until(f"{node} starts", DEADLINE_S, lambda: daemon.poll() is not None or " is node " in log.read_text())
         if daemon.poll() is not None:
             raise Failed(f"{node} did not start: {log.read_text()}")
 

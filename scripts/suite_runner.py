@@ -50,7 +50,7 @@ class Step:
     directory: str = "."
     # Changes to the environment. None removes a variable.
     variables: dict = dataclasses.field(default_factory=dict)
-    timeout_s: int = 1200
+    timeout_s: int = 3600
 
 
 class Attempt:

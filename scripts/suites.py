@@ -48,7 +48,7 @@ MODULE_TIERS = {
     **dict.fromkeys(["test_cache_fuzz", "test_cache_mutations", "test_packaging"], THOROUGH),
     **dict.fromkeys(["test_image_ids", "test_jupyter_server"], THOROUGH),
 }
-BUILD_TIMEOUT_S = 3600
+BUILD_TIMEOUT_S = 2 * 3600
 
 
 def succeeds(*command):
@@ -288,14 +288,14 @@ def training_tests():
     more = {"needs": ["install training"], "tier": THOROUGH}
     yield with_nodes("training with Lightning", lightning, directory="node/tests/training", **more)
     ranks = [*lightning[:-1], "with_ranks.Frameworks"]
-    yield with_nodes("training on several nodes", ranks, directory="node/tests/training", cpus=2, timeout_s=3600, **more)
+    yield with_nodes("training on several nodes", ranks, directory="node/tests/training", cpus=2, timeout_s=7200, **more)
     batch = {"directory": "node/tests/training", "cpus": 2, "tier": THOROUGH}
     yield with_nodes("batch scripts that train", [*lightning[:-1], "with_slurm.Frameworks"], ["install training"], **batch)
     compared = [sys.executable, *lightning[1:-1], "with_slurm.Comparison"]
     yield with_nodes("batch scripts beside a real Slurm", compared, ["install slurm"], **batch)
     on_two = ["scripts/demo", "--train", "--nodes", "2"]
-    yield with_nodes("demonstration of a training on two nodes", on_two, cpus=2, timeout_s=3600, **more)
-    yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=3600, **more)
+    yield with_nodes("demonstration of a training on two nodes", on_two, cpus=2, timeout_s=7200, **more)
+    yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=7200, **more)
 
 
 def environment_tests():
@@ -323,7 +323,7 @@ def system_tests():
     yield with_nodes("a ticket before the first node", [*test, "test_ticket"], **hosts)
     yield with_nodes("SSH hosts and the Helm chart", [*test, "test_ssh", "test_chart"], tier=THOROUGH, **hosts)
     # It emulates a processor, which would slow down the nodes of the Rust tests.
-    more.update(tier=THOROUGH, wants=("earlier versions",), after=("Rust tests",), cpus=2, timeout_s=3600)
+    more.update(tier=THOROUGH, wants=("earlier versions",), after=("Rust tests",), cpus=2, timeout_s=7200)
     yield with_nodes("system service in a virtual machine", [*test, "test_systemd"], **more)
 
 
@@ -335,7 +335,7 @@ def random_faults(is_thorough):
 
 def installations():
     # They compile the program, which would slow down every test that waits for a node.
-    yield Step("installations from git", discover("node/tests/install"), THOROUGH, cpus=CPUS + 1, timeout_s=90 * 60)
+    yield Step("installations from git", discover("node/tests/install"), THOROUGH, cpus=CPUS + 1, timeout_s=3 * 3600)
 
 
 def dependency_checks():

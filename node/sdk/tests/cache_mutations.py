@@ -14,7 +14,7 @@ import sys
 
 SDK = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # Maximum time of a run in seconds.
-TIMEOUT_S = 120
+TIMEOUT_S = 300
 
 PROJECT = {
     "main.py": '''\

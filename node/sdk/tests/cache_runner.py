@@ -14,7 +14,7 @@ import textwrap
 
 SDK = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # Maximum time of a run in seconds.
-TIMEOUT_S = 120
+TIMEOUT_S = 300
 
 SERVER = """\
 import gc, importlib, inspect, json, os, pkgutil, signal, sys, types

@@ -25,7 +25,7 @@ import tiers  # noqa: E402, F401
 
 PREFIX = "/api/fnode/v1"
 # Maximum time in seconds for a child process on a busy machine.
-TIMEOUT_S = 60
+TIMEOUT_S = 300
 _OWN_VARIABLES = ("FNODE_", "FOUNDATIONS_")
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

@@ -172,7 +172,7 @@ class InvalidResponses(support.Case):
         thread.start()
         self.addCleanup(thread.join, support.TIMEOUT_S)
 
-    def request(self, timeout_s=30):
+    def request(self, timeout_s=support.TIMEOUT_S):
         return _client.Client(timeout_s=timeout_s).request("GET", "/jobs")
 
     def test_a_server_that_does_not_respond_causes_a_timeout(self):

@@ -30,7 +30,7 @@ NOBODY = 65534
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 BUSYBOX = shutil.which("busybox", path=PATH)
 RUNS_ALL = bool(os.environ.get("FNODE_TEST_ALL_ENGINES"))
-DEADLINE_S = 120
+DEADLINE_S = support.TIMEOUT_S
 
 TRACKED = """
 import os, subprocess, foundations

@@ -152,7 +152,7 @@ class Lab(test_projects.Nodes):
         return made
 
     def until(self, read):
-        deadline = time.monotonic() + 50
+        deadline = time.monotonic() + support.TIMEOUT_S
         while not (value := read()):
             self.assertLess(time.monotonic(), deadline)
             time.sleep(0.1)

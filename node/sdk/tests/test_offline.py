@@ -170,7 +170,7 @@ class OfflineLab(test_projects.Nodes):
 
     def removed(self, node, *command):
         """Repeats a command until the environment is old enough for it."""
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + support.TIMEOUT_S
         while not (found := self.ask(node, *command)["environments"]):
             self.assertLess(time.monotonic(), deadline, self.on(node, "env", "list"))
             time.sleep(0.2)

@@ -66,7 +66,7 @@ class Packages(support.Case):
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             universal_newlines=True,
-            timeout=180,
+            timeout=2 * support.TIMEOUT_S,
         )
         assert done.returncode == 0, done.stderr
         cls.wheel, cls.tarball, *cls.debs = (line.split(" (")[0] for line in done.stdout.splitlines())

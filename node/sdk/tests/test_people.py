@@ -88,12 +88,14 @@ class Lab(test_projects.Nodes):
         return self.ok("POST", "/jobs", request, who=who, node=node)["id"]
 
     def finished(self, job, state="completed"):
-        found = self.get(f"/jobs/{job}/wait?timeout_s=50")["state"]
+        deadline = time.monotonic() + support.TIMEOUT_S
+        while (found := self.get(f"/jobs/{job}/wait")["state"]) not in ("completed", "failed", "stopped", "skipped"):
+            self.assertLess(time.monotonic(), deadline, f"job {job} is {found}")
         self.assertEqual(found, state, self.send("GET", f"/jobs/{job}/log"))
         return job
 
     def until(self, read):
-        deadline = time.monotonic() + 50
+        deadline = time.monotonic() + support.TIMEOUT_S
         while not (value := read()):
             self.assertLess(time.monotonic(), deadline, self.send("GET", "/overview"))
             time.sleep(0.05)

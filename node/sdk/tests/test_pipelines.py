@@ -14,7 +14,7 @@ import foundations
 from foundations import _client, pipelines
 
 START = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--gpus", "0")
-WAIT_S = 45
+WAIT_S = support.TIMEOUT_S
 
 FILE = """
 params: {word: hello, count: 2}

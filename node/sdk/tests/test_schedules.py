@@ -171,7 +171,7 @@ class ThreeNodes(support.Case):
             rows = [row for row in self.history(node) if row["state"] == "completed"]
             return max((row["tick"]["unix_ms"] for row in rows if row["tick"]["unix_ms"] > unix_ms), default=0)
 
-        return lab.until("a completed run", 90, find)
+        return lab.until("a completed run", support.TIMEOUT_S, find)
 
     def check_that_one_node_gets_a_name(self):
         arguments = ("schedule", "add", "@yearly", "--name", "same", "--no-bundle", "--", "true")

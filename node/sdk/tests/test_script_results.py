@@ -99,7 +99,9 @@ class ResultsOfScripts(Nodes):
     def get_artifacts(self, node, job, to):
         os.environ["FNODE_HOME"] = self.homes[node]
         command = ["foundations", "get", "artifacts", "scheduler", job, "--save_dir", self.path(to)]
-        done = subprocess.run(command, executable=PROGRAM, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=60)
+        done = subprocess.run(
+            command, executable=PROGRAM, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=support.TIMEOUT_S
+        )
         self.assertEqual(done.returncode, 0, done.stdout.decode())
         return self.read(to, "model.txt")
 

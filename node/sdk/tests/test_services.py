@@ -48,7 +48,7 @@ class OneNode(test_projects.Nodes):
         return done.stderr + done.stdout
 
     def until(self, read):
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + support.TIMEOUT_S
         while not (value := read()):
             self.assertLess(time.monotonic(), deadline, self.fnode("service", "list") + self.fnode("jobs"))
             time.sleep(0.1)

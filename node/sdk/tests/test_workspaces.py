@@ -44,7 +44,8 @@ class Browser:
         self.cookie = headers.get("Set-Cookie", "").partition(";")[0]
 
     def request(self, path, body=None, **headers):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.link.port, timeout=60)) as connection:
+        connection = http.client.HTTPConnection("127.0.0.1", self.link.port, timeout=support.TIMEOUT_S)
+        with contextlib.closing(connection):
             headers = {"Host": self.link.netloc, "Cookie": self.cookie, **headers}
             connection.request("GET" if body is None else "POST", path, body, headers)
             response = connection.getresponse()
@@ -95,7 +96,7 @@ class Workspaces(test_projects.Nodes):
         return Browser(started["url"])
 
     def until(self, is_wanted, name="notes"):
-        deadline = time.monotonic() + 90
+        deadline = time.monotonic() + support.TIMEOUT_S
         while not is_wanted(shown := self.workspace("show", name=name)):
             self.assertLess(time.monotonic(), deadline, shown)
             time.sleep(0.25)

@@ -12,13 +12,13 @@ import sysconfig
 import tempfile
 import venv
 
-from lab import ROOT, Failed, Lab, build, until
+from lab import DEADLINE_S, ROOT, Failed, Lab, build, until
 from pages import Step, first_missing, fnode_arguments, simple_commands
 
 # Printed after each command, with its exit code.
 MARK = "@@ exit code"
-PAGE_MAX_S = 240
-JOBS_MAX_S = 90
+PAGE_MAX_S = 3 * DEADLINE_S
+JOBS_MAX_S = DEADLINE_S
 # The pages use the usual ports. Here, several nodes run at a time.
 USUAL_API = "127.0.0.1:4681"
 ACTUAL_API = """$(grep -o '127\\.0\\.0\\.1:[0-9]*' "$FNODE_HOME/api.json")"""
@@ -58,7 +58,7 @@ def run(page):
         environment = _prepare(home, with_packages=any(name != "moto" for name in page.needs))
         return _type_in(steps, home, environment) or _failed_jobs(environment)
     finally:
-        until("the processes of the page end", 30, lambda: lab.kill("home") or not lab.processes("home"))
+        until("the processes of the page end", DEADLINE_S, lambda: lab.kill("home") or not lab.processes("home"))
         lab.close()
 
 

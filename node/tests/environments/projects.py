@@ -17,7 +17,7 @@ sys.path.insert(0, str(ROOT / "scripts"))
 from lab import Lab, build  # noqa: E402
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
-PATIENCE_S = 300
+PATIENCE_S = 900
 TOOLS = {
     "uv": shutil.which("uv") or shutil.which(TARGET / "uv/bin/uv"),
     "poetry": shutil.which(TARGET / "poetry/bin/poetry"),

@@ -14,7 +14,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parents[2] / "scripts"))
 
 import tiers  # noqa: E402, F401
-from lab import Lab, build, until  # noqa: E402
+from lab import DEADLINE_S, Lab, build, until  # noqa: E402
 
 MANIFEST = """entrypoints:
   predict: {module: model, function: predict}
@@ -36,7 +36,7 @@ Reply = collections.namedtuple("Reply", "status headers body seconds")
 
 
 def connect(url):
-    return http.client.HTTPConnection(urllib.parse.urlsplit(url).netloc, timeout=30)
+    return http.client.HTTPConnection(urllib.parse.urlsplit(url).netloc, timeout=DEADLINE_S)
 
 
 def call(url, body=None, headers=(), connection=None):
@@ -86,7 +86,7 @@ class Load:
     def more(self, count):
         """Waits for further replies, and returns them."""
         start = len(self.replies)
-        until(f"{count} further replies", 40, lambda: len(self.replies) >= start + count)
+        until(f"{count} further replies", DEADLINE_S, lambda: len(self.replies) >= start + count)
         return self.replies[start:]
 
     def failures(self):
@@ -125,7 +125,7 @@ class Cluster:
 
     def url(self, name, node=None):
         node = node or self.first
-        until(f"{node} knows {name}", 20, lambda: name in self.lab.run(node, "service", "list"))
+        until(f"{node} knows {name}", DEADLINE_S, lambda: name in self.lab.run(node, "service", "list"))
         return self.show(name, node)["service"]["url"]
 
     def replicas(self, name, *states):

@@ -9,7 +9,7 @@ import sys
 import unittest
 import urllib.parse
 
-from support import HERE, Cluster, RemoteCase, call, until
+from support import DEADLINE_S, HERE, Cluster, RemoteCase, call, until
 
 from lab import Failed  # isort: skip
 
@@ -38,7 +38,7 @@ class Abuse(RemoteCase):
     def connect(self, url):
         raw = socket.socket()
         self.addCleanup(raw.close)
-        raw.settimeout(30)
+        raw.settimeout(DEADLINE_S)
         raw.connect(("127.0.0.1", urllib.parse.urlsplit(url).port))
         return raw
 
@@ -55,9 +55,9 @@ class Abuse(RemoteCase):
         url = self.start("upload", "--request-timeout", "2s", command=SERVER)
         for framing in ("Content-Length: 9000000", CHUNKED):
             raw = self.send("POST", url, framing)
-            until("the upload has begun", 10, lambda: self.in_progress("upload"))
+            until("the upload has begun", DEADLINE_S, lambda: self.in_progress("upload"))
             raw.shutdown(socket.SHUT_WR)
-            until("the upload has ended", 10, lambda: not self.in_progress("upload"))
+            until("the upload has ended", DEADLINE_S, lambda: not self.in_progress("upload"))
         self.assertEqual(reply_to(self.send("POST", url, CHUNKED, body="1\r\na\r\nno size\r\n"))[0], 400)
         self.assertEqual(reply_to(self.send("POST", url, CHUNKED))[0], 504)
 
@@ -66,7 +66,7 @@ class Abuse(RemoteCase):
             # Only the silent upload has taken that long.
             return (seen["p99_ms"] or 0) > 1000 and seen
 
-        self.assertEqual(until("the replica has counted them", 10, traffic)["errors_per_s"], 0)
+        self.assertEqual(until("the replica has counted them", DEADLINE_S, traffic)["errors_per_s"], 0)
 
     def test_a_chunked_get_keeps_its_body_and_forged_headers_are_removed(self):
         url = self.start("echo", command=SERVER)
@@ -109,7 +109,9 @@ class Removal(unittest.TestCase):
         urls = {name: cluster.url(name) for name in lab.nodes}
         self.assertIn("service leaves is stopped", lab.run("stays", "node", "remove", "leaves", "--yes"))
         lab.run("stays", "node", "remove", "kept", "--yes", "--keep-jobs")
-        until("its replica has ended", 30, lambda: not cluster.replicas("leaves", "starting", "ready", "draining"))
+        until(
+            "its replica has ended", DEADLINE_S, lambda: not cluster.replicas("leaves", "starting", "ready", "draining")
+        )
         self.assertEqual([call(url).status for url in urls.values()], [200, 503, 200])
 
         with self.assertRaisesRegex(Failed, "comes from a node that was removed"):

@@ -9,7 +9,7 @@ import socket
 import sys
 import urllib.parse
 
-from support import HERE, Load, RemoteCase, call, connect, tiers, until
+from support import DEADLINE_S, HERE, Load, RemoteCase, call, connect, tiers, until
 
 SERVER = [sys.executable, "-c", (HERE / "server.py").read_text()]
 
@@ -52,7 +52,7 @@ class Requests(RemoteCase):
                 raw.sendall(data)
                 self.assertEqual(stream.read(len(data)), data)
         in_progress = 'fnode_service_in_progress{service="echo",version="1"}'
-        until("the WebSocket is closed", 10, lambda: self.cluster.metrics("gate")[in_progress] == 0)
+        until("the WebSocket is closed", DEADLINE_S, lambda: self.cluster.metrics("gate")[in_progress] == 0)
 
     @tiers.gate
     def test_addresses_access_and_metrics(self):
@@ -95,7 +95,7 @@ class Requests(RemoteCase):
         mark = self.cluster.lab.base / "busy"
         with concurrent.futures.ThreadPoolExecutor() as pool:
             slow = pool.submit(call, url, {"seconds": 60, "mark": str(mark)})
-            until("the slow request runs", 20, mark.with_name("busy-one").exists)
+            until("the slow request runs", DEADLINE_S, mark.with_name("busy-one").exists)
             full = call(url, {})
         self.cluster.service("stop", "small")
         replies = [full, slow.result(), call(url, {})]
@@ -105,7 +105,7 @@ class Requests(RemoteCase):
     def test_an_idle_service_stops_and_a_request_wakes_it(self):
         url = self.start("lazy", "--min", "0", "--idle", "1s")
         before = call(url, {}).body["pid"]
-        until("no replica is left", 30, lambda: not self.cluster.replicas("lazy", "ready", "draining"))
+        until("no replica is left", DEADLINE_S, lambda: not self.cluster.replicas("lazy", "ready", "draining"))
         with concurrent.futures.ThreadPoolExecutor() as pool:
             replies = list(pool.map(lambda _: call(url, {}), range(4)))
         self.assertEqual([reply.status for reply in replies], [200] * 4)
@@ -115,7 +115,7 @@ class Requests(RemoteCase):
         # The gateway must not repeat these requests, so repetitions cannot hide a loss.
         with Load(self.start("rolling") + "/effect") as load:
             self.update("rolling", "two")
-            until("the old replica has ended", 30, lambda: self.cluster.replicas("rolling", "stopped"))
+            until("the old replica has ended", DEADLINE_S, lambda: self.cluster.replicas("rolling", "stopped"))
             self.assertEqual(set(versions(load.more(10))), {"two"})
         self.assertEqual(load.failures(), [])
 
@@ -129,14 +129,16 @@ class Requests(RemoteCase):
             self.assertEqual(call(url, {"mark": str(mark)}).body["version"], "one")
             return mark.with_name("copy-two").exists()
 
-        until("the shadow gets a copy", 20, is_copied)
+        until("the shadow gets a copy", DEADLINE_S, is_copied)
         self.assertEqual(call(url, {}, {"fnode-revision": "2"}).body["version"], "two")
         self.assertEqual(call(url, {}, {"fnode-revision": "9"}).status, 404)
 
         self.cluster.service("promote", "split", "--percent", "25")
         other = self.cluster.url("split", "host")
         for gateway in (url, other):
-            until("the canary gets requests", 20, lambda: "two" in versions(call(gateway, {}) for _ in range(10)))
+            until(
+                "the canary gets requests", DEADLINE_S, lambda: "two" in versions(call(gateway, {}) for _ in range(10))
+            )
         sessions = [{"fnode-session": f"user-{number}"} for number in range(120)]
         replies = [call(url, {}, session) for session in sessions]
         self.assertIn(versions(replies)["two"], range(18, 43))
@@ -149,7 +151,9 @@ class Requests(RemoteCase):
     def test_a_revision_with_errors_is_rolled_back(self):
         with Load(self.start("guarded")) as load:
             self.update("guarded", "broken", "--canary", "50", "--no-wait")
-            until("the canary is rejected", 60, lambda: self.cluster.show("guarded")["revisions"][0]["rejected"])
-            until("the errors end", 20, lambda: all(reply.status == 200 for reply in load.more(30)))
+            until(
+                "the canary is rejected", DEADLINE_S, lambda: self.cluster.show("guarded")["revisions"][0]["rejected"]
+            )
+            until("the errors end", DEADLINE_S, lambda: all(reply.status == 200 for reply in load.more(30)))
         failed = {(reply.status, reply.headers["fnode-revision"]) for reply in load.replies if reply.status != 200}
         self.assertEqual(failed, {(500, "2")})

@@ -8,7 +8,7 @@ import sys
 import unittest
 import urllib.parse
 
-from support import HERE, Cluster, call
+from support import DEADLINE_S, HERE, Cluster, call
 
 SERVER = [sys.executable, "-c", (HERE / "server.py").read_text()]
 
@@ -32,7 +32,7 @@ class OwnCertificate(unittest.TestCase):
         self.assertEqual(call(f"{url}/a").body["headers"]["x-forwarded-proto"], "http")
 
         port, context = urllib.parse.urlsplit(url).port, ssl.create_default_context(cafile=self.certificate)
-        connection = http.client.HTTPSConnection("localhost", port, timeout=30, context=context)
+        connection = http.client.HTTPSConnection("localhost", port, timeout=DEADLINE_S, context=context)
         self.addCleanup(connection.close)
         connection.request("GET", "/services/echo/a", headers={"Origin": f"https://localhost:{port}"})
         self.assertEqual(json.load(connection.getresponse())["headers"]["x-forwarded-proto"], "https")

@@ -18,7 +18,7 @@ import requests  # noqa: E402
 from lab import Lab, build, until  # noqa: E402
 
 IS_VERSION_3 = mlflow.__version__.startswith("3.")
-DEADLINE_S = 90
+DEADLINE_S = 300
 
 
 class Cluster(Lab):

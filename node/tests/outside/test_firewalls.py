@@ -7,7 +7,7 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts"))
 
-from lab import build, until
+from lab import DEADLINE_S, build, until
 from lab_namespaces import NamespaceLab, can_make_namespaces
 
 SIZE = 8 << 20
@@ -34,12 +34,14 @@ class Firewalls(unittest.TestCase):
         return self.lab.json(at, "submit", "--no-bundle", "--node", on, "--secret", "WORD", "--", "sh", "-c", script)["id"]
 
     def assert_log_is_live(self, reader, job):
-        until("the live log arrives", 60, lambda: self.lab.json(reader, "job", "show", job)["state"] == "running")
-        until("the live log arrives", 60, lambda: "3 letters" in self.lab.run(reader, "logs", job))
+        until(
+            "the live log arrives", DEADLINE_S, lambda: self.lab.json(reader, "job", "show", job)["state"] == "running"
+        )
+        until("the live log arrives", DEADLINE_S, lambda: "3 letters" in self.lab.run(reader, "logs", job))
 
     def assert_output_arrives(self, reader, job):
         (self.lab.base / "go").touch()
-        until("the job ends", 90, lambda: self.lab.json(reader, "job", "show", job)["state"] == "completed")
+        until("the job ends", DEADLINE_S, lambda: self.lab.json(reader, "job", "show", job)["state"] == "completed")
         self.lab.run(reader, "job", "get", job, "--to", self.lab.base / job)
         self.assertEqual((self.lab.base / job / "large.bin").stat().st_size, SIZE)
 
@@ -49,7 +51,7 @@ class Firewalls(unittest.TestCase):
         self.lab.meet()
         job = self.start_job("lab", "hidden")
         self.assert_log_is_live("lab", job)
-        until("only the control connection is left", 120, lambda: self.connections("hidden") == 1)
+        until("only the control connection is left", DEADLINE_S, lambda: self.connections("hidden") == 1)
         self.assert_log_is_live("lab", job)
         self.assert_output_arrives("lab", job)
         self.assertNotIn("for files", self.lab.run("lab", "status"))
@@ -64,7 +66,7 @@ class Firewalls(unittest.TestCase):
         self.add("second")
         self.lab.meet()
         self.lab.kill("first")
-        until("the loss is noticed", 90, lambda: sorted(self.lab.alive("one")) == ["one", "second", "two"])
+        until("the loss is noticed", DEADLINE_S, lambda: sorted(self.lab.alive("one")) == ["one", "second", "two"])
         self.assert_log_is_live("one", job)
         self.assert_output_arrives("one", job)
         self.assertEqual(len(self.lab.json("one", "job", "show", job)["attempts"]), 1)
@@ -82,5 +84,9 @@ class Firewalls(unittest.TestCase):
         before = self.lab.sent_bytes("lab")
         jobs = [self.lab.json("lab", "submit", "--node", node, bundle, "--", "test", "-s", "large.bin")["id"] for node in site]
         for job in jobs:
-            until("the job ends", 120, lambda job=job: self.lab.json("lab", "job", "show", job)["state"] == "completed")
+            until(
+                "the job ends",
+                DEADLINE_S,
+                lambda job=job: self.lab.json("lab", "job", "show", job)["state"] == "completed",
+            )
         self.assertAlmostEqual((self.lab.sent_bytes("lab") - before) / SIZE, 1.2, delta=0.2)

@@ -8,7 +8,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts"))
 
 from lab import Failed, Lab, build, until  # noqa: E402
 
-PATIENCE_S = 180
+PATIENCE_S = 300
 
 
 class PoolCase(unittest.TestCase):

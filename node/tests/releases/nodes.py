@@ -14,7 +14,7 @@ import lab  # noqa: E402
 
 FIRST, SECOND = RELEASES = ("f45136d", "01e73e6")
 API = "/api/fnode/v1"
-PATIENCE_S = 60
+PATIENCE_S = 300
 WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 

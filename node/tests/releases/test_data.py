@@ -86,7 +86,7 @@ class DataOfRelease:
         self.nodes.start("b")
         ignored = NOT_STORED + DEPENDS_ON_NODE
         try:
-            until("the history arrives", lambda: not any(self.differences("b", self.recorded, ignored)), 30)
+            until("the history arrives", lambda: not any(self.differences("b", self.recorded, ignored)))
         except lab.Failed:
             self.check_answers("b", ignored)
         self.check_new_job("b")

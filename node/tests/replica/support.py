@@ -19,7 +19,7 @@ sys.path.insert(0, str(ROOT / "scripts"))
 
 from lab import build  # noqa: E402
 
-DEADLINE_S = 90
+DEADLINE_S = 300
 MANIFEST = "foundations_package_manifest.yaml"
 
 

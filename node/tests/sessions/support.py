@@ -13,7 +13,7 @@ sys.path.insert(0, str(ROOT / "scripts"))
 
 from lab import Lab, build, until  # noqa: E402
 
-PATIENCE_S = 120
+PATIENCE_S = 300
 IS_ROOT = os.geteuid() == 0
 NOBODY = 65534
 

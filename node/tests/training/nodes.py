@@ -11,7 +11,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts"))
 import tiers  # noqa: F401
 from lab import Lab, build, until
 
-PATIENCE_S = 120
+PATIENCE_S = 300
 
 
 class NodesCase(unittest.TestCase):

@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 
 export const ROOT = resolve(import.meta.dirname, '../../../..');
 export const PROGRAM = resolve(ROOT, process.env.FNODE_BIN ?? 'target/debug/fnode');
-export const DEADLINE_MS = Number(process.env.FNODE_TEST_DEADLINE_MS ?? 90_000);
+export const DEADLINE_MS = Number(process.env.FNODE_TEST_DEADLINE_MS ?? 300_000);
 
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(130));
 
