@@ -7,7 +7,7 @@ import hashlib
 import json
 from urllib.parse import quote
 
-from nodes import API, FIRST, lab
+from nodes import API, FIRST, SECOND, lab
 
 ALL_JOBS = "/jobs?all=true&parts=true&record=1"
 MLFLOW = "/api/2.0/mlflow"
@@ -45,6 +45,10 @@ def record(nodes, release):
     if release != FIRST:
         read_documents(get)
         read_mlflow(get)
+    if release not in (FIRST, SECOND):
+        get("/pools")
+        get("/pools/spare")
+        read_files(get)
     return recorded
 
 
@@ -71,6 +75,18 @@ def read_jobs(get, release):
         if job.get("name") == "train":
             get(f"{path}/diff")
             get(f"fnode job show {job['id']}")
+
+
+def read_files(get):
+    """Reads the files of jobs and of the registered model by their names."""
+    for job in get(ALL_JOBS)["jobs"]:
+        if job.get("name") in ("epochs", "unfinished", "ranks"):
+            path = f"/jobs/{quote(job['id'], safe='')}"
+            get(f"{path}/log")
+            for file in get(f"{path}/files")["files"]:
+                get(f"{path}/files/{quote(file['path'], safe='')}")
+    folder = get(f"{MLFLOW}/model-versions/get-download-uri?name=iris&version=1")["artifact_uri"].partition(":")[2]
+    get(f"{MLFLOW}-artifacts/artifacts/{folder.strip('/')}/MLmodel")
 
 
 def read_blobs(get, listing):

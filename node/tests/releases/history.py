@@ -1,13 +1,13 @@
 """Uses every feature of a release on its node `a`, so that the data directory has every kind of stored data.
 
-Nothing may run or be contacted when the directory is opened later. So all jobs end, the schedule is paused, the service
-and the workspace are stopped, and the webhook belongs to a project without jobs.
+Nothing may run or be contacted when the directory is opened later. So all jobs end, the schedule and the pool are
+paused, the service and the workspace are stopped, and the webhook belongs to a project without jobs.
 """
 
 import json
 import subprocess
 
-from nodes import API, FIRST, until
+from nodes import API, FIRST, SECOND, until
 
 TRAIN = """
 import os
@@ -60,6 +60,21 @@ method: grid
 metric: {name: loss, goal: minimize}
 parameters: {x: [1, 2, 3]}
 """
+# Each attempt adds an epoch to the checkpoint, and has a curve, an artifact and a log that is too long for the journal.
+EPOCHS = """
+import os, pathlib, sys
+import foundations
+
+epoch = len(os.listdir("saves")) + 1
+print(f"restored {sorted(os.listdir('saves'))}")
+print(f"a line of epoch {epoch}\\n" * 2000)
+for step in range(1500):
+    foundations.log_metric("error", epoch + step % 7)
+pathlib.Path(f"saves/epoch-{epoch}").write_text(f"weights {epoch}\\n" * 4000)
+pathlib.Path("report.txt").write_text(f"report {epoch}")
+foundations.save_artifact("report.txt", "report")
+sys.exit(epoch == 1)
+"""
 ENDED = ("completed", "failed", "stopped")
 
 
@@ -81,6 +96,10 @@ def before_snapshot(nodes, release):
     if release != FIRST:
         for feature in (versions, sweep_and_pipeline, service, schedule, workspace, mlflow, page, people):
             feature(nodes)
+    if release not in (FIRST, SECOND):
+        # Erasing makes a snapshot. The next snapshot needs the entries that follow it.
+        for feature in (erasure, checkpoints, edits, ranks, pool):
+            feature(nodes)
 
 
 def after_snapshot(nodes, release):
@@ -93,6 +112,9 @@ def after_snapshot(nodes, release):
         nodes.run("a", "dataset", "alias", "numbers@v2", "clean")
         nodes.run("a", "pipeline", "run", "pipeline.yaml", "--name", "second", "--param", "epochs=1", "--wait")
         nodes.run("a", "sweep", "start", "sweep.yaml", "--name", "second", "--wait")
+    if release not in (FIRST, SECOND):
+        nodes.run("a", "job", "rerun", "epochs", "--resume", "--wait")
+        edits(nodes)
 
 
 def endings(nodes, train):
@@ -222,6 +244,47 @@ def people(nodes):
     nodes.submit("a", "true", "--name", "with-token", "--project", "other", "--wait")
     del nodes.environment["FNODE_TOKEN"]
     nodes.run("a", "token", "revoke", "ci")
+
+
+def checkpoints(nodes):
+    nodes.write("epochs.py", EPOCHS)
+    options = ["--checkpoint", "saves", "--retries", "1", "--grace", "5s", "--wait"]
+    nodes.run("a", "job", "keep", nodes.submit("a", "python3 epochs.py", "--name", "epochs", *options))
+    # This job does not complete, so its checkpoint is still needed.
+    script = "cat saves/state || { seq 10000 > saves/state; exit 1; }"
+    options = ["--name", "unfinished", "--checkpoint", "saves", "--timeout", "1h", "--signal", "USR1@1m"]
+    nodes.reached("a", nodes.submit("a", script, *options), "failed")
+
+
+def edits(nodes):
+    blocker = nodes.submit("a", "sleep 600", "--name", "blocker")
+    options = ["--name", "edited", "--array", "1-2%1", "--preemptible", "--after", f"{blocker}:all_done"]
+    edited = nodes.submit("a", "echo edited", *options)
+    nodes.run("a", "job", "hold", edited)
+    nodes.run("a", "job", "edit", edited, "--priority", "7", "--timeout", "3h", "--array-limit", "2")
+    nodes.run("a", "stop", blocker)
+    nodes.run("a", "job", "release", edited)
+    nodes.reached("a", edited, "completed")
+
+
+def ranks(nodes):
+    nodes.submit("a", "echo $RANK | tee rank-$RANK.txt", "--name", "ranks", "--processes", "2", "--wait")
+
+
+def pool(nodes):
+    commands = ["--start", "true", "--list", "true", "--stop", "true"]
+    nodes.run("a", "pool", "add", "spare", *commands, "--time", "1h", "--max-nodes", "2", "--label", "site=far")
+    nodes.run("a", "pool", "pause", "spare")
+
+
+def erasure(nodes):
+    leak = nodes.submit("a", "echo $WORD | tee leak.txt", "--name", "leak", "--env", "WORD=erased", "--wait")
+    nodes.run("a", "job", "delete", leak)
+    nodes.run("a", "dataset", "add", "withdrawn", "numbers")
+    nodes.run("a", "dataset", "remove", "withdrawn@v1")
+    nodes.submit("a", "true", "--project", "scratch", "--wait")
+    nodes.run("a", "project", "delete", "scratch", "--yes")
+    nodes.run("a", "gc")
 
 
 def wait_until_idle(nodes):

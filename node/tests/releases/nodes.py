@@ -12,7 +12,7 @@ sys.path.insert(0, str(ROOT / "scripts"))
 
 import lab  # noqa: E402
 
-FIRST, SECOND = RELEASES = ("f45136d", "01e73e6")
+FIRST, SECOND, THIRD = RELEASES = ("f45136d", "01e73e6", "7bb5898")
 API = "/api/fnode/v1"
 PATIENCE_S = 300
 WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))

@@ -13,7 +13,7 @@ import tempfile
 import answers
 import history
 import names
-from nodes import HERE, RELEASES, ROOT, Nodes, until
+from nodes import FIRST, HERE, RELEASES, ROOT, SECOND, Nodes, until
 
 # The node records its host, its user and its paths. In these namespaces, none of them is that of the real machine.
 # Python's activation scripts are hidden, because a workspace would save copies of them.
@@ -52,6 +52,9 @@ def record_data(release, program):
         # The answers must come from the disk, as those of a later version do.
         restart(nodes)
         recorded = answers.record(nodes, release)
+        if release not in (FIRST, SECOND):
+            nodes.run("a", "backup", nodes.base / "backup", "--secrets")
+            pack(nodes.base / "backup", HERE / release / "backup.tar.xz")
         shut_down(nodes)
         (HERE / release / "answers.json.xz").write_bytes(lzma.compress(json.dumps(recorded, indent=1).encode()))
         pack(nodes.home("a"), HERE / release / "home.tar.xz")

@@ -8,7 +8,7 @@ import unittest
 from urllib.parse import quote
 
 import answers
-from nodes import FIRST, HERE, SECOND, Nodes, current_program, lab, until
+from nodes import FIRST, HERE, SECOND, THIRD, Nodes, current_program, lab, until
 
 # The patterns match places in answers, as `answers.differences` prints them.
 NOT_STORED = [
@@ -19,6 +19,13 @@ NOT_STORED = [
     # The present machine and its ports.
     r"^fnode node show a \.(?!id$|name$|labels)",
     r"^/services\S* .*\.url$",
+]
+NOT_RESTORED = [
+    # The restored node is a new member with the old name. It has no cache yet, and does not own the pool.
+    r"^fnode node show a \.(id|labels)",
+    r"\.provisional$",
+    r"^(fnode |/)cache.*\.(is_here|here_\w+)$",
+    r"^/pools\S* .*\.status$",
 ]
 DEPENDS_ON_NODE = [
     r"^/secrets",
@@ -31,24 +38,33 @@ DEPENDS_ON_NODE = [
 
 
 def without_deleted(answer):
-    """The releases counted the deleted job in its project."""
+    """The first two releases counted the deleted job in its project."""
     if answer.get("name") == "project" and "submissions" in answer:
         answer.update({key: answer[key] - 1 for key in ("submissions", "jobs", "completed")})
     return answer
 
 
+def unpack(path, directory):
+    with tarfile.open(path) as archive:
+        archive.extraction_filter = lambda member, _: member
+        archive.extractall(directory)
+
+
 class DataOfRelease:
     """Node `a` has the data directory of the release. All nodes run the current program."""
+
+    not_stored = NOT_STORED
 
     def setUp(self):
         self.nodes = Nodes(current_program())
         self.addCleanup(self.nodes.close)
-        with tarfile.open(HERE / self.release / "home.tar.xz") as archive:
-            archive.extraction_filter = lambda member, _: member
-            archive.extractall(self.nodes.home("a"))
+        self.fill_home()
         text = lzma.decompress((HERE / self.release / "answers.json.xz").read_bytes())
-        self.recorded = json.loads(text, object_hook=lambda answer: self.corrected(without_deleted(answer)))
+        self.recorded = json.loads(text, object_hook=self.corrected)
         self.nodes.start("a")
+
+    def fill_home(self):
+        unpack(HERE / self.release / "home.tar.xz", self.nodes.home("a"))
 
     def differences(self, node, questions, ignored):
         ignored = re.compile("|".join(ignored))
@@ -77,14 +93,14 @@ class DataOfRelease:
 
     def test_everything_is_read_back(self):
         self.assertGreater(self.nodes.json("a", "status")["log"]["snapshot_entries"], 0)
-        self.check_answers("a", NOT_STORED)
+        self.check_answers("a", self.not_stored)
 
     def test_a_new_job_runs(self):
         self.check_new_job("a")
 
     def test_a_node_that_joins_gets_everything(self):
         self.nodes.start("b")
-        ignored = NOT_STORED + DEPENDS_ON_NODE
+        ignored = self.not_stored + DEPENDS_ON_NODE
         try:
             until("the history arrives", lambda: not any(self.differences("b", self.recorded, ignored)))
         except lab.Failed:
@@ -106,7 +122,7 @@ class FirstRelease(DataOfRelease, unittest.TestCase):
             answer["type"] = "array number"
             if "value" in answer:
                 answer["value"] = [1 / (step + 1) for step in range(5)]
-        return answer
+        return without_deleted(answer)
 
 
 class SecondRelease(DataOfRelease, unittest.TestCase):
@@ -130,4 +146,41 @@ class SecondRelease(DataOfRelease, unittest.TestCase):
             answer["counts"]["models"] += 1
         if [asset["kind"] for asset in answer.get("assets", [])] == ["model"] and "total" in answer:
             answer["total"] += 1
+        return without_deleted(answer)
+
+
+class ThirdRelease(DataOfRelease, unittest.TestCase):
+    release = THIRD
+
+    def setUp(self):
+        super().setUp()
+        self.nodes.run("a", "user", "recover")
+
+    @staticmethod
+    def corrected(answer):
         return answer
+
+    def test_a_job_resumes_from_a_stored_checkpoint(self):
+        job = self.nodes.json("a", "job", "rerun", "unfinished", "--resume", "--wait")["id"]
+        self.assertIn("".join(f"{line}\n" for line in range(1, 10001)), self.nodes.run("a", "logs", job))
+
+
+class BackupOfThirdRelease(ThirdRelease):
+    """Node `a` is restored from the backup that the release has made of its data directory."""
+
+    not_stored = NOT_STORED + NOT_RESTORED
+
+    def setUp(self):
+        super().setUp()
+        # The release leaves large cached results out of its backups, also those that are kept.
+        (large,) = [entry for entry in self.recorded["/cache/entries"]["entries"] if entry["bytes"] > 16 << 10]
+        del self.recorded[f"/blobs/{large['content']}"], self.recorded[f"/cache/entries/{large['key']}/why"]
+        # The account that founded the old cluster is no admin of the new one.
+        (owner,) = [user for user in self.recorded["/users"]["users"] if user["name"] == "owner"]
+        del owner["is_admin"], owner["is_added"]
+
+    def fill_home(self):
+        place = self.nodes.base / "backup"
+        unpack(HERE / self.release / "backup.tar.xz", place)
+        self.nodes.run("a", "restore", place, "--check")
+        self.nodes.run("a", "restore", place)

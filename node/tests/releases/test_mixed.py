@@ -5,7 +5,7 @@ import subprocess
 import unittest
 
 from history import PIPELINE, SWEEP
-from nodes import FIRST, ROOT, SECOND, Nodes, current_program, until
+from nodes import FIRST, ROOT, SECOND, THIRD, Nodes, current_program, until
 
 CONDITION = """
 steps:
@@ -76,8 +76,8 @@ class MixedClusters(unittest.TestCase):
         with self.assertRaisesRegex(Exception, "runner of an older release"):
             self.nodes.run("new", "exec", job["id"], "true")
 
-    def test_the_second_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
-        self.start("old", SECOND)
+    def check_pipelines_and_sweeps_with(self, release):
+        self.start("old", release)
         self.start("new", None)
         for origin, worker in (("old", "new"), ("new", "old")):
             self.nodes.write("pipeline.yaml", f"defaults: {{nodes: [{worker}]}}{PIPELINE}")
@@ -92,6 +92,12 @@ class MixedClusters(unittest.TestCase):
                     trials = self.nodes.json(reader, "sweep", "trials", origin)["trials"]
                     found = sorted((trial["value"], trial["state"], trial["node"]) for trial in trials)
                     self.assertEqual(found, [(value, "completed", worker) for value in (1, 2, 3)])
+
+    def test_the_second_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
+        self.check_pipelines_and_sweeps_with(SECOND)
+
+    def test_the_third_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
+        self.check_pipelines_and_sweeps_with(THIRD)
 
     def check_files_travel_with(self, release):
         self.start("new", None, "--advertise", "localhost")
@@ -113,6 +119,9 @@ class MixedClusters(unittest.TestCase):
 
     def test_files_travel_to_and_from_the_second_release(self):
         self.check_files_travel_with(SECOND)
+
+    def test_files_travel_to_and_from_the_third_release(self):
+        self.check_files_travel_with(THIRD)
 
     def check_upgrade_from(self, release):
         names, gate = ("a", "b", "c"), self.nodes.base / "gate"
@@ -142,3 +151,6 @@ class MixedClusters(unittest.TestCase):
 
     def test_a_job_runs_on_while_a_cluster_of_the_second_release_is_upgraded(self):
         self.check_upgrade_from(SECOND)
+
+    def test_a_job_runs_on_while_a_cluster_of_the_third_release_is_upgraded(self):
+        self.check_upgrade_from(THIRD)
