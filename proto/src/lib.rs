@@ -31,7 +31,7 @@ pub mod workspace;
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
 pub use self::core::core_io;
 use cluster::advert;
-pub use cluster::{feature, keyring, membership, message, round_message, ticket, view};
+pub use cluster::{clones, feature, keyring, membership, message, round_message, ticket, view};
 use history::{congestion, outbox, pace, relay, replication, vector_digests};
 pub use history::{entry, erasure, event, log, record, snapshot, snapshotting};
 use model::indices;

@@ -91,17 +91,26 @@ impl Membership {
     /// opinion about this one, it makes contact itself. Each reply contains many members. So in a large cluster where
     /// all nodes start together, a node soon knows those that it has not contacted yet.
     pub fn announce(&mut self, now: Timestamp, node: NodeId) -> Vec<News> {
-        let is_alive = |member: &foca::Member<Life>| member.id().node == node && member.state() == State::Alive;
-        if self.foca.iter_membership_state().any(is_alive) {
+        let known = self.foca.iter_membership_state().find(|member| member.id().node == node);
+        if known.is_some_and(|member| member.state() == State::Alive) {
             return Vec::new();
         }
-        // The message is for a node in any of its runs, because `foca` compares only `addr`.
-        let _ = self.foca.announce(Life { node, life: 0 }, &mut self.runtime);
+        // A node accepts this message in any of its runs, and learns from it which number it must exceed.
+        let life = known.map_or(0, |member| member.id().life);
+        let _ = self.foca.announce(Life { node, life }, &mut self.runtime);
         self.take_foca_output(now)
     }
 
     /// Handles a packet of another node. Invalid packets are ignored.
     pub fn on_packet(&mut self, now: Timestamp, packet: &[u8]) -> Vec<News> {
+        // A clone that started later has a greater number. Peers ignore this node until it exceeds that number.
+        let me = *self.foca.identity();
+        if let Ok(foca::Header { dst, .. }) = Bincode::take::<foca::Header<Life>>(packet)
+            && dst.node == me.node
+            && dst.life > me.life
+        {
+            let _ = self.foca.change_identity(Life { life: dst.life.saturating_add(1), ..me }, &mut self.runtime);
+        }
         let _ = self.foca.handle_data(packet, &mut self.runtime);
         self.take_foca_output(now)
     }
@@ -219,7 +228,7 @@ impl foca::Identity for Life {
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {
-        Some(Self { life: self.life + 1, ..*self })
+        Some(Self { life: self.life.checked_add(1)?, ..*self })
     }
 
     fn addr(&self) -> NodeId {
@@ -343,6 +352,19 @@ mod tests {
         pair.run(Duration::from_secs(8), false);
         assert!(pair.heard.contains(&(0, News::Up(two))), "{:?}", pair.heard);
         assert_eq!(pair.nodes[0].1.nodes().find(|(node, _)| *node == two), Some((two, Liveness::Alive)));
+    }
+
+    #[test]
+    fn a_node_is_alive_again_after_its_later_clone_has_stopped() {
+        let mut pair = Pair::new();
+        let two = pair.nodes[1].0;
+        let original = std::mem::replace(&mut pair.nodes[1].1, Membership::new(two, 1 << 40, 3));
+        let news = pair.nodes[0].1.announce(Timestamp(0), two);
+        pair.deliver(0, news, false);
+        pair.run(Duration::from_secs(8), true);
+        pair.nodes[1].1 = original;
+        pair.run(Duration::from_secs(8), false);
+        assert_eq!(pair.nodes[0].1.nodes().collect::<Vec<_>>(), [(two, Liveness::Alive)]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The nodes of a cluster: who is a member, who is alive, what each can do, and the messages between them.
 
 pub(crate) mod advert;
+pub mod clones;
 pub mod feature;
 pub mod keyring;
 pub mod membership;

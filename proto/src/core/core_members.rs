@@ -37,6 +37,7 @@ impl Core {
         if self.view.removed.contains(&node) {
             return;
         }
+        self.awaited_adverts.insert(node);
         let seen = self.view.nodes.entry(node).or_default();
         seen.connected = true;
         seen.spoke_after_death_at = Some(now.at).filter(|_| seen.liveness == Some(Liveness::Down));
@@ -52,6 +53,7 @@ impl Core {
     }
 
     pub(super) fn on_disconnected(&mut self, node: NodeId) {
+        self.awaited_adverts.remove(&node);
         if let Some(seen) = self.view.nodes.get_mut(&node) {
             seen.connected = false;
             self.members_changed |= seen.spoke_after_death_at.take().is_some() || self.view.retired.contains(&node);
@@ -63,10 +65,27 @@ impl Core {
         let (before, is_announcing) =
             (features(self), self.view.nodes.get(&self.view.me).is_some_and(|own| own.features() > 0));
         let is_first = self.view.nodes.get(&from).is_none_or(|seen| seen.advert.is_none());
+        // The daemon on a new connection may have started before the last one, if that was its clone.
+        if self.awaited_adverts.remove(&from)
+            && let Some(seen) = self.view.nodes.get_mut(&from)
+        {
+            seen.advert.take_if(|old| old.version.0 > advert.version.0);
+        }
         if self.view.on_advert(from, advert) {
             self.coordinator.mark_dirty();
             // The features of a node decide which groups it may coordinate.
             self.members_changed |= features(self) != before || (is_first && is_announcing);
+        }
+    }
+
+    /// Writes this node's name again if a clone that started later has written another one.
+    pub(super) fn reclaim_name(&mut self) {
+        if let Some((stamp, ..)) = self.view.nodes.get(&self.view.me).and_then(|own| own.record.joined.as_ref())
+            && stamp.position.log.incarnation > self.named_after
+            && let Some(advert) = self.advert.last_sent()
+        {
+            self.named_after = stamp.position.log.incarnation;
+            self.join(advert.name.clone(), advert.software.clone());
         }
     }
 

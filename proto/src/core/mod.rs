@@ -20,7 +20,7 @@
 //! | write | `write` | puts new events into a log entry, which returns later as [`Input::Stored`] |
 //! | route | `route` | handles messages to this node, and turns the others into effects |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use rand::SeedableRng as _;
@@ -134,6 +134,10 @@ pub struct Core {
     /// A node became reachable or unreachable. In this step, look for groups without a coordinator and for jobs on lost
     /// nodes.
     members_changed: bool,
+    /// Peers that have sent no advert on their current connection.
+    awaited_adverts: BTreeSet<NodeId>,
+    /// The latest incarnation of this identity whose name this node has replaced by its own.
+    named_after: u64,
     started_at: Option<Timestamp>,
     ticked_at: Timestamp,
     /// Earliest time of the next tick.
@@ -198,6 +202,8 @@ impl Core {
             more_from: None,
             taking: BTreeMap::new(),
             members_changed: false,
+            awaited_adverts: BTreeSet::new(),
+            named_after: boot.incarnation,
             started_at: None,
             ticked_at: Timestamp::default(),
             tick_at: Timestamp::default(),
@@ -430,6 +436,7 @@ impl Core {
         let news = self.membership.on_tick(now.at);
         self.on_membership(now, news, out);
         self.refresh_liveness(now);
+        self.reclaim_name();
         self.tend_temporary(now, out);
         self.replication.on_tick(now, &self.view, &mut self.rng, out);
         self.snapshotting.on_tick(now, self.replication.durable(), &self.view, out);
