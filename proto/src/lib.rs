@@ -33,7 +33,7 @@ pub use self::core::core_io;
 use cluster::advert;
 pub use cluster::{clones, feature, keyring, membership, message, round_message, ticket, view};
 use history::{congestion, outbox, pace, relay, replication, vector_digests};
-pub use history::{entry, erasure, event, log, record, snapshot, snapshotting};
+pub use history::{entry, erasure, event, log, mending, record, snapshot, snapshotting};
 use model::indices;
 pub use model::{
     blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, role, round, size,

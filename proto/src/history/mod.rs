@@ -6,6 +6,7 @@ pub mod entry;
 pub mod erasure;
 pub mod event;
 pub mod log;
+pub mod mending;
 pub(crate) mod outbox;
 pub(crate) mod pace;
 pub mod record;

@@ -12,6 +12,7 @@ use proto::codec::{self, Enveloped as _};
 use proto::entry::LogId;
 use proto::erasure::Eraser;
 use proto::event::Frame;
+use proto::mending::Absence;
 use proto::record::{Record, RecordKey, Stamp};
 use proto::snapshot::{
     Reading, SignedSnapshot, SnapshotError, SnapshotHead, SnapshotLog, SnapshotName, SnapshotPart, Writing,
@@ -93,15 +94,15 @@ impl<'a> DraftWriter<'a> {
 /// The position of a small blob in a draft: the offset and length of its part.
 pub(crate) type BlobPlace = (ContentId, u64, u32);
 
-/// Writes the state of `table` after `logs` to the draft. Returns the name of the snapshot and the small blobs in it.
-/// `signer` is this node if it signs alone.
+/// Writes the state of `table` after `logs` to the draft. Returns the name of the snapshot, the small blobs in it, and
+/// those that it lacks. `signer` is this node if it signs alone.
 pub(crate) fn make(
     medium: &dyn Medium,
     table: &dyn Table,
     logs: BTreeMap<LogId, SnapshotLog>,
     signer: Option<NodeId>,
     reserve_bytes: u64,
-) -> Result<(SnapshotName, Vec<BlobPlace>), StoreError> {
+) -> Result<(SnapshotName, Vec<BlobPlace>, Vec<ContentId>), StoreError> {
     let nodes: Vec<(RecordKey, Record)> =
         query::nodes(table)?.into_iter().map(|(node, record)| (RecordKey::Node(node), Record::Node(record))).collect();
     let mut head = SnapshotHead::new(logs, nodes.iter().map(|(key, record)| (key, record)));
@@ -116,15 +117,7 @@ pub(crate) fn make(
         needed.note(&key, &record);
         put(SnapshotPart::Record(key, Box::new(record)))
     };
-    for_each(table, keys::GROUPS, |key, cell| {
-        let group = RecordKey::Group(keys::group_of(key).ok_or_else(malformed)?);
-        let (record, _) = cell::open_record(table, &group, cell)?;
-        put_record(group, record)
-    })?;
-    for_each(table, keys::JOBS, |key, cell| {
-        let (group, member) = keys::group_of_job(key).zip(keys::member_of(key)).ok_or_else(malformed)?;
-        put_record(RecordKey::Job(JobId { group, member }), Record::Job(cell::open_job(table, key, cell)?))
-    })?;
+    for_each_group_and_job(table, &mut put_record)?;
     for (key, record) in nodes {
         put_record(key, record)?;
     }
@@ -148,24 +141,35 @@ pub(crate) fn make(
         if eraser.keeps(&frame) { put(SnapshotPart::Unknown(stamp, frame)) } else { Ok(()) }
     })?;
     let mut blobs = Vec::new();
-    let mut put_blob = |content, part: SnapshotPart| {
+    let put_blob = |content, part: SnapshotPart| {
         let (offset, bytes) = (draft.offset(), writing.part(&part));
         blobs.push((content, offset, u32::try_from(bytes.len()).unwrap_or(u32::MAX)));
         draft.push(&bytes)
     };
-    needed.visit(table, medium, |content, blob| put_blob(content, SnapshotPart::Inline(blob)))?;
-    for_each(table, keys::RUNTIME_INFOS, |key, _| {
-        let content = keys::runtime_info_in(key).ok_or_else(malformed)?;
-        let blob = inline::find(table, medium, content)?;
-        blob.map_or(Ok(()), |blob| put_blob(content, SnapshotPart::RuntimeInfo(blob)))
-    })?;
+    let mut absent = needed.visit(table, medium, put_blob)?;
+    absent.retain(|_, why| *why != Absence::Optional);
     let (last, name) = writing.end();
     draft.push(&last)?;
     draft.end()?;
-    Ok((name, blobs))
+    Ok((name, blobs, absent.into_keys().collect()))
 }
 
-fn malformed() -> StoreError {
+pub(crate) fn for_each_group_and_job(
+    table: &dyn Table,
+    visit: &mut impl FnMut(RecordKey, Record) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    for_each(table, keys::GROUPS, |key, cell| {
+        let group = RecordKey::Group(keys::group_of(key).ok_or_else(malformed)?);
+        let (record, _) = cell::open_record(table, &group, cell)?;
+        visit(group, record)
+    })?;
+    for_each(table, keys::JOBS, |key, cell| {
+        let (group, member) = keys::group_of_job(key).zip(keys::member_of(key)).ok_or_else(malformed)?;
+        visit(RecordKey::Job(JobId { group, member }), Record::Job(cell::open_job(table, key, cell)?))
+    })
+}
+
+pub(crate) fn malformed() -> StoreError {
     TableError::Corrupt("a key is malformed".to_owned()).into()
 }
 
@@ -187,7 +191,7 @@ fn for_each_of_sweeps(
 }
 
 /// Visits all pairs whose key starts with `prefix`. Stops at the first error.
-fn for_each(
+pub(crate) fn for_each(
     table: &dyn Table,
     prefix: &[u8],
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
@@ -294,15 +298,15 @@ pub(crate) fn head(medium: &dyn Medium, number: u64) -> Result<SnapshotHead, Sto
     Ok(head?.ok_or(SnapshotError::NotAsNamed)?)
 }
 
-/// Whether the content of base `number` matches `name`.
-pub(crate) fn is_sound(medium: &dyn Medium, number: u64, name: &SnapshotName) -> Result<bool, StoreError> {
+/// Whether the content of base `number` matches `name`. Without a name, it only has to be readable to its end.
+pub(crate) fn is_sound(medium: &dyn Medium, number: u64, name: Option<&SnapshotName>) -> Result<bool, StoreError> {
     let mut checking = Checking::default();
     let mut sound = true;
     pieces(medium, medium::base(number), |piece| {
         sound = sound && checking.push(piece).is_ok();
         Ok(())
     })?;
-    Ok(sound && checking.end(name).is_ok())
+    Ok(sound && checking.reading.is_whole() && name.is_none_or(|name| checking.end(name).is_ok()))
 }
 
 pub(crate) fn pieces(
@@ -340,7 +344,7 @@ pub(crate) fn fold(
         reading.push(piece);
         if is_new.is_none() {
             let head = reading.head().map_err(damaged)?;
-            is_new = head.map(|head| !ledger.covers(&head.vector()));
+            is_new = head.map(|head| ledger.logs().is_empty() || !ledger.covers(&head.vector()));
             folding.old_infos = head.filter(|head| head.format[0] == 1).map(|_| BTreeSet::new());
         }
         while let Some((part, offset, len)) = reading.part().map_err(damaged)? {
@@ -357,21 +361,27 @@ pub(crate) fn fold(
     ledger.write(&mut batch);
     folding.apply(batch, metadata)?;
     ledger.settle();
-    if jumps { index_remaining_blobs(medium, table, ledger, metadata) } else { Ok(()) }
+    if jumps { index_remaining_blobs(medium, table, ledger, &head, metadata) } else { Ok(()) }
 }
 
 /// If a log continues after a gap, the entries before the gap are no longer found, nor are the small blobs in them. The
-/// base contains those that are still needed. This function adds the blobs in the remaining entries to the index.
+/// base contains those that are still needed. This function adds the blobs in the entries after the base to the index.
+/// Entries that the base covers are left out, because a compaction removes them.
 fn index_remaining_blobs(
     medium: &dyn Medium,
     table: &dyn Table,
     ledger: &Ledger,
+    base: &SnapshotHead,
     metadata: &mut IndexMetadata,
 ) -> Result<(), StoreError> {
-    for state in ledger.logs().values() {
-        let mut seq = state.floor + 1;
+    for (log, state) in ledger.logs() {
+        let mut seq = state.floor.max(base.logs.get(log).map_or(0, |last| last.head.seq)) + 1;
         while seq <= state.head.seq {
-            let entries = query::read_numbered(table, medium, state.number, (seq, state.head.seq), PIECE_BYTES)?;
+            let entries = match query::read_numbered(table, medium, state.number, (seq, state.head.seq), PIECE_BYTES) {
+                // The survey after the installation looks for the blobs of these entries.
+                Err(error) if error.is_damage() => break,
+                entries => entries?,
+            };
             let mut batch = Batch::new();
             for signed in &entries {
                 let entry = signed.clone().trust();

@@ -67,8 +67,8 @@ impl TaskWorker {
     }
 
     pub(super) fn export(&mut self, signer: &Identity, mut file: File) -> Result<SignedSnapshot, StoreError> {
-        let state = self.on_writer(Writer::freeze)?;
-        let (signed, medium) = (self.sign_alone(state, signer)?, self.shared.medium.as_ref());
+        let signed = self.with_survey(|worker| worker.sign_alone(worker.on_writer(Writer::freeze)?, signer))?;
+        let medium = self.shared.medium.as_ref();
         let failed = |error| io_error("copy", medium, DRAFT, error);
         base::pieces(medium, DRAFT, |piece| file.write_all(piece).map_err(failed))?;
         medium.remove(DRAFT).map_err(failed)?;
@@ -76,7 +76,7 @@ impl TaskWorker {
     }
 
     pub(super) fn erase(&mut self, signer: &Identity, reply: Callback<Installed>) {
-        match self.prepare_erasure(signer) {
+        match self.with_survey(|worker| worker.prepare_erasure(signer)) {
             Ok((number, mut installed)) => self.finish(reply, move |writer| {
                 writer.drop_before(number)?;
                 installed.floors = writer.ledger.floors();
@@ -133,7 +133,9 @@ impl Writer {
         let remove_earlier = || {
             let bases = medium.bases()?.into_iter().filter(|&base| base < number);
             let segments = medium.segments()?.into_iter().filter(|&segment| segment < number);
-            let mut files = segments.chain(bases.flat_map(|base| [medium::base(base), medium::name(base)]));
+            let mut files = segments
+                .chain(medium.files_aside()?)
+                .chain(bases.flat_map(|base| [medium::base(base), medium::name(base)]));
             files.try_for_each(|file| medium.remove(file)).and_then(|()| medium.remove(ERASING))
         };
         remove_earlier().map_err(|error| io_error("remove the files before", medium, number, error))?;

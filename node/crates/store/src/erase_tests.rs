@@ -5,7 +5,7 @@ use proto::event::{JobOutcome, Mark};
 
 use super::*;
 
-async fn erase(store: &Store) -> Result<Installed, StoreError> {
+pub(super) async fn erase(store: &Store) -> Result<Installed, StoreError> {
     let (reply, result) = tokio::sync::oneshot::channel();
     store.erase_with(identity(1), |done| drop(reply.send(done))).await?;
     result.await.map_err(|_| StoreError::Closed)?
@@ -16,7 +16,7 @@ async fn state_of(store: &Store) -> ContentId {
 }
 
 /// A finished job that has `text` in its command, its log and its note.
-fn job_with(number: u8, text: &str) -> VecDeque<Event> {
+pub(super) fn job_with(number: u8, text: &str) -> VecDeque<Event> {
     let (group, job) = (group(number), JobId::only(group(number)));
     let spec = Box::new(GroupSpec::new("ada", "vision", vec![format!("{text}-argument")]));
     let outcome = JobOutcome { member: Member::Only, attempt: None, ending: proto::Ending::Exited { code: 0 } };
@@ -28,7 +28,7 @@ fn job_with(number: u8, text: &str) -> VecDeque<Event> {
     ])
 }
 
-fn is_on_disk(path: &std::path::Path, text: &str) -> bool {
+pub(super) fn is_on_disk(path: &std::path::Path, text: &str) -> bool {
     match std::fs::read_dir(path) {
         Ok(files) => files.flatten().any(|file| is_on_disk(&file.path(), text)),
         Err(_) => std::fs::read(path).is_ok_and(|bytes| bytes.windows(text.len()).any(|it| it == text.as_bytes())),

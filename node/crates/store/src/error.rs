@@ -57,8 +57,8 @@ pub enum StoreError {
         /// The sequence number of the last stored entry.
         head: u64,
     },
-    /// A stored entry is no longer readable. Other nodes have a copy.
-    #[error("{} is damaged at byte {offset}; other nodes have a copy of this entry", path.display())]
+    /// A stored entry is no longer readable.
+    #[error("{} is damaged at byte {offset}; the node mends it, so try again in a moment", path.display())]
     Damaged {
         /// The segment file.
         path: PathBuf,
@@ -74,9 +74,20 @@ pub enum StoreError {
     /// Too much data was written while a snapshot was created, so its starting state could not be preserved.
     #[error("too much data was written while the snapshot was created; another one will be created later")]
     Outpaced,
+    /// A snapshot would lack this number of small blobs that records name.
+    #[error("the journal lacks {0} of its short logs and small files; other nodes are asked for them")]
+    Incomplete(usize),
     /// The store is closed.
     #[error("the store is closed; the node is shutting down")]
     Closed,
+}
+
+impl StoreError {
+    /// Whether stored bytes are wrong, gone, or on a bad sector.
+    pub(crate) fn is_damage(&self) -> bool {
+        let Self::Io { source, .. } = self else { return matches!(self, Self::Damaged { .. }) };
+        source.kind() == io::ErrorKind::NotFound || source.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+    }
 }
 
 /// An error of the index (sled, or the table in memory).

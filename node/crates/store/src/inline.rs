@@ -2,19 +2,22 @@
 //! attempts, and cached results.
 //!
 //! The index has one row per content with the position of an entry that contains it. A thousand identical logs need
-//! only one row. The writer and the recovery add the rows when they apply entries. The bytes themselves are not copied
-//! to the index.
+//! only one row. The writer and the recovery add the rows when they apply entries. The bytes themselves are in the
+//! index only while a damaged journal is mended.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
 use proto::codec::{self, Enveloped as _};
 use proto::entry::VerifiedEntry;
-use proto::event::Event;
+use proto::event::{Event, INLINE_MAX};
+use proto::mending::Absence;
 use proto::record::{Record, RecordKey};
 use proto::snapshot::SnapshotPart;
 use proto::{ContentId, GroupId, Manifest};
 
+use super::base::{for_each, for_each_group_and_job, malformed};
+use super::cache_entries;
 use super::cell::{self, InlineAt};
 use super::error::{StoreError, TableError};
 use super::keys;
@@ -27,16 +30,30 @@ use super::table::{Batch, Table};
 /// ones, because it is kept longest.
 pub(crate) fn note(batch: &mut Batch, number: u32, entry: &VerifiedEntry) {
     let place = cell::encode(&InlineAt::Entry { number, seq: entry.position().seq });
+    for blob in entry.events().iter().flat_map(Event::inline) {
+        batch.insert(keys::inline(ContentId::of(blob)), Some(place.clone()));
+    }
+    note_runtime_infos(batch, entry);
+}
+
+pub(crate) fn note_runtime_infos(batch: &mut Batch, entry: &VerifiedEntry) {
     for event in entry.events() {
-        let runtime_info =
-            if let Event::AttemptFinished { finished, .. } = event { finished.runtime_info } else { None };
-        for content in event.inline().iter().map(|bytes| ContentId::of(bytes)) {
-            batch.insert(keys::inline(content), Some(place.clone()));
-            if runtime_info == Some(content) {
-                note_runtime_info(batch, content);
-            }
+        if let Event::AttemptFinished { finished, inline } = event
+            && let Some(content) = finished.runtime_info
+            && inline.iter().any(|blob| ContentId::of(blob) == content)
+        {
+            note_runtime_info(batch, content);
         }
     }
+}
+
+/// Keeps a blob in the index until a base has it.
+pub(crate) fn stash(batch: &mut Batch, blob: Vec<u8>) {
+    batch.insert(keys::stashed(ContentId::of(&blob)), Some(blob));
+}
+
+pub(crate) fn place(table: &dyn Table, content: ContentId) -> Result<Option<InlineAt>, TableError> {
+    table.get(&keys::inline(content))?.map(|row| cell::decode(&row)).transpose()
 }
 
 /// Records that an entry contained `content` as the runtime information of an attempt. This is never removed. Snapshots
@@ -53,13 +70,18 @@ pub(crate) fn note_base(batch: &mut Batch, content: ContentId, place: InlineAt) 
 
 /// Loads the blob `content`. Returns `None` if no stored entry or base contains it.
 pub(crate) fn find(table: &dyn Table, medium: &dyn Medium, content: ContentId) -> Result<Option<Vec<u8>>, StoreError> {
-    let Some(row) = table.get(&keys::inline(content))? else { return Ok(None) };
-    let found = match cell::decode(&row)? {
-        InlineAt::Entry { number, seq } => in_entry(table, medium, number, seq, content),
-        InlineAt::Base { number, offset, len } => in_base(medium, number, offset, len),
+    let found = match place(table, content)? {
+        Some(InlineAt::Entry { number, seq }) => in_entry(table, medium, number, seq, content),
+        Some(InlineAt::Base { number, offset, len }) => in_base(medium, number, (offset, len), content),
+        None => Ok(None),
     };
+    if !matches!(found, Ok(Some(_)))
+        && let Some(blob) = table.get(&keys::stashed(content))?
+    {
+        return Ok(Some(blob));
+    }
     match found {
-        // The file was removed. This only happens to blobs that belong to deleted jobs.
+        // The file was removed. The blob belongs to a deleted job, or a survey finds that it is lost.
         Err(StoreError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
         // The key contains only the first half of the hash, so the whole hash is verified.
         found => Ok(found?.filter(|bytes| ContentId::of(bytes) == content)),
@@ -79,13 +101,22 @@ fn in_entry(
     Ok(blobs.find(|bytes| ContentId::of(bytes) == content).cloned())
 }
 
-fn in_base(medium: &dyn Medium, number: u64, offset: u64, len: u32) -> Result<Option<Vec<u8>>, StoreError> {
+fn in_base(
+    medium: &dyn Medium,
+    number: u64,
+    (offset, len): (u64, u32),
+    content: ContentId,
+) -> Result<Option<Vec<u8>>, StoreError> {
     let file = medium::base(number);
     let mut bytes = vec![0; (len as usize).min(SnapshotPart::MAX)];
     let failed = |error| io_error("read", medium, file, error);
     let read = medium.read_at(file, offset, &mut bytes).map_err(failed)?;
     match codec::decode(&bytes[..read]) {
-        Ok(SnapshotPart::Inline(blob) | SnapshotPart::RuntimeInfo(blob)) => Ok(Some(blob)),
+        Ok(SnapshotPart::Inline(blob) | SnapshotPart::RuntimeInfo(blob))
+            if keys::inline(ContentId::of(&blob)) == keys::inline(content) =>
+        {
+            Ok(Some(blob))
+        }
         _ => Err(StoreError::Damaged { path: medium.path(file), offset }),
     }
 }
@@ -96,11 +127,27 @@ fn in_base(medium: &dyn Medium, number: u64, offset: u64, len: u32) -> Result<Op
 #[derive(Default)]
 pub(crate) struct Needed {
     deleted: BTreeSet<GroupId>,
-    manifests: BTreeSet<ContentId>,
+    /// The manifests of bundles, with the size of their files in bytes.
+    manifests: BTreeMap<ContentId, u64>,
     contents: BTreeSet<ContentId>,
 }
 
 impl Needed {
+    /// The blobs of all records in `table`.
+    pub(crate) fn of(table: &dyn Table) -> Result<Self, StoreError> {
+        let mut needed = Self::default();
+        for_each_group_and_job(table, &mut |key, record| {
+            needed.note(&key, &record);
+            Ok(())
+        })?;
+        for_each(table, keys::VALUES, |key, cell| {
+            let (key, record) = cache_entries::open(table, key, cell)?;
+            needed.note(&RecordKey::CacheEntry(key), &Record::CacheEntry(record));
+            Ok(())
+        })?;
+        Ok(needed)
+    }
+
     /// Adds the blobs of a record. Groups must come before their jobs.
     pub(crate) fn note(&mut self, key: &RecordKey, record: &Record) {
         match (key, record) {
@@ -109,7 +156,7 @@ impl Needed {
             }
             (_, Record::Group(record)) => {
                 let bundle = record.submitted.as_ref().and_then(|submitted| submitted.spec.bundle);
-                self.manifests.extend(bundle.map(|bundle| bundle.manifest));
+                self.manifests.extend(bundle.map(|bundle| (bundle.manifest, bundle.total_bytes)));
             }
             (RecordKey::Job(job), Record::Job(record))
                 if !record.marks.deleted && !self.deleted.contains(&job.group) =>
@@ -129,16 +176,28 @@ impl Needed {
         }
     }
 
-    /// Passes each blob that was stored in an entry to `visit`, in the order of their hashes.
+    /// Passes the blobs and all runtime information to `visit`, in the order of a snapshot. Returns what is missing.
     pub(crate) fn visit(
         mut self,
         table: &dyn Table,
         medium: &dyn Medium,
-        mut visit: impl FnMut(ContentId, Vec<u8>) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        for manifest in std::mem::take(&mut self.manifests) {
-            // If the bundle is not in an entry, it is in the blob store.
-            if let Some(bytes) = find(table, medium, manifest)?
+        mut visit: impl FnMut(ContentId, SnapshotPart) -> Result<(), StoreError>,
+    ) -> Result<BTreeMap<ContentId, Absence>, StoreError> {
+        let mut absent = BTreeMap::new();
+        let mut load = |content, without_place| {
+            let found =
+                find(table, medium, content).or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })?;
+            if found.is_none() {
+                absent.insert(content, place(table, content)?.map_or(without_place, |_| Absence::Lost));
+            }
+            Ok::<_, StoreError>(found)
+        };
+        for (manifest, size) in self.manifests {
+            // A larger bundle is in an entry only if it has equal files.
+            if (size <= INLINE_MAX as u64
+                || place(table, manifest)?.is_some()
+                || table.get(&keys::stashed(manifest))?.is_some())
+                && let Some(bytes) = load(manifest, Absence::Optional)?
                 && let Ok(decoded) = codec::decode::<Manifest>(&bytes)
             {
                 self.contents.extend(decoded.contents().map(|(content, _)| content));
@@ -146,10 +205,15 @@ impl Needed {
             }
         }
         for content in self.contents {
-            if let Some(bytes) = find(table, medium, content)? {
-                visit(content, bytes)?;
+            if let Some(blob) = load(content, Absence::NeverReceived)? {
+                visit(content, SnapshotPart::Inline(blob))?;
             }
         }
-        Ok(())
+        for_each(table, keys::RUNTIME_INFOS, |key, _| {
+            let content = keys::runtime_info_in(key).ok_or_else(malformed)?;
+            load(content, Absence::NeverReceived)?
+                .map_or(Ok(()), |blob| visit(content, SnapshotPart::RuntimeInfo(blob)))
+        })?;
+        Ok(absent)
     }
 }

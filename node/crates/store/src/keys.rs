@@ -8,6 +8,7 @@
 //! | `g` group, `s` group | group record without its specification, and the specification |
 //! | `j` group member | job record |
 //! | `b` content | position of a small blob: its log entry, or its place in a snapshot |
+//! | `B` content | a small blob that was salvaged or fetched, until a base has it |
 //! | `r` content | marks a small blob that an entry contains as the runtime information of an attempt |
 //! | `n` node, `p` hash(name), `c` | node, project, cluster records |
 //! | `u` group | the group is unfinished, or only its jobs are known |
@@ -53,6 +54,8 @@ pub(crate) const SWEEPS: &[u8] = b"S";
 pub(crate) const TRIALS: &[u8] = b"T";
 /// Small blobs with the runtime information of attempts.
 pub(crate) const RUNTIME_INFOS: &[u8] = b"r";
+/// Small blobs that wait for a base.
+pub(crate) const STASH: &[u8] = b"B";
 /// Projects that groups refer to.
 pub(crate) const USES: &[u8] = b"q";
 /// Deleted jobs of arrays. Their keys are laid out like those of jobs.
@@ -170,6 +173,11 @@ pub(crate) fn places(number: u32, slot: u64) -> TableKey {
 /// hash.
 pub(crate) fn inline(content: ContentId) -> TableKey {
     [b"b".as_slice(), &content.0[..16]].concat()
+}
+
+/// The key of the bytes of a small blob that waits for a base.
+pub(crate) fn stashed(content: ContentId) -> TableKey {
+    [STASH, &content.0].concat()
 }
 
 /// The key that marks a small blob as the runtime information of an attempt.

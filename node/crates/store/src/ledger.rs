@@ -96,6 +96,11 @@ impl Ledger {
         Some((state.number, before))
     }
 
+    /// The last entry of each log.
+    pub(crate) fn heads(&self) -> VersionVector {
+        VersionVector(self.known.iter().map(|(&log, state)| (log, state.head.seq)).collect())
+    }
+
     /// For each log, the last entry that may exist only in a base.
     pub(crate) fn floors(&self) -> VersionVector {
         let floors = self.known.iter().filter(|(_, state)| state.floor > 0);

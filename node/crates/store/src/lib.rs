@@ -3,20 +3,22 @@
 //! The source of truth is in `journal/`. Files named `*.seg` are append-only segments with checksums, and they are
 //! synced before a commit is confirmed. Files named `*.base` are snapshots, which replace the entries that they cover.
 //!
-//! `sled/` is an index of the journal. It is rebuilt if it is missing, corrupt, of another layout or newer than the
-//! journal. `proto::record::apply` applies entries to records. Nothing here makes decisions about jobs, members or log
+//! `sled/` is an index of the journal. It is rebuilt if it is missing, corrupt, or of another layout.
+//! `proto::record::apply` applies entries to records. Nothing here makes decisions about jobs, members or log
 //! entries.
 //!
 //! The event loop opens the store, commits what the core orders, and reads. All other parts of the daemon only read.
 //! Start with [`Store`]. Then read `writer.rs` (commits), `recover.rs` (startup), `keys.rs` (layout of the index), and
-//! `base.rs` and `tasks.rs` (snapshots and compaction).
+//! `base.rs` and `tasks.rs` (snapshots and compaction), and `check.rs` and `mend.rs` (damage).
 //!
 //! Deliberately absent: blobs, secrets, the identity key, and any rule.
 
 mod base;
 mod cache_entries;
 mod cell;
+mod check;
 mod commits;
+mod damage;
 mod digest;
 mod error;
 mod fold;
@@ -30,6 +32,7 @@ mod medium;
 mod places;
 mod query;
 mod recover;
+mod salvage;
 mod scan;
 mod sled_table;
 mod table;
@@ -49,7 +52,9 @@ use proto::{CacheKey, CacheRecord, ContentId, GroupId, Hlc, Member, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
 pub use cache_entries::CacheEntryRow;
+pub use check::JournalCheck;
 pub use commits::CommitQueue;
+pub use damage::DamageFile;
 pub use error::{StoreError, TableError};
 pub use query::{GroupFilter, Parts, ProjectSummary};
 pub use sled_table::panic_is_contained;
@@ -108,6 +113,7 @@ pub struct Committed {
 struct StoreShared {
     dir: PathBuf,
     medium: Arc<dyn Medium>,
+    damage: DamageFile,
     /// `None` while the index is being repaired. Readers hold the lock for one query, and the writer holds it for one
     /// batch. Both use the shared mode, so only a repair excludes them.
     table: RwLock<Option<Arc<LiveTable>>>,
@@ -159,7 +165,8 @@ impl Store {
             // Errors are ignored, because the next draft replaces a remaining one.
             let _ = medium.remove(draft);
         }
-        let sound = recover::recover(&medium, source.as_mut())?;
+        let damage = DamageFile::open(medium.clone());
+        let sound = recover::recover(&medium, source.as_mut(), &damage, recover::Occasion::Start)?;
         let RecoveredStore { table, journal, ledger, metadata, bases, live, groups, notices } = sound;
         let snapshots = bases.iter().map(|(_, signed)| signed.clone()).collect();
         let mut recovered =
@@ -183,6 +190,7 @@ impl Store {
         let shared = StoreShared {
             dir,
             medium,
+            damage,
             table: RwLock::new(Some(LiveTable::new(table))),
             task_running: Mutex::new(()),
             bases: Mutex::new(bases),
@@ -502,9 +510,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`] if the first entry is no longer readable. Otherwise the same as for all queries.
     pub fn read(&self, range: EntryRange, max_bytes: usize) -> Result<Vec<SignedEntry>, StoreError> {
-        let slot = self.shared.table();
-        let table = slot.as_deref().ok_or(TableError::Down)?;
-        self.repair_after(query::read(table, self.shared.medium.as_ref(), range, max_bytes))
+        self.read_journal(|table, medium| query::read(table, medium, range, max_bytes))
     }
 
     /// Returns a small blob that is stored inside a log entry: part of a bundle, or the log of a job. Its hash has been
@@ -513,9 +519,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`] if the entry is no longer readable. Otherwise the same as for all queries.
     pub fn inline(&self, content: ContentId) -> Result<Option<Vec<u8>>, StoreError> {
-        let slot = self.shared.table();
-        let table = slot.as_deref().ok_or(TableError::Down)?;
-        self.repair_after(inline::find(table, self.shared.medium.as_ref(), content))
+        self.read_journal(|table, medium| inline::find(table, medium, content))
     }
 
     fn query<T>(&self, ask: impl FnOnce(&dyn Table) -> Result<T, TableError>) -> Result<T, StoreError> {

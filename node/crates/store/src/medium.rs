@@ -23,6 +23,17 @@ pub(crate) const DRAFT: u64 = 1 << 50;
 pub(crate) const NAME_DRAFT: u64 = 1 << 51;
 /// An empty file that exists from the start of an erasure until its end.
 pub(crate) const ERASING: u64 = 1 << 52;
+/// What is known about damage, and the draft of that file.
+pub(crate) const MENDING: u64 = 1 << 53;
+pub(crate) const MENDING_DRAFT: u64 = 1 << 54;
+/// An empty file that exists while the journal lacks data. The operator removes it to accept the loss.
+pub(crate) const INCOMPLETE: u64 = 1 << 55;
+const ASIDE: u64 = 1 << 56;
+
+/// The place of a damaged segment or base that is no longer part of the journal.
+pub(crate) fn aside(file: u64) -> u64 {
+    ASIDE | file
+}
 
 /// The file of the base that is applied before segment `number`.
 pub(crate) fn base(number: u64) -> u64 {
@@ -56,6 +67,10 @@ pub(crate) trait Medium: Send + Sync + 'static {
     fn rename(&self, from: u64, to: u64) -> io::Result<()>;
     /// Removes a file. It is not an error if the file does not exist.
     fn remove(&self, number: u64) -> io::Result<()>;
+    /// Returns the damaged files that were set [`aside`] on a disk.
+    fn files_aside(&self) -> io::Result<Vec<u64>> {
+        Ok(Vec::new())
+    }
     /// Returns the free space in bytes.
     fn free_bytes(&self) -> io::Result<u64>;
     /// Returns the path of the file for messages.
@@ -112,7 +127,7 @@ impl Medium for Directory {
     }
 
     fn len(&self, segment: u64) -> io::Result<u64> {
-        Ok(self.file(segment)?.metadata()?.len())
+        Ok(std::fs::metadata(self.path(segment))?.len())
     }
 
     fn create(&self, segment: u64) -> io::Result<()> {
@@ -155,6 +170,11 @@ impl Medium for Directory {
         self.numbered(".base")
     }
 
+    fn files_aside(&self) -> io::Result<Vec<u64>> {
+        let bases = self.numbered(".base.damaged")?.into_iter().map(base);
+        Ok(bases.chain(self.numbered(".seg.damaged")?).map(aside).collect())
+    }
+
     fn rename(&self, from: u64, to: u64) -> io::Result<()> {
         self.forget(from);
         self.forget(to);
@@ -179,6 +199,11 @@ impl Medium for Directory {
             NAME => format!("{low:016}.name"),
             DRAFT => "base.draft".to_owned(),
             ERASING => "erasing".to_owned(),
+            MENDING => "mending".to_owned(),
+            MENDING_DRAFT => "mending.draft".to_owned(),
+            INCOMPLETE => "incomplete".to_owned(),
+            ASIDE => format!("{low:016}.seg.damaged"),
+            kind if kind == aside(BASE) => format!("{low:016}.base.damaged"),
             _ => "name.draft".to_owned(),
         })
     }

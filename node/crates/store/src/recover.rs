@@ -1,8 +1,8 @@
 //! Makes the journal and the index consistent, when the store is opened and after the index has failed.
 //!
 //! The journal is the source of truth, and the table is its index. If the index is behind, the missing entries are
-//! replayed. If it is missing, corrupt, has another layout, or is newer than the journal, it is moved away and rebuilt
-//! from all segments. All data is verified before use, and damaged data on disk never stops the process.
+//! replayed. If it is missing, corrupt or has another layout, it is moved away and rebuilt from all segments. All data is
+//! verified before use. Damage never stops the process: it is recorded in the [`DamageFile`], and mended later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -15,8 +15,9 @@ use proto::snapshot::SignedSnapshot;
 use proto::view::LiveGroup;
 
 use super::base;
-use super::cell::{self, IndexMetadata, LAYOUT, LogState};
+use super::cell::{self, IndexMetadata, LAYOUT};
 use super::commits::{BATCH_RECORDS, changed_records};
+use super::damage::{DamageFile, now_unix_ms};
 use super::digest::Digest;
 use super::error::{StoreError, TableError};
 use super::fold::Fold;
@@ -27,6 +28,7 @@ use super::ledger::{Admitted, Ledger};
 use super::medium::{self, Medium};
 use super::places::Places;
 use super::query;
+use super::salvage;
 use super::scan::{Scan, SegmentPart};
 use super::table::{Batch, Opened, ScanOrder, Table, TableSource};
 
@@ -48,14 +50,28 @@ pub(crate) struct RecoveredStore {
     pub(crate) notices: Vec<String>,
 }
 
+/// Why the index is opened. This decides what an index means that has more than the journal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// The journal has lost data, and is written again from the index.
+    Start,
+    /// The index may contain a commit that has failed, and is rebuilt.
+    Repair,
+}
+
 /// Opens the index and makes it consistent with the journal.
-pub(crate) fn recover(medium: &Arc<dyn Medium>, source: &mut dyn TableSource) -> Result<RecoveredStore, StoreError> {
-    let reason = match attempt(medium, source, false) {
+pub(crate) fn recover(
+    medium: &Arc<dyn Medium>,
+    source: &mut dyn TableSource,
+    damage: &DamageFile,
+    occasion: Occasion,
+) -> Result<RecoveredStore, StoreError> {
+    let reason = match attempt(medium, source, (damage, occasion), false) {
         Err(StoreError::Index(TableError::Corrupt(reason))) => reason,
         result => return result,
     };
     let place = source.move_away()?;
-    let mut sound = attempt(medium, source, true)?;
+    let mut sound = attempt(medium, source, (damage, occasion), true)?;
     // Flushed immediately, so that the expensive rebuild happens only once.
     sound.table.flush()?;
     let notice = format!("the index was rebuilt from the journal ({reason}); the old index is {place}");
@@ -67,11 +83,12 @@ pub(crate) fn recover(medium: &Arc<dyn Medium>, source: &mut dyn TableSource) ->
 fn attempt(
     medium: &Arc<dyn Medium>,
     source: &mut dyn TableSource,
+    (damage, occasion): (&DamageFile, Occasion),
     made_again: bool,
 ) -> Result<RecoveredStore, StoreError> {
     let Opened { table, needs_verification } = source.open()?;
     let mut notices = Vec::new();
-    let metadata = match read_metadata(medium.as_ref(), table.as_ref())? {
+    let metadata = match read_metadata(table.as_ref())? {
         Some(metadata) if needs_verification && Digest::of(table.as_ref())? != metadata.digest => {
             return Err(TableError::Corrupt("a part of it is missing".to_owned()).into());
         }
@@ -83,11 +100,33 @@ fn attempt(
             IndexMetadata::NONE
         }
     };
-    let logs = cell::load_logs(table.as_ref())?;
-    let (journal, ledger, metadata) = replay(medium, table.as_ref(), metadata, logs, &mut notices)?;
+    if is_ahead(medium.as_ref(), &metadata)? {
+        if occasion == Occasion::Repair {
+            return Err(TableError::Corrupt("it contains entries that are not in the journal".to_owned()).into());
+        }
+        notices.push("the journal is damaged and lacks data that its index has; it is written again".to_owned());
+        damage.report();
+    }
+    let state = Replay {
+        table: table.as_ref(),
+        damage,
+        may_be_torn: needs_verification,
+        ledger: Ledger::new(cell::load_logs(table.as_ref())?),
+        metadata,
+        pending: Vec::new(),
+        bytes: 0,
+        records: 0,
+        apart: BTreeMap::new(),
+    };
+    let (journal, ledger, metadata) = replay(medium, state, &mut notices)?;
     let (live, groups) = (query::live(table.as_ref())?, query::unfinished_groups(table.as_ref())?);
     let mut bases = base::all(medium.as_ref())?;
     bases.retain(|(number, _)| *number <= metadata.base);
+    if metadata.base > 0
+        && !bases.last().is_some_and(|(number, signed)| *number == metadata.base && signed.is_genuine())
+    {
+        damage.report();
+    }
     Ok(RecoveredStore { table, journal, ledger, metadata, bases, live, groups, notices })
 }
 
@@ -98,7 +137,7 @@ impl IndexMetadata {
 }
 
 /// Reads the metadata of the index. Returns `None` if the index is empty, and an error if it cannot be used.
-fn read_metadata(medium: &dyn Medium, table: &dyn Table) -> Result<Option<IndexMetadata>, StoreError> {
+fn read_metadata(table: &dyn Table) -> Result<Option<IndexMetadata>, StoreError> {
     let unusable = |reason: &str| Err(TableError::Corrupt(reason.to_owned()).into());
     let Some(bytes) = table.get(keys::INDEX_METADATA)? else {
         let mut empty = true;
@@ -111,9 +150,6 @@ fn read_metadata(medium: &dyn Medium, table: &dyn Table) -> Result<Option<IndexM
     let metadata: IndexMetadata = cell::decode(&bytes)?;
     if metadata.layout != LAYOUT {
         return unusable("it has the layout of another version");
-    }
-    if is_ahead(medium, &metadata)? {
-        return unusable("it contains entries that are not in the journal");
     }
     Ok(Some(metadata))
 }
@@ -153,21 +189,10 @@ pub(crate) fn io_error(action: &'static str, medium: &dyn Medium, segment: u64, 
 /// Applies all journal entries after `metadata.applied` to the index.
 fn replay(
     medium: &Arc<dyn Medium>,
-    table: &dyn Table,
-    metadata: IndexMetadata,
-    logs: BTreeMap<LogId, LogState>,
+    mut replay: Replay<'_>,
     notices: &mut Vec<String>,
 ) -> Result<(Journal, Ledger, IndexMetadata), StoreError> {
-    let applied = metadata.applied;
-    let mut replay = Replay {
-        table,
-        ledger: Ledger::new(logs),
-        metadata,
-        pending: Vec::new(),
-        bytes: 0,
-        records: 0,
-        apart: BTreeMap::new(),
-    };
+    let applied = replay.metadata.applied;
     let mut end = applied;
     let (segments, bases) = (segments(medium.as_ref())?, bases(medium.as_ref())?);
     let numbers: BTreeSet<u64> = segments.iter().chain(&bases).copied().collect();
@@ -198,11 +223,11 @@ fn replay(
         }
     }
     replay.apply(end)?;
-    let apart: u64 = replay.apart.values().map(|(_, count)| count).sum();
-    if apart > 0 {
-        notices.push(format!(
-            "{apart} entries after missing ones were ignored; they will be fetched again from other nodes"
-        ));
+    replay.salvage(medium.as_ref(), notices)?;
+    if replay.damage.read(|damage| damage.is_rewrite_due) {
+        // Continuing in a damaged segment would cut off its end, or reuse positions that the index has.
+        end = End { segment: end.segment + 1, offset: 0 };
+        medium.create(end.segment).map_err(|error| io_error("create", medium.as_ref(), end.segment, error))?;
     }
     let journal =
         Journal::open(medium.clone(), end).map_err(|error| io_error("write", medium.as_ref(), end.segment, error))?;
@@ -218,10 +243,13 @@ fn replay_segment(
 ) -> Result<u64, StoreError> {
     let failed = |error| io_error("read", medium, segment, error);
     let mut scan = Scan::new(medium, segment, from).map_err(failed)?;
-    let (mut damaged_bytes, mut foreign) = (0, 0_u64);
+    let (mut damaged_bytes, mut foreign, mut first_damage) = (0, 0_u64, None);
     while let Some(found) = scan.next().map_err(failed)? {
         match found {
-            SegmentPart::Damage { len } => damaged_bytes += len,
+            SegmentPart::Damage { len } => {
+                damaged_bytes += len;
+                first_damage.get_or_insert(scan.good());
+            }
             SegmentPart::Record(location, signed) => {
                 // After a damaged section, a found record may be data inside an entry. Therefore its signature must be
                 // valid.
@@ -233,7 +261,12 @@ fn replay_segment(
         }
     }
     let path = medium.path(segment);
-    if damaged_bytes > 0 {
+    if let Some(offset) = first_damage {
+        let is_at_end = offset == scan.good() && segments(medium)?.last() == Some(&segment);
+        if !(replay.may_be_torn && is_at_end && is_torn(medium, segment, offset, damaged_bytes).map_err(failed)?) {
+            replay.damage.report();
+            replay.damage.update(|damage| damage.skipped_unix_ms = Some(now_unix_ms()));
+        }
         notices.push(format!("{} has {damaged_bytes} damaged bytes, which were skipped", path.display()));
     }
     if foreign > 0 {
@@ -243,16 +276,26 @@ fn replay_segment(
     Ok(scan.good())
 }
 
+/// Whether `len` damaged bytes look like a write that a crash has interrupted, and that was therefore never confirmed.
+fn is_torn(medium: &dyn Medium, segment: u64, offset: u64, len: u64) -> std::io::Result<bool> {
+    let mut header = [0; RECORD_HEADER];
+    medium.read_at(segment, offset, &mut header)?;
+    Ok(header_of(&header).is_none_or(|(payload, _)| len < RECORD_HEADER as u64 + u64::from(payload)))
+}
+
 /// Entries that are being applied from the journal to the index.
 struct Replay<'a> {
     table: &'a dyn Table,
+    damage: &'a DamageFile,
+    /// Whether the store was not closed properly.
+    may_be_torn: bool,
     ledger: Ledger,
     metadata: IndexMetadata,
     pending: Vec<(VerifiedEntry, Location, u32)>,
     bytes: u64,
     records: usize,
-    /// Entries with missing predecessors. For each log, the last of them and their number.
-    apart: BTreeMap<LogId, (u64, u64)>,
+    /// Entries with missing predecessors. For each log, the last of them.
+    apart: BTreeMap<LogId, u64>,
 }
 
 impl Replay<'_> {
@@ -260,9 +303,8 @@ impl Replay<'_> {
         match self.ledger.admit(&entry) {
             Admitted::Known => {}
             Admitted::Apart(_) => {
-                let (last, count) = self.apart.entry(entry.position().log).or_default();
+                let last = self.apart.entry(entry.position().log).or_default();
                 *last = entry.position().seq.max(*last);
-                *count += 1;
             }
             Admitted::Next(number) => {
                 self.records += changed_records(&entry);
@@ -276,11 +318,31 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Applies a snapshot to the index. A damaged snapshot is skipped, and its content is requested from other nodes.
+    /// Applies the entries after missing ones. An earlier release or an interrupted start may have left some, too.
+    fn salvage(&mut self, medium: &dyn Medium, notices: &mut Vec<String>) -> Result<(), StoreError> {
+        if self.apart.is_empty() && self.damage.read(|damage| damage.is_surveyed) {
+            return Ok(());
+        }
+        let mut gaps = salvage::entries_after_gaps(medium, self.table, &self.ledger, &mut self.metadata)?;
+        if !gaps.is_empty() {
+            notices.push("entries are missing in the journal; the later ones were applied without them".to_owned());
+            self.damage.report();
+            self.damage.update(|damage| damage.gaps.append(&mut gaps));
+        }
+        Ok(())
+    }
+
+    /// Applies a snapshot to the index. A damaged snapshot is set aside, and its content is requested from other nodes.
     fn fold_base(&mut self, medium: &dyn Medium, number: u64, notices: &mut Vec<String>) -> Result<(), StoreError> {
-        let name = base::name(medium, number);
-        let is_sound = name.map_or(Ok(false), |signed| base::is_sound(medium, number, &signed.name))?;
-        if !is_sound {
+        let signed = base::name(medium, number).filter(SignedSnapshot::is_genuine);
+        if !base::is_sound(medium, number, signed.as_ref().map(|signed| &signed.name))? {
+            self.damage.report();
+            self.damage.update(|damage| match signed {
+                Some(signed) => damage.bases.push(signed),
+                None => damage.skipped_unix_ms = Some(now_unix_ms()),
+            });
+            let file = medium::base(number);
+            medium.rename(file, medium::aside(file)).map_err(|error| io_error("rename", medium, file, error))?;
             let path = medium.path(medium::base(number));
             notices.push(format!(
                 "{} is damaged and was skipped; its content will be fetched from other nodes",
@@ -290,7 +352,7 @@ impl Replay<'_> {
         }
         base::fold(medium, self.table, &mut self.ledger, &mut self.metadata, number)?;
         let ledger = &self.ledger;
-        self.apart.retain(|log, (last, _)| ledger.logs().get(log).is_none_or(|state| state.head.seq < *last));
+        self.apart.retain(|log, last| ledger.logs().get(log).is_none_or(|state| state.head.seq < *last));
         Ok(())
     }
 

@@ -13,6 +13,8 @@ use super::medium::Medium;
 
 /// Size of a read in bytes. It is larger than any record.
 const WINDOW: usize = 1 << 20;
+/// Number of bytes that a search for the end of zeros looks at. It is small, so that the window is seldom read again.
+const ZEROS_AT_ONCE: usize = 4 << 10;
 
 /// The next part of a segment.
 #[derive(Debug)]
@@ -46,6 +48,11 @@ impl<'a> Scan<'a> {
         // A segment that is shorter than its header contains no records.
         let good = if len < FIRST { 0 } else { at };
         Ok(Self { medium, segment, len, at, good, window: Vec::new(), window_at: 0 })
+    }
+
+    /// Ignores all bytes after the first `len`, which the writer may be changing.
+    pub(crate) fn up_to(self, len: u64) -> Self {
+        Self { len: self.len.min(len), ..self }
     }
 
     /// The position after the last valid record so far. After the scan, new records are appended there.
@@ -89,7 +96,7 @@ impl<'a> Scan<'a> {
     fn first_nonzero(&mut self, from: u64) -> io::Result<Option<u64>> {
         let mut at = from;
         while at < self.len {
-            let bytes = self.view(at, WINDOW)?;
+            let bytes = self.view(at, ZEROS_AT_ONCE)?;
             if let Some(found) = bytes.iter().position(|&byte| byte != 0) {
                 return Ok(Some(at + found as u64));
             }

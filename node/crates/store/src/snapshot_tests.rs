@@ -700,3 +700,6 @@ async fn a_base_with_entries_of_an_earlier_cluster_stays_until_another_covers_it
 
 #[path = "erase_tests.rs"]
 mod erasure;
+
+#[path = "mend_tests.rs"]
+mod mending;

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::{Arc, PoisonError};
-use std::time::SystemTime;
 
 use proto::entry::{Identity, LogId, SignedEntry};
 use proto::log::VersionVector;
@@ -16,6 +15,8 @@ use proto::{GroupId, NodeId};
 use tokio::sync::mpsc;
 
 use super::super::base::{self, BlobPlace};
+use super::super::check::{ExpectedFiles, damage_in_base};
+use super::super::damage::now_unix_ms;
 use super::super::error::{StoreError, TableError};
 use super::super::frozen::{FrozenTable, LiveTable};
 use super::super::journal::FIRST;
@@ -29,6 +30,8 @@ use super::{Changed, RESERVE_BYTES, Writer, WriterCommand, io_error};
 
 #[path = "erase.rs"]
 mod erase;
+#[path = "mend.rs"]
+mod mend;
 
 /// Number of small blobs that the writer adds to the index in one step. It takes a few milliseconds.
 const BLOBS_AT_ONCE: usize = 512;
@@ -55,6 +58,12 @@ pub(crate) enum StoreTask {
     Erase(Box<Identity>, Callback<Installed>),
     /// Writes such a snapshot to a file.
     Export(Box<Identity>, File, Callback<SignedSnapshot>),
+    /// Takes these small blobs, and looks for missing ones.
+    Survey(Vec<Vec<u8>>, Callback<()>),
+    /// Replaces the journal by a snapshot that this node signs alone, and keeps the index.
+    Rewrite(Box<Identity>, Callback<Installed>),
+    /// Reports what the files must contain, at a moment when no task changes them.
+    ExpectedFiles(Callback<ExpectedFiles>),
 }
 
 /// The state of the thread.
@@ -76,6 +85,7 @@ struct Extent {
     latest_unix_ms: u64,
     /// The last entry of each log in the segment.
     last: VersionVector,
+    is_damaged: bool,
 }
 
 impl TaskWorker {
@@ -96,6 +106,9 @@ impl TaskWorker {
                 StoreTask::Compact(before, reply) => reply(self.compact(before)),
                 StoreTask::Erase(signer, reply) => self.erase(&signer, reply),
                 StoreTask::Export(signer, file, reply) => reply(self.export(&signer, file)),
+                StoreTask::Survey(received, reply) => reply(self.survey(received)),
+                StoreTask::Rewrite(signer, reply) => self.rewrite(&signer, reply),
+                StoreTask::ExpectedFiles(reply) => reply(self.on_writer(|writer| Ok(writer.expected_files()))),
             }
         }
     }
@@ -116,9 +129,16 @@ impl TaskWorker {
         result.recv().map_err(|_| StoreError::Closed)?
     }
 
+    /// A peer may still have what this node has lost, so their snapshots would differ.
+    fn refuse_after_loss(&self) -> Result<(), StoreError> {
+        let lost = self.shared.damage.read(|damage| damage.lost.len());
+        if lost > 0 { Err(StoreError::Incomplete(lost)) } else { Ok(()) }
+    }
+
     fn make(&mut self) -> Result<SnapshotName, StoreError> {
-        let state = self.on_writer(Writer::freeze)?;
-        let (name, blobs) = self.write_draft(state, None)?;
+        self.refuse_after_loss()?;
+        let (name, blobs) = self.with_survey(|worker| worker.write_draft(worker.on_writer(Writer::freeze)?, None))?;
+        self.refuse_after_loss()?;
         self.draft = Some((name.clone(), blobs));
         Ok(name)
     }
@@ -131,7 +151,7 @@ impl TaskWorker {
     ) -> Result<(SnapshotName, Vec<BlobPlace>), StoreError> {
         self.draft = None;
         let made = base::make(self.shared.medium.as_ref(), &frozen, logs, signer, RESERVE_BYTES);
-        made.map_err(|error| match error {
+        let (name, blobs, absent) = made.map_err(|error| match error {
             _ if frozen.is_given_up() => StoreError::Outpaced,
             StoreError::Index(TableError::Down) => StoreError::Closed,
             StoreError::Index(error) => {
@@ -139,7 +159,24 @@ impl TaskWorker {
                 error.into()
             }
             error => error,
-        })
+        })?;
+        if self.shared.damage.read(|damage| absent.iter().any(|content| !damage.wanted.contains(content))) {
+            return Err(StoreError::Incomplete(absent.len()));
+        }
+        if !absent.is_empty() {
+            tracing::warn!(target: "store", "a snapshot is incomplete: {}", StoreError::Incomplete(absent.len()));
+        }
+        Ok((name, blobs))
+    }
+
+    /// Turns this node's own draft into base `number`. If the process is killed afterwards, the next start applies it.
+    fn commit_draft(&self, number: u64, signed: &SignedSnapshot, blobs: &[BlobPlace]) -> Result<(), StoreError> {
+        base::commit(self.shared.medium.as_ref(), number, signed)?;
+        for blobs in blobs.chunks(BLOBS_AT_ONCE) {
+            let blobs = blobs.to_vec();
+            self.on_writer(move |writer| writer.note_blobs(number, &blobs))?;
+        }
+        Ok(())
     }
 
     /// Installs this node's own snapshot. The index already contains its state, so only the positions of small blobs
@@ -151,12 +188,7 @@ impl TaskWorker {
         let prepare = || {
             let medium = self.shared.medium.as_ref();
             let number = self.on_writer(Writer::begin_base)?;
-            // From now on, the base is permanent. If the process is killed, the next start applies it.
-            base::commit(medium, number, &signed)?;
-            for blobs in blobs.chunks(BLOBS_AT_ONCE) {
-                let blobs = blobs.to_vec();
-                self.on_writer(move |writer| writer.note_blobs(number, &blobs))?;
-            }
+            self.commit_draft(number, &signed, &blobs)?;
             Ok((number, base::head(medium, number)?.logs, base::all(medium)?))
         };
         match prepare() {
@@ -198,6 +230,12 @@ impl TaskWorker {
         let medium = self.shared.medium.clone();
         let (newest, floors) = self.on_writer(|writer| Ok((writer.metadata.base, writer.ledger.floors())))?;
         let Some(signed) = base::name(medium.as_ref(), newest) else { return Ok(floors) };
+        if !self.shared.damage.read(|damage| damage.is_surveyed) {
+            self.survey(Vec::new())?;
+        }
+        if self.shared.damage.read(proto::mending::JournalDamage::needs_old_files) {
+            return Ok(floors);
+        }
         let listed = |error| io_error("list", medium.as_ref(), 0, error);
         let mut gone: Vec<u64> = Vec::new();
         for segment in medium.segments().map_err(listed)?.into_iter().filter(|&at| at < newest) {
@@ -206,7 +244,12 @@ impl TaskWorker {
             if !is_covered || extent.latest_unix_ms >= before_unix_ms {
                 break;
             }
-            let floors = extent.last.clone();
+            let (floors, is_damaged) = (extent.last.clone(), extent.is_damaged);
+            // The base may have been written days ago, and is about to become the only copy.
+            if is_damaged || (gone.is_empty() && damage_in_base(medium.as_ref(), newest, &mut |_| Ok(()))? > 0) {
+                self.shared.damage.report();
+                return self.on_writer(|writer| Ok(writer.ledger.floors()));
+            }
             self.on_writer(move |writer| writer.raise_floors(&floors))?;
             gone.push(segment);
         }
@@ -303,6 +346,8 @@ impl Writer {
         let table = self.open_table()?;
         let before: BTreeSet<GroupId> = unfinished(table.as_ref())?;
         let number = self.begin_base()?;
+        // The node that made the snapshot may have lacked small blobs.
+        self.shared.damage.update(|damage| damage.is_surveyed = false);
         base::commit(medium.as_ref(), number, signed)?;
         let folded = base::fold(medium.as_ref(), table.as_ref(), &mut self.ledger, &mut self.metadata, number);
         drop(table);
@@ -327,6 +372,11 @@ impl Writer {
                 places::forget(number, before, floor, &mut batch);
             }
         }
+        self.apply_with_logs(batch)
+    }
+
+    /// Applies a batch together with the changes of the ledger.
+    fn apply_with_logs(&mut self, mut batch: Batch) -> Result<(), StoreError> {
         self.ledger.write(&mut batch);
         let applied = self.apply(batch, self.metadata);
         if applied.is_ok() {
@@ -338,17 +388,12 @@ impl Writer {
     }
 }
 
-fn now_unix_ms() -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-}
-
 fn read_extent(medium: &dyn Medium, segment: u64, now_unix_ms: u64) -> Result<Extent, StoreError> {
     let failed = |error| io_error("read", medium, segment, error);
-    let mut extent = Extent { latest_unix_ms: 0, last: VersionVector::default() };
+    let mut extent = Extent { latest_unix_ms: 0, last: VersionVector::default(), is_damaged: false };
     let mut scan = Scan::new(medium, segment, 0).map_err(failed)?;
     while let Some(found) = scan.next().map_err(failed)? {
-        // Damaged sections are ignored. They are lost even if the segment is kept.
+        extent.is_damaged |= matches!(found, SegmentPart::Damage { .. });
         if let SegmentPart::Record(_, signed) = found
             && let Ok(entry) = SignedEntry::trust(signed)
         {

@@ -23,7 +23,7 @@ use super::inline;
 use super::journal::{End, Journal, Location, frame};
 use super::ledger::{Admitted, Ledger};
 use super::places::Places;
-use super::recover::{RecoveredStore, io_error, recover};
+use super::recover::{Occasion, RecoveredStore, io_error, recover};
 use super::table::{Batch, Table as _, TableSource};
 use super::{Committed, StoreShared, keys};
 
@@ -200,7 +200,7 @@ impl Writer {
 
     /// Opens the closed index, and makes it consistent with the journal.
     fn reopen_index(&mut self) -> Result<Arc<LiveTable>, StoreError> {
-        let sound = recover(&self.shared.medium, self.source.as_mut())?;
+        let sound = recover(&self.shared.medium, self.source.as_mut(), &self.shared.damage, Occasion::Repair)?;
         let RecoveredStore { table, journal, ledger, metadata, bases, notices, .. } = sound;
         for notice in notices {
             tracing::warn!(target: "store", "{notice}");

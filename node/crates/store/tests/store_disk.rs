@@ -144,13 +144,15 @@ async fn check_survivor(seed: u64, damage: Damage, copy: &Path, all: &[VerifiedE
     model.commit(all.to_vec()).await.expect("contiguous");
     let want = responses(&model);
     assert!(responses(&store) == want, "seed {seed} {damage:?}: after repair");
+    store.check(None).await.expect("checked");
+    if store.damage().read(|damage| damage.is_rewrite_due) {
+        let (signer, (reply, done)) = (proto::entry::Identity::from_seed([1; 32]), tokio::sync::oneshot::channel());
+        store.rewrite_with(signer, |result| drop(reply.send(result))).await.expect("queued");
+        done.await.expect("answered").expect("rewritten");
+    }
     store.close().await;
     fs::remove_dir_all(copy.join("sled")).expect("there is one");
     let (again, recovered) = Store::open(copy).expect("opens");
-    if damage == Damage::ZeroedBlock || damage == Damage::GarbageInJournal {
-        // The old index hid the loss of some entries. After the rebuild, peers send them again.
-        again.commit(all.to_vec()).await.unwrap_or_else(|error| panic!("seed {seed} {damage:?}: {error}"));
-    }
     assert!(responses(&again) == want, "seed {seed} {damage:?}: made again from the journal, {:?}", recovered.notices);
     again.close().await;
 }
