@@ -35,6 +35,7 @@ pub(crate) struct Context {
     pub(crate) event_loop: EventLoop,
     pub(crate) changes: crate::changes::Changes,
     pub(crate) news: broadcast::Sender<NodeNews>,
+    pub(crate) clones: std::sync::Mutex<proto::clones::CloneDetector>,
 }
 
 /// Something that happened, for users and for event streams.
@@ -64,6 +65,11 @@ impl Context {
         if let Some(bytes) = encode_control_message(message) {
             let _ = self.net.send(to, bytes);
         }
+    }
+
+    /// The identities that this node currently sees twice.
+    pub(crate) fn cloned_nodes(&self) -> Vec<NodeId> {
+        self.clones.lock().unwrap_or_else(std::sync::PoisonError::into_inner).cloned()
     }
 
     /// The addresses at which peers can reach this node, including its peer ID.

@@ -78,6 +78,7 @@ pub use private_files::write_private;
 pub use replication::Replication;
 pub use secrets::{SECRET_MAX, SecretError, Secrets};
 pub use start::{Running, StartError, start};
+pub use store::JournalCheck;
 pub use sweeps::{ReportDecision, StoredSweeps, Sweeps, TrialReport};
 
 #[cfg(test)]

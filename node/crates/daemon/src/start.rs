@@ -43,7 +43,7 @@ use crate::jobs::running::attempts::LocalAttempts;
 use crate::jobs::{Jobs, Programs};
 use crate::journals::Journals;
 use crate::machine::Machine;
-use crate::replication::Replication;
+use crate::replication::{Replication, mending};
 use crate::spawn;
 use crate::sweeps::Sweeps;
 use blobs::{BlobError, BlobStore};
@@ -242,6 +242,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         news,
         event_loop: EventLoop(commands),
         changes: Default::default(),
+        clones: Default::default(),
     });
     // Jobs that do not import the package can run without it.
     let sdk = crate::sdk::Unpacked::open(&config.home.sdk()).map(Arc::new);
@@ -337,6 +338,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         crate::desktop::watch(when_idle, node.jobs.clone(), runner, actor.reports.0.clone());
     }
     spawn::task(crate::cluster::reach::watch(node.context.clone(), failed_dials, actor.machine.clone()));
+    spawn::task(mending::run(node.replication.clone(), actor.reports.0.clone(), Signer::from_seed(seed)));
     spawn::task(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
     spawn::task(crate::sweeps::pruning::watch(node.sweeps.clone(), actor.attempts.runner().clone()));
     spawn::task(crate::jobs::running::gpus::watch(

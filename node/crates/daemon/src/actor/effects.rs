@@ -87,6 +87,9 @@ impl LoopActor {
     fn send_entries(&self, to: NodeId, ranges: Vec<EntryRange>) {
         let context = self.context.clone();
         spawn::blocking(move || {
+            if context.store.damage().read(proto::mending::JournalDamage::withholds_entries) {
+                return;
+            }
             for message in entries_for(&context, &ranges) {
                 context.send(to, &message);
             }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use proto::mending::MendMessage;
 use proto::message::Message;
+use proto::snapshot::SnapshotMessage;
 use proto::{Input, NodeId, codec};
 
 use super::LoopActor;
@@ -17,6 +19,7 @@ impl LoopActor {
         match event {
             NetEvent::Connected(node, hello) => {
                 tracing::info!(peer = %node.short(), version = %hello.version, "connected to a peer");
+                self.look_for_clone(node, hello.session);
                 if self.peers.met(node, &hello.listen_addrs) {
                     self.send_to_all(&Message::Addrs(vec![(node, hello.listen_addrs.clone())]));
                 }
@@ -47,6 +50,39 @@ impl LoopActor {
         }
     }
 
+    fn look_for_clone(&self, node: NodeId, session: u64) {
+        let mut clones = self.context.clones.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if clones.on_connected(self.now().at, node, session) {
+            self.notice(format!(
+                "two daemons run with the identity of node {} ({}), perhaps because its disk was cloned; stop the clone, and let it join with an empty data directory",
+                self.name_of(node),
+                node.short()
+            ));
+        }
+    }
+
+    /// Handles what a message means for damage on this node's disk.
+    fn mend_with(&mut self, from: NodeId, message: &Message) {
+        match message {
+            Message::Framed(frame) => {
+                if let Some(message) = MendMessage::of(frame) {
+                    self.replication.on_mend_message(from, message);
+                }
+            }
+            Message::Digest(digest) => {
+                let (store, stored) = (self.context.store.clone(), self.core.durable());
+                if store.damage().read(|damage| damage.is_witness(from, stored)) && *digest == stored.digest() {
+                    spawn::blocking(move || store.damage().update(|damage| damage.skipped_unix_ms = None));
+                }
+            }
+            // The blob store may have found that its copy of the snapshot is damaged.
+            Message::Snapshot(SnapshotMessage::Declined(_)) => {
+                crate::replication::snapshots::offer(&self.context, &mut self.state.snapshots_offered);
+            }
+            _ => {}
+        }
+    }
+
     fn on_frame(&mut self, from: NodeId, bytes: &[u8]) {
         match codec::decode::<Message>(bytes) {
             // The disk is too slow or full. The missing entries are requested again later.
@@ -67,7 +103,10 @@ impl LoopActor {
                 self.state.secret_changes.push((from, change));
             }
             Ok(Message::Addrs(book)) => self.state.reported_addrs.extend(book),
-            Ok(message) => self.state.inputs.push(Input::Received { from, message }),
+            Ok(message) => {
+                self.mend_with(from, &message);
+                self.state.inputs.push(Input::Received { from, message });
+            }
             Err(error) => tracing::warn!(peer = %from.short(), %error, "received an invalid message"),
         }
     }

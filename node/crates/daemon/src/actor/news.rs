@@ -111,7 +111,7 @@ impl LoopActor {
         let _: Result<usize, broadcast::error::SendError<NodeNews>> = self.context.news.send(reported);
     }
 
-    fn name_of(&self, node: NodeId) -> &str {
+    pub(super) fn name_of(&self, node: NodeId) -> &str {
         let seen = self.core.view().nodes.get(&node);
         seen.and_then(|seen| seen.record.joined.as_ref()).map_or("", |(_, name, _)| name)
     }

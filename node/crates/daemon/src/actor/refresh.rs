@@ -10,6 +10,7 @@ impl LoopActor {
     /// Checks for changes that have causes outside of this program.
     pub(super) fn refresh(&mut self) {
         self.refresh_capacity();
+        self.context.clones.lock().unwrap_or_else(std::sync::PoisonError::into_inner).on_tick(self.now().at);
         // GPU drivers can take seconds to respond. The node accepts jobs before that.
         let machine = self.machine.clone();
         spawn::blocking(move || machine.watch_gpus());

@@ -4,6 +4,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod copies;
 mod fetch;
+pub(crate) mod mending;
 pub(crate) mod snapshots;
 
 use std::sync::Arc;
@@ -20,6 +21,8 @@ pub struct Replication {
     copying: Copying,
     /// The log entries that are on this node's disk.
     written: watch::Sender<VersionVector>,
+    /// The answers of peers to requests for small blobs.
+    small_blobs: tokio::sync::broadcast::Sender<(proto::NodeId, Vec<Vec<u8>>)>,
 }
 
 impl Replication {
@@ -28,6 +31,7 @@ impl Replication {
             copying: Copying::new(&context.blob_link),
             context,
             written: watch::Sender::new(VersionVector::default()),
+            small_blobs: tokio::sync::broadcast::Sender::new(1),
         }
     }
 

@@ -22,7 +22,7 @@ use store::StoreError;
 /// Maximum time to fetch a snapshot. After that, the core waits until a peer offers one again.
 const FETCH_MAX: Duration = Duration::from_secs(300);
 
-type Results = mpsc::UnboundedSender<TaskReport>;
+pub(super) type Results = mpsc::UnboundedSender<TaskReport>;
 
 impl Replication {
     /// The snapshots of the log that this node starts from, from oldest to newest.
@@ -49,12 +49,19 @@ pub(crate) fn erase(
     signer: Identity,
     reply: oneshot::Sender<Result<(), StoreError>>,
 ) {
-    let done = move |erased: Result<Installed, StoreError>| {
+    spawn::task(async move { drop(context.store.erase_with(signer, report_to(results, reply)).await) });
+}
+
+/// A function that reports a snapshot that this node has signed alone, first to the core and then to `reply`.
+pub(super) fn report_to(
+    results: Results,
+    reply: oneshot::Sender<Result<(), StoreError>>,
+) -> impl FnOnce(Result<Installed, StoreError>) + Send {
+    move |installed: Result<Installed, StoreError>| {
         let report =
             |it| drop(results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Installed(Box::new(it))))));
-        let _ = reply.send(erased.map(report));
-    };
-    spawn::task(async move { drop(context.store.erase_with(signer, done).await) });
+        let _ = reply.send(installed.map(report));
+    }
 }
 
 async fn make(context: Arc<Context>, results: Results) {
@@ -80,7 +87,7 @@ async fn compact(context: Arc<Context>, results: Results, before_unix_ms: u64) {
     }
 }
 
-async fn fetch(context: Arc<Context>, results: Results, signed: SignedSnapshot, providers: Vec<NodeId>) {
+pub(super) async fn fetch(context: Arc<Context>, results: Results, signed: SignedSnapshot, providers: Vec<NodeId>) {
     let (id, size) = (signed.name.id, signed.name.size);
     let wanted = [(id, size)];
     let fetched = tokio::time::timeout(FETCH_MAX, context.blob_link.fetch(&wanted, &providers)).await;
@@ -119,15 +126,18 @@ fn on_base(results: &Results, id: ContentId, base: Result<Installed, StoreError>
 pub(crate) fn offer(context: &Arc<Context>, offered: &mut BTreeSet<ContentId>) {
     let bases = context.store.snapshots();
     let now: BTreeSet<ContentId> = bases.iter().map(|(signed, _)| signed.name.id).collect();
-    let gone: Vec<ContentId> = offered.difference(&now).copied().collect();
+    let mut gone: Vec<ContentId> = offered.difference(&now).copied().collect();
     *offered = now;
-    let blobs = context.blobs.clone();
+    let (blobs, store) = (context.blobs.clone(), context.store.clone());
     spawn::blocking(move || {
-        for (signed, path) in bases {
-            if blobs.has(signed.name.id).is_none()
-                && let Err(error) = blobs.put_file(&path)
-            {
-                tracing::warn!(%error, "cannot offer a snapshot of the log to peers");
+        for (signed, path) in bases.into_iter().filter(|(signed, _)| blobs.has(signed.name.id).is_none()) {
+            match blobs.put_file(&path) {
+                Ok((id, _)) if id == signed.name.id => {}
+                Ok((id, _)) => {
+                    gone.push(id);
+                    store.damage().report();
+                }
+                Err(error) => tracing::warn!(%error, "cannot offer a snapshot of the log to peers"),
             }
         }
         for id in gone {
