@@ -1,9 +1,7 @@
-//! The HTTP client for object stores. It uses the hyper library, which the node already contains. Certificates are
-//! verified with the root certificates of the system. Redirects are not followed: a cloud redirects requests for
-//! another region, and the user should know about this.
+//! Connects the `object_store` library to the client of `http.rs`. Redirects are not followed: a cloud redirects requests
+//! for another region, and the user should know about this.
 
-use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -11,22 +9,16 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::{HeaderValue, USER_AGENT};
-use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::client::{
     ClientConfigKey, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpResponseBody, HttpService,
 };
 use object_store::{ClientOptions, Error};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::Notify;
+
+use super::http::HttpConfig;
 
 /// Timeout for connecting to a host.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -34,18 +26,17 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// Size of the pieces in which the progress of a request is observed.
 const PIECE_BYTES: usize = 64 << 10;
-/// Time after which an unused connection is closed.
-const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Creates clients for the `object_store` library.
 #[derive(Debug, Default)]
-pub(super) struct Hyper {
+pub(super) struct StoreConnector {
     /// A file with root certificates that replace those of the system.
     pub(super) roots: Option<PathBuf>,
 }
 
+#[derive(Debug)]
 struct Service {
-    client: Client<HttpsConnector<TcpConnector>, ObservedBody>,
+    client: reqwest::Client,
     may_be_plain: bool,
     silence_max: Duration,
 }
@@ -64,53 +55,24 @@ pub(super) enum SendFailure {
     Plain,
     #[error("no response within {} s", .0.as_secs())]
     Silent(Duration),
-    #[error("cannot read certificates from {}; correct AWS_CA_BUNDLE", .0.display())]
-    Roots(PathBuf),
 }
 
-impl fmt::Debug for Service {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Service").field("may_be_plain", &self.may_be_plain).finish_non_exhaustive()
-    }
-}
-
-impl HttpConnector for Hyper {
+impl HttpConnector for StoreConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let duration = |key| humantime::parse_duration(&options.get_config_value(&key)?).ok();
-        let mut tcp = TcpConnector::new();
-        tcp.enforce_http(false);
-        // The library gives up early on a cloud's metadata address, so that missing credentials are noticed in time.
-        tcp.set_connect_timeout(duration(ClientConfigKey::ConnectTimeout).or(Some(CONNECT_MAX)));
-        tcp.set_nodelay(true);
-        let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-        let generic = |source| Error::Generic { store: "HTTP", source };
-        let builder = ClientConfig::builder();
-        let tls = match &self.roots {
-            Some(path) => builder.with_root_certificates(read_roots(path).map_err(|error| generic(error.into()))?),
-            None => match builder.clone().with_native_roots() {
-                Ok(tls) => tls,
-                // A small container without certificates can still use a store in the local network.
-                Err(_) if may_be_plain => builder.with_root_certificates(RootCertStore::empty()),
-                Err(error) => return Err(generic(error.into())),
-            },
+        let config = HttpConfig {
+            roots: self.roots.clone(),
+            proxy: options.get_config_value(&ClientConfigKey::ProxyUrl),
+            no_proxy: options.get_config_value(&ClientConfigKey::ProxyExcludes).unwrap_or_default(),
+            // The library gives up early on a cloud's metadata address, so that missing credentials are noticed in time.
+            connect_max: duration(ClientConfigKey::ConnectTimeout).or(Some(CONNECT_MAX)),
+            reuses_connections: true,
         };
-        let tls = tls.with_no_client_auth();
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
-        let client = Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .pool_timer(TokioTimer::new())
-            .build(connector);
+        let client = config.build().map_err(|error| Error::Generic { store: "HTTP", source: error.into() })?;
+        let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
         let silence_max = duration(ClientConfigKey::ReadTimeout).unwrap_or(SILENCE_MAX);
         Ok(HttpClient::new(Service { client, may_be_plain, silence_max }))
     }
-}
-
-fn read_roots(path: &Path) -> Result<RootCertStore, SendFailure> {
-    let mut roots = RootCertStore::empty();
-    let text = std::fs::read(path).unwrap_or_default();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());
-    if roots.is_empty() { Err(SendFailure::Roots(path.to_owned())) } else { Ok(roots) }
 }
 
 impl Body for ObservedBody {
@@ -138,16 +100,14 @@ impl Body for ObservedBody {
 
 #[async_trait]
 impl HttpService for Service {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if !self.may_be_plain && request.uri().scheme_str() != Some("https") {
             return Err(HttpError::new(HttpErrorKind::Unknown, SendFailure::Plain));
         }
-        request
-            .headers_mut()
-            .insert(USER_AGENT, HeaderValue::from_static(concat!("fnode/", env!("CARGO_PKG_VERSION"))));
         let progress = Arc::new(Notify::new());
         let request = request.map(|body| ObservedBody { body, rest: Bytes::new(), progress: progress.clone() });
-        let mut response = pin!(self.client.request(request));
+        let request = request.map(reqwest::Body::wrap).try_into().map_err(failed)?;
+        let mut response = pin!(self.client.execute(request));
         let response = loop {
             tokio::select! {
                 biased;
@@ -158,12 +118,19 @@ impl HttpService for Service {
                 }
             }
         };
-        let response = response.map_err(|error| {
-            let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
-            HttpError::new(kind, error)
-        })?;
-        let (parts, body) = response.into_parts();
-        let body = body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error));
-        Ok(HttpResponse::from_parts(parts, HttpResponseBody::new(body)))
+        let (parts, body) = hyper::Response::from(response.map_err(failed)?).into_parts();
+        // A body that stops, such as that of a list, must not block its reader for ever.
+        let limit = self.silence_max;
+        let frames = futures::stream::try_unfold(body, move |mut body| async move {
+            let silent = |_| HttpError::new(HttpErrorKind::Timeout, SendFailure::Silent(limit));
+            let frame = tokio::time::timeout(limit, body.frame()).await.map_err(silent)?;
+            Ok::<_, HttpError>(frame.transpose().map_err(failed)?.map(|frame| (frame, body)))
+        });
+        Ok(HttpResponse::from_parts(parts, HttpResponseBody::new(StreamBody::new(frames))))
     }
+}
+
+fn failed(error: reqwest::Error) -> HttpError {
+    let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
+    HttpError::new(kind, error.without_url())
 }

@@ -9,7 +9,7 @@ use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
-use super::client::Hyper;
+use super::client::StoreConnector;
 use super::credentials::Credentials;
 use super::place::{Place, StoreKind};
 
@@ -30,17 +30,16 @@ pub(super) enum Retries {
     /// Somebody may wait for the result, and the callers try again later.
     Few,
     /// For the parts of a large file, because one that fails wastes all others.
-    Many,
+    For(Duration),
 }
 
 impl Retries {
     fn config(self) -> RetryConfig {
         match self {
             Self::Few => RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(20), ..Default::default() },
-            // The time counts from the first try. A retry has the same signature, which expires after 15 minutes.
-            Self::Many => RetryConfig {
+            Self::For(retry_timeout) => RetryConfig {
                 max_retries: usize::MAX,
-                retry_timeout: Duration::from_secs(600),
+                retry_timeout,
                 backoff: BackoffConfig { init_backoff: Duration::from_millis(250), ..BackoffConfig::default() },
             },
         }
@@ -57,7 +56,7 @@ pub(super) fn s3(credentials: &Credentials, place: &Place, retries: Retries) -> 
     }
     let roots = credentials.of("AWS_").find(|(name, _)| name == CA_BUNDLE).map(|(_, path)| path.into());
     let builder = builder.with_bucket_name(&place.bucket).with_retry(retries.config());
-    Ok(Arc::new(builder.with_http_connector(Hyper { roots }).build()?))
+    Ok(Arc::new(builder.with_http_connector(StoreConnector { roots }).build()?))
 }
 
 pub(super) fn gs(credentials: &Credentials, place: &Place, retries: Retries) -> object_store::Result<Opened> {
@@ -68,12 +67,12 @@ pub(super) fn gs(credentials: &Credentials, place: &Place, retries: Retries) -> 
         }
     }
     let builder = builder.with_bucket_name(&place.bucket).with_retry(retries.config());
-    Ok(Arc::new(builder.with_http_connector(Hyper::default()).build()?))
+    Ok(Arc::new(builder.with_http_connector(StoreConnector::default()).build()?))
 }
 
 pub(super) fn az(credentials: &Credentials, place: &Place, retries: Retries) -> object_store::Result<Opened> {
     let builder = azure_builder(credentials, place).with_retry(retries.config());
-    Ok(Arc::new(builder.with_http_connector(Hyper::default()).build()?))
+    Ok(Arc::new(builder.with_http_connector(StoreConnector::default()).build()?))
 }
 
 fn azure_builder(credentials: &Credentials, place: &Place) -> MicrosoftAzureBuilder {

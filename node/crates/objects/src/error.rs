@@ -5,14 +5,19 @@ use std::fmt;
 use std::io;
 
 use object_store::Error;
+use object_store::client::HttpError;
 
 use super::client::SendFailure;
+use super::http::{HttpConfigError, root_cause};
 use super::place::{Place, StoreKind};
 
 /// Maximum length of the cloud's own message in an error.
-const DETAIL_MAX: usize = 160;
+const DETAIL_MAX: usize = 240;
 /// The addresses at which machines in a cloud request their identity. No other machine can reach them.
 const METADATA_HOSTS: [&str; 3] = ["169.254.169.254", "169.254.170.2", "metadata.google.internal"];
+/// The error of a bad sector, or of a file system that has found a wrong checksum.
+const EIO: i32 = 5;
+const PROXY_LOGIN: &str = "write the proxy as http://USER:PASSWORD@HOST:PORT";
 
 /// An operation on an object store failed.
 #[derive(Debug)]
@@ -34,7 +39,7 @@ pub enum Why {
     /// A setting cannot be used. The text has the remedy.
     Setting(String),
     /// The credentials do not allow the operation.
-    Denied,
+    Denied(StoreReport),
     /// The bucket does not exist.
     NoBucket,
     /// The bucket is in another region.
@@ -46,7 +51,47 @@ pub enum Why {
     /// An error of the local disk, or of the directory that is used as the store.
     Disk(io::Error),
     /// Any other error that the cloud reported.
-    Reported(String),
+    Reported(StoreReport),
+}
+
+/// What a server has said about an error.
+#[derive(Debug, Default)]
+pub struct StoreReport {
+    status: Option<u16>,
+    /// The status, the code and the message, such as `503 Service Unavailable: SlowDown: Reduce your request rate`.
+    text: String,
+}
+
+impl StoreReport {
+    /// The library has no public type for a response, so this reads its message.
+    fn read(message: &str) -> Self {
+        let response = message.split_once("status code: ").map(|(_, rest)| rest.split_once(": ").unwrap_or((rest, "")));
+        let (status, body) = response.unwrap_or(("", message));
+        let between = |start: &str, end: char| body.split_once(start)?.1.split(end).next();
+        let fields = [("<Code>", '<'), ("<Message>", '<'), ("<title>", '<'), ("\"message\": \"", '"')];
+        let reasons: Vec<&str> = fields.iter().filter_map(|&(start, end)| between(start, end)).collect();
+        let reason = if reasons.is_empty() { body.to_owned() } else { reasons.join(": ") };
+        let text = one_line(format!("{status}: {reason}").trim().trim_matches([':', ' ', '.']));
+        Self { status: status.get(..3).and_then(|digits| digits.parse().ok()), text }
+    }
+
+    /// Whether the same request can succeed later.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self.status, Some(408 | 429 | 500 | 502..=504 | 520..=529))
+            || ["RequestTimeout", "SlowDown", "InternalError"].iter().any(|code| self.text.contains(code))
+    }
+
+    fn remedy(&self, kind: StoreKind) -> &'static str {
+        let text = self.text.to_ascii_lowercase();
+        match self.status {
+            _ if self.is_temporary() => "try again later",
+            Some(407) => PROXY_LOGIN,
+            Some(400) if kind == StoreKind::S3 && (text.contains("checksum") || text.contains("content-md5")) => {
+                "set AWS_CHECKSUM_ALGORITHM=sha256 in storage.env of the data directory"
+            }
+            _ => "check the end point and the settings of the bucket",
+        }
+    }
 }
 
 impl fmt::Display for StorageError {
@@ -69,12 +114,12 @@ impl fmt::Display for StorageError {
                 write!(f, "no credentials for {place}, and fnode does not read {names}; {remedy}")
             }
             Why::Setting(text) => write!(f, "cannot use {place}: {text}"),
-            Why::Denied if place.kind == StoreKind::File => {
+            Why::Denied(_) if place.kind == StoreKind::File => {
                 write!(f, "{place} refuses this node's credentials; {}", credentials(place.kind))
             }
-            Why::Denied => write!(
+            Why::Denied(StoreReport { text, .. }) => write!(
                 f,
-                "{place} refuses this node's credentials; give them the rights to read, write and delete there, or {}",
+                "{place} refuses this node's credentials: {text}; give them the rights to read, write and delete there, or {}",
                 credentials(place.kind)
             ),
             Why::NoBucket => write!(f, "the bucket of {place} does not exist; create it, or correct the end point"),
@@ -99,7 +144,7 @@ impl fmt::Display for StorageError {
             Why::Disk(error) => {
                 write!(f, "cannot use {place}: {error}; give this user access, or free some space")
             }
-            Why::Reported(detail) => write!(f, "{place} reported: {detail}"),
+            Why::Reported(report) => write!(f, "{place} reported: {}; {}", report.text, report.remedy(place.kind)),
         }
     }
 }
@@ -144,7 +189,11 @@ impl StorageError {
         let is_hidden = place.kind == StoreKind::S3
             && matches!(error, Error::PermissionDenied { .. })
             && full_text(error).contains("<Code>AccessDenied</Code>");
-        if is_hidden { Self::new(place, Why::Hidden(key.to_owned())) } else { Self::of(place, key, error) }
+        match why(place, key, error) {
+            _ if is_hidden => Self::new(place, Why::Hidden(key.to_owned())),
+            Why::Disk(error) if error.raw_os_error() == Some(EIO) => Self::altered(place, key),
+            why => Self::new(place, why),
+        }
     }
 
     /// Whether the object does not exist. Callers often treat this as a normal result.
@@ -156,9 +205,11 @@ impl StorageError {
 fn why(place: &Place, key: &str, error: &Error) -> Why {
     let text = full_text(error);
     let has = |any: &[&str]| any.iter().any(|word| text.contains(word));
+    if let Some(wrong) = cause::<HttpConfigError>(error) {
+        return Why::Setting(wrong.to_string());
+    }
     match cause::<SendFailure>(error) {
         Some(SendFailure::Plain) => return Why::PlainHttp,
-        Some(failure @ SendFailure::Roots(_)) => return Why::Setting(failure.to_string()),
         Some(failure @ SendFailure::Silent(_)) => return Why::Unreachable(failure.to_string()),
         None => {}
     }
@@ -184,12 +235,18 @@ fn why(place: &Place, key: &str, error: &Error) -> Why {
         Error::NotFound { .. } if place.kind == StoreKind::File || !has(&["NoSuchBucket"]) => {
             Why::Missing(key.to_owned())
         }
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => Why::Denied,
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => Why::Denied(StoreReport::read(&text)),
         _ => match cause::<io::Error>(error) {
             Some(io) if place.kind == StoreKind::File => Why::Disk(copy(io)),
-            Some(io) => Why::Unreachable(one_line(&io.to_string())),
-            None if has(&["error sending request", "client error", "dns error"]) => Why::Unreachable(one_line(&text)),
-            None => Why::Reported(one_line(&text)),
+            None if cause::<HttpError>(error).is_none() => Why::Reported(StoreReport::read(&text)),
+            _ if has(&["invalid peer certificate"]) => Why::Setting(format!(
+                "{}; install the certificate of its authority, or name it in AWS_CA_BUNDLE or SSL_CERT_FILE",
+                one_line(&root_cause(error))
+            )),
+            _ if has(&["proxy authorization required"]) => {
+                Why::Setting(format!("the proxy wants a login; {PROXY_LOGIN}"))
+            }
+            _ => Why::Unreachable(one_line(&root_cause(error))),
         },
     }
 }
@@ -225,7 +282,7 @@ fn cause<E: std::error::Error + 'static>(error: &Error) -> Option<&E> {
 
 fn one_line(text: &str) -> String {
     let text: Vec<&str> = text.split_whitespace().collect();
-    let text = text.join(" ");
+    let text = text.join(" ").replace(char::is_control, "");
     match text.char_indices().nth(DETAIL_MAX) {
         Some((at, _)) => format!("{}…", &text[..at]),
         None => text,

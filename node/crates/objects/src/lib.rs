@@ -2,19 +2,22 @@
 //!
 //! Start with [`Place`], which describes a storage location. Then read `store.rs` (upload and download). Deliberately
 //! absent: what is stored and why, which the callers know. Downloaded data is not trusted: its hash is verified before
-//! anyone uses it.
+//! anyone uses it. Webhooks and downloads share the client in [`http`].
 
 mod client;
 mod clouds;
 mod credentials;
 mod error;
+pub mod http;
+mod patience;
 mod place;
 mod store;
 
 pub use credentials::Credentials;
 pub use credentials::CredentialsError;
 pub use error::StorageError;
-pub use error::Why;
+pub use error::{StoreReport, Why};
+pub use patience::{OnWait, Patience};
 pub use place::Place;
 pub use place::{EndPoint, VARIABLES};
 pub use store::{Objects, key};

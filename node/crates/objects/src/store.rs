@@ -9,13 +9,14 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use object_store::local::LocalFileSystem;
 use object_store::path::{Path as Key, PathPart};
-use object_store::{Error, ObjectStoreExt as _, WriteMultipart};
+use object_store::{Error, GetOptions, GetRange, ObjectStoreExt as _, PutPayload, WriteMultipart};
 use proto::ContentId;
 use tokio::sync::Semaphore;
 
 use super::clouds::{self, Opened, Retries};
 use super::credentials::Credentials;
 use super::error::{StorageError, Why};
+use super::patience::{Patience, Tries};
 use super::place::{Place, StoreKind};
 
 /// Maximum size of a file that is uploaded in one request, in bytes. Larger files are sent in parts of at least this
@@ -27,6 +28,8 @@ const PARTS_MAX: u64 = 9_000;
 const PARTS_AT_ONCE: usize = 2;
 /// Maximum number of files that are sent at the same time. Each needs memory for up to three parts.
 const SENT_MAX: usize = 4;
+/// Maximum time in which a part is repeated. A retry has the same signature, which expires after 15 minutes.
+const PART_RETRY_MAX: Duration = Duration::from_secs(600);
 /// A download fails if no data arrives for this time.
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// Characters in names that clouds advise against, in addition to control characters.
@@ -34,7 +37,10 @@ const ODD: [char; 15] = ['\\', '{', '^', '}', '%', '`', ']', '"', '>', '[', '~',
 
 /// The clients of all used object stores. Clones share them.
 #[derive(Clone)]
-pub struct Objects(Arc<StoresInner>);
+pub struct Objects {
+    stores: Arc<StoresInner>,
+    patience: Option<Arc<Patience>>,
+}
 
 struct StoresInner {
     credentials: Credentials,
@@ -64,28 +70,40 @@ impl Objects {
     /// Like [`Self::new`], but refuses files below `excluded`, a path without links. Jobs can name a directory as their
     /// store, and must not reach the node's data directory in this way.
     pub fn excluding(credentials: Credentials, excluded: Option<std::path::PathBuf>) -> Self {
-        Self(Arc::new(StoresInner { credentials, excluded, open: Mutex::default(), sending: Semaphore::new(SENT_MAX) }))
+        let stores = StoresInner { credentials, excluded, open: Mutex::default(), sending: Semaphore::new(SENT_MAX) };
+        Self { stores: Arc::new(stores), patience: None }
+    }
+
+    /// For long work that nobody repeats. Without patience, an outage is reported within seconds.
+    #[must_use]
+    pub fn with_patience(self, patience: Patience) -> Self {
+        Self { patience: Some(Arc::new(patience)), ..self }
+    }
+
+    fn tries(&self) -> Tries<'_> {
+        Tries::new(self.patience.as_deref())
     }
 
     /// Uses `store` for `place`, for tests.
     #[cfg(test)]
     pub fn with(place: &Place, store: Opened) -> Self {
         let objects = Self::new(Credentials::default());
-        let stores = [Retries::Few, Retries::Many].map(|retries| ((place.clone(), retries), store.clone()));
-        objects.0.open.lock().unwrap_or_else(PoisonError::into_inner).extend(stores);
+        let stores =
+            [Retries::Few, Retries::For(PART_RETRY_MAX)].map(|retries| ((place.clone(), retries), store.clone()));
+        objects.stores.open.lock().unwrap_or_else(PoisonError::into_inner).extend(stores);
         objects
     }
 
     /// Adds what the node knows to an error about missing credentials.
     fn explain(&self, mut error: StorageError) -> StorageError {
         if let Why::NoCredentials(ignored) = &mut error.why {
-            *ignored = clouds::ignored(&self.0.credentials, error.place.kind);
+            *ignored = clouds::ignored(&self.stores.credentials, error.place.kind);
         }
         error
     }
 
     fn open(&self, place: &Place, retries: Retries) -> Result<Opened, StorageError> {
-        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.stores.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = open.get(&(place.clone(), retries)) {
             return Ok(known.clone());
         }
@@ -95,9 +113,9 @@ impl Objects {
                 std::fs::create_dir_all(&dir).map_err(|error| StorageError::new(place, Why::Disk(error)))?;
                 LocalFileSystem::new_with_prefix(dir).map(|store| Arc::new(store) as Opened)
             }
-            StoreKind::S3 => clouds::s3(&self.0.credentials, place, retries),
-            StoreKind::Gs => clouds::gs(&self.0.credentials, place, retries),
-            StoreKind::Az => clouds::az(&self.0.credentials, place, retries),
+            StoreKind::S3 => clouds::s3(&self.stores.credentials, place, retries),
+            StoreKind::Gs => clouds::gs(&self.stores.credentials, place, retries),
+            StoreKind::Az => clouds::az(&self.stores.credentials, place, retries),
         };
         let opened = opened.map_err(|error| self.explain(StorageError::of(place, "", &error)))?;
         open.insert((place.clone(), retries), opened.clone());
@@ -107,7 +125,7 @@ impl Objects {
     /// Returns the client for a place, and the name of `path` in its store.
     fn at(&self, place: &Place, path: &str) -> Result<(Opened, Key), StorageError> {
         let prefix = if place.kind == StoreKind::File { "" } else { place.prefix.as_str() };
-        if let (Some(dir), Some(excluded)) = (place.directory(), &self.0.excluded) {
+        if let (Some(dir), Some(excluded)) = (place.directory(), &self.stores.excluded) {
             let real = dir.join(key(path).as_ref()).ancestors().find_map(|path| path.canonicalize().ok());
             if real.is_some_and(|real| real.starts_with(excluded)) {
                 let error = io::Error::other("it leads into the data directory of the node");
@@ -131,11 +149,9 @@ impl Objects {
     /// [`StorageError`].
     pub async fn put(&self, place: &Place, path: &str, bytes: Vec<u8>) -> Result<(), StorageError> {
         let (store, key) = self.at(place, path)?;
-        store
-            .put(&key, bytes.into())
-            .await
-            .map(drop)
-            .map_err(|error| self.explain(StorageError::of(place, path, &error)))
+        let (payload, reported) =
+            (PutPayload::from(bytes), |error| self.explain(StorageError::of(place, path, &error)));
+        self.tries().repeat(|| async { store.put(&key, payload.clone()).await.map(drop).map_err(reported) }).await
     }
 
     /// Uploads a file, in parts if it is large. Replaces an existing object. If the upload fails, no partial object is
@@ -143,17 +159,36 @@ impl Objects {
     ///
     /// # Errors
     /// [`StorageError`].
-    pub async fn put_file(&self, place: &Place, path: &str, mut file: std::fs::File) -> Result<(), StorageError> {
-        let disk = |error| StorageError::new(place, Why::Disk(error));
+    pub async fn put_file(&self, place: &Place, path: &str, file: std::fs::File) -> Result<(), StorageError> {
+        self.upload(place, path, UploadSource { file, check: None }).await
+    }
+
+    /// Like [`Self::put_file`], but the object only appears if the bytes that were sent have the hash `wanted`.
+    ///
+    /// # Errors
+    /// [`StorageError`]. If the file has other bytes or cannot be read, the reason is [`Why::Altered`].
+    pub async fn put_verified(
+        &self,
+        place: &Place,
+        path: &str,
+        file: std::fs::File,
+        wanted: ContentId,
+    ) -> Result<(), StorageError> {
+        self.upload(place, path, UploadSource { file, check: Some((wanted, Box::default())) }).await
+    }
+
+    async fn upload(&self, place: &Place, path: &str, mut source: UploadSource) -> Result<(), StorageError> {
+        let is_checked = source.check.is_some();
+        let disk =
+            |error| StorageError::new(place, if is_checked { Why::Altered(path.to_owned()) } else { Why::Disk(error) });
         // This cannot fail, because the semaphore is never closed.
-        let _permit = self.0.sending.acquire().await.ok();
-        let size = file.metadata().map_err(disk)?.len();
+        let _permit = self.stores.sending.acquire().await.ok();
+        let size = source.file.metadata().map_err(disk)?.len();
         if size <= PART_BYTES {
-            let read = tokio::task::spawn_blocking(move || {
-                let mut bytes = Vec::new();
-                file.read_to_end(&mut bytes).map(|_| bytes)
-            });
-            let bytes = read.await.map_err(io::Error::other).and_then(|read| read).map_err(disk)?;
+            let (_, bytes) = source.read(size as usize + 1).await.map_err(disk)?;
+            if bytes.len() as u64 > size {
+                return Err(disk(io::Error::other("the file has grown")));
+            }
             return self.put(place, path, bytes).await;
         }
         // The parts are retried for minutes. A store that is down already should be reported before that.
@@ -162,7 +197,8 @@ impl Objects {
         {
             return Err(error);
         }
-        let ((_, key), store) = (self.at(place, path)?, self.open(place, Retries::Many)?);
+        let limit = self.patience.as_ref().map_or(PART_RETRY_MAX, |patience| patience.limit.min(PART_RETRY_MAX));
+        let ((_, key), store) = (self.at(place, path)?, self.open(place, Retries::For(limit))?);
         let reported = |error: Error| StorageError::of(place, path, &error);
         let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX)) as usize;
         let mut upload =
@@ -172,10 +208,9 @@ impl Objects {
                 let _ = upload.abort().await;
                 return Err(reported(error));
             }
-            let read = tokio::task::spawn_blocking(move || read_part(&mut file, part_bytes).map(|bytes| (file, bytes)));
             let bytes;
-            match read.await.map_err(io::Error::other).and_then(|read| read) {
-                Ok(read) => (file, bytes) = read,
+            match source.read(part_bytes).await {
+                Ok(read) => (source, bytes) = read,
                 Err(error) => {
                     let _ = upload.abort().await;
                     return Err(disk(error));
@@ -194,7 +229,7 @@ impl Objects {
     /// [`StorageError`]. If the object is larger, the reason is [`Why::Altered`].
     pub async fn get(&self, place: &Place, path: &str, max: u64) -> Result<Vec<u8>, StorageError> {
         let mut bytes = Vec::new();
-        self.stream(place, path, |part| {
+        self.stream(place, path, 0, |part| {
             bytes.extend_from_slice(part);
             if bytes.len() as u64 > max { Err(Why::Altered(path.to_owned())) } else { Ok(()) }
         })
@@ -202,7 +237,7 @@ impl Objects {
         Ok(bytes)
     }
 
-    /// Downloads an object to the file `to`, and verifies its hash and its size.
+    /// Downloads an object to the file `to`, and verifies its hash and its size. Continues an interrupted download.
     ///
     /// # Errors
     /// [`StorageError`]. The content of `to` must not be used in this case.
@@ -214,40 +249,78 @@ impl Objects {
         to: &Path,
     ) -> Result<(), StorageError> {
         let disk = |error| StorageError::new(place, Why::Disk(error));
-        let mut file = std::fs::File::create(to).map_err(disk)?;
-        let (mut hasher, mut len) = (blake3::Hasher::new(), 0);
-        self.stream(place, path, |part| {
-            len += part.len() as u64;
-            hasher.update(part);
-            if len > size {
-                return Err(Why::Altered(path.to_owned()));
-            }
-            file.write_all(part).map_err(Why::Disk)
-        })
-        .await?;
-        if hasher.finalize().as_bytes() == &wanted.0 {
-            return Ok(());
+        let mut file = std::fs::File::options().read(true).append(true).create(true).open(to).map_err(disk)?;
+        if file.metadata().map_err(disk)?.len() >= size.max(1) {
+            file.set_len(0).map_err(disk)?;
         }
-        Err(StorageError::new(place, Why::Altered(path.to_owned())))
+        let mut hasher = Box::new(blake3::Hasher::new());
+        hasher.update_reader(&file).map_err(disk)?;
+        loop {
+            let start = hasher.count();
+            self.stream(place, path, start, |part| match hasher.update(part).count() > size {
+                true => Err(Why::Altered(path.to_owned())),
+                false => file.write_all(part).map_err(Why::Disk),
+            })
+            .await?;
+            if hasher.finalize().as_bytes() == &wanted.0 {
+                return Ok(());
+            }
+            if start == 0 {
+                return Err(StorageError::altered(place, path));
+            }
+            // The damage may be in the part that was here already.
+            hasher.reset();
+            file.set_len(0).map_err(disk)?;
+        }
     }
 
+    /// Gives each byte from `offset` on to `take` once, also if connections break.
     async fn stream(
         &self,
         place: &Place,
         path: &str,
+        mut offset: u64,
+        mut take: impl FnMut(&[u8]) -> Result<(), Why>,
+    ) -> Result<(), StorageError> {
+        let mut tries = self.tries();
+        loop {
+            let streamed = self.stream_once(place, path, offset, |part| {
+                offset += part.len() as u64;
+                tries.note_progress();
+                take(part)
+            });
+            let Err(error) = streamed.await else { return Ok(()) };
+            tries.pause(error).await?;
+        }
+    }
+
+    async fn stream_once(
+        &self,
+        place: &Place,
+        path: &str,
+        offset: u64,
         mut take: impl FnMut(&[u8]) -> Result<(), Why>,
     ) -> Result<(), StorageError> {
         let (store, key) = self.existing(place, path)?;
         let reported = |error: Error| self.explain(StorageError::of_reading(place, path, &error));
-        let mut parts = store.get(&key).await.map_err(reported)?.into_stream();
-        loop {
-            let part = tokio::time::timeout(STALL_MAX, parts.next()).await;
-            let silent = |_| StorageError::new(place, Why::Unreachable(format!("no more data of {path} arrived")));
-            match part.map_err(silent)? {
-                Some(part) => take(&part.map_err(reported)?).map_err(|why| StorageError::new(place, why))?,
-                None => return Ok(()),
+        let options = GetOptions { range: (offset > 0).then_some(GetRange::Offset(offset)), ..GetOptions::default() };
+        let found = match store.get_opts(&key, options).await.map_err(reported) {
+            // Some proxies do not support ranges.
+            Err(StorageError { why: Why::Reported(report), .. }) if offset > 0 && !report.is_temporary() => {
+                store.get(&key).await.map_err(reported)?
             }
+            found => found?,
+        };
+        let (mut known, mut parts) = (offset.saturating_sub(found.range.start), found.into_stream());
+        let broken = || StorageError::new(place, Why::Unreachable(format!("no more data of {path} arrived")));
+        while let Some(part) = tokio::time::timeout(STALL_MAX, parts.next()).await.map_err(|_| broken())? {
+            let part = part.map_err(|error| if place.is_directory() { reported(error) } else { broken() })?;
+            if let Some(new) = part.get(known as usize..).filter(|new| !new.is_empty()) {
+                take(new).map_err(|why| StorageError::new(place, why))?;
+            }
+            known = known.saturating_sub(part.len() as u64);
         }
+        Ok(())
     }
 
     /// Returns the upload time of an object in milliseconds since 1970, and its length in bytes. Returns `None` if it
@@ -256,6 +329,10 @@ impl Objects {
     /// # Errors
     /// [`StorageError`].
     pub async fn head(&self, place: &Place, path: &str) -> Result<Option<(u64, u64)>, StorageError> {
+        self.tries().repeat(|| self.head_once(place, path)).await
+    }
+
+    async fn head_once(&self, place: &Place, path: &str) -> Result<Option<(u64, u64)>, StorageError> {
         let (store, key) = match self.existing(place, path) {
             Err(error) if error.is_missing() => return Ok(None),
             result => result?,
@@ -282,10 +359,27 @@ impl Objects {
             result => result?,
         };
         let (mut objects, mut found) = (store.list(Some(&key)), BTreeMap::new());
+        let (mut tries, mut last, mut is_sorted) = (self.tries(), None, true);
         while let Some(object) = objects.next().await {
-            let object = object.map_err(|error| self.explain(StorageError::of(place, path, &error)))?;
-            found.extend(object.location.filename().map(|name| (name.to_owned(), object.size)));
+            match object {
+                Ok(object) => {
+                    let Some(name) = object.location.filename() else { continue };
+                    if found.insert(name.to_owned(), object.size).is_none() {
+                        tries.note_progress();
+                    }
+                    is_sorted &= last.as_ref() < Some(&object.location);
+                    last = Some(object.location);
+                }
+                Err(error) => {
+                    tries.pause(self.explain(StorageError::of(place, path, &error))).await?;
+                    objects = match last.as_ref().filter(|_| is_sorted) {
+                        Some(last) => store.list_with_offset(Some(&key), last),
+                        None => store.list(Some(&key)),
+                    };
+                }
+            }
         }
+        tries.note_progress();
         Ok(found)
     }
 
@@ -295,7 +389,8 @@ impl Objects {
     /// [`StorageError`].
     pub async fn remove(&self, place: &Place, path: &str) -> Result<(), StorageError> {
         let (store, key) = self.at(place, path)?;
-        match store.delete(&key).await.map_err(|error| StorageError::of(place, path, &error)) {
+        let delete = || async { store.delete(&key).await.map_err(|error| StorageError::of(place, path, &error)) };
+        match self.tries().repeat(delete).await {
             Err(error) if !error.is_missing() => Err(error),
             _ => Ok(()),
         }
@@ -315,10 +410,29 @@ impl Objects {
     }
 }
 
-fn read_part(file: &mut std::fs::File, max: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(max);
-    file.take(max as u64).read_to_end(&mut bytes)?;
-    Ok(bytes)
+/// A file that is being uploaded.
+struct UploadSource {
+    file: std::fs::File,
+    /// The hash that it must have, and the hash of the bytes that were read.
+    check: Option<(ContentId, Box<blake3::Hasher>)>,
+}
+
+impl UploadSource {
+    /// Reads the next part. Fails at the end of the file if the hash is wrong.
+    async fn read(mut self, max: usize) -> io::Result<(Self, Vec<u8>)> {
+        let read = tokio::task::spawn_blocking(move || {
+            let mut bytes = Vec::with_capacity(max);
+            (&self.file).take(max as u64).read_to_end(&mut bytes)?;
+            if let Some((wanted, hasher)) = &mut self.check {
+                hasher.update(&bytes);
+                if bytes.len() < max && hasher.finalize().as_bytes() != &wanted.0 {
+                    return Err(io::Error::from(io::ErrorKind::InvalidData));
+                }
+            }
+            Ok((self, bytes))
+        });
+        read.await.map_err(io::Error::other)?
+    }
 }
 
 #[cfg(test)]

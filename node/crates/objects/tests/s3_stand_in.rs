@@ -153,15 +153,15 @@ async fn the_rights_to_get_put_and_delete_single_objects_are_enough() {
 #[tokio::test]
 async fn wrong_credentials_and_missing_rights_are_not_taken_for_a_missing_object() {
     let (objects, place) = Server::start(|_, _| Fault::Refuse(403, "InvalidAccessKeyId"), None).client(&[]);
-    assert!(matches!(objects.head(&place, "a").await.unwrap_err().why, Why::Denied));
-    assert!(matches!(objects.get(&place, "a", 1).await.unwrap_err().why, Why::Denied));
+    assert!(matches!(objects.head(&place, "a").await.unwrap_err().why, Why::Denied(_)));
+    assert!(matches!(objects.get(&place, "a", 1).await.unwrap_err().why, Why::Denied(_)));
 
     let no_get = |line: &str, _| if line.starts_with("GET") { Fault::Refuse(403, "AccessDenied") } else { Fault::None };
     let (objects, place) = Server::start(no_get, None).client(&[]);
     assert!(objects.probe(&place, "me").await.unwrap_err().to_string().contains("s3:GetObject"));
 
     let (objects, place) = Server::start(|_, _| Fault::Refuse(403, "AccessDenied"), None).client(&[]);
-    assert!(matches!(objects.remove(&place, "a").await.unwrap_err().why, Why::Denied));
+    assert!(matches!(objects.remove(&place, "a").await.unwrap_err().why, Why::Denied(_)));
 }
 
 #[tokio::test]

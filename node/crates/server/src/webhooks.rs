@@ -7,14 +7,11 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::page::{Webhook, WebhookFormat, Webhooks};
 use axum::Json;
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
-use axum::http::{HeaderMap, Request, StatusCode, Uri};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use daemon::NodeHandle;
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use objects::http;
 use serde_json::{Value, json};
 
 use crate::documents::Collection;
@@ -135,22 +132,10 @@ pub fn body(format: WebhookFormat, text: &str, mut details: Value) -> String {
 }
 
 pub async fn send(url: &str, body: String) -> Result<(), SendError> {
-    let failed = |error: &dyn std::error::Error| {
-        let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
-        SendError::Connect(cause.map(ToString::to_string).unwrap_or_default())
-    };
-    let request = Request::post(url).header(CONTENT_TYPE, "application/json");
-    let request = request.header(USER_AGENT, concat!("fnode/", env!("CARGO_PKG_VERSION")));
-    let request = request.body(Body::from(body)).map_err(|error| failed(&error))?;
-    let client = Client::builder(TokioExecutor::new());
-    let response = if request.uri().scheme_str() == Some("http") {
-        client.build_http().request(request)
-    } else {
-        let connector = HttpsConnectorBuilder::new().with_native_roots().map_err(|error| failed(&error))?;
-        client.build(connector.https_only().enable_http1().build()).request(request)
-    };
+    let client = http::client().map_err(|error| SendError::Connect(error.to_string()))?;
+    let response = client.post(url).header(CONTENT_TYPE, "application/json").body(body).send();
     let response = tokio::time::timeout(TIMEOUT, response).await.map_err(|_| SendError::Timeout)?;
-    let response = response.map_err(|error| failed(&error))?;
+    let response = response.map_err(|error| SendError::Connect(http::root_cause(&error.without_url())))?;
     match (response.status(), retry_after(response.headers())) {
         (status, _) if status.is_success() => Ok(()),
         (status @ (StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE), Some(pause)) => {

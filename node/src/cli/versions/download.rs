@@ -6,17 +6,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty};
-use hyper::body::Incoming;
-use hyper::header::{
-    CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderName, IF_RANGE, LAST_MODIFIED, LOCATION, RANGE, USER_AGENT,
-};
-use hyper::{Request, Response, StatusCode, Uri};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use objects::http;
 use proto::ContentId;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderName, IF_RANGE, LAST_MODIFIED, LOCATION, RANGE};
+use reqwest::{Response, StatusCode, Url};
 use tokio::time::timeout;
 
 use crate::cli::error::CliError;
@@ -43,7 +36,7 @@ pub(super) async fn download(url: &str, is_quiet: bool) -> Result<PathBuf, CliEr
         let message = format!("cannot download {}: {why}", without_secrets(url));
         CliError::Refused(ErrorBody::new(ErrorCode::Unreachable, message, "check the URL, or repeat the command"))
     };
-    let uri = url.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    let uri = url.parse::<Url>().ok().filter(|uri| matches!(uri.scheme(), "http" | "https"));
     let uri = uri.ok_or_else(|| CliError::usage("the source is not an http or https URL", "download it first"))?;
     let dir = cache_file(Path::new(&ContentId::of(url.as_bytes()).to_string())).with_extension("download");
     let path = dir.join(file_name(uri.path()).unwrap_or_else(|| "data".to_owned()));
@@ -70,13 +63,10 @@ pub(super) async fn download(url: &str, is_quiet: bool) -> Result<PathBuf, CliEr
     let bar = bar("downloading", is_quiet).with_position(start);
     let length = header(&response, CONTENT_LENGTH).and_then(|length| length.parse().ok());
     bar.set_length(start.saturating_add(length.unwrap_or(0)));
-    let mut body = response.into_body();
-    while let Some(frame) =
-        timeout(SILENCE_MAX, body.frame()).await.map_err(|_| failed("the server is silent".to_owned()))?
-    {
-        let Ok(data) = frame.map_err(|_| failed("the connection ended early".to_owned()))?.into_data() else {
-            continue;
-        };
+    loop {
+        let chunk =
+            timeout(SILENCE_MAX, response.chunk()).await.map_err(|_| failed("the server is silent".to_owned()))?;
+        let Some(data) = chunk.map_err(|_| failed("the connection ended early".to_owned()))? else { break };
         file.write_all(&data).map_err(unwritable)?;
         bar.inc(data.len() as u64);
     }
@@ -103,47 +93,27 @@ pub(super) fn forget(file: &Path) {
     let _ = file.parent().map(fs::remove_dir_all);
 }
 
-fn header(response: &Response<Incoming>, name: HeaderName) -> Option<&str> {
+fn header(response: &Response, name: HeaderName) -> Option<&str> {
     response.headers().get(name)?.to_str().ok()
 }
 
 /// Follows redirects. `rest` is the number of bytes that are already here, and their validator.
-async fn follow(mut uri: Uri, rest: Option<(u64, &str)>) -> Result<Response<Incoming>, String> {
+async fn follow(mut uri: Url, rest: Option<(u64, &str)>) -> Result<Response, String> {
     for _ in 0..REDIRECTS_MAX {
-        let mut request = Request::get(uri.clone()).header(USER_AGENT, concat!("fnode/", env!("CARGO_PKG_VERSION")));
+        let mut request = http::client().map_err(ToString::to_string)?.get(uri.clone());
         if let Some((have, validator)) = rest {
             request = request.header(RANGE, format!("bytes={have}-")).header(IF_RANGE, validator);
         }
-        let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
-        let client = Client::builder(TokioExecutor::new());
-        let sent = if uri.scheme_str() == Some("http") {
-            client.build_http().request(request)
-        } else {
-            let connector = HttpsConnectorBuilder::new().with_native_roots().map_err(|error| error.to_string())?;
-            client.build(connector.https_only().enable_http1().build()).request(request)
-        };
-        let response = timeout(SILENCE_MAX, sent).await.map_err(|_| "the server is silent")?.map_err(|error| {
-            let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-            causes.last().map(ToString::to_string).unwrap_or_default()
-        })?;
+        let response = timeout(SILENCE_MAX, request.send()).await.map_err(|_| "the server is silent")?;
+        let response = response.map_err(|error| http::root_cause(&error.without_url()))?;
         let Some(location) = header(&response, LOCATION).filter(|_| response.status().is_redirection()) else {
             return Ok(response);
         };
-        let next: Uri = joined(&uri, location).parse().map_err(|_| "the server redirects to an invalid URL")?;
-        if uri.scheme_str() == Some("https") && next.scheme_str() != Some("https") {
+        let next = uri.join(location).map_err(|_| "the server redirects to an invalid URL")?;
+        if uri.scheme() == "https" && next.scheme() != "https" {
             return Err("the server redirects to a URL without encryption".to_owned());
         }
         uri = next;
     }
     Err("the server redirects too often".to_owned())
-}
-
-fn joined(base: &Uri, location: &str) -> String {
-    let (scheme, host) = (base.scheme_str().unwrap_or_default(), base.authority().map_or("", |host| host.as_str()));
-    match location {
-        _ if location.starts_with("http://") || location.starts_with("https://") => location.to_owned(),
-        _ if location.starts_with("//") => format!("{scheme}:{location}"),
-        _ if location.starts_with('/') => format!("{scheme}://{host}{location}"),
-        _ => format!("{scheme}://{host}{}/{location}", base.path().rsplit_once('/').map_or("", |(dir, _)| dir)),
-    }
 }

@@ -345,7 +345,7 @@ mod tests {
         for at in 0..3 {
             uploads.enqueue(Subject::Value(proto::CacheKey([at; 32])), place.clone());
         }
-        let down = || Ran::Failed(ArchiveFailure::Store(StorageError { place: place.clone(), why: Why::Denied }));
+        let down = || Ran::Failed(ArchiveFailure::Store(StorageError { place: place.clone(), why: Why::NoBucket }));
         let first = uploads.next().expect("all are due");
         uploads.on_task_result(first, down());
         assert!(uploads.next().is_none(), "no requests are sent for some time after an error");
