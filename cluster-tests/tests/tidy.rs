@@ -69,6 +69,7 @@ const ABOVE_FEATURES: &[&str] =
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("archive", "replication", "files that are uploaded or restored may be on other nodes"),
+    ("backup", "archive", "a job that is copied out of a backup gets the same job.json"),
     ("backup", "cluster", "a restored node founds a new cluster"),
     ("backup", "versions", "their files are saved"),
     ("cache", "archive", "a result that no node has may be in an object store"),

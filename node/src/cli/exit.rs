@@ -9,6 +9,8 @@ pub enum Exit {
     Failed,
     /// 2: the arguments are invalid, and nothing was done.
     Usage,
+    /// 3: a backup or a restore has ended, but lacks files.
+    Incomplete,
     /// 130: interrupted by Ctrl-C.
     Interrupted,
     /// The exit code of the job (`--propagate`).
@@ -23,6 +25,7 @@ impl Exit {
             Self::Done => 0,
             Self::Failed => 1,
             Self::Usage => 2,
+            Self::Incomplete => 3,
             Self::Interrupted => 130,
             Self::Job(code) => code,
         }

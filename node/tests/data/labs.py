@@ -1,11 +1,13 @@
 """Real nodes for the tests of erasure and backups. FNODE_BIN names a built program."""
 
+import json
 import pathlib
+import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "training"))
 
-from nodes import NodesCase, tiers  # noqa: F401
+from nodes import PATIENCE_S, NodesCase, tiers  # noqa: F401
 
 
 class DataCase(NodesCase):
@@ -34,3 +36,19 @@ class DataCase(NodesCase):
         done = self.fnode(*argv)
         self.assertEqual((done.returncode != 0, len(done.stderr.splitlines())), (True, 1), done)
         return done.stderr
+
+    def incomplete(self, *argv, node="a"):
+        """The result of a command that must say that it lacks files."""
+        command = [self.lab.program, "--home", self.lab.home(node), "--json", *argv]
+        done = subprocess.run(command, env=self.lab.environment, cwd=self.project, capture_output=True, timeout=PATIENCE_S, check=False)
+        self.assertEqual(done.returncode, 3, done)
+        return json.loads(done.stdout)
+
+    def flip(self, directory, size):
+        """Changes the last bit of the file with this size, and returns its path."""
+        (path,) = (path for path in directory.rglob("*") if path.is_file() and path.stat().st_size == size)
+        content, mode = path.read_bytes(), path.stat().st_mode
+        path.chmod(0o600)
+        path.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+        path.chmod(mode)
+        return path

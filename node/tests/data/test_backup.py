@@ -114,4 +114,4 @@ class Backup(DataCase):
         with self.assertRaisesRegex(Exception, "no backup was made: a cannot be reached"):
             self.lab.run("b", "backup", place)
         self.assertFalse((place / "backups").exists())
-        self.assertGreater(self.lab.json("b", "backup", place, "--skip-missing")["backup"]["missing"], 0)
+        self.assertGreater(self.incomplete("backup", place, "--skip-missing", node="b")["backup"]["missing"], 0)

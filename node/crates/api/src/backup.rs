@@ -16,6 +16,9 @@ pub struct BackupRequest {
     pub skip_missing: bool,
     /// Afterwards, remove all but this number of backups from the place. 0: keep all.
     pub keep: u32,
+    /// Time without progress after which a busy or unreachable store ends the backup. Default: 600.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_for_s: Option<u64>,
 }
 
 /// A complete backup. The place has the same JSON in `backups/NAME.json`.
@@ -39,6 +42,9 @@ pub struct BackupInfo {
     pub total_bytes: u64,
     /// Number of files and directories that records name, but that no reachable node had.
     pub missing: u64,
+    /// A line for each use of these, such as `dataset rows@v2: train.csv`. A very long list is cut off.
+    #[serde(default)]
+    pub affected: Vec<String>,
     /// Number of secrets.
     pub secrets: u64,
     /// Hash of the file that lists all others.
@@ -62,6 +68,9 @@ pub struct BackupEvent {
     pub bytes_done: u64,
     /// Size of the files that the place does not have yet.
     pub bytes_total: u64,
+    /// Why the backup waits for the store. Such an event has no numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<BackupResult>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

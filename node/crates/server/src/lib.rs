@@ -58,6 +58,7 @@ pub use auth::guard::is_proof;
 pub use http::gateway_access::default_gateway;
 pub use http::listener::{ApiFile, ApiListener, ListenError, Sharing};
 pub use http::openapi::document;
+pub use mlflow::backup::find_model_in_backup;
 pub use page::tls::{Certificate, LabConfig};
 pub use routes::described_routes;
 pub use serving::directory::Directory;

@@ -1,6 +1,12 @@
 //! Arguments of `fnode backup` and `fnode restore`.
 
-use clap::Args;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args};
+
+use crate::cli::values;
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
@@ -16,9 +22,13 @@ pub(crate) struct BackupArgs {
     /// Make a backup without the files and secrets that only unreachable nodes have
     #[arg(long)]
     pub(crate) skip_missing: bool,
+    /// Maximum time to wait for a busy or unreachable store, counted from the last progress [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) retry_for: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("item").requires("to").conflicts_with_all(["check", "list", "paused"]))]
 pub(crate) struct RestoreArgs {
     /// The place that was given to fnode backup
     #[arg(value_name = "DIR-OR-STORE")]
@@ -32,4 +42,25 @@ pub(crate) struct RestoreArgs {
     /// Only list the backups
     #[arg(long, conflicts_with_all = ["from", "check"])]
     pub(crate) list: bool,
+    /// Only copy this job to a directory: its name, its id, or the beginning of its id
+    #[arg(long, value_name = "JOB", group = "item", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) job: Option<String>,
+    /// Only copy this dataset to a directory
+    #[arg(long, value_name = "NAME[@VERSION]", group = "item")]
+    pub(crate) dataset: Option<String>,
+    /// Only copy this model to a directory. It can be one of MLflow, such as models:/NAME/3
+    #[arg(long, value_name = "NAME[@VERSION]", group = "item")]
+    pub(crate) model: Option<String>,
+    /// The new or empty directory for --job, --dataset or --model
+    #[arg(long, value_name = "DIR", requires = "item", conflicts_with_all = ["check", "list", "paused"])]
+    pub(crate) to: Option<PathBuf>,
+    /// Go on without the files that are missing or damaged, and list them
+    #[arg(long, conflicts_with = "list")]
+    pub(crate) skip_missing: bool,
+    /// Pause the schedules and pools of the restored cluster
+    #[arg(long, conflicts_with_all = ["check", "list"])]
+    pub(crate) paused: bool,
+    /// Maximum time to wait for a busy or unreachable store, counted from the last progress [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) retry_for: Option<Duration>,
 }

@@ -218,17 +218,22 @@ pub(crate) enum Command {
     Gc(GcArgs),
     /// Save the running cluster to a directory or an object store. Only new files are copied
     #[command(after_help = "\
-            A backup has all records, and the files of jobs, datasets, models, workspaces and images.\n\n\
+            A backup has all records, and the files of jobs, datasets, models, workspaces and images. \
+            The exit code is 3 if it was made, but lacks files.\n\n\
             EXAMPLES:\n  \
             fnode backup /mnt/backup/lab\n  \
             fnode backup s3://lab-backup/fnode --keep 14")]
     Backup(BackupArgs),
-    /// Make the first node of a new cluster from a backup
+    /// Make the first node of a new cluster from a backup, or copy one job, dataset or model out of it
     #[command(after_help = "\
-            The data directory must not have a node. Afterwards, start it, and let other machines join.\n\n\
+            For a whole cluster, the data directory must not have a node. Afterwards, start it, and let other machines \
+            join. With --to, no node is needed or changed. The exit code is 3 if the result lacks files.\n\n\
             EXAMPLES:\n  \
             fnode restore /mnt/backup/lab && fnode start --detach\n  \
             fnode restore s3://lab-backup/fnode --from 2026-03-01\n  \
+            fnode restore /mnt/backup/lab --skip-missing --paused\n  \
+            fnode restore /mnt/backup/lab --job train --to train\n  \
+            fnode restore /mnt/backup/lab --model resnet@best --to resnet\n  \
             fnode restore /mnt/backup/lab --check")]
     Restore(RestoreArgs),
     /// Show and remove cached results of function calls

@@ -208,7 +208,12 @@ async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &UploadTask)
     put_all(archives, task, attempt.job, items).await?;
     let files = [(Area::Outputs, &outputs), (Area::Tracked, &tracked)];
     let files = files.into_iter().flat_map(|(area, found)| found.iter().flat_map(move |(_, files)| lines(area, files)));
-    let file = record_file(archives, (attempt, &group, &record), (left, finished), files.collect());
+    let file = record_file(
+        (&archives.context.name, &archives.context.cluster.1),
+        (attempt, &group, &record),
+        (left, finished),
+        files.collect(),
+    );
     let bytes = serde_json::to_vec_pretty(&file).map_err(|error| ArchiveFailure::Here(error.to_string()))?;
     let name = format!("{}/{RECORD_FILE}", job_dir(attempt.job));
     archives.objects.put(&task.place, &name, bytes).await.map_err(ArchiveFailure::Store)?;
@@ -319,7 +324,7 @@ fn scalar(value: &Scalar) -> serde_json::Value {
 }
 
 fn record_file<'a>(
-    archives: &'a Archives,
+    (node, cluster): (&str, &'a str),
     (attempt, group, record): (AttemptId, &'a GroupRecord, &'a JobRecord),
     (left, finished): (&'a AttemptRecord, &'a AttemptFinished),
     files: Vec<FileLine>,
@@ -348,8 +353,8 @@ fn record_file<'a>(
         state: format!("{:?}", record.state()).to_lowercase(),
         exit_code,
         attempt: format!("{}.{}", attempt.epoch, attempt.number),
-        node: archives.context.name.clone(),
-        cluster: &archives.context.cluster.1,
+        node: node.to_owned(),
+        cluster,
         submitted_unix_ms: attempt.job.group.unix_ms(),
         started_unix_ms: finished.started_unix_ms,
         ended_unix_ms: finished.ended_unix_ms,
@@ -364,6 +369,13 @@ fn record_file<'a>(
         tracked: left.tracked.as_ref().and_then(|tracked| tracked.files).map(|bundle| bundle.manifest.to_string()),
         files,
     }
+}
+
+/// The [`RECORD_FILE`] of a job whose attempt has ended, without a list of files. `names` are those of node and cluster.
+pub(crate) fn record_json(names: (&str, &str), job: JobId, group: &GroupRecord, record: &JobRecord) -> Option<Vec<u8>> {
+    let (key, attempt) = record.counted()?;
+    let file = record_file(names, (key.id(job), group, record), (attempt, attempt.finished.as_deref()?), Vec::new());
+    serde_json::to_vec_pretty(&file).ok()
 }
 
 #[cfg(test)]

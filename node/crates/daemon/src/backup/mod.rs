@@ -1,6 +1,10 @@
 //! Backups of the whole cluster in a directory or an object store. `save.rs` makes one while the cluster runs, `restore.rs`
-//! makes a new data directory from one, and `repository.rs` has the layout of the place.
+//! makes a new data directory from one, and `extract.rs` copies one job or version out of one.
+//! `repository.rs` has the layout of the place.
 
+mod contents;
+mod extract;
+mod opened;
 mod repository;
 mod restore;
 mod save;
@@ -13,8 +17,10 @@ use proto::entry::Identity;
 
 use crate::context::Context;
 use crate::versions::Versions;
+pub use extract::{BackupItem, ExtractedItem};
+pub use opened::OpenBackup;
 pub use repository::Repository;
-pub use restore::restore;
+pub use restore::{RestoreOptions, RestoreReport, check, restore};
 
 /// Files up to this size in bytes are copied [`SMALL_AT_ONCE`] at a time, and larger ones one after another.
 const SMALL_MAX: u64 = 64 << 20;
@@ -47,6 +53,11 @@ struct Meter<'a> {
 }
 
 impl Meter<'_> {
+    /// For a file that is copied again.
+    fn take_back(&self, size: u64) {
+        self.done.fetch_sub(size, Ordering::Relaxed);
+    }
+
     /// Waits for the copy of a file. `so_far` tells how many of its bytes are copied.
     async fn follow<T>(&self, size: u64, so_far: impl Fn() -> u64, copy: impl Future<Output = T>) -> T {
         let mut copy = std::pin::pin!(copy);

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use api::backup::BackupInfo;
-use objects::{Credentials, Objects, Place, StorageError, Why};
+use objects::{Credentials, Objects, OnWait, Patience, Place, StorageError, Why};
 use proto::ContentId;
 
 use crate::error::{NodeError, blocking};
@@ -15,6 +16,8 @@ use crate::home::Home;
 pub(super) const FORMAT: u32 = 1;
 /// Maximum size of a file that is read into memory, in bytes. An index of this size has 50 million lines.
 const READ_MAX: u64 = 4 << 30;
+/// Default of the time without progress after which a backup or a restore ends.
+const RETRY_FOR: Duration = Duration::from_secs(600);
 
 /// The hash of a file, and its size in bytes.
 pub(super) type Content = (ContentId, u64);
@@ -98,6 +101,12 @@ impl Repository {
         Ok(Self { objects: Objects::excluding(credentials, home.dir().canonicalize().ok()), place })
     }
 
+    /// Repeats requests while the store is busy or away, for up to `limit` without progress.
+    #[must_use]
+    pub fn with_retries(self, limit: Option<Duration>, on_wait: OnWait) -> Self {
+        Self { objects: self.objects.with_patience(Patience::new(limit.unwrap_or(RETRY_FOR), on_wait)), ..self }
+    }
+
     /// The names of all complete backups, the oldest first.
     pub async fn names(&self) -> Result<Vec<String>, NodeError> {
         let listed = self.objects.list(&self.place, "backups").await.map_err(store_failed)?;
@@ -130,8 +139,15 @@ impl Repository {
 
     /// Reads a file into memory, and verifies it.
     pub(super) async fn read(&self, id: ContentId) -> Result<Vec<u8>, NodeError> {
-        let bytes = self.objects.get(&self.place, &path_of(id), READ_MAX).await.map_err(|it| self.unreadable(it))?;
-        if ContentId::of(&bytes) == id { Ok(bytes) } else { Err(self.damaged(&path_of(id), "has other bytes")) }
+        self.read_if_intact(id).await?.ok_or_else(|| self.damaged(&path_of(id), "is missing or has other bytes"))
+    }
+
+    pub(super) async fn read_if_intact(&self, id: ContentId) -> Result<Option<Vec<u8>>, NodeError> {
+        match self.objects.get(&self.place, &path_of(id), READ_MAX).await {
+            Ok(bytes) => Ok((ContentId::of(&bytes) == id).then_some(bytes)),
+            Err(StorageError { why: Why::Missing(_) | Why::Altered(_), .. }) => Ok(None),
+            Err(error) => Err(store_failed(error)),
+        }
     }
 
     pub(super) async fn write(&self, bytes: Vec<u8>) -> Result<Content, NodeError> {
@@ -180,7 +196,7 @@ impl Repository {
         }
     }
 
-    pub(super) fn damaged(&self, path: &str, how: &str) -> NodeError {
+    fn damaged(&self, path: &str, how: &str) -> NodeError {
         let remedy = "use another copy or an earlier backup (--from), or remove that file and back up again";
         NodeError::Invalid(format!("the backup in {} is damaged: {path} {how}; {remedy}", self.place))
     }

@@ -1,71 +1,95 @@
 //! Makes a new data directory from a backup. No node runs meanwhile. All is downloaded and verified beside its final place,
 //! and moved there in the last step. The node gets a new identity and a new cluster, in which all old members are removed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use api::backup::BackupInfo;
 use blobs::{BlobError, BlobStore};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use proto::entry::Identity;
 use proto::event::Event;
 use proto::log::Log;
-use proto::snapshot::SignedSnapshot;
-use proto::{ByteSize, ContentId, codec};
-use store::Store;
+use proto::pool::{Mode, POOLS, Pool};
+use proto::schedule::{SCHEDULES, Schedule};
+use proto::version::{from_text, to_text};
+use proto::{ByteSize, ContentId};
 
-use super::repository::{BackupIndex, Content, Repository, path_of};
-use super::{Meter, OnProgress, SMALL_AT_ONCE, SMALL_MAX};
+use super::OnProgress;
+use super::contents::affected;
+use super::opened::{DownloadTarget, OpenBackup, unwritable};
+use super::repository::{Content, Repository, path_of};
+use crate::bundle::read_manifest;
 use crate::cluster::Cluster;
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::home::Home;
 use crate::secrets::Secrets;
+use crate::versions::written;
 
-/// Restores a backup to `home`. With `is_check`, only reads and verifies all of it. After an error, `home` has no node.
+#[derive(Clone, Copy)]
+pub struct RestoreOptions {
+    /// Go on without the files that are missing or damaged in the place.
+    pub skip_missing: bool,
+    /// Pause the active schedules and pools.
+    pub paused: bool,
+}
+
+/// What a restore or a check has found.
+pub struct RestoreReport {
+    /// The files in the place that are missing or have other bytes.
+    pub damaged: Vec<String>,
+    /// A line for each use of these files.
+    pub affected: Vec<String>,
+    /// The names of the schedules and pools that are active in the backup.
+    pub schedules: Vec<String>,
+    pub pools: Vec<String>,
+}
+
+/// Reads and verifies all files of a backup.
+///
+/// # Errors
+/// [`NodeError`].
+pub async fn check(
+    backup: &OpenBackup<'_>,
+    skip_missing: bool,
+    report: OnProgress<'_>,
+) -> Result<RestoreReport, NodeError> {
+    let target = DownloadTarget { path: &|_| "/dev/null".into(), take: &|_, _| Ok(()) };
+    let damaged = download(backup, files_of(backup), &target, skip_missing, report).await?;
+    describe(backup, &damaged, None).await
+}
+
+/// Restores a backup to `home`. After an error, `home` has no node.
 ///
 /// # Errors
 /// [`NodeError`].
 pub async fn restore(
     repository: &Repository,
     info: &BackupInfo,
-    (home, is_check): (&Home, bool),
+    (home, options): (&Home, RestoreOptions),
     report: OnProgress<'_>,
-) -> Result<(), NodeError> {
-    if !is_check && [home.identity(), home.store()].iter().any(|path| path.exists()) {
+) -> Result<RestoreReport, NodeError> {
+    if [home.identity(), home.store()].iter().any(|path| path.exists()) {
         let dir = home.dir().display();
         return Err(NodeError::Invalid(format!("{dir} has a node already; restore to a new directory with --home")));
-    }
-    let (index, stored) = (repository.index(info).await?, repository.stored().await?);
-    if let Some((id, _)) = index.contents().find(|(id, size)| stored.get(id) != Some(size)) {
-        let how = if stored.contains_key(&id) { "has another size" } else { "is missing" };
-        return Err(repository.damaged(&path_of(id), how));
-    }
-    if is_check {
-        return download(repository, &index, None, report).await;
     }
     // The files of an interrupted restore are used again.
     let aside = Home::new(&home.backup_scratch());
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(aside.dir());
     made.map_err(|source| BlobError::Io { verb: "create", path: home.dir().to_owned(), source })?;
-    let blobs = BlobStore::open(&aside.blobs())?;
-    let need: u64 = index.contents().filter(|&(id, _)| blobs.has(id).is_none()).map(|(_, size)| size).sum();
-    let free = blobs.free_bytes()?;
-    let result = if need + blobs::RESERVE_BYTES > free {
-        let (need, free, dir) = (ByteSize(need), ByteSize(free), home.dir().display());
-        Err(NodeError::Invalid(format!("the backup needs {need}, and {dir} has {free}; choose another with --home")))
-    } else {
-        download(repository, &index, Some(&blobs), report).await
+    let prepared = async {
+        let backup = OpenBackup::open(repository, info, aside.dir()).await?;
+        let filled = fill(&backup, &aside, options, report).await;
+        backup.store.close().await;
+        filled
     };
-    if let Err(error) = result {
+    let restored = prepared.await.inspect_err(|error| {
         if !matches!(error, NodeError::Unavailable(_)) {
             let _ = (fs::remove_dir_all(aside.dir()), fs::remove_dir(home.dir()));
         }
-        return Err(error);
-    }
-    make_node(&aside, &blobs, &index, &info.cluster).await?;
+    })?;
     // The store comes last: a directory that has one is complete.
     for part in [Home::blobs, Home::secrets, Home::cluster, Home::identity, Home::store] {
         let (from, to) = (part(&aside), part(home));
@@ -75,47 +99,116 @@ pub async fn restore(
         }
     }
     let _ = (fs::remove_dir_all(aside.dir()), fs::File::open(home.dir()).and_then(|dir| dir.sync_all()));
-    Ok(())
+    Ok(restored)
 }
 
-/// Verifies all files of a backup, and puts them into `blobs` if that is given.
-async fn download(
-    repository: &Repository,
-    index: &BackupIndex,
-    blobs: Option<&BlobStore>,
+fn files_of(backup: &OpenBackup<'_>) -> Vec<Content> {
+    let mut all = backup.index.files.clone();
+    all.extend(backup.index.secrets.values().copied());
+    all.into_iter().collect()
+}
+
+/// Makes a complete data directory around the store of `backup`.
+async fn fill(
+    backup: &OpenBackup<'_>,
+    home: &Home,
+    options: RestoreOptions,
     report: OnProgress<'_>,
-) -> Result<(), NodeError> {
-    let all: BTreeMap<ContentId, u64> = index.contents().collect();
-    let wanted =
-        all.iter().map(|(&id, &size)| (id, size)).filter(|&(id, _)| blobs.is_none_or(|it| it.has_intact(id).is_none()));
-    let (small, large): (Vec<Content>, Vec<Content>) = wanted.partition(|&(_, size)| size <= SMALL_MAX);
-    let total = small.iter().chain(&large).map(|(_, size)| size).sum();
-    let meter = &Meter { done: Default::default(), total, report };
-    let copy = |(id, size): Content| async move {
-        let to = blobs.map_or(Path::new("/dev/null").to_owned(), |blobs| blobs.temp_dir().join(id.to_string()));
-        let (path, so_far) = (path_of(id), || fs::metadata(&to).map_or(0, |meta| meta.len()));
-        let got = meter.follow(size, so_far, repository.objects.get_file(&repository.place, &path, (id, size), &to));
-        got.await.map_err(|error| repository.unreadable(error))?;
-        // On another thread, this would go on after an error, while the directory is removed.
-        match blobs.map(|blobs| blobs.take_file(&to)).transpose()? {
-            Some((taken, _)) if taken != id => Err(NodeError::from(BlobError::Corrupt(id))),
-            _ => Ok(()),
+) -> Result<RestoreReport, NodeError> {
+    let (blobs, partial, all) = (BlobStore::open(&home.blobs())?, home.dir().join("downloads"), files_of(backup));
+    fs::create_dir_all(&partial).map_err(unwritable(&partial))?;
+    let path = |id: ContentId| partial.join(id.to_string());
+    let wanted: Vec<Content> = all.iter().copied().filter(|&(id, _)| blobs.has_intact(id).is_none()).collect();
+    let rest = |&(id, size): &Content| size.saturating_sub(fs::metadata(path(id)).map_or(0, |meta| meta.len()));
+    let (need, free) = (wanted.iter().map(rest).sum::<u64>(), blobs.free_bytes()?);
+    if need + blobs::RESERVE_BYTES > free {
+        let (need, free) = (ByteSize(need + blobs::RESERVE_BYTES), ByteSize(free));
+        let why = format!("the backup needs {need}, and the data directory has {free}");
+        return Err(NodeError::Invalid(format!("{why}; choose another with --home")));
+    }
+    let take = |id, file: &Path| {
+        if blobs.take_file(file)?.0 == id { Ok(()) } else { Err(NodeError::from(BlobError::Corrupt(id))) }
+    };
+    let target = DownloadTarget { path: &path, take: &take };
+    let damaged = download(backup, wanted, &target, options.skip_missing, report).await?;
+    blobs.sync(&all.iter().map(|&(id, _)| id).filter(|id| !damaged.contains(id)).collect::<Vec<_>>())?;
+    let described = describe(backup, &damaged, Some(&blobs)).await?;
+    let secrets = backup.index.secrets.iter().filter(|(_, (id, _))| !damaged.contains(id));
+    for (name, &(id, size)) in secrets.clone() {
+        let set = Secrets::new(home.secrets()).set(name, &blobs.read_small(id, size)?);
+        set.map_err(|error| NodeError::Invalid(error.to_string()))?;
+    }
+    // Peers can fetch any blob.
+    let mut private = secrets.map(|(_, &(id, _))| id).filter(|id| !backup.index.files.contains_key(id));
+    private.try_for_each(|id| blobs.discard(id))?;
+    make_node(backup, home, options.paused).await?;
+    Ok(described)
+}
+
+/// Returns the files that are missing or damaged. Without `skip_missing`, the first one is an error.
+async fn download(
+    backup: &OpenBackup<'_>,
+    wanted: Vec<Content>,
+    target: &DownloadTarget<'_>,
+    skip_missing: bool,
+    report: OnProgress<'_>,
+) -> Result<BTreeSet<ContentId>, NodeError> {
+    // The list shows most damage before hours of downloads.
+    let stored = backup.repository.stored().await?;
+    let (present, absent): (Vec<Content>, Vec<Content>) =
+        wanted.into_iter().partition(|(id, size)| stored.get(id) == Some(size));
+    let mut damaged: BTreeSet<ContentId> = absent.into_iter().map(|(id, _)| id).collect();
+    if skip_missing || damaged.is_empty() {
+        damaged.extend(backup.download(present, target, skip_missing, report).await?);
+    }
+    match damaged.first() {
+        Some(&id) if !skip_missing => Err(backup.lacks(&path_of(id))),
+        _ => Ok(damaged),
+    }
+}
+
+/// Reads the manifests from `blobs` if they were downloaded to it.
+async fn describe(
+    backup: &OpenBackup<'_>,
+    damaged: &BTreeSet<ContentId>,
+    blobs: Option<&BlobStore>,
+) -> Result<RestoreReport, NodeError> {
+    let read = |id| async move {
+        match blobs {
+            Some(blobs) => read_manifest(blobs, id).ok(),
+            None => backup.manifest(id).await.ok().flatten(),
         }
     };
-    for (files, at_once) in [(small, SMALL_AT_ONCE), (large, 1)] {
-        stream::iter(files).map(copy).buffer_unordered(at_once).try_collect::<()>().await?;
-    }
-    Ok(blobs.map_or(Ok(()), |blobs| blobs.sync(&all.into_keys().collect::<Vec<_>>()))?)
+    let files = damaged.iter().copied().filter(|id| backup.index.files.contains_key(id)).collect();
+    let mut affected = affected(&backup.store, &files, read).await?;
+    let secrets = backup.index.secrets.iter().filter(|(_, (id, _))| damaged.contains(id));
+    affected.extend(secrets.map(|(name, _)| format!("secret {name}")));
+    let [schedules, pools] = pauses(backup)?.map(|events| events.into_keys().collect());
+    Ok(RestoreReport { damaged: damaged.iter().copied().map(path_of).collect(), affected, schedules, pools })
 }
 
-/// Writes the log, the secrets, the identity and the cluster of the new node.
-async fn make_node(home: &Home, blobs: &BlobStore, index: &BackupIndex, name: &str) -> Result<(), NodeError> {
+/// The active schedules and the active pools by name, each with the event that pauses it.
+fn pauses(backup: &OpenBackup<'_>) -> Result<[BTreeMap<String, Event>; 2], NodeError> {
+    let of = |collection: &str, pause: fn(&str) -> Option<String>| {
+        let paused =
+            |(name, text): (String, String)| Some((name.clone(), written(collection, &name, Some(pause(&text)?))));
+        backup.store.documents(collection).map(|all| all.into_iter().filter_map(paused).collect())
+    };
+    let schedules = of(SCHEDULES, |text| {
+        from_text::<Schedule>(text).filter(|it| !it.paused).map(|it| to_text(&Schedule { paused: true, ..it }))
+    });
+    let pools = of(POOLS, |text| {
+        from_text::<Pool>(text)
+            .filter(|it| it.mode == Mode::Active)
+            .map(|it| to_text(&Pool { mode: Mode::Paused, ..it }))
+    });
+    Ok([schedules?, pools?])
+}
+
+/// Writes the first entries of the log, the identity and the cluster of the new node.
+async fn make_node(backup: &OpenBackup<'_>, home: &Home, is_paused: bool) -> Result<(), NodeError> {
     let invalid = |error: &dyn std::error::Error| NodeError::Invalid(error.to_string());
-    let read = |(id, size): Content| blobs.read_small(id, size);
-    let signed: SignedSnapshot = codec::decode(&read(index.signature)?).map_err(|error| invalid(&error))?;
-    let _ = fs::remove_dir_all(home.store());
-    let (store, _) = Store::open(&home.store())?;
-    let installed = store.install_snapshot(signed, blobs.open_blob(index.snapshot.0)?).await?;
+    let OpenBackup { store, installed, info, .. } = backup;
     let keys = net::load_or_create_identity(&home.identity()).map_err(|error| invalid(&error))?;
     let (heads, hlc) =
         (installed.logs.iter().map(|(&log, it)| (log, it.head)), installed.logs.values().map(|it| it.hlc).max());
@@ -124,13 +217,9 @@ async fn make_node(home: &Home, blobs: &BlobStore, index: &BackupIndex, name: &s
         Log::new(Identity::from_seed(keys.secret_key()), incarnation, heads.collect(), hlc.unwrap_or_default());
     let members = store.nodes()?.into_iter().filter(|(_, record)| !record.removed);
     let mut events: VecDeque<Event> = members.map(|(node, _)| Event::MemberRemoved { node }).collect();
-    store.commit(std::iter::from_fn(|| log.append(unix_ms(), &mut events)).collect()).await?;
-    store.close().await;
-    Cluster::found(name).save(&home.cluster()).map_err(|error| invalid(&error))?;
-    for (name, &content) in &index.secrets {
-        Secrets::new(home.secrets()).set(name, &read(content)?).map_err(|error| invalid(&error))?;
+    if is_paused {
+        events.extend(pauses(backup)?.into_iter().flat_map(BTreeMap::into_values));
     }
-    // Peers can fetch any blob.
-    let mut private = index.secrets.values().chain([&index.signature]).filter(|(id, _)| !index.files.contains_key(id));
-    Ok(private.try_for_each(|&(id, _)| blobs.discard(id))?)
+    store.commit(std::iter::from_fn(|| log.append(unix_ms(), &mut events)).collect()).await?;
+    Cluster::found(&info.cluster).save(&home.cluster()).map_err(|error| invalid(&error))
 }

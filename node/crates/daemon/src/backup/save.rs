@@ -10,12 +10,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use api::backup::{BackupInfo, BackupRequest, BackupResult};
 use blobs::{BlobError, BlobStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use objects::{OnWait, StorageError, Why};
 use proto::event::INLINE_MAX;
 use proto::named_files::NamedFiles;
 use proto::record::Record;
 use proto::snapshot::{Reading, SnapshotPart};
 use proto::{ContentId, Manifest, NodeId, codec};
 
+use super::contents::affected;
 use super::repository::{BackupIndex, Content, FORMAT, Repository, path_of, store_failed, time_of};
 use super::{Backups, Meter, OnProgress, SMALL_AT_ONCE, SMALL_MAX};
 use crate::blob_link::BlobLink;
@@ -24,9 +26,12 @@ use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::secrets::Secrets;
+use crate::versions::written;
 
 /// A running job can replace its checkpoint before that is saved. The backup then takes another snapshot, up to this number.
 const ROUNDS_MAX: usize = 3;
+/// Maximum size of the lines about missing files in the description of a backup, which is read up to 1 MiB.
+const AFFECTED_BYTES_MAX: usize = 200_000;
 
 /// What the records of a snapshot name.
 #[derive(Default)]
@@ -61,10 +66,16 @@ impl Backups {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn save(&self, request: &BackupRequest, report: OnProgress<'_>) -> Result<BackupResult, NodeError> {
+    pub async fn save(
+        &self,
+        request: &BackupRequest,
+        report: OnProgress<'_>,
+        on_wait: OnWait,
+    ) -> Result<BackupResult, NodeError> {
         let busy = |_| NodeError::Invalid("this node is making a backup already; wait until it ends".to_owned());
         let (context, _turn) = (&*self.context, self.running.try_lock().map_err(busy)?);
-        let repository = Repository::open(&context.home, &request.place)?;
+        let retry_for = request.retry_for_s.map(Duration::from_secs);
+        let repository = Repository::open(&context.home, &request.place)?.with_retries(retry_for, on_wait);
         let newest = check_place(context, &repository).await?;
         self.versions.catch_up().await?;
         let (dir, providers) = (context.home.backup_scratch(), context.event_loop.providers().await?);
@@ -77,8 +88,14 @@ impl Backups {
         // The names give the order, also after a clock was set back.
         let backup = BackupInfo { name: name_after(newest.as_deref()), ..saved? };
         repository.commit(&backup).await?;
+        let place = repository.place.to_string();
+        let note =
+            serde_json::json!({"unix_ms": unix_ms(), "place": place, "name": backup.name, "missing": backup.missing});
+        if let Err(error) = context.event_loop.write(written("storage", "backup", Some(note.to_string()))).await {
+            tracing::warn!(%error, "the backup is complete, but fnode storage will not show it");
+        }
         let removed = if request.keep > 0 { repository.prune(request.keep as usize).await? } else { Vec::new() };
-        Ok(BackupResult { place: repository.place.to_string(), backup, new_bytes: run.new_bytes, removed })
+        Ok(BackupResult { place, backup, new_bytes: run.new_bytes, removed })
     }
 
     async fn save_all(&self, run: &mut BackupRun<'_>, request: &BackupRequest) -> Result<BackupInfo, NodeError> {
@@ -120,7 +137,7 @@ impl Backups {
         }
         repository
             .objects
-            .put_file(&repository.place, &path_of(signed.name.id), snapshot)
+            .put_verified(&repository.place, &path_of(signed.name.id), snapshot, signed.name.id)
             .await
             .map_err(store_failed)?;
         let (snapshot, signature) =
@@ -136,6 +153,7 @@ impl Backups {
             files: index.files.len() as u64,
             total_bytes: index.files.values().sum(),
             missing: files.missing.len() as u64,
+            affected: run.affected(&files.missing).await?,
             secrets: index.secrets.len() as u64,
             index: repository.write(index.to_text().into_bytes()).await?.0.to_string(),
         })
@@ -248,29 +266,59 @@ impl BackupRun<'_> {
         {
             return Ok(codec::decode(&bytes).ok().map(|manifest| (bytes.len() as u64, manifest)));
         }
-        self.check_gone(id).await.map(|()| None)
+        self.check_gone(id, &[]).await.map(|()| None)
     }
 
-    /// Returns false if no node has the file.
+    /// Returns false if no node has an intact copy of the file.
     async fn upload(&self, (id, size): Content, meter: &Meter<'_>) -> Result<bool, NodeError> {
-        let file = match self.context.blobs.open_blob_async(id).await {
-            Ok(file) => file,
-            Err(_) if self.link.fetch(&[(id, size)], &self.providers).await.is_ok() => {
-                let file = self.link.blobs.open_blob_async(id).await?;
-                self.link.blobs.discard(id)?;
-                file
+        if let Ok(file) = self.context.blobs.open_unverified(id) {
+            match self.send((id, size), file, meter).await {
+                Err(StorageError { why: Why::Altered(_), .. }) => meter.take_back(size),
+                sent => return sent.map(|()| true).map_err(store_failed),
             }
-            Err(_) => return meter.follow(size, || 0, self.check_gone(id)).await.map(|()| false),
-        };
+            let blobs = self.context.blobs.clone();
+            if let Err(error) = blocking(move || Ok(blobs.check(id)?)).await {
+                tracing::warn!(%error, "the backup cannot read a file of this node");
+            }
+        }
+        if self.link.fetch(&[(id, size)], &self.providers).await.is_err()
+            && let Err(damaged) = self.link.fetch_or_find_damage(id, size, &self.providers).await
+        {
+            return meter.follow(size, || 0, self.check_gone(id, &damaged)).await.map(|()| false);
+        }
+        let file = self.link.blobs.open_unverified(id)?;
+        self.link.blobs.discard(id)?;
+        self.send((id, size), file, meter).await.map(|()| true).map_err(|error| match error.why {
+            Why::Altered(_) => BlobError::Corrupt(id).into(),
+            _ => store_failed(error),
+        })
+    }
+
+    async fn send(&self, (id, size): Content, file: File, meter: &Meter<'_>) -> Result<(), StorageError> {
         let (Repository { objects, place }, path, same) = (self.repository, path_of(id), file.try_clone().ok());
         let so_far = || same.as_ref().and_then(|mut file| file.stream_position().ok()).unwrap_or(0);
-        meter.follow(size, so_far, objects.put_file(place, &path, file)).await.map_err(store_failed)?;
-        Ok(true)
+        meter.follow(size, so_far, objects.put_verified(place, &path, file, id)).await
     }
 
-    /// Fails unless all nodes say that they do not have a file. A failed transfer must not look like a missing file.
-    async fn check_gone(&self, id: ContentId) -> Result<(), NodeError> {
-        for &node in &self.providers {
+    /// Names the jobs and versions that lack files, as far as the description has room.
+    async fn affected(&self, missing: &BTreeSet<ContentId>) -> Result<Vec<String>, NodeError> {
+        let read = |id| async move {
+            self.stored.get(&id)?;
+            Some(self.manifest(id).await.ok()??.1)
+        };
+        let (mut lines, mut bytes) = (affected(&self.context.store, missing, read).await?, 0);
+        let count = lines.len();
+        lines.retain(|line| {
+            bytes += line.len();
+            bytes <= AFFECTED_BYTES_MAX
+        });
+        lines.extend((count > lines.len()).then(|| format!("{} others", count - lines.len())));
+        Ok(lines)
+    }
+
+    /// Fails unless each node has no copy or a damaged one. A failed transfer must not look like a missing file.
+    async fn check_gone(&self, id: ContentId, damaged: &[NodeId]) -> Result<(), NodeError> {
+        for &node in self.providers.iter().filter(|node| !damaged.contains(node)) {
             let answer = ask(self.context, node, &PeerRequest::Having(vec![id])).await;
             if !matches!(answer, Some(PeerResponse::Having(has)) if has == [false]) {
                 let remedy = "see fnode status, and whether this node's disk has room for the largest file";

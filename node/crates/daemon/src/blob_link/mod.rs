@@ -18,7 +18,9 @@ use crate::bundle::read_manifest;
 use crate::error::NodeError;
 use crate::event_loop::EventLoop;
 use crate::spawn;
-use blobs::{BlobStore, FetchError, FetchProgress, OpenStream, ServeError, UnpackError, Wanted, fetch};
+use blobs::{
+    BlobStore, FetchError, FetchProgress, OpenStream, ProviderFailure, ServeError, UnpackError, Wanted, fetch,
+};
 use net::{BulkError, BulkProtocol, BulkStream, NetHandle};
 use store::Store;
 
@@ -99,6 +101,24 @@ impl BlobLink {
     pub(crate) async fn fetch(&self, wanted: &[(ContentId, u64)], providers: &[NodeId]) -> Result<(), NodeError> {
         let wanted: Vec<Wanted> = wanted.iter().map(|&(id, size)| Wanted { id, size: Some(size) }).collect();
         self.fetch_wanted(wanted, providers).await
+    }
+
+    /// Fetches one blob. The error has the providers whose copy is damaged, which they may not know themselves.
+    pub(crate) async fn fetch_or_find_damage(
+        &self,
+        id: ContentId,
+        size: u64,
+        providers: &[NodeId],
+    ) -> Result<(), Vec<NodeId>> {
+        let wanted = [Wanted { id, size: Some(size) }];
+        let damaged = |(node, failure)| {
+            matches!(failure, ProviderFailure::WrongBytes(_) | ProviderFailure::WrongSize { .. }).then_some(node)
+        };
+        match fetch(&self.blobs, &wanted, providers, &self.opener(&wanted), |_| {}).await {
+            Ok(_) => Ok(()),
+            Err(FetchError::Unavailable { failures, .. }) => Err(failures.into_iter().filter_map(damaged).collect()),
+            Err(FetchError::Store(_)) => Err(Vec::new()),
+        }
     }
 
     async fn fetch_wanted(&self, wanted: Vec<Wanted>, providers: &[NodeId]) -> Result<(), NodeError> {

@@ -21,14 +21,18 @@ pub(crate) async fn save(
     ValidJson(request): ValidJson<BackupRequest>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
     daemon::backup::Repository::open(api.node.home(), &request.place)?;
-    let (sender, receiver) = mpsc::channel(1);
+    let (sender, receiver) = mpsc::channel(2);
     spawn::task(async move {
-        // If the client is slow, an event is dropped. The next one has newer numbers.
+        // If the client is slow, an event is dropped. The next one has newer numbers. A notice always has room.
         let report = |bytes_done, bytes_total| {
-            let _ = sender.try_send(BackupEvent { bytes_done, bytes_total, ..BackupEvent::default() });
+            if sender.capacity() > 1 {
+                let _ = sender.try_send(BackupEvent { bytes_done, bytes_total, ..BackupEvent::default() });
+            }
         };
+        let notices = sender.clone();
+        let on_wait = move |why| drop(notices.try_send(BackupEvent { waiting: Some(why), ..BackupEvent::default() }));
         let last = tokio::select! {
-            saved = api.node.backups().save(&request, &report) => match saved {
+            saved = api.node.backups().save(&request, &report, Box::new(on_wait)) => match saved {
                 Ok(result) => BackupEvent { result: Some(result), ..BackupEvent::default() },
                 Err(error) => BackupEvent { error: Some(ApiError::from(error).0), ..BackupEvent::default() },
             },

@@ -11,7 +11,7 @@ use proto::ContentId;
 use proto::record::JobRecord;
 use serde_json::{Value, json};
 
-use super::call::{MlflowCall, decode_path};
+use super::call::{Documents, MlflowCall, decode_path};
 use super::error::{Code, Error, MlflowReply, Result, invalid, not_found};
 use super::run::Records;
 use super::{logged_models, runs};
@@ -60,7 +60,7 @@ pub(super) fn locate(call: &MlflowCall, path: &str) -> Result<(Records, String)>
 }
 
 /// Like [`locate`], with only the id of the run.
-pub(super) fn resolve(node: &daemon::NodeHandle, path: &str) -> Result<(String, String)> {
+pub(super) fn resolve(node: &impl Documents, path: &str) -> Result<(String, String)> {
     match parts(path)?.as_slice() {
         [_, "models", model, "artifacts", rest @ ..] => {
             let run = logged_models::stored(node, model)?.files_run;

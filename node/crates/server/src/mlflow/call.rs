@@ -123,15 +123,31 @@ pub(super) fn id_of(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
 }
 
+/// The documents of a running node, or of a backup.
+pub(super) trait Documents {
+    fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError>;
+    fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError>;
+}
+
+impl Documents for NodeHandle {
+    fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError> {
+        Self::document(self, collection, name)
+    }
+
+    fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError> {
+        Self::documents(self, collection)
+    }
+}
+
 pub(super) fn read<T: DeserializeOwned>(
-    node: &NodeHandle,
+    node: &impl Documents,
     collection: &str,
     name: &str,
 ) -> Result<Option<T>, NodeError> {
     Ok(node.document(collection, name)?.and_then(|text| serde_json::from_str(&text).ok()))
 }
 
-pub(super) fn read_all<T: DeserializeOwned>(node: &NodeHandle, collection: &str) -> Result<Vec<T>, NodeError> {
+pub(super) fn read_all<T: DeserializeOwned>(node: &impl Documents, collection: &str) -> Result<Vec<T>, NodeError> {
     Ok(node.documents(collection)?.into_iter().filter_map(|(_, text)| serde_json::from_str(&text).ok()).collect())
 }
 

@@ -14,7 +14,7 @@ use proto::track::Float;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{MlflowCall, decode_path, read, read_all, written};
+use super::call::{Documents, MlflowCall, decode_path, read, read_all, written};
 use super::error::{MlflowReply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Clause, Field, FieldValue, Schema};
@@ -148,7 +148,7 @@ impl LoggedModel {
 }
 
 /// Also finds deleted models, because registered versions may still need their files.
-pub(super) fn stored(node: &NodeHandle, id: &str) -> Result<LoggedModel> {
+pub(super) fn stored(node: &impl Documents, id: &str) -> Result<LoggedModel> {
     let experiment: String = read(node, EXPERIMENTS, id)?.unwrap_or_default();
     read(node, &collection(&experiment), id)?.ok_or_else(|| not_found(format!("Logged model with ID '{id}' not found")))
 }

@@ -4,6 +4,7 @@
 //! This file has the table of routes. `call.rs` has what all handlers use, and `filter.rs` the search language.
 
 mod artifacts;
+pub(crate) mod backup;
 mod call;
 pub(crate) mod catalog;
 mod deletion;

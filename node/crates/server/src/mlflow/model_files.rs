@@ -7,6 +7,7 @@ use proto::record::JobRecord;
 use proto::{ContentId, JobId};
 
 use super::artifacts::{MODELS_DIR, resolve};
+use super::call::Documents;
 use super::error::{Error, Result, not_found};
 use super::{logged_models, run, versions};
 use crate::auth::blocking::blocking;
@@ -22,7 +23,7 @@ pub(crate) struct ModelFiles {
 }
 
 /// The name, the number if it is registered, the run, and the path in its artifacts.
-fn locate(node: &NodeHandle, reference: &str) -> Result<(String, Option<u64>, String, String)> {
+pub(super) fn locate(node: &impl Documents, reference: &str) -> Result<(String, Option<u64>, String, String)> {
     if let Some(rest) = reference.strip_prefix("runs:/") {
         let (run, path) = rest.trim_matches('/').split_once('/').unwrap_or((rest.trim_matches('/'), ""));
         return Ok((path.rsplit('/').next().unwrap_or(path).to_owned(), None, run.to_owned(), path.to_owned()));
@@ -53,26 +54,38 @@ pub(crate) async fn model_files(node: &NodeHandle, reference: &str) -> Result<Mo
     let mut job = with_current(node.jobs(), id, known.clone(), true).await.unwrap_or(known);
     loop {
         let all = node.jobs().artifacts(&job).await?;
-        // Since MLflow 3, `runs:/RUN/NAME` can also mean the model that the run has logged under this name.
-        let logged = all
-            .iter()
-            .filter_map(|(file, ..)| file.strip_prefix(MODELS_DIR)?.strip_suffix("/MLmodel")?.strip_prefix('/'));
-        let named = logged.filter(|model| logged_models::stored(node, model).is_ok_and(|model| model.name == path));
-        let below = |directory: String| {
-            let start = if directory.is_empty() { directory } else { format!("{directory}/") };
-            let inside =
-                |(file, id, size): &(String, ContentId, u64)| Some((file.strip_prefix(&start)?.to_owned(), *id, *size));
-            Some(all.iter().filter_map(inside).collect::<Vec<_>>()).filter(|files| !files.is_empty())
-        };
-        let directories: Vec<String> =
-            [path.clone()].into_iter().chain(named.map(|model| format!("{MODELS_DIR}/{model}"))).collect();
-        if let Some(files) = directories.into_iter().find_map(below) {
+        if let Some(files) = files_at(node, &all, &path) {
             let label = number.map_or_else(|| "mlflow".to_owned(), super::catalog::label);
             return Ok(ModelFiles { name, label, job: id, files });
         }
-        // An earlier attempt of the job may have logged the model.
-        let key = job.counted().map(|(key, _)| key).ok_or_else(|| missing("the run has no such directory"))?;
-        job.attempts.remove(&key);
-        job = JobRecord { outcome: None, ..job };
+        job = earlier_attempts(job).ok_or_else(|| missing("the run has no such directory"))?;
     }
+}
+
+/// The job without the attempt that counts. An earlier attempt may have logged the model.
+pub(super) fn earlier_attempts(mut job: JobRecord) -> Option<JobRecord> {
+    let (key, _) = job.counted()?;
+    job.attempts.remove(&key);
+    Some(JobRecord { outcome: None, ..job })
+}
+
+/// The files of the model at `path` among the artifacts of an attempt.
+pub(super) fn files_at(
+    node: &impl Documents,
+    all: &[(String, ContentId, u64)],
+    path: &str,
+) -> Option<Vec<(String, ContentId, u64)>> {
+    // Since MLflow 3, `runs:/RUN/NAME` can also mean the model that the run has logged under this name.
+    let logged =
+        all.iter().filter_map(|(file, ..)| file.strip_prefix(MODELS_DIR)?.strip_suffix("/MLmodel")?.strip_prefix('/'));
+    let named = logged.filter(|model| logged_models::stored(node, model).is_ok_and(|model| model.name == path));
+    let below = |directory: String| {
+        let start = if directory.is_empty() { directory } else { format!("{directory}/") };
+        let inside =
+            |(file, id, size): &(String, ContentId, u64)| Some((file.strip_prefix(&start)?.to_owned(), *id, *size));
+        Some(all.iter().filter_map(inside).collect::<Vec<_>>()).filter(|files| !files.is_empty())
+    };
+    let directories: Vec<String> =
+        [path.to_owned()].into_iter().chain(named.map(|model| format!("{MODELS_DIR}/{model}"))).collect();
+    directories.into_iter().find_map(below)
 }

@@ -5,7 +5,7 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{MlflowCall, check_count, id_of, read, read_all, written};
+use super::call::{Documents, MlflowCall, check_count, id_of, read, read_all, written};
 use super::error::{Code, Error, MlflowReply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
@@ -78,11 +78,11 @@ pub(super) fn tag<'a>(tags: &'a Pairs, key: &str) -> Option<FieldValue<'a>> {
     tags.get(key).map(FieldValue::text).or((key == PROMPT_TAG).then(|| FieldValue::text("false")))
 }
 
-pub(super) fn all(node: &NodeHandle) -> Result<Vec<Model>, NodeError> {
+pub(super) fn all(node: &impl Documents) -> Result<Vec<Model>, NodeError> {
     Ok(read_all::<Model>(node, COLLECTION)?.into_iter().filter(|model| !model.is_deleted).collect())
 }
 
-pub(super) fn find(node: &NodeHandle, name: &str) -> Result<Model> {
+pub(super) fn find(node: &impl Documents, name: &str) -> Result<Model> {
     let model = match read::<Model>(node, COLLECTION, &id_of(name))? {
         Some(model) if model.name == name && !model.is_deleted => Some(model),
         _ => all(node)?.into_iter().find(|model| model.name == name),

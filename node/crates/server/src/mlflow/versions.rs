@@ -12,7 +12,7 @@ use proto::event::{Event, Mark};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{MlflowCall, check_count, decode_path, read_all, written};
+use super::call::{Documents, MlflowCall, check_count, decode_path, read_all, written};
 use super::error::{Code, Error, MlflowReply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
@@ -89,7 +89,7 @@ fn alias_collection(model: &Model) -> String {
 }
 
 impl Versions {
-    pub(super) fn read(node: &NodeHandle, model: Model) -> Result<Self> {
+    pub(super) fn read(node: &impl Documents, model: Model) -> Result<Self> {
         let mut all = read_all(node, &version_collection(&model))?;
         renumber(&mut all);
         Ok(Self { all, aliases: node.documents(&alias_collection(&model))?.into_iter().collect(), model })
@@ -301,7 +301,7 @@ pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
 }
 
 /// The number of a version and the address of its files. `which` is a number, a stage or an alias. Blocks.
-pub(super) fn location(node: &NodeHandle, name: &str, which: &str) -> Result<(u64, String)> {
+pub(super) fn location(node: &impl Documents, name: &str, which: &str) -> Result<(u64, String)> {
     let versions = Versions::read(node, registry::find(node, name)?)?;
     let staged = versions.existing().filter(|version| version.stage.eq_ignore_ascii_case(which)).last();
     let version = match which.parse() {

@@ -1,0 +1,160 @@
+//! Gives files the names that users know: the job or the version, and the path in it. `extract.rs` writes files to these
+//! paths, and a backup or a restore that lacks files lists them. Which files are saved is not decided here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt as _, stream};
+use proto::blob::FileKind;
+use proto::image::{IMAGES, StoredImage};
+use proto::record::{GroupRecord, JobRecord};
+use proto::version::{AssetKind, History, PINS, Pin, collection, from_text};
+use proto::workspace::{self, CLAIMS, StoredWorkspace, WORKSPACES};
+use proto::{ContentId, GroupId, JobId, JobState, Manifest};
+use store::{GroupFilter, Parts, Store};
+
+use super::SMALL_AT_ONCE;
+use crate::archive::jobs::LOG_FILE;
+use crate::error::{NodeError, blocking};
+
+/// Number of groups that are read at a time.
+const PAGE: usize = 1_000;
+
+/// A file or a directory that a record names.
+pub(super) struct NamedPath {
+    /// The path of a directory is empty or ends with a slash.
+    pub(super) path: String,
+    pub(super) id: ContentId,
+    /// `None` for a directory, whose id is that of a manifest.
+    pub(super) size: Option<u64>,
+}
+
+impl NamedPath {
+    pub(super) fn directory(path: impl Into<String>, id: ContentId) -> Self {
+        Self { path: path.into(), id, size: None }
+    }
+}
+
+pub(super) fn code_of(group: &GroupRecord) -> Option<NamedPath> {
+    Some(NamedPath::directory("code/", group.submitted.as_ref()?.spec.bundle?.manifest))
+}
+
+/// The files of a job below `dir`. Attempts that do not count are in `attempts/`.
+pub(super) fn paths_of_job(job: &JobRecord, dir: &str) -> Vec<NamedPath> {
+    // The outputs of a completed job have the files of its checkpoint.
+    let checkpoint = proto::checkpoint::kept(job).next().filter(|_| job.state() != JobState::Completed);
+    let mut paths =
+        Vec::from_iter(checkpoint.map(|it| NamedPath::directory(format!("{dir}checkpoint/"), it.bundle.manifest)));
+    let (counted, firsts): (_, BTreeSet<_>) =
+        (job.counted().map(|(key, _)| key), job.rounds().map(|(key, _)| key).collect());
+    for (key, attempt) in &job.attempts {
+        let dir = match Some(*key) == counted {
+            true => dir.to_owned(),
+            false => format!("{dir}attempts/{}.{}-{}/", key.epoch, key.number, key.worker.short()),
+        };
+        let (finished, tracked) = (attempt.finished.as_deref(), attempt.tracked.as_ref().and_then(|it| it.files));
+        // Rank 0 has the outputs of the other ranks.
+        let outputs = finished.and_then(|it| it.outputs).filter(|_| firsts.contains(key));
+        paths.extend(outputs.map(|it| NamedPath::directory(format!("{dir}outputs/"), it.manifest)));
+        paths.extend(tracked.map(|it| NamedPath::directory(format!("{dir}tracked/"), it.manifest)));
+        let log = finished.and_then(|it| it.log.as_ref());
+        paths.extend(log.map(|it| NamedPath { path: format!("{dir}{LOG_FILE}"), id: it.content, size: Some(it.size) }));
+    }
+    paths
+}
+
+pub(super) fn job_label(job: JobId, group: &GroupRecord) -> String {
+    match group.submitted.as_ref().map_or("", |it| &it.spec.name) {
+        "" => format!("job {job}"),
+        name => format!("job {name} ({job})"),
+    }
+}
+
+/// One line about a file or a directory that is lacking.
+pub(super) fn loss(owner: &str, path: &str) -> String {
+    format!("{owner}: {}", if path.is_empty() { "all files" } else { path }).replace(char::is_control, "?")
+}
+
+/// Visits the groups that are not deleted, the newest first.
+pub(super) fn each_group(
+    store: &Store,
+    mut visit: impl FnMut(GroupId, &GroupRecord) -> Result<(), NodeError>,
+) -> Result<(), NodeError> {
+    let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    loop {
+        let page = store.groups(&filter, PAGE)?;
+        page.iter().filter(|(_, group)| !group.marks.deleted).try_for_each(|(id, group)| visit(*id, group))?;
+        let Some((last, _)) = page.last() else { return Ok(()) };
+        filter.before = Some(*last);
+    }
+}
+
+/// Everything with its owner. Blocks.
+fn all_paths(store: &Store) -> Result<Vec<(String, NamedPath)>, NodeError> {
+    let mut all = Vec::new();
+    let mut add = |owner: String, manifest| all.push((owner, NamedPath::directory("", manifest)));
+    for kind in AssetKind::ALL {
+        for (name, _) in store.documents(kind.plural())? {
+            for version in History::read(store.documents(&collection(kind, &name))?).versions() {
+                add(format!("{kind} {name}@{}", version.label), version.manifest);
+            }
+        }
+    }
+    for named in workspace::named(store.documents(WORKSPACES)?, &store.documents(CLAIMS)?) {
+        let documents = store.documents(&workspace::collection(named.workspace.id))?;
+        for manifest in StoredWorkspace::new(named.name.clone(), named.workspace, documents).manifests() {
+            add(format!("workspace {}", named.name), manifest);
+        }
+    }
+    for image in store.documents(IMAGES)?.iter().filter_map(|(_, text)| from_text::<StoredImage>(text)) {
+        if let Ok(manifest) = image.manifest.parse() {
+            add(format!("image {}", image.name), manifest);
+        }
+    }
+    for pin in store.documents(PINS)?.iter().filter_map(|(_, text)| from_text::<Pin>(text)) {
+        add(format!("service or schedule {}", pin.service), pin.manifest);
+    }
+    each_group(store, |id, group| {
+        all.extend(code_of(group).map(|code| (job_label(JobId::only(id), group), code)));
+        for (member, job) in store.jobs_of(id, None, usize::MAX)?.into_iter().filter(|(_, job)| !job.marks.deleted) {
+            let owner = job_label(JobId { group: id, member }, group);
+            all.extend(paths_of_job(&job, "").into_iter().map(|path| (owner.clone(), path)));
+        }
+        Ok(())
+    })?;
+    Ok(all)
+}
+
+/// A line for each use of the `lacking` contents, sorted. `read` returns a manifest if it is there.
+pub(super) async fn affected<F: Future<Output = Option<Manifest>>>(
+    store: &Store,
+    lacking: &BTreeSet<ContentId>,
+    read: impl Fn(ContentId) -> F,
+) -> Result<Vec<String>, NodeError> {
+    if lacking.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (store, mut lines, mut unnamed) = (store.clone(), BTreeSet::new(), lacking.clone());
+    let mut directories: BTreeMap<ContentId, Vec<(String, String)>> = BTreeMap::new();
+    for (owner, NamedPath { path, id, size }) in blocking(move || all_paths(&store)).await? {
+        if lacking.contains(&id) {
+            unnamed.remove(&id);
+            lines.insert(loss(&owner, &path));
+        } else if size.is_none() {
+            directories.entry(id).or_default().push((owner, path));
+        }
+    }
+    let read = &read;
+    let manifests = stream::iter(directories).map(|(id, uses)| async move { (read(id).await, uses) });
+    let mut manifests = manifests.buffer_unordered(SMALL_AT_ONCE);
+    while let Some((manifest, uses)) = manifests.next().await {
+        for file in manifest.into_iter().flat_map(|manifest| manifest.files) {
+            if let FileKind::File { content, .. } = file.kind
+                && lacking.contains(&content)
+            {
+                unnamed.remove(&content);
+                lines.extend(uses.iter().map(|(owner, dir)| loss(owner, &format!("{dir}{}", file.path))));
+            }
+        }
+    }
+    Ok(lines.into_iter().chain(unnamed.iter().map(|id| format!("another file: {id}"))).collect())
+}
