@@ -1,5 +1,6 @@
 """A small S3 server on loopback with the faults of real ones. It also answers the requests that a proxy gets."""
 
+import contextlib
 import http.server
 import threading
 import urllib.parse
@@ -45,7 +46,8 @@ class Request(http.server.BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD":
-            self.wfile.write(body[:fault] if isinstance(fault, int) else body)
+            with contextlib.suppress(ConnectionError):
+                self.wfile.write(body[:fault] if isinstance(fault, int) else body)
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = do_CONNECT = serve
 
