@@ -75,10 +75,20 @@ pub enum InjectedBug {
     CountTemporary = 31,
     /// I18: a temporary node writes the end of an attempt before a permanent node has its files.
     EndBeforeHandover = 32,
+    /// I19: does not repair the files of jobs that ended more than a week ago.
+    ForgetOldFiles = 33,
+    /// I19: leaves a copy to a node that has no room for it.
+    IgnoreRoom = 34,
+    /// I19: counts the copies on a drained node, so nothing is handed over.
+    CountDrained = 35,
+    /// I19: removes a copy because of copies that other nodes are removing, too.
+    CountLeaving = 36,
+    /// I19: lets files expire by a clock that the other nodes dispute.
+    TrustOwnClock = 37,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 32] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 37] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -111,6 +121,11 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 32] = [
     (InjectedBug::OwnClaimOrder, "own-claim-order", "I5"),
     (InjectedBug::CountTemporary, "count-temporary", "I18"),
     (InjectedBug::EndBeforeHandover, "end-before-handover", "I18"),
+    (InjectedBug::ForgetOldFiles, "forget-old-files", "I19"),
+    (InjectedBug::IgnoreRoom, "ignore-room", "I19"),
+    (InjectedBug::CountDrained, "count-drained", "I19"),
+    (InjectedBug::CountLeaving, "count-leaving", "I19"),
+    (InjectedBug::TrustOwnClock, "trust-own-clock", "I19"),
 ];
 
 #[cfg(debug_assertions)]

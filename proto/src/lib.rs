@@ -12,6 +12,7 @@ mod cluster;
 pub mod core;
 mod history;
 pub mod injected_bug;
+pub mod keeping;
 mod model;
 pub mod people;
 pub mod pipeline;

@@ -21,6 +21,8 @@ pub const SKIP_REASON: FieldTag<String> = FieldTag(1, PhantomData);
 pub const STOP_REASON: FieldTag<(crate::AttemptId, String)> = FieldTag(27, PhantomData);
 /// The attempt of rank 0 of a round that has not completed, and which rank was the cause, for people.
 pub const ROUND_CAUSE: FieldTag<(crate::AttemptId, String)> = FieldTag(28, PhantomData);
+/// A rule has removed copies of the files of the job, at this time in milliseconds since 1970.
+pub const EXPIRED: FieldTag<u64> = FieldTag(29, PhantomData);
 
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
