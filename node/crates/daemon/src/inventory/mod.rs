@@ -1,0 +1,164 @@
+//! The one list of everything that the cluster must keep. The keeper copies it, a backup saves it, and the clean-up
+//! spares it. `sources.rs` has a function for each feature, which only names its files.
+
+mod sources;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use proto::event::INLINE_MAX;
+use proto::keeping::{Item, ItemKind};
+use proto::{ContentId, JobId};
+use store::Store;
+
+use crate::context::{Context, unix_ms};
+use crate::error::NodeError;
+
+/// The collection with a document for each item whose loss a user has accepted. Its name is the id of the root.
+pub(crate) const ACCEPTED_LOSSES: &str = "storage/lost";
+
+/// Whose items these are. The jobs of a user in a project share one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct ItemOwner {
+    pub(crate) project: String,
+    pub(crate) user: String,
+    /// Such as `images@v3`. Empty for jobs.
+    pub(crate) name: String,
+    /// The collection that has its earlier versions. Empty if there are none.
+    pub(crate) series: String,
+}
+
+/// An item, as one owner names it.
+#[derive(Clone)]
+pub(crate) struct NamedItem {
+    pub(crate) item: Item,
+    pub(crate) owner: Arc<ItemOwner>,
+    /// Set for the items of jobs, whose group is [`Item::key`].
+    member: Option<proto::Member>,
+}
+
+#[derive(Default)]
+pub(crate) struct Inventory {
+    /// Sorted by root, and then by kind.
+    pub(crate) named: Vec<NamedItem>,
+    /// A document that this version cannot read, and that may name more files.
+    pub(crate) unreadable: Option<String>,
+    owners: HashSet<Arc<ItemOwner>>,
+    has_inline: bool,
+    /// When this daemon has seen groups end, in milliseconds since 1970.
+    recent_ends: BTreeMap<proto::GroupId, u64>,
+}
+
+impl Inventory {
+    /// Everything, also the small files that are in the journal. Blocks.
+    pub(crate) fn read(context: &Context) -> Result<Self, NodeError> {
+        let recent_ends = context.changes.recent_ends.unix_ms(Instant::now(), unix_ms());
+        Self { has_inline: true, recent_ends, ..Self::default() }.fill(&context.store, unix_ms())
+    }
+
+    /// The same without a node, for the records of a backup. Blocks.
+    pub(crate) fn of_store(store: &Store) -> Result<Self, NodeError> {
+        Self { has_inline: true, ..Self::default() }.fill(store, unix_ms())
+    }
+
+    /// The items that need copies, because they are not in the journal. Blocks.
+    pub(crate) fn read_copied(context: &Context, now_unix_ms: u64) -> Result<Self, NodeError> {
+        let recent_ends = context.changes.recent_ends.unix_ms(Instant::now(), now_unix_ms);
+        let mut all = Self { recent_ends, ..Self::default() }.fill(&context.store, now_unix_ms)?;
+        let mut last = None;
+        all.named.retain(|NamedItem { item, .. }| {
+            if item.kind != ItemKind::Code || item.bytes > INLINE_MAX as u64 {
+                return true;
+            }
+            last.take_if(|(root, _)| *root != item.root);
+            last.get_or_insert_with(|| (item.root, !matches!(context.store.inline(item.root.id), Ok(Some(_))))).1
+        });
+        Ok(all)
+    }
+
+    fn fill(mut self, store: &Store, now_unix_ms: u64) -> Result<Self, NodeError> {
+        self.add_all(store, now_unix_ms)?;
+        let accepted = store.documents(ACCEPTED_LOSSES)?;
+        let accepted: BTreeSet<ContentId> = accepted.iter().filter_map(|(id, _)| id.parse().ok()).collect();
+        self.named.iter_mut().for_each(|it| it.item.need.may_be_gone |= accepted.contains(&it.item.root.id));
+        self.named.sort_unstable_by_key(|it| (it.item.root, it.item.kind, it.item.key));
+        Ok(self)
+    }
+
+    /// Each content once with its strictest need, and all who name it.
+    pub(crate) fn items(&self) -> impl Iterator<Item = (Item, &[NamedItem])> {
+        self.named.chunk_by(has_same_root).map(merged)
+    }
+
+    fn owner(&mut self, owner: ItemOwner) -> Arc<ItemOwner> {
+        let owner = self.owners.get(&owner).cloned().unwrap_or_else(|| Arc::new(owner));
+        self.owners.insert(owner.clone());
+        owner
+    }
+
+    fn add(&mut self, item: Item, owner: &Arc<ItemOwner>, member: Option<proto::Member>) {
+        if self.has_inline || !is_inline_blob(&item) {
+            self.named.push(NamedItem { item, owner: owner.clone(), member });
+        }
+    }
+}
+
+/// Whether it is a log or a cached result that is stored in the journal.
+pub(crate) fn is_inline_blob(item: &Item) -> bool {
+    item.root.form == proto::keeping::Form::Blob && item.bytes <= INLINE_MAX as u64
+}
+
+fn has_same_root(one: &NamedItem, other: &NamedItem) -> bool {
+    one.item.root == other.item.root
+}
+
+fn merged(same: &[NamedItem]) -> (Item, &[NamedItem]) {
+    let merge = |all: Item, it: &NamedItem| Item {
+        need: all.need.and(it.item.need),
+        bytes: all.bytes.max(it.item.bytes),
+        ..all
+    };
+    (same.iter().fold(same[0].item, merge), same)
+}
+
+/// How users know a kind, for one item and for all.
+pub(crate) fn kind_names(kind: ItemKind) -> (&'static str, &'static str) {
+    match kind {
+        ItemKind::Secret => ("secret", "secrets"),
+        ItemKind::Model => ("model", "models"),
+        ItemKind::Dataset => ("dataset", "datasets"),
+        ItemKind::Workspace => ("a save of workspace", "workspaces"),
+        ItemKind::Image => ("image", "images"),
+        ItemKind::Pin => ("files of", "services and schedules"),
+        ItemKind::CachedResult => ("cached result", "protected cached results"),
+        ItemKind::Code => ("code", "code"),
+        ItemKind::Outputs => ("outputs", "outputs"),
+        ItemKind::Checkpoint => ("checkpoint", "checkpoints"),
+        ItemKind::Tracked => ("curves and artifacts", "curves and artifacts"),
+        ItemKind::Log => ("log", "logs"),
+        ItemKind::Input => ("input", "inputs"),
+    }
+}
+
+/// Empty if the job has none.
+pub(crate) fn job_name(context: &Context, group: proto::GroupId) -> String {
+    let submitted = context.group(group).ok().flatten().and_then(|record| record.submitted);
+    submitted.map(|it| it.spec.name.clone()).unwrap_or_default()
+}
+
+impl NamedItem {
+    pub(crate) fn job(&self) -> Option<JobId> {
+        self.member.map(|member| JobId { group: self.item.key, member })
+    }
+
+    /// For people.
+    pub(crate) fn describe(&self, context: &Context) -> String {
+        let kind = kind_names(self.item.kind).0;
+        match self.job().map(|job| (job, job_name(context, job.group))) {
+            Some((job, name)) if name.is_empty() => format!("{kind} of job {job}"),
+            Some((job, name)) => format!("{kind} of job {name} ({job})"),
+            None => format!("{kind} {}", self.owner.name),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Where each feature names its files. A new feature with files adds a function here, and nothing else.
+
+use std::collections::BTreeSet;
+
+use proto::image::{IMAGES, StoredImage};
+use proto::keeping::{Item, ItemKind, Need, Root, of_group, of_job, placement_key};
+use proto::record::{Record, RecordKey};
+use proto::version::{AssetKind, History, PINS, Pin, collection, from_text};
+use proto::workspace::{CLAIMS, StoredWorkspace, WORKSPACES, Workspace, named};
+use proto::{DocumentKey, JobId, Member};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use store::Store;
+
+use super::{Inventory, ItemOwner};
+use crate::context::unix_ms;
+use crate::error::NodeError;
+use crate::jobs::clients::client_runs;
+use crate::records::{for_each_group, for_each_job};
+use crate::replication::secret_copies::named_secrets;
+
+/// Number of records that are read from the store at a time.
+const BATCH: usize = 500;
+
+impl Inventory {
+    pub(super) fn add_all(&mut self, store: &Store, now_unix_ms: u64) -> Result<(), NodeError> {
+        self.add_jobs(store, &registered_runs(store)?, now_unix_ms)?;
+        self.add_versions(store)?;
+        self.add_workspaces(store)?;
+        self.add_images_and_pins(store)?;
+        self.add_cached_results(store)?;
+        self.add_secrets(store)
+    }
+
+    fn add_jobs(&mut self, store: &Store, registered: &BTreeSet<JobId>, now: u64) -> Result<(), NodeError> {
+        for_each_group(store, false, |group, record| {
+            let Some(spec) = record.submitted.as_ref().map(|it| &it.spec) else { return Ok(()) };
+            let owner = self.owner(ItemOwner {
+                project: spec.project.clone(),
+                user: spec.user.clone(),
+                ..ItemOwner::default()
+            });
+            let mut shared = (!record.is_finished()).then_some(Need::IN_USE);
+            for_each_job(store, group, |id, job| {
+                // The log says that a run of an MLflow client has ended from its start on.
+                let mut run = client_runs::is_client_run(job).then(|| job.clone());
+                run.iter_mut().for_each(client_runs::present);
+                let Some(mut need) = Need::of_job(record, run.as_ref().unwrap_or(job), registered.contains(&id), now)
+                else {
+                    return;
+                };
+                need.ended_unix_ms = need.ended_unix_ms.max(self.recent_ends.get(&group).copied().unwrap_or(0));
+                shared = Some(shared.map_or(need, |shared| shared.and(need)));
+                of_job(group, job, need).into_iter().for_each(|item| self.add(item, &owner, Some(id.member)));
+            })?;
+            for item in shared.into_iter().flat_map(|need| of_group(group, record, need)) {
+                self.add(item, &owner, Some(Member::Only));
+            }
+            Ok(())
+        })
+    }
+
+    /// Adds an item that stays until a user removes it.
+    fn add_protected(&mut self, kind: ItemKind, root: Root, bytes: u64, owner: ItemOwner) {
+        let key = placement_key(if owner.series.is_empty() { &owner.name } else { &owner.series });
+        let owner = self.owner(owner);
+        self.add(Item { root, kind, bytes, key, need: Need::PROTECTED }, &owner, None);
+    }
+
+    fn add_versions(&mut self, store: &Store) -> Result<(), NodeError> {
+        for (asset_kind, kind) in [(AssetKind::Dataset, ItemKind::Dataset), (AssetKind::Model, ItemKind::Model)] {
+            for (name, asset) in self.documents::<proto::version::Asset>(store, asset_kind.plural())? {
+                for version in History::read(store.documents(&collection(asset_kind, &name))?).versions() {
+                    let (project, user, series) =
+                        (asset.project.clone(), version.user.clone(), collection(asset_kind, &name));
+                    let owner = ItemOwner { project, user, name: format!("{name}@{}", version.label), series };
+                    self.add_protected(kind, Root::manifest(version.manifest), version.total_bytes, owner);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_workspaces(&mut self, store: &Store) -> Result<(), NodeError> {
+        self.documents::<Workspace>(store, WORKSPACES)?;
+        for it in named(store.documents(WORKSPACES)?, &store.documents(CLAIMS)?) {
+            let documents = store.documents(&proto::workspace::collection(it.workspace.id))?;
+            let stored = StoredWorkspace::new(it.name, it.workspace, documents);
+            let Workspace { id, project, user, .. } = stored.workspace.clone();
+            let owner =
+                ItemOwner { project, user, name: stored.name.clone(), series: proto::workspace::collection(id) };
+            for manifest in stored.manifests() {
+                let mut saves = stored.history.sessions().iter().flat_map(|session| &session.saves);
+                let bytes = saves.find(|save| save.manifest == manifest).map_or(0, |save| save.bytes);
+                self.add_protected(ItemKind::Workspace, Root::manifest(manifest), bytes, owner.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn add_images_and_pins(&mut self, store: &Store) -> Result<(), NodeError> {
+        for (_, StoredImage { name, manifest, bytes, project, user, .. }) in self.documents(store, IMAGES)? {
+            let Ok(manifest) = manifest.parse() else { continue };
+            // All images prefer the same nodes, so that layers which they share are kept once.
+            let owner = ItemOwner { project, user, name, series: IMAGES.to_owned() };
+            self.add_protected(ItemKind::Image, Root::manifest(manifest), bytes, owner);
+        }
+        for (_, Pin { manifest, service }) in self.documents(store, PINS)? {
+            let name = if service.contains('/') { service.replace('/', " ") } else { format!("service {service}") };
+            let owner = ItemOwner { name, series: format!("{PINS}/{service}"), ..ItemOwner::default() };
+            self.add_protected(ItemKind::Pin, Root::manifest(manifest), 0, owner);
+        }
+        Ok(())
+    }
+
+    fn add_cached_results(&mut self, store: &Store) -> Result<(), NodeError> {
+        let mut page = store.cache_entries(None, BATCH)?;
+        while let Some(&(last, _)) = page.last() {
+            for (key, record) in page.iter().filter(|(_, record)| record.is_kept()) {
+                let Some((_, entry)) = record.canonical(unix_ms()) else { continue };
+                let (project, user, name) =
+                    (entry.project.clone(), entry.user.clone(), format!("{} ({key})", entry.function));
+                let owner = ItemOwner { project, user, name, series: String::new() };
+                self.add_protected(ItemKind::CachedResult, Root::blob(entry.content), entry.bytes, owner);
+            }
+            page = store.cache_entries(Some(last), BATCH)?;
+        }
+        Ok(())
+    }
+
+    fn add_secrets(&mut self, store: &Store) -> Result<(), NodeError> {
+        let all = named_secrets(store)?;
+        for secret in &all {
+            let is_set_again = secret.is_inherited && all.iter().any(|it| it.name == secret.name && !it.is_inherited);
+            let (need, key) =
+                (Need { may_be_gone: is_set_again, ..Need::PROTECTED }, placement_key(&secret.node.short()));
+            let owner = self.owner(ItemOwner { name: secret.name.clone(), ..ItemOwner::default() });
+            self.add(Item { root: secret.root, kind: ItemKind::Secret, bytes: 0, key, need }, &owner, None);
+        }
+        Ok(())
+    }
+
+    /// The documents of a collection. It notes one that cannot be read.
+    fn documents<T: DeserializeOwned>(
+        &mut self,
+        store: &Store,
+        collection: &str,
+    ) -> Result<Vec<(String, T)>, NodeError> {
+        let mut all = Vec::new();
+        for (name, text) in store.documents(collection)? {
+            match from_text(&text) {
+                Some(value) => all.push((name, value)),
+                None => self.unreadable = Some(format!("{collection}/{name}")),
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// The jobs that have the files of the models in the registry of MLflow. They are protected like kept jobs.
+fn registered_runs(store: &Store) -> Result<BTreeSet<JobId>, NodeError> {
+    let existing = |collection: &str| -> Result<Vec<Value>, NodeError> {
+        let all = store.documents(collection)?.into_iter().filter_map(|(_, text)| from_text::<Value>(&text));
+        Ok(all.filter(|it| it["is_deleted"] != true).collect())
+    };
+    let (text, mut runs) = (|value: &Value| value.as_str().unwrap_or_default().to_owned(), BTreeSet::new());
+    for model in existing("mlflow-registered")? {
+        for version in existing(&format!("mlflow-version/{}", text(&model["id"])))? {
+            let run = match text(&version["location"]).split('/').filter(|it| !it.is_empty()).collect::<Vec<_>>()[..] {
+                [_, experiment, "models", id, ..] => {
+                    let key = RecordKey::Document(DocumentKey::new(format!("mlflow-model/{experiment}"), id));
+                    let Some(Record::Document(logged)) = store.record(&key)? else { continue };
+                    text(&logged.text().and_then(from_text::<Value>).unwrap_or_default()["files_run"])
+                }
+                [_, _, run, ..] => run.to_owned(),
+                _ => continue,
+            };
+            runs.extend(run.parse::<JobId>().or_else(|_| run.replace('-', "/").parse()));
+        }
+    }
+    Ok(runs)
+}
