@@ -1,0 +1,209 @@
+//! The permanent members at the start of a pass. Each reports its room, its clock and its problems. Its rules are in the
+//! log, because they also count while it is away.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::storage::NodeStorage;
+use futures::future::join_all;
+use proto::NodeId;
+use proto::feature::Feature;
+use proto::keeping::{COPIES, Disk, Disks};
+use proto::version::{from_text, to_text};
+use proto::view::{NodeView, Presence};
+use serde::{Deserialize, Serialize};
+
+use super::Keeper;
+use crate::context::unix_ms;
+use crate::error::{NodeError, blocking};
+use crate::files_disk;
+use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
+use crate::peer_requests::ask_keeper;
+use crate::recent_ends::millis;
+use crate::versions::{lock, written};
+
+/// The collection with the [`NodeRules`] that differ from the defaults, by the id of the node.
+const RULES: &str = "storage/rules";
+const STATUS_MAX: Duration = Duration::from_secs(10);
+/// Time for which other nodes come first after repairs have failed here.
+const FAILING_FOR: Duration = Duration::from_secs(600);
+
+/// What is known about a member without asking it. A change of it calls for a pass.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct RosterEntry {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) is_connected: bool,
+    pub(crate) has_keeper: bool,
+    is_drained: bool,
+    is_full: bool,
+    /// Whether this node sees two machines with its identity.
+    is_cloned: bool,
+    incarnation: u64,
+}
+
+#[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct NodeRules {
+    copies: Option<usize>,
+    retention_ms: Option<u64>,
+}
+
+/// The answer to [`KeeperRequest::Status`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DiskStatus {
+    unix_ms: u64,
+    room: u64,
+    is_failing: bool,
+    pub(super) is_disk_missing: bool,
+    pub(super) is_stuck_above_limit: bool,
+    pub(super) is_check_overdue: bool,
+    pub(super) journal_damage: Option<String>,
+    /// The ids of the nodes that it sees twice.
+    pub(super) cloned: Vec<String>,
+    pub(super) storage: NodeStorage,
+}
+
+/// All lists have the same order.
+#[derive(Clone)]
+pub(crate) struct Members {
+    pub(crate) roster: Vec<RosterEntry>,
+    pub(super) statuses: Vec<DiskStatus>,
+    pub(crate) disks: Disks,
+    /// `None` on a temporary node.
+    pub(crate) me: Option<usize>,
+}
+
+impl Keeper {
+    /// Sorted by name.
+    pub(super) async fn roster(&self) -> Result<Vec<RosterEntry>, NodeError> {
+        let (view, cloned) = (self.context.event_loop.view().await?, self.context.cloned_nodes());
+        let entry = |(&node, seen): (&NodeId, &NodeView)| {
+            let is_me = node == view.me;
+            let is_temporary = if is_me { self.context.is_temporary } else { seen.is_temporary() };
+            let name = seen.record.joined.as_ref().map(|it| &it.1).or(seen.advert.as_ref().map(|it| &it.name));
+            (!is_temporary && !view.outsiders.contains(&node)).then(|| RosterEntry {
+                node,
+                name: name.cloned().unwrap_or_else(|| node.short()),
+                is_connected: is_me || (seen.connected && seen.advert.is_some() && seen.presence() == Presence::Up),
+                has_keeper: is_me || seen.has(Feature::Keeper),
+                is_drained: seen.record.is_drained(),
+                is_full: seen.capacity.is_disk_full(),
+                is_cloned: cloned.contains(&node),
+                incarnation: seen.version().0,
+            })
+        };
+        let mut all: Vec<RosterEntry> = view.nodes.iter().filter_map(entry).collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(all)
+    }
+
+    pub(crate) async fn members(self: &Arc<Self>) -> Result<Members, NodeError> {
+        let roster = self.roster().await?;
+        let answers = join_all(roster.iter().map(|entry| self.status_of(entry))).await;
+        let (mut all, mut statuses, mut copies, now) = (Vec::new(), Vec::new(), COPIES, unix_ms());
+        let away_since = &mut lock(&self.state).away_since;
+        for (entry, answer) in roster.iter().zip(answers) {
+            let RosterEntry { node, has_keeper, is_drained, .. } = *entry;
+            let rules = if node == self.context.me { self.own_rules() } else { self.stored_rules(node)? };
+            copies = copies.max(rules.copies.unwrap_or(COPIES));
+            let answers = answer.as_ref().map_or(entry.is_connected && !has_keeper, |(it, _)| !it.is_disk_missing);
+            if answers {
+                away_since.remove(&node);
+            }
+            let away_ms = (!answers).then(|| now.abs_diff(*away_since.entry(node).or_insert(now)));
+            let (status, clock_ahead_ms) = answer.unzip();
+            let mut status: DiskStatus = status.unwrap_or_default();
+            let (room, is_failing, retention_ms) = (status.room, status.is_failing, rules.retention_ms);
+            all.push(Disk { node, away_ms, has_keeper, is_drained, is_failing, room, retention_ms, clock_ahead_ms });
+            status.storage = NodeStorage {
+                name: entry.name.clone(),
+                id: node.to_string(),
+                is_away: !answers,
+                is_drained,
+                ..status.storage
+            };
+            statuses.push(status);
+        }
+        let me = roster.iter().position(|entry| entry.node == self.context.me);
+        Ok(Members { roster, statuses, disks: Disks::new(all, copies, millis(self.config.repair_after), now), me })
+    }
+
+    /// With how far its clock is ahead.
+    async fn status_of(self: &Arc<Self>, entry: &RosterEntry) -> Option<(DiskStatus, i64)> {
+        if entry.node == self.context.me {
+            return Some((self.status().await.ok()?, 0));
+        }
+        let asked = Some(Instant::now()).filter(|_| entry.is_connected && entry.has_keeper)?;
+        let KeeperResponse::Json(text) =
+            ask_keeper(&self.context, entry.node, KeeperRequest::Status, STATUS_MAX).await?
+        else {
+            return None;
+        };
+        let status: DiskStatus = from_text(&text)?;
+        let ahead_ms = status.unix_ms.wrapping_sub(unix_ms()).wrapping_add(millis(asked.elapsed() / 2)).cast_signed();
+        Some((status, ahead_ms))
+    }
+
+    pub(super) async fn status(self: &Arc<Self>) -> Result<DiskStatus, NodeError> {
+        let this = self.clone();
+        blocking(move || {
+            let Self { context, replication, .. } = &*this;
+            let space = || Ok::<_, NodeError>((replication.used_bytes(false)?, context.blobs.free_bytes()?));
+            let space = space().ok().filter(|_| !files_disk::is_missing(&context.home));
+            let ((used_bytes, free_bytes), max_bytes) =
+                (space.unwrap_or_default(), replication.blobs_max.map(|max| max.0));
+            let (state, (check, is_check_overdue)) = (lock(&this.state), this.checker.state());
+            let (repaired_bytes, damaged) = (state.repaired_bytes, state.damaged.clone());
+            Ok(DiskStatus {
+                unix_ms: unix_ms(),
+                room: proto::keeping::room(free_bytes, used_bytes, max_bytes),
+                is_failing: state.failed_at.is_some_and(|at| at.elapsed() < FAILING_FOR),
+                is_disk_missing: space.is_none(),
+                is_stuck_above_limit: state.is_stuck_above_limit && max_bytes.is_some_and(|max| used_bytes > max),
+                is_check_overdue,
+                journal_damage: replication.journal_damage(),
+                cloned: context.cloned_nodes().iter().map(ToString::to_string).collect(),
+                storage: NodeStorage {
+                    has_reported: true,
+                    used_bytes,
+                    free_bytes,
+                    max_bytes,
+                    repaired_bytes,
+                    check,
+                    damaged,
+                    ..NodeStorage::default()
+                },
+            })
+        })
+        .await
+    }
+
+    fn own_rules(&self) -> NodeRules {
+        NodeRules {
+            copies: Some(self.config.copies).filter(|&it| it != COPIES),
+            retention_ms: self.retention.map(millis),
+        }
+    }
+
+    fn stored_rules(&self, node: NodeId) -> Result<NodeRules, NodeError> {
+        Ok(self.context.document(RULES, &node.to_string())?.and_then(|text| from_text(&text)).unwrap_or_default())
+    }
+
+    /// Writes the rules and the names of the secrets of this node to the log, if they have changed. After an error, the
+    /// next pass tries it again.
+    pub async fn publish(&self) {
+        let publish = async {
+            let (me, rules) = (self.context.me, self.own_rules());
+            self.context.store.check_room()?;
+            if !self.context.is_temporary && self.stored_rules(me)? != rules {
+                self.context.event_loop.write(written(RULES, &me.to_string(), Some(to_text(&rules)))).await?;
+            }
+            self.replication.publish_secrets().await
+        };
+        if let Err(error) = publish.await {
+            tracing::debug!(%error, "cannot publish the rules and the secrets of this node");
+        }
+    }
+}
