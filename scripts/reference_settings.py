@@ -30,6 +30,8 @@ MEANINGS = {
     "page_key": "File with the key of that certificate",
     "page_names": "The host name in links to `page`, and a wildcard [for tools](../page-access.md#tools-in-the-lab)",
     "env": "Table of [variables for all jobs](../configuration.md#variables-for-jobs) on this node",
+    "copies": "Number of permanent nodes that [keep each file](../storage.md). The highest number of all nodes counts",
+    "repair_after": "Time for which the copies on a silent node are not replaced",
     "copy_rate": "Maximum bytes per second for [background copies](../configuration.md#network-traffic-of-copies)",
     "log_snapshot_every": "Number of new log entries after which a snapshot is made",
     "log_horizon": "Time for which log entries stay after a snapshot covers them",

@@ -43,7 +43,7 @@ pub use model::{
 use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
 pub use scheduling::{dependency, edits, explain, owner, verdict};
 use storage::holders;
-pub use storage::{cache_entry, image, lease, named_files, output_replication};
+pub use storage::{cache_entry, image, lease, output_replication};
 
 pub use blob::{ContentId, Manifest, ManifestFile};
 pub use cache_entry::{CacheEntry, CacheKey, CacheRecord};

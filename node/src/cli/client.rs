@@ -379,15 +379,14 @@ fn code_of(status: StatusCode) -> ErrorCode {
     }
 }
 
-/// Whether the versions are compatible by semantic versioning: the major version is equal, and before 1.0 also the
-/// minor version.
+/// Whether the versions are compatible: the major version is equal. Since 0.2, releases only add to the API.
 fn is_compatible(daemon: &str, own: &str) -> bool {
     let parts = |version: &str| {
         let mut parts = version.split(['.', '-', '+']).map(|part| part.parse::<u32>().ok());
         (parts.next().flatten(), parts.next().flatten())
     };
     match (parts(daemon), parts(own)) {
-        ((Some(0), daemon), (Some(0), own)) => daemon == own,
+        ((Some(0), daemon), (Some(0), own)) => daemon == own || daemon.min(own) >= Some(2),
         ((Some(daemon), _), (Some(own), _)) => daemon == own,
         _ => false,
     }
@@ -423,6 +422,7 @@ mod tests {
     fn versions_are_compatible_within_a_major_number() {
         assert!(is_compatible("0.1.0", "0.1.9"));
         assert!(!is_compatible("0.2.0", "0.1.0"));
+        assert!(is_compatible("0.2.1", "0.3.0"));
         assert!(is_compatible("1.9.0", "1.0.0"));
         assert!(!is_compatible("2.0.0", "1.0.0"));
         assert!(!is_compatible("new", "1.0.0"));

@@ -219,6 +219,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Webhook(command) => webhook::webhook(client, command, output).await,
         Command::Env(command) => environment::env(client, command, output).await,
         Command::Gc(args) => cluster::gc::gc(client, &args, output).await,
+        Command::Storage(args) => cluster::storage::storage(client, args, output).await,
         Command::Backup(args) => cluster::backup::backup(client, &args, output).await,
         Command::Version => cluster::version(client, output).await,
         // The other commands do not need the daemon and were executed before.

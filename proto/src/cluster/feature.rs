@@ -74,6 +74,8 @@ features! {
     SeveralNodes: "several-nodes", "--nodes, --processes and --engine",
     /// It knows the rules of [`crate::temporary`].
     Temporary: "temporary-nodes", "--outside, --interruptible and --pool",
+    /// It follows the rules of [`crate::keeping`], and answers their questions.
+    Keeper: "keeper", "repairs of files",
 }
 
 impl Feature {

@@ -103,8 +103,8 @@ pub enum Input {
         /// True if the copy is on disk or not needed. False if it could not be made now.
         complete: bool,
     },
-    /// The result of an [`Effect::Review`].
-    Reviewed(Vec<JobArtifacts>),
+    /// Files that were added to jobs after their end.
+    Published(Vec<JobArtifacts>),
     /// The result of an [`Effect::LookUp`].
     LookedUp {
         job: JobId,
@@ -243,12 +243,6 @@ pub enum Effect {
         why: Departure,
         /// False if some of its work may be only on its own disk.
         has_handed_over: bool,
-    },
-    /// Find the files of the jobs that ended most recently, then report [`Input::Reviewed`]. The number of jobs is
-    /// limited.
-    Review {
-        /// Ignore jobs that ended before this time, in milliseconds since 1970.
-        oldest_unix_ms: u64,
     },
     /// Create, install or delete snapshots.
     Snapshot(SnapshotOrder),

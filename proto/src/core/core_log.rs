@@ -10,7 +10,7 @@ use crate::event::{Event, FramedEvent};
 use crate::id::{GroupId, JobId, NodeId};
 use crate::log::{EntryRange, Offered};
 use crate::outbox::{Dropped, Out, PendingRequest};
-use crate::output_replication::{JobArtifacts, is_fresh};
+use crate::output_replication::{JobArtifacts, is_fresh, is_recent};
 use crate::record::{JobRecord, Record, RecordKey};
 use crate::snapshot::{Installed, SnapshotInput};
 
@@ -215,7 +215,7 @@ impl Core {
     /// Makes sure that a second node copies the files of a finished job, or the newest checkpoint of a running one.
     /// `record` must not be in the view yet.
     fn replicate_artifacts(&mut self, now: Now, job: JobId, record: &JobRecord, out: &mut Out) {
-        if self.view.has_outcome(job) {
+        if self.view.has_outcome(job) || !is_recent(now, record) {
             return;
         }
         let known = self.view.groups.get(&job.group).and_then(|live| live.jobs.get(&job.member));

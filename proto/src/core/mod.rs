@@ -277,7 +277,7 @@ impl Core {
         self.worker.used()
     }
 
-    /// Number of copies that this node still has to make, so that two nodes have the files of every job.
+    /// Number of copies of new files that this node still has to make.
     #[must_use]
     pub fn copies_pending(&self) -> usize {
         self.output_replication.pending()
@@ -389,7 +389,7 @@ impl Core {
             Input::Kept { artifacts, complete } => {
                 self.output_replication.on_kept(now, &artifacts, complete, &self.view, out);
             }
-            Input::Reviewed(artifacts) => self.output_replication.on_reviewed(now, artifacts, &self.view),
+            Input::Published(artifacts) => self.output_replication.on_published(now, artifacts, &self.view),
             Input::LookedUp { job, group, record } => {
                 self.coordinator.on_looked_up(job, group.as_deref(), record.as_deref());
                 self.worker.on_looked_up(now, job, group.as_deref(), record.as_deref(), out);
@@ -441,9 +441,8 @@ impl Core {
         self.replication.on_tick(now, &self.view, &mut self.rng, out);
         self.snapshotting.on_tick(now, self.replication.durable(), &self.view, out);
         self.worker.on_tick(now, &self.view, out);
-        self.output_replication.on_tick(now, &self.view, out);
+        self.output_replication.begin(now, &self.view, out);
         if std::mem::take(&mut self.members_changed) {
-            self.output_replication.on_alarm(now);
             self.coordinator.mark_dirty();
             self.take_over_orphans(out);
         }
@@ -488,8 +487,7 @@ impl Core {
         let busy = self.members_changed
             || self.worker.needs_tick_soon()
             || self.coordinator.needs_tick_soon(now)
-            || self.replication.is_busy()
-            || self.output_replication.needs_tick_soon();
+            || self.replication.is_busy();
         let slowdown = self.view.slowdown;
         let membership = self.membership.next_wake().map(|at| at.max(self.ticked_at + TICK_BUSY * slowdown));
         let tick_after = |pause: Duration| {

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::job::GroupSpec;
 use crate::size::ByteSize;
 
-/// Disk space that jobs must leave free. The node's log needs it, because otherwise the results of jobs could not be
-/// stored.
-pub const DISK_RESERVE: ByteSize = ByteSize(32 << 20);
+/// Disk space that stored files leave free, for the log, the users' own files and the system.
+pub const STORE_RESERVE: ByteSize = ByteSize(256 << 20);
+/// A node with less free space takes no jobs and no copies. It can still store the results of small jobs that run.
+pub const DISK_RESERVE: ByteSize = ByteSize(STORE_RESERVE.0 + (16 << 20));
 
 /// The resources that a node offers to jobs, after the owner's limits and those of its cgroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,5 +4,4 @@ pub mod cache_entry;
 pub(crate) mod holders;
 pub mod image;
 pub mod lease;
-pub mod named_files;
 pub mod output_replication;

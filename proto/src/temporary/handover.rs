@@ -13,13 +13,12 @@ use crate::event::Event;
 use crate::id::{AttemptId, GroupId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::BundleRef;
+use crate::keeping::COPIES;
 use crate::outbox::Out;
 use crate::record::rank;
 use crate::time::Timestamp;
 use crate::view::View;
 
-/// Number of permanent nodes that get each file.
-const COPIES: usize = 2;
 /// Number of transfers at a time.
 const WINDOW: usize = 16;
 /// Interval at which a request without a reply is repeated.

@@ -15,14 +15,12 @@ use serde_json::Value;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::record::rank;
 use crate::role::JsonText;
-use crate::{ContentId, GroupId, GroupSpec, NodeId};
+use crate::{ContentId, GroupSpec, NodeId};
 pub use pattern::Pattern;
 pub use reference::{Reference, Selector, VersionError, check_alias, check_name};
 
 /// The collection of [`Pin`]s.
 pub const PINS: &str = "pins";
-/// Number of nodes that keep the files of a version.
-pub const COPIES: usize = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -361,10 +359,10 @@ impl Pin {
     }
 }
 
-/// Sorts nodes by their rank for a collection, the highest first. The first [`COPIES`] keep its files.
+/// Sorts nodes by their rank for a collection, the highest first.
 #[must_use]
 pub fn ranked(collection: &str, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
-    let key = GroupId(ContentId::of(collection.as_bytes()).0.first_chunk().copied().unwrap_or_default());
+    let key = crate::keeping::placement_key(collection);
     nodes.sort_by_cached_key(|&node| std::cmp::Reverse(rank(key, node)));
     nodes
 }

@@ -32,6 +32,7 @@ pub mod runtime_info;
 pub mod schedule;
 pub mod search;
 pub mod service;
+pub mod storage;
 pub mod submit;
 pub mod sweep;
 pub mod sweep_definition;
@@ -47,7 +48,7 @@ use utoipa::ToSchema;
 #[serde(remote = "Self")]
 pub struct Done {
     /// Name of the operation: `stop`, `delete`, `mark`, `drain`, `undrain`, `label`, `remove`, `pause`, `resume`,
-    /// `limit`, `shutdown`, `leave`, `describe`, `note`, `purge`, `set`, `forget`, `export`, `hold`, `release`, `edit`.
+    /// `limit`, `shutdown`, `leave`, `describe`, `note`, `purge`, `set`, `forget`, `export`, `hold`, `release`, `edit`, `check`.
     pub action: String,
     /// Id of the job that was changed. Empty if none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -136,8 +137,14 @@ pub struct Collected {
     pub freed_bytes: u64,
     /// Size of the files that are still on this node.
     pub left_bytes: u64,
-    /// Number of removed files that belonged to an ended job. They were removed because of `max_bytes`.
+    /// Number of removed files that something still names: spare copies, and files above a limit.
     pub named_blobs: u64,
+    /// Number of items that leave this node as soon as other nodes have confirmed their copies.
+    #[serde(default)]
+    pub moving: u64,
+    /// Number of jobs that are recorded as expired. Their missing copies are not replaced.
+    #[serde(default)]
+    pub expired_jobs: u64,
     /// Number of removed Python environments. They are built again when a job needs them.
     #[serde(default)]
     pub environments: u64,

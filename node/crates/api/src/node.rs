@@ -16,6 +16,8 @@ pub const UNREACHABLE_REMEDY: &str =
 pub struct RemoveNodeQuery {
     /// Whether jobs that were submitted on the node continue. By default, they are stopped.
     pub keep_jobs: bool,
+    /// Whether to remove a live node at once. By default, it first hands over its files, and stays if it cannot.
+    pub force: bool,
 }
 
 /// The answering node.
@@ -213,6 +215,9 @@ pub struct Status {
     /// Number of copies that are still missing until two nodes have the files of every job.
     #[serde(default)]
     pub copies_pending: u64,
+    /// The risks of the stored files, as of their last count.
+    #[serde(default)]
+    pub storage_risks: Vec<crate::storage::StorageRisk>,
     /// A message for the owner of the answering node, with what to do. `null`: none.
     #[serde(default)]
     pub notice: Option<String>,

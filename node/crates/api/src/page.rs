@@ -125,6 +125,8 @@ pub enum WebhookEvent {
     Completed,
     Failed,
     Stopped,
+    /// A risk of the stored files
+    Storage,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

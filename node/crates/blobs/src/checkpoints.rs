@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
 use proto::{ContentId, JobId};
@@ -80,19 +80,11 @@ impl BlobStore {
     ) -> Result<(), BlobError> {
         let (mut is_done, since) = (true, SystemTime::now() - YOUNG);
         for id in self.files_of_save(manifest)?.into_iter().filter(|id| !kept.contains(id)) {
-            let _gate = self.inner.gate.write().unwrap_or_else(PoisonError::into_inner);
-            let size = self.has(id).unwrap_or(0);
-            let is_reused = lock(&self.inner.reused.0).get(&id).is_some_and(|at| at.elapsed() < YOUNG);
-            if is_reused || self.inner.fetches.contains(id) || (size <= WHOLE_MAX && self.was_used_since(id, since)) {
-                is_done = false;
-                continue;
-            }
-            // The checkpoint may have been replaced while it was fetched.
-            let _ = (fs::remove_file(self.partial_path(id)), fs::remove_file(self.partial_tree_path(id)));
-            if self.has(id).is_some() {
-                self.remove(id)?;
-                (freed.blobs, freed.bytes) = (freed.blobs + 1, freed.bytes + size);
-            }
+            let is_in_use = || {
+                let is_reused = lock(&self.inner.reused.0).get(&id).is_some_and(|at| at.elapsed() < YOUNG);
+                is_reused || (self.has(id).unwrap_or(0) <= WHOLE_MAX && self.was_used_since(id, since))
+            };
+            is_done &= self.remove_unless(id, is_in_use, freed)?;
         }
         if is_done {
             self.forget_checkpoint(manifest);

@@ -11,7 +11,7 @@ use proto::{ContentId, Manifest, ManifestFile};
 use tempfile::TempDir;
 
 use super::store::MODE_DURABLE;
-use super::{BlobError, BlobStore, PackError, RESERVE_BYTES, SkipReason, Sweep, SweepUntil, UnpackError};
+use super::{BlobError, BlobStore, PackError, RESERVE_BYTES, SkipReason, UnpackError};
 
 struct Bench {
     tmp: TempDir,
@@ -518,7 +518,7 @@ fn only_files_that_the_job_removed_are_listed_as_removed() {
 }
 
 #[test]
-fn a_sweep_removes_the_least_recently_used_blobs_first() {
+fn a_sweep_spares_kept_and_recently_used_blobs() {
     const HOUR: Duration = Duration::from_secs(3600);
     let bench = bench();
     let ids: Vec<ContentId> = (0..4u8).map(|n| bench.store.put_bytes(&[n; 10]).unwrap()).collect();
@@ -527,28 +527,42 @@ fn a_sweep_removes_the_least_recently_used_blobs_first() {
     }
     assert_eq!((bench.store.usage().unwrap().blobs, bench.store.usage().unwrap().bytes), (4, 40));
     let pinned = ids[2];
-    let sweep = Sweep { unused_for: Duration::ZERO, until: SweepUntil::Freed(5), dry_run: false };
-    let counted = bench.store.sweep(|id| id == pinned, Sweep { dry_run: true, ..sweep }).unwrap();
-    let freed = bench.store.sweep(|id| id == pinned, sweep).unwrap();
+    // This blob was just used, so it is kept although `keep` returns `false`. A copy for another node is no use.
+    drop(bench.store.open_blob(ids[0]).unwrap());
+    bench.store.for_copies().read_small(ids[1], 10).unwrap();
+    let counted = bench.store.sweep(|id| id == pinned, true, |_, _| ()).unwrap();
+    let freed = bench.store.sweep(|id| id == pinned, false, |_, _| ()).unwrap();
     assert_eq!(counted, freed, "a dry run counts the blobs that the next sweep removes");
     assert_eq!((freed.blobs, freed.bytes), (1, 10));
     assert_eq!((bench.store.has(ids[1]), bench.store.has(ids[0])), (None, Some(10)));
-    // This blob was just used, so it is kept although `keep` returns `false`.
-    drop(bench.store.open_blob(ids[0]).unwrap());
-    assert_eq!(bench.store.sweep(|_| false, Sweep { until: SweepUntil::Done, ..sweep }).unwrap().blobs, 1);
+    assert_eq!(bench.store.sweep(|_| false, false, |_, _| ()).unwrap().blobs, 1);
     assert_eq!((bench.store.has(pinned), bench.store.has(ids[0]), bench.store.has(ids[3])), (None, Some(10), Some(10)));
 }
 
 #[test]
-fn damaged_blobs_are_found_and_removed() {
+fn damaged_blobs_are_set_aside_until_nothing_names_them() {
     let bench = bench();
     let sound = bench.store.put_bytes(b"sound").unwrap();
     let damaged = bench.store.put_bytes(b"damaged").unwrap();
     bench.store.sync(&[sound, damaged]).unwrap();
     tear(&bench.store, damaged);
-    let mut seen = 0;
-    assert_eq!(bench.store.verify(|usage| seen = usage.blobs).unwrap(), [damaged]);
-    assert_eq!((seen, bench.store.has(damaged), bench.store.has(sound)), (2, None, Some(5)));
+    assert_eq!([sound, damaged].map(|id| bench.store.scrub(id, |_| ()).unwrap()), [true, false]);
+    assert_eq!((bench.store.has(damaged), bench.store.has(sound)), (None, Some(5)));
+    for is_named in [true, false] {
+        bench.store.sweep(|_| is_named, false, |_, _| ()).unwrap();
+        assert_eq!(bench.store.damaged_path(damaged).exists(), is_named);
+    }
+}
+
+#[test]
+fn a_damaged_hash_tree_is_removed_and_its_blob_stays() {
+    let bench = bench();
+    let id = bench.store.put_bytes(&vec![7; 3 << 20]).unwrap();
+    let tree = bench.store.outboard_path(id);
+    assert!(bench.store.scrub(id, |_| ()).unwrap() && tree.exists());
+    fs::set_permissions(&tree, Permissions::from_mode(0o600)).unwrap();
+    fs::write(&tree, b"wrong").unwrap();
+    assert!(bench.store.scrub(id, |_| ()).unwrap() && !tree.exists());
 }
 
 #[test]
@@ -560,8 +574,7 @@ fn using_a_blob_does_not_change_its_modification_time() {
     let before = written();
     assert!(bench.store.renew(id, 5) && bench.store.check(id).unwrap());
     assert_eq!(written(), before);
-    let all = Sweep { unused_for: Duration::ZERO, until: SweepUntil::Done, dry_run: false };
-    assert_eq!(bench.store.sweep(|_| false, all).unwrap().blobs, 0, "it was used just now");
+    assert_eq!(bench.store.sweep(|_| false, false, |_, _| ()).unwrap().blobs, 0, "it was used just now");
 }
 
 #[test]

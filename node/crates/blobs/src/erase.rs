@@ -2,8 +2,6 @@
 //! Whoever finds a marked blob here instead of storing it again takes the mark away, because no record names that use yet.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::sync::PoisonError;
 
 use proto::ContentId;
 
@@ -25,18 +23,11 @@ impl BlobStore {
     /// [`BlobError::Io`].
     pub fn erase_marked(&self, kept: &BTreeSet<ContentId>) -> Result<Freed, BlobError> {
         let mut freed = Freed::default();
-        loop {
-            let _gate = self.inner.gate.write().unwrap_or_else(PoisonError::into_inner);
-            let Some(id) = lock(&self.inner.marked).pop_first() else { return Ok(freed) };
-            if kept.contains(&id) || self.inner.fetches.contains(id) {
-                continue;
-            }
-            let _ = (fs::remove_file(self.partial_path(id)), fs::remove_file(self.partial_tree_path(id)));
-            if let Some(size) = self.has(id) {
-                self.remove(id)?;
-                (freed.blobs, freed.bytes) = (freed.blobs + 1, freed.bytes + size);
-            }
+        let marked = lock(&self.inner.marked).clone();
+        for id in marked {
+            self.remove_unless(id, || !lock(&self.inner.marked).remove(&id) || kept.contains(&id), &mut freed)?;
         }
+        Ok(freed)
     }
 }
 

@@ -12,8 +12,8 @@ pub enum BlobError {
     /// The blob is not stored on this node.
     #[error("blob {0} is not on this node")]
     Missing(ContentId),
-    /// The content of the blob did not match its hash. It was removed, and can be fetched again.
-    #[error("blob {0} was damaged on disk and has been removed; fetch it again")]
+    /// The content of the blob did not match its hash. It was set aside, and can be fetched again.
+    #[error("blob {0} was damaged on disk and has been set aside; try again, or see fnode storage")]
     Corrupt(ContentId),
     /// The blob is larger than the caller allows.
     #[error("blob {id} has {size} bytes, more than the {max} allowed here")]

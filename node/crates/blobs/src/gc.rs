@@ -1,9 +1,9 @@
-//! Frees disk space, reports the usage, and verifies blobs. The caller decides which blobs must be kept. Recently used
+//! Frees disk space, and reports the usage. The caller decides which blobs must be kept. Recently used
 //! blobs are always kept, because the caller may not know about them yet.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +14,7 @@ use super::space::statvfs_free;
 use super::store::{BlobStore, last_used};
 
 /// Blobs that were used within this time are never removed. They may belong to a job that is being submitted.
-pub(super) const YOUNG: Duration = Duration::from_secs(600);
+pub const YOUNG: Duration = Duration::from_secs(600);
 
 /// The disk usage of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,25 +25,6 @@ pub struct BlobUsage {
     pub bytes: u64,
     /// Size of the incomplete blobs in bytes.
     pub partial_bytes: u64,
-}
-
-/// Specifies when a sweep stops.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SweepUntil {
-    /// After all blobs that are old enough are removed.
-    Done,
-    /// After this number of bytes is freed. The blobs that were not used for the longest time are removed first.
-    Freed(u64),
-}
-
-/// Options of a sweep.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sweep {
-    /// Only remove blobs that were not used for this time. The minimum is ten minutes.
-    pub unused_for: Duration,
-    pub until: SweepUntil,
-    /// Only count the blobs that would be removed.
-    pub dry_run: bool,
 }
 
 /// The result of a sweep.
@@ -61,9 +42,34 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Io`].
     pub fn usage(&self) -> Result<BlobUsage, BlobError> {
-        let blobs = self.list()?;
-        let bytes = blobs.iter().map(|(_, meta)| meta.len()).sum();
-        Ok(BlobUsage { blobs: blobs.len() as u64, bytes, partial_bytes: self.partial_bytes()? })
+        let mut usage = BlobUsage { partial_bytes: self.partial_bytes()?, ..BlobUsage::default() };
+        for listed in self.list() {
+            usage.blobs += 1;
+            usage.bytes += listed?.1.len();
+        }
+        Ok(usage)
+    }
+
+    /// The ids and metadata of all complete blobs, sorted by id. Only one directory is in memory at a time.
+    pub(super) fn list(&self) -> impl Iterator<Item = Result<(ContentId, fs::Metadata), BlobError>> + '_ {
+        (0..=u8::MAX).flat_map(|prefix| match self.with_prefix(prefix) {
+            Ok(found) => found.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        })
+    }
+
+    /// The complete blobs whose id begins with this byte, sorted.
+    ///
+    /// # Errors
+    /// [`BlobError::Io`].
+    pub fn with_prefix(&self, prefix: u8) -> Result<Vec<(ContentId, fs::Metadata)>, BlobError> {
+        entries(&self.dir().join(format!("blobs/{prefix:02x}")))
+    }
+
+    /// When a blob was stored or used last.
+    #[must_use]
+    pub fn last_use(&self, id: ContentId) -> Option<SystemTime> {
+        last_used(&fs::symlink_metadata(self.blob_path(id)).ok()?)
     }
 
     /// Returns the size of the incomplete blobs.
@@ -71,7 +77,7 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Io`].
     pub fn partial_bytes(&self) -> Result<u64, BlobError> {
-        Ok(self.partials()?.iter().map(|(_, meta)| meta.blocks() * 512).sum())
+        Ok(entries(&self.dir().join("partial"))?.iter().map(|(_, meta)| meta.blocks() * 512).sum())
     }
 
     /// A directory on the store's file system, for files that will become blobs. It is cleared at each start.
@@ -88,61 +94,35 @@ impl BlobStore {
         statvfs_free(self.dir()).map_err(at("look at", self.dir()))
     }
 
-    /// Removes old blobs for which `keep` returns `false`. Those that were not used for the longest time are removed
-    /// first. Also removes incomplete blobs that were not fetched for the same time.
+    /// Removes the blobs for which `keep` returns `false`, unless they were used within [`YOUNG`], and incomplete blobs of
+    /// that age. Calls `on_removed` with the id and the size of each complete one. With `dry_run`, nothing is removed.
     ///
     /// # Errors
     /// [`BlobError::Io`]. Blobs that were already removed are not restored.
-    pub fn sweep(&self, keep: impl Fn(ContentId) -> bool, sweep: Sweep) -> Result<Freed, BlobError> {
-        self.sweep_with(keep, sweep, |_, _| {})
-    }
-
-    /// Like [`Self::sweep`]. Calls `on_removed` with the id and the size of each complete blob that is removed, also in a
-    /// dry run.
-    ///
-    /// # Errors
-    /// [`BlobError::Io`]. Blobs that were already removed are not restored.
-    pub fn sweep_with(
+    pub fn sweep(
         &self,
         keep: impl Fn(ContentId) -> bool,
-        Sweep { unused_for, until, dry_run }: Sweep,
+        dry_run: bool,
         mut on_removed: impl FnMut(ContentId, u64),
     ) -> Result<Freed, BlobError> {
-        let limit = SystemTime::now().checked_sub(unused_for.max(YOUNG)).unwrap_or(SystemTime::UNIX_EPOCH);
+        let limit = SystemTime::now() - YOUNG;
         let is_old = |meta: &fs::Metadata| meta.modified().is_ok_and(|written| written <= limit);
-        let is_unused = |meta: &fs::Metadata| last_used(meta).is_some_and(|used| used <= limit);
         let mut freed = Freed::default();
-        let partials = self.partials()?;
-        for (id, meta) in partials.iter().filter(|(_, meta)| is_old(meta)) {
-            if self.inner.fetches.contains(*id) {
-                continue;
-            }
-            if !dry_run {
-                let _ = fs::remove_file(self.partial_tree_path(*id));
-                let path = self.partial_path(*id);
-                fs::remove_file(&path).map_err(at("remove", &path))?;
-            }
-            freed.blobs += 1;
-            freed.bytes += meta.blocks() * 512;
-        }
-        let mut blobs = self.list()?;
-        blobs.retain(|(id, meta)| is_unused(meta) && !keep(*id));
-        blobs.sort_by_cached_key(|(_, meta)| last_used(meta));
-        for (id, meta) in blobs {
-            if matches!(until, SweepUntil::Freed(enough) if freed.bytes >= enough) {
-                break;
-            }
-            let _gate = self.inner.gate.write().unwrap_or_else(PoisonError::into_inner);
-            // The metadata is read again while the gate is locked, because the blob may have been used since the list
-            // was created.
-            let is_still_unused = fs::symlink_metadata(self.blob_path(id)).is_ok_and(|meta| is_unused(&meta));
-            if is_still_unused {
+        for (id, meta) in entries(&self.dir().join("partial"))? {
+            if is_old(&meta) && !self.inner.fetches.contains(id) {
                 if !dry_run {
-                    self.remove(id)?;
+                    self.remove_partial(id);
                 }
+                freed.add(meta.blocks() * 512);
+            }
+        }
+        let damaged = entries(&self.dir().join("damaged"))?.into_iter().filter(|&(id, _)| self.has(id).is_none());
+        for listed in damaged.map(Ok).chain(self.list()) {
+            let (id, meta) = listed?;
+            let is_in_use = || self.was_used_since(id, limit);
+            if !keep(id) && !is_in_use() && (dry_run || self.remove_unless(id, is_in_use, &mut Freed::default())?) {
                 on_removed(id, meta.len());
-                freed.blobs += 1;
-                freed.bytes += meta.len();
+                freed.add(meta.len());
             }
         }
         if !dry_run {
@@ -151,34 +131,39 @@ impl BlobStore {
         Ok(freed)
     }
 
-    /// Verifies the hash of every blob. Removes damaged blobs and returns their ids.
-    ///
-    /// # Errors
-    /// [`BlobError::Io`] if a blob is not readable. An administrator should check the disk in this case.
-    pub fn verify(&self, mut progress: impl FnMut(BlobUsage)) -> Result<Vec<ContentId>, BlobError> {
-        let mut damaged = Vec::new();
-        let mut seen = BlobUsage::default();
-        for (id, meta) in self.list()? {
-            if self.hash_blob(id)? != id {
-                self.remove(id)?;
-                damaged.push(id);
-            }
-            seen.blobs += 1;
-            seen.bytes += meta.len();
-            progress(seen);
+    /// Removes all that is stored of a blob, unless it is being fetched or `is_in_use`. Nobody can begin to use it between
+    /// that question and the removal. Returns whether it is gone. Every clean-up removes blobs in this way.
+    pub(super) fn remove_unless(
+        &self,
+        id: ContentId,
+        is_in_use: impl FnOnce() -> bool,
+        freed: &mut Freed,
+    ) -> Result<bool, BlobError> {
+        let _gate = self.inner.gate.write().unwrap_or_else(PoisonError::into_inner);
+        if is_in_use() || self.inner.fetches.contains(id) {
+            return Ok(false);
         }
-        Ok(damaged)
+        self.remove_partial(id);
+        self.forget_damaged(id);
+        if let Some(size) = self.has(id) {
+            self.remove(id)?;
+            freed.add(size);
+        }
+        Ok(true)
+    }
+
+    fn remove_partial(&self, id: ContentId) {
+        let _ = (fs::remove_file(self.partial_path(id)), fs::remove_file(self.partial_tree_path(id)));
     }
 
     /// Removes stat caches of directories that are no longer packed, and hash trees without a blob.
     fn sweep_caches(&self, is_old: impl Fn(&fs::Metadata) -> bool) -> Result<(), BlobError> {
-        let here: BTreeSet<ContentId> = self.list()?.into_iter().map(|(id, _)| id).collect();
         for (name, holds_outboards) in [("cache", false), ("outboard", true)] {
             let dir = self.dir().join(name);
             for entry in fs::read_dir(&dir).map_err(at("list", &dir))? {
                 let entry = entry.map_err(at("list", &dir))?;
                 let id = entry.file_name().to_str().and_then(|name| name.parse().ok());
-                let is_orphan = !holds_outboards || id.is_none_or(|id| !here.contains(&id));
+                let is_orphan = !holds_outboards || id.is_none_or(|id| self.has(id).is_none());
                 if is_orphan && entry.metadata().is_ok_and(|meta| is_old(&meta)) {
                     fs::remove_file(entry.path()).map_err(at("remove", &dir))?;
                 }
@@ -186,19 +171,27 @@ impl BlobStore {
         }
         Ok(())
     }
+}
 
-    /// Returns the ids and metadata of the incomplete blobs.
-    fn partials(&self) -> Result<Vec<(ContentId, fs::Metadata)>, BlobError> {
-        let dir = self.dir().join("partial");
-        let mut found = Vec::new();
-        for entry in fs::read_dir(&dir).map_err(at("list", &dir))? {
-            let entry = entry.map_err(at("list", &dir))?;
-            // `<hash>.tree` is not a valid id. It is removed together with its blob.
-            let id = entry.file_name().to_str().and_then(|name| name.parse().ok());
-            if let (Some(id), Ok(meta)) = (id, entry.metadata()) {
-                found.push((id, meta));
-            }
-        }
-        Ok(found)
+impl Freed {
+    pub fn add(&mut self, bytes: u64) {
+        (self.blobs, self.bytes) = (self.blobs + 1, self.bytes + bytes);
     }
+}
+
+/// The files in `dir` that are named by an id, sorted.
+pub(super) fn entries(dir: &Path) -> Result<Vec<(ContentId, fs::Metadata)>, BlobError> {
+    let listing = match fs::read_dir(dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        listing => listing.map_err(at("list", dir))?,
+    };
+    let mut found = Vec::new();
+    for entry in listing {
+        let entry = entry.map_err(at("list", dir))?;
+        let id = entry.file_name().to_str().and_then(|name| name.parse::<ContentId>().ok());
+        // If the metadata is missing, the file was removed in the meantime.
+        found.extend(id.zip(entry.metadata().ok()));
+    }
+    found.sort_unstable_by_key(|&(id, _)| id);
+    Ok(found)
 }

@@ -50,7 +50,7 @@ impl BlobStore {
     /// the name of this selection. The blobs must be durable. Calls with the same `whole` and `part` must not overlap.
     ///
     /// # Errors
-    /// [`UnpackError`]. Damaged blobs are removed, so that they can be fetched again.
+    /// [`UnpackError`]. Damaged blobs are set aside, so that they can be fetched again.
     pub fn link(&self, whole: ContentId, part: &str, files: &Manifest) -> Result<PathBuf, UnpackError> {
         let name = format!("{whole}-{}", ContentId::of(part.as_bytes()).short());
         let root = self.linked_root().join(&name);
@@ -99,7 +99,7 @@ impl BlobStore {
             FileKind::Link(target) => symlink(os_path(target), &path),
             &FileKind::File { content, .. } => match fs::hard_link(self.blob_path(content), &path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    self.remove(content)?;
+                    self.inner.whole.forget();
                     return Err(UnpackError::Missing { path: file.path.clone(), id: content });
                 }
                 // A file can have only about 65,000 links, and some file systems have none.

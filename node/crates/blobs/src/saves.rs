@@ -2,18 +2,16 @@
 //! file for each. Unlike a sweep, this never looks at a blob that no save has had.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::Read;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::time::SystemTime;
 
 use proto::{ContentId, Manifest};
 
 use super::error::{BlobError, at};
 use super::gc::Freed;
-use super::store::{BlobStore, last_used};
+use super::store::{BlobStore, last_used, open_unnoted};
 
 impl BlobStore {
     /// Remembers that `manifest` is a save, and that it was used now. Does nothing if it is not stored.
@@ -42,9 +40,7 @@ impl BlobStore {
     /// [`BlobError::Io`].
     pub fn files_of_save(&self, manifest: ContentId) -> Result<Vec<ContentId>, BlobError> {
         let (path, mut bytes) = (self.blob_path(manifest), Vec::new());
-        let unnoted = rustix::fs::OFlags::NOATIME.bits().cast_signed();
-        let file = match OpenOptions::new().read(true).custom_flags(unnoted).open(&path).or_else(|_| File::open(&path))
-        {
+        let file = match open_unnoted(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
             file => file.map_err(at("open", &path))?,
         };
@@ -65,29 +61,16 @@ impl BlobStore {
         since: SystemTime,
         freed: &mut Freed,
     ) -> Result<(), BlobError> {
+        let mut remove = |id| self.remove_unless(id, || self.was_used_since(id, since), freed);
         let mut is_done = true;
         for id in self.files_of_save(manifest)?.into_iter().filter(|id| !kept.contains(id)) {
-            is_done &= self.remove_unused(id, since, freed)?;
+            is_done &= remove(id)?;
         }
-        if is_done && (kept.contains(&manifest) || self.remove_unused(manifest, since, freed)?) {
+        if is_done && (kept.contains(&manifest) || remove(manifest)?) {
             let note = self.saves_dir().join(manifest.to_string());
             fs::remove_file(&note).map_err(at("remove", &note))?;
         }
         Ok(())
-    }
-
-    /// Returns whether the blob is gone.
-    fn remove_unused(&self, id: ContentId, since: SystemTime, freed: &mut Freed) -> Result<bool, BlobError> {
-        let _gate = self.inner.gate.write().unwrap_or_else(PoisonError::into_inner);
-        if self.was_used_since(id, since) {
-            return Ok(false);
-        }
-        if let Some(bytes) = self.has(id) {
-            self.remove(id)?;
-            freed.blobs += 1;
-            freed.bytes += bytes;
-        }
-        Ok(true)
     }
 
     fn saves_dir(&self) -> PathBuf {

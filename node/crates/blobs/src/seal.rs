@@ -40,7 +40,7 @@ impl BlobStore {
         (meta.is_file() && meta.mtime_nsec() == seal_of(id)).then_some(meta.len())
     }
 
-    /// Like [`BlobStore::has`], but a blob that may have been written to is hashed. A damaged one is removed.
+    /// Like [`BlobStore::has`], but a blob that may have been written to is hashed. A damaged one is set aside.
     #[must_use]
     pub fn has_intact(&self, id: ContentId) -> Option<u64> {
         let meta = fs::symlink_metadata(self.blob_path(id)).ok().filter(fs::Metadata::is_file)?;

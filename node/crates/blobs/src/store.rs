@@ -7,7 +7,7 @@
 //!
 //! Durability: a new blob is renamed to its name without an fsync, and has mode 0400. [`BlobStore::sync`] makes it
 //! durable and sets mode 0444. After a crash of the machine, blobs with mode 0400 may be incomplete.
-//! [`BlobStore::open`] detects a new boot id, verifies these blobs and removes the damaged ones. This file does not
+//! [`BlobStore::open`] detects a new boot id, verifies these blobs and sets the damaged ones aside. This file does not
 //! decide which blobs to keep.
 
 use std::collections::BTreeSet;
@@ -69,6 +69,7 @@ pub(super) struct BlobStoreInner {
     /// See [`BlobStore::mark_for_erasure`].
     pub(super) marked: Mutex<BTreeSet<ContentId>>,
     pub(super) checkpoint_noted: tokio::sync::Notify,
+    pub(super) damage_found: tokio::sync::Notify,
     pub(super) serving: Semaphore,
     /// The directories in `blobs/` whose names are known to be durable. There are at most 256.
     pub(super) durable_prefixes: Mutex<BTreeSet<PathBuf>>,
@@ -115,6 +116,7 @@ impl BlobStore {
             reused: Default::default(),
             marked: Mutex::default(),
             checkpoint_noted: Default::default(),
+            damage_found: Default::default(),
             serving: Semaphore::new(SERVE_MAX),
             durable_prefixes: Mutex::default(),
             names: AtomicU64::new(0),
@@ -152,11 +154,12 @@ impl BlobStore {
     /// [`BlobError::Missing`] or [`BlobError::Io`].
     pub fn open_unverified(&self, id: ContentId) -> Result<File, BlobError> {
         let path = self.blob_path(id);
-        let file = File::open(&path).map_err(|source| match source.kind() {
+        let opened = if self.is_for_copies { open_unnoted(&path) } else { File::open(&path) };
+        let file = opened.map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => BlobError::Missing(id),
             _ => at("open", &path)(source),
         })?;
-        if file.metadata().is_ok_and(|meta| needs_touch(&meta)) {
+        if !self.is_for_copies && file.metadata().is_ok_and(|meta| needs_touch(&meta)) {
             self.touch(id);
         }
         Ok(file)
@@ -177,7 +180,7 @@ impl BlobStore {
         // With a limit, one system call is enough.
         file.take(size).read_to_end(&mut bytes).map_err(at("read", &path))?;
         if ContentId::of(&bytes) != id {
-            self.remove(id)?;
+            self.set_aside(id)?;
             return Err(BlobError::Corrupt(id));
         }
         Ok(bytes)
@@ -279,7 +282,7 @@ impl BlobStore {
     }
 
     /// Whether the blob is stored with `size` bytes. If so, updates its access time, so a sweep by age does not remove
-    /// it. A blob that was written to, or truncated by an unnoticed crash, is removed.
+    /// it. A blob that was written to, or truncated by an unnoticed crash, is set aside.
     pub fn renew(&self, id: ContentId, size: u64) -> bool {
         match self.has_intact(id) {
             Some(have) if have == size => {
@@ -296,7 +299,7 @@ impl BlobStore {
     }
 
     /// Reads the whole blob and verifies its hash. Returns `false` if it is missing or damaged. A damaged blob is
-    /// removed, so that the next fetch gets a new copy from another node.
+    /// set aside, so that the next fetch gets a new copy from another node.
     ///
     /// # Errors
     /// [`BlobError::Io`].
@@ -323,8 +326,7 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Io`].
     pub fn discard(&self, id: ContentId) -> Result<(), BlobError> {
-        let _gate = self.inner.gate.write().unwrap_or_else(PoisonError::into_inner);
-        self.remove(id)
+        self.remove_unless(id, || false, &mut crate::Freed::default()).map(drop)
     }
 
     /// Removes a blob and its hash tree.
@@ -372,7 +374,7 @@ impl BlobStore {
             Ok(file) => Ok(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if self.write_outboard(id, self.open_unverified(id)?, size)? != id {
-                    self.remove(id)?;
+                    self.set_aside(id)?;
                     return Err(BlobError::Corrupt(id));
                 }
                 File::open(&path).map_err(at("open", &path))
@@ -463,28 +465,9 @@ impl BlobStore {
         self.inner.dir.join("partial").join(format!("{id}.tree"))
     }
 
-    /// The ids and metadata of all complete blobs, sorted by id. Files with other names are ignored.
-    pub(super) fn list(&self) -> Result<Vec<(ContentId, fs::Metadata)>, BlobError> {
-        let mut found = Vec::new();
-        let blobs = self.inner.dir.join("blobs");
-        for prefix in fs::read_dir(&blobs).map_err(at("list", &blobs))? {
-            let dir = prefix.map_err(at("list", &blobs))?.path();
-            for entry in fs::read_dir(&dir).map_err(at("list", &dir))? {
-                let entry = entry.map_err(at("list", &dir))?;
-                let id = entry.file_name().to_str().and_then(|name| name.parse().ok());
-                // If the metadata is missing, the blob was removed in the meantime.
-                if let (Some(id), Ok(meta)) = (id, entry.metadata()) {
-                    found.push((id, meta));
-                }
-            }
-        }
-        found.sort_unstable_by_key(|&(id, _)| id);
-        Ok(found)
-    }
-
     fn lay_out(&self) -> Result<(), BlobError> {
         let dir = &self.inner.dir;
-        for name in ["blobs", "outboard", "partial", "cache", "tmp"] {
+        for name in ["blobs", "outboard", "partial", "cache", "tmp", "damaged"] {
             let path = dir.join(name);
             fs::create_dir_all(&path).map_err(at("create", &path))?;
         }
@@ -503,10 +486,10 @@ impl BlobStore {
         if !boot.is_empty() && fs::read(&path).is_ok_and(|last| last == boot) {
             return Ok(());
         }
-        for (id, meta) in self.list()? {
+        for listed in self.list() {
+            let (id, meta) = listed?;
             if meta.mode() & 0o777 != MODE_DURABLE && self.hash_blob(id)? != id {
-                tracing::warn!(%id, "removing a blob that was damaged by a crash");
-                self.remove(id)?;
+                self.set_aside(id)?;
             }
         }
         let outboards = self.inner.dir.join("outboard");
@@ -523,11 +506,16 @@ impl BlobStore {
     /// an error and not a signal.
     pub(super) fn hash_blob(&self, id: ContentId) -> Result<ContentId, BlobError> {
         let path = self.blob_path(id);
-        // Verifying a blob does not count as an access.
-        let unnoted = rustix::fs::OFlags::NOATIME.bits().cast_signed();
-        let file = OpenOptions::new().read(true).custom_flags(unnoted).open(&path);
-        let file = file.or_else(|_| File::open(&path)).map_err(at("open", &path))?;
+        let file = open_unnoted(&path).map_err(at("open", &path))?;
         hash_of(file).map_err(at("read", &path))
+    }
+}
+
+/// Opens a file so that reading it does not change its access time.
+pub(super) fn open_unnoted(path: &Path) -> io::Result<File> {
+    match OpenOptions::new().read(true).custom_flags(OFlags::NOATIME.bits().cast_signed()).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => File::open(path),
+        opened => opened,
     }
 }
 

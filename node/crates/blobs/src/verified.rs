@@ -55,7 +55,7 @@ impl BlobStore {
     /// Like [`BlobStore::open_blob`], but runs on a blocking thread.
     ///
     /// # Errors
-    /// The same as for [`BlobStore::open_blob`]. A damaged blob is removed, so that it can be fetched again.
+    /// The same as for [`BlobStore::open_blob`]. A damaged blob is set aside, so that it can be fetched again.
     pub async fn open_blob_async(&self, id: ContentId) -> Result<File, BlobError> {
         let blobs = self.clone();
         let opened = tokio::task::spawn_blocking(move || blobs.open_blob(id)).await;
@@ -78,11 +78,10 @@ impl BlobStore {
     /// if the hash is correct.
     ///
     /// # Errors
-    /// [`BlobError::Corrupt`]. The blob was removed in this case.
+    /// [`BlobError::Corrupt`]. The blob was set aside in this case.
     pub(super) fn judge(&self, id: ContentId, found: ContentId, blob: &File, seen: &FileStat) -> Result<(), BlobError> {
         if found != id {
-            tracing::warn!(blob = %id, "removing a blob whose file was changed; it will be fetched again when needed");
-            self.remove(id)?;
+            self.set_aside(id)?;
             return Err(BlobError::Corrupt(id));
         }
         // Only remembered if any write after the read would change the stat.

@@ -44,7 +44,7 @@ impl<R: Read> Read for WriteBehind<'_, R> {
 
 impl BlobStore {
     /// The same store, for fetches of second copies. They will be synced, and nobody reads them soon. Large blobs then go
-    /// to the disk while they arrive, and do not stay in the page cache.
+    /// to the disk while they arrive, and do not stay in the page cache. Reading through it does not count as a use.
     #[must_use]
     pub fn for_copies(&self) -> Self {
         Self { inner: self.inner.clone(), is_for_copies: true }

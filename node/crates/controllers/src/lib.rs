@@ -8,6 +8,7 @@ mod models;
 mod pools;
 mod schedules;
 mod services;
+mod storage_risks;
 mod webhooks;
 mod workspaces;
 

@@ -1,5 +1,5 @@
 //! Calls the webhooks when jobs start or end. The coordinator of a job sends its events, so that each is sent once.
-//! Unsent events are lost if that node stops.
+//! Unsent events are lost if that node stops. `storage_risks.rs` chooses the events about stored files.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,12 @@ use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 
+use crate::storage_risks::KnownRisks;
 use server::actions::{self, ApiError, call_webhook, submitted_job, webhook_body};
 
 /// Maximum number of unsent events of each webhook. Further ones are dropped.
 const QUEUE_MAX: usize = 1_024;
+const RISKS_EVERY: Duration = Duration::from_secs(5);
 /// Seconds to wait after each error.
 const PAUSES_S: [u64; 3] = [1, 10, 60];
 /// A receiver that asks for a pause has no error. These are the limits of one such pause, and of their sum for a message.
@@ -25,8 +27,16 @@ const ASKED_PAUSES_MAX: Duration = Duration::from_secs(3_600);
 pub(crate) async fn run(node: NodeHandle) {
     let mut transitions = node.transitions();
     let mut queues = BTreeMap::new();
+    let (mut risks, mut looks) = (KnownRisks::default(), tokio::time::interval(RISKS_EVERY));
     loop {
-        match transitions.recv().await {
+        let next = tokio::select! {
+            next = transitions.recv() => next,
+            _ = looks.tick() => {
+                enqueue_risks(&node, &mut risks, &mut queues);
+                continue;
+            }
+        };
+        match next {
             Ok(transition) => {
                 if let Err(error) = enqueue(&node, transition, &mut queues).await {
                     tracing::debug!(error = error.0.message, "cannot read a job for webhooks");
@@ -64,17 +74,31 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
     for (name, webhook) in webhooks.into_iter().filter(|(_, webhook)| !(is_closed && webhook.project.is_empty())) {
         if webhook.events.contains(&event) && fits(&webhook.project, &job.project) && fits(&webhook.user, &job.user) {
             let body = webhook_body(webhook.format, &text, json!({ "event": event, "job": job }));
-            if queues
-                .entry(name.clone())
-                .or_insert_with(|| spawn_sender(node.clone(), name.clone()))
-                .try_send((webhook, body))
-                .is_err()
-            {
-                tracing::warn!(webhook = name, job = job.id, "an event was dropped because too many are unsent");
-            }
+            push(node, queues, name, webhook, body);
         }
     }
     Ok(())
+}
+
+/// Risks name no project, so the filters of a webhook do not apply.
+fn enqueue_risks(node: &NodeHandle, risks: &mut KnownRisks, queues: &mut Queues) {
+    let mut webhooks = actions::webhooks(node).unwrap_or_default();
+    webhooks.retain(|_, webhook| webhook.events.contains(&WebhookEvent::Storage));
+    for risk in if webhooks.is_empty() { Vec::new() } else { risks.take_due(node) } {
+        let text =
+            format!("Risk in cluster {}: {}; {}. Details: fnode storage", node.cluster().1, risk.text, risk.remedy);
+        for (name, webhook) in webhooks.clone() {
+            let body = webhook_body(webhook.format, &text, json!({ "event": WebhookEvent::Storage, "risk": risk }));
+            push(node, queues, name, webhook, body);
+        }
+    }
+}
+
+fn push(node: &NodeHandle, queues: &mut Queues, name: String, webhook: Webhook, body: String) {
+    let queue = queues.entry(name.clone()).or_insert_with(|| spawn_sender(node.clone(), name.clone()));
+    if queue.try_send((webhook, body)).is_err() {
+        tracing::warn!(webhook = name, "an event was dropped because too many are unsent");
+    }
 }
 
 fn spawn_sender(node: NodeHandle, name: String) -> mpsc::Sender<(Webhook, String)> {
@@ -125,7 +149,7 @@ fn sentence(event: WebhookEvent, name: &str, job: &JobLine) -> String {
         }
         (WebhookEvent::Completed, _) => format!("has completed{after}"),
         (WebhookEvent::Stopped, _) => format!("was stopped{after}"),
-        (WebhookEvent::Failed, _) => {
+        _ => {
             format!("has failed{after}: {}", job.ending.as_ref().map_or("", |ending| &ending.text))
         }
     };

@@ -2,6 +2,7 @@
 //! started or ended, for webhooks. The event loop reports here and never waits for the server.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use proto::record::{GroupRecord, Record, RecordKey, Tally};
@@ -11,6 +12,7 @@ use proto::{DocumentKey, GroupId, JobId};
 use tokio::sync::{broadcast, watch};
 
 use crate::collections::{BATCHES_PREFIX, RUN_DOCUMENTS};
+use crate::recent_ends::RecentEnds;
 
 /// Maximum number of changed jobs that are remembered. With more, the reader must read all records again.
 const CHANGED_MAX: usize = 100_000;
@@ -42,6 +44,9 @@ pub enum Change {
 }
 
 pub(crate) struct Changes {
+    /// Grows with each change of a record.
+    pub(crate) count: AtomicU64,
+    pub(crate) recent_ends: RecentEnds,
     /// Sending fails if nobody listens, which is fine.
     pub(crate) all: broadcast::Sender<Change>,
     /// `None` if nobody reads the changes, or if some were missed.
@@ -61,6 +66,8 @@ pub(crate) struct Changes {
 impl Default for Changes {
     fn default() -> Self {
         Self {
+            count: AtomicU64::new(0),
+            recent_ends: RecentEnds::default(),
             all: broadcast::Sender::new(CHANGES_MAX),
             jobs: Mutex::default(),
             transitions: broadcast::Sender::new(TRANSITIONS_MAX),
@@ -76,6 +83,7 @@ impl Default for Changes {
 impl Changes {
     /// Notes changed records. `view` is the state from before the change.
     pub(crate) fn note(&self, changed: &[(RecordKey, Record)], view: &View) {
+        self.count.fetch_add(changed.len() as u64, Ordering::Relaxed);
         for (key, record) in changed {
             if let Some(change) = change_of(key, record) {
                 let _ = self.all.send(change);
@@ -108,6 +116,7 @@ impl Changes {
 
     /// Notes that any record may have changed, as after the installation of a snapshot.
     pub(crate) fn note_all(&self) {
+        self.count.fetch_add(1, Ordering::Relaxed);
         *self.jobs() = None;
         *self.people_names() = None;
         self.people.send_modify(|count| *count += 1);

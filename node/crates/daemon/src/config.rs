@@ -47,6 +47,7 @@ pub struct Config {
     pub gpus_max: Option<u32>,
     /// When files of finished jobs are removed automatically.
     pub retention: Retention,
+    pub keeper: crate::keeper::KeeperConfig,
     /// Maximum bytes per second at which second copies of files are fetched. Files that a job or a user waits for are
     /// not limited.
     pub copy_rate: Option<ByteSize>,
@@ -95,6 +96,7 @@ impl Config {
             memory_max: None,
             gpus_max: Some(0),
             retention: Retention::default(),
+            keeper: Default::default(),
             copy_rate: None,
             job_disk_max: None,
             idle_gpus: Default::default(),

@@ -16,8 +16,8 @@ use proto::{AttemptId, GroupSpec, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::jobs::results::collect;
-use crate::jobs::results::references::millis;
 use crate::jobs::{Jobs, accounts};
+use crate::recent_ends::millis;
 use crate::task_report::TaskReport;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);

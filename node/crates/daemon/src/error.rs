@@ -43,12 +43,12 @@ pub enum NodeError {
     /// The request contradicts the state of a job, or exceeds a limit. Contains the complete message.
     #[error("{0}")]
     Invalid(String),
-    /// An object store has failed, and may work again later. Contains the complete message.
+    /// An object store or the clean-up cannot work now, and may later. Contains the complete message.
     #[error("{0}")]
     Unavailable(String),
     /// No reachable node has the requested data.
     #[error(
-        "no node that can be reached has {0}; fnode status shows nodes that are down or cannot be reached for files"
+        "no node that can be reached has {0}; fnode status shows nodes that are down or cannot be reached for files, and fnode storage what is damaged, lost or expired"
     )]
     Unreachable(String),
     /// No reachable node has the requested data, and it cannot be read from the archive either.

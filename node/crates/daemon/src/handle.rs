@@ -26,6 +26,7 @@ use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::requests::Accepted;
 use crate::journals::Journals;
+use crate::keeper::Keeper;
 use crate::replication::Replication;
 use crate::sweeps::Sweeps;
 use crate::versions::Versions;
@@ -46,6 +47,7 @@ pub struct NodeHandle {
     pub(crate) counters: Arc<Counters>,
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) journals: Arc<Journals>,
+    pub(crate) keeper: Arc<Keeper>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) policy: CachedPolicy,
     pub(crate) replication: Arc<Replication>,
@@ -93,6 +95,11 @@ impl NodeHandle {
     #[must_use]
     pub fn journals(&self) -> &Arc<Journals> {
         &self.journals
+    }
+
+    #[must_use]
+    pub fn keeper(&self) -> &Arc<Keeper> {
+        &self.keeper
     }
 
     #[must_use]

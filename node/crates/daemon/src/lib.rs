@@ -2,7 +2,7 @@
 //!
 //! Start reading at [`start()`], then `actor/` (the event loop) and `jobs/running/attempts/` (a job from its start to its
 //! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`, `sweeps`,
-//! `journals`, `versions`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
+//! `journals`, `versions`, `inventory`, `keeper`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
 //! `handle.rs` gives the HTTP server access to all of them.
 //!
 //! Imports point only downwards. `start.rs`, `actor/`, `peer_server.rs` and `handle.rs` are above the features.
@@ -26,16 +26,20 @@ mod counters;
 mod desktop;
 mod error;
 mod event_loop;
+mod files_disk;
 mod handle;
 mod home;
+mod inventory;
 pub mod jobs;
 mod journals;
+pub mod keeper;
 mod machine;
 mod peer_messages;
 mod peer_requests;
 mod peer_server;
 mod people;
 mod private_files;
+mod recent_ends;
 mod records;
 pub(crate) mod replication;
 pub mod sdk;
@@ -72,6 +76,7 @@ pub use jobs::requests::Accepted;
 pub use jobs::results::logs::LogChunk;
 pub use jobs::running::external_process::main as external_process_main;
 pub use journals::Journals;
+pub use keeper::KeeperConfig;
 pub use net::AdvertisedAddr;
 pub use peer_messages::payloads::{Cursor, JournalAppend, StorageNotices};
 pub use private_files::write_private;
@@ -88,6 +93,9 @@ mod golden_tests {
         let excused = [
             ("Listed", "a response of the API, made from `Complete`"),
             ("NodeNews", "an event of the API, never stored"),
+            ("CheckProgress", "JSON with defaults; without it, a check begins again"),
+            ("DiskStatus", "JSON with defaults, never stored"),
+            ("NodeRules", "JSON with defaults, which each node writes again if it differs"),
         ];
         fixtures::golden::check_coverage(&[], &excused);
     }

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use proto::Capacity;
 
+use crate::files_disk::free_for_jobs;
+use crate::home::Home;
 use exec::inventory::gpu::{Benchmark, GpuReport, GpuUsage};
 use exec::inventory::{Caps, Inventory};
 
@@ -15,6 +17,7 @@ type CapacityListener = Box<dyn Fn(Capacity) + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Machine {
     inventory: Arc<Inventory>,
+    home: Home,
     labels: BTreeMap<String, String>,
     /// The labels that describe the container engine.
     engine_labels: Arc<Mutex<BTreeMap<String, String>>>,
@@ -39,8 +42,11 @@ impl Machine {
         let inventory = Inventory::new(caps, home);
         let mut capacity = inventory.probe();
         capacity.labels.clone_from(&labels);
+        let home = Home::new(home);
+        capacity.disk_free = free_for_jobs(&home);
         Self {
             inventory: Arc::new(inventory),
+            home,
             labels,
             engine_labels: Arc::default(),
             last: Arc::new(Mutex::new(capacity)),
@@ -155,13 +161,13 @@ impl Machine {
     /// exist.
     pub(crate) fn refresh(&self, data_wanted: BTreeSet<String>) {
         let data = data_wanted.into_iter().filter(|path| Path::new(path).exists()).collect();
-        let disk_free = self.inventory.disk_free();
+        let disk_free = free_for_jobs(&self.home);
         self.change(|last| {
             last.labels.clone_from(&self.labels);
             last.labels.extend(lock(&self.engine_labels).clone());
             last.data = data;
-            // The free disk space changes all the time. Only changes by more than an eighth are reported.
-            if disk_free.0.abs_diff(last.disk_free.0) > last.disk_free.0 / 8 {
+            // The free disk space changes all the time. Only changes by an eighth of the way to the reserve are reported.
+            if disk_free.0.abs_diff(last.disk_free.0) > last.disk_free.0.abs_diff(proto::capacity::DISK_RESERVE.0) / 8 {
                 last.disk_free = disk_free;
             }
         });

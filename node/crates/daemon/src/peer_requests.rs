@@ -1,7 +1,8 @@
 //! Requests from one node to another that do not use the log. Each has its own stream. Only members of the cluster can
 //! send them, because the `net` crate rejects all others. They change nothing on disk, except that
 //! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, that
-//! [`PeerRequest::AppendToJournal`] adds to a journal, and that [`PeerRequest::Version`] can ask for a copy.
+//! [`PeerRequest::AppendToJournal`] adds to a journal, and that [`PeerRequest::Version`] and
+//! [`PeerRequest::Keeper`] can ask for a copy.
 //! [`PeerRequest::Environment`] can ask to build or to pack a Python environment, and [`PeerRequest::Erase`] to erase.
 //! `peer_server.rs` answers them. The values in them are defined in `peer_messages`.
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_messages::files::FilesRequest;
+use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_messages::payloads::{
     Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, RankQuestion, Receipt, Renewal,
     StorageNotices,
@@ -123,6 +125,7 @@ pub(crate) enum PeerRequest {
         attempt: AttemptId,
         question: RankQuestion,
     },
+    Keeper(KeeperRequest),
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -163,11 +166,25 @@ pub(crate) enum PeerResponse {
     /// Whether there was something to erase, or why that is not done.
     Erased(Result<bool, String>),
     SecretNames(Vec<String>),
+    Keeper(KeeperResponse),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
 pub(crate) async fn ask(context: &Context, node: NodeId, question: &PeerRequest) -> Option<PeerResponse> {
     ask_within(context, node, question, ANSWER_MAX).await
+}
+
+/// `None` also if the request has failed there, or if the node runs a release before 0.3.0.
+pub(crate) async fn ask_keeper(
+    context: &Context,
+    node: NodeId,
+    request: KeeperRequest,
+    limit: Duration,
+) -> Option<KeeperResponse> {
+    match ask_within(context, node, &PeerRequest::Keeper(request), limit).await? {
+        PeerResponse::Keeper(response) => Some(response),
+        _ => None,
+    }
 }
 
 /// Like [`ask`], but with another time limit.
@@ -248,6 +265,7 @@ mod tests {
             ("Erase", &PeerRequest::Erase),
             ("SecretNames", &PeerRequest::SecretNames),
             ("Rank", &PeerRequest::Rank { attempt: fixtures::samples::attempt(), question: RankQuestion::ListPart }),
+            ("Keeper", &PeerRequest::Keeper(KeeperRequest::Wake)),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -327,6 +345,7 @@ mod tests {
             ("StorageNotices", &PeerResponse::StorageNotices(vec![(attempt.job, StorageNotices::default())])),
             ("Erased", &PeerResponse::Erased(Ok(true))),
             ("SecretNames", &PeerResponse::SecretNames(vec!["TOKEN".to_owned()])),
+            ("Keeper", &PeerResponse::Keeper(KeeperResponse::Done)),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

@@ -5,23 +5,25 @@ use std::time::Duration;
 
 use metrics::Reduction;
 use proto::NodeId;
+use proto::keeping::Root;
 use proto::lease::Process;
 use proto::track::Tracked;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::archive::restore;
-use crate::cache::{evict, single_flight};
+use crate::cache::single_flight;
 use crate::cleanup::erasure::erase_now;
+use crate::cleanup::estimate;
 use crate::cluster::exclusion::Exclusion;
 use crate::handle::NodeHandle;
 use crate::jobs::clients::receive;
 use crate::jobs::live_files;
 use crate::jobs::results::{reported, tracking};
 use crate::journals::ordering;
+use crate::peer_messages::keeper::KeeperRequest;
 use crate::peer_messages::{read_message, write_message};
 use crate::peer_requests::{PeerRequest, PeerResponse};
-use crate::replication::copies;
 use crate::spawn;
 
 /// Maximum number of jobs in [`PeerResponse::Preparing`].
@@ -109,7 +111,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::SeriesMeans { attempt, metric, range } => {
             PeerResponse::Series(reported::live_range(&jobs, attempt, metric, range, Reduction::Means).await)
         }
-        PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.context, request).await),
+        PeerRequest::Held(request) => PeerResponse::Held(node.replication.confirm_all(request).await),
         PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
             let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
             let who = Process { node: from, number };
@@ -123,10 +125,13 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             single_flight::release_here(&cache, Process { node: from, number }, key, stored);
             PeerResponse::Noted
         }
-        PeerRequest::Having(contents) => {
-            let context = node.context.clone();
-            PeerResponse::Having(blocking(move || evict::having(&context.blobs, &contents)).await)
+        PeerRequest::Having(ids) => {
+            PeerResponse::Having(node.replication.confirm(ids.into_iter().map(Root::blob)).await)
         }
+        PeerRequest::Keeper(KeeperRequest::Frees(query)) => {
+            PeerResponse::Keeper(estimate::respond(&node.cleanup, &query).await?)
+        }
+        PeerRequest::Keeper(request) => PeerResponse::Keeper(node.keeper.respond(request).await?),
         PeerRequest::CacheHits => PeerResponse::CacheHits(blocking(move || cache.hit_rows()).await),
         PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node.archives, job).await),
         PeerRequest::Removed => {

@@ -5,9 +5,13 @@ use proto::people::PEOPLE;
 use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
 use proto::sweep::{self, ROUNDS_MAX};
 use proto::{DocumentKey, GroupId, JobId};
+use store::{GroupFilter, Parts, Store};
 
 use crate::context::Context;
 use crate::error::NodeError;
+
+/// Number of records that are read from the store at a time.
+const BATCH: usize = 500;
 
 impl Context {
     /// The documents about people, for the core. It needs the weights and the quotas.
@@ -70,5 +74,37 @@ impl Context {
             Some(Record::Document(record)) => Ok(record.text().map(ToOwned::to_owned)),
             _ => Ok(None),
         }
+    }
+}
+
+/// Calls `visit` for each job of a group that has a record.
+pub(crate) fn for_each_job(
+    store: &Store,
+    group: GroupId,
+    mut visit: impl FnMut(JobId, &JobRecord),
+) -> Result<(), NodeError> {
+    let mut after = None;
+    loop {
+        let page = store.jobs_of(group, after, BATCH)?;
+        page.iter().for_each(|&(member, ref record)| visit(JobId { group, member }, record));
+        match page.last() {
+            Some(&(last, _)) if page.len() == BATCH => after = Some(last),
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// Calls `visit` for each group, or for each unfinished one, the newest first. This includes deleted groups and parts.
+pub(crate) fn for_each_group(
+    store: &Store,
+    unfinished: bool,
+    mut visit: impl FnMut(GroupId, &GroupRecord) -> Result<(), NodeError>,
+) -> Result<(), NodeError> {
+    let mut filter = GroupFilter { unfinished, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    loop {
+        let page = store.groups(&filter, BATCH)?;
+        page.iter().try_for_each(|(id, group)| visit(*id, group))?;
+        let Some(&(last, _)) = page.last() else { return Ok(()) };
+        filter.before = Some(last);
     }
 }

@@ -1,9 +1,11 @@
 //! Secrets that users have stored on this node (`fnode secret`). Each is a file with mode 0600. They are read when a
 //! job that needs them starts on this node, or on another member that requests them. They are never written to the log
-//! or returned by the API.
+//! or returned by the API. `.copies/` has the copies that the keeper makes, also of the secrets of other nodes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+use proto::ContentId;
 
 use crate::private_files::write_private;
 
@@ -72,6 +74,31 @@ impl Secrets {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
             Err(source) => Err(SecretError::Io { name: name.to_owned(), source }),
         }
+    }
+
+    /// The value of a copy. `None` if it is not here, or damaged.
+    pub(crate) fn copy(&self, id: ContentId) -> Option<Vec<u8>> {
+        let bytes = std::fs::read(self.copies().join(id.to_string())).ok()?;
+        let (hash, value) = bytes.split_first_chunk()?;
+        (ContentId::of(value).0 == *hash).then(|| value.to_vec())
+    }
+
+    pub(crate) fn store_copy(&self, id: ContentId, value: &[u8]) -> std::io::Result<()> {
+        std::fs::create_dir_all(self.copies())?;
+        write_private(&self.copies().join(id.to_string()), &[&ContentId::of(value).0, value].concat())
+    }
+
+    /// Removes the other copies. If that fails, the next call tries it again.
+    pub(crate) fn retain_copies(&self, is_named: impl Fn(ContentId) -> bool) {
+        for file in std::fs::read_dir(self.copies()).into_iter().flatten().flatten() {
+            if file.file_name().to_string_lossy().parse().is_ok_and(|id| !is_named(id)) {
+                let _ = std::fs::remove_file(file.path());
+            }
+        }
+    }
+
+    fn copies(&self) -> PathBuf {
+        self.0.join(".copies")
     }
 
     /// The values of those secrets in `names` that this node has.

@@ -96,6 +96,9 @@ pub enum StartError {
     /// The blob store cannot be used.
     #[error(transparent)]
     Blobs(#[from] BlobError),
+    /// The files are on another disk, which cannot be used.
+    #[error("{0}")]
+    FilesDisk(String),
     /// The node's key cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -172,6 +175,7 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
 
 /// Removes what a failed first start has written. The next start, perhaps with a ticket, is then a first start again.
 fn forget(home: &Home) {
+    crate::files_disk::release(home);
     for file in [home.identity(), home.cluster()] {
         let _ = std::fs::remove_file(file);
     }
@@ -185,6 +189,7 @@ fn forget(home: &Home) {
 async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Running, StartError> {
     let keys = net::load_or_create_identity(&config.home.identity())?;
     let me = keys.node_id();
+    crate::files_disk::claim(&config.home, me).map_err(StartError::FilesDisk)?;
     // A damaged incarnation file must not lead to a number that was already used. The log contains the last one, too.
     let lived = recovered.heads.keys().filter(|log| log.author == me).map(|log| log.incarnation + 1).max();
     if lived.is_some_and(|next| (next > FIRST_INCARNATION) != config.temporary.is_some()) {
@@ -252,7 +257,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let (tokens, variables) =
         (JobTokens::new(config.api, &seed), crate::jobs::prepare::inherited::variables(&config.job_variables));
     let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables };
-    let replication = Arc::new(Replication::new(context.clone()));
+    let replication = Arc::new(Replication::new(context.clone(), config.retention.bytes_max));
     let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
     let environments = Environments::open(&config.home.environments(), &config.exe)?;
     let jobs = Arc::new(Jobs::new(
@@ -267,15 +272,24 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let cache = Cache::open(context.clone(), jobs.clone(), archives.clone(), config.cache_trust.clone());
     let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
     let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
+    let keeper =
+        Arc::new(crate::keeper::Keeper::new(jobs.versions.clone(), config.keeper, config.retention.older_than));
     let node = NodeHandle {
         membership: Arc::new(Membership::new(context.clone(), exclusion)),
-        cleanup: Arc::new(Cleanup::new(context.clone(), jobs.clone(), cache.clone(), Signer::from_seed(seed))),
+        cleanup: Arc::new(Cleanup::new(
+            jobs.clone(),
+            cache.clone(),
+            keeper.clone(),
+            config.retention,
+            Signer::from_seed(seed),
+        )),
         backups: Arc::new(Backups::new(context.clone(), jobs.versions.clone(), Signer::from_seed(seed))),
         journals: Arc::new(Journals::new(context.clone())),
         sweeps: Arc::new(Sweeps::new(context.clone(), jobs.clone())),
         counters: Arc::default(),
         policy: Arc::default(),
         runner: runner.clone(),
+        keeper,
         replication,
         archives,
         jobs,
@@ -349,7 +363,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let jobs = node.jobs.clone();
     spawn::blocking(move || jobs.warm_runtime_info());
     let ended = spawn::task(actor.run());
-    spawn::task(crate::cleanup::run_garbage_collection(node.cleanup.clone(), config.retention));
+    spawn::task(crate::cleanup::run_garbage_collection(node.cleanup.clone()));
     spawn::task(crate::cleanup::erasure::erase_regularly(node.cleanup.clone(), lived.is_some()));
     spawn::task(crate::cleanup::saves::free_dropped_saves(node.cleanup.clone()));
     spawn::task(crate::cleanup::checkpoints::free_replaced_checkpoints(node.cleanup.clone()));
@@ -366,7 +380,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     }
     crate::jobs::clients::drafts::recover_all(&node.jobs).await;
     spawn::task(crate::jobs::clients::drafts::publish_when_due(node.jobs.clone()));
-    spawn::task(crate::versions::keep_copies(node.versions().clone()));
+    node.keeper.start();
     spawn::task(node.jobs.clone().manage_containers());
     spawn::task(archive::deliver(node.archives.clone()));
     spawn::task(single_flight::keep_renewing(node.cache.clone()));

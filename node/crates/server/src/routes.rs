@@ -251,7 +251,7 @@ pub fn described_routes() -> Vec<Route> {
         .chain(workspace_routes())
         .chain(session_routes())
         .chain(environment_routes())
-        .chain(image_routes())
+        .chain(image_routes().into_iter().chain(crate::handlers::storage::routes()))
         .chain(crate::laptops::routes().into_iter().chain(crate::pools::routes()))
         .chain(atlas_routes())
         .chain(crate::deprecated::routes(cache_routes()))

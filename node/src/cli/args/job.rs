@@ -142,7 +142,7 @@ pub(crate) enum JobCommand {
     Archive(MarkArgs),
     /// Delete a job and, after some time, its files. This cannot be undone
     #[command(after_help = "EXAMPLES:\n  fnode job delete 0193c2\n  fnode job archive 0193c2   hides it instead")]
-    Delete(ExplainArgs),
+    Delete(DeleteArgs),
     /// Add tags to a job or remove them
     #[command(after_help = "EXAMPLES:\n  fnode job tag 0193c2 best paper=v2\n  fnode job tag 0193c2 --remove best")]
     Tag(TagArgs),
@@ -278,6 +278,15 @@ pub(crate) struct ListArgs {
     /// List the jobs of this array
     #[arg(value_name = "ARRAY")]
     pub(crate) array: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteArgs {
+    #[command(flatten)]
+    pub(crate) which: ExplainArgs,
+    /// Do not ask at a terminal before a kept job is deleted
+    #[arg(long, short)]
+    pub(crate) yes: bool,
 }
 
 #[derive(Debug, Args)]

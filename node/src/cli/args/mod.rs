@@ -17,6 +17,7 @@ mod resources;
 mod schedule;
 mod service;
 mod session;
+mod storage;
 mod submit;
 mod sweep;
 pub(crate) mod temporary;
@@ -33,10 +34,11 @@ pub(crate) use environment::{EnvCommand, EnvGcArgs};
 pub(crate) use hosts::{AddNodeArgs, InitNodeArgs, NewTicketArgs};
 pub(crate) use image::{ImageCommand, image_name};
 pub(crate) use job::{
-    CompareArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs, GraphArgs, JobArgs,
-    JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs, parse_timeout,
+    CompareArgs, DeleteArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs,
+    GraphArgs, JobArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
+    parse_timeout,
 };
-pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
+pub(crate) use node::{DrainArgs, LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
 pub(crate) use people::{
     AuditArgs, Limit, MemberCommand, ProjectQuotaArgs, QuotaOptions, TokenCommand, UsageArgs, UserArgs, UserCommand,
@@ -50,6 +52,7 @@ pub(crate) use service::{
     WaitOptions,
 };
 pub(crate) use session::{ExecArgs, ForwardArgs, PortPair, ShellArgs, SshProxyArgs};
+pub(crate) use storage::{FreesArgs, StorageArgs, StorageCommand};
 pub(crate) use submit::SubmitArgs;
 pub(crate) use sweep::{
     SweepBestArgs, SweepCommand, SweepExportArgs, SweepExtendArgs, SweepFollowArgs, SweepListArgs, SweepReportArgs,
@@ -216,6 +219,8 @@ pub(crate) enum Command {
             fnode gc --older-than 30d   also remove files of older jobs, unless they are kept (fnode job keep)\n  \
             fnode gc --max-size 100GiB --yes")]
     Gc(GcArgs),
+    /// Show whether all files have their copies, and who uses the space
+    Storage(StorageArgs),
     /// Save the running cluster to a directory or an object store. Only new files are copied
     #[command(after_help = "\
             A backup has all records, and the files of jobs, datasets, models, workspaces and images. \

@@ -56,11 +56,11 @@ pub(crate) struct StartArgs {
     /// Maximum number of GPUs for jobs
     #[arg(long, value_name = "N", value_parser = values::gpus, allow_hyphen_values = true)]
     pub(crate) gpus: Option<u32>,
-    /// Remove files of jobs that ended more than this time ago, unless the jobs are kept
+    /// Keep no files of jobs that ended more than this time ago on this node, unless the jobs are kept
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| values::setting(text, values::retention),
           allow_hyphen_values = true)]
     pub(crate) retention: Option<String>,
-    /// Maximum size of all files of jobs. The least recently used files of ended jobs are removed first
+    /// Maximum size of the stored files. Spare copies are removed, and others move to nodes with room
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::setting(text, values::size),
           allow_hyphen_values = true)]
     pub(crate) blobs_max: Option<String>,
@@ -116,13 +116,19 @@ pub(crate) enum NodeCommand {
     Ticket(super::NewTicketArgs),
     /// Make the data directory the first node of the cluster from fnode node ticket, unless it has a cluster
     Init(super::InitNodeArgs),
-    /// Let a node finish its jobs and accept no new ones. With --gpu, only that GPU gets no new jobs
+    /// Let a node finish its jobs, accept no new ones, and hand over its files. With --gpu, only that GPU gets no new jobs
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode node drain alpha\n  \
             fnode node drain alpha --gpu 2\n  \
             fnode node undrain alpha   accepts jobs again")]
-    Drain(DrainArgs),
+    Drain {
+        #[command(flatten)]
+        args: DrainArgs,
+        /// Do not wait until other nodes have its files and secrets
+        #[arg(long)]
+        no_wait: bool,
+    },
     /// Let a drained node or GPU accept jobs again
     #[command(after_help = "EXAMPLES:\n  fnode node undrain alpha\n  fnode node undrain alpha --gpu 2")]
     Undrain(DrainArgs),
@@ -178,6 +184,9 @@ pub(crate) struct RemoveNodeArgs {
     /// Let jobs that were submitted on the node continue. By default, they are stopped
     #[arg(long)]
     pub(crate) keep_jobs: bool,
+    /// Remove it at once, even if only it has some files. By default, a live node first hands them over
+    #[arg(long)]
+    pub(crate) force: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub(crate) yes: bool,

@@ -102,7 +102,7 @@ pub(crate) struct WebhookAddArgs {
     /// Format of the request
     #[arg(long, value_enum, default_value = "json")]
     pub(crate) format: WebhookFormat,
-    /// Events of jobs, separated by commas
+    /// Events, separated by commas
     #[arg(long, value_name = "EVENTS", value_enum, value_delimiter = ',', default_value = "completed,failed")]
     pub(crate) on: Vec<WebhookEvent>,
     /// Only jobs of this project

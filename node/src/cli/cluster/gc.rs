@@ -43,13 +43,26 @@ fn text(collected: &Collected) -> String {
     let size = ByteSize(collected.freed_bytes + collected.environments_bytes);
     let of_jobs = match collected.named_blobs {
         0 => String::new(),
-        count => format!(" ({count} of ended jobs)"),
+        count => format!(" ({count} of jobs, versions or the cache)"),
     };
     let files = counted(collected.blobs, "file");
     let environments = counted(collected.environments, "Python environment");
     let mut text = format!("{verb} {size}: {files}{of_jobs}, {environments}\n");
     if collected.last_copies > 0 {
         text += &format!("{}\n", last_copies(collected));
+    }
+    if collected.expired_jobs > 0 {
+        let verb = if collected.dry_run { "would expire" } else { "expired" };
+        text += &format!(
+            "{} {verb}; copies on other nodes stay, but are not repaired\n",
+            counted(collected.expired_jobs, "job")
+        );
+    }
+    if collected.moving > 0 {
+        text += &format!(
+            "{} can go when other nodes have confirmed their copies\n",
+            counted(collected.moving, "more item")
+        );
     }
     if !collected.erased_on.is_empty() {
         text += &format!("erased what was deleted from the disks of {}\n", collected.erased_on.join(", "));

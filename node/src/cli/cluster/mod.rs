@@ -6,7 +6,9 @@ pub(crate) mod config;
 pub(crate) mod gc;
 pub(crate) mod join;
 pub(crate) mod people;
+mod retire;
 pub(crate) mod start;
+pub(crate) mod storage;
 pub(crate) mod temporary;
 pub(crate) mod usage;
 
@@ -19,8 +21,8 @@ use hyper::Method;
 use serde::Serialize;
 
 use super::args::{
-    DescribeArgs, InviteArgs, LabelArgs, NodeCommand, ProjectCommand, ProjectNoteArgs, RemoveNodeArgs, SecretCommand,
-    SecretSetArgs, StatusArgs,
+    DescribeArgs, InviteArgs, LabelArgs, NodeCommand, ProjectCommand, ProjectNoteArgs, SecretCommand, SecretSetArgs,
+    StatusArgs,
 };
 use super::client::{Client, segment};
 use super::error::CliError;
@@ -31,8 +33,7 @@ use super::settings::Settings;
 use crate::cli::output::time::{ago, counted, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{
-    AcceptingState, DrainRequest, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, SettingsInfo,
-    Status,
+    AcceptingState, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, SettingsInfo, Status,
 };
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::{Done, Finding, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
@@ -123,6 +124,8 @@ pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer)
         // The daemon makes these checks, because it uses its own credentials.
         let storage: Findings = client.get("/storage").await?;
         findings.findings.extend(storage.findings);
+        // The daemon may be of an earlier release.
+        findings.findings.extend(client.get(storage::REPORT).await.iter().flat_map(storage::findings));
         let nodes: Nodes = client.get("/nodes").await?;
         findings.findings.extend(nodes.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding));
         findings.findings.extend(crate::doctor::network::unreachable(&nodes.nodes));
@@ -198,11 +201,11 @@ fn status_text(status: &Status, output: Printer) -> String {
     for finding in crate::doctor::network::unreachable(&status.nodes) {
         text.push_str(&format!("\n\n{}; {}", finding.text, finding.remedy));
     }
-    if status.copies_pending > 0 {
-        text.push_str(&format!(
-            "\n\nfiles that only one node has, and that are still being copied: {}",
-            status.copies_pending
-        ));
+    for risk in &status.storage_risks {
+        text.push_str(&format!("\n\nrisk: {}; see fnode storage", risk.text));
+    }
+    if status.copies_pending > 0 && status.storage_risks.is_empty() {
+        text.push_str(&format!("\n\ncopies of files that are still being made: {}", status.copies_pending));
     }
     if !status.unfinished.is_empty() {
         text.push_str("\n\n");
@@ -277,45 +280,20 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Print
             output.print(&node, node_text)?;
             Ok(Exit::Done)
         }
-        NodeCommand::Drain(args) => drain(client, &args.node, args.gpus, true, output).await,
-        NodeCommand::Undrain(args) => drain(client, &args.node, args.gpus, false, output).await,
+        NodeCommand::Drain { args, no_wait } => retire::drain(client, args, true, !no_wait, output).await,
+        NodeCommand::Undrain(args) => retire::drain(client, args, false, false, output).await,
         NodeCommand::Add(args) => super::hosts::add(client, &args, output).await,
         NodeCommand::Ticket(args) => super::hosts::first_node::ticket(&args, output),
         NodeCommand::Init(args) => super::hosts::first_node::init(client.home(), &args, output),
         NodeCommand::Label(args) => label(client, args, output).await,
-        NodeCommand::Remove(args) => remove_node(client, &args, output).await,
+        NodeCommand::Remove(args) => retire::remove(client, &args, output).await,
     }
-}
-
-async fn drain(
-    mut client: Client,
-    node: &str,
-    gpus: Vec<String>,
-    drained: bool,
-    output: Printer,
-) -> Result<Exit, CliError> {
-    let path = format!("/nodes/{}/drained", segment(node));
-    let done: Done = client.json(Method::PUT, &path, Some(&DrainRequest { drained, gpus })).await?;
-    print_done(&done, output)
 }
 
 async fn label(mut client: Client, args: LabelArgs, output: Printer) -> Result<Exit, CliError> {
     let path = format!("/nodes/{}/labels", segment(&args.node));
     let request = LabelRequest { set: args.labels.into_iter().collect(), remove: args.remove.into_iter().collect() };
     let done: Done = client.json(Method::PATCH, &path, Some(&request)).await?;
-    print_done(&done, output)
-}
-
-async fn remove_node(mut client: Client, args: &RemoveNodeArgs, output: Printer) -> Result<Exit, CliError> {
-    let path = format!("/nodes/{}", segment(&args.node));
-    let node: NodeStatus = client.get(&path).await?;
-    if !args.yes && !confirmed(&format!("Remove {} ({}) permanently from the cluster?", node.name, short_id(&node.id)))?
-    {
-        return Err(CliError::usage("nothing was removed", "answer y, or use --yes"));
-    }
-    let query = if args.keep_jobs { "?keep_jobs=true" } else { "" };
-    let path = format!("/nodes/{}{query}", segment(&node.id));
-    let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
     print_done(&done, output)
 }
 

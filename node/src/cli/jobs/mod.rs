@@ -503,9 +503,24 @@ async fn patch(client: &mut Client, id: &str, request: &MarkRequest) -> Result<D
     client.json(Method::PATCH, &format!("/jobs/{}/marks", segment(&id)), Some(request)).await
 }
 
-pub(crate) async fn delete(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
-    let id = find_job(&mut client, &args.job).await?;
-    let done: Done = client.json(Method::DELETE, &format!("/jobs/{}", segment(&id)), None::<&()>).await?;
+pub(crate) async fn delete(
+    mut client: Client,
+    args: &crate::cli::args::DeleteArgs,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.which.job).await?;
+    let path = format!("/jobs/{}", segment(&id));
+    if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        let api::storage::KeptJobs { jobs } = client.get(&format!("{path}/kept")).await?;
+        if let Some(kept) = jobs.first()
+            && !super::cluster::confirmed(&format!(
+                "Job {kept} is kept. Delete it with its files? This cannot be undone."
+            ))?
+        {
+            return Err(CliError::usage("nothing was deleted", "answer y, or use --yes"));
+        }
+    }
+    let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
     print_done(&done, output)
 }
 

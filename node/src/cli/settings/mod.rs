@@ -7,6 +7,7 @@ mod desktop;
 mod idle_gpus;
 mod network;
 mod sharing;
+mod storage;
 mod this_machine;
 
 mod containers;
@@ -31,7 +32,7 @@ use crate::data_directory::default_in;
 use api::duration::UNCLEAR_UNIT;
 use api::node::SettingInfo;
 use daemon::jobs::containers::ContainerConfig;
-use daemon::{COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
+use daemon::{COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places};
 use exec::container::EngineKind;
 use objects::Place;
 use server::{LabConfig, Sharing, Users, default_gateway};
@@ -75,9 +76,7 @@ pub(crate) struct Settings {
     memory: Setting<Option<ByteSize>>,
     gpus: Setting<Option<u32>>,
     labels: Setting<BTreeMap<String, String>>,
-    retention: Setting<Option<Duration>>,
-    blobs_max: Setting<Option<ByteSize>>,
-    cache_max: Setting<Option<ByteSize>>,
+    storage: storage::StorageSettings,
     page: Setting<Option<LabConfig>>,
     job_disk_max: Setting<Option<ByteSize>>,
     env: Setting<BTreeMap<String, String>>,
@@ -114,6 +113,8 @@ struct ConfigFile {
     memory: Option<toml::Value>,
     gpus: Option<toml::Value>,
     labels: Option<BTreeMap<String, String>>,
+    copies: Option<toml::Value>,
+    repair_after: Option<toml::Value>,
     retention: Option<toml::Value>,
     blobs_max: Option<toml::Value>,
     cache_max: Option<toml::Value>,
@@ -192,9 +193,9 @@ impl Settings {
         let source = SettingSources { path, variables };
         let desktop = desktop::DesktopSettings::read(&source, args, &mut file)?;
         let idle_gpus = idle_gpus::IdleGpuSettings::read(&source, &mut file)?;
+        let storage = storage::StorageSettings::read(&source, args, &mut file)?;
         let network = network::NetworkSettings::read(&source, args, &mut file)?;
         let (listen, api) = (source.listen(args, file.listen)?, source.api(args, file.api)?);
-        let (retention, blobs_max) = source.limits(args, file.retention, file.blobs_max)?;
         let [archive, cache_store] = source.places(args, [file.archive, file.cache_store])?;
         let (users, socket) = source.sharing(args, file.users, file.socket)?;
         Ok(Self {
@@ -222,9 +223,7 @@ impl Settings {
             memory: source.cap("memory", args.memory, ("--memory", "FNODE_MEMORY"), values::memory, file.memory)?,
             gpus: source.cap("gpus", args.gpus, ("--gpus", "FNODE_GPUS"), values::gpus, file.gpus)?,
             labels: source.labels(args, file.labels)?,
-            retention,
-            blobs_max,
-            cache_max: source.cache_max(args, file.cache_max)?,
+            storage,
             page: source.page(file.page, file.page_cert, file.page_key, file.page_names)?,
             job_disk_max: source.cap(
                 "job_disk_max",
@@ -265,11 +264,8 @@ impl Settings {
             cpu_milli_max: self.cpus.value,
             memory_max: self.memory.value,
             gpus_max: self.gpus.value,
-            retention: Retention {
-                older_than: self.retention.value,
-                bytes_max: self.blobs_max.value,
-                cache_max: self.cache_max.value,
-            },
+            retention: self.storage.retention(),
+            keeper: self.storage.keeper(),
             job_disk_max: self.job_disk_max.value,
             job_variables: self.env.value,
             copy_rate: self.copy_rate.value,
@@ -324,13 +320,6 @@ impl Settings {
             shown("gpus", self.gpus.value.map_or_else(all, |gpus| gpus.to_string()), &self.gpus.origin),
             shown("labels", labels.join(","), &self.labels.origin),
             shown(
-                "retention",
-                self.retention.value.map_or_else(never, crate::cli::output::time::exact),
-                &self.retention.origin,
-            ),
-            shown("blobs_max", self.blobs_max.value.map_or_else(never, |max| max.to_string()), &self.blobs_max.origin),
-            shown("cache_max", self.cache_max.value.map_or_else(never, |max| max.to_string()), &self.cache_max.origin),
-            shown(
                 "job_disk_max",
                 self.job_disk_max.value.map_or_else(never, |max| max.to_string()),
                 &self.job_disk_max.origin,
@@ -351,6 +340,7 @@ impl Settings {
         ];
         settings
             .into_iter()
+            .chain(self.storage.shown())
             .chain(self.network.shown())
             .chain(self.idle_gpus.shown())
             .chain(self.desktop.shown())
@@ -454,31 +444,6 @@ impl SettingSources<'_> {
         let some = |text: &str| parse(text).map(Some);
         let in_file = in_file.map(|value| some(&plain(&value)));
         self.pick(key, flag.map(|flag| flag.map(Some)), names, some, in_file, || None)
-    }
-
-    /// Maximum age and maximum size of the files of ended jobs.
-    #[expect(clippy::type_complexity, reason = "the caller separates the two settings at once")]
-    fn limits(
-        &self,
-        args: &StartArgs,
-        retention: Option<toml::Value>,
-        blobs_max: Option<toml::Value>,
-    ) -> Result<(Setting<Option<Duration>>, Setting<Option<ByteSize>>), CliError> {
-        let names = ("--retention", "FNODE_RETENTION");
-        let flag = args.retention.as_deref().map(values::retention);
-        let retention = self.cap_with("retention", flag, names, values::retention, retention)?;
-        let names = ("--blobs-max", "FNODE_BLOBS_MAX");
-        let flag = args.blobs_max.as_deref().map(values::size);
-        Ok((retention, self.cap_with("blobs_max", flag, names, values::size, blobs_max)?))
-    }
-
-    fn cache_max(
-        &self,
-        args: &StartArgs,
-        cache_max: Option<toml::Value>,
-    ) -> Result<Setting<Option<ByteSize>>, CliError> {
-        let names = ("--cache-max", "FNODE_CACHE_MAX");
-        self.cap_with("cache_max", args.cache_max.as_deref().map(values::size), names, values::size, cache_max)
     }
 
     /// The object stores that the node writes to.

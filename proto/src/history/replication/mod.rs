@@ -424,7 +424,7 @@ impl Replication {
             }
             true
         });
-        // The next review in [`crate::output_replication`] finds the submissions that are dropped here.
+        // The keeper ([`crate::keeping`]) copies the files of the submissions that are dropped here.
         let alone = self.submissions.iter().filter(|submission| submission.request.is_none()).count();
         let mut too_many = alone.saturating_sub(ALONE_MAX);
         self.submissions.retain(|submission| {

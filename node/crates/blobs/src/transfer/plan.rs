@@ -12,6 +12,8 @@ use crate::tree::WHOLE_MAX;
 
 /// Maximum size of a batch of small blobs in bytes. If a provider fails, its whole batch is sent again.
 const BATCH_BYTES: u64 = 8 << 20;
+/// What a blob of unknown size counts in a batch. These are manifests, of which most are far smaller.
+const UNSIZED_GUESS: u64 = 16 << 10;
 /// Minimum size of the pieces into which a large blob is split, in bytes. It keeps the number of requests low.
 const PIECE_MIN: u64 = 8 << 20;
 /// Maximum size of a piece in bytes. At the end of a fetch, a slow provider delays it by at most one piece.
@@ -60,9 +62,8 @@ impl FetchPlan {
         for wanted in wanted {
             match wanted.size {
                 Some(size) if size > WHOLE_MAX => queue.push_back(Work::Blob { id: wanted.id, size }),
-                // The blob may be as large as a manifest, so it gets its own batch to limit the memory.
-                None => queue.push_back(Work::Batch(vec![*wanted])),
-                Some(size) => {
+                size => {
+                    let size = size.unwrap_or(UNSIZED_GUESS);
                     if batch.len() == WHOLE_IDS_MAX || batch_bytes + size > BATCH_BYTES {
                         queue.push_front(Work::Batch(std::mem::take(&mut batch)));
                         batch_bytes = 0;

@@ -198,7 +198,7 @@ async fn every_wanted_blob_is_sent_once() {
     let third = bench.store("third");
     Net::with(&[(B, Provider::Honest(to))]).fetch(&third, &wanted).await.unwrap();
     assert_eq!(whole(&third, wanted[7]), blobs[7]);
-    assert_eq!(third.verify(|_| ()).unwrap(), []);
+    assert!(third.list().all(|listed| third.scrub(listed.unwrap().0, |_| ()).unwrap()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -66,7 +66,6 @@ impl LoopActor {
             }
             Effect::Take { from, files } => self.take(from, files),
             Effect::Exit { why, has_handed_over } => self.exit(why, has_handed_over),
-            Effect::Review { oldest_unix_ms } => self.review(oldest_unix_ms),
             Effect::Snapshot(order) => {
                 crate::replication::snapshots::run(self.context.clone(), self.reports.0.clone(), order)
             }
@@ -122,20 +121,11 @@ impl LoopActor {
     fn keep(&self, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
         let (replication, reports) = (self.replication.clone(), self.reports.0.clone());
         spawn::task(async move {
-            let kept = crate::replication::copies::keep(&replication, &artifacts, &providers, skip_if_replicated).await;
+            let kept = replication.keep(&artifacts, &providers, skip_if_replicated).await;
             if let Err(error) = &kept {
                 tracing::debug!(job = %artifacts.job, %error, "the second copy could not be made yet");
             }
             let _ = reports.send(TaskReport::Input(Input::Kept { artifacts, complete: kept.is_ok() }));
-        });
-    }
-
-    fn review(&self, oldest_unix_ms: u64) {
-        let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
-        spawn::blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
-            Ok(artifacts) => drop(reports.send(TaskReport::Input(Input::Reviewed(artifacts)))),
-            // The store has logged the error. The next review follows soon.
-            Err(error) => tracing::debug!(%error, "cannot check which finished jobs need a second copy"),
         });
     }
 

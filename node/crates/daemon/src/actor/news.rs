@@ -16,7 +16,7 @@ impl LoopActor {
         crate::cache::follow(&self.cache, changed);
         self.archives.follow(changed);
         self.jobs.follow(changed);
-        self.state.inputs.extend(crate::jobs::clients::drafts::published_files(changed).map(Input::Reviewed));
+        self.state.inputs.extend(crate::jobs::clients::drafts::published_files(changed).map(Input::Published));
         self.context.changes.note(changed, self.core.view());
         for (key, record) in changed {
             match (key, record) {
@@ -31,7 +31,7 @@ impl LoopActor {
                 }
                 (RecordKey::Group(group), Record::Group(record)) => {
                     if record.is_finished() && self.core.view().groups.contains_key(group) {
-                        self.jobs.on_group_ended(*group);
+                        self.context.changes.recent_ends.note(*group, std::time::Instant::now());
                     }
                     let data = record.submitted.iter().flat_map(|submitted| &submitted.spec.requirement.data);
                     self.state.data_paths_changed |=

@@ -5,19 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
 use proto::blob::FileKind;
-use proto::image::{IMAGES, StoredImage};
-use proto::record::{GroupRecord, JobRecord};
-use proto::version::{AssetKind, History, PINS, Pin, collection, from_text};
-use proto::workspace::{self, CLAIMS, StoredWorkspace, WORKSPACES};
+use proto::keeping::{Form, ItemKind};
+use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
 use proto::{ContentId, GroupId, JobId, JobState, Manifest};
-use store::{GroupFilter, Parts, Store};
+use store::Store;
 
 use super::SMALL_AT_ONCE;
 use crate::archive::jobs::LOG_FILE;
 use crate::error::{NodeError, blocking};
-
-/// Number of groups that are read at a time.
-const PAGE: usize = 1_000;
+use crate::inventory::{Inventory, kind_names};
+use crate::records::for_each_group;
 
 /// A file or a directory that a record names.
 pub(super) struct NamedPath {
@@ -79,48 +76,30 @@ pub(super) fn each_group(
     store: &Store,
     mut visit: impl FnMut(GroupId, &GroupRecord) -> Result<(), NodeError>,
 ) -> Result<(), NodeError> {
-    let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
-    loop {
-        let page = store.groups(&filter, PAGE)?;
-        page.iter().filter(|(_, group)| !group.marks.deleted).try_for_each(|(id, group)| visit(*id, group))?;
-        let Some((last, _)) = page.last() else { return Ok(()) };
-        filter.before = Some(*last);
-    }
+    for_each_group(store, false, |id, group| if group.marks.deleted { Ok(()) } else { visit(id, group) })
 }
 
 /// Everything with its owner. Blocks.
 fn all_paths(store: &Store) -> Result<Vec<(String, NamedPath)>, NodeError> {
     let mut all = Vec::new();
-    let mut add = |owner: String, manifest| all.push((owner, NamedPath::directory("", manifest)));
-    for kind in AssetKind::ALL {
-        for (name, _) in store.documents(kind.plural())? {
-            for version in History::read(store.documents(&collection(kind, &name))?).versions() {
-                add(format!("{kind} {name}@{}", version.label), version.manifest);
-            }
-        }
+    for named in Inventory::of_store(store)?.named {
+        let group = named.job().map(|job| store.record(&RecordKey::Group(job.group))).transpose()?.flatten();
+        let (item, owner) = match (named.job(), group) {
+            (Some(job), Some(Record::Group(group))) => (named.item, job_label(job, &group)),
+            _ => (named.item, format!("{} {}", kind_names(named.item.kind).0, named.owner.name)),
+        };
+        let path = match item.kind {
+            ItemKind::Code => "code/",
+            ItemKind::Outputs => "outputs/",
+            ItemKind::Checkpoint => "checkpoint/",
+            ItemKind::Tracked => "tracked/",
+            ItemKind::Input => "input/",
+            ItemKind::Log => LOG_FILE,
+            _ => "",
+        };
+        let size = (item.root.form != Form::Manifest).then_some(item.bytes);
+        all.push((owner, NamedPath { path: path.to_owned(), id: item.root.id, size }));
     }
-    for named in workspace::named(store.documents(WORKSPACES)?, &store.documents(CLAIMS)?) {
-        let documents = store.documents(&workspace::collection(named.workspace.id))?;
-        for manifest in StoredWorkspace::new(named.name.clone(), named.workspace, documents).manifests() {
-            add(format!("workspace {}", named.name), manifest);
-        }
-    }
-    for image in store.documents(IMAGES)?.iter().filter_map(|(_, text)| from_text::<StoredImage>(text)) {
-        if let Ok(manifest) = image.manifest.parse() {
-            add(format!("image {}", image.name), manifest);
-        }
-    }
-    for pin in store.documents(PINS)?.iter().filter_map(|(_, text)| from_text::<Pin>(text)) {
-        add(format!("service or schedule {}", pin.service), pin.manifest);
-    }
-    each_group(store, |id, group| {
-        all.extend(code_of(group).map(|code| (job_label(JobId::only(id), group), code)));
-        for (member, job) in store.jobs_of(id, None, usize::MAX)?.into_iter().filter(|(_, job)| !job.marks.deleted) {
-            let owner = job_label(JobId { group: id, member }, group);
-            all.extend(paths_of_job(&job, "").into_iter().map(|path| (owner.clone(), path)));
-        }
-        Ok(())
-    })?;
     Ok(all)
 }
 

@@ -11,9 +11,8 @@ use api::backup::{BackupInfo, BackupRequest, BackupResult};
 use blobs::{BlobError, BlobStore};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use objects::{OnWait, StorageError, Why};
-use proto::event::INLINE_MAX;
-use proto::named_files::NamedFiles;
-use proto::record::Record;
+use proto::keeping::{Form, Item, Need, Root, of_group, of_job};
+use proto::record::{Record, RecordKey};
 use proto::snapshot::{Reading, SnapshotPart};
 use proto::{ContentId, Manifest, NodeId, codec};
 
@@ -24,7 +23,9 @@ use crate::blob_link::BlobLink;
 use crate::bundle::read_manifest;
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
+use crate::inventory::{Inventory, is_inline_blob};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::replication::secret_copies::named_secrets;
 use crate::secrets::Secrets;
 use crate::versions::written;
 
@@ -38,8 +39,8 @@ const AFFECTED_BYTES_MAX: usize = 200_000;
 struct SnapshotNames {
     jobs: u64,
     /// The checkpoints of unfinished jobs.
-    running: NamedFiles,
-    others: NamedFiles,
+    running: BTreeMap<Root, Item>,
+    others: BTreeMap<Root, Item>,
 }
 
 /// A backup in progress.
@@ -105,14 +106,17 @@ impl Backups {
             round += 1;
             let snapshot = tempfile::NamedTempFile::new_in(context.home.backup_scratch()).map_err(unusable)?;
             let signed = context.store.export(self.signer.clone(), snapshot.reopen().map_err(unusable)?).await?;
-            let (file, versions) = (snapshot.reopen().map_err(unusable)?, self.versions.clone());
-            let (mut named, manifests) = blocking(move || Ok((read_names(file), versions.manifests()?))).await?;
+            let (file, shared) = (snapshot.reopen().map_err(unusable)?, self.context.clone());
+            let (mut named, inventory) = blocking(move || Ok((read_names(file), Inventory::read(&shared)?))).await?;
             let mut files = SavedFiles::default();
             let SnapshotNames { jobs, running, others } =
                 named.as_mut().map_err(|it| NodeError::Invalid(it.to_string()))?;
             run.save_files(running, &mut files).await?;
             if files.missing.is_empty() || round == ROUNDS_MAX {
-                others.manifests.extend(manifests);
+                // The inventory is a moment newer than the snapshot, and knows what may be gone.
+                others.append(running);
+                others.extend(inventory.items().map(|(item, _)| (item.root, item)));
+                files.missing.clear();
                 run.save_files(others, &mut files).await?;
                 break (signed, snapshot.reopen().map_err(unusable)?, *jobs, files);
             }
@@ -132,7 +136,9 @@ impl Backups {
             )));
         }
         let mut secrets = BTreeMap::new();
-        for (name, value) in if request.secrets { run.secrets(request.skip_missing).await? } else { BTreeMap::new() } {
+        for (name, value) in
+            if request.secrets { run.secrets(self, request.skip_missing).await? } else { BTreeMap::new() }
+        {
             secrets.insert(name, repository.write(value.into_bytes()).await?);
         }
         repository
@@ -192,23 +198,25 @@ fn read_names(mut snapshot: File) -> io::Result<SnapshotNames> {
     loop {
         let len = snapshot.read(&mut piece)?;
         if len == 0 {
-            // Small logs are in the snapshot itself.
-            for files in [&mut named.running, &mut named.others] {
-                files.logs.retain(|&(_, size)| size > INLINE_MAX as u64);
-            }
             return Ok(named);
         }
         reading.push(&piece[..len]);
         while let Some((part, ..)) = reading.part().map_err(io::Error::other)? {
-            let SnapshotPart::Record(_, record) = part else { continue };
-            match &*record {
-                Record::Group(group) => {
+            let SnapshotPart::Record(key, record) = part else { continue };
+            let by_root = |items: Vec<Item>| items.into_iter().map(|item| (item.root, item));
+            match (key, &*record) {
+                (RecordKey::Group(id), Record::Group(group)) => {
                     let spec = group.submitted.as_ref().map(|it| &it.spec).filter(|it| it.parent.is_none());
                     named.jobs += spec.filter(|_| !group.marks.deleted).map_or(0, |spec| spec.len());
-                    named.others.add_group(group);
+                    named.others.extend(by_root(of_group(id, group, Need::PROTECTED)));
                 }
-                Record::Job(job) if job.outcome.is_none() => named.running.add_job(job),
-                Record::Job(job) => named.others.add_job(job),
+                (RecordKey::Job(id), Record::Job(job)) if job.outcome.is_none() => {
+                    let items = of_job(id.group, job, Need::IN_USE).into_iter();
+                    named.running.extend(items.map(|item| (item.root, Item { need: Need::IN_USE, ..item })));
+                }
+                (RecordKey::Job(id), Record::Job(job)) => {
+                    named.others.extend(by_root(of_job(id.group, job, Need::PROTECTED)))
+                }
                 _ => {}
             }
         }
@@ -216,15 +224,24 @@ fn read_names(mut snapshot: File) -> io::Result<SnapshotNames> {
 }
 
 impl BackupRun<'_> {
-    async fn save_files(&mut self, named: &NamedFiles, saved: &mut SavedFiles) -> Result<(), NodeError> {
-        let (mut wanted, this): (BTreeMap<ContentId, u64>, &Self) = (named.logs.iter().copied().collect(), self);
-        let read = stream::iter(named.manifests.clone()).map(|id| async move { (id, this.manifest(id).await) });
+    async fn save_files(&mut self, named: &BTreeMap<Root, Item>, saved: &mut SavedFiles) -> Result<(), NodeError> {
+        // Small logs are in the snapshot itself.
+        let blobs = || named.values().filter(|item| item.root.form == Form::Blob && !is_inline_blob(item));
+        let (mut wanted, this): (BTreeMap<ContentId, u64>, &Self) =
+            (blobs().map(|it| (it.root.id, it.bytes)).collect(), self);
+        let mut required: BTreeSet<ContentId> =
+            blobs().filter(|it| !it.need.may_be_gone).map(|it| it.root.id).collect();
+        let manifests: Vec<Item> = named.values().filter(|item| item.root.form == Form::Manifest).copied().collect();
+        let read = stream::iter(manifests)
+            .map(|item| async move { (item.root.id, item.need, this.manifest(item.root.id).await) });
         let mut read = read.buffer_unordered(SMALL_AT_ONCE);
-        while let Some((id, manifest)) = read.next().await {
-            match manifest? {
-                Some((size, files)) => wanted.extend(files.contents().chain([(id, size)])),
-                None => saved.missing.extend([id]),
-            }
+        while let Some((id, need, manifest)) = read.next().await {
+            let Some((size, files)) = manifest? else {
+                saved.missing.extend((!need.may_be_gone).then_some(id));
+                continue;
+            };
+            wanted.extend(files.contents().chain([(id, size)]));
+            required.extend(files.contents().map(|(id, _)| id).chain([id]).filter(|_| !need.may_be_gone));
         }
         drop(read);
         let new = wanted.iter().map(|(&id, &size)| (id, size)).filter(|(id, size)| this.stored.get(id) != Some(size));
@@ -242,7 +259,7 @@ impl BackupRun<'_> {
                 self.new_bytes += size;
             } else {
                 wanted.remove(&id);
-                saved.missing.insert(id);
+                saved.missing.extend(required.take(&id));
             }
         }
         saved.present.extend(wanted);
@@ -332,7 +349,7 @@ impl BackupRun<'_> {
     }
 
     /// The secrets of all nodes. If two have the same name, this node's value comes first.
-    async fn secrets(&self, skip_missing: bool) -> Result<BTreeMap<String, String>, NodeError> {
+    async fn secrets(&self, backups: &Backups, skip_missing: bool) -> Result<BTreeMap<String, String>, NodeError> {
         let own = Secrets::new(self.context.home.secrets());
         let mut all = own.known(&own.list());
         for &node in &self.providers {
@@ -352,6 +369,14 @@ impl BackupRun<'_> {
                     };
                     all.extend(values);
                 }
+            }
+        }
+        let replication = &backups.versions.replication;
+        for secret in named_secrets(&self.context.store)? {
+            if !all.contains_key(&secret.name) {
+                all.extend(
+                    replication.copied_secret(secret.node, &secret.name).await.map(|value| (secret.name, value)),
+                );
             }
         }
         Ok(all)

@@ -94,7 +94,9 @@ impl BlobLink {
     /// Sends the blobs that another node requests on `stream`.
     pub(crate) async fn serve(&self, protocol: BulkProtocol, stream: BulkStream) -> Result<(), ServeError> {
         let role = if protocol == BulkProtocol::Copies { Role::SendsCopy } else { Role::Foreground };
-        blobs::serve(self.traffic.pace(stream, role), &self.blobs).await
+        // A file that moves to another node must not look used, or the clean-up would spare it.
+        let blobs = if protocol == BulkProtocol::Copies { self.blobs.for_copies() } else { self.blobs.clone() };
+        blobs::serve(self.traffic.pace(stream, role), &blobs).await
     }
 
     /// Fetches those blobs of `wanted` (hash, and size in bytes) that are missing on this node.

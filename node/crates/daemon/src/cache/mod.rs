@@ -6,7 +6,7 @@
 //! removed when the log does not contain the result any more.
 
 pub mod check;
-pub mod evict;
+pub(crate) mod evict;
 pub(crate) mod files;
 pub mod hits;
 mod object_store;
@@ -37,7 +37,6 @@ use crate::cache::trust::{CacheClient, CacheTrust};
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
-use crate::replication::copies;
 use crate::spawn;
 use store::StoreError;
 
@@ -51,7 +50,7 @@ pub struct Cache {
     context: Arc<Context>,
     jobs: Arc<Jobs>,
     archives: Arc<Archives>,
-    files: CacheFiles,
+    pub(crate) files: CacheFiles,
     trust: CacheTrust,
     single_flight: SingleFlight,
     leases: Mutex<Leases>,
@@ -262,8 +261,9 @@ async fn fetch(cache: &Cache, maker: NodeId, entry: &CacheEntry) -> bool {
     if others.contains(&maker) && cache.context.blob_link.fetch(&wanted, &[maker]).await.is_ok() {
         return true;
     }
-    let others: Vec<NodeId> = others.into_iter().filter(|&other| other != maker).collect();
-    let holders: Vec<NodeId> = copies::blob_holders(&cache.context, entry.content, &others).await.into_iter().collect();
+    let mut holders =
+        cache.jobs.versions.replication.holders(&[proto::keeping::Root::blob(entry.content)]).await.unwrap_or_default();
+    holders.retain(|&other| other != maker && other != cache.context.me);
     !holders.is_empty() && cache.context.blob_link.fetch(&wanted, &holders).await.is_ok()
 }
 

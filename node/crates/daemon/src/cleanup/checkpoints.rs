@@ -11,12 +11,10 @@ use proto::core_io::Run;
 use proto::record::JobRecord;
 use proto::{ContentId, JobId, JobState};
 
-use super::Cleanup;
+use super::{Cleanup, PAUSE_FACTOR, References};
 use crate::bundle::read_manifest;
-use crate::cache;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
-use crate::jobs::results::references::needed;
 
 /// Interval between two looks while this node has checkpoints of unfinished jobs.
 const EVERY: Duration = Duration::from_secs(2);
@@ -26,8 +24,6 @@ const RECORD_WITHIN: Duration = Duration::from_secs(60);
 const OUTPUTS_WITHIN_MS: u64 = 3_600_000;
 /// Time until the files of a checkpoint that were still in use are tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(120);
-/// A removal reads the records of all jobs. The pause after it is this many times as long as it took.
-const PAUSE_FACTOR: u32 = 20;
 
 /// The newest checkpoint of each job, if its record may still follow. Rank 0 may need long to fetch the part of a
 /// higher rank.
@@ -71,8 +67,7 @@ fn remove_replaced(cleanup: &Cleanup, tried: &mut BTreeMap<ContentId, Instant>) 
     if replaced.is_empty() {
         return Ok(!noted.is_empty());
     }
-    let (mut kept, mut freed) = (needed(&cleanup.jobs, 0)?, Freed::default());
-    cache::for_each_content(&cleanup.cache, |content| kept.extend([content]))?;
+    let (mut kept, mut freed) = (References::read(cleanup)?.into_needed(), Freed::default());
     for (job, manifests) in replaced {
         let remove = || {
             // Checkpoints that were stored while the records were read share files with the replaced ones.
@@ -102,7 +97,11 @@ pub(crate) async fn free_replaced_checkpoints(cleanup: Arc<Cleanup>) {
                 continue;
             }
             Err(NodeError::Closing) => return,
-            Err(error) => tracing::warn!(%error, "cannot remove the files of replaced checkpoints"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot remove the files of replaced checkpoints");
+                tokio::time::sleep(RETRY_AFTER).await;
+                continue;
+            }
         }
         tokio::time::sleep(EVERY.max(began.elapsed() * PAUSE_FACTOR)).await;
     }

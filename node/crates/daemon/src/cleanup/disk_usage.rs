@@ -26,7 +26,7 @@ pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
     let logs = vec![home.daemon_log(), home.run().join("runner.log")];
     let homes = home.homes();
     let parts = [
-        ("files of jobs and large cached results", vec![home.blobs()]),
+        ("files of jobs and large cached results", vec![home.blobs().canonicalize().unwrap_or_else(|_| home.blobs())]),
         ("small cached results", vec![home.cache()]),
         ("log of the cluster", vec![home.store()]),
         ("directories of running jobs", vec![home.jobs()]),

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blobs::Freed;
+use blobs::{Freed, YOUNG};
 use futures::future::join_all;
 use proto::erasure::Erasable;
 use proto::feature::Feature;
-use proto::named_files::NamedFiles;
+use proto::keeping::{Form, Need, Root, of_group, of_job};
 use proto::view::NodeView;
 use proto::{AttemptId, ContentId, JobId, Member, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Cleanup, UNUSED_FOR, forget_checkpoints, in_use, remove_unnamed};
+use super::{Cleanup, References, forget_checkpoints, remove_unnamed};
 use crate::error::{NodeError, blocking};
 use crate::event_loop::LoopCommand;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
@@ -30,7 +30,6 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 /// Maximum time to wait for jobs that store their files, and the interval for looking.
 const STORING_MAX: Duration = Duration::from_secs(20);
 const STORING_CHECK_EVERY: Duration = Duration::from_millis(50);
-const JOBS_AT_ONCE: usize = 500;
 const GOES_ON: &str = "has not finished yet, and goes on by itself";
 
 /// The result of an erasure on all nodes.
@@ -142,7 +141,10 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
     sleep(STORING_CHECK_EVERY * 4).await;
     let cleanup = cleanup.clone();
     blocking(move || {
-        let (blobs, kept) = (&cleanup.context.blobs, if ids.is_empty() { ids.clone() } else { in_use(&cleanup, 0)? });
+        let (blobs, kept) = (
+            &cleanup.context.blobs,
+            if ids.is_empty() { ids.clone() } else { References::read(&cleanup)?.into_needed() },
+        );
         // A linked directory may have only a part of a job's files, under a manifest of its own.
         let is_erased = |id: &ContentId| ids.contains(id) && !kept.contains(id);
         let has_erased = |id| is_erased(&id) || blobs.files_of_save(id).is_ok_and(|files| files.iter().any(is_erased));
@@ -164,33 +166,32 @@ fn remove_checkpoint_directories(cleanup: &Cleanup, subjects: &[Erasable]) -> Re
 
 /// Blocks.
 fn files_of(cleanup: &Cleanup, subjects: &[Erasable]) -> Result<BTreeSet<ContentId>, NodeError> {
-    let (context, mut named) = (&cleanup.context, NamedFiles::default());
+    let (context, mut roots) = (&cleanup.context, BTreeSet::new());
     let mut jobs = BTreeSet::new();
     for subject in subjects {
         match *subject {
             Erasable::Job(job) => jobs.extend([job]),
-            Erasable::Version(manifest) => named.manifests.extend([manifest]),
+            Erasable::Version(manifest) => roots.extend([Root::manifest(manifest)]),
             Erasable::Text => {}
         }
     }
+    let (mut items, need) = (Vec::new(), Need::PROTECTED);
     for &job in &jobs {
         if job.member != Member::Only {
-            context.job(job)?.iter().for_each(|record| named.add_job(record));
+            items.extend(of_job(job.group, &context.job(job)?.unwrap_or_default(), need));
             continue;
         }
-        context.group(job.group)?.iter().for_each(|record| named.add_group(record));
-        let mut page = context.store.jobs_of(job.group, None, JOBS_AT_ONCE)?;
-        while let Some(&(last, _)) = page.last() {
-            page.iter().for_each(|(_, record)| named.add_job(record));
-            page = context.store.jobs_of(job.group, Some(last), JOBS_AT_ONCE)?;
-        }
+        items.extend(of_group(job.group, &context.group(job.group)?.unwrap_or_default(), need));
+        crate::records::for_each_job(&context.store, job.group, |_, record| {
+            items.extend(of_job(job.group, record, need))
+        })?;
     }
     let is_deleted = |job: JobId| jobs.contains(&job) || jobs.contains(&JobId::only(job.group));
     let checkpoints = context.blobs.noted_checkpoints().into_iter().filter(|noted| is_deleted(noted.job));
-    named.manifests.extend(checkpoints.map(|noted| noted.manifest));
-    let mut ids: BTreeSet<ContentId> = named.logs.iter().map(|&(id, _)| id).collect();
-    for manifest in named.manifests {
-        ids.extend(context.blobs.files_of_save(manifest)?.into_iter().chain([manifest]));
+    roots.extend(checkpoints.map(|noted| Root::manifest(noted.manifest)).chain(items.iter().map(|item| item.root)));
+    let mut ids: BTreeSet<ContentId> = roots.iter().map(|root| root.id).collect();
+    for root in roots.iter().filter(|root| root.form == Form::Manifest) {
+        ids.extend(context.blobs.files_of_save(root.id)?);
     }
     Ok(ids)
 }
@@ -199,12 +200,11 @@ fn files_of(cleanup: &Cleanup, subjects: &[Erasable]) -> Result<BTreeSet<Content
 async fn collect_if_due(cleanup: &Arc<Cleanup>) -> Result<(), NodeError> {
     let (path, _turn) = (cleanup.context.home.collection_due(), cleanup.erasing.lock().await);
     let Ok(since) = std::fs::metadata(&path).and_then(|meta| meta.modified()) else { return Ok(()) };
-    // A log that is still arriving may lack the records that name a file.
-    if since.elapsed().is_ok_and(|age| age < UNUSED_FOR) || !cleanup.jobs.versions.catch_up().await? {
+
+    if since.elapsed().is_ok_and(|age| age < YOUNG) {
         return Ok(());
     }
-    let shared = cleanup.clone();
-    blocking(move || remove_unnamed(&shared)).await?;
+    remove_unnamed(cleanup).await?;
     let _ = std::fs::remove_file(path);
     Ok(())
 }

@@ -1,71 +1,77 @@
-//! Garbage collection: removes blobs and Python environments that nobody needs any more. It runs on `fnode gc`, and
-//! every hour with the limits from the configuration.
-//!
-//! Blobs are kept if the log refers to them. References of deleted jobs do not count. Neither do those of jobs that
-//! ended before the retention time, unless a user has marked them to be kept.
-//!
-//! A quota can remove more: the least recently used files of finished jobs are removed until the others fit. Files of
-//! unfinished jobs and of jobs marked to be kept are never removed. Cached results have a separate quota for each node.
+//! Removes what this node need not keep. `references.rs` says what must stay, for every removal. `collector.rs` is the
+//! garbage collection, which runs on `fnode gc` and every hour. `checkpoints.rs`, `saves.rs` and `erasure.rs` name files
+//! that should go sooner.
 //!
 //! Environments are removed if no job has used them for a month. The next job that needs one builds it again.
 
 pub(crate) mod checkpoints;
+mod collector;
 pub mod disk_usage;
 pub mod erasure;
+pub mod estimate;
 pub(crate) mod job_disk;
 pub(crate) mod memory;
+mod references;
 pub(crate) mod saves;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blobs::{Freed, Sweep, SweepUntil};
+use blobs::{Freed, YOUNG};
 use proto::entry::Identity;
-use proto::{ByteSize, ContentId, GroupId};
+use proto::keeping::{ClockCheck, Root};
+use proto::{ByteSize, GroupId};
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
-use crate::cache::evict::{ASKED_MAX, evict, holders_of_blobs};
-use crate::cache::{self, Cache};
-use crate::context::{Context, unix_ms};
-use crate::error::NodeError;
+use crate::cache::Cache;
+use crate::context::Context;
+use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
-use crate::jobs::results::references::{millis, needed};
-use crate::spawn;
+use crate::keeper::Keeper;
+use crate::keeper::members::Members;
+use collector::CollectOptions;
+use references::References;
 
-/// Blobs that were used within this time are not removed. They may belong to a bundle whose job is just being
-/// submitted.
-const UNUSED_FOR: Duration = Duration::from_secs(600);
 /// Environments that no job has used for this time are removed, if the retention time does not say something else.
 pub const ENVIRONMENT_UNUSED: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Interval between two automatic collections, and time from the start to the first one.
 const EVERY: Duration = Duration::from_secs(3_600);
 const FIRST: Duration = Duration::from_secs(60);
+/// The first interval while copies move to other nodes. It doubles, and is at least [`PAUSE_FACTOR`] times the work.
+const WHILE_MOVING: Duration = Duration::from_secs(3);
+/// A removal reads the records of all jobs. The pause after it is this many times as long as it took.
+const PAUSE_FACTOR: u32 = 20;
 /// If less disk space than this is free, unneeded files are removed even if no limits are configured.
 const DISK_FREE_MIN: u64 = 2 << 30;
+/// Number of times that the other nodes are asked for the ends of their logs.
+const CATCH_UP_TRIES: usize = 5;
 
 /// What garbage collection needs to know which files are in use.
 pub struct Cleanup {
     context: Arc<Context>,
     jobs: Arc<Jobs>,
     cache: Arc<Cache>,
+    keeper: Arc<Keeper>,
+    retention: Retention,
     signer: Identity,
     /// Held during an erasure.
     erasing: tokio::sync::Mutex<()>,
-}
-
-impl Cleanup {
-    pub(crate) fn new(context: Arc<Context>, jobs: Arc<Jobs>, cache: Arc<Cache>, signer: Identity) -> Self {
-        Self { context, jobs, cache, signer, erasing: Default::default() }
-    }
+    /// Held during a collection.
+    collecting: tokio::sync::Mutex<()>,
+    /// The hourly collection should end, because that of a user waits.
+    user_waits: Notify,
+    /// The collection of a user has left copies that are moving.
+    unfinished: Notify,
 }
 
 /// Limits for the files of finished jobs and for the cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// Files of jobs that ended longer ago than this are removed. `None` if they are kept.
+    /// Files of jobs that ended longer ago than this leave the node. `None` if they stay.
     pub older_than: Option<Duration>,
-    /// Maximum size of all blobs. It can be exceeded by files of unfinished jobs and of jobs marked to be kept. `None`
-    /// for no limit.
+    /// Maximum size of all blobs. `None` for no limit.
     pub bytes_max: Option<ByteSize>,
     /// Maximum size of the cached results on this node. `None` for no limit. Only the hourly collection applies it.
     pub cache_max: Option<ByteSize>,
@@ -78,105 +84,127 @@ pub struct Collection {
     pub freed: Freed,
     /// Size of the remaining blobs on this node in bytes.
     pub left_bytes: u64,
-    /// The part of `freed` that finished jobs still referred to, and that was removed because of the quota.
+    /// The part of `freed` that something still names.
     pub named: Freed,
+    /// In a dry run, the part of `named` that no other reachable node has.
+    pub last_copies: Freed,
+    /// Number of items that go when other nodes have confirmed their copies.
+    pub moving: u64,
+    pub expired_jobs: u64,
     /// Number of removed Python environments.
     pub environments: u64,
     /// Their total size in bytes.
     pub environments_bytes: u64,
-    /// Id and size of the removed blobs.
-    pub removed: Vec<(ContentId, u64)>,
 }
 
-/// Removes blobs that nothing refers to, and then those that exceed the quota. With `dry_run`, only counts them.
-/// Blocks, so it must run on a thread for blocking work.
+/// `why` has the cause and the remedy.
+fn paused(why: &str) -> NodeError {
+    NodeError::Unavailable(format!("the clean-up is paused: {why}"))
+}
+
+impl Cleanup {
+    pub(crate) fn new(
+        jobs: Arc<Jobs>,
+        cache: Arc<Cache>,
+        keeper: Arc<Keeper>,
+        retention: Retention,
+        signer: Identity,
+    ) -> Self {
+        let (erasing, collecting, user_waits, unfinished) = Default::default();
+        Self {
+            context: jobs.context.clone(),
+            jobs,
+            cache,
+            keeper,
+            retention,
+            signer,
+            erasing,
+            collecting,
+            user_waits,
+            unfinished,
+        }
+    }
+
+    /// Fails unless this node can tell how old a file is, and has the records that may name it.
+    async fn check_clock_and_log(&self) -> Result<Members, NodeError> {
+        let members = self.keeper.members().await?;
+        if members.disks.clock == ClockCheck::Disputed {
+            return Err(paused("the clock of this node differs from that of other nodes; see fnode storage"));
+        }
+        for _ in 0..CATCH_UP_TRIES {
+            // On a full disk, no record can arrive before something is removed.
+            if self.context.store.check_room().is_err() || self.jobs.versions.catch_up().await? {
+                return Ok(members);
+            }
+        }
+        Err(paused("records of other nodes are still arriving; try again later"))
+    }
+}
+
+/// Makes the hourly collection now, removes spare copies, and applies the limits that a user has `asked` for. With
+/// `dry_run`, only counts.
 ///
 /// # Errors
 /// [`NodeError`]. Blobs that were removed before the error stay removed.
-pub fn collect(cleanup: &Cleanup, retention: Retention, dry_run: bool) -> Result<Collection, NodeError> {
-    let oldest_unix_ms = retention.older_than.map_or(0, |age| unix_ms().saturating_sub(millis(age)));
-    let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run };
-    let needed = in_use(cleanup, oldest_unix_ms)?;
-    if !dry_run {
-        cleanup.context.blobs.sweep_linked(|id| needed.contains(&id), UNUSED_FOR);
-    }
-    let mut removed = Vec::new();
-    let mut on_removed = |id, bytes| removed.push((id, bytes));
-    let freed = cleanup.context.blobs.sweep_with(|id| needed.contains(&id), sweep, &mut on_removed)?;
-    let mut collection = Collection { freed, ..Collection::default() };
-    let used = cleanup.context.blobs.usage()?;
-    let mut remaining = used.bytes + used.partial_bytes;
-    if dry_run {
-        remaining = remaining.saturating_sub(collection.freed.bytes);
-    }
-    let excess = retention.bytes_max.map_or(0, |max| remaining.saturating_sub(max.0));
-    if excess > 0 {
-        let mut pinned = self::needed(&cleanup.jobs, u64::MAX)?;
-        let kept_entries = |known: cache::KnownResult| known.is_kept.then_some(known.note.content);
-        cache::for_each(&cleanup.cache, |known| pinned.extend(kept_entries(known)))?;
-        let goes_first = |id: ContentId| pinned.contains(&id) || (dry_run && !needed.contains(&id));
-        let sweep = Sweep { until: SweepUntil::Freed(excess), ..sweep };
-        collection.named = cleanup.context.blobs.sweep_with(goes_first, sweep, &mut on_removed)?;
-        collection.freed.blobs += collection.named.blobs;
-        collection.freed.bytes += collection.named.bytes;
-        remaining = remaining.saturating_sub(collection.named.bytes);
-    }
-    collection.left_bytes = remaining;
-    collection.removed = removed;
-    let unused_for = retention.older_than.unwrap_or(ENVIRONMENT_UNUSED);
-    match cleanup.jobs.remove_unused_environments(unused_for, dry_run) {
-        Ok(removed) => {
-            collection.environments = removed.len() as u64;
-            collection.environments_bytes = removed.iter().map(|environment| environment.bytes).sum();
-        }
-        Err(error) => tracing::warn!(%error, "cannot remove unused Python environments"),
-    }
-    if !dry_run {
-        forget_checkpoints(cleanup)?;
+pub async fn collect(cleanup: &Arc<Cleanup>, asked: Retention, dry_run: bool) -> Result<Collection, NodeError> {
+    cleanup.user_waits.notify_waiters();
+    let (shared, options) = (cleanup.clone(), CollectOptions { asked: Some(asked), removes_spares: true, dry_run });
+    // A user who leaves must not end it between the removal of files and the record of their expiry.
+    let work = crate::spawn::task(async move { collect_with(&shared, options).await });
+    let collection = work.await.map_err(|_| NodeError::Closing)??;
+    if collection.moving > 0 && !dry_run {
+        cleanup.unfinished.notify_one();
     }
     Ok(collection)
 }
 
-/// The blobs of the cache, and those that [`needed`] finds. Blocks.
-fn in_use(cleanup: &Cleanup, oldest_unix_ms: u64) -> Result<BTreeSet<ContentId>, NodeError> {
-    let mut needed = needed(&cleanup.jobs, oldest_unix_ms)?;
-    cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
-    Ok(needed)
+async fn collect_with(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<Collection, NodeError> {
+    let _turn = cleanup.collecting.lock().await;
+    let collected = collector::collect(cleanup, options).await;
+    let (mut collection, cleanup) =
+        (collected.inspect_err(|_| cleanup.keeper.replication.own().leaving.clear())?, cleanup.clone());
+    blocking(move || {
+        let unused_for = options.asked.unwrap_or(cleanup.retention).older_than.unwrap_or(ENVIRONMENT_UNUSED);
+        match cleanup.jobs.remove_unused_environments(unused_for, options.dry_run) {
+            Ok(removed) => {
+                collection.environments = removed.len() as u64;
+                collection.environments_bytes = removed.iter().map(|environment| environment.bytes).sum();
+            }
+            Err(error) => tracing::warn!(%error, "cannot remove unused Python environments"),
+        }
+        if !options.dry_run {
+            forget_checkpoints(&cleanup)?;
+        }
+        Ok(collection)
+    })
+    .await
 }
 
-/// Removes the blobs that nothing refers to. Blocks.
-fn remove_unnamed(cleanup: &Cleanup) -> Result<(), NodeError> {
-    let (blobs, needed) = (&cleanup.context.blobs, in_use(cleanup, 0)?);
-    blobs.sweep_linked(|id| needed.contains(&id), UNUSED_FOR);
-    let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run: false };
-    Ok(blobs.sweep(|id| needed.contains(&id), sweep).map(drop)?)
-}
-
-/// Those of the blobs that a job refers to and that no other reachable node has. Blobs of deleted jobs do not count.
-pub async fn last_copies(cleanup: &Arc<Cleanup>, blobs: Vec<(ContentId, u64)>) -> Result<Freed, NodeError> {
-    let shared = cleanup.clone();
-    let look = move || {
-        let needed = needed(&shared.jobs, 0)?;
-        let mut of_jobs = Vec::new();
-        for (id, bytes) in blobs.into_iter().filter(|(id, _)| needed.contains(id)) {
-            // Every node has the blobs that are stored in the log.
-            if shared.context.store.inline(id)?.is_none() {
-                of_jobs.push((id, bytes));
+/// Removes the least recently used cached results from this node until the others take at most `max`. With `dry_run`,
+/// only counts them. Programs that need a removed result later fetch it or compute it again.
+///
+/// # Errors
+/// [`NodeError`]. Results that were removed before the error stay removed.
+pub async fn evict(cleanup: &Arc<Cleanup>, max: ByteSize, dry_run: bool) -> Result<Freed, NodeError> {
+    let (going, cleanup) = (crate::cache::evict::choose(&cleanup.cache, max).await?, cleanup.clone());
+    let freed = Freed { blobs: going.len() as u64, bytes: going.iter().map(|held| held.bytes).sum() };
+    if dry_run || going.is_empty() {
+        return Ok(freed);
+    }
+    blocking(move || {
+        let (cached, mut references) = (references::cached(&cleanup)?, References::read(&cleanup)?);
+        going.iter().for_each(|held| cleanup.cache.files.remove(held.key));
+        for id in going.iter().filter_map(|held| held.content).collect::<BTreeSet<_>>() {
+            if cached.contains(&id) {
+                references.release(Root::blob(id));
+            }
+            if !references.needs(id) {
+                cleanup.context.blobs.discard(id)?;
             }
         }
-        Ok::<_, NodeError>(of_jobs)
-    };
-    let of_jobs = spawn::blocking(look).await.map_err(|_| NodeError::Closing)??;
-    let mut last = Freed::default();
-    for batch in of_jobs.chunks(ASKED_MAX) {
-        let contents: Vec<ContentId> = batch.iter().map(|(id, _)| *id).collect();
-        let holders = holders_of_blobs(&cleanup.cache, &contents).await?;
-        for (_, bytes) in batch.iter().filter(|(id, _)| !holders.contains_key(id)) {
-            last.blobs += 1;
-            last.bytes += bytes;
-        }
-    }
-    Ok(last)
+        Ok(freed)
+    })
+    .await
 }
 
 /// Removes the checkpoint directories of finished jobs, because no attempt will continue from them. If one cannot be
@@ -195,45 +223,56 @@ fn forget_checkpoints(cleanup: &Cleanup) -> Result<(), NodeError> {
     Ok(())
 }
 
+async fn collect_if_needed(cleanup: &Arc<Cleanup>, removes_spares: bool) -> Result<Collection, NodeError> {
+    if let Some(max) = cleanup.retention.cache_max
+        && let Err(error) = evict(cleanup, max, false).await
+    {
+        tracing::warn!(%error, "cannot evict cached results");
+    }
+    let shared = cleanup.clone();
+    let is_low = blocking(move || {
+        shared.cache.save_hits();
+        if shared.keeper.replication.journal_damage().is_none() {
+            forget_checkpoints(&shared)?;
+        }
+        Ok(shared.context.blobs.free_bytes()? < DISK_FREE_MIN)
+    });
+    let options = CollectOptions { removes_spares: is_low.await? || removes_spares, ..CollectOptions::default() };
+    if options.removes_spares || cleanup.retention != Retention::default() {
+        collect_with(cleanup, options).await
+    } else if cleanup.jobs.has_moved_environment(EVERY * 3) || !cleanup.keeper.replication.own().leaving.is_empty() {
+        // Blobs that carried an environment to another node, and are too new now, are removed next time.
+        remove_unnamed(cleanup).await
+    } else {
+        Ok(Collection::default())
+    }
+}
+
+/// A collection that leaves spare copies and environments alone.
+async fn remove_unnamed(cleanup: &Arc<Cleanup>) -> Result<Collection, NodeError> {
+    let _turn = cleanup.collecting.lock().await;
+    collector::collect(cleanup, CollectOptions::default()).await
+}
+
 /// Applies the configured limits every hour, and checks the free disk space. Runs until the node shuts down.
-pub(crate) async fn run_garbage_collection(cleanup: Arc<Cleanup>, retention: Retention) {
-    let mut wait = FIRST;
+pub(crate) async fn run_garbage_collection(cleanup: Arc<Cleanup>) {
+    let (mut wait, mut retry, mut removes_spares) = (FIRST, WHILE_MOVING, false);
     loop {
-        tokio::time::sleep(wait).await;
-        wait = EVERY;
-        if let Some(max) = retention.cache_max
-            && let Err(error) = evict(&cleanup.cache, max, false).await
-        {
-            tracing::warn!(%error, "cannot evict cached results");
+        if tokio::time::timeout(wait, cleanup.unfinished.notified()).await.is_ok() {
+            (wait, retry, removes_spares) = (WHILE_MOVING, WHILE_MOVING, true);
+            continue;
         }
-        let cleanup = cleanup.clone();
-        let look = move || {
-            cleanup.cache.save_hits();
-            let is_low = cleanup.context.blobs.free_bytes().is_ok_and(|free| free < DISK_FREE_MIN);
-            if is_low || retention != Retention::default() {
-                collect(&cleanup, retention, false)
-            } else {
-                // Blobs that carried an environment to another node, and are too new now, are removed next time.
-                if cleanup.jobs.has_moved_environment(EVERY * 3) {
-                    remove_unnamed(&cleanup)?;
-                }
-                forget_checkpoints(&cleanup).map(|()| Collection::default())
-            }
-        };
-        match spawn::blocking(look).await {
-            Ok(Ok(collection)) if collection.freed.blobs + collection.environments > 0 => {
-                let Collection { freed, left_bytes, named, environments, .. } = collection;
-                tracing::info!(
-                    blobs = freed.blobs,
-                    bytes = freed.bytes,
-                    named = named.blobs,
-                    environments,
-                    left_bytes,
-                    "removed files that nobody needs"
-                );
-            }
-            Ok(Err(error)) => tracing::warn!(%error, "cannot remove files that nobody needs"),
-            _ => {}
+        let began = Instant::now();
+        let collected = collect_if_needed(&cleanup, removes_spares).await;
+        let Collection { freed, left_bytes, named, environments, moving, expired_jobs, .. } = collected
+            .inspect_err(|error| tracing::warn!(%error, "cannot remove files that nobody needs"))
+            .unwrap_or_default();
+        if freed.blobs + environments + expired_jobs > 0 {
+            let Freed { blobs, bytes } = freed;
+            tracing::info!(blobs, bytes, named = named.blobs, expired_jobs, environments, left_bytes, "removed files");
         }
+        removes_spares &= moving > 0;
+        wait = if moving > 0 { retry.max(began.elapsed() * PAUSE_FACTOR).min(EVERY) } else { EVERY };
+        retry = if moving > 0 { YOUNG.min(retry * 2) } else { WHILE_MOVING };
     }
 }

@@ -5,23 +5,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use blobs::Freed;
+use blobs::{Freed, YOUNG};
 use proto::ContentId;
 use proto::workspace::{StoredWorkspace, WORKSPACES};
 use tokio::sync::broadcast::Receiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Cleanup, UNUSED_FOR};
-use crate::cache;
+use super::{Cleanup, PAUSE_FACTOR, References};
 use crate::changes::Change;
 use crate::error::{NodeError, blocking};
-use crate::jobs::results::references::needed;
 
 const EVERY: Duration = Duration::from_secs(300);
 /// Changes within this time cause only one look.
 const SETTLE: Duration = Duration::from_secs(1);
-/// A removal reads the records of all jobs. The pause after it is this many times as long as it took.
-const PAUSE_FACTOR: u32 = 20;
 
 /// The saves on this node.
 #[derive(Default)]
@@ -49,9 +45,8 @@ fn sort_saves(cleanup: &Cleanup, since: SystemTime) -> Result<Saves, NodeError> 
 /// Blocks.
 fn remove_dropped(cleanup: &Cleanup, since: SystemTime) -> Result<Freed, NodeError> {
     let (blobs, Saves { kept, dropped }) = (&cleanup.context.blobs, sort_saves(cleanup, since)?);
-    let mut needed = needed(&cleanup.jobs, 0)?;
-    cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
-    // This includes saves that two other nodes keep. The next save would have to store their files again.
+    let mut needed = References::read(cleanup)?.into_needed();
+
     for manifest in kept {
         needed.extend(blobs.files_of_save(manifest)?.into_iter().chain([manifest]));
     }
@@ -62,16 +57,13 @@ fn remove_dropped(cleanup: &Cleanup, since: SystemTime) -> Result<Freed, NodeErr
 
 /// Returns how long the removal took.
 async fn look(cleanup: &Arc<Cleanup>) -> Result<Duration, NodeError> {
-    let (shared, since) = (cleanup.clone(), SystemTime::now() - UNUSED_FOR);
+    let (shared, since) = (cleanup.clone(), SystemTime::now() - YOUNG);
     if blocking(move || sort_saves(&shared, since)).await?.dropped.is_empty() {
         return Ok(Duration::ZERO);
     }
     // A save that has begun earlier is in its history afterwards. One that begins later marks its new files as used.
     crate::workspaces::wait_for_saves(&cleanup.jobs.workspaces).await;
-    // A log that is still arriving may lack a workspace.
-    if !cleanup.jobs.versions.catch_up().await? {
-        return Ok(Duration::ZERO);
-    }
+    cleanup.check_clock_and_log().await?;
     let (shared, began) = (cleanup.clone(), Instant::now());
     let Freed { blobs, bytes } = blocking(move || remove_dropped(&shared, since)).await?;
     if blobs > 0 {

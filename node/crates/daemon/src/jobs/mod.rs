@@ -23,10 +23,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::AttemptId;
 use proto::core_io::Run;
 use proto::record::{Record, RecordKey};
 use proto::track::Scalar;
-use proto::{AttemptId, GroupId};
 
 use crate::archive::Archives;
 use crate::context::Context;
@@ -38,7 +38,6 @@ use crate::versions::Versions;
 use crate::workspaces::Workspaces;
 use clients::client_runs::OpenRuns;
 use exec::environment::{EnvironmentError, Environments, Listed};
-use results::references::RecentEnds;
 use results::runtime_info::RuntimeInfos;
 use results::tracking::Tracks;
 use running::processes::JobProcesses;
@@ -49,9 +48,8 @@ pub struct Jobs {
     pub(crate) context: Arc<Context>,
     replication: Arc<Replication>,
     pub(crate) versions: Arc<Versions>,
-    recent_ends: RecentEnds,
     open_runs: OpenRuns,
-    archives: Arc<Archives>,
+    pub(crate) archives: Arc<Archives>,
     pub(crate) machine: Machine,
     environments: Environments,
     transfers: environments::Transfers,
@@ -100,7 +98,6 @@ impl Jobs {
             versions,
             context,
             replication,
-            recent_ends: RecentEnds::default(),
             open_runs: OpenRuns::default(),
             archives,
             machine,
@@ -122,11 +119,6 @@ impl Jobs {
                 self.open_runs.note(job.group, record);
             }
         }
-    }
-
-    /// Records that all jobs of `group` have just ended.
-    pub(crate) fn on_group_ended(&self, group: GroupId) {
-        self.recent_ends.note(group, std::time::Instant::now());
     }
 
     /// The attempts whose processes run now.

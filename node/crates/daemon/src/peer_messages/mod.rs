@@ -5,6 +5,7 @@
 
 pub(crate) mod environments;
 pub(crate) mod files;
+pub(crate) mod keeper;
 pub(crate) mod payloads;
 pub(crate) mod versions;
 

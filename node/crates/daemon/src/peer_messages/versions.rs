@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum VersionRequest {
-    /// Which of these manifests the node has with all files. It looks at its disk only if there is just one.
+    /// Which of these manifests the node has with all files. Only releases before 0.3.0 ask this.
     Holds(Vec<ContentId>),
     /// Make a copy. The request is repeated until the copy is complete.
     Hold {

@@ -1,24 +1,31 @@
 //! Copies of files and of the log on several nodes. This folder fetches missing files, and makes second copies
-//! and snapshots. `proto::output_replication` decides which node keeps a copy.
+//! and snapshots. It also finds out which nodes have a file. The folder `keeper` repairs lost copies.
 
 pub(crate) mod catch_up;
-pub(crate) mod copies;
+mod copies;
 mod fetch;
+pub(crate) mod holdings;
 pub(crate) mod mending;
+pub(crate) mod secret_copies;
 pub(crate) mod snapshots;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use proto::log::VersionVector;
 use tokio::sync::watch;
 
 use crate::context::Context;
-use crate::replication::copies::Copying;
 
 /// The state of replication on this node.
 pub struct Replication {
     context: Arc<Context>,
-    copying: Copying,
+    /// Number of copies of new files that this node still has to make.
+    pending: AtomicU64,
+    pub(crate) blobs_max: Option<proto::ByteSize>,
+    own: Mutex<holdings::OwnFiles>,
+    /// Held while the names of secrets change.
+    publishing: tokio::sync::Mutex<()>,
     /// The log entries that are on this node's disk.
     written: watch::Sender<VersionVector>,
     /// The answers of peers to requests for small blobs.
@@ -26,9 +33,12 @@ pub struct Replication {
 }
 
 impl Replication {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, blobs_max: Option<proto::ByteSize>) -> Self {
         Self {
-            copying: Copying::new(&context.blob_link),
+            pending: AtomicU64::new(0),
+            blobs_max,
+            own: Mutex::default(),
+            publishing: Default::default(),
             context,
             written: watch::Sender::new(VersionVector::default()),
             small_blobs: tokio::sync::broadcast::Sender::new(1),
@@ -49,10 +59,10 @@ impl Replication {
 
     /// Number of second copies that this node still has to make.
     pub(crate) fn own_copies_pending(&self) -> u64 {
-        self.copying.pending()
+        self.pending.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_copies_pending(&self, pending: usize) {
-        self.copying.set_pending(pending);
+        self.pending.store(pending as u64, Ordering::Relaxed);
     }
 }

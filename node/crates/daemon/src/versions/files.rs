@@ -63,7 +63,7 @@ impl Versions {
     fn latest_contents(&self, kind: AssetKind, name: &str) -> Option<HashSet<ContentId>> {
         let latest = self.history(kind, name).ok()?.versions().last()?.manifest;
         let is_held = self.held().1.contains(&latest);
-        if !is_held || lock(&self.released).contains(&latest) {
+        if !is_held || self.replication.own().leaving.contains(&proto::keeping::Root::manifest(latest)) {
             return None;
         }
         Some(read_manifest(&self.context.blobs, latest).ok()?.contents().map(|(id, _)| id).collect())
@@ -97,7 +97,7 @@ impl Versions {
         self.hold_with(self.context.blob_link.for_copies(), series, manifest, wait).await
     }
 
-    pub(super) async fn hold_with(
+    pub(crate) async fn hold_with(
         self: &Arc<Self>,
         link: BlobLink,
         series: &str,

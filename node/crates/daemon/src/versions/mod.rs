@@ -1,7 +1,7 @@
 //! Datasets and models on this node. `proto::version` has the rules, and `docs/design/versions.md` the design.
 //!
 //! This file reads their documents. `files.rs` brings files to this node, `chunks.rs` only the changed parts of large
-//! ones. `copies.rs` keeps two copies, and `lineage.rs` records which jobs read and made a version.
+//! ones. `copies.rs` makes the second copy, and `lineage.rs` records which jobs read and made a version.
 
 mod chunks;
 mod copies;
@@ -15,9 +15,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use proto::event::Event;
-use proto::image::{IMAGES, StoredImage};
 use proto::version::{
-    Asset, AssetKind, History, Input, PINS, Pin, Reference, Selector, Version, VersionError, collection, from_text,
+    Asset, AssetKind, History, Input, Reference, Selector, Version, VersionError, collection, from_text,
 };
 use proto::{ContentId, DocumentKey};
 
@@ -25,28 +24,18 @@ use crate::context::Context;
 use crate::error::NodeError;
 pub use crate::peer_messages::versions::Progress;
 use crate::replication::Replication;
-pub(crate) use copies::keep_copies;
 pub use lineage::{Lineage, Relation, lineage_events};
 pub use tasks::Polled;
 pub(crate) use tasks::{ProgressSink, Tasks};
 
 pub struct Versions {
-    context: Arc<Context>,
-    replication: Arc<Replication>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) replication: Arc<Replication>,
     /// Manifests whose files are all here and durable, and the number of removed blobs at the time when that was true.
     held: Mutex<(u64, BTreeSet<ContentId>)>,
-    /// Manifests that this node need not keep, because both of their keepers have confirmed their copies.
-    released: Mutex<BTreeSet<ContentId>>,
     fetches: Tasks<ContentId, ()>,
     links: Tasks<(ContentId, String), std::path::PathBuf>,
     imports: Tasks<(std::path::PathBuf, String), ContentId>,
-}
-
-/// Manifests that the same nodes keep: the versions of a name, or the pins of a service.
-struct Series {
-    collection: String,
-    /// The newest first.
-    manifests: Vec<ContentId>,
 }
 
 impl Versions {
@@ -55,7 +44,6 @@ impl Versions {
             context,
             replication,
             held: Mutex::default(),
-            released: Mutex::default(),
             fetches: Tasks::default(),
             links: Tasks::default(),
             imports: Tasks::default(),
@@ -91,35 +79,6 @@ impl Versions {
         let history = self.history(kind, &reference.name)?;
         let version = select(kind, reference, &history)?.clone();
         Ok((history, version))
-    }
-
-    /// The manifests of all versions, images, saves of workspaces and revisions of services.
-    pub(crate) fn manifests(&self) -> Result<Vec<ContentId>, NodeError> {
-        Ok(self.series()?.into_iter().flat_map(|series| series.manifests).collect())
-    }
-
-    fn series(&self) -> Result<Vec<Series>, NodeError> {
-        let mut all = Vec::new();
-        for pin in self.context.documents(PINS)?.iter().filter_map(|(_, text)| from_text::<Pin>(text)) {
-            all.push(Series { collection: format!("{PINS}/{}", pin.service), manifests: vec![pin.manifest] });
-        }
-        for stored in self.workspaces()? {
-            all.push(Series {
-                collection: proto::workspace::collection(stored.workspace.id),
-                manifests: stored.manifests(),
-            });
-        }
-        // All images have the same keepers, so that layers which they share are kept once.
-        let images = self.context.documents(IMAGES)?;
-        let images = images.iter().filter_map(|(_, text)| from_text::<StoredImage>(text)?.manifest.parse().ok());
-        all.push(Series { collection: IMAGES.to_owned(), manifests: images.collect() });
-        for kind in AssetKind::ALL {
-            for (name, _) in self.assets(kind)? {
-                let manifests = self.history(kind, &name)?.versions().iter().rev().map(|it| it.manifest).collect();
-                all.push(Series { collection: collection(kind, &name), manifests });
-            }
-        }
-        Ok(all)
     }
 }
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::{ContentId, NodeId};
+use proto::NodeId;
+use proto::keeping::Root;
 
 use super::chunks;
 use super::{Polled, Versions};
-use crate::bundle::read_manifest;
 use crate::error::blocking;
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
@@ -32,13 +32,9 @@ impl Versions {
                     Polled::Running(progress) => Some(VersionResponse::Copying(progress)),
                 })
             }
-            VersionRequest::Holds(manifests) => {
-                let holds = move || match manifests.as_slice() {
-                    &[one] => vec![this.has_all_files(one)],
-                    several => several.iter().map(|id| this.held().1.contains(id)).collect(),
-                };
-                blocking(move || Ok(Some(VersionResponse::Holds(holds())))).await
-            }
+            VersionRequest::Holds(manifests) => Ok(Some(VersionResponse::Holds(
+                self.replication.confirm(manifests.into_iter().map(Root::manifest)).await,
+            ))),
             VersionRequest::Chunks { content, offset } => {
                 blocking(move || Ok(chunks::page(&this.context, content, offset).map(VersionResponse::Chunks))).await
             }
@@ -48,13 +44,5 @@ impl Versions {
             }
         };
         response.ok().flatten().unwrap_or(VersionResponse::Failed)
-    }
-
-    /// Blocks.
-    pub(super) fn has_all_files(&self, manifest: ContentId) -> bool {
-        let (blobs, is_held) = (&self.context.blobs, self.held().1.contains(&manifest));
-        is_held
-            || read_manifest(blobs, manifest)
-                .is_ok_and(|files| files.contents().all(|(id, size)| blobs.has(id) == Some(size)))
     }
 }

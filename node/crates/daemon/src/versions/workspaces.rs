@@ -53,7 +53,7 @@ impl Versions {
     }
 
     /// Remembers the saves on this node, so that their files are freed when they are dropped.
-    pub(super) fn note_if_save(&self, series: &str, manifest: ContentId) {
+    pub(crate) fn note_if_save(&self, series: &str, manifest: ContentId) {
         if series.starts_with(WORKSPACES) {
             self.context.blobs.note_save(manifest);
         }

@@ -378,6 +378,11 @@ fn hide(home: &Path, is_root: bool, for_others: bool, visible: &[(String, bool)]
     let open = |name: &str| openat(CWD, home.join(name), OFlags::PATH | OFlags::DIRECTORY, Mode::empty());
     let kept: Vec<_> =
         visible.iter().filter_map(|(name, writable)| Some((name, *writable, open(name).ok()?))).collect();
+    // Files on another disk have a second path, where jobs could change them.
+    if let Some(files) = home.join("blobs").canonicalize().ok().filter(|_| home.join("blobs").is_symlink()) {
+        mount(Some(&files), &files, libc::MS_BIND | libc::MS_REC)?;
+        mount(None, &files, libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY | kept_flags(&files)?)?;
+    }
     for shared in default_directories(home).filter(|dir| dir != home && dir.is_dir()) {
         cover(&shared)?;
         fs::create_dir_all(home)?;

@@ -23,9 +23,9 @@ use api::cache::{
 use api::error::{ErrorBody, ErrorCode};
 use daemon::NodeHandle;
 use daemon::cache::check::{Checked, Damage};
-use daemon::cache::evict::evict;
 use daemon::cache::hits::HitRow;
 use daemon::cache::queries::{Cached, EntryFilter, Parts};
+use daemon::cleanup::evict;
 
 /// Default and maximum number of results in a response.
 const LIMIT: usize = 100;
@@ -235,7 +235,7 @@ pub(crate) async fn gc(
     ValidJson(request): ValidJson<CacheCollectRequest>,
 ) -> ApiResult<CacheCollected> {
     let CacheCollectRequest { max_bytes, dry_run } = request;
-    let freed = evict(api.node.cache(), ByteSize(max_bytes), dry_run).await?;
+    let freed = evict(api.node.cleanup(), ByteSize(max_bytes), dry_run).await?;
     Ok(Json(CacheCollected { entries: freed.blobs, freed_bytes: freed.bytes, dry_run }))
 }
 

@@ -22,7 +22,6 @@ use api::node::{LogInfo, NodeInfo, Status};
 use api::{
     CollectRequest, Collected, DiskPart, Done, Finding, Findings, Invitation, InviteRequest, ShutdownRequest, Verdict,
 };
-use blobs::Freed;
 use daemon::archive;
 use daemon::cleanup::disk_usage::disk_usage;
 use daemon::cleanup::erasure::{Erased, erase_everywhere};
@@ -67,7 +66,9 @@ pub(crate) async fn status(State(RouterState { api, .. }): State<RouterState>) -
     let (mut view, names) = view(&api.node).await?;
     api.node.jobs().add_preparing(&mut view).await;
     let handle = api.node.clone();
-    let copies_pending = api.node.replication().copies_pending().await?;
+    let storage = api.node.keeper().summary()?.unwrap_or_default();
+    let repairs = storage.repairs.iter().filter(|it| it.state == api::storage::RepairState::Copying);
+    let copies_pending = api.node.replication().copies_pending().await?.max(repairs.map(|it| it.items).sum());
     let nodes = describe::nodes(&view, &names);
     let known = (view.clone(), names.clone());
     let filter = GroupFilter { unfinished: true, hidden: true, ..GroupFilter::default() };
@@ -93,6 +94,7 @@ pub(crate) async fn status(State(RouterState { api, .. }): State<RouterState>) -
         nodes,
         log,
         copies_pending,
+        storage_risks: storage.risks,
         notice: api.node.check_member().err().map(|removed| removed.to_string()),
         queued: counts.waiting_count - preparing_count,
         preparing: preparing_count,
@@ -213,20 +215,27 @@ pub(crate) async fn gc(
     State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<CollectRequest>,
 ) -> ApiResult<Collected> {
-    let handle = api.node.clone();
     let CollectRequest { older_than_s, max_bytes, dry_run } = request;
     let retention = Retention {
         older_than: (older_than_s > 0).then(|| Duration::from_secs(older_than_s)),
         bytes_max: max_bytes.map(ByteSize),
         cache_max: None,
     };
-    let collection = blocking(move || cleanup::collect(handle.cleanup(), retention, dry_run)).await?;
+    let collection = cleanup::collect(api.node.cleanup(), retention, dry_run).await;
     // This comes second, because it needs some room on the disk.
     let erased = if dry_run { Erased::default() } else { erase_everywhere(api.node.cleanup()).await? };
     let handle = api.node.clone();
     let disk = blocking(move || Ok::<_, ApiError>(disk_usage(handle.home()))).await?;
-    let Collection { freed, left_bytes, named, environments, environments_bytes, removed } = collection;
-    let last = if dry_run { cleanup::last_copies(api.node.cleanup(), removed).await? } else { Freed::default() };
+    let Collection {
+        freed,
+        left_bytes,
+        named,
+        environments,
+        environments_bytes,
+        last_copies: last,
+        moving,
+        expired_jobs,
+    } = collection?;
     Ok(Json(Collected {
         blobs: freed.blobs + erased.freed.blobs,
         freed_bytes: freed.bytes + erased.freed.bytes,
@@ -234,6 +243,8 @@ pub(crate) async fn gc(
         erased_on: erased.nodes,
         erasure_pending: erased.pending,
         named_blobs: named.blobs,
+        moving,
+        expired_jobs,
         environments,
         environments_bytes,
         last_copies: last.blobs,

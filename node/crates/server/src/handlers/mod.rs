@@ -18,3 +18,4 @@ pub(crate) mod projects;
 pub(crate) mod prometheus;
 pub(crate) mod secrets;
 pub(crate) mod settings;
+pub(crate) mod storage;

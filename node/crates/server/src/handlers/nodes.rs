@@ -48,6 +48,9 @@ pub(crate) async fn remove(
         let hint = "remove it from another node, or stop it with: fnode shutdown";
         return Err(ErrorBody::new(ErrorCode::Conflict, "a node cannot remove itself", hint).into());
     }
+    if !query.force && view.nodes[&id].connected {
+        super::storage::hand_over(&api.node, id, &names.name(id)).await?;
+    }
     api.node.membership().remove_member(id, query.keep_jobs).await?;
     let stopped = if query.keep_jobs { Vec::new() } else { stop_services_from(&api.node, id).await? };
     let services: String = stopped.iter().map(|name| ["; service ", name.as_str(), " is stopped"].concat()).collect();

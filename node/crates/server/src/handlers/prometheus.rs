@@ -2,6 +2,7 @@
 
 use api::node::{AcceptingState, NodeStatus, PresenceState};
 use api::project::ProjectInfo;
+use api::storage::{RiskKind, StorageReport};
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
@@ -52,6 +53,9 @@ pub(crate) async fn metrics(State(shared): State<RouterState>) -> Result<impl In
     let cached = cache::sizes(node).await?;
     page.gauge("fnode_cache_entries", "Cached results on this node.", &[], cached.here_entries);
     page.gauge("fnode_cache_bytes", "Size of the cached results on this node.", &[], cached.here_bytes);
+    if let Some(report) = node.keeper().summary()? {
+        write_storage(&mut page, &report, &node.me().to_string());
+    }
     let visible = crate::auth::rights::visible();
     shared.serving.gateway().write_metrics(&mut page, |project| visible.allows(project)).await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page.into_text()))
@@ -68,4 +72,31 @@ fn write_capacity(page: &mut Exposition, me: &NodeStatus) {
     page.gauge("fnode_gpus", "GPUs that this node offers.", &[], me.gpus.len());
     page.gauge("fnode_gpus_free", "GPUs that a job could get now.", &[], free_gpus);
     page.gauge("fnode_disk_free_bytes", "Free space for the data directory.", &[], me.disk_free_bytes);
+}
+
+fn write_storage(page: &mut Exposition, report: &StorageReport, me: &str) {
+    let amounts =
+        [("enough", report.enough), ("too_few", report.too_few), ("none", report.no_copy), ("expired", report.expired)];
+    for (copies, amount) in amounts {
+        page.gauge("fnode_storage_items", "Items in the whole cluster.", &[("copies", copies)], amount.items);
+    }
+    for kind in RiskKind::ALL {
+        let (name, count) = (serde_json::json!(kind), report.risks.iter().filter(|risk| risk.kind == kind).count());
+        page.gauge(
+            "fnode_storage_risks",
+            "Risks of the stored files.",
+            &[("kind", name.as_str().unwrap_or_default())],
+            count,
+        );
+    }
+    let own = report.nodes.iter().find(|node| node.id == me).cloned().unwrap_or_default();
+    let backup_s = report.last_backup.as_ref().map_or(0, |backup| backup.unix_ms / 1_000);
+    page.gauge("fnode_storage_bytes", "Size of the stored files on this node.", &[], own.used_bytes);
+    page.gauge(
+        "fnode_storage_check_timestamp_seconds",
+        "End of this node's last check.",
+        &[],
+        own.check.ended_unix_ms / 1_000,
+    );
+    page.gauge("fnode_backup_timestamp_seconds", "Time of the last backup.", &[], backup_s);
 }

@@ -10,11 +10,10 @@ use crate::state::RouterState;
 use api::error::ErrorBody;
 use api::submit::check_variable;
 use api::{Done, SecretNames};
-use daemon::NodeError;
 
 pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<SecretNames> {
     let handle = api.node.clone();
-    let names = blocking(move || Ok::<_, NodeError>(handle.jobs().secrets().list())).await?;
+    let names = blocking(move || handle.replication().secret_names()).await?.into_iter().collect();
     Ok(Json(SecretNames { names }))
 }
 
@@ -33,6 +32,8 @@ pub(crate) async fn set(
     }
     let (handle, kept) = (api.node.clone(), name.clone());
     blocking(move || handle.jobs().secrets().set(&kept, &value)).await?;
+    api.node.keeper().publish().await;
+    api.node.keeper().wake_all();
     Ok(done(
         "set",
         To::Secret(&name, api.node.me()),
@@ -44,10 +45,10 @@ pub(crate) async fn remove(
     State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<Done> {
-    let (handle, secret) = (api.node.clone(), name.clone());
-    if !blocking(move || handle.jobs().secrets().remove(&secret)).await? {
+    if !api.node.replication().remove_secret(&name).await? {
         let message = format!("{} has no secret {name:?}", api.node.name());
         return Err(ErrorBody::not_found(message, "see fnode secret list").into());
     }
+    api.node.keeper().wake_all();
     Ok(done("forget", To::Secret(&name, api.node.me()), format!("secret {name} was deleted from {}", api.node.name())))
 }

@@ -361,8 +361,8 @@ pub(crate) fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Re
 /// make the job fail later.
 pub(crate) fn check_secrets(secrets: &BTreeSet<String>, node: &NodeHandle, caller: &Caller) -> Result<(), ApiError> {
     may_use_secrets(secrets, caller)?;
-    let known = node.jobs().secrets().list();
-    match secrets.iter().find(|name| !known.contains(name)) {
+    let known = if secrets.is_empty() { BTreeSet::new() } else { node.replication().secret_names()? };
+    match secrets.iter().find(|name| !known.contains(*name)) {
         None => Ok(()),
         Some(missing) => {
             let message = format!("{} has no secret {missing:?}", node.name());

@@ -12,7 +12,6 @@ use proto::checkpoint::known;
 use proto::checkpoint::saves::{DirectoryListing, is_same_save};
 use proto::core_io::Run;
 use proto::job::BundleRef;
-use proto::output_replication::JobArtifacts;
 use proto::record::{AttemptKey, Checkpoint, JobRecord};
 use proto::{AttemptId, Manifest, ManifestFile, codec};
 use tokio::sync::mpsc;
@@ -55,7 +54,7 @@ pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::Unb
             // The record names two checkpoints. If saves were stored faster than they are copied, no other node would
             // have either of them.
             if let Some((bundle, since)) = uncopied
-                && is_being_copied(&jobs, run.attempt, bundle, since).await
+                && is_being_copied(&jobs, bundle, since).await
             {
                 continue;
             }
@@ -83,14 +82,13 @@ pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::Unb
 }
 
 /// Whether no other node has a checkpoint that was stored at `since`, and one may still get it.
-pub(crate) async fn is_being_copied(jobs: &Jobs, attempt: AttemptId, bundle: BundleRef, since: Instant) -> bool {
+pub(crate) async fn is_being_copied(jobs: &Jobs, bundle: BundleRef, since: Instant) -> bool {
     let is_in_time = since.elapsed() < COPY_PATIENCE + Duration::from_secs(bundle.total_bytes / COPY_BYTES_PER_S);
-    let artifacts = JobArtifacts::outputs_of(attempt.job, jobs.context.me, bundle);
     is_in_time
         && jobs.context.event_loop.providers().await.is_ok_and(|others| !others.is_empty())
         && jobs
             .replication
-            .holders_of(&artifacts)
+            .holders(&[proto::keeping::Root::manifest(bundle.manifest)])
             .await
             .is_ok_and(|holders| holders.iter().all(|&it| it == jobs.context.me))
 }

@@ -10,7 +10,7 @@ use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 
 /// `what` names the files of `manifest` for the user.
 pub(super) async fn files(jobs: &Jobs, manifest: ContentId, what: &str) -> StartFailure {
-    if jobs.versions.is_lost(manifest).await {
+    if jobs.replication.is_lost(manifest).await {
         return StartFailure::System(format!("no node of the cluster has {what} any more; submit the job again"));
     }
     StartFailure::BundleMissing(manifest)

@@ -301,7 +301,7 @@ async fn provide_inputs(jobs: &Jobs, inputs: Vec<proto::version::Input>, work: &
 }
 
 /// The values of the job's secrets. They come from this node, from the node where the job was submitted, or from any
-/// other node that has them.
+/// other node that has them. A copy stands in for a node that is gone.
 async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
     let wanted = &run.spec.secrets;
     let mut values = jobs.secrets.known(wanted);
@@ -319,10 +319,25 @@ async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, Sta
             // Ignore secrets that were not requested: they must not become variables of the job.
             values.extend(received.into_iter().filter(|(name, _)| wanted.contains(name)));
         }
+        if first.contains(&node) {
+            add_copied(jobs, node, wanted, &mut values).await;
+        }
     }
+    add_copied(jobs, submitter, wanted, &mut values).await;
     match wanted.iter().find(|name| !values.contains_key(*name)) {
         Some(name) => Err(missing::secret(jobs, name).await),
         None => Ok(values),
+    }
+}
+
+/// Adds the missing secrets that `node` has or had, from their copies.
+async fn add_copied(jobs: &Jobs, node: NodeId, wanted: &BTreeSet<String>, values: &mut BTreeMap<String, String>) {
+    for name in wanted {
+        if !values.contains_key(name)
+            && let Some(value) = jobs.replication.copied_secret(node, name).await
+        {
+            values.insert(name.clone(), value);
+        }
     }
 }
 

@@ -135,7 +135,7 @@ pub(crate) async fn collect(
         done.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok()?;
         // The node is about to leave, and the job continues elsewhere.
         let (is_leaving, since) = (ended.ending == Ending::Lost(LostReason::RunnerDown), Instant::now());
-        while is_leaving && is_being_copied(jobs, run.attempt, checkpoint.bundle, since).await {
+        while is_leaving && is_being_copied(jobs, checkpoint.bundle, since).await {
             tokio::time::sleep(COPY_CHECK_EVERY).await;
         }
     }

@@ -5,7 +5,6 @@ pub(crate) mod collect;
 pub(crate) mod imports;
 pub(crate) mod log_times;
 pub(crate) mod logs;
-pub(crate) mod references;
 pub mod reported;
 pub(crate) mod runtime_info;
 pub(crate) mod storing;

@@ -189,6 +189,11 @@ impl Tracks {
         lock(&self.latest).get(&attempt).map(|latest| latest.tracked.clone())
     }
 
+    /// The manifests in the current summaries.
+    pub(crate) fn latest_files(&self) -> Vec<(JobId, proto::ContentId)> {
+        lock(&self.latest).iter().filter_map(|(attempt, it)| Some((attempt.job, it.tracked.files?.manifest))).collect()
+    }
+
     /// Adds the current summaries of the attempts on this node to the record of their job. The log gets summaries only
     /// from time to time.
     pub(crate) fn add_latest_summaries(&self, me: NodeId, job: JobId, record: &mut JobRecord) {

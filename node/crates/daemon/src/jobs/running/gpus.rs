@@ -21,7 +21,7 @@ use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::attempt_dir;
 use crate::jobs::results::collect::note_in_log;
-use crate::jobs::results::references::millis;
+use crate::recent_ends::millis;
 use crate::spawn;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);

@@ -66,8 +66,13 @@ pub(crate) async fn delete(
 
 /// The events that delete a job with its parts, or a sweep with its rounds. Blocks.
 fn deletion(node: &NodeHandle, id: JobId) -> Result<Vec<Event>, ApiError> {
+    [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).try_for_each(|job| check_unregistered(node, job))?;
+    Ok(deleted_with(node, id)?.into_iter().rev().map(|job| Event::Marked { job, mark: Mark::Deleted }).collect())
+}
+
+/// The job, and the rounds and parts that go with it. Blocks.
+pub(crate) fn deleted_with(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, ApiError> {
     let mut jobs: Vec<JobId> = [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).collect();
-    jobs.iter().try_for_each(|&job| check_unregistered(node, job))?;
     let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
     let mut parts = Vec::new();
     loop {
@@ -83,7 +88,7 @@ fn deletion(node: &NodeHandle, id: JobId) -> Result<Vec<Event>, ApiError> {
         parents = parts.extract_if(.., |(_, of)| is_deleted(of)).map(|(part, _)| part).collect();
         jobs.extend(&parents);
     }
-    Ok(jobs.into_iter().rev().map(|job| Event::Marked { job, mark: Mark::Deleted }).collect())
+    Ok(jobs)
 }
 
 pub(crate) async fn mark(

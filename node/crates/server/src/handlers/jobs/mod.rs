@@ -341,7 +341,7 @@ pub(crate) async fn show(
     }
     let left = job.as_ref().and_then(|job| JobArtifacts::of(id, job).or_else(|| JobArtifacts::checkpoint_of(id, job)));
     if let Some(left) = left {
-        let holders = api.node.replication().holders_of(&left).await?;
+        let holders = api.node.replication().holders(&left.roots()).await?;
         let (_, names) = view(&api.node).await?;
         details.held_by = Some(holders.into_iter().map(|node| names.name(node)).collect());
     }

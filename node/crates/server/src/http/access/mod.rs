@@ -36,8 +36,8 @@ fn area(path: &str) -> Option<Area> {
         "schedules" => Area::Schedule,
         "pipelines" => Area::Pipeline,
         "workspaces" => Area::Workspace,
-        // The hash of a blob is its secret. The handlers of the cache and of images check the project of each entry.
-        "blobs" | "cache" | "images" => Area::Shared,
+        // The hash of a blob is its secret. The other handlers check the project of each entry.
+        "blobs" | "cache" | "images" | "storage" => Area::Shared,
         "nodes" | "secrets" | "views" | "webhooks" | "journals" | "users" | "tokens" => Area::Shared,
         "environments" | "pools" => Area::Shared,
         _ if !path.contains('{') => Area::Shared,

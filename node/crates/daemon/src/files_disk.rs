@@ -1,0 +1,63 @@
+//! Notices that the disk with the files of this node is not mounted. If `blobs/` is a link or a mount point, it and the
+//! data directory get a marker file each. An empty directory in its place is then not taken for an empty disk.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
+use exec::inventory::machine::disk_free;
+use proto::{ByteSize, NodeId};
+
+use crate::home::Home;
+use crate::private_files::write_private;
+
+/// The name of both markers. They contain the id of the node.
+const MARKER: &str = "files-disk";
+
+/// Whether the files were on another disk, and that is not there now.
+pub(crate) fn is_missing(home: &Home) -> bool {
+    home.dir().join(MARKER).exists() && !home.blobs().join(MARKER).exists()
+}
+
+/// Checks the markers at a start, and writes them if they are needed. An error has the cause and the remedy.
+pub(crate) fn claim(home: &Home, me: NodeId) -> Result<(), String> {
+    let (files, own, me) = (home.blobs(), home.dir().join(MARKER), me.to_string());
+    if is_missing(home) || (files.is_symlink() && !files.exists()) {
+        return Err(format!(
+            "the disk of {} is not mounted; mount it, or if it is lost, put an empty directory there and remove {}",
+            files.display(),
+            own.display()
+        ));
+    }
+    // The clean-up of each node would remove the files of the other.
+    if fs::read_to_string(files.join(MARKER)).is_ok_and(|owner| owner != me) {
+        let remedy = format!("give each node its own, or remove the file {MARKER} in it if that node is gone");
+        return Err(format!("the directory {} belongs to another node; {remedy}", files.display()));
+    }
+    let mark = || -> io::Result<()> {
+        if own.exists()
+            || !files.exists()
+            || !(files.is_symlink() || files.metadata()?.dev() != home.dir().metadata()?.dev())
+        {
+            return Ok(());
+        }
+        // The data directory no longer hides it. Jobs of other users must still reach their inputs.
+        let mode = if rustix::process::geteuid().is_root() { 0o711 } else { 0o700 };
+        fs::set_permissions(&files, Permissions::from_mode(mode))?;
+        write_private(&files.join(MARKER), me.as_bytes())?;
+        write_private(&own, me.as_bytes())
+    };
+    mark().map_err(|error| format!("cannot write to {}: {error}; give it to the user of the node", files.display()))
+}
+
+/// Removes the markers that a failed first start has written.
+pub(crate) fn release(home: &Home) {
+    if fs::remove_file(home.dir().join(MARKER)).is_ok() {
+        let _ = fs::remove_file(home.blobs().join(MARKER));
+    }
+}
+
+/// The free space for a job, which works on one disk and stores its results on the other.
+pub(crate) fn free_for_jobs(home: &Home) -> ByteSize {
+    if is_missing(home) { ByteSize(0) } else { disk_free(home.dir()).min(disk_free(&home.blobs())) }
+}

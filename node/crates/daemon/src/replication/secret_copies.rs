@@ -1,0 +1,123 @@
+//! Lets secrets outlast their node. A document names each secret with a random id, and the keeper keeps copies under that
+//! id. The values never enter the log. When a node is removed, all nodes *inherit* its secrets.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proto::event::Event;
+use proto::keeping::{Form, Root};
+use proto::{ContentId, DocumentKey, NodeId};
+
+use super::Replication;
+use crate::error::{NodeError, blocking};
+use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
+use crate::peer_requests::ask_keeper;
+use crate::secrets::Secrets;
+
+/// The name of a document is `NODE/NAME`, and its text is the id.
+const COLLECTION: &str = "storage/secrets";
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// A secret that the log names.
+pub(crate) struct NamedSecret {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) root: Root,
+    /// Whether its node was removed.
+    pub(crate) is_inherited: bool,
+}
+
+fn naming(node: NodeId, name: &str, id: Option<ContentId>) -> Event {
+    let document = Box::new(DocumentKey::new(COLLECTION, format!("{node}/{name}")));
+    Event::DocumentWritten { document, body: id.map(|id| id.to_string()) }
+}
+
+pub(crate) fn named_secrets(store: &store::Store) -> Result<Vec<NamedSecret>, NodeError> {
+    let documents = store.documents(COLLECTION)?;
+    let nodes = if documents.is_empty() { Vec::new() } else { store.nodes()? };
+    let parse = |(key, id): (String, String)| {
+        let (node, name) = key.split_once('/')?;
+        let (node, root) = (node.parse().ok()?, Root { id: id.parse().ok()?, form: Form::Secret });
+        let is_inherited = nodes.iter().any(|(other, record)| *other == node && record.removed);
+        Some(NamedSecret { node, name: name.to_owned(), root, is_inherited })
+    };
+    Ok(documents.into_iter().filter_map(parse).collect())
+}
+
+impl Replication {
+    pub(crate) fn secrets(&self) -> Secrets {
+        Secrets::new(self.context.home.secrets())
+    }
+
+    /// The names of the secrets that jobs of this node can ask for: its own and the inherited ones.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn secret_names(&self) -> Result<BTreeSet<String>, NodeError> {
+        let all = named_secrets(&self.context.store)?;
+        let is_replaced = |name: &str| all.iter().any(|it| it.name == name && !it.is_inherited);
+        let named = all.iter().filter(|it| it.node == self.context.me || !is_replaced(&it.name));
+        Ok(named.map(|it| it.name.clone()).chain(self.secrets().list()).collect())
+    }
+
+    /// Names the new and changed secrets of this node in the log, and removes copies that the log no longer names.
+    pub(crate) async fn publish_secrets(&self) -> Result<(), NodeError> {
+        let _turn = self.publishing.lock().await;
+        let (secrets, named, me) = (self.secrets(), named_secrets(&self.context.store)?, self.context.me);
+        let (is_log_whole, is_permanent) = (self.journal_damage().is_none(), !self.context.is_temporary);
+        let events = blocking(move || {
+            secrets.retain_copies(|id| !is_log_whole || named.iter().any(|it| it.root.id == id));
+            let mut events = Vec::new();
+            for (name, value) in secrets.known(secrets.list().iter().filter(|_| is_permanent)) {
+                let known = named.iter().find(|it| it.node == me && it.name == name);
+                if known.and_then(|it| secrets.copy(it.root.id)).is_none_or(|copy| copy != value.as_bytes()) {
+                    let id = ContentId(rand::random());
+                    secrets.store_copy(id, value.as_bytes()).map_err(|error| NodeError::Invalid(error.to_string()))?;
+                    events.push(naming(me, &name, Some(id)));
+                }
+            }
+            Ok(events)
+        });
+        self.context.event_loop.write_all(events.await?).await
+    }
+
+    /// Removes the secret of this node and the inherited ones of that name, with all copies. Returns whether there was one.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn remove_secret(&self, name: &str) -> Result<bool, NodeError> {
+        let (_turn, me) = (self.publishing.lock().await, self.context.me);
+        let was_here = self.secrets().remove(name).map_err(|error| NodeError::Invalid(error.to_string()))?;
+        let mut named = named_secrets(&self.context.store)?;
+        named.retain(|it| it.name == name && (it.node == me || it.is_inherited));
+        self.context.event_loop.write_all(named.iter().map(|it| naming(it.node, name, None)).collect()).await?;
+        self.secrets().retain_copies(|id| named.iter().all(|it| it.root.id != id));
+        Ok(was_here || !named.is_empty())
+    }
+
+    /// The value of a copy, from this node or one of `providers`.
+    pub(crate) async fn fetch_secret(&self, id: ContentId, providers: &[NodeId]) -> Option<Vec<u8>> {
+        if let Some(value) = self.secrets().copy(id) {
+            return Some(value);
+        }
+        for &node in providers {
+            if let Some(KeeperResponse::Bytes(value)) =
+                ask_keeper(&self.context, node, KeeperRequest::Secret(id), ANSWER_MAX).await
+            {
+                return Some(value);
+            }
+        }
+        None
+    }
+
+    /// The value that `name` has on `node`, from a copy. If that node has no such secret, an inherited one.
+    pub(crate) async fn copied_secret(&self, node: NodeId, name: &str) -> Option<String> {
+        let mut named = named_secrets(&self.context.store).ok()?;
+        named.retain(|it| it.name == name);
+        // A secret that was set again replaces an inherited one.
+        let is_replaced = named.iter().any(|it| !it.is_inherited);
+        named.retain(|it| it.node == node || !is_replaced);
+        let id = named.iter().max_by_key(|it| it.node == node)?.root.id;
+        String::from_utf8(self.fetch_secret(id, &self.context.event_loop.providers().await.ok()?).await?).ok()
+    }
+}
