@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use cluster_tests::sim::coverage::Coverage;
-use cluster_tests::sim::{Large, Plan, run};
+use cluster_tests::sim::{Failure, Large, Plan, Report, run, years};
 
 /// Run simulated clusters with the real core, one per seed
 #[derive(Debug, Parser)]
@@ -42,13 +42,16 @@ struct Args {
     /// Add temporary hosts, which leave or are wiped
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules", "upgrades", "contention", "rounds"])]
     temporary: bool,
+    /// Instead, replace every node in turn over years, with unequal disks, wrong clocks and damage
+    #[arg(long)]
+    years: bool,
     /// Instead, print as JSON how well the GPUs of 16 nodes are used in a week, beside a strict queue
     #[arg(long)]
     week: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I13`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I19`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -107,7 +110,9 @@ fn main() -> ExitCode {
         return measure_week(args.seed);
     }
     // A panic of a core is a normal failure, which is reported with its seed below.
-    std::panic::set_hook(Box::new(|_| {}));
+    if !args.years {
+        std::panic::set_hook(Box::new(|_| {}));
+    }
     let seeds = args.seeds.clone().unwrap_or(args.seed..args.seed + 1);
     let began = Instant::now();
     let mut coverage = Coverage::default();
@@ -125,7 +130,7 @@ fn main() -> ExitCode {
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
-        match run(&plan, 0) {
+        match run_seed(&plan, &args, 0) {
             Ok(report) => {
                 coverage.add(&report.coverage);
                 steps += report.steps;
@@ -149,6 +154,10 @@ fn main() -> ExitCode {
     print!("{coverage}");
     println!("{} seeds, {steps} steps, {:.1} s", seeds.end - seeds.start, began.elapsed().as_secs_f64());
     ExitCode::SUCCESS
+}
+
+fn run_seed(plan: &Plan, args: &Args, lines_max: usize) -> Result<Report, Box<Failure>> {
+    if args.years { years::run(plan.seed, lines_max) } else { run(plan, lines_max) }
 }
 
 fn measure_churn(nodes: usize, json: bool) -> ExitCode {
@@ -234,12 +243,13 @@ fn inject(name: &str) -> Result<(), String> {
 
 /// Repeats the same run and records its trace this time.
 fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
-    let failure = run(plan, args.lines).expect_err("a failed run must fail again");
+    let failure = run_seed(plan, args, args.lines).expect_err("a failed run must fail again");
     println!("{}\nseed {} broke {}", failure.story, plan.seed, failure.violation);
     let faults = if args.without_faults { " --without-faults" } else { "" };
     let name = Large::ALL.iter().find(|(large, _)| Some(*large) == args.large).map(|(_, name)| name);
     let what = name.map_or_else(|| format!("--seed {}", plan.seed), |name| format!("--large {name}"));
     let kinds = [
+        (args.years, " --years"),
         (args.sweeps, " --sweeps"),
         (args.services, " --services"),
         (args.schedules, " --schedules"),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use cluster_tests::sim::coverage::Coverage;
-use cluster_tests::sim::{Large, Plan, run};
+use cluster_tests::sim::{Large, Plan, run, years};
 use proto::injected_bug::INJECTED_BUGS;
 
 /// Regression seeds outside of the range of [`seeds`].
@@ -182,6 +182,31 @@ fn every_invariant_holds_for_jobs_on_several_nodes() {
 }
 
 #[test]
+fn no_file_is_lost_while_every_node_is_replaced_over_years() {
+    let mut coverage = Coverage::default();
+    for seed in 0..(seeds().end / 4).max(12) {
+        match years::run(seed, 0) {
+            Ok(report) => coverage.add(&report.coverage),
+            Err(failure) => panic!(
+                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --years --seed {seed}",
+                failure.violation
+            ),
+        }
+    }
+    let situations = [
+        "clock disputed",
+        "copy given up",
+        "damage set aside",
+        "item without room",
+        "job expired",
+        "repair waits for a reboot",
+        "rescue from parts",
+    ];
+    situations.iter().for_each(|situation| assert!(coverage.of(situation) > 0, "no seed reached: {situation}"));
+    assert_eq!(years::run(0, 0).expect("holds"), years::run(0, 10).expect("holds"));
+}
+
+#[test]
 fn a_seed_repeats_byte_for_byte() {
     for seed in [3, 17, 50] {
         let once = run(&Plan::of(seed), 0).map_err(|failure| failure.violation);
@@ -250,6 +275,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
         "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
         "I18" => &["--temporary", "--seeds", SEEDS_TO_FIND],
+        "I19" => &["--years", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ if invariant == "I17" || name == "own-claim-order" => &["--rounds", "--seeds", SEEDS_TO_FIND],
         _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],

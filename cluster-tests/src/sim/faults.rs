@@ -148,6 +148,7 @@ impl World {
         machine.start(self.now_us, &mut self.rng);
         let life = machine.life;
         self.trace(|| format!("{host}: daemon starts"));
+        self.on_members_changed(host);
         if !self.hosts[host].disk.used_bundles.is_empty() {
             self.report_bundles(host);
         }

@@ -14,6 +14,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::disk::Disk;
+use super::keeper::PassSchedule;
 use super::plan::Plan;
 use super::runner::Runner;
 
@@ -53,6 +54,7 @@ pub(crate) struct Daemon {
     pub(crate) wake_us: u64,
     /// Whether the runner has reported its attempts.
     pub(crate) adopted: bool,
+    pub(crate) passes: PassSchedule,
 }
 
 /// The clocks of a machine.
@@ -147,7 +149,7 @@ impl Host {
             addrs: Vec::new(),
             seed: rng.random(),
         });
-        self.daemon = Some(Daemon { core, wake_us: 0, adopted: false });
+        self.daemon = Some(Daemon { core, wake_us: 0, adopted: false, passes: PassSchedule::default() });
     }
 
     pub(crate) fn now(&self, now_us: u64) -> Now {

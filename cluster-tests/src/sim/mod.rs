@@ -15,6 +15,7 @@ mod faults;
 mod forgery;
 mod host;
 pub mod invariants;
+mod keeper;
 mod large;
 pub mod load;
 mod meter;
@@ -37,6 +38,7 @@ pub mod week;
 mod workload;
 mod world;
 mod writers;
+pub mod years;
 
 pub use invariants::Violation;
 pub use large::Large;

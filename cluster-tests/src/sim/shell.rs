@@ -62,11 +62,6 @@ impl World {
             }
             Effect::Take { from, files } => self.take(host, from, files),
             Effect::Exit { has_handed_over, .. } => self.on_exit(host, has_handed_over),
-            Effect::Review { .. } => {
-                self.coverage.count("ended jobs reviewed");
-                let input = Box::new(Input::Reviewed(Vec::new()));
-                self.after(1_000, SimEvent::Feed { host, life, input });
-            }
             Effect::Snapshot(order) => self.begin_snapshot_order(host, order),
             Effect::LookUp(job) => {
                 let input = Box::new(self.hosts[host].look_up(job));
@@ -110,8 +105,12 @@ impl World {
             self.trace(|| format!("{host} -> {news:?}"));
         }
         match news {
-            News::NodeUp(_) | News::Leaving(_) => {}
-            News::NodeDown(_) => self.coverage.count("node down"),
+            News::Leaving(_) => {}
+            News::NodeUp(_) => self.on_members_changed(host),
+            News::NodeDown(_) => {
+                self.coverage.count("node down");
+                self.on_members_changed(host);
+            }
             News::TookOver(_) => self.coverage.count("take-over"),
             News::Quarantined(node) => {
                 self.coverage.count("fork quarantined");
@@ -239,6 +238,7 @@ impl World {
             self.coverage.count("outcome overruled");
         }
         self.on_durable(host, &synced.entries)?;
+        self.on_records_changed(host, &synced.changed);
         self.step(host, Input::Stored { ticket: synced.ticket, changed: synced.changed })
     }
 
@@ -422,5 +422,5 @@ impl World {
 
 /// Returns all bundles to copy.
 fn bundles_of(artifacts: &JobArtifacts) -> impl Iterator<Item = &BundleRef> {
-    artifacts.bundle.iter().chain(&artifacts.outputs).chain(&artifacts.tracked)
+    artifacts.outputs.iter().chain(&artifacts.tracked)
 }

@@ -54,6 +54,9 @@ impl World {
                 SnapshotInput::Compacted(self.hosts[host].disk.floors())
             }
         };
+        if let SnapshotInput::Installed(installed) = &input {
+            self.on_records_changed(host, &installed.changed);
+        }
         self.checks.merge.on_durable(host, &self.hosts[host].disk)?;
         self.step(host, Input::Snapshot(input))
     }

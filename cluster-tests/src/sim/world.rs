@@ -68,6 +68,8 @@ pub(crate) enum SimEvent {
     Synced { host: usize, life: u64 },
     Fetched { host: usize, life: u64, position: Position, bundle: BundleRef, from: usize },
     Copied { host: usize, life: u64, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool },
+    Pass { host: usize },
+    Repaired { host: usize, life: u64, manifest: ContentId },
     Taken { host: usize, life: u64, from: NodeId, files: proto::temporary::Files },
     Checkpoint { host: usize, life: u64, attempt: AttemptId, saved_unix_ms: u64 },
     Snapshot { host: usize, life: u64, order: SnapshotOrder },
@@ -280,6 +282,14 @@ impl World {
             }
             SimEvent::Checkpoint { host, life, attempt, saved_unix_ms } => {
                 self.on_checkpoint(host, life, attempt, saved_unix_ms)
+            }
+            SimEvent::Pass { host } => {
+                self.on_pass(host);
+                Ok(())
+            }
+            SimEvent::Repaired { host, life, manifest } => {
+                self.on_repaired(host, life, manifest);
+                Ok(())
             }
             SimEvent::Taken { host, life, from, files } => self.on_taken(host, life, from, files),
             SimEvent::Snapshot { host, life, order } => self.on_snapshot_order(host, life, order),
