@@ -1,0 +1,295 @@
+"""Results stay on enough disks, and `fnode storage` says so. Each file has a size of its own, by which tests find it."""
+
+import http.server
+import json
+import os
+import pty
+import queue
+import shutil
+import subprocess
+import threading
+import time
+import urllib.request
+
+from labs import DataCase
+from nodes import PATIENCE_S
+
+
+class StorageCase(DataCase):
+    def join(self, node, config=""):
+        self.lab.home(node).mkdir(exist_ok=True)
+        (self.lab.home(node) / "config.toml").write_text(config)
+        self.lab.start(node, "--cpus", "4", "--gpus", "0")
+        self.until(f"{node} reports", lambda: self.node(node).get("has_reported"))
+
+    def report(self, *argv):
+        done = self.fnode("--json", "storage", *argv)
+        report = json.loads(done.stdout)
+        self.assertEqual(done.returncode, int(bool(report["risks"])))
+        return report
+
+    def node(self, name):
+        return next((node for node in self.report()["nodes"] if node["name"] == name), {})
+
+    def risks(self):
+        return sorted(risk["kind"] for risk in self.report()["risks"])
+
+    def safe(self):
+        return self.until("no risk", lambda: not (report := self.report())["risks"] and report)
+
+    def train(self, size, node="a", *options):
+        return self.run_job(f"head -c {size} /dev/urandom > model.bin", "--node", node, *options)
+
+    def blobs(self, node):
+        return list(self.lab.home(node).glob("blobs/blobs/*/*"))
+
+    def stored(self, node, size):
+        command = ["find", self.lab.home(node) / "blobs" / "blobs", "-type", "f", "-size", f"{size}c"]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
+
+    def holders(self, size):
+        return [node for node in self.lab.nodes if node not in self.lab.down and self.stored(node, size)]
+
+    def flip(self, path):
+        """Changes a bit as a disk does, without a new time."""
+        before = os.stat(path)
+        os.chmod(path, 0o600)
+        with open(path, "r+b") as file:
+            byte = file.read(21)[-1]
+            file.seek(20)
+            file.write(bytes([byte ^ 1]))
+        os.chmod(path, before.st_mode)
+        os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+    def age(self, node):
+        """The clean-up spares files of the last ten minutes."""
+        command = ["touch", "-c", "-d", "2 hours ago", *self.blobs(node)]
+        subprocess.run(command, capture_output=True, check=False)
+
+    def gc(self, node, *options):
+        self.age(node)
+        return self.lab.json(node, "gc", *options)
+
+    def lose(self, node):
+        self.lab.kill(node)
+        self.until(f"{node} is away", lambda: self.node(node)["is_away"])
+
+
+class Copies(StorageCase):
+    def test_every_kind_of_file_outlasts_the_machines_that_had_it(self):
+        self.start()
+        self.lab.start("first", "--cpus", "4", "--gpus", "0")
+        self.write("code.txt", "c" * 20_001)
+        tried = self.lab.base / "tried"
+        script = f"""if mkdir {tried} 2> /dev/null; then head -c 30002 /dev/urandom > out; exit 1; fi
+            head -c 40003 /dev/urandom > out; head -c 50004 /dev/urandom > $FNODE_CHECKPOINT_DIR/state; yes | head -c 60006"""
+        self.lab.run("first", "submit", "--retries", "1", "--wait", "--", "sh", "-c", script, cwd=self.project)
+        (self.lab.base / "rows").write_bytes(os.urandom(2_000_007))
+        self.lab.run("first", "dataset", "add", "rows", self.lab.base / "rows")
+        self.lab.run("first", "secret", "set", "TOKEN", input="PASSPHRASE7")
+        self.join("a")
+        self.join("b")
+        self.assertIn("enough copies", self.ok("node", "remove", "first", "--yes", "--keep-jobs"))
+        self.lab.kill("first")
+        self.lab.nodes.remove("first")
+        sizes = [20_001, 30_002, 40_003, 50_004, 60_006, 2_000_007]
+        self.assertEqual([self.holders(size) for size in sizes], [["a", "b"]] * len(sizes))
+
+        self.lose("b")
+        removed = self.ok("node", "remove", "b", "--yes")
+        self.assertTrue("dataset rows@v1" in removed and "secret TOKEN" in removed, removed)
+        self.join("c")
+        self.safe()
+        self.assertEqual([self.holders(size) for size in sizes], [["a", "c"]] * len(sizes))
+        self.run_job("test ${#TOKEN} = 11", "--secret", "TOKEN", "--node", "c")
+        self.ok("secret", "remove", "TOKEN")
+        self.until("no copy of the secret", lambda: not self.found("PASSPHRASE7", "a", "c"))
+
+    def test_a_reboot_and_a_new_node_cause_no_copies_but_a_third_copy_can_be_asked_for(self):
+        self.start("a", "b")
+        self.train(100_001)
+        self.safe()
+        self.join("c")
+        self.lose("b")
+        self.assertEqual([repair["state"] for repair in self.report()["repairs"]], ["node_may_return"])
+        self.assertIn("only one copy", self.ok("status"))
+        self.lab.restart("b")
+        self.safe()
+        self.assertEqual(self.holders(100_001), ["a", "b"])
+        self.join("d", "copies = 3")
+        self.until("three copies", lambda: self.safe()["copies"] == 3)
+        self.assertEqual(len(self.holders(100_001)), 3)
+
+    def test_a_node_with_a_last_copy_is_only_removed_by_force(self):
+        self.start()
+        self.join("a", 'blobs_max = "1MiB"')
+        self.join("b")
+        job = self.train(2_000_001, "b")
+        self.assertIn("no other node has room", self.refused("node", "remove", "b", "--yes"))
+        self.assertIn(job, self.ok("node", "remove", "b", "--yes", "--force"))
+        self.assertEqual(self.risks(), ["no_copy"])
+        self.assertEqual(self.fnode("backup", self.lab.base / "place").returncode, 3)
+        self.assertIn("--yes", self.refused("storage", "accept-loss"))
+        self.ok("storage", "accept-loss", "--yes")
+        self.ok("backup", self.lab.base / "place")
+        self.assertEqual(self.risks(), [])
+
+    def test_a_risk_reaches_the_doctor_prometheus_and_webhooks(self):
+        posted = queue.Queue()
+
+        class Receiver(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                posted.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+                self.send_response_only(204)
+                self.end_headers()
+
+        server = http.server.HTTPServer(("127.0.0.1", 0), Receiver)
+        self.addCleanup(server.server_close)
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        self.start("a")
+        self.ok("webhook", "add", "alarm", f"http://127.0.0.1:{server.server_port}", "--on", "storage")
+        self.train(100_001)
+        os.remove(*self.stored("a", 100_001))
+        self.assertIn("no complete copy", self.fnode("doctor").stdout)
+        self.assertEqual(posted.get(timeout=PATIENCE_S)["risk"]["kind"], "no_copy")
+        headers = {"Authorization": "Bearer " + self.ok("page", "--token").strip()}
+        request = urllib.request.Request(f"http://{self.lab.json('a', 'status')['node']['api']}/metrics", headers=headers)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            self.assertIn('fnode_storage_risks{kind="no_copy"} 1', response.read().decode())
+
+    def test_a_disk_that_is_not_mounted_is_no_empty_disk(self):
+        self.start("a")
+        disk, away = self.lab.base / "disk", self.lab.base / "away"
+        disk.mkdir()
+        self.lab.home("b").mkdir()
+        (self.lab.home("b") / "blobs").symlink_to(disk)
+        self.join("b")
+        self.add("dataset", "rows", "r" * 100_001)
+        self.run_job("cat datasets/rows/* README > out", "--dataset", "rows", "--node", "b")
+        self.safe()
+        disk.rename(away)
+        disk.mkdir()
+        self.assertEqual(self.risks(), ["disk_missing", "too_few_copies"])
+        self.lab.run("b", "shutdown", "--jobs")
+        self.assertRaisesRegex(Exception, "is not mounted", self.lab.restart, "b")
+        shutil.rmtree(away)
+        (self.lab.home("b") / "files-disk").unlink()
+        self.lab.restart("b")
+        self.safe()
+        self.assertEqual(self.holders(100_001), ["a", "b"])
+
+
+class Space(StorageCase):
+    def test_a_limit_moves_files_and_destroys_none(self):
+        self.start()
+        self.join("a", 'blobs_max = "3MiB"')
+        self.join("b")
+        sizes = [2_000_001, 2_000_002, 2_000_003]
+        for size in sizes:
+            self.train(size)
+        self.safe()
+        self.gc("a")
+        self.assertEqual((self.risks(), len(self.large_blobs("a"))), (["no_room"], 3))
+        self.join("server")
+        self.gc("a")
+        self.until("a is below its limit", lambda: len(self.large_blobs("a")) == 1)
+        self.assertEqual([len(self.holders(size)) for size in sizes], [2, 2, 2])
+        self.assertEqual(self.safe()["expired"]["items"], 0)
+
+    def test_retention_takes_the_last_copy_only_if_it_is_over_on_all_nodes(self):
+        self.start()
+        self.join("a", 'retention = "1s"')
+        self.join("b")
+        self.train(100_001)
+        self.ok("job", "keep", self.train(100_002))
+        self.until("a has let it go", lambda: self.gc("a") and self.holders(100_001) == ["b"])
+        self.gc("b")
+        self.assertEqual((self.safe()["expired"]["items"], self.holders(100_001)), (1, ["b"]))
+        self.lab.run("b", "shutdown")
+        (self.lab.home("b") / "config.toml").write_text('retention = "1s"')
+        self.lab.restart("b")
+        self.lab.meet()
+        self.until("it is gone", lambda: self.gc("b") and not self.holders(100_001))
+        self.assertEqual((self.safe()["expired"]["items"], self.holders(100_002)), (1, ["a", "b"]))
+        self.ok("backup", self.lab.base / "place")
+
+    def test_a_spare_copy_stays_if_the_others_are_damaged(self):
+        self.start("a", "b")
+        job = self.train(2_000_001)
+        self.safe()
+        self.join("c")
+        self.lab.run("c", "job", "get", job, "--to", self.lab.base / "good")
+        for node in "ab":
+            self.flip(*self.stored(node, 2_000_001))
+        self.gc("c")
+        self.until("the spare copy is gone", lambda: self.gc("c") and self.holders(2_000_001) == ["a", "b"])
+        self.assertEqual((self.get(job) / "model.bin").read_bytes(), (self.lab.base / "good" / "model.bin").read_bytes())
+
+    def test_a_deletion_frees_what_was_announced(self):
+        self.start("a", "b")
+        self.add("model", "net", "y\n" * 500_000)
+        job = self.run_job("yes | head -c 1000000 > shared; head -c 300001 /dev/urandom > own", "--no-bundle")
+        self.assertEqual([(it["id"], it["bytes"]) for it in self.safe()["jobs"]], [(job, 1_300_001)])
+        announced = self.lab.json("a", "storage", "frees", "--job", job)["bytes"]
+        before = {path: path.stat().st_size for node in "ab" for path in self.blobs(node)}
+        self.ok("job", "delete", job)
+        self.ok("gc")
+        self.assertEqual(announced, sum(size for path, size in before.items() if not path.exists()))
+        self.assertEqual(announced // 1_000, 600)
+
+    def test_a_terminal_is_asked_before_a_kept_job_is_deleted(self):
+        self.start("a")
+        array = self.run_job("true", "--array", "0-1")
+        self.ok("job", "keep", f"{array}/1")
+        for answer, code in ((b"n\n", 2), (b"y\n", 0)):
+            keyboard, terminal = pty.openpty()
+            os.write(keyboard, answer)
+            command = [self.lab.program, "--home", self.lab.home("a"), "job", "delete", array]
+            done = subprocess.run(command, stdin=terminal, capture_output=True, env=self.lab.environment, check=False)
+            os.close(keyboard)
+            os.close(terminal)
+            self.assertEqual((done.returncode, b"/1 is kept" in done.stderr), (code, True), done)
+
+
+class Damage(StorageCase):
+    def test_two_damaged_copies_mend_each_other_and_the_rest_can_be_salvaged(self):
+        self.start("a", "b")
+        self.run_job("for size in 2000001 100002 300003; do head -c $size /dev/urandom > f$size; done")
+        self.safe()
+        good = {path: path.read_bytes() for node in "ab" for path in self.blobs(node)}
+        self.flip(*self.stored("a", 2_000_001))
+        self.flip(*self.stored("b", 100_002))
+        report = self.report("check")
+        self.assertEqual((report["risks"], [node["check"]["found"] for node in report["nodes"]]), ([], [1, 1]))
+        self.assertTrue(all(path.read_bytes() == content for path, content in good.items()))
+
+        os.remove(*self.stored("a", 300_003))
+        self.flip(*self.stored("b", 300_003))
+        (damaged,) = self.report("check")["nodes"][1]["damaged"]
+        self.assertEqual((self.risks(), damaged["what"][:18]), (["damaged_files", "no_copy"], "f300003 in outputs"))
+        self.gc("b")
+        self.ok("storage", "salvage", damaged["id"][:8], "--to", self.lab.base / "rest")
+        right = next(content for content in good.values() if len(content) == 300_003)
+        self.assertEqual((self.lab.base / "rest").read_bytes()[21:], right[21:])
+        self.assertEqual(self.holders(2_000_001), ["a", "b"])
+
+    def test_nothing_is_removed_while_a_manifest_is_damaged_or_missing(self):
+        for harm in (self.flip, os.remove):
+            self.start("a")
+            self.train(100_001)
+            harm(*[path for path in self.blobs("a") if b"model.bin" in path.read_bytes()])
+            self.age("a")
+            self.assertIn("the clean-up is paused", self.refused("gc"))
+            self.assertEqual(self.holders(100_001), ["a"])
+
+    def test_the_monthly_check_goes_on_where_a_restart_has_stopped_it(self):
+        self.start("a")
+        self.run_job("for size in $(seq 100001 100008); do head -c $size /dev/urandom > f$size; done")
+        self.lab.run("a", "shutdown")
+        blobs = sorted(self.blobs("a"))
+        progress = {"shown": {"is_running": True, "ended_unix_ms": 0, "bytes": 0, "found": 0}, "has_read_journal": True}
+        progress.update(after=blobs[4].name, began_unix_ms=int(time.time() * 1000))
+        (self.lab.home("a") / "storage-check.json").write_text(json.dumps(progress))
+        self.lab.restart("a")
+        self.until("the end of the check", lambda: self.node("a")["check"]["ended_unix_ms"])
+        self.assertEqual(self.node("a")["check"]["bytes"], sum(path.stat().st_size for path in blobs[5:]))
