@@ -26,6 +26,16 @@ impl Store {
         &self.shared.damage
     }
 
+    /// Forgets missing entries that are stored again, and a loss that the operator has accepted.
+    ///
+    /// # Errors
+    /// [`StoreError::Closed`], [`StoreError::Index`].
+    pub async fn review_damage(&self) -> Result<(), StoreError> {
+        let (store, stored) = (self.clone(), self.expected_files().await?.heads);
+        let review = move || store.damage().update(|damage| damage.on_stored(&stored));
+        tokio::task::spawn_blocking(review).await.map_err(|_| StoreError::Closed)
+    }
+
     /// Takes the wanted blobs among `received`, and finds out which small blobs are still missing.
     ///
     /// # Errors

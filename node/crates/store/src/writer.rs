@@ -205,6 +205,9 @@ impl Writer {
         for notice in notices {
             tracing::warn!(target: "store", "{notice}");
         }
+        if !ledger.covers(&self.ledger.heads()) {
+            tracing::error!(target: "store", "the rebuilt index lacks damaged entries; restart this node to fetch them");
+        }
         (self.journal, self.ledger, self.metadata) = (journal, ledger, metadata);
         self.shared.set_bases(bases);
         self.shared.corrupt.store(false, Ordering::Release);

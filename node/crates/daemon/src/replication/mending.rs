@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::context::CLUSTER_LOG_TARGET;
-use crate::error::{NodeError, blocking};
+use crate::error::NodeError;
 use crate::replication::Replication;
 use crate::replication::snapshots::{self, Results};
 use crate::spawn;
@@ -115,12 +115,7 @@ impl Mender {
     async fn mend(&mut self) -> Result<(), NodeError> {
         let context = self.replication.context.clone();
         let (view, damage) = (context.event_loop.view().await?, context.store.damage());
-        let (store, written) = (context.store.clone(), self.replication.written.borrow().clone());
-        blocking(move || {
-            store.damage().update(|damage| damage.on_stored(&written));
-            Ok(())
-        })
-        .await?;
+        context.store.review_damage().await?;
         if !damage.read(|damage| damage.is_surveyed) {
             context.store.survey(Vec::new()).await?;
         }
@@ -139,6 +134,7 @@ impl Mender {
                 "a node runs 0.1.0 and needs the whole log; upgrade or remove it".to_owned(),
             ));
         }
+        tracing::info!(target: CLUSTER_LOG_TARGET, "the journal is written again to mend it");
         let (reply, result) = oneshot::channel();
         context.store.rewrite_with(self.signer.clone(), snapshots::report_to(self.results.clone(), reply)).await?;
         Ok(result.await.map_err(|_| NodeError::Closing)??)
