@@ -175,7 +175,9 @@ export function Facts({ facts, limit = Infinity }) {
     </dl>
     ${
       shown.length < known.length &&
-      html`<button class="link hint" onClick=${() => setShowsAll(true)}>Show ${known.length - limit} more</button>`
+      html`<button type="button" class="link hint" onClick=${() => setShowsAll(true)}>
+        Show ${known.length - limit} more
+      </button>`
     }
   `;
 }

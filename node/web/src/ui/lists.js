@@ -27,7 +27,10 @@ export function List({ rows, step = ROWS_STEP, ...table }) {
   return html`
     <div class="list">
       <${Table} rows=${rows.slice(0, limit)} ...${table} />
-      ${hidden > 0 && html`<button class="link hint" onClick=${more}>Show more (${count(hidden)} left)</button>`}
+      ${
+        hidden > 0 &&
+        html`<button type="button" class="link hint" onClick=${more}>Show more (${count(hidden)} left)</button>`
+      }
     </div>
   `;
 }
