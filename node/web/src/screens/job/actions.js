@@ -6,7 +6,7 @@ import { count, plural } from '../../core/format.js';
 import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
 import { compareHref, go, projectHref } from '../../core/route.js';
-import { Button } from '../../ui/basics.js';
+import { Button, Notice } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Menu, openDialog } from '../../ui/overlays.js';
@@ -80,7 +80,8 @@ function remove(job) {
   ask({
     title: `Delete ${jobName(job)}?`,
     text: 'Its log, metrics and files are deleted for everybody. This cannot be undone.',
-    confirm: 'Delete the job',
+    fields: job.kept && html`<${Notice} kind="warning">This job is kept: somebody has protected its files.<//>`,
+    confirm: job.kept ? 'Delete the kept job' : 'Delete the job',
     isDangerous: true,
     run: () => send('DELETE', path`/jobs/${job.id}`).then(() => go(projectHref(job.project))),
   });
