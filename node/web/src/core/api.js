@@ -36,10 +36,10 @@ class ApiError extends Error {
 export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.map(encodeURIComponent));
 
 /** Sends a request and returns its successful `Response`. Errors have a `code` and a message for people. */
-export async function request(method, url, { body, signal, prefix = API } = {}) {
+export async function request(method, url, { body, signal, prefix = API, timeoutMs = TIMEOUT_MS } = {}) {
   const headers = { [KEY_HEADER]: localStorage.getItem(KEY_HEADER) ?? '' };
   if (body) headers['content-type'] = 'application/json';
-  const abort = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean));
+  const abort = AbortSignal.any([AbortSignal.timeout(timeoutMs), signal].filter(Boolean));
   const options = { method, headers, body: JSON.stringify(body), signal: abort };
   const response = await fetch(prefix + url, options).catch((error) => {
     if (signal?.aborted) throw error;

@@ -28,6 +28,7 @@ const SCREENS = new Map([
   ['services', ['services/services', 'services', 'charts']],
   ['projects', ['projects/projects', 'jobs', 'markdown', 'lab']],
   ['nodes', ['nodes/nodes', 'now']],
+  ['storage', ['storage/storage', 'storage']],
   ['cache', ['cache/cache']],
   ['webhooks', ['webhooks/webhooks']],
   ['tool', ['links/tool']],

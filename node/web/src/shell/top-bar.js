@@ -29,6 +29,7 @@ const SECTIONS = {
   Workspaces: [['workspaces', 'Workspaces', 'w']],
   Cluster: [
     ['nodes', 'Nodes', 'm'],
+    ['storage', 'Storage', 'f'],
     ['people', 'People', 'u'],
     ['audit', 'Audit', 'a'],
   ],

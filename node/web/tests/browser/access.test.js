@@ -35,6 +35,7 @@ scenario('axe finds no fault on the screens, in light and dark', async () => {
     [`/sweep/${sweep}`]: 'Trial 2',
     [`/pipelines/${pipeline}`]: 'Show the log',
     '/nodes': 'ready',
+    '/storage': 'Enough copies',
     '/people': 'in proportion',
   };
   await page.evaluate(axe.source);

@@ -131,8 +131,9 @@ scenario('a webhook is added, tested, changed and removed', async () => {
   await becomes(() => typeof received[0]?.text, 'string');
   await press('Edit');
   await field('started').check();
+  await field('storage').check();
   await confirm();
-  await see('started, completed, failed');
+  await see('started, completed, failed, storage');
   await press('Remove');
   await see('no webhooks yet');
 });
@@ -150,6 +151,7 @@ scenario('the owner labels, drains, pauses and removes nodes', async () => {
     await texts('td .tag', expected);
   }
   await manage('gamma', 'Drain');
+  await press('Close');
   await manage('alpha', 'Pause');
   await texts('td .attention', ['paused', 'draining']);
   await manage('gamma', 'Undrain');

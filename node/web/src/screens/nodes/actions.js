@@ -1,9 +1,13 @@
 // What the owner can do with a node: label, drain, pause and remove it.
 
-import { html } from '../../vendor/preact.js';
-import { send } from '../../core/api.js';
+import { html, signal } from '../../vendor/preact.js';
+import { request, send } from '../../core/api.js';
 import { Button } from '../../ui/basics.js';
 import { act, ask, Command, Field, Menu, openDialog } from '../../ui/overlays.js';
+import { Handover } from '../storage/at-risk.js';
+
+/** A removal waits up to a minute for the handover, and counts the copies before and after that. */
+const REMOVAL_TIMEOUT_MS = 300_000;
 
 export const labelsOf = (node) => Object.entries(node.labels).map(([key, value]) => (value ? `${key}=${value}` : key));
 
@@ -17,10 +21,14 @@ export function NodeMenu({ node, ...button }) {
       `${node.name} takes ${isOn ? 'jobs again' : 'no new jobs'}`,
       () => set(isOn),
     );
+  const startDraining = () => act(() => drain(true).then(() => showHandover(node)));
   return html`
     <${Menu} label="Manage ${node.name}" ...${button}>
       <${Button} onClick=${() => editLabels(node)}>Edit labels<//>
-      <${Button} onClick=${() => toggle(drain, isDraining)}>${isDraining ? 'Undrain' : 'Drain'}<//>
+      ${isDraining && html`<${Button} onClick=${() => showHandover(node)}>Show the handover<//>`}
+      <${Button} onClick=${isDraining ? () => toggle(drain, true) : startDraining}
+        >${isDraining ? 'Undrain' : 'Drain'}<//
+      >
       ${node.is_me && html`<${Button} onClick=${() => toggle(pause, isPaused)}>${isPaused ? 'Resume' : 'Pause'}<//>`}
       ${!node.is_me && html`<${Button} kind="danger" onClick=${() => remove(node)}>Remove<//>`}
     <//>
@@ -52,19 +60,48 @@ function editLabels(node) {
   ask({ title: `Edit the labels of ${node.name}`, fields, confirm: 'Save', run });
 }
 
+function showHandover(node) {
+  openDialog(
+    `${node.name} takes no new jobs`,
+    html`
+      <div class="stack">
+        <p class="muted">It hands its files and secrets over to the other nodes. That continues if you close this.</p>
+        <${Handover} node=${node} />
+      </div>
+    `,
+  );
+}
+
+function RemovalFields({ node, wasRefused }) {
+  const choice = (name, text) => html`
+    <label class="row">
+      <input type="checkbox" name=${name} />
+      ${text}
+    </label>
+  `;
+  return html`
+    <${Handover} node=${node} />
+    ${choice('keep', 'Do not stop jobs that it submitted')}
+    ${wasRefused.value && choice('force', 'Remove it anyway, and lose what only it has')}
+  `;
+}
+
 function remove(node) {
+  const wasRefused = signal(false);
+  async function run({ keep, force }) {
+    const url = `/nodes/${node.id}?keep_jobs=${Boolean(keep)}&force=${Boolean(force)}`;
+    await request('DELETE', url, { timeoutMs: REMOVAL_TIMEOUT_MS }).catch((error) => {
+      if (error.code === 'conflict') wasRefused.value = true;
+      throw error;
+    });
+  }
   ask({
     title: `Remove ${node.name} from the cluster?`,
-    text: 'This cannot be undone. To take the node out for a while, drain it instead.',
-    fields: html`
-      <label class="row">
-        <input type="checkbox" name="keep" />
-        Do not stop jobs that it submitted
-      </label>
-    `,
+    text: 'This cannot be undone. A node that answers is drained first, and gets a minute to hand its files over.',
+    fields: html`<${RemovalFields} node=${node} wasRefused=${wasRefused} />`,
     confirm: `Remove ${node.name}`,
     isDangerous: true,
-    run: ({ keep }) => send('DELETE', `/nodes/${node.id}?keep_jobs=${Boolean(keep)}`),
+    run,
     done: `Removed ${node.name}`,
   });
 }

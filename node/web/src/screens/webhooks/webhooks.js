@@ -8,7 +8,7 @@ import { useTitle } from '../../core/route.js';
 import { Button, Empty, PageHead, Pending, Table } from '../../ui/basics.js';
 import { act, ask, Command, Field } from '../../ui/overlays.js';
 
-const EVENTS = ['started', 'completed', 'failed', 'stopped'];
+const EVENTS = ['started', 'completed', 'failed', 'stopped', 'storage'];
 const FORMATS = { slack: 'Slack', teams: 'Teams', json: 'JSON' };
 
 const put = ({ name, ...hook }) => send('PUT', path`/webhooks/${name}`, hook);
@@ -36,7 +36,10 @@ export default function Webhooks() {
   if (!data) return html`<${Pending} error=${error} />`;
   const hooks = Object.entries(data.webhooks).map(([name, hook]) => ({ name, ...hook }));
   return html`
-    <${PageHead} title="Webhooks" lead="A webhook gets a message when a job starts or ends.">
+    <${PageHead}
+      title="Webhooks"
+      lead="A webhook gets a message when a job starts or ends, or when stored files are at risk."
+    >
       <${Button} kind="primary" icon="plus" onClick=${() => edit({})}>Add a webhook<//>
     <//>
     ${hooks.length > 0 && html`<${Table} columns=${COLUMNS} rows=${sortedByName(hooks)} keyOf=${(it) => it.name} />`}
