@@ -331,6 +331,9 @@ def random_faults(is_thorough):
     # It has five busy nodes, which would slow down the nodes of the Rust tests.
     command = ["scripts/torture", "--minutes", "10" if is_thorough else "2", "--seed", "1"]
     yield with_nodes("random faults", command, tier=THOROUGH, after=("Rust tests",), cpus=2)
+    yield tool("faketime", tier=THOROUGH)
+    command, needs = ["scripts/torture", "--year", "--seed", "1"], ["install faketime", "install training"]
+    yield with_nodes("a year of storage", command, needs, tier=THOROUGH, after=("Rust tests",), cpus=2, timeout_s=3600)
 
 
 def installations():
