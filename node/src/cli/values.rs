@@ -126,21 +126,21 @@ pub(crate) fn gpus(text: &str) -> Result<u32, String> {
 
 /// Parses a duration greater than zero: `90s`, `2h30m`, `3d`, `1:30:00`. A number without a unit is in seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    bounded_duration(text, CapitalM::Unclear)
+    bounded_duration(text, CapitalM::Unclear, TIMEOUT_MAX_S)
 }
 
 /// Like [`duration`], for times that may be months long: `6M`.
 pub(crate) fn period(text: &str) -> Result<Duration, String> {
-    bounded_duration(text, CapitalM::Months)
+    bounded_duration(text, CapitalM::Months, TIMEOUT_MAX_S)
 }
 
-fn bounded_duration(text: &str, capital_m: CapitalM) -> Result<Duration, String> {
+fn bounded_duration(text: &str, capital_m: CapitalM, max_s: u64) -> Result<Duration, String> {
     let length = api::duration::parse(text, capital_m)?;
     if length.is_zero() {
         return Err("the duration must not be zero; write for example 90s, 15m, 2h or 3d".to_owned());
     }
-    if length.as_secs() > TIMEOUT_MAX_S {
-        return Err("the duration is longer than 365 days".to_owned());
+    if length.as_secs() > max_s {
+        return Err(format!("the duration is longer than {} days", max_s / 86_400));
     }
     Ok(length)
 }
@@ -153,11 +153,14 @@ pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// A lab may keep its results for decades.
+const AGE_MAX_S: u64 = 100 * TIMEOUT_MAX_S;
+
 /// Parses the age of files to remove. It needs a unit, because a user who writes `30` may mean days.
 pub(crate) fn age(text: &str) -> Result<Duration, String> {
     match text.trim().parse::<u64>() {
         Ok(number) => Err(format!("{UNCLEAR_UNIT} missing; write for example {number}d or {number}h")),
-        Err(_) => period(text),
+        Err(_) => bounded_duration(text, CapitalM::Months, AGE_MAX_S),
     }
 }
 
@@ -168,7 +171,7 @@ pub(crate) fn retention(text: &str) -> Result<Duration, String> {
         .parse()
         .is_ok_and(|seconds: u64| seconds >= BARE_AGE_MIN_S && (seconds.is_multiple_of(60) || seconds >= 86_400))
     {
-        period(text)
+        bounded_duration(text, CapitalM::Months, AGE_MAX_S)
     } else {
         age(text)
     }

@@ -202,7 +202,7 @@ fn invalid_durations_are_refused() {
             ("-5m", "not a duration"),
             ("5 parsecs", "not a duration"),
             ("99999999999999999999d", "not a duration"),
-            ("400d", "longer than 365 days"),
+            if flag == "--older-than" { ("101y", "longer than 36500 days") } else { ("400d", "longer than 365 days") },
             ("", "not a duration"),
         ] {
             let result = node.run(&[&args[..], &[value]].concat());
