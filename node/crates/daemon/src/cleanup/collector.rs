@@ -60,6 +60,12 @@ struct Removals {
 }
 
 pub(super) async fn collect(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<Collection, NodeError> {
+    let _turn = cleanup.collecting.lock().await;
+    // While the clean-up is paused, other nodes can count on all copies of this one.
+    try_collect(cleanup, options).await.inspect_err(|_| cleanup.keeper.replication.own().leaving.clear())
+}
+
+async fn try_collect(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<Collection, NodeError> {
     let (keeper, mut members) = (&cleanup.keeper, cleanup.check_clock_and_log().await?);
     let (copies, mut expired) = own_copies(cleanup, &mut members).await?;
     keeper.mend().await?;
@@ -99,8 +105,7 @@ pub(super) async fn collect(cleanup: &Arc<Cleanup>, options: CollectOptions) -> 
 /// Also returns the jobs that expire by the retention time of this node.
 async fn own_copies(cleanup: &Cleanup, members: &mut Members) -> Result<(Vec<OwnCopy>, BTreeSet<JobId>), NodeError> {
     let (mut copies, mut expired, mut unlisted) = (Vec::new(), BTreeSet::new(), None);
-    // A temporary node keeps what is named until it leaves.
-    let Some(me) = members.me else { return Ok((copies, expired)) };
+    let me = members.own_index(cleanup.context.me);
     let mut visit = |located: Located<'_>| {
         let (Located { mut item, named, held, .. }, disks) = (located, &located.members.disks);
         expired.extend(named.iter().filter(|it| disks.expires(me, it.item.need)).filter_map(NamedItem::job));
@@ -189,7 +194,7 @@ async fn confirm(cleanup: &Cleanup, members: &mut Members, leaving: &mut Vec<Own
         |copy: &&OwnCopy| copy.moves == Some(0) && !cleanup.context.blobs.was_used_since(copy.item.root.id, since);
     let ready: Vec<Item> = leaving.iter().filter(is_ready).map(|copy| copy.item).collect();
     let ask = async {
-        let Some(me) = members.me else { return };
+        let me = members.own_index(cleanup.context.me);
         let (unwanted, wanted): (Vec<Item>, Vec<Item>) =
             ready.into_iter().partition(|it| members.disks.wanted(it) == 0);
         confirmed.extend(unwanted.iter().map(|item| item.root));

@@ -159,10 +159,7 @@ pub async fn collect(cleanup: &Arc<Cleanup>, asked: Retention, dry_run: bool) ->
 }
 
 async fn collect_with(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<Collection, NodeError> {
-    let _turn = cleanup.collecting.lock().await;
-    let collected = collector::collect(cleanup, options).await;
-    let (mut collection, cleanup) =
-        (collected.inspect_err(|_| cleanup.keeper.replication.own().leaving.clear())?, cleanup.clone());
+    let (mut collection, cleanup) = (collector::collect(cleanup, options).await?, cleanup.clone());
     blocking(move || {
         let unused_for = options.asked.unwrap_or(cleanup.retention).older_than.unwrap_or(ENVIRONMENT_UNUSED);
         match cleanup.jobs.remove_unused_environments(unused_for, options.dry_run) {
@@ -250,7 +247,6 @@ async fn collect_if_needed(cleanup: &Arc<Cleanup>, removes_spares: bool) -> Resu
 
 /// A collection that leaves spare copies and environments alone.
 async fn remove_unnamed(cleanup: &Arc<Cleanup>) -> Result<Collection, NodeError> {
-    let _turn = cleanup.collecting.lock().await;
     collector::collect(cleanup, CollectOptions::default()).await
 }
 

@@ -121,7 +121,7 @@ impl Keeper {
 
     async fn check(self: &Arc<Self>, from: CheckProgress) -> Result<(), NodeError> {
         let this = self.clone();
-        let used = blocking(move || this.replication.used_bytes(false)).await?;
+        let used = blocking(move || this.replication.used_bytes(false)).await.unwrap_or(0);
         let rate = (!from.is_hurried).then_some(RATE_MIN.max(used / DURATION_S));
         if !from.has_read_journal {
             // The files are still worth their check if the journal cannot be read.
@@ -132,11 +132,12 @@ impl Keeper {
             progress.has_read_journal = true;
         }
         let this = self.clone();
-        if !blocking(move || this.check_files(from.after.parse().ok(), rate)).await? {
+        if !blocking(move || Ok(this.check_files(from.after.parse().ok(), rate))).await? {
             return Ok(());
         }
         self.replication.forget_holdings();
-        self.mend().await?;
+        // The keeper tries this again, and logs an error.
+        let _ = self.mend().await;
         let this = self.clone();
         blocking(move || {
             let mut progress = lock(&this.checker.progress);
@@ -149,7 +150,7 @@ impl Keeper {
     }
 
     /// Returns whether it has come to the end. Blocks.
-    fn check_files(&self, after: Option<ContentId>, rate: Option<u64>) -> Result<bool, NodeError> {
+    fn check_files(&self, after: Option<ContentId>, rate: Option<u64>) -> bool {
         let (blobs, checker) = (&self.context.blobs, &self.checker);
         let is_interrupted = || checker.is_requested() || self.context.event_loop.0.is_closed();
         let (mut due, mut saved) = (Instant::now(), Instant::now());
@@ -160,14 +161,16 @@ impl Keeper {
             }
         };
         for prefix in after.map_or(0, |id| id.0[0])..=u8::MAX {
-            for (id, _) in blobs.with_prefix(prefix)?.into_iter().filter(|(id, _)| Some(*id) > after) {
+            let listed = blobs.with_prefix(prefix).inspect_err(|error| tracing::warn!(%error, "cannot check files"));
+            lock(&checker.progress).shown.found += u64::from(listed.is_err());
+            for (id, _) in listed.into_iter().flatten().filter(|(id, _)| Some(*id) > after) {
                 pace(FILE_COST);
                 let result = blobs.scrub(id, |bytes| {
                     lock(&checker.progress).shown.bytes += bytes;
                     pace(bytes);
                 });
                 if is_interrupted() || files_disk::is_missing(&self.context.home) {
-                    return Ok(false);
+                    return false;
                 }
                 if let Err(error @ BlobError::Io { .. }) = &result {
                     tracing::warn!(%error, "cannot check a file");
@@ -182,6 +185,6 @@ impl Keeper {
                 }
             }
         }
-        Ok(!files_disk::is_missing(&self.context.home))
+        !files_disk::is_missing(&self.context.home)
     }
 }

@@ -75,6 +75,27 @@ pub(crate) struct Members {
     pub(crate) me: Option<usize>,
 }
 
+impl Members {
+    /// The index of this node. A temporary one is added to `disks`, so that its clean-up can follow the same rules. Its
+    /// copies never count, so each is spare as soon as one permanent node has the item.
+    pub(crate) fn own_index(&mut self, node: NodeId) -> usize {
+        *self.me.get_or_insert_with(|| {
+            self.disks.copies = 1;
+            self.disks.all.push(Disk {
+                node,
+                away_ms: None,
+                has_keeper: true,
+                is_drained: true,
+                is_failing: false,
+                room: 0,
+                retention_ms: None,
+                clock_ahead_ms: None,
+            });
+            self.disks.all.len() - 1
+        })
+    }
+}
+
 impl Keeper {
     /// Sorted by name.
     pub(super) async fn roster(&self) -> Result<Vec<RosterEntry>, NodeError> {

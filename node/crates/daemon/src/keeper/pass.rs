@@ -66,7 +66,7 @@ impl Keeper {
         apart: Option<usize>,
         verify: bool,
     ) -> Vec<Vec<Holding>> {
-        let (disks, count) = (&mut members.disks, members.roster.len());
+        let (count, disks) = (members.disks.all.len(), &mut members.disks);
         let (mut held, mut ranks) = (vec![vec![Holding::Nothing; count]; items.len()], 0..FIRST_ASKED);
         let mut of_apart = Vec::new();
         while ranks.start < count {

@@ -132,6 +132,10 @@ impl Keeper {
 
     async fn fetch_batch(self: &Arc<Self>, batch: Vec<Repair>) -> Result<(usize, Vec<Repair>), NodeError> {
         let Some(sources) = batch.first().map(|it| it.sources.clone()) else { return Ok((0, batch)) };
+        let replication = self.replication.clone();
+        if blocking(move || replication.room()).await? == 0 {
+            return Ok((0, Vec::new()));
+        }
         let (link, this, mut manifests) = (self.context.blob_link.in_background(), self.clone(), Vec::new());
         for Repair { named, .. } in &batch {
             let Root { id, form } = named.item.root;
