@@ -166,6 +166,8 @@ class Machine:
         argv = ["start", "--detach", "--name", self.node, "--listen", f"{self.address}:{self.port}"]
         argv += ["--api", "127.0.0.1:0", "--no-mdns", "--cpus", "16", "--gpus", "0"] + (["--join", "-"] if ticket else [])
         variables = {name: value for name, value in self.lab.environment.items() if name != "FNODE_RESPAWN"}
+        # Faults follow each other within seconds, so a silent machine gets no ten minutes.
+        variables["FNODE_REPAIR_AFTER"] = "5s"
         if self.library:
             variables.update(LD_PRELOAD=str(self.library), TORTURE_FAULTS=str(self.faults))
         command = [*self.inside, self.lab.program, "--home", self.home, *argv]

@@ -1,7 +1,7 @@
 //! Logs, outputs and checkpoints survive the loss of the node that ran the job.
 
 use crate::lab::output::{list, node_name, text};
-use crate::lab::{LATE, Lab, SOON, wait_for};
+use crate::lab::{LATE, Lab, Launch, SOON, wait_for};
 use proto::GroupId;
 use proto::record::rank;
 
@@ -108,7 +108,8 @@ fn wait_for_holders(lab: &Lab, reader: usize, job: &str, wanted: &[&str]) {
 
 #[test]
 fn lost_copies_of_outputs_are_replaced() {
-    let mut lab = Lab::start(4);
+    let env = vec![("FNODE_REPAIR_AFTER".into(), "1s".into())];
+    let mut lab = Lab::start_with(4, &Launch { env, ..Launch::default() });
     let job = submit_with_outputs(&lab, 0, "n1");
     lab.wait_ended(0, &job, SOON);
     let first = keeper(&lab, &job, 1, 4);

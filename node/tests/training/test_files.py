@@ -46,9 +46,12 @@ class Outputs(NodesCase):
 
     def test_outputs_wait_for_room_and_outlive_a_restart_of_the_machine(self):
         self.start()
-        self.limit_room("a", 4)
+        self.limit_room("a", 44)
         self.lab.start("a")
-        job = self.submit("head -c 8000000 /dev/urandom > model; sha256sum model")
+        job = self.submit("head -c 8000000 /dev/urandom > model; sha256sum model; gate go")
+        self.printed(job, "model")
+        self.limit_room("a", 4)
+        self.open_gate("go")
         self.until("the notice", lambda: self.job(job).get("waits_for_storage"))
         self.assertRegex(self.ok("job", "show", job), "running: the job has ended, but its files are not stored yet.*too full")
         self.assertIn("not stored yet", self.ok("jobs"))
