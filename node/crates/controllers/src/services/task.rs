@@ -257,7 +257,7 @@ impl ControlTask {
         self.submissions.spawn(async move {
             let submit = async {
                 if let Some(bundle) = spec.bundle {
-                    node.fetch_bundle(bundle.manifest).await?;
+                    node.replication().fetch_for_submission(bundle.manifest).await?;
                 }
                 node.submit(Some(job), spec).await.map(drop)
             };

@@ -25,7 +25,7 @@ pub struct Accepted {
 }
 
 impl Jobs {
-    /// Submits a group. The bundle must be in the blob store.
+    /// Submits a group. The bundle must be in the blob store, or on another node if it does not fit.
     ///
     /// Returns when the group is durable on two nodes. If there is no other node, or none confirms within five seconds,
     /// one copy is enough.
@@ -34,9 +34,14 @@ impl Jobs {
     /// [`NodeError`]. After [`NodeError::Timeout`] the group may have been accepted nevertheless.
     pub async fn submit(&self, group: Option<GroupId>, spec: GroupSpec) -> Result<Accepted, NodeError> {
         let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
-        let inline = self.make_bundle_durable(&spec).await?;
+        let (inline, is_here) = match (self.make_bundle_durable(&spec).await, spec.bundle) {
+            (Err(_), Some(bundle)) if self.replication.is_elsewhere(bundle.manifest).await => (Vec::new(), false),
+            (inline, _) => (inline?, true),
+        };
         let spec = Box::new(spec);
-        let held_by = self.context.event_loop.ask(|reply| LoopCommand::Submit { group, spec, inline, reply }).await??;
+        let mut held_by =
+            self.context.event_loop.ask(|reply| LoopCommand::Submit { group, spec, inline, reply }).await??;
+        held_by.retain(|&node| is_here || node != self.context.me);
         Ok(Accepted { group, held_by })
     }
 

@@ -1,6 +1,9 @@
 //! Fetches bundles and blobs from any connected node, for callers that do not know which nodes have them.
 
+use std::sync::Arc;
+
 use proto::ContentId;
+use proto::keeping::Root;
 
 use crate::error::NodeError;
 use crate::replication::Replication;
@@ -14,6 +17,26 @@ impl Replication {
     pub async fn fetch_bundle(&self, manifest: ContentId) -> Result<proto::Manifest, NodeError> {
         let providers = self.context.event_loop.providers().await?;
         self.context.blob_link.fetch_bundle(manifest, &providers).await
+    }
+
+    /// Like [`Self::fetch_bundle`], for a submission. A node without room leaves the files on the nodes that have them.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`], or a full disk.
+    pub async fn fetch_for_submission(self: &Arc<Self>, manifest: ContentId) -> Result<proto::Manifest, NodeError> {
+        match self.fetch_bundle(manifest).await {
+            Err(NodeError::Blob(error)) if error.is_disk_full() && self.is_elsewhere(manifest).await => {
+                self.fetch_manifest(manifest).await
+            }
+            fetched => fetched,
+        }
+    }
+
+    /// Whether another permanent node has all files of a manifest.
+    pub(crate) async fn is_elsewhere(self: &Arc<Self>, manifest: ContentId) -> bool {
+        self.holders(&[Root::manifest(manifest)])
+            .await
+            .is_ok_and(|nodes| nodes.iter().any(|&node| node != self.context.me))
     }
 
     /// Like [`Self::fetch_bundle`], but reports the progress while files are transferred.

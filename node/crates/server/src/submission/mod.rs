@@ -399,7 +399,7 @@ pub(crate) async fn bundle_of(node: &NodeHandle, text: &str) -> Result<(BundleRe
     let local = blocking(move || Ok::<_, ApiError>(local_manifest(&blobs, id))).await?;
     let manifest = match local {
         Some(manifest) => manifest,
-        None => node.fetch_bundle(id).await.map_err(|error| match error {
+        None => node.replication().fetch_for_submission(id).await.map_err(|error| match error {
             NodeError::Unreachable(_) => ApiError(ErrorBody::new(
                 ErrorCode::Conflict,
                 format!("bundle {} is not complete on this node", id.short()),
