@@ -54,8 +54,10 @@ pub(super) fn directory(context: &Context) -> CheckResult {
 }
 
 pub(super) fn space(context: &Context) -> CheckResult {
-    let free = disk_free(&context.home);
-    let finding = format!("{free} free for {}", context.home.display());
+    let files = context.home.join("blobs");
+    let dir = if files.is_symlink() && disk_free(&files) < disk_free(&context.home) { &files } else { &context.home };
+    let free = disk_free(dir);
+    let finding = format!("{free} free for {}", dir.display());
     let remedy = "free some space (fnode gc), or choose another disk with --home";
     if free < SPACE_FAIL {
         CheckResult::fail(finding, remedy)

@@ -284,6 +284,10 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     })
     .await;
     give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
+    // The capacity that has let the job come here can be ten seconds old.
+    if jobs.context.blobs.is_full() || crate::files_disk::is_missing(&jobs.context.home) {
+        return Err(StartFailure::DiskFull);
+    }
     super::containers::wrap(jobs, run, order(jobs, run, env)).await
 }
 
