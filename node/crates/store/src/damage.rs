@@ -77,6 +77,12 @@ impl DamageFile {
         self.changed.notified().await;
     }
 
+    /// Whether entries or small blobs are missing.
+    #[must_use]
+    pub fn has_loss(&self) -> bool {
+        self.lock().has_loss()
+    }
+
     /// One line with the cause and the remedy. `None` if no damage is open.
     #[must_use]
     pub fn describe(&self) -> Option<String> {

@@ -146,9 +146,11 @@ impl OpenBackup<'_> {
     fn find_group(&self, text: &str) -> Result<GroupId, NodeError> {
         let (mut named, mut begun, mut others) = (Vec::new(), Vec::new(), Vec::new());
         each_group(&self.store, |id, group| {
-            let name = group.submitted.as_ref().map_or("", |it| &it.spec.name);
+            let renamed = group.marks.tags.get("mlflow.runName").and_then(|(_, name)| name.as_deref());
+            let name =
+                renamed.filter(|&name| name == text).unwrap_or(group.submitted.as_ref().map_or("", |it| &it.spec.name));
             named.extend((name == text).then_some(id));
-            begun.extend(id.to_string().starts_with(text).then_some(id));
+            begun.extend(id.to_string().replace('-', "").starts_with(&text.replace('-', "")).then_some(id));
             let other = if name.is_empty() { id.to_string() } else { name.to_owned() };
             if others.len() <= NAMES_SHOWN && !others.contains(&other) {
                 others.push(other);

@@ -149,6 +149,12 @@ impl Backups {
         let (snapshot, signature) =
             ((signed.name.id, signed.name.size), repository.write(codec::encode(&signed)).await?);
         let index = BackupIndex { snapshot, signature, secrets, files: files.present };
+        // The snapshot is made from the index, so only what the journal has lost is missing there.
+        let journal = context
+            .store
+            .damage()
+            .has_loss()
+            .then(|| "records or short logs: the journal of this node is damaged".to_owned());
         Ok(BackupInfo {
             format: FORMAT,
             name: String::new(),
@@ -158,8 +164,8 @@ impl Backups {
             jobs,
             files: index.files.len() as u64,
             total_bytes: index.files.values().sum(),
-            missing: files.missing.len() as u64,
-            affected: run.affected(&files.missing).await?,
+            missing: (files.missing.len() + journal.iter().len()) as u64,
+            affected: journal.into_iter().chain(run.affected(&files.missing).await?).collect(),
             secrets: index.secrets.len() as u64,
             index: repository.write(index.to_text().into_bytes()).await?.0.to_string(),
         })
