@@ -200,7 +200,7 @@ class Space(StorageCase):
         self.start()
         self.join("a", 'retention = "1s"')
         self.join("b")
-        self.train(100_001)
+        old = self.train(100_001)
         self.ok("job", "keep", self.train(100_002))
         self.until("a has let it go", lambda: self.gc("a") and self.holders(100_001) == ["b"])
         self.gc("b")
@@ -212,6 +212,19 @@ class Space(StorageCase):
         self.until("it is gone", lambda: self.gc("b") and not self.holders(100_001))
         self.assertEqual((self.safe()["expired"]["items"], self.holders(100_002)), (1, ["a", "b"]))
         self.ok("backup", self.lab.base / "place")
+        self.assertIn("expired", self.ok("job", "show", old))
+        self.assertIn("have expired", self.refused("job", "keep", old))
+
+    def test_an_expired_job_that_is_kept_again_gets_its_copies_back_and_its_loss_counts(self):
+        self.start("a", "b")
+        job = self.train(100_001)
+        self.safe()
+        self.assertEqual((self.gc("a", "--max-size", "1B")["expired_jobs"], self.holders(100_001)), (1, ["b"]))
+        self.ok("job", "keep", job)
+        self.safe()
+        for node in "ab":
+            os.remove(*self.stored(node, 100_001))
+        self.assertEqual(self.risks(), ["no_copy"])
 
     def test_a_spare_copy_stays_if_the_others_are_damaged(self):
         self.start("a", "b")

@@ -101,7 +101,7 @@ impl Need {
         let is_expired = job.fields.get(&EXPIRED).is_ok_and(|mark| mark.is_some());
         let is_kept = |marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept);
         if is_protected || is_kept(&job.marks) || is_kept(&group.marks) {
-            return Some(Self { may_be_gone: is_expired, ..Self::PROTECTED });
+            return Some(Self::PROTECTED);
         }
         // A time in the future is from a clock that was ahead. Of the others, the latest removes nothing too early.
         let by_workers = job.attempts.values().filter_map(|attempt| Some(attempt.finished.as_ref()?.ended_unix_ms));

@@ -100,7 +100,7 @@ fn the_need_of_a_job_follows_its_marks() {
     job.fields = TaggedFields::of(&EXPIRED, &NOW);
     assert_eq!(need(&job), Some(GONE));
     job.marks.kept = Some((Stamp { hlc: Hlc::default(), position: position(ME), event: 0 }, true));
-    assert_eq!(need(&job), Some(Need { may_be_gone: true, ..Need::PROTECTED }));
+    assert_eq!(need(&job), Some(Need::PROTECTED));
     job.marks.deleted = true;
     assert_eq!(need(&job), None);
 }

@@ -351,6 +351,9 @@ pub struct JobDetails {
     pub stop_requested: bool,
     /// Whether the files of the job are kept when `fnode gc` frees space.
     pub kept: bool,
+    /// When a rule has let the files of the job expire. Their copies are not replaced, and may all be gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_unix_ms: Option<u64>,
     /// Note that a user wrote.
     #[serde(default)]
     pub note: String,

@@ -19,6 +19,8 @@ use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeHandle, unix_ms};
 use proto::JobId;
 use proto::event::{Event, Mark};
+use proto::fields::EXPIRED;
+use proto::output_replication::JobArtifacts;
 use proto::record::GroupRecord;
 use store::{GroupFilter, Parts};
 
@@ -104,6 +106,14 @@ pub(crate) async fn mark(
         // An archived job is in no list, so users would not notice that it still runs.
         let message = format!("job {id} has not ended, and archived jobs are hidden from lists");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
+    }
+    let expired =
+        job.as_ref().filter(|job| marks.contains(&Mark::Kept(true)) && matches!(job.fields.get(&EXPIRED), Ok(Some(_))));
+    if let Some(files) = expired.and_then(|job| JobArtifacts::of(id, job))
+        && api.node.replication().holders(&files.roots()).await?.is_empty()
+    {
+        let message = format!("the files of job {id} have expired, and no reachable node has them");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "a backup may have them: fnode restore --job").into());
     }
     let texts: Vec<String> = marks.iter().map(mark_text).collect();
     for mark in marks {

@@ -346,6 +346,7 @@ pub(crate) async fn show(
         details.held_by = Some(holders.into_iter().map(|node| names.name(node)).collect());
     }
     if let Some(job) = &job {
+        details.expired_unix_ms = job.fields.get(&proto::fields::EXPIRED).ok().flatten().filter(|_| !details.kept);
         details.archive = archive(api.node.archives().archived(id, job).await?);
     }
     Ok(Json(details))
