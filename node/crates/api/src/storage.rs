@@ -84,6 +84,7 @@ pub enum RepairState {
     NoRoom,
     TooFewNodes,
     NeedsUpgrade,
+    RetentionOver,
     NoSource,
 }
 
@@ -266,6 +267,7 @@ impl RepairState {
             Self::NoRoom => "no other node has room",
             Self::TooFewNodes => "no further permanent node is up",
             Self::NeedsUpgrade => "a node runs an earlier release",
+            Self::RetentionOver => "the retention time of the other nodes is over",
             Self::NoSource => "no reachable node has all files",
         }
     }
@@ -275,10 +277,11 @@ impl RepairState {
         match self {
             Self::Copying => "wait",
             Self::Failing => "see daemon.log on the other nodes",
-            Self::NodeMayReturn => "start it again, or wait for new copies",
+            Self::NodeMayReturn => "bring it back, or wait for new copies",
             Self::NoRoom => "free some space, or add a node",
             Self::TooFewNodes => "start or add one",
             Self::NeedsUpgrade => "upgrade it",
+            Self::RetentionOver => "protect the jobs with fnode job keep, or raise retention",
             Self::NoSource => "start the nodes that are away, or get the files from a backup",
         }
     }

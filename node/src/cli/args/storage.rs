@@ -42,7 +42,7 @@ pub(crate) enum StorageCommand {
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
-    /// Stop reporting the items that have no copy. Their jobs and their intact files stay
+    /// Stop reporting the items that have no copy. Their jobs stay, and so do intact files whose list is not lost
     #[command(after_help = "EXAMPLES:\n  fnode storage accept-loss\n  fnode storage accept-loss --yes")]
     AcceptLoss {
         /// Do not ask for confirmation

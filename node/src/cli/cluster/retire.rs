@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::Done;
 use api::node::{DrainRequest, NodeStatus};
-use api::storage::HandoverState;
+use api::storage::{HandoverState, RepairState, StorageReport};
 use hyper::Method;
 use serde::Serialize;
 
@@ -20,6 +20,9 @@ use crate::cli::submit::bundle::bar;
 
 /// Minimum pause between two looks. In a large cluster it is longer, because each look makes a pass.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
+
+/// Maximum time for which `remove --force` finds out what is lost.
+const FORCED_LOOK_MAX: Duration = Duration::from_secs(3);
 
 /// The output with `--json`.
 #[derive(Serialize)]
@@ -43,16 +46,20 @@ pub(super) async fn drain(
     }
     let first = look(&mut client, &done.node).await?;
     let handover = follow(&mut client, &done.node, first, output).await?;
+    // The only node of a cluster has nobody to hand over to.
+    let is_stuck = handover.last_copies.items > 0
+        && handover.at_risk.first().is_none_or(|it| it.state != RepairState::TooFewNodes);
     output.print(&Retired { done, handover }, |it| format!("{}\n{}", it.done.done, consequences(&it.handover)))?;
-    Ok(Exit::Done)
+    Ok(if is_stuck { Exit::Failed } else { Exit::Done })
 }
 
 pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Printer) -> Result<Exit, CliError> {
     let node: NodeStatus = client.get(&format!("/nodes/{}", segment(&args.node))).await?;
     let path = format!("/nodes/{}?keep_jobs={}&force={}", node.id, args.keep_jobs, args.force);
     // A node that is shut out must not be able to delay that by slow answers.
-    let is_immediate = (args.force && args.yes) || node.is_me;
-    let mut handover = if is_immediate { HandoverState::default() } else { look(&mut client, &node.id).await? };
+    let patience = if args.force { FORCED_LOOK_MAX } else { Duration::MAX };
+    let seen = tokio::time::timeout(patience, look(&mut client.another(), &node.id)).await.ok().transpose()?;
+    let (is_unknown, mut handover) = (seen.is_none(), seen.filter(|_| !node.is_me).unwrap_or_default());
     if !args.yes {
         if (args.force || !handover.is_reachable) && !handover.at_risk.is_empty() {
             say(&consequences(&handover));
@@ -70,8 +77,8 @@ pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Pr
         check_all(&mut client, output).await?;
     }
     let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
-    if is_immediate {
-        let api::storage::StorageReport { too_few, no_copy, at_risk, .. } = client.get(super::storage::REPORT).await?;
+    if is_unknown {
+        let StorageReport { too_few, no_copy, at_risk, .. } = client.get(super::storage::REPORT).await?;
         handover = HandoverState { too_few, no_copy, at_risk, ..handover };
     }
     output.print(&Retired { done, handover }, |it| format!("{}\n{}", it.done.done, consequences(&it.handover)))?;

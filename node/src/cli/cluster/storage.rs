@@ -41,8 +41,15 @@ pub(crate) async fn storage(mut client: Client, args: StorageArgs, output: Print
         Some(StorageCommand::Frees(args)) => frees(client, args, output).await,
         Some(StorageCommand::Salvage { hash, to }) => salvage(client, &hash, &to, output).await,
         Some(StorageCommand::AcceptLoss { yes }) => {
-            let StorageReport { no_copy, .. } = client.get(FRESH_REPORT).await?;
-            if no_copy.items > 0 && !yes && !confirmed(&format!("Give up {no_copy} without a copy?"))? {
+            let StorageReport { no_copy, nodes, .. } = client.get(FRESH_REPORT).await?;
+            if let Some(NodeStorage { name, .. }) = nodes.iter().find(|it| it.is_away && no_copy.items > 0) {
+                return Err(CliError::Start(format!(
+                    "{name} is away and may have these files; start it, or remove it first"
+                )));
+            }
+            let question =
+                format!("Give up {no_copy}? Where the list of files is lost, the clean-up then removes these files.");
+            if no_copy.items > 0 && !yes && !confirmed(&question)? {
                 return Err(CliError::usage(
                     "nothing was changed",
                     format!("use --yes to give up {no_copy}; fnode storage lists them"),
@@ -108,12 +115,12 @@ fn safety(report: &StorageReport, output: Printer) -> Vec<String> {
 /// A table of the first items, of `total` in all.
 pub(super) fn at_risk(items: &[ItemAtRisk], total: u64) -> Option<String> {
     let rows = items.iter().take(LISTED).map(|it| {
-        let holders = if it.held_by.is_empty() { "no node".to_owned() } else { it.held_by.join(", ") };
+        let holders = if it.held_by.is_empty() { "none".to_owned() } else { it.held_by.join(", ") };
         vec![Cell::new(holders), Cell::new(ByteSize(it.bytes)), Cell::new(&it.user), Cell::new(&it.what)]
     });
     let more = total.saturating_sub(rows.len() as u64);
     let more = if more > 0 { format!("\nand {more} more; see fnode storage --json") } else { String::new() };
-    (!items.is_empty()).then(|| table(&["on", "size", "user", "item at risk"], rows) + &more)
+    (!items.is_empty()).then(|| table(&["copies left", "size", "user", "item at risk"], rows) + &more)
 }
 
 fn nodes(report: &StorageReport) -> Vec<String> {
@@ -218,7 +225,11 @@ async fn frees(mut client: Client, args: FreesArgs, output: Printer) -> Result<E
     output.print(&estimate, |DeletionEstimate { bytes, nodes, unanswered }| {
         let without =
             if unanswered.is_empty() { String::new() } else { format!(", not counting {}", unanswered.join(", ")) };
-        format!("the deletion would free {}{without}\n\n{}", ByteSize(*bytes), sizes("node", nodes, usize::MAX))
+        format!(
+            "the deletion would free {}{without}; files that something else also has stay\n\n{}",
+            ByteSize(*bytes),
+            sizes("node", nodes, usize::MAX)
+        )
     })?;
     Ok(Exit::Done)
 }

@@ -49,6 +49,11 @@ async fn frees_here(cleanup: &Arc<Cleanup>, query: DeletionQuery) -> Result<u64,
     blocking(move || {
         let jobs: Vec<JobId> = query.job.split(',').filter_map(|id| id.parse().ok()).collect();
         let inventory = Inventory::read(&cleanup.context)?;
+        if jobs.is_empty() && !inventory.named.iter().any(|it| is_deleted(it, &query, &jobs)) {
+            return Err(NodeError::Unknown(
+                "no stored file belongs to that; fnode storage lists the projects and users".to_owned(),
+            ));
+        }
         let mut references = References::of(&cleanup, &inventory)?;
         let deleted = inventory.items().filter(|(_, named)| named.iter().all(|it| is_deleted(it, &query, &jobs)));
         Ok(deleted.map(|(item, _)| references.release(item.root)).sum())

@@ -125,15 +125,12 @@ fn own_uses(cleanup: &Cleanup) -> Result<BTreeSet<Root>, NodeError> {
             jobs.versions.lineage(run.attempt.job, &run.spec)?.read.iter().map(|it| Root::manifest(it.manifest)),
         );
     }
-    // A running attempt and a draft may have stored files that the log does not name yet.
     for (job, files) in jobs.tracks().latest_files() {
-        let need = Need::of_job(
-            &context.group(job.group)?.unwrap_or_default(),
-            &context.job(job)?.unwrap_or_default(),
-            false,
-            0,
+        let (record, root) = (context.job(job)?.unwrap_or_default(), Root::manifest(files));
+        let need = Need::of_job(&context.group(job.group)?.unwrap_or_default(), &record, false, 0);
+        roots.extend(
+            need.filter(|&need| of_job(job.group, &record, need).iter().all(|it| it.root != root)).map(|_| root),
         );
-        roots.extend(need.map(|_| Root::manifest(files)));
     }
     crate::records::for_each_group(&context.store, true, |_, group| {
         roots.extend(needed_outputs(jobs, group)?.into_iter().map(Root::manifest));

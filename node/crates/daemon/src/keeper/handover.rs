@@ -1,6 +1,7 @@
 //! What the cluster would be without a node. The other keepers copy the files of a drained node by themselves; this
 //! tells `fnode node drain` and `fnode node remove` how far they are.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use api::storage::{HandoverState, ItemAtRisk, RepairState};
@@ -25,7 +26,7 @@ impl Keeper {
         members.disks.all[leaving].is_drained = true;
         self.pass(&mut members, Some(leaving), &mut |it| {
             let (assessment, bytes) = (it.members.disks.assess(&it.item, it.held, u64::MAX), it.item.bytes);
-            let Some(repair) = repair_state(&assessment, it.members) else { return };
+            let Some(repair) = repair_state(&assessment, &it) else { return };
             let others = it.holders().filter(|&at| at != leaving).count();
             let is_best = (0..it.held.len()).all(|at| at == leaving || it.held[at] < it.held[leaving]);
             let is_last = others == 0
@@ -55,6 +56,9 @@ impl Keeper {
             state.no_copy.add(item.bytes);
             state.at_risk.push(item);
         }
+        // What only this node has comes first, then what is lost anyway.
+        state.at_risk.sort_by_key(|it| (it.state == RepairState::NoSource, Reverse(it.bytes)));
+        too_few.sort_by_key(|it| Reverse(it.bytes));
         state.at_risk =
             state.at_risk.into_iter().chain(too_few).filter(|it| sight(&it.project)).take(LISTED_MAX).collect();
         state.is_reachable = members.disks.all[leaving].away_ms.is_none();

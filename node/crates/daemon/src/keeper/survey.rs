@@ -89,7 +89,7 @@ impl SurveyCounts {
         if assessment.copies > 0 || assessment.health != Redundancy::Expired {
             self.add_space(named);
         }
-        let Some(state) = repair_state(&assessment, members) else { return };
+        let Some(state) = repair_state(&assessment, located) else { return };
         if since.is_some() || state == RepairState::NodeMayReturn {
             self.short_since.insert(item.root, since.unwrap_or(now));
         }
@@ -132,6 +132,7 @@ impl SurveyCounts {
     }
 
     fn finish(&mut self) {
+        self.at_risk.values_mut().for_each(|items| items.sort_by_key(|it| Reverse(it.bytes)));
         let mut jobs = Vec::from_iter(std::mem::take(&mut self.jobs));
         jobs.sort_unstable_by_key(|(group, (owner, bytes))| (Arc::as_ptr(owner), Reverse(*bytes), *group));
         let by_owner = jobs.chunk_by(|one, other| Arc::ptr_eq(&one.1.0, &other.1.0));
@@ -142,10 +143,13 @@ impl SurveyCounts {
 }
 
 /// `None` if the item needs no further copy.
-pub(super) fn repair_state(assessment: &Assessment, members: &Members) -> Option<RepairState> {
+pub(super) fn repair_state(assessment: &Assessment, located: &Located<'_>) -> Option<RepairState> {
+    let Located { item, held, members, .. } = *located;
+    let refuses = |at: usize| !held[at].is_complete() && !members.disks.retains(at, item.need);
     Some(match assessment.obstacle {
         Some(Obstacle::NodeMayReturn) => RepairState::NodeMayReturn,
         Some(Obstacle::NoRoom) => RepairState::NoRoom,
+        Some(Obstacle::TooFewNodes) if (0..held.len()).any(refuses) => RepairState::RetentionOver,
         Some(Obstacle::TooFewNodes) => RepairState::TooFewNodes,
         Some(Obstacle::NeedsUpgrade) => RepairState::NeedsUpgrade,
         Some(Obstacle::NoSource) => RepairState::NoSource,

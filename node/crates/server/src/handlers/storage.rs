@@ -24,6 +24,7 @@ use crate::auth::rights::{self, Level};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, node_id, view};
+use crate::mlflow::catalog;
 use crate::routes::Right::{Admin, Owner, Reader};
 use crate::routes::Route;
 use crate::state::RouterState;
@@ -66,6 +67,18 @@ async fn deletion(
     ValidQuery(mut query): ValidQuery<DeletionQuery>,
 ) -> ApiResult<DeletionEstimate> {
     let (node, mut projects) = (&api.node, Vec::from_iter(Some(query.project.clone()).filter(|it| !it.is_empty())));
+    let is_meant =
+        |name: &str| name == query.model.trim_start_matches("models:/").split(['@', '/']).next().unwrap_or_default();
+    if !query.model.is_empty()
+        && node.versions().resolve(AssetKind::Model, &query.model).is_err()
+        && !catalog::models(node, is_meant, true)?.is_empty()
+    {
+        return Err(ErrorBody::bad_input(
+            "the files of a model of MLflow belong to its job",
+            "ask about that job; fnode model show names it",
+        )
+        .into());
+    }
     if !query.job.is_empty() {
         let (id, handle) = (job_id(node, &query.job).await?, node.clone());
         projects.extend(job_records(node, id).await?.0.submitted.map(|it| it.spec.project.clone()));

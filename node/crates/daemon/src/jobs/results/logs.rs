@@ -240,6 +240,9 @@ async fn sealed(
 /// The error for a log that only `worker` has.
 async fn out_of_reach(jobs: &Jobs, job: JobId, worker: NodeId) -> NodeError {
     let what = format!("the log of job {job}");
+    if jobs.context.event_loop.other_members().await.is_ok_and(|members| !members.contains(&worker)) {
+        return NodeError::Unreachable(what);
+    }
     match jobs.context.event_loop.name_of(worker).await {
         Ok((_, true)) => NodeError::Unreachable(what),
         Ok((name, false)) => NodeError::OutOfReach { what, node: name },
