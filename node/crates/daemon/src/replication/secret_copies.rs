@@ -55,8 +55,7 @@ impl Replication {
     /// [`NodeError::Store`].
     pub fn secret_names(&self) -> Result<BTreeSet<String>, NodeError> {
         let all = named_secrets(&self.context.store)?;
-        let is_replaced = |name: &str| all.iter().any(|it| it.name == name && !it.is_inherited);
-        let named = all.iter().filter(|it| it.node == self.context.me || !is_replaced(&it.name));
+        let named = all.iter().filter(|it| it.node == self.context.me || it.is_inherited);
         Ok(named.map(|it| it.name.clone()).chain(self.secrets().list()).collect())
     }
 
@@ -81,7 +80,7 @@ impl Replication {
         self.context.event_loop.write_all(events.await?).await
     }
 
-    /// Removes the secret of this node and the inherited ones of that name, with all copies. Returns whether there was one.
+    /// Removes the secret of this node with all copies, or else the inherited ones. Returns whether there was one.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -89,10 +88,20 @@ impl Replication {
         let (_turn, me) = (self.publishing.lock().await, self.context.me);
         let was_here = self.secrets().remove(name).map_err(|error| NodeError::Invalid(error.to_string()))?;
         let mut named = named_secrets(&self.context.store)?;
-        named.retain(|it| it.name == name && (it.node == me || it.is_inherited));
+        named.retain(|it| it.name == name && (it.node == me || (it.is_inherited && !was_here)));
         self.context.event_loop.write_all(named.iter().map(|it| naming(it.node, name, None)).collect()).await?;
         self.secrets().retain_copies(|id| named.iter().all(|it| it.root.id != id));
         Ok(was_here || !named.is_empty())
+    }
+
+    /// Call it after a user has set a secret. The new value replaces the inherited ones.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn replace_inherited(&self, name: &str) -> Result<(), NodeError> {
+        let inherited = named_secrets(&self.context.store)?.into_iter().filter(|it| it.is_inherited && it.name == name);
+        let events = inherited.map(|it| naming(it.node, name, None)).collect();
+        self.context.event_loop.write_all(events).await
     }
 
     /// The value of a copy, from this node or one of `providers`.
@@ -113,10 +122,7 @@ impl Replication {
     /// The value that `name` has on `node`, from a copy. If that node has no such secret, an inherited one.
     pub(crate) async fn copied_secret(&self, node: NodeId, name: &str) -> Option<String> {
         let mut named = named_secrets(&self.context.store).ok()?;
-        named.retain(|it| it.name == name);
-        // A secret that was set again replaces an inherited one.
-        let is_replaced = named.iter().any(|it| !it.is_inherited);
-        named.retain(|it| it.node == node || !is_replaced);
+        named.retain(|it| it.name == name && (it.node == node || it.is_inherited));
         let id = named.iter().max_by_key(|it| it.node == node)?.root.id;
         String::from_utf8(self.fetch_secret(id, &self.context.event_loop.providers().await.ok()?).await?).ok()
     }

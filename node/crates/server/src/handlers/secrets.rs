@@ -33,6 +33,7 @@ pub(crate) async fn set(
     let (handle, kept) = (api.node.clone(), name.clone());
     blocking(move || handle.jobs().secrets().set(&kept, &value)).await?;
     api.node.keeper().publish().await;
+    api.node.replication().replace_inherited(&name).await?;
     api.node.keeper().wake_all();
     Ok(done(
         "set",
