@@ -41,6 +41,10 @@ mod tests {
 
     use super::*;
 
+    fn written(message: &impl Serialize) -> Vec<u8> {
+        frames::encode_message(message, 1_000).unwrap().to_vec()
+    }
+
     #[test]
     fn golden_messages() {
         let id = fixtures::samples::content(0xaa);
@@ -54,13 +58,13 @@ mod tests {
             KeeperRequest::Secret(id),
             KeeperRequest::Damaged { id, offset: 300 },
         ];
-        check("node.KeeperRequest", &sections(&requests, proto::codec::encode_body));
+        check("node.KeeperRequest", &sections(&requests, written));
         let responses = [
             KeeperResponse::Json("{}".to_owned()),
             KeeperResponse::Holdings(vec![Holding::Part(3), Holding::Whole]),
             KeeperResponse::Bytes(vec![7]),
             KeeperResponse::Done,
         ];
-        check("node.KeeperResponse", &sections(&responses, proto::codec::encode_body));
+        check("node.KeeperResponse", &sections(&responses, written));
     }
 }
