@@ -3,12 +3,14 @@
 import http.server
 import json
 import os
+import pathlib
 import pty
 import queue
 import shutil
 import subprocess
 import threading
 import time
+import unittest.mock
 import urllib.request
 
 from labs import DataCase
@@ -238,6 +240,36 @@ class Space(StorageCase):
         self.until("the spare copy is gone", lambda: self.gc("c") and self.holders(2_000_001) == ["a", "b"])
         self.assertEqual((self.get(job) / "model.bin").read_bytes(), (self.lab.base / "good" / "model.bin").read_bytes())
 
+    def test_nodes_that_collect_at_the_same_time_leave_a_copy(self):
+        self.start("a", "b")
+        self.train(100_001)
+        self.safe()
+        for node in "ab":
+            self.age(node)
+        commands = [[self.lab.program, "--home", self.lab.home(node), "gc", "--max-size", "1B"] for node in "ab"]
+        quiet = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.DEVNULL)
+        for process in [subprocess.Popen(command, env=self.lab.environment, **quiet) for command in commands]:
+            self.assertIn(process.wait(), (0, 2))
+        self.assertNotEqual(self.holders(100_001), [])
+
+    def test_a_job_that_ran_with_a_slow_clock_does_not_expire_early(self):
+        library = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+        if not library:
+            self.skipTest("it needs faketime")
+        self.start()
+        self.join("a", 'retention = "90d"')
+        slow = {"LD_PRELOAD": str(library), "FAKETIME": "-400d", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1"}
+        with unittest.mock.patch.dict(self.lab.environment, slow, FAKETIME_FORCE_MONOTONIC_FIX="0"):
+            self.join("b", 'retention = "90d"')
+        self.lab.run("b", "submit", "--no-bundle", "--node", "b", "--wait", "--", "sh", "-c", "yes | head -c 100001 > out")
+        self.until("only the clocks are a risk", lambda: self.risks() == ["wrong_clock"] * 2)
+        self.assertIn("the clock of this node differs", self.refused("gc"))
+        for node in "ba":
+            self.lab.run(node, "shutdown", "--jobs")
+            self.lab.restart(node)
+        self.safe()
+        self.assertEqual(([self.gc(node)["expired_jobs"] for node in "ab"], self.holders(100_001)), ([0, 0], ["a", "b"]))
+
     def test_a_deletion_frees_what_was_announced(self):
         self.start("a", "b")
         self.add("model", "net", "y\n" * 500_000)
@@ -284,7 +316,11 @@ class Damage(StorageCase):
         self.ok("storage", "salvage", damaged["id"][:8], "--to", self.lab.base / "rest")
         right = next(content for content in good.values() if len(content) == 300_003)
         self.assertEqual((self.lab.base / "rest").read_bytes()[21:], right[21:])
-        self.assertEqual(self.holders(2_000_001), ["a", "b"])
+        self.ok("storage", "accept-loss", "--yes")
+        self.join("c")
+        self.safe()
+        self.ok("node", "remove", "b", "--yes")
+        self.assertEqual(self.holders(2_000_001), ["a", "b", "c"])
 
     def test_nothing_is_removed_while_a_manifest_is_damaged_or_missing(self):
         for harm in (self.flip, os.remove):

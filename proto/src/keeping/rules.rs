@@ -99,7 +99,9 @@ impl Disks {
             || (is_injected(InjectedBug::ForgetOldFiles) && item.need.is_older_than(7 * 86_400_000, self.now_unix_ms));
         let (fetchers, obstacle) = if self.is_settled(item, held) || is_forgotten {
             (Vec::new(), None)
-        } else if copies == 0 && health == Redundancy::Expired {
+        } else if copies == 0
+            && (item.need.is_expired || (item.need.may_be_gone && held.iter().all(|&it| it <= Holding::Part(0))))
+        {
             (Vec::new(), Some(Obstacle::NoSource))
         } else if self.waits_for_return(item, held, short_ms) {
             (Vec::new(), Some(Obstacle::NodeMayReturn))

@@ -124,6 +124,9 @@ pub struct CollectRequest {
     /// Then remove the least recently used files of ended jobs, until all files take at most this many bytes. Files of
     /// kept jobs stay. `null`: no limit.
     pub max_bytes: Option<u64>,
+    /// Whether these two limits spare each item of which no other node confirms an intact copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_last_copies: bool,
     /// Whether to only report what would be removed.
     pub dry_run: bool,
 }

@@ -282,7 +282,7 @@ impl RepairState {
             Self::TooFewNodes => "start or add one",
             Self::NeedsUpgrade => "upgrade it",
             Self::RetentionOver => "protect the jobs with fnode job keep, or raise retention",
-            Self::NoSource => "start the nodes that are away, or get the files from a backup",
+            Self::NoSource => "see fnode storage",
         }
     }
 }

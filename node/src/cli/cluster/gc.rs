@@ -13,14 +13,17 @@ use crate::cli::output::{Printer, table};
 use api::{CollectRequest, Collected};
 
 pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Printer) -> Result<Exit, CliError> {
-    let request = CollectRequest {
+    let mut request = CollectRequest {
         older_than_s: args.older_than.map_or(0, |age| age.as_secs().max(1)),
         max_bytes: args.max_size.map(|size| size.0),
+        keep_last_copies: false,
         dry_run: args.dry_run,
     };
     let has_limit = args.older_than.is_some() || args.max_size.is_some();
     if has_limit && !args.dry_run && !args.yes {
         let would: Collected = client.post("/gc", &CollectRequest { dry_run: true, ..request.clone() }).await?;
+        // Nobody is asked then, and another node may remove its copy at the same moment.
+        request.keep_last_copies = would.last_copies == 0;
         if would.last_copies > 0 && !confirmed(&format!("{} Remove them?", last_copies(&would)))? {
             let what = format!("nothing was removed: {}", last_copies(&would).trim_end_matches('.'));
             return Err(CliError::usage(what, "use --yes to remove them, or protect jobs with fnode job keep"));
@@ -53,10 +56,7 @@ fn text(collected: &Collected) -> String {
     }
     if collected.expired_jobs > 0 {
         let verb = if collected.dry_run { "would expire" } else { "expired" };
-        text += &format!(
-            "{} {verb}; copies on other nodes stay, but are not repaired\n",
-            counted(collected.expired_jobs, "job")
-        );
+        text += &format!("{} {verb}; copies that are left are not repaired\n", counted(collected.expired_jobs, "job"));
     }
     if collected.moving > 0 {
         text += &format!(

@@ -41,14 +41,17 @@ pub(crate) async fn storage(mut client: Client, args: StorageArgs, output: Print
         Some(StorageCommand::Frees(args)) => frees(client, args, output).await,
         Some(StorageCommand::Salvage { hash, to }) => salvage(client, &hash, &to, output).await,
         Some(StorageCommand::AcceptLoss { yes }) => {
-            let StorageReport { no_copy, nodes, .. } = client.get(FRESH_REPORT).await?;
+            let StorageReport { no_copy, nodes, at_risk: mut lost, .. } = client.get(FRESH_REPORT).await?;
             if let Some(NodeStorage { name, .. }) = nodes.iter().find(|it| it.is_away && no_copy.items > 0) {
                 return Err(CliError::Start(format!(
                     "{name} is away and may have these files; start it, or remove it first"
                 )));
             }
-            let question =
-                format!("Give up {no_copy}? Where the list of files is lost, the clean-up then removes these files.");
+            lost.retain(|it| it.held_by.is_empty());
+            let list = at_risk(&lost, no_copy.items).unwrap_or_default();
+            let question = format!(
+                "{list}\nGive up {no_copy}? Where the list of files is lost, the clean-up then removes these files."
+            );
             if no_copy.items > 0 && !yes && !confirmed(&question)? {
                 return Err(CliError::usage(
                     "nothing was changed",
@@ -166,7 +169,7 @@ fn space(report: &StorageReport) -> Vec<String> {
 }
 
 fn sizes(title: &str, all: &[SpaceUse], shown: usize) -> String {
-    let (first, rest) = all.split_at(shown.min(all.len()));
+    let (first, rest) = all.split_at(if all.len().saturating_sub(shown) > 1 { shown } else { all.len() });
     let others = SpaceUse { name: format!("({} more)", rest.len()), bytes: rest.iter().map(|it| it.bytes).sum() };
     let rows = first.iter().chain((!rest.is_empty()).then_some(&others));
     table(&[title, "size"], rows.map(|it| vec![Cell::new(&it.name), Cell::new(ByteSize(it.bytes))]))

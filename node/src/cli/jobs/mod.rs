@@ -517,9 +517,7 @@ pub(crate) async fn delete(
     if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         let api::storage::KeptJobs { jobs } = client.get(&format!("{path}/kept")).await?;
         if let Some(kept) = jobs.first()
-            && !super::cluster::confirmed(&format!(
-                "Job {kept} is kept. Delete it with its files? This cannot be undone."
-            ))?
+            && !super::cluster::confirmed(&format!("Job {kept} is kept. Delete {id} with all its files?"))?
         {
             return Err(CliError::usage("nothing was deleted", "answer y, or use --yes"));
         }

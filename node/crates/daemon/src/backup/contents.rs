@@ -82,7 +82,7 @@ pub(super) fn each_group(
 /// Everything with its owner. Blocks.
 fn all_paths(store: &Store) -> Result<Vec<(String, NamedPath)>, NodeError> {
     let mut all = Vec::new();
-    for named in Inventory::of_store(store)?.named {
+    for named in Inventory::read(store)?.named {
         let group = named.job().map(|job| store.record(&RecordKey::Group(job.group))).transpose()?.flatten();
         let (item, owner) = match (named.job(), group) {
             (Some(job), Some(Record::Group(group))) => (named.item, job_label(job, &group)),

@@ -102,7 +102,7 @@ impl<'a> OpenBackup<'a> {
 
     /// The error about a file without which the rest is still of use.
     pub(super) fn lacks(&self, what: &str) -> NodeError {
-        let remedy = "add --skip-missing to go on and list all that is lacking, or use another backup (--from)";
+        let remedy = "add --skip-missing to go on and list all that is lacking, or use another backup (--from), also if it had expired";
         let place = &self.repository.place;
         NodeError::Invalid(format!("the backup in {place} is damaged or incomplete: it has no intact {what}; {remedy}"))
     }

@@ -107,7 +107,8 @@ impl Backups {
             let snapshot = tempfile::NamedTempFile::new_in(context.home.backup_scratch()).map_err(unusable)?;
             let signed = context.store.export(self.signer.clone(), snapshot.reopen().map_err(unusable)?).await?;
             let (file, shared) = (snapshot.reopen().map_err(unusable)?, self.context.clone());
-            let (mut named, inventory) = blocking(move || Ok((read_names(file), Inventory::read(&shared)?))).await?;
+            let (mut named, inventory) =
+                blocking(move || Ok((read_names(file), Inventory::read(&shared.store)?))).await?;
             let mut files = SavedFiles::default();
             let SnapshotNames { jobs, running, others } =
                 named.as_mut().map_err(|it| NodeError::Invalid(it.to_string()))?;
@@ -122,10 +123,9 @@ impl Backups {
             }
         };
         let view = context.event_loop.view().await?;
-        let away = view
-            .nodes
-            .iter()
-            .filter(|(node, it)| !it.record.removed && **node != view.me && !run.providers.contains(node));
+        let away = view.nodes.iter().filter(|(node, it)| {
+            !it.record.removed && !it.is_temporary() && **node != view.me && !run.providers.contains(node)
+        });
         let away: Vec<&str> = away.filter_map(|(_, seen)| Some(seen.record.joined.as_ref()?.1.as_str())).collect();
         if !away.is_empty() && !request.skip_missing && (request.secrets || !files.missing.is_empty()) {
             let what = if files.missing.is_empty() { "secrets" } else { "files that no other node has" };

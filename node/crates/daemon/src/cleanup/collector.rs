@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use blobs::{Freed, YOUNG};
 use proto::event::Event;
 use proto::fields::{EXPIRED, TaggedFields};
-use proto::keeping::{CLOCK_TOLERANCE_MS, Form, Holding, Item, Root};
+use proto::keeping::{CLOCK_TOLERANCE_MS, Form, Holding, Item, Need, Root};
 use proto::{ContentId, JobId, Member};
 
 use super::references::{References, cached};
@@ -33,6 +33,8 @@ pub(super) struct CollectOptions {
     /// The limits of a user who waits. `None` for the hourly collection.
     pub(super) asked: Option<Retention>,
     pub(super) removes_spares: bool,
+    /// The user has not agreed to the removal of last copies.
+    pub(super) keeps_last: bool,
     pub(super) dry_run: bool,
 }
 
@@ -72,13 +74,26 @@ async fn try_collect(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<
     let shared = cleanup.clone();
     let mut removals = blocking(move || choose(&shared, copies, options)).await?;
     let chosen = removals.leaving.len();
+    let mut done: BTreeSet<Root> = removals.decided.iter().map(|it| it.item.root).collect();
     if options.dry_run {
         removals.leaving.retain(|copy| copy.moves == Some(0));
     } else {
         keeper.set_stuck_above_limit(removals.is_stuck_above_limit);
         keeper.replication.own().leaving =
             removals.leaving.iter().chain(&removals.decided).map(|it| it.item.root).collect();
-        confirm(cleanup, &mut members, &mut removals.leaving, options).await;
+        let give_way = async {
+            if options.asked.is_some() {
+                tokio::time::sleep(CONFIRMING_MAX).await
+            } else {
+                cleanup.user_waits.notified().await
+            }
+        };
+        confirm(cleanup, &mut members, &mut removals.leaving, give_way).await;
+        if options.keeps_last {
+            // One other copy is enough for an item that expires.
+            removals.decided.iter_mut().for_each(|copy| (copy.item.need.is_expired, copy.moves) = (true, Some(0)));
+            confirm(cleanup, &mut members, &mut removals.decided, std::future::pending()).await;
+        }
     }
     let (shared, has_changed) = (cleanup.clone(), chosen + removals.decided.len() > 0);
     let (collection, marks) = blocking(move || {
@@ -87,8 +102,7 @@ async fn try_collect(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<
         let is_gone = |copy: &&OwnCopy| options.dry_run || !replication.holding(copy.item.root).is_complete();
         expired.extend(removals.decided.iter().filter(is_gone).flat_map(|copy| &copy.jobs));
         if !options.dry_run {
-            let done: BTreeSet<Root> =
-                removals.leaving.iter().chain(&removals.decided).map(|it| it.item.root).collect();
+            done.extend(removals.leaving.iter().map(|it| it.item.root));
             replication.own().leaving.retain(|root| !done.contains(root));
         }
         Ok((collection, expiry_marks(&shared, &expired)?))
@@ -106,9 +120,19 @@ async fn try_collect(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<
 async fn own_copies(cleanup: &Cleanup, members: &mut Members) -> Result<(Vec<OwnCopy>, BTreeSet<JobId>), NodeError> {
     let (mut copies, mut expired, mut unlisted) = (Vec::new(), BTreeSet::new(), None);
     let me = members.own_index(cleanup.context.me);
+    let seen_ends = cleanup.context.changes.recent_ends.unix_ms(Instant::now(), unix_ms());
     let mut visit = |located: Located<'_>| {
         let (Located { mut item, named, held, .. }, disks) = (located, &located.members.disks);
-        expired.extend(named.iter().filter(|it| disks.expires(me, it.item.need)).filter_map(NamedItem::job));
+        // What only this node knows must not change who fetches a copy, so it counts here and not in the inventory.
+        let seen_end = |it: &NamedItem| seen_ends.get(&it.item.key).copied().unwrap_or(0);
+        let not_before = |need: Need, end: u64| Need { ended_unix_ms: need.ended_unix_ms.max(end), ..need };
+        item.need = named.iter().map(seen_end).fold(item.need, not_before);
+        expired.extend(
+            named
+                .iter()
+                .filter(|it| disks.expires(me, not_before(it.item.need, seen_end(it))))
+                .filter_map(NamedItem::job),
+        );
         item.need.is_expired |= disks.expires(me, item.need);
         let is_needed = item.root.form == Form::Manifest && !item.need.may_be_gone && !item.need.is_expired;
         if is_needed && held.iter().all(|&it| it == Holding::Nothing) {
@@ -187,8 +211,13 @@ fn choose(cleanup: &Cleanup, mut copies: Vec<OwnCopy>, options: CollectOptions) 
     Ok(Removals { is_stuck_above_limit: left > own_max, ..removals })
 }
 
-/// Keeps only those in `leaving` that enough other nodes have hashed just now.
-async fn confirm(cleanup: &Cleanup, members: &mut Members, leaving: &mut Vec<OwnCopy>, options: CollectOptions) {
+/// Keeps only those in `leaving` that enough other nodes have hashed just now, and before `give_way` ends.
+async fn confirm(
+    cleanup: &Cleanup,
+    members: &mut Members,
+    leaving: &mut Vec<OwnCopy>,
+    give_way: impl Future<Output = ()>,
+) {
     let (since, mut confirmed) = (SystemTime::now() - YOUNG, BTreeSet::new());
     let is_ready =
         |copy: &&OwnCopy| copy.moves == Some(0) && !cleanup.context.blobs.was_used_since(copy.item.root.id, since);
@@ -209,20 +238,13 @@ async fn confirm(cleanup: &Cleanup, members: &mut Members, leaving: &mut Vec<Own
             );
         }
     };
-    let give_way = async {
-        if options.asked.is_some() {
-            tokio::time::sleep(CONFIRMING_MAX).await
-        } else {
-            cleanup.user_waits.notified().await
-        }
-    };
     tokio::select! { () = ask => {}, () = give_way => {} }
     leaving.retain(|copy| confirmed.contains(&copy.item.root));
 }
 
 /// Reads the inventory again, because a job may have been kept or submitted meanwhile. Blocks.
 fn remove(cleanup: &Cleanup, removals: &Removals, dry_run: bool) -> Result<Collection, NodeError> {
-    let (blobs, inventory) = (&cleanup.context.blobs, Inventory::read(&cleanup.context)?);
+    let (blobs, inventory) = (&cleanup.context.blobs, Inventory::read(&cleanup.context.store)?);
     let (mut references, mut last) = (References::of(cleanup, &inventory)?, BTreeSet::new());
     let going: BTreeMap<Root, &OwnCopy> =
         removals.leaving.iter().chain(&removals.decided).map(|it| (it.item.root, it)).collect();

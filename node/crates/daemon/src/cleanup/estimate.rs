@@ -48,7 +48,7 @@ async fn frees_here(cleanup: &Arc<Cleanup>, query: DeletionQuery) -> Result<u64,
     let cleanup = cleanup.clone();
     blocking(move || {
         let jobs: Vec<JobId> = query.job.split(',').filter_map(|id| id.parse().ok()).collect();
-        let inventory = Inventory::read(&cleanup.context)?;
+        let inventory = Inventory::read(&cleanup.context.store)?;
         if jobs.is_empty() && !inventory.named.iter().any(|it| is_deleted(it, &query, &jobs)) {
             return Err(NodeError::Unknown(
                 "no stored file belongs to that; fnode storage lists the projects and users".to_owned(),

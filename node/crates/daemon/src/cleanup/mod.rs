@@ -45,6 +45,8 @@ const WHILE_MOVING: Duration = Duration::from_secs(3);
 const PAUSE_FACTOR: u32 = 20;
 /// If less disk space than this is free, unneeded files are removed even if no limits are configured.
 const DISK_FREE_MIN: u64 = 2 << 30;
+/// Maximum time for which a user waits for a collection.
+const USER_WAIT_MAX: Duration = Duration::from_secs(75);
 /// Number of times that the other nodes are asked for the ends of their logs.
 const CATCH_UP_TRIES: usize = 5;
 
@@ -146,12 +148,21 @@ impl Cleanup {
 ///
 /// # Errors
 /// [`NodeError`]. Blobs that were removed before the error stay removed.
-pub async fn collect(cleanup: &Arc<Cleanup>, asked: Retention, dry_run: bool) -> Result<Collection, NodeError> {
+pub async fn collect(
+    cleanup: &Arc<Cleanup>,
+    asked: Retention,
+    keeps_last: bool,
+    dry_run: bool,
+) -> Result<Collection, NodeError> {
     cleanup.user_waits.notify_waiters();
-    let (shared, options) = (cleanup.clone(), CollectOptions { asked: Some(asked), removes_spares: true, dry_run });
+    let (shared, options) =
+        (cleanup.clone(), CollectOptions { asked: Some(asked), removes_spares: true, keeps_last, dry_run });
     // A user who leaves must not end it between the removal of files and the record of their expiry.
     let work = crate::spawn::task(async move { collect_with(&shared, options).await });
-    let collection = work.await.map_err(|_| NodeError::Closing)??;
+    let goes_on =
+        |_| NodeError::Unavailable("the clean-up takes long and goes on by itself; see fnode storage later".to_owned());
+    let collection =
+        tokio::time::timeout(USER_WAIT_MAX, work).await.map_err(goes_on)?.map_err(|_| NodeError::Closing)??;
     if collection.moving > 0 && !dry_run {
         cleanup.unfinished.notify_one();
     }

@@ -25,7 +25,7 @@ pub(super) struct References {
 impl References {
     /// Blocks.
     pub(super) fn read(cleanup: &Cleanup) -> Result<Self, NodeError> {
-        Self::of(cleanup, &Inventory::read(&cleanup.context)?)
+        Self::of(cleanup, &Inventory::read(&cleanup.context.store)?)
     }
 
     /// Each item counts once. Blocks.

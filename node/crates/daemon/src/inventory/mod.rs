@@ -3,9 +3,8 @@
 
 mod sources;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 use proto::event::INLINE_MAX;
 use proto::keeping::{Item, ItemKind};
@@ -17,6 +16,9 @@ use crate::error::NodeError;
 
 /// The collection with a document for each item whose loss a user has accepted. Its name is the id of the root.
 pub(crate) const ACCEPTED_LOSSES: &str = "storage/lost";
+
+/// The collection with the true ends of groups that ended while a clock was behind, in milliseconds since 1970.
+pub(crate) const WITNESSED_ENDS: &str = "storage/ends";
 
 /// Whose items these are. The jobs of a user in a project share one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,33 +48,24 @@ pub(crate) struct Inventory {
     pub(crate) unreadable: Option<String>,
     owners: HashSet<Arc<ItemOwner>>,
     has_inline: bool,
-    /// When this daemon has seen groups end, in milliseconds since 1970.
-    recent_ends: BTreeMap<proto::GroupId, u64>,
 }
 
 impl Inventory {
     /// Everything, also the small files that are in the journal. Blocks.
-    pub(crate) fn read(context: &Context) -> Result<Self, NodeError> {
-        let recent_ends = context.changes.recent_ends.unix_ms(Instant::now(), unix_ms());
-        Self { has_inline: true, recent_ends, ..Self::default() }.fill(&context.store, unix_ms())
-    }
-
-    /// The same without a node, for the records of a backup. Blocks.
-    pub(crate) fn of_store(store: &Store) -> Result<Self, NodeError> {
+    pub(crate) fn read(store: &Store) -> Result<Self, NodeError> {
         Self { has_inline: true, ..Self::default() }.fill(store, unix_ms())
     }
 
     /// The items that need copies, because they are not in the journal. Blocks.
-    pub(crate) fn read_copied(context: &Context, now_unix_ms: u64) -> Result<Self, NodeError> {
-        let recent_ends = context.changes.recent_ends.unix_ms(Instant::now(), now_unix_ms);
-        let mut all = Self { recent_ends, ..Self::default() }.fill(&context.store, now_unix_ms)?;
+    pub(crate) fn read_copied(store: &Store, now_unix_ms: u64) -> Result<Self, NodeError> {
+        let mut all = Self::default().fill(store, now_unix_ms)?;
         let mut last = None;
         all.named.retain(|NamedItem { item, .. }| {
             if item.kind != ItemKind::Code || item.bytes > INLINE_MAX as u64 {
                 return true;
             }
             last.take_if(|(root, _)| *root != item.root);
-            last.get_or_insert_with(|| (item.root, !matches!(context.store.inline(item.root.id), Ok(Some(_))))).1
+            last.get_or_insert_with(|| (item.root, !matches!(store.inline(item.root.id), Ok(Some(_))))).1
         });
         Ok(all)
     }

@@ -1,18 +1,19 @@
 //! Where each feature names its files. A new feature with files adds a function here, and nothing else.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::image::{IMAGES, StoredImage};
 use proto::keeping::{Item, ItemKind, Need, Root, of_group, of_job, placement_key};
+use proto::pipeline::Plan;
 use proto::record::{Record, RecordKey};
 use proto::version::{AssetKind, History, PINS, Pin, collection, from_text};
 use proto::workspace::{CLAIMS, StoredWorkspace, WORKSPACES, Workspace, named};
-use proto::{DocumentKey, JobId, Member};
+use proto::{DocumentKey, GroupId, JobId, Member};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use store::Store;
 
-use super::{Inventory, ItemOwner};
+use super::{Inventory, ItemOwner, WITNESSED_ENDS};
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::clients::client_runs;
@@ -33,6 +34,15 @@ impl Inventory {
     }
 
     fn add_jobs(&mut self, store: &Store, registered: &BTreeSet<JobId>, now: u64) -> Result<(), NodeError> {
+        let parse = |(group, end): (String, String)| Some((group.parse().ok()?, end.parse().ok()?));
+        let witnessed: BTreeMap<GroupId, u64> =
+            store.documents(WITNESSED_ENDS)?.into_iter().filter_map(parse).collect();
+        // The steps of pipelines whose outputs a later step still needs.
+        let mut awaited = BTreeSet::new();
+        for_each_group(store, true, |_, record| {
+            awaited.extend(record.submitted.iter().flat_map(|it| Plan::of(&it.spec).inputs).map(|(step, _)| step));
+            Ok(())
+        })?;
         for_each_group(store, false, |group, record| {
             let Some(spec) = record.submitted.as_ref().map(|it| &it.spec) else { return Ok(()) };
             let owner = self.owner(ItemOwner {
@@ -45,11 +55,12 @@ impl Inventory {
                 // The log says that a run of an MLflow client has ended from its start on.
                 let mut run = client_runs::is_client_run(job).then(|| job.clone());
                 run.iter_mut().for_each(client_runs::present);
-                let Some(mut need) = Need::of_job(record, run.as_ref().unwrap_or(job), registered.contains(&id), now)
-                else {
+                let is_protected = registered.contains(&id) || awaited.contains(&group);
+                let Some(mut need) = Need::of_job(record, run.as_ref().unwrap_or(job), is_protected, now) else {
                     return;
                 };
-                need.ended_unix_ms = need.ended_unix_ms.max(self.recent_ends.get(&group).copied().unwrap_or(0));
+                need.ended_unix_ms =
+                    need.ended_unix_ms.max(witnessed.get(&group).copied().filter(|&end| end <= now).unwrap_or(0));
                 shared = Some(shared.map_or(need, |shared| shared.and(need)));
                 of_job(group, job, need).into_iter().for_each(|item| self.add(item, &owner, Some(id.member)));
             })?;

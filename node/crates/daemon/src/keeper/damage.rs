@@ -87,7 +87,7 @@ impl Keeper {
     fn name_damage(&self) -> Result<BTreeMap<ContentId, NamedDamage>, NodeError> {
         let blobs = self.context.blobs.for_copies();
         let (damaged, mut found) = (BTreeMap::from_iter(blobs.damaged()?), BTreeMap::new());
-        let inventory = if damaged.is_empty() { Inventory::default() } else { Inventory::read(&self.context)? };
+        let inventory = if damaged.is_empty() { Inventory::default() } else { Inventory::read(&self.context.store)? };
         for (item, named) in inventory.items() {
             let mut note = |id: ContentId, size, path: &str| {
                 let Some(&bytes) = damaged.get(&id) else { return };

@@ -4,16 +4,33 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use api::storage::{HandoverState, ItemAtRisk, RepairState};
+use api::storage::{DamagedFile, HandoverState, ItemAtRisk, RepairState};
 use proto::NodeId;
 use proto::keeping::{Holding, Redundancy};
 
 use super::members::Members;
+use super::pass::Located;
 use super::survey::{LISTED_MAX, item_at_risk, repair_state};
 use super::{Keeper, Sight};
 use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::replication::secret_copies::named_secrets;
+
+/// Time for which a handover waits for a node that restarts, in milliseconds.
+const RESTART_MS: u64 = 20_000;
+
+/// Whether another node is about to get what the member `leaving` has of an item.
+fn is_on_its_way(located: &Located<'_>, leaving: usize, fetchers: &[usize], repair: RepairState) -> bool {
+    let (held, disks) = (located.held, &located.members.disks.all);
+    match repair {
+        RepairState::NoSource => fetchers.iter().any(|&at| held[at] < held[leaving] && !disks[at].is_failing),
+        _ if !held[leaving].is_complete() => false,
+        RepairState::TooFewNodes => {
+            disks.iter().any(|disk| disk.away_ms.is_some_and(|ms| (1..RESTART_MS).contains(&ms)))
+        }
+        repair => repair == RepairState::Copying,
+    }
+}
 
 impl Keeper {
     /// # Errors
@@ -32,11 +49,8 @@ impl Keeper {
             let is_last = others == 0
                 && is_best
                 && it.held[leaving] > Holding::Part(0)
-                && (assessment.copies > 0 || assessment.health == Redundancy::NoCopy);
-            let can_rescue = is_last
-                && repair == RepairState::NoSource
-                && assessment.fetchers.iter().any(|&at| it.held[at] == Holding::Nothing);
-            if can_rescue || (repair == RepairState::Copying && it.held[leaving].is_complete()) {
+                && (assessment.copies > 0 || !it.item.need.is_expired);
+            if is_on_its_way(&it, leaving, &assessment.fetchers, repair) {
                 state.copying.add(bytes);
             }
             if is_last {
@@ -77,7 +91,10 @@ impl Keeper {
             held_by: Vec::new(),
             state,
         };
-        let damaged = members.statuses[leaving].storage.damaged.iter();
+        let is_only_one = |file: &&DamagedFile| {
+            members.statuses.iter().flat_map(|it| &it.storage.damaged).filter(|it| it.id == file.id).count() == 1
+        };
+        let damaged = members.statuses[leaving].storage.damaged.iter().filter(is_only_one);
         let mut all: Vec<_> = damaged
             .map(|it| item(format!("the damaged {}", it.what), it.project.clone(), it.bytes, RepairState::NoSource))
             .collect();

@@ -133,7 +133,7 @@ impl Keeper {
             if answers {
                 away_since.remove(&node);
             }
-            let away_ms = (!answers).then(|| now.abs_diff(*away_since.entry(node).or_insert(now)));
+            let away_ms = (!answers).then(|| now.abs_diff(*away_since.entry(node).or_insert(now)).max(1));
             let (status, clock_ahead_ms) = answer.unzip();
             let mut status: DiskStatus = status.unwrap_or_default();
             let (room, is_failing, retention_ms) = (status.room, status.is_failing, rules.retention_ms);
@@ -176,7 +176,10 @@ impl Keeper {
             let ((used_bytes, free_bytes), max_bytes) =
                 (space.unwrap_or_default(), replication.blobs_max.map(|max| max.0));
             let (state, (check, is_check_overdue)) = (lock(&this.state), this.checker.state());
-            let (repaired_bytes, damaged) = (state.repaired_bytes, state.damaged.clone());
+            let (repaired_bytes, mut damaged) = (state.repaired_bytes, state.damaged.clone());
+            damaged.retain(|it| {
+                it.id.parse().is_ok_and(|id| context.blobs.has(id).is_none() && context.blobs.damaged_path(id).exists())
+            });
             Ok(DiskStatus {
                 unix_ms: unix_ms(),
                 room: proto::keeping::room(free_bytes, used_bytes, max_bytes),

@@ -44,6 +44,10 @@ impl Keeper {
         }
         self.replication.catch_up().await?;
         let survey = self.survey_now().await?;
+        // The nodes that should copy something may not have noticed it yet.
+        if survey.counts.pending.contains_key(&RepairState::Copying) && !is_large(&survey) {
+            self.wake_all();
+        }
         self.describe(&survey, &survey.members, sight)
     }
 
@@ -101,7 +105,7 @@ impl Keeper {
             jobs: jobs.collect(),
         };
         report.nodes.iter_mut().for_each(|node| node.damaged.retain(|file| sight(&file.project)));
-        report.risks = cluster_risks(&report);
+        report.risks = cluster_risks(&report, counts.lacks_secret);
         report.risks.extend((0..members.roster.len()).flat_map(|at| node_risks(members, at)));
         Ok(report)
     }
@@ -149,7 +153,7 @@ fn sums<'a>(parts: impl Iterator<Item = (&'a str, u64)>) -> Vec<SpaceUse> {
     all
 }
 
-fn cluster_risks(report: &StorageReport) -> Vec<StorageRisk> {
+fn cluster_risks(report: &StorageReport, lacks_secret: bool) -> Vec<StorageRisk> {
     let mut risks = Vec::new();
     let mut add = |kind, text, remedy: &str| {
         risks.push(StorageRisk { kind, node: String::new(), text, remedy: remedy.to_owned() })
@@ -157,8 +161,10 @@ fn cluster_risks(report: &StorageReport) -> Vec<StorageRisk> {
     let have = |amount: Amount| format!("{amount} {}", if amount.items == 1 { "has" } else { "have" });
     let away = report.nodes.iter().filter(|it| it.is_away).map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ");
     if report.no_copy.items > 0 && away.is_empty() {
-        let remedy =
-            "get the files from a backup with fnode restore --to, and give them up here with fnode storage accept-loss";
+        let remedy = match lacks_secret {
+            true => "set the lost secrets again with fnode secret set",
+            false => "get the files from a backup (fnode restore --to), or give them up (fnode storage accept-loss)",
+        };
         add(RiskKind::NoCopy, format!("{} no complete copy", have(report.no_copy)), remedy);
     } else if report.no_copy.items > 0 {
         add(
@@ -240,7 +246,7 @@ fn node_risks(members: &Members, at: usize) -> Vec<StorageRisk> {
         add(
             RiskKind::ClonedNode,
             format!("two machines run with the identity of {name}"),
-            "stop the clone, and let it join with an empty data directory",
+            "stop the clone, and empty its data directory when fnode storage shows no risk",
         );
     }
     if status.is_check_overdue {

@@ -9,16 +9,18 @@ use std::time::Duration;
 
 use api::storage::{Amount, ItemAtRisk, RepairState};
 use proto::GroupId;
-use proto::keeping::{Assessment, ItemKind, Obstacle, Redundancy, Root};
+use proto::keeping::{Assessment, CLOCK_TOLERANCE_MS, ItemKind, Obstacle, Redundancy, Root};
 use tokio::time::Instant;
 
 use super::Keeper;
 use super::members::Members;
 use super::pass::Located;
 use super::repair::Repair;
-use crate::context::Context;
+use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
-use crate::inventory::{ItemOwner, NamedItem};
+use crate::inventory::{ItemOwner, NamedItem, WITNESSED_ENDS};
+use crate::recent_ends::millis;
+use crate::versions::written;
 
 /// Maximum number of items that a report names.
 pub(super) const LISTED_MAX: usize = 1_000;
@@ -45,6 +47,7 @@ pub(super) struct SurveyCounts {
     /// The largest jobs of each owner, because a reader may see only some projects.
     pub(super) jobs: HashMap<GroupId, (Arc<ItemOwner>, u64)>,
     pub(super) repairs: Vec<Repair>,
+    pub(super) lacks_secret: bool,
     /// Since when items wait for a node that is away, in milliseconds since 1970.
     short_since: HashMap<Root, u64>,
 }
@@ -52,6 +55,27 @@ pub(super) struct SurveyCounts {
 impl Keeper {
     pub(super) fn last_survey(&self) -> Option<Arc<Survey>> {
         self.survey.borrow().clone()
+    }
+
+    /// While the clock of a member is behind, records when groups have really ended since the last survey. Otherwise a
+    /// retention time could be over at once.
+    async fn witness_ends(&self, last: &Survey, members: &Members) -> Result<(), NodeError> {
+        let mut clocks = last.members.disks.all.iter().chain(&members.disks.all).filter_map(|disk| disk.clock_ahead_ms);
+        if !clocks.any(|ahead_ms| ahead_ms < -CLOCK_TOLERANCE_MS.cast_signed()) {
+            return Ok(());
+        }
+        let (now, mut events) = (unix_ms(), Vec::new());
+        for (group, end) in self.context.changes.recent_ends.unix_ms(std::time::Instant::now(), now) {
+            let (name, is_new) = (group.to_string(), now - end <= millis(last.began.elapsed()));
+            if is_new
+                && group.unix_ms() + CLOCK_TOLERANCE_MS < end
+                && self.context.document(WITNESSED_ENDS, &name)?.is_none()
+            {
+                events.push(written(WITNESSED_ENDS, &name, Some(end.to_string())));
+            }
+        }
+        self.context.store.check_room()?;
+        self.write_in_batches(&events).await
     }
 
     /// A survey that begins after this call. Callers that wait at the same time share one.
@@ -64,11 +88,17 @@ impl Keeper {
         self.publish().await;
         let (began, changes) = (Instant::now(), self.context.changes.count.load(Ordering::Relaxed));
         let (mut members, mut counts) = (self.members().await?, SurveyCounts::default());
+        if let Some(last) = &last
+            && let Err(error) = self.witness_ends(last, &members).await
+        {
+            tracing::warn!(%error, "cannot record when jobs have ended");
+        }
         // A node that does not answer costs no work, so the wait for it must not make the keeper rest longer.
         let (asked, earlier) = (Instant::now(), last.as_ref().map(|last| &last.counts));
         self.pass(&mut members, None, &mut |it| counts.add(&self.context, &it, earlier)).await?;
         counts.finish();
-        let may_improve = counts.pending.keys().any(|state| *state <= RepairState::NoRoom);
+        let may_improve = counts.pending.keys().any(|state| *state <= RepairState::NoRoom)
+            || counts.repairs.iter().any(|it| it.is_expected);
         // Repairs measure the store when they are done.
         if counts.repairs.is_empty() && last.is_none_or(|last| last.changes != changes) {
             let replication = self.replication.clone();
@@ -93,15 +123,16 @@ impl SurveyCounts {
         if since.is_some() || state == RepairState::NodeMayReturn {
             self.short_since.insert(item.root, since.unwrap_or(now));
         }
+        self.lacks_secret |= assessment.health == Redundancy::NoCopy && item.kind == ItemKind::Secret;
         let is_at_risk = assessment.health <= Redundancy::TooFew;
-        if is_at_risk || assessment.obstacle.is_none() {
+        if is_at_risk || matches!(assessment.obstacle, None | Some(Obstacle::NoRoom)) {
             self.pending.entry(state).or_default().add(item.bytes);
         }
         let listed = self.at_risk.entry(assessment.health).or_default();
         if is_at_risk && listed.len() < LISTED_MAX {
             listed.push(item_at_risk(context, located, state, None));
         }
-        if members.me.is_some_and(|me| assessment.fetchers.contains(&me)) {
+        if let Some(me) = members.me.filter(|me| assessment.fetchers.contains(me)) {
             // A node without the manifest may still have one of the missing files.
             let is_source = |at: usize| {
                 held[at].is_complete() || (assessment.copies == 0 && members.disks.all[at].away_ms.is_none())
@@ -110,7 +141,9 @@ impl SurveyCounts {
             let mut first = named[0].clone();
             first.item = item;
             let sources = sources.map(|at| members.roster[at].node).collect();
-            self.repairs.push(Repair { named: first, sources, is_expected: assessment.obstacle.is_none() });
+            let is_expected =
+                assessment.obstacle.is_none() || (assessment.copies == 0 && held.iter().any(|&it| it > held[me]));
+            self.repairs.push(Repair { named: first, sources, is_expected });
         }
     }
 

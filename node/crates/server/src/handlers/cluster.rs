@@ -215,13 +215,13 @@ pub(crate) async fn gc(
     State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<CollectRequest>,
 ) -> ApiResult<Collected> {
-    let CollectRequest { older_than_s, max_bytes, dry_run } = request;
+    let CollectRequest { older_than_s, max_bytes, keep_last_copies, dry_run } = request;
     let retention = Retention {
         older_than: (older_than_s > 0).then(|| Duration::from_secs(older_than_s)),
         bytes_max: max_bytes.map(ByteSize),
         cache_max: None,
     };
-    let collection = cleanup::collect(api.node.cleanup(), retention, dry_run).await;
+    let collection = cleanup::collect(api.node.cleanup(), retention, keep_last_copies, dry_run).await;
     // This comes second, because it needs some room on the disk.
     let erased = if dry_run { Erased::default() } else { erase_everywhere(api.node.cleanup()).await? };
     let handle = api.node.clone();
