@@ -365,7 +365,7 @@ def all_steps(tier):
         *client_tests(tier == THOROUGH),
         *training_tests(),
         *logger_tests(),
-        *modules_of("node/tests/data", "data", ["erase", "journal", "backup", "restore", "stores"]),
+        *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores"]),
         *environment_tests(),
         *pool_tests(),
         *python_tests_without_a_node(),

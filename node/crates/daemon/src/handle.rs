@@ -26,7 +26,7 @@ use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::requests::Accepted;
 use crate::journals::Journals;
-use crate::keeper::Keeper;
+use crate::keeper::FileKeeper;
 use crate::replication::Replication;
 use crate::sweeps::Sweeps;
 use crate::versions::Versions;
@@ -47,7 +47,7 @@ pub struct NodeHandle {
     pub(crate) counters: Arc<Counters>,
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) journals: Arc<Journals>,
-    pub(crate) keeper: Arc<Keeper>,
+    pub(crate) keeper: Arc<FileKeeper>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) policy: CachedPolicy,
     pub(crate) replication: Arc<Replication>,
@@ -98,7 +98,7 @@ impl NodeHandle {
     }
 
     #[must_use]
-    pub fn keeper(&self) -> &Arc<Keeper> {
+    pub fn keeper(&self) -> &Arc<FileKeeper> {
         &self.keeper
     }
 

@@ -21,7 +21,7 @@ use crate::jobs::clients::receive;
 use crate::jobs::live_files;
 use crate::jobs::results::{reported, tracking};
 use crate::journals::ordering;
-use crate::peer_messages::keeper::KeeperRequest;
+use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_messages::{read_message, write_message};
 use crate::peer_requests::{PeerRequest, PeerResponse};
 use crate::spawn;
@@ -128,10 +128,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Having(ids) => {
             PeerResponse::Having(node.replication.confirm(ids.into_iter().map(Root::blob)).await)
         }
-        PeerRequest::Keeper(KeeperRequest::Frees(query)) => {
-            PeerResponse::Keeper(estimate::respond(&node.cleanup, &query).await?)
-        }
-        PeerRequest::Keeper(request) => PeerResponse::Keeper(node.keeper.respond(request).await?),
+        PeerRequest::Keeper(request) => PeerResponse::Keeper(respond_to_keeper(node, request).await?),
         PeerRequest::CacheHits => PeerResponse::CacheHits(blocking(move || cache.hit_rows()).await),
         PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node.archives, job).await),
         PeerRequest::Removed => {
@@ -167,4 +164,11 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
         }
     })
+}
+
+async fn respond_to_keeper(node: &NodeHandle, request: KeeperRequest) -> Option<KeeperResponse> {
+    match request {
+        KeeperRequest::Frees(query) => estimate::respond(&node.cleanup, &query).await,
+        request => node.keeper.respond(request).await,
+    }
 }

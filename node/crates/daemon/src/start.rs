@@ -273,7 +273,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
     let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
     let keeper =
-        Arc::new(crate::keeper::Keeper::new(jobs.versions.clone(), config.keeper, config.retention.older_than));
+        Arc::new(crate::keeper::FileKeeper::new(jobs.versions.clone(), config.keeper, config.retention.older_than));
     let node = NodeHandle {
         membership: Arc::new(Membership::new(context.clone(), exclusion)),
         cleanup: Arc::new(Cleanup::new(

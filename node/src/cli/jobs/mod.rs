@@ -286,10 +286,7 @@ fn job_text(job: &JobDetails) -> String {
         ("saves in", job.checkpoint_path.clone().unwrap_or_default()),
         ("checkpoint", job.checkpoint.as_ref().map(checkpoint_text).unwrap_or_default()),
         ("held by", job.held_by.as_deref().map(held_by).unwrap_or_default()),
-        (
-            "expired",
-            job.expired_unix_ms.map(|at| format!("{}; its files are not repaired", date(at))).unwrap_or_default(),
-        ),
+        ("expired", job.expired_unix_ms.map(date).unwrap_or_default()),
         ("archive", job.archive.as_ref().map(archive).unwrap_or_default()),
         ("coordinator", job.coordinator.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
         ("tags", pairs(&line.tags)),

@@ -34,6 +34,8 @@ const ROUNDS_MAX: usize = 3;
 /// Maximum size of the lines about missing files in the description of a backup, which is read up to 1 MiB.
 const AFFECTED_BYTES_MAX: usize = 200_000;
 
+const JOURNAL_LOSS: &str = "records or short logs: the journal of this node is damaged";
+
 /// What the records of a snapshot name.
 #[derive(Default)]
 struct SnapshotNames {
@@ -149,12 +151,7 @@ impl Backups {
         let (snapshot, signature) =
             ((signed.name.id, signed.name.size), repository.write(codec::encode(&signed)).await?);
         let index = BackupIndex { snapshot, signature, secrets, files: files.present };
-        // The snapshot is made from the index, so only what the journal has lost is missing there.
-        let journal = context
-            .store
-            .damage()
-            .has_loss()
-            .then(|| "records or short logs: the journal of this node is damaged".to_owned());
+        let journal = context.store.damage().has_loss().then(|| JOURNAL_LOSS.to_owned());
         Ok(BackupInfo {
             format: FORMAT,
             name: String::new(),

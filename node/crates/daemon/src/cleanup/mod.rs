@@ -29,7 +29,7 @@ use crate::cache::Cache;
 use crate::context::Context;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
-use crate::keeper::Keeper;
+use crate::keeper::FileKeeper;
 use crate::keeper::members::Members;
 use collector::CollectOptions;
 use references::References;
@@ -55,7 +55,7 @@ pub struct Cleanup {
     context: Arc<Context>,
     jobs: Arc<Jobs>,
     cache: Arc<Cache>,
-    keeper: Arc<Keeper>,
+    keeper: Arc<FileKeeper>,
     retention: Retention,
     signer: Identity,
     /// Held during an erasure.
@@ -108,7 +108,7 @@ impl Cleanup {
     pub(crate) fn new(
         jobs: Arc<Jobs>,
         cache: Arc<Cache>,
-        keeper: Arc<Keeper>,
+        keeper: Arc<FileKeeper>,
         retention: Retention,
         signer: Identity,
     ) -> Self {

@@ -9,10 +9,11 @@ use proto::keeping::{Form, Need, Root, of_job};
 
 use super::{Cleanup, paused};
 use crate::bundle::{contents, read_manifest};
+use crate::cache;
 use crate::error::NodeError;
+use crate::files_disk;
 use crate::inventory::Inventory;
 use crate::jobs::prepare::steps::needed_outputs;
-use crate::{cache, files_disk};
 
 /// For each blob, the number of items and other uses that need it.
 pub(super) struct References {

@@ -13,7 +13,7 @@ use proto::version::{from_text, to_text};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::Keeper;
+use super::FileKeeper;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::files_disk;
@@ -96,7 +96,7 @@ impl Checker {
     }
 }
 
-impl Keeper {
+impl FileKeeper {
     /// Starts a check at full speed on all nodes. Returns the names of those that cannot make one.
     ///
     /// # Errors

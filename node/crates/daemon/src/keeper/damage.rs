@@ -12,7 +12,7 @@ use proto::blob::FileKind;
 use proto::keeping::{Form, Holding, Root};
 use proto::{ContentId, NodeId};
 
-use super::Keeper;
+use super::FileKeeper;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::inventory::Inventory;
@@ -36,7 +36,7 @@ struct NamedDamage {
     shown: Option<DamagedFile>,
 }
 
-impl Keeper {
+impl FileKeeper {
     /// Mends at once, and again after each survey, because a node with a good copy may have returned.
     pub(super) async fn mend_when_found(self: Arc<Self>) {
         let mut surveys = self.survey.subscribe();

@@ -11,7 +11,7 @@ use proto::keeping::{Holding, Redundancy};
 use super::members::Members;
 use super::pass::Located;
 use super::survey::{LISTED_MAX, item_at_risk, repair_state};
-use super::{Keeper, Sight};
+use super::{FileKeeper, Sight};
 use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::replication::secret_copies::named_secrets;
@@ -32,7 +32,7 @@ fn is_on_its_way(located: &Located<'_>, leaving: usize, fetchers: &[usize], repa
     }
 }
 
-impl Keeper {
+impl FileKeeper {
     /// # Errors
     /// [`NodeError`].
     pub async fn handover(self: &Arc<Self>, node: NodeId, sight: Sight<'_>) -> Result<HandoverState, NodeError> {

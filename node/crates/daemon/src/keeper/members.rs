@@ -13,7 +13,7 @@ use proto::version::{from_text, to_text};
 use proto::view::{NodeView, Presence};
 use serde::{Deserialize, Serialize};
 
-use super::Keeper;
+use super::FileKeeper;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::files_disk;
@@ -96,7 +96,7 @@ impl Members {
     }
 }
 
-impl Keeper {
+impl FileKeeper {
     /// Sorted by name.
     pub(super) async fn roster(&self) -> Result<Vec<RosterEntry>, NodeError> {
         let (view, cloned) = (self.context.event_loop.view().await?, self.context.cloned_nodes());

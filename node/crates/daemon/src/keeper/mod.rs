@@ -65,7 +65,7 @@ impl Default for KeeperConfig {
     }
 }
 
-pub struct Keeper {
+pub struct FileKeeper {
     context: Arc<Context>,
     pub(crate) replication: Arc<Replication>,
     versions: Arc<Versions>,
@@ -91,7 +91,7 @@ struct KeeperState {
     is_stuck_above_limit: bool,
 }
 
-impl Keeper {
+impl FileKeeper {
     pub(crate) fn new(versions: Arc<Versions>, config: KeeperConfig, retention: Option<Duration>) -> Self {
         Self {
             context: versions.context.clone(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use proto::keeping::{Holding, Item};
 
-use super::Keeper;
+use super::FileKeeper;
 use super::members::Members;
 use crate::error::{NodeError, blocking};
 use crate::inventory::{Inventory, NamedItem};
@@ -34,7 +34,7 @@ impl Located<'_> {
     }
 }
 
-impl Keeper {
+impl FileKeeper {
     /// Calls `visit` for each item. The member `apart` is always asked, and the search goes on as if it had nothing.
     pub(crate) async fn pass(
         self: &Arc<Self>,

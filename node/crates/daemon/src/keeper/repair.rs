@@ -11,7 +11,7 @@ use proto::keeping::{Form, ItemKind, Root};
 use proto::{ContentId, NodeId};
 use tokio::time::Instant;
 
-use super::Keeper;
+use super::FileKeeper;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::inventory::NamedItem;
@@ -68,7 +68,7 @@ fn batches<'a>(repairs: impl Iterator<Item = &'a Repair>) -> Vec<Vec<Repair>> {
     all
 }
 
-impl Keeper {
+impl FileKeeper {
     /// Makes the urgent repairs of each survey, or the others. A newer survey replaces the rest of an older one.
     pub(super) async fn repair_all(self: Arc<Self>, is_urgent: bool) {
         let (mut surveys, mut suspected) = (self.survey.subscribe(), HashSet::new());

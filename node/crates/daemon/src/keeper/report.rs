@@ -13,7 +13,7 @@ use proto::capacity::DISK_RESERVE;
 use proto::keeping::{ClockCheck, Redundancy};
 use proto::version::from_text;
 
-use super::Keeper;
+use super::FileKeeper;
 use super::members::Members;
 use super::survey::{JOBS_MAX, LISTED_MAX, Survey};
 use crate::context::unix_ms;
@@ -29,7 +29,7 @@ const EVENTS_AT_ONCE: usize = 500;
 /// Whether the reader may see a project. Items without one, such as secrets, have the empty name.
 pub type Sight<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
-impl Keeper {
+impl FileKeeper {
     /// With `fresh`, the copies are counted again even if that takes long. The nodes are always asked for their state.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use proto::GroupId;
 use proto::keeping::{Assessment, CLOCK_TOLERANCE_MS, ItemKind, Obstacle, Redundancy, Root};
 use tokio::time::Instant;
 
-use super::Keeper;
+use super::FileKeeper;
 use super::members::Members;
 use super::pass::Located;
 use super::repair::Repair;
@@ -52,7 +52,7 @@ pub(super) struct SurveyCounts {
     short_since: HashMap<Root, u64>,
 }
 
-impl Keeper {
+impl FileKeeper {
     pub(super) fn last_survey(&self) -> Option<Arc<Survey>> {
         self.survey.borrow().clone()
     }
