@@ -20,6 +20,7 @@ use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::inventory::{ItemOwner, NamedItem, WITNESSED_ENDS};
 use crate::recent_ends::millis;
+use crate::records::for_each_job;
 use crate::versions::written;
 
 /// Maximum number of items that a report names.
@@ -66,11 +67,15 @@ impl FileKeeper {
         }
         let (now, mut events) = (unix_ms(), Vec::new());
         for (group, end) in self.context.changes.recent_ends.unix_ms(std::time::Instant::now(), now) {
-            let (name, is_new) = (group.to_string(), now - end <= millis(last.began.elapsed()));
-            if is_new
-                && group.unix_ms() + CLOCK_TOLERANCE_MS < end
-                && self.context.document(WITNESSED_ENDS, &name)?.is_none()
-            {
+            if now - end > millis(last.began.elapsed()) {
+                continue;
+            }
+            let (name, mut looks_older) = (group.to_string(), false);
+            for_each_job(&self.context.store, group, |_, job| {
+                looks_older |=
+                    job.outcome.as_ref().is_some_and(|it| end.saturating_sub(it.hlc.unix_ms) > CLOCK_TOLERANCE_MS);
+            })?;
+            if looks_older && self.context.document(WITNESSED_ENDS, &name)?.is_none() {
                 events.push(written(WITNESSED_ENDS, &name, Some(end.to_string())));
             }
         }
