@@ -214,6 +214,7 @@ fn a_lost_copy_is_replaced_and_a_damaged_one_is_not_used() {
     let (second, third) =
         if added["held_by"][1] == "beta" { (&others[0], &others[1]) } else { (&others[1], &others[0]) };
     alpha.ok(&["shutdown", "--jobs"]);
+    second.ok(&["node", "remove", "alpha", "--yes", "--force"]);
     let deadline = Instant::now() + DEADLINE;
     while third.json(&["dataset", "show", "images"])["held_by"].as_array().unwrap().len() < 2 {
         assert!(Instant::now() < deadline, "no second copy was made");
