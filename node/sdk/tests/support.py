@@ -19,7 +19,7 @@ REPOSITORY = os.path.dirname(os.path.dirname(SDK))
 # Without this variable, the import of the package would start a job for the tests.
 os.environ["FOUNDATIONS_COMMAND_LINE"] = "True"
 sys.path.insert(0, SDK)
-sys.path.append(os.path.join(REPOSITORY, "scripts"))
+sys.path.append(os.path.join(REPOSITORY, "scripts/testing"))
 
 import tiers  # noqa: E402, F401
 

@@ -21,7 +21,7 @@ import zipfile
 import support
 import test_projects
 
-sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts"))
+sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts/testing"))
 import lab  # noqa: E402
 
 PACKAGE = os.path.join(support.REPOSITORY, "scripts", "package")

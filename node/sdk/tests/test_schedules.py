@@ -17,7 +17,7 @@ from support import tiers
 import foundations
 from foundations import datasets, schedules
 
-sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts"))
+sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts/testing"))
 import lab  # noqa: E402
 
 RARELY = "0 0 29 2 *"

@@ -225,7 +225,7 @@ class ModelPackage(OneNode):
         from sklearn.datasets import load_digits
 
         # Without requirements, jobs use the packages of this test.
-        project = os.path.join(support.REPOSITORY, "scripts", "demo-project-mnist")
+        project = os.path.join(support.REPOSITORY, "scripts/demos", "demo-project-mnist")
         shutil.copytree(project, "mnist_project", ignore=shutil.ignore_patterns("requirements.txt"))
         job = self.completed(job_directory="mnist_project", command="python -m src.main")
         name = self.foundations("serve", "start", job.job_name()).splitlines()[-1]

@@ -32,7 +32,7 @@ import sys
 import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-sys.path.insert(0, str(ROOT / "scripts"))
+sys.path.insert(0, str(ROOT / "scripts/testing"))
 
 import reader  # noqa: E402
 from pages import Page, PageError, first_missing  # noqa: E402

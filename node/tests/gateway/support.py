@@ -11,7 +11,7 @@ import unittest
 import urllib.parse
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parents[2] / "scripts"))
+sys.path.insert(0, str(HERE.parents[2] / "scripts/testing"))
 
 import tiers  # noqa: E402, F401
 from lab import DEADLINE_S, Lab, build, until  # noqa: E402

@@ -5,7 +5,7 @@ import pathlib
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
 from lab import DEADLINE_S, build, until
 from lab_namespaces import NamespaceLab, can_make_namespaces

@@ -102,7 +102,7 @@ class Cluster:
 def build_library(below):
     """Builds the fault injection library. Returns None if that fails."""
     compiler, library = shutil.which("cc"), below / "faults.so"
-    source = ROOT / "scripts" / "torture_faults.c"
+    source = ROOT / "scripts/faults" / "torture_faults.c"
     argv = [compiler, "-shared", "-fPIC", "-O2", "-o", library, source]
     is_built = compiler and subprocess.run(argv, capture_output=True, check=False).returncode == 0
     return library if is_built else None

@@ -11,7 +11,7 @@ import sys
 import tempfile
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Maximum time for a command or a wait. It only catches a hang, so it has ample room for a slow machine.
 DEADLINE_S = 300
 

@@ -16,7 +16,9 @@ import sys
 import tempfile
 import time
 
-from lab import Failed, until
+# This file also runs as a script.
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "testing"))
+from lab import Failed, until  # noqa: E402
 
 SETTINGS = {"MLFLOW_DISABLE_TELEMETRY": "true", "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false", "no_proxy": "*"}
 FILTER, ORDER = "metrics.m0 > 0.5 and params.p0 != '0'", ["metrics.m1 DESC"]

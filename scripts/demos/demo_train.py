@@ -9,7 +9,7 @@ from typing import Any
 
 from lab import ROOT, Failed, Lab, until
 
-PROJECT = ROOT / "scripts" / "demo-project-gpt2"
+PROJECT = ROOT / "scripts/demos" / "demo-project-gpt2"
 STEPS = 60
 PROMPT = "After a crash, each checkpoint is kept"
 # Maximum time for each stage on a slow machine, in seconds.

@@ -29,7 +29,7 @@ import sys
 from suite_runner import Run, Step, Tier, select
 
 QUICK, GATE, THOROUGH = Tier
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 CPUS = len(os.sched_getaffinity(0))
 GIVEN_PROGRAM = os.environ.get("FNODE_TEST_BIN")

@@ -1,4 +1,4 @@
-"""Runs the steps of scripts/suites.py side by side. Each step writes to its own log, which is printed if it fails."""
+"""Runs the steps of scripts/gate/suites.py side by side. Each step writes to its own log, which is printed if it fails."""
 
 import collections
 import dataclasses
