@@ -20,7 +20,6 @@ for Python and .config/nextest.toml for Rust. The gate has a real test of each f
 import argparse
 import os
 import pathlib
-import re
 import shutil
 import signal
 import subprocess
@@ -37,10 +36,12 @@ PROGRAM = pathlib.Path(GIVEN_PROGRAM or TARGET / "debug" / "fnode").resolve()
 # The dependencies of steps that start nodes.
 BUILT = () if GIVEN_PROGRAM else ("build",)
 SDK = ROOT / "node" / "sdk"
+# The tests of the Python package without nodes, and with them.
+UNIT_TESTS, SYSTEM_TESTS = SDK / "tests", ROOT / "node" / "tests" / "sdk"
 SCIENCE = TARGET / "science" / "bin" / "python"
 MOTO = TARGET / "moto" / "bin" / "moto_server"
 MLFLOW_VERSIONS = os.environ.get("MLFLOW_VERSIONS", "2.22.5 3.18.0").split()
-# The modules of node/sdk/tests that take longest.
+# The modules of these folders that take longest.
 SLOW_MODULES = "test_warm test_projects test_parallel test_sweeps test_cache_cases test_cache_mutations".split()
 # The exceptions to the rule in `module_tier`.
 MODULE_TIERS = {
@@ -131,10 +132,16 @@ def compile_package(name, python, tier):
     return Step(name, command, tier, cpus=0, if_it_fails="the package cannot be compiled")
 
 
+def module_path(module):
+    name = module.partition(".")[0] + ".py"
+    return UNIT_TESTS / name if (UNIT_TESTS / name).exists() else SYSTEM_TESTS / name
+
+
 def sdk_tests(name, python, modules, wants=("compile the package",), variables=(), strict=True, **more):
     command = [python, *(["-W", "error::ResourceWarning"] if strict else []), "-m", "unittest", "-v", *modules]
     variables = {"PYTHONDONTWRITEBYTECODE": "1", "FNODE_TEST_BIN": PROGRAM, **dict(variables)}
-    return Step(name, command, wants=wants, retry=True, directory=SDK / "tests", variables=variables, **more)
+    directory = module_path(modules[0]).parent
+    return Step(name, command, wants=wants, retry=True, directory=directory, variables=variables, **more)
 
 
 def other_pythons():
@@ -148,15 +155,15 @@ def other_pythons():
 
 
 def module_tier(module):
-    """Modules of node/sdk/tests are quick unless they use one of those that start the program."""
-    text = (SDK / "tests" / f"{module}.py").read_text("utf-8")
-    uses_program = re.search(r"FNODE_TEST_BIN|\btest_(projects|parallel|pipelines|services)\b", text)
+    """Modules are quick unless they start the program."""
+    path = module_path(module)
+    uses_program = path.parent == SYSTEM_TESTS or "support.PROGRAM" in path.read_text("utf-8")
     return MODULE_TIERS.get(module, GATE if uses_program else QUICK)
 
 
 def python_tests():
     yield compile_package("compile the package", sys.executable, QUICK)
-    modules = sorted(path.stem for path in SDK.glob("tests/test_*.py"))
+    modules = sorted(path.stem for folder in (UNIT_TESTS, SYSTEM_TESTS) for path in folder.glob("test_*.py"))
     for module in dict.fromkeys([*SLOW_MODULES, *modules]):
         more = {"needs": BUILT, "tier": module_tier(module)}
         if module == "test_notebook":
@@ -243,8 +250,9 @@ def client_tests(is_thorough):
     for step in modules_of("node/tests/sessions", "sessions", ["commands"]):
         step.wants = ("install sshd",) * step.name.endswith("ssh")
         yield step
-    modules, needs = ["test_services.ModelPackage", "test_orbit"], (*BUILT, "install science")
-    yield sdk_tests("the MNIST package and data contracts", SCIENCE, modules, needs=needs, strict=False)
+    needs = (*BUILT, "install science")
+    yield sdk_tests("the MNIST package", SCIENCE, ["test_services.ModelPackage"], needs=needs, strict=False)
+    yield sdk_tests("data contracts", SCIENCE, ["test_orbit"], needs=needs, strict=False)
     modules = ["test_model_packages.Libraries"]
     yield sdk_tests("a model package of scikit-learn", SCIENCE, modules, needs=needs, strict=False, tier=THOROUGH)
     yield sdk_tests("the journey of ML Lab", SCIENCE, ["test_ml_lab.Journey"], needs=needs, strict=False)

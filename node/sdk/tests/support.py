@@ -1,6 +1,7 @@
 """What the tests share: a test case with its own directory, and an HTTP server that replaces the daemon."""
 
 import contextlib
+import glob
 import hmac
 import io
 import json
@@ -14,7 +15,7 @@ import threading
 import unittest
 from http.server import BaseHTTPRequestHandler
 
-SDK = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+SDK = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
 REPOSITORY = os.path.dirname(os.path.dirname(SDK))
 # Without this variable, the import of the package would start a job for the tests.
 os.environ["FOUNDATIONS_COMMAND_LINE"] = "True"
@@ -31,6 +32,20 @@ _OWN_VARIABLES = ("FNODE_", "FOUNDATIONS_")
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Programs that a shell starts in the background ignore Ctrl-C. The scripts of the tests would inherit this.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def program():
+    named = os.environ.get("FNODE_TEST_BIN")
+    if named:
+        return named
+    # target/doc/fnode is a directory.
+    found = glob.glob(os.path.join(REPOSITORY, "target", "*", "fnode"))
+    built = [path for path in found if os.path.isfile(path) and os.access(path, os.X_OK)]
+    return max(built, key=os.path.getmtime) if built else None
+
+
+# Read before a test clears its environment.
+PROGRAM = program()
 
 
 class Case(unittest.TestCase):

@@ -6,7 +6,6 @@ import os
 import unittest
 
 import support
-import test_projects
 
 import foundations
 from foundations import _config
@@ -15,14 +14,14 @@ SAMPLES = os.path.join(os.path.dirname(os.path.abspath(__file__)), "configs")
 
 
 @unittest.skipUnless(
-    test_projects.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+    support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
 )
 class Files(support.Case):
     """Configuration files, which the program reads."""
 
     def setUp(self):
         super().setUp()
-        os.environ["FNODE_BIN"] = test_projects.PROGRAM
+        os.environ["FNODE_BIN"] = support.PROGRAM
         # Otherwise it is one of the settings.
         del os.environ["FOUNDATIONS_COMMAND_LINE"]
 

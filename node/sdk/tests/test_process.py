@@ -9,7 +9,6 @@ import sys
 import unittest
 
 import support
-import test_projects
 
 import foundations
 from foundations._process import runtime_info
@@ -330,7 +329,7 @@ class Problems(support.Case):
         self.assertOneWarning(self.script(text), "")
 
     @unittest.skipUnless(
-        test_projects.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+        support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
     )
     def test_an_invalid_object_store_is_ignored(self):
         requests = []
@@ -345,9 +344,9 @@ class Problems(support.Case):
         config = "results_config:\n  archive_end_point: {}\ncache_config:\n  end_point: s3://lab/x\n"
         with support.Daemon(os.environ["FNODE_HOME"], reject_archive):
             self.write("config/execution/default.config.yaml", config.format("ftp://q"))
-            rejected = self.script(text, FNODE_BIN=test_projects.PROGRAM)
+            rejected = self.script(text, FNODE_BIN=support.PROGRAM)
             self.write("config/execution/default.config.yaml", config.format("5"))
-            invalid = self.script(self.TEXT, FNODE_BIN=test_projects.PROGRAM)
+            invalid = self.script(self.TEXT, FNODE_BIN=support.PROGRAM)
         stored = " The results of this script are stored only in this cluster."
         warning = "Foundations WARNING: FNODE_ARCHIVE is wrong; write s3://." + stored
         self.assertEqual(rejected.stdout.splitlines(), [warning, "done", "None s3://lab/x"], rejected.stderr)

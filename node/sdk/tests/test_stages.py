@@ -8,7 +8,6 @@ import unittest
 from unittest import mock
 
 import support
-import test_projects
 
 import foundations
 from foundations import _console
@@ -184,10 +183,10 @@ class Graph(Case):
             foundations.create_stage(3)
 
     @unittest.skipUnless(
-        test_projects.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+        support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
     )
     def test_the_default_of_parallel(self):
-        os.environ["FNODE_BIN"] = test_projects.PROGRAM
+        os.environ["FNODE_BIN"] = support.PROGRAM
         self.assertFalse(graph_run.is_parallel(None))
         self.write("job.config.yaml", "parallel_stages: true\n")
         self.assertTrue(graph_run.is_parallel(None))

@@ -16,7 +16,6 @@ import sys
 import unittest
 
 import support
-import test_projects
 
 import foundations
 from foundations import _client
@@ -144,9 +143,9 @@ class Submit(Case):
             self.assertEqual(self.submit(**arguments)["options"], words.split())
         self.assertEqual(self.submit(project="p", gpus=2)["values"], {"project_name": "p", "num_gpus": 2})
 
-    @unittest.skipUnless(test_projects.PROGRAM, "the program fnode is missing")
+    @unittest.skipUnless(support.PROGRAM, "the program fnode is missing")
     def test_every_option_of_the_program_is_an_argument(self):
-        shown = subprocess.run([test_projects.PROGRAM, "submit", "--help"], capture_output=True, text=True).stdout
+        shown = subprocess.run([support.PROGRAM, "submit", "--help"], capture_output=True, text=True).stdout
         options = set(re.findall(r"^  (?:-\w,|   ) --([\w-]+)", shown, re.MULTILINE)) - {"help", "home", "json", "dry-run"}
         self.assertGreater(len(options), 35)
         known = {*submit_options.NAMES, *submit_options.AFTER_SUBMISSION, "params"}
@@ -258,14 +257,14 @@ class Deploy(Case):
 
 
 @unittest.skipUnless(
-    test_projects.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+    support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
 )
 class WithProgram(support.Case):
     """The requests are valid for the program, and its errors arrive."""
 
     def setUp(self):
         super().setUp()
-        os.environ["FNODE_BIN"] = test_projects.PROGRAM
+        os.environ["FNODE_BIN"] = support.PROGRAM
 
     def fails(self, call, error, message, **arguments):
         with self.printed() as lines, self.assertRaises(error) as caught:

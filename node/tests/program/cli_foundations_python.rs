@@ -41,7 +41,7 @@ fn project(node: &Node, name: &str) -> PathBuf {
         }
     }
     let dir = node.file(name);
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("sdk/tests/projects").join(name), &dir);
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sdk/projects").join(name), &dir);
     dir
 }
 

@@ -4,7 +4,6 @@ The tests need the program fnode. This is `FNODE_TEST_BIN`, or the newest one th
 ``target``.
 """
 
-import glob
 import json
 import os
 import shutil
@@ -20,17 +19,6 @@ from foundations import _client
 from foundations._jobs import data_frames
 
 PROJECTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "projects")
-
-
-def program():
-    named = os.environ.get("FNODE_TEST_BIN")
-    if named:
-        return named
-    # target/doc/fnode is a directory.
-    found = glob.glob(os.path.join(support.REPOSITORY, "target", "*", "fnode"))
-    built = [path for path in found if os.path.isfile(path) and os.access(path, os.X_OK)]
-    return max(built, key=os.path.getmtime) if built else None
-
 
 # Stores a number as a metric, an artifact and a file of a directory.
 SCORE = """
@@ -53,7 +41,7 @@ print(text)
 
 # Read before a test clears its environment.
 ROUNDS = int(os.environ.get("FNODE_TEST_ROUNDS", "3"))
-PROGRAM = program()
+PROGRAM = support.PROGRAM
 
 
 @unittest.skipUnless(PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN")

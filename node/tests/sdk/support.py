@@ -1,0 +1,1 @@
+../../sdk/tests/support.py
