@@ -6,7 +6,7 @@
 //! `describe/` converts records into the JSON types of `api`. `actions.rs` serves the crate `controllers`.
 //!
 //! The modules import each other without cycles. Only `state.rs` and `routes.rs` know all features. What several
-//! features need is below them: `auth/` checks the caller, `lookup.rs` finds jobs, and `submission/` submits them.
+//! features need is below them: `auth/` checks the caller, `lookup/` finds jobs, and `submission/` submits them.
 //!
 //! Handlers make no decisions about jobs, members or log entries. They reach the store, the network and the runner
 //! only through [`NodeHandle`].
