@@ -133,7 +133,11 @@ class JobHandler(ExplainsMissing):
 
     def list_jobs(self) -> List[Job]:
         """The jobs of the project, the newest first. Experiments are jobs, too."""
-        return [_job(line) for line in _client.default().jobs(project=self.env.project)]
+        try:
+            return [_job(line) for line in _client.default().jobs(project=self.env.project)]
+        except NotFoundError:
+            # The node learns of a project with its first job.
+            return []
 
     def get_job(self, job_id: str) -> Optional[Job]:
         """The job of the project with this id or name, or None."""
