@@ -6,26 +6,26 @@ import statistics
 import time
 from typing import Any
 
-from lab import until
-from lab_namespaces import NamespaceLab, can_make_namespaces
+from lab import Lab, until
+from lab_namespaces import obstacle
 
 
 def measure(bench: Any) -> None:
-    if not can_make_namespaces():
-        print("  hundred: skipped, it needs root, iproute2 and nftables")
+    if reason := obstacle(network=True):
+        print(f"  hundred: skipped, {reason}")
         return
     nodes, jobs = (9, 300) if bench.quick else (100, 10_000)
-    lab = NamespaceLab(bench.program)
+    lab = Lab(bench.program, network=True)
     try:
         _start(lab, nodes)
         began = time.monotonic()
         # Each job leaves a mark, so that the count does not depend on the cluster's own records.
-        marks = lab.base / "marks"
+        marks = lab.shared / "marks"
         lean = ["--no-bundle", "--no-capture", "--no-outputs", "--interruptible", "--array", f"1-{jobs}", "--wait"]
         lab.run("n0", "submit", *lean, "--", "sh", "-c", f"echo $FNODE_ARRAY_INDEX >> {marks}", timeout=3600)
         seconds = time.monotonic() - began
         ran = marks.read_text().split()
-        memory = [_memory_mb(lab.daemons[node].pid) for node in lab.nodes]
+        memory = [_memory_mb(lab.api(node)["pid"]) for node in lab.nodes]
     finally:
         lab.close()
     lost, what = jobs - len(set(ran)), f"{nodes} nodes, {nodes // 3} behind firewalls"
@@ -34,13 +34,12 @@ def measure(bench: Any) -> None:
     bench.report.add(f"{what}: memory of a daemon", f"{statistics.median(memory):.0f}", "MB", note=f"at most {max(memory):.0f} MB")
 
 
-def _start(lab: NamespaceLab, count: int) -> None:
+def _start(lab: Lab, count: int) -> None:
     for number in range(count):
         node, is_outside = f"n{number}", number % 3 == 2
-        lab.plug(node, firewall=is_outside)
-        lab.start(node, "--cpus", "1", "--gpus", "0", *(["--temporary", "--dial-only"] if is_outside else []))
+        lab.start(node, "--cpus", "1", "--gpus", "0", *(["--temporary", "--dial-only"] if is_outside else []), firewall=is_outside)
     for node in lab.nodes:
-        until(f"{node} sees all nodes", 600, lambda node=node: len(lab.alive(node)) == count)
+        until(lambda node=node: len(lab.alive(node)) == count, f"{node} sees all nodes", 600)
 
 
 def _memory_mb(process: int) -> float:

@@ -66,7 +66,7 @@ def rsync_server(directory: pathlib.Path) -> Iterator[str]:
     argv = ["rsync", "--daemon", "--no-detach", f"--config={config}", "--address=127.0.0.1", f"--port={port}"]
     with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as server:
         try:
-            until("rsync listens", 10, listens)
+            until(listens, "rsync listens", 10)
             yield f"rsync://127.0.0.1:{port}/bench"
         finally:
             server.terminate()
@@ -91,12 +91,8 @@ def wait_for_copy(lab: Any, job: str, size: int) -> None:
     if outputs.get("total_bytes") != size:
         raise Failed(f"the job has stored {outputs.get('total_bytes', 0)} of its {size} bytes")
     manifest = lab.home("n1") / "blobs" / "blobs" / outputs["manifest"][:2] / outputs["manifest"]
-    deadline = time.monotonic() + TIMEOUT_S
     # The manifest is synced together with its files.
-    while not (manifest.exists() and manifest.stat().st_mode & 0o777 == 0o444):
-        if time.monotonic() > deadline:
-            raise Failed(f"no second copy within {TIMEOUT_S} s")
-        time.sleep(0.01)
+    until(lambda: manifest.exists() and manifest.stat().st_mode & 0o777 == 0o444, "a second copy", TIMEOUT_S, every=0.01)
 
 
 def daemon_number(lab: Any, node: str, file: str, name: str) -> int:

@@ -57,7 +57,7 @@ def mlflow_server(python, directory, environment):
     quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     with subprocess.Popen(command, cwd=directory, env=environment, start_new_session=True, **quiet) as server:
         try:
-            until("mlflow server listens", 300, listens)
+            until(listens, "mlflow server listens", 300)
             yield f"127.0.0.1:{port}"
         finally:
             os.killpg(server.pid, signal.SIGKILL)

@@ -17,7 +17,7 @@ def measure(bench: Any) -> None:
         bench.report.add("pools on Slurm", "-", "", note="as root: scripts/test-tools slurm")
         return
     count = 20 if bench.quick else 1000
-    with contextlib.closing(Lab(bench.program)) as lab, slurm.start(lab.base / "slurm") as engine:
+    with contextlib.closing(Lab(bench.program, isolated=False)) as lab, slurm.start(lab.base / "slurm") as engine:
         lab.program = engine.wrap(lab.program)
         lab.environment.update(engine.variables, HOME=str(lab.base), TMPDIR=str(lab.base))
         lab.start("n0")
@@ -27,14 +27,14 @@ def measure(bench: Any) -> None:
         # Slurm writes the script to the machine just before it runs it.
         lab.run("n0", *submit, "--", "sh", "-c", f"touch {mark}; cp -p {engine.directory}/spool-*/job*/slurm_script {lab.base}")
         first = mark.stat().st_mtime - (lab.base / "slurm_script").stat().st_mtime
-        until("idle nodes of Slurm", 120, lambda: not lab.json("n0", "pool", "show", "hpc")["allocations"])
+        until(lambda: not lab.json("n0", "pool", "show", "hpc")["allocations"], "idle nodes of Slurm", 120)
         began = time.monotonic()
         lab.run("n0", *submit, "--array", f"1-{count}", "--", "sleep", "0.1", timeout=PATIENCE_S)
         ours = time.monotonic() - began
-        until("idle nodes of Slurm", 120, engine.is_idle)
+        until(engine.is_idle, "idle nodes of Slurm", 120)
         began = time.monotonic()
         engine.run("sbatch", f"--array=1-{count}", "--mem=100M", "--output=/dev/null", "--wrap", "sleep 0.1").check_returncode()
-        until("the end of the array", PATIENCE_S, lambda: not engine("squeue", "-h"))
+        until(lambda: not engine("squeue", "-h"), "the end of the array", PATIENCE_S)
         theirs = time.monotonic() - began
     bench.report.add("from the start of an allocation until its first job runs", f"{first:.2f}", "s", "≤ 2", first <= 2)
     note = f"Slurm array {theirs:.1f} s, {theirs / ours:.1f} ×"

@@ -41,7 +41,7 @@ def marks_after(marks: Path, start: Callable[[], object]) -> float:
     """The seconds from `start` until two more ranks have left their marks."""
     before, began = len(list(marks.iterdir())), time.time()
     start()
-    until("two ranks", PATIENCE_S, lambda: len(list(marks.iterdir())) >= before + 2)
+    until(lambda: len(list(marks.iterdir())) >= before + 2, "two ranks", PATIENCE_S)
     return max(mark.stat().st_mtime for mark in marks.iterdir()) - began
 
 
@@ -53,7 +53,7 @@ def start(bench: Any) -> None:
         for _ in range(bench.rounds(15)):
             ours.append(marks_after(marks, lambda: lab.run("n0", *submit)))
             if call:
-                until("idle nodes of Slurm", 60, lambda: call("sinfo", "-h", "-o", "%T %D").strip() == "idle 2")
+                until(lambda: call("sinfo", "-h", "-o", "%T %D").strip() == "idle 2", "idle nodes of Slurm", 60)
                 theirs.append(marks_after(marks, lambda: call("sbatch", "-N2", "--wrap", f"srun sh -c '{MARK.format(marks)}'")))
     what, own = "from submission until both ranks run", statistics.median(ours)
     if not theirs:
@@ -72,7 +72,7 @@ def recovery(bench: Any) -> None:
             script = f"{MARK.format(marks)}; until [ -e {lab.base}/killed-$FNODE_ATTEMPT ]; do sleep 0.05; done; sleep 1.3; exit 1"
             nodes = [word for index in (1, 2, 3) for word in ("--node", f"n{index}")]
             job = lab.json("n0", "submit", "--no-bundle", "--project", "p", "--nodes", "2", *nodes, "--", "sh", "-c", script)["id"]
-            ranks = until("two ranks", PATIENCE_S, lambda: running_ranks(lab, job))  # noqa: B023
+            ranks = until(lambda: running_ranks(lab, job), "two ranks", PATIENCE_S)  # noqa: B023
             (lab.base / "killed-1").touch()
             took.append(marks_after(marks, lambda: lab.kill(ranks[victim])))  # noqa: B023
     note = f"rank 0 {took[0]:.1f} s, rank 1 {took[1]:.1f} s; no checkpoint"

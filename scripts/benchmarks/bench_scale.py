@@ -37,7 +37,7 @@ def million(bench):
     with bench.lab(2, None) as lab:
         job = lab.json("n0", "submit", "--no-bundle", "--array", f"1-{count}", "--memory", "4TiB", "--", "true")["id"]
         lab.run("n0", "stop", job, timeout=900)
-        until("all jobs have ended", 900, lambda: not any(lab.json(node, "status")["queued"] for node in lab.nodes))
+        until(lambda: not any(lab.json(node, "status")["queued"] for node in lab.nodes), "all jobs have ended", 900)
         peak, after = memory_mib(lab, "VmHWM"), memory_mib(lab, "VmRSS")
         add(f"array of {count:,} jobs: peak memory", f"{peak:.0f}", "MiB", "≤ 300", peak <= 300, f"{after:.0f} afterwards")
         for what in ("after a shutdown", "once more", "after a power cut"):
@@ -45,9 +45,10 @@ def million(bench):
                 lab.kill("n1")
             else:
                 lab.run("n1", "shutdown", "--jobs")
-            until("the node has ended", 60, lambda: not lab.processes("n1"))
-            took = command_s(lab, "n1", "start", "--detach", "--api", "127.0.0.1:0", "--listen", "127.0.0.1:0", "--no-mdns")
-            lab.down.clear()
+            until(lambda: not lab.processes("n1"), "the node has ended", 60)
+            began = time.perf_counter()
+            lab.restart("n1")
+            took = time.perf_counter() - began
             add(f"start with {count:,} records, {what}", f"{took:.2f}", "s", "≤ 1", took <= 1)
 
 

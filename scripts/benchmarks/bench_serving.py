@@ -100,7 +100,7 @@ def write(directory, files):
 
 
 def wrk(lab, url, body, connections, seconds):
-    until(f"{url} answers", 30, lambda: answers(url, body))
+    until(lambda: answers(url, body), f"{url} answers", 30)
     script = write(lab.base, {"post.lua": WRK_SCRIPT.replace("BODY", json.dumps(body))}) / "post.lua"
     argv = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--timeout", "10s", "-s", script, url]
     *figures, failed = map(float, subprocess.run(argv, capture_output=True, text=True, check=True).stdout.split()[-4:])
@@ -125,7 +125,7 @@ def wake_s(lab, url):
         return all(one["state"] == "stopped" for one in lab.json("n0", "service", "show", "echo")["replicas"])
 
     lab.run("n0", "service", "scale", "echo", "--min", "0", "--idle", "1s")
-    until("the service has no replica", 60, is_idle)
+    until(is_idle, "the service has no replica", 60)
     began = time.monotonic()
     if not answers(url, JSON):
         raise Failed("the service did not wake")
@@ -165,7 +165,7 @@ def serving(argv, url, directory, body):
             argv, cwd=directory, env=variables, stdout=output, stderr=output, start_new_session=True
         )
     try:
-        until(f"{argv[0].name} answers", 120, lambda: server.poll() is not None or answers(url, body))
+        until(lambda: server.poll() is not None or answers(url, body), f"{argv[0].name} answers", 120)
         if server.poll() is not None:
             raise Failed(f"{argv[0].name} has ended: {log.read_text()[-500:]}")
         yield url

@@ -86,7 +86,7 @@ def keeper_memory(lab: Any, jobs: int) -> tuple[float, float]:
     It is restarted, because a pass would otherwise reuse the memory that the jobs have freed.
     """
     lab.run("n0", "shutdown", "--jobs")
-    until("the node has ended", TIMEOUT_S, lambda: not lab.processes("n0"))
+    until(lambda: not lab.processes("n0"), "the node has ended", TIMEOUT_S)
     lab.restart("n0")
     before = daemon_number(lab, "n0", "status", "VmRSS")
     lab.meet()
@@ -107,11 +107,11 @@ def repair_seconds(lab: Any, old: str, new: str, names: list[str]) -> float:
 
     lab.kill(old)
     lab.nodes.remove(old)
-    until(f"{old} counts as away", TIMEOUT_S, lambda: all(old not in lab.alive(node) for node in lab.nodes))
+    until(lambda: all(old not in lab.alive(node) for node in lab.nodes), f"{old} counts as away", TIMEOUT_S)
     os.sync()
     began = time.monotonic()
     lab.run("n0", "node", "remove", old, "--yes", "--keep-jobs", timeout=TIMEOUT_S)
-    until("the repair", TIMEOUT_S, has_all)
+    until(has_all, "the repair", TIMEOUT_S)
     return time.monotonic() - began
 
 

@@ -41,7 +41,7 @@ def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run
         lab.meet()
         options += ["--nodes", str(nodes)]
     run_shown(lab, node, "submit", *options, str(PROJECT), "--", "torchrun" if nodes > 1 else "python3", "train.py")
-    saved = until("a checkpoint on two nodes", PATIENCE_S, lambda: len((now := job()).get("held_by", [])) == 2 and now)
+    saved = until(lambda: len((now := job()).get("held_by", [])) == 2 and now, "a checkpoint on two nodes", PATIENCE_S)
     if saved["state"] != "running":
         raise Failed("the training has ended before its first checkpoint was stored")
     last_rank = [saved, *saved["attempts"][-1].get("ranks", [])][-1]
@@ -51,7 +51,7 @@ def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run
 
     say(f"Kill {lost}, which trains (kill -9). The job continues on another node.")
     lab.kill(lost)
-    ended = until("the end of the training", PATIENCE_S, lambda: (now := job())["state"] == "completed" and now)
+    ended = until(lambda: (now := job())["state"] == "completed" and now, "the end of the training", PATIENCE_S)
     for attempt in ended["attempts"]:
         names = " and ".join(part["node"]["name"] for part in [attempt, *attempt.get("ranks", [])])
         print(f"  attempt {attempt['id']} on {names}: {attempt['ending']['text']}")

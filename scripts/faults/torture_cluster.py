@@ -47,7 +47,7 @@ class Cluster:
                     raise
             return machine.is_on
 
-        until(f"{machine.node} joins", STUCK_S, start)
+        until(start, f"{machine.node} joins", STUCK_S)
 
     def wait_until_healthy(self):
         """Waits until all nodes see each other and accept jobs. Returns the last obstacle."""
@@ -58,7 +58,7 @@ class Cluster:
             return not obstacles[-1]
 
         try:
-            until("all nodes see each other and take jobs", STUCK_S, poll)
+            until(poll, "all nodes see each other and take jobs", STUCK_S)
         except Failed as failure:
             raise Failed(f"{failure}: {obstacles[-1]}") from failure
         return obstacles[-2]

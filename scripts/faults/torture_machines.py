@@ -100,7 +100,7 @@ class Network:
         """Connects a new machine. Returns its address and the prefix for commands that run on it."""
         holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"], stdin=subprocess.DEVNULL)
         own = os.readlink("/proc/self/ns/net")
-        until("a network namespace", STUCK_S, lambda: os.readlink(f"/proc/{holder.pid}/ns/net") != own)
+        until(lambda: os.readlink(f"/proc/{holder.pid}/ns/net") != own, "a network namespace", STUCK_S)
         inside = ["nsenter", f"--net=/proc/{holder.pid}/ns/net"]
         port, address = f"port{number}", f"10.77.0.{number + 1}"
         ip("link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", str(holder.pid))
@@ -236,7 +236,7 @@ class Machine:
             # More may be written meanwhile; then this is refused, and tried again.
             return self.resize_disk((disk.f_blocks - disk.f_bfree) * disk.f_frsize + 4096)
 
-        until(f"the disk of {self.node} is full", STUCK_S, shrink)
+        until(shrink, f"the disk of {self.node} is full", STUCK_S)
 
     def has_blob(self, content):
         """Whether the disk has these bytes, also while the machine is off."""

@@ -11,12 +11,13 @@ import signal
 import subprocess
 import sys
 import time
+import unittest
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import demo_train
-from lab import Failed, Lab
+from lab import Failed, Lab, faketime, until
 from torture_machines import STUCK_S, mount
 from torture_year_data import SHORT_LOG, Data
 from torture_year_disks import Disks, files_with, flip, holders
@@ -27,10 +28,7 @@ ROOM_MIB = {"a": 4_000, "b": 1_500, "c": 40, "d": 1_200, "e": 3_000, "f": 44, "g
 FIRST = ("a", "b", "c")
 CLOCK_CACHE_S = 1
 VARIABLES = {
-    "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-    "FAKETIME_FORCE_MONOTONIC_FIX": "0",
     "FAKETIME_CACHE_DURATION": str(CLOCK_CACHE_S),
-    "NO_FAKE_STAT": "1",
     "FNODE_GATEWAY": "127.0.0.1:0",
     "FNODE_DEFAULT_PROJECT": "year",
     "FNODE_REPAIR_AFTER": "20s",
@@ -38,27 +36,20 @@ VARIABLES = {
 
 
 def wait_for(what: str, obstacles: Callable[[], list[str]]) -> None:
-    deadline = time.monotonic() + STUCK_S
-    while found := obstacles():
-        if time.monotonic() > deadline:
-            raise Failed("\n  ".join([f"{what}: not within {STUCK_S} s", *found]))
-        time.sleep(1)
+    until(lambda: not obstacles(), lambda: "\n  ".join([what, *obstacles()]), STUCK_S, every=1)
 
 
 class Machines(Lab):
     """Nodes with their own clocks and disks. If no disks can be mounted, `blobs_max` stands for their sizes."""
 
     def __init__(self, program: Path, may_mount: bool, logs: str | None) -> None:
-        libraries = [*Path("/usr").glob("lib*/faketime/libfaketimeMT.so.1")]
-        libraries += Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
-        if not libraries:
-            raise Failed("--year needs libfaketime; install the package faketime")
-        super().__init__(program)
+        try:
+            clocks = faketime()
+        except unittest.SkipTest:
+            raise Failed("--year needs libfaketime; install the package faketime") from None
+        super().__init__(program, isolated=False)
         self.may_mount, self.logs = may_mount, logs
-        self.environment.update(VARIABLES, LD_PRELOAD=str(libraries[0]))
-
-    def running(self) -> list[str]:
-        return [node for node in self.nodes if node not in self.down]
+        self.environment.update(VARIABLES, **clocks)
 
     def set_clocks(self, day: int, *nodes: str) -> None:
         for node in nodes:
@@ -67,27 +58,21 @@ class Machines(Lab):
         # libfaketime counts the age of its cache in whole seconds.
         time.sleep(CLOCK_CACHE_S + 1)
 
-    def select(self, node: str) -> None:
+    def command(self, node: str, *argv: object) -> list[str]:
         self.environment["FAKETIME_TIMESTAMP_FILE"] = str(self.base / f"clock-{node}")
         if not self.may_mount:
             self.environment["FNODE_BLOBS_MAX"] = f"{ROOM_MIB[node]}MiB"
+        return super().command(node, *argv)
 
-    def run(self, node: str, *argv: object, timeout: float = STUCK_S, **more: Any) -> Any:
-        self.select(node)
-        return super().run(node, *argv, timeout=timeout, **more)
+    def run(self, node: str, *argv: object, **more: Any) -> str:
+        return super().run(node, *argv, **{"timeout": STUCK_S, **more})
 
     def storage(self, node: str, *argv: str) -> Any:
         """The report, whose risks must match the exit code."""
-        self.select(node)
-        command = [self.program, "--home", self.home(node), "--json", "storage", *argv]
-        done = subprocess.run(command, env=self.environment, capture_output=True, text=True, timeout=STUCK_S)
+        done = self.call(node, "--json", "storage", *argv, timeout=STUCK_S)
         if not done.stdout or done.returncode != bool(json.loads(done.stdout)["risks"]):
             raise Failed(f"fnode storage on {node} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
         return json.loads(done.stdout)
-
-    def meet(self) -> None:
-        nodes = sorted(self.running())
-        wait_for(f"{nodes} see each other", lambda: [node for node in nodes if sorted(self.alive(node)) != nodes])
 
     def add(self, node: str) -> None:
         self.home(node).mkdir(mode=0o700)
@@ -96,15 +81,8 @@ class Machines(Lab):
         self.start(node)
         self.meet()
 
-    def cut_power(self, node: str) -> None:
-        def survivors() -> list[str]:
-            self.kill(node)
-            return [f"process {process}" for process in self.processes(node)]
-
-        wait_for(f"the end of {node}", survivors)
-
     def destroy(self, node: str) -> None:
-        self.cut_power(node)
+        self.kill(node)
         self.nodes.remove(node)
         if self.logs and (log := self.home(node) / "daemon.log").exists():
             Path(self.logs).mkdir(parents=True, exist_ok=True)
@@ -218,7 +196,7 @@ class Year:
         self.remove(old)
 
     def switch_off(self, node: str) -> None:
-        self.lab.cut_power(node)
+        self.lab.kill(node)
         self.compare()
 
     def switch_on(self, node: str) -> None:
@@ -226,7 +204,7 @@ class Year:
         self.lab.meet()
 
     def wrong_clock(self, node: str) -> None:
-        self.lab.cut_power(node)
+        self.lab.kill(node)
         self.lab.set_clocks(self.day + 3 * 365, node)
         # Only by the wrong clock is anything that old.
         (self.lab.home(node) / "config.toml").write_text('retention = "365d"\n')
@@ -282,7 +260,7 @@ class Year:
         self.data.output(node, "journalled")
         self.settle()
         self.lab.run(node, "shutdown", "--jobs")
-        self.lab.cut_power(node)
+        self.lab.kill(node)
         segment = next(files_with(journal, marker))
         flip(segment, segment.read_bytes().index(marker))
         self.switch_on(node)

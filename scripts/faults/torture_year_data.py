@@ -120,7 +120,7 @@ class Data:
             job = self.lab.json(node, "job", "show", name)
             return job["state"] in ("completed", "failed") and job
 
-        job = until(f"the end of the job {name}", STUCK_S, ended)
+        job = until(ended, f"the end of the job {name}", STUCK_S)
         if job["state"] != state:
             raise Failed(f"the job {name} has {job['state']}:\n{self.lab.run(node, 'logs', name)}")
         return job
@@ -133,7 +133,7 @@ class Data:
             self.lab.run(node, *get, "--to", target)
             return [path.read_bytes() for path in target.rglob("data.bin")] == [content(marker, size)]
 
-        until(f"{marker} on a disk", STUCK_S, lambda: self.disks.promise(owner, marker))
+        until(lambda: self.disks.promise(owner, marker), f"{marker} on a disk", STUCK_S)
         if get:
             self.readers[marker] = read
 
@@ -188,7 +188,7 @@ class Data:
         code = self.directory({"main.py": (PRELUDE + CACHED).encode()})
         options = ["--name", "features", "--follow", "--propagate", code, "--", "python3", "main.py"]
         self.lab.run(node, "submit", "--node", node, *options)
-        entries = until("the cached result", STUCK_S, lambda: self.lab.json(node, "cache", "list")["entries"])
+        entries = until(lambda: self.lab.json(node, "cache", "list")["entries"], "the cached result", STUCK_S)
         self.lab.run(node, "cache", "keep", entries[0]["key"])
         self.watch("features", "cached-result")
         self.readers["cached result"] = lambda node: "computed" not in self.lab.run(

@@ -24,7 +24,7 @@ Paths are below `{PREFIX}`, unless they begin with `/api`. A node answers on its
 
 
 def fetch_document(binary: pathlib.Path) -> Any:
-    with contextlib.closing(Lab(binary)) as lab:
+    with contextlib.closing(Lab(binary, isolated=False)) as lab:
         lab.start("reference")
         api = json.loads((lab.home("reference") / "api.json").read_text())
         with contextlib.closing(http.client.HTTPConnection(api["addr"], timeout=TIMEOUT_S)) as connection:

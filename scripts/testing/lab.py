@@ -1,19 +1,34 @@
-"""Real nodes on this machine for scripts/demo and scripts/bench, driven by the public command line alone."""
+"""Real nodes for all Python tests, benchmarks and demonstrations, driven by the command line. See CONTRIBUTING.md."""
 
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
 import json
 import os
-import pathlib
 import re
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
+import textwrap
 import time
+import unittest
+import warnings
+from pathlib import Path
+from typing import Any, Callable, Mapping, Optional, Sequence
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+from lab_namespaces import FIREWALL, Namespace, Network, obstacle
+
+ROOT = Path(__file__).resolve().parents[2]
 # Maximum time for a command or a wait. It only catches a hang, so it has ample room for a slow machine.
-DEADLINE_S = 300
+DEADLINE_S = int(os.environ.get("FNODE_TEST_DEADLINE", "300"))
+# Killed nodes must not restart, and the users of the tests have no accounts on this machine.
+SETTINGS = {"FNODE_RESPAWN": "0", "FNODE_JOBS_AS": "node", "FNODE_CONTAINERS": "off", "NO_COLOR": "1"}
+Variables = Optional[Mapping[str, object]]
+_open_labs: list[Lab] = []
 
 
 class Failed(Exception):
@@ -41,9 +56,9 @@ def build_command(profile):
 
 def build(profile="release"):
     """Returns the path of the program. Builds it if necessary, unless FNODE_BIN names one."""
-    given = os.environ.get("FNODE_BIN")
+    given = os.environ.get("FNODE_BIN") or os.environ.get("FNODE_TEST_BIN")
     if given:
-        return pathlib.Path(given).resolve()
+        return Path(given).resolve()
     check_rust()
     print("building the program; the first time takes minutes", file=sys.stderr, flush=True)
     command = build_command(profile)
@@ -51,7 +66,7 @@ def build(profile="release"):
         command.append("--quiet")
     if subprocess.run(command, cwd=ROOT, check=False).returncode != 0:
         sys.exit("fnode was not built; the reason is above")
-    target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
+    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     return (ROOT / target / ("debug" if profile == "dev" else profile) / "fnode").resolve()
 
 
@@ -64,113 +79,318 @@ def version():
     return workspace_setting("version")
 
 
-def until(what, seconds, poll):
-    """Calls `poll` until it returns a true value, and returns that value."""
+def until(poll: Callable[[], Any], what: object = "", seconds: float = DEADLINE_S, every: float = 0.1) -> Any:
+    """Calls `poll` until it returns a true value, and returns that value.
+
+    A failure shows the state of the nodes, and `what`: a text, or a function that describes what is there instead.
+    """
     deadline = time.monotonic() + seconds
-    while True:
-        found = poll()
-        if found:
-            return found
+    while not (found := poll()):
         if time.monotonic() > deadline:
-            raise Failed(f"{what}: not within {seconds} s")
-        time.sleep(0.1)
+            states = "".join(lab.describe() for lab in _open_labs)
+            raise Failed(f"{what() if callable(what) else what or 'a condition'}: not within {seconds} s{states}")
+        time.sleep(every)
+    return found
+
+
+def faketime() -> dict[str, str]:
+    """The variables with which FAKETIME shifts the date of a program. Its timers and the times of files stay right."""
+    pattern = "faketime/libfaketimeMT.so.1"
+    for library in (*Path("/usr").glob(f"lib*/{pattern}"), *Path("/usr/lib").glob(f"*/{pattern}")):
+        timers = {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}
+        return {"LD_PRELOAD": str(library), "NO_FAKE_STAT": "1", **timers}
+    raise unittest.SkipTest("it needs faketime")
+
+
+def exposed_ports(process: int) -> list[int]:
+    """The TCP ports on which a process listens beyond loopback."""
+    sockets, ports = set(), []
+    with contextlib.suppress(OSError):
+        for link in Path(f"/proc/{process}/fd").iterdir():
+            with contextlib.suppress(OSError):
+                sockets.add(os.readlink(link))
+        for table in "tcp", "tcp6":
+            for row in map(str.split, Path(f"/proc/{process}/net/{table}").read_text().splitlines()[1:]):
+                address, port = row[1].split(":")
+                is_loopback = re.fullmatch("(0{16}FFFF0000)?.{6}7F|0{24}01000000", address)
+                if row[3] == "0A" and f"socket:[{row[9]}]" in sockets and not is_loopback:
+                    ports.append(int(port, 16))
+    return ports
+
+
+def _output(done: subprocess.CompletedProcess[str]) -> str:
+    if done.returncode != 0:
+        raise Failed(f"{[str(word) for word in done.args]} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
+    return done.stdout
 
 
 class Lab:
-    """Nodes on loopback, each with a data directory of its own below one temporary directory."""
+    """A cluster below the temporary directory `base`, where the test also keeps the files of the submitter.
 
-    def __init__(self, program, below=None):
-        self.program, self.nodes, self.down = program, [], set()
-        self.base = pathlib.Path(tempfile.mkdtemp(prefix="fnode-lab-", dir=below))
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("FNODE_")}
-        # Killed nodes must not restart, and the cache directory of the user must stay untouched.
-        own = {"FNODE_RESPAWN": "0", "NO_COLOR": "1", "XDG_CACHE_HOME": str(self.base / "cache")}
-        # Jobs of all users must be able to write to the temporary directory.
-        own["FNODE_JOBS_AS"] = "node"
-        own["FNODE_CONTAINERS"] = "off"
-        self.environment = {**environment, **own}
+    Each node has its own home and /tmp. Of `base`, it sees only its own files and the directory `shared`.
+    Without `isolated`, all nodes use the file system and the home of the tester.
+    With `network`, each node has its own address on a switch. Commands reach it, but its ports are not on loopback.
+    """
 
-    def home(self, node):
-        return self.base / node
+    def __init__(
+        self, program: Path | None = None, below: Path | None = None, *, isolated: bool = True, network: bool = False
+    ) -> None:
+        if network and obstacle(network=True):
+            raise unittest.SkipTest(obstacle(network=True))
+        self.program = program or build("dev")
+        # The nodes that have another program, such as an earlier release.
+        self.programs: dict[str, Path] = {}
+        self.clocks: dict[str, str] = {}
+        self.nodes: list[str] = []
+        self.down: set[str] = set()
+        self.base = Path(tempfile.mkdtemp(prefix="fnode-lab-", dir=below)).resolve()
+        self.shared = self.base / "shared"
+        self.shared.mkdir()
+        self.isolated, self.network = isolated, Network() if network else None
+        self._spaces: dict[str, Namespace] = {}
+        self._starts: dict[str, tuple[list[str], Sequence[object], dict[str, Any]]] = {}
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("FNODE_")}
+        self.environment = {**inherited, **SETTINGS, "XDG_CACHE_HOME": str(self.base / "cache")}
+        if isolated:
+            (self.base / "home").mkdir()
+            self.environment = {name: value for name, value in self.environment.items() if not re.match("XDG_.*_HOME", name)}
+            self.environment["HOME"] = str(self.base / "home")
+        _open_labs.append(self)
 
-    def run(self, node, *argv, timeout=DEADLINE_S, **more):
-        """Runs one command of `node`'s command line; returns what it printed."""
-        command = [self.program, "--home", self.home(node), *argv]
-        done = subprocess.run(
-            command, env=self.environment, capture_output=True, text=True, timeout=timeout, check=False, **more
-        )
-        if done.returncode != 0:
-            shown = " ".join(str(arg) for arg in argv)
-            raise Failed(f"fnode {shown} on {node} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
-        return done.stdout
+    @classmethod
+    def of(cls, case: Any, **options: Any) -> Lab:
+        """A lab that ends with a test, or with a class of tests."""
+        lab = cls(**options)
+        (case.addClassCleanup if isinstance(case, type) else case.addCleanup)(lab.close)
+        return lab
 
-    def json(self, node, *argv, **more):
+    def disk(self, node: str) -> Path:
+        """The directory that only this node sees. It has the data directory, and `home` and `tmp` of the machine."""
+        disk = self.base / "nodes" / node
+        disk.mkdir(parents=True, exist_ok=True)
+        return disk
+
+    def home(self, node: str) -> Path:
+        """The data directory of a node."""
+        return self.disk(node) / "data"
+
+    def api(self, node: str) -> Any:
+        """The `addr` and the `token` of the HTTP API, and the `pid` of the daemon."""
+        return json.loads((self.home(node) / "api.json").read_text())
+
+    def clock(self, node: str) -> dict[str, str]:
+        """The variables that give a program the clock of a node."""
+        return {**faketime(), "FAKETIME": self.clocks[node]} if self.clocks.get(node) else {}
+
+    def colleague(self, name: str, node: str) -> Colleague:
+        return Colleague(self, name, node)
+
+    def command(self, node: str, *argv: object) -> list[str]:
+        return [str(word) for word in (self.programs.get(node, self.program), "--home", self.home(node), *argv)]
+
+    def execute(self, command: Sequence[str], variables: Variables = None, **more: Any) -> subprocess.CompletedProcess[str]:
+        """Runs any program. None in `variables` removes a variable, and `more` has options of `subprocess.run`."""
+        merged = {**self.environment, **(variables or {})}
+        environment = {name: str(value) for name, value in merged.items() if value is not None}
+        options = {"timeout": DEADLINE_S, "errors": "replace", **({} if "stdin" in more else {"input": ""}), **more}
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, **options)
+
+    def call(self, node: str, *argv: object, variables: Variables = None, **more: Any) -> subprocess.CompletedProcess[str]:
+        """Runs a command of fnode that may fail."""
+        return self.execute(self.command(node, *argv), {**self.clock(node), **(variables or {})}, **more)
+
+    def run(self, node: str, *argv: object, **more: Any) -> str:
+        """Runs a command that must succeed, and returns its output."""
+        return _output(self.call(node, *argv, **more))
+
+    def json(self, node: str, *argv: object, **more: Any) -> Any:
         return json.loads(self.run(node, "--json", *argv, **more))
 
-    def start(self, node, *argv):
-        """Starts a node; it founds the cluster if it is the first, else it joins."""
-        command = ["start", "--detach", "--name", node, "--listen", "127.0.0.1:0", "--api", "127.0.0.1:0", "--no-mdns"]
-        ticket = ""
-        if self.nodes:
-            ticket = self.run(self.nodes[0], "invite", "--ttl", "10m").strip().splitlines()[-1]
-            command += ["--join", "-"]
-        self.nodes.append(node)
-        self.run(node, *command, *argv, input=ticket)
+    def refused(self, node: str, *argv: object, **more: Any) -> str:
+        """Runs a command that must fail, and returns its messages."""
+        done = self.call(node, *argv, **more)
+        if done.returncode == 0:
+            raise Failed(f"{argv} was not refused:\n{done.stdout}{done.stderr}")
+        return done.stderr
 
-    def restart(self, node):
-        """Starts a node again that was killed."""
+    def start(
+        self,
+        node: str,
+        *argv: object,
+        config: str = "",
+        variables: Variables = None,
+        clock: str = "",
+        desk: bool = False,
+        firewall: bool = False,
+        join: bool = True,
+        ticket: str = "",
+        prefix: Sequence[str] = (),
+    ) -> str:
+        """Starts a node with options of `fnode start`. It joins the nodes that run, or founds the cluster.
+
+        Returns its warnings.
+
+        :param config: the text of its config.toml.
+        :param clock: the error of its clock, such as "+3h" or "-400d". The commands for this node have it, too.
+        :param desk: it is the submitter's machine, and sees all files except those of other nodes.
+        :param firewall: it drops new incoming connections. This needs a lab with a network.
+        :param prefix: a program that runs the node, such as one that changes the user.
+        """
+        if firewall and not self.network:
+            raise Failed("a firewall needs Lab(network=True)")
+        self.clocks[node] = clock
+        own: dict[str, Any] = {}
+        if self.isolated and not desk:
+            own.update(HOME=self.disk(node) / "home", TMPDIR=None)
+            own["HOME"].mkdir(exist_ok=True)
+        if config:
+            self.home(node).mkdir(mode=0o700, exist_ok=True)
+            (self.home(node) / "config.toml").write_text(config)
+        enter = [*self.inside(node, desk), *prefix]
+        if firewall:
+            self._spaces[node].run("nft", "-f", "-", text=FIREWALL)
+        self._starts[node] = enter, argv, {**own, **(variables or {})}
+        others = [other for other in self.running() if join and other != node]
+        return self.restart(node, ticket=ticket or (self.ticket(others[0]) if others else ""))
+
+    def ticket(self, node: str) -> str:
+        return self.run(node, "invite", "--ttl", "10m").split()[-1]
+
+    def restart(self, node: str, *argv: object, ticket: str = "", variables: Variables = None) -> str:
+        """Starts a stopped or killed node, with its first options unless others are given."""
+        enter, first, own = self._starts[node]
+        words = ["start", "--detach", "--no-mdns", *(argv or first)]
+        addresses = {} if self.network else {"--listen": "127.0.0.1:0", "--api": "127.0.0.1:0"}
+        for option, value in {"--name": node, **addresses}.items():
+            words += [] if option in words else [option, value]
+        command = self.command(node, *words, *["--join", "-"] * bool(ticket))
+        self.nodes += [node] * (node not in self.nodes)
+        self.down.add(node)
+        variables = {"FNODE_HOME": None, **self.clock(node), **own, **(variables or {})}
+        _output(done := self.execute([*enter, *command], variables, input=ticket))
         self.down.discard(node)
-        self.run(node, "start", "--detach", "--name", node, "--listen", "127.0.0.1:0", "--api", "127.0.0.1:0", "--no-mdns")
+        return done.stderr
 
-    def alive(self, node):
+    def inside(self, node: str, desk: bool = False) -> list[str]:
+        """The first words of a command that runs on the machine of a node. The first call makes that machine."""
+        if node not in self._spaces and ((mounts := self._mounts(node, desk)) or self.network):
+            self._spaces[node] = Namespace(mounts, network=bool(self.network))
+            if self.network:
+                self.network.plug(node, self._spaces[node])
+        return self._spaces[node].enter if node in self._spaces else []
+
+    def _mounts(self, node: str, desk: bool) -> list[tuple[Path | None, Path]]:
+        if not self.isolated:
+            return []
+        if obstacle():
+            warnings.warn(f"NOT TESTED: that nodes work without the files of other machines; {obstacle()}", stacklevel=1)
+            return []
+        disk, tmp = self.disk(node), Path("/tmp")
+        if desk:
+            return [(None, disk.parent), (disk, disk)]
+        (disk / "tmp").mkdir(exist_ok=True)
+        (disk / "tmp").chmod(0o1777)
+        # All machines have the same software, even if it is installed below /tmp.
+        searched = ":".join(self.environment.get(name, "") for name in ("PATH", "PYTHONPATH")).split(":")
+        software = [ROOT, ROOT / "target", self.program, *self.programs.values(), sys.prefix, sys.base_prefix, *searched]
+        paths = {Path(spell(path)) for path in software if os.path.exists(path) for spell in (str, os.path.realpath)}
+        kept = sorted(path for path in paths if tmp in path.parents and self.base not in (path, *path.parents))
+        return [(disk / "tmp", tmp), *zip(kept, kept), (None, self.base), (disk, disk), (self.shared, self.shared)]
+
+    def running(self) -> list[str]:
+        return [node for node in self.nodes if node not in self.down]
+
+    def alive(self, node: str) -> list[str]:
         """Names of the nodes that `node` sees alive, itself included."""
         # A node that is only known by hearsay has its id as its name.
         nodes = self.json(node, "status")["nodes"]
         return [seen["name"] for seen in nodes if seen["presence"] == "alive" and seen["name"] != seen["id"][:8]]
 
-    def meet(self):
-        """Waits until every node sees every other."""
-        count = len(self.nodes)
-        until(
-            f"{count} nodes see each other",
-            DEADLINE_S,
-            lambda: all(len(self.alive(node)) == count for node in self.nodes),
-        )
+    def meet(self) -> None:
+        """Waits until the running nodes see each other, and no other node."""
+        nodes = sorted(self.running())
+        until(lambda: all(sorted(self.alive(node)) == nodes for node in nodes), f"{nodes} see each other")
 
-    def processes(self, node):
-        """Process ids of everything that runs for `node`: daemon, runner, jobs. They all name its directory."""
-        mark = str(self.home(node)).encode()
-        found = []
-        for entry in pathlib.Path("/proc").iterdir():
-            if not entry.name.isdigit() or int(entry.name) == os.getpid():
-                continue
-            try:
-                argv = (entry / "cmdline").read_bytes() + b"\0" + (entry / "environ").read_bytes()
-            except OSError:
-                continue
-            if any(mark == part or mark + b"/" in part or part.endswith(b"=" + mark) for part in argv.split(b"\0")):
-                found.append(int(entry.name))
+    def describe(self) -> str:
+        with contextlib.suppress(IndexError, subprocess.TimeoutExpired):
+            return "".join("\n" + self.call(self.running()[0], verb, timeout=15).stdout for verb in ("status", "jobs"))
+        return ""
+
+    def processes(self, node: str) -> list[int]:
+        """Process ids of everything that runs for `node`: daemon, runner, jobs. They all name its data directory."""
+        mark, found = os.fsencode(self.home(node)) + b"/", []
+        for entry in Path("/proc").iterdir():
+            if entry.name.isdigit() and int(entry.name) != os.getpid():
+                with contextlib.suppress(OSError):
+                    if mark in ((entry / "cmdline").read_bytes() + (entry / "environ").read_bytes()).replace(b"\0", b"/"):
+                        found.append(int(entry.name))
         return found
 
-    def kill(self, node):
-        """Kills all processes of the node, like a power cut."""
-        self.down.add(node)
-        for process in self.processes(node):
-            try:
-                os.kill(process, signal.SIGKILL)
-            except ProcessLookupError:
-                pass
+    def _has_ended(self, node: str) -> bool:
+        return not self.processes(node)
 
-    def close(self):
-        for node in self.nodes:
-            if node not in self.down:
-                try:
-                    self.run(node, "shutdown", "--jobs", timeout=15)
-                except (Failed, subprocess.TimeoutExpired):
-                    pass
-            deadline = time.monotonic() + 5
-            while self.processes(node):
-                if time.monotonic() > deadline:
-                    self.kill(node)
-                time.sleep(0.05)
+    def stop(self, node: str, *argv: str) -> None:
+        """Shuts the daemon down. Its jobs go on, unless "--jobs" is given."""
+        self.run(node, "shutdown", *argv)
+        self.down.add(node)
+
+    def kill(self, node: str) -> None:
+        """Kills all processes of the node, like a power cut. None of them can react to the end of another."""
+        self.down.add(node)
+
+        def are_gone() -> bool:
+            processes = self.processes(node)
+            for number, process in itertools.product((signal.SIGSTOP, signal.SIGKILL), processes):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(process, number)
+            return not processes
+
+        until(are_gone, f"the end of {node}", every=0.01)
+
+    def close(self) -> None:
+        """Ends all nodes and removes their files. It fails if other machines could reach one of them."""
+        _open_labs.remove(self)
+        exposed = []
+        for node in [disk.name for disk in sorted(self.base.glob("nodes/*"))]:
+            with contextlib.suppress(OSError, Failed, subprocess.TimeoutExpired):
+                if node in self.running():
+                    exposed += [] if self.network else exposed_ports(self.api(node)["pid"])
+                    self.run(node, "shutdown", "--jobs", timeout=15, cwd="/")
+                    until(functools.partial(self._has_ended, node), seconds=5, every=0.02)
+            self.kill(node)
+        for space in [*self._spaces.values(), *([self.network.switch] if self.network else [])]:
+            space.close()
+        for directory, _, _ in os.walk(self.base):
+            # Nodes protect some directories against changes.
+            with contextlib.suppress(OSError):
+                os.chmod(directory, 0o700)
         shutil.rmtree(self.base, ignore_errors=True)
+        if exposed:
+            raise Failed(f"nodes listened beyond loopback on the ports {exposed}; give 127.0.0.1, or use Lab(network=True)")
+
+
+class Colleague:
+    """A person who works with one node. `call`, `run`, `json` and `refused` are those of the lab, in the person's home."""
+
+    def __init__(self, lab: Lab, name: str, node: str) -> None:
+        self.lab, self.home = lab, lab.base / "people" / name
+        self.home.mkdir(parents=True, exist_ok=True)
+        self.variables = {"HOME": self.home, "FNODE_USER": name, "FNODE_HOME": lab.home(node), "FNODE_BIN": lab.program}
+        self.variables.update(lab.clock(node))
+        self.call, self.run, self.json, self.refused = (
+            functools.partial(self._at_home, method, node) for method in (lab.call, lab.run, lab.json, lab.refused)
+        )
+
+    def _at_home(self, method: Callable[..., Any], *argv: object, cwd: str = "", variables: Variables = None, **more: Any) -> Any:
+        return method(*argv, cwd=self.home / cwd, variables={**self.variables, **(variables or {})}, **more)
+
+    def write(self, name: str, text: str) -> Path:
+        (self.home / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.home / name).write_text(text)
+        return self.home / name
+
+    def python(self, code: str, variables: Variables = None, **more: Any) -> str:
+        """Runs code that can import the package of this checkout, and returns its output. It does not become a job."""
+        variables = {"PYTHONPATH": ROOT / "node/sdk", "FOUNDATIONS_COMMAND_LINE": "True", **(variables or {})}
+        command = [sys.executable, "-Bc", textwrap.dedent(code)]
+        return _output(self._at_home(self.lab.execute, command, variables=variables, **more))

@@ -88,5 +88,5 @@ def start(directory: Path) -> Iterator[Kubernetes]:
                 daemon = subprocess.Popen([TOOLS / name, *options], cwd=directory, stdout=log, stderr=log)
             daemons.callback(daemon.wait)
             daemons.callback(daemon.kill)
-        until("the start of Kubernetes", 300, lambda: cluster.run("kubectl", "get", "namespace", "default").returncode == 0)
+        until(lambda: cluster.run("kubectl", "get", "namespace", "default").returncode == 0, "the start of Kubernetes", 300)
         yield cluster

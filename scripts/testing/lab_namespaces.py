@@ -1,14 +1,20 @@
-"""Real nodes in network namespaces on one switch, for scripts/bench and the tests of firewalls. It needs root."""
+"""The namespaces that make machines of the nodes in lab.py. As a program, this file sets them up and keeps them."""
 
+from __future__ import annotations
+
+import ctypes
+import functools
+import json
 import os
-import pathlib
 import shutil
 import subprocess
 import sys
-from typing import Any, Optional
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
 
-from lab import DEADLINE_S, Failed, Lab, until
-
+NEW_MOUNTS, NEW_USERS, NEW_NETWORK = 0x20000, 0x10000000, 0x40000000
+READ_ONLY, REMOUNT, BIND, RECURSIVE, FOLLOWER = 0x1, 0x20, 0x1000, 0x4000, 0x80000
 FIREWALL = """
 table inet lab {
     chain input {
@@ -20,101 +26,118 @@ table inet lab {
 """
 
 
-def can_make_namespaces() -> bool:
-    if os.geteuid() != 0 or not all(shutil.which(tool) for tool in ("ip", "nft", "nsenter", "unshare")):
-        return False
-    return subprocess.run(["unshare", "--net", "true"], capture_output=True, check=False).returncode == 0
-
-
 class Namespace:
-    """It lasts as long as its process, which ends with this program. So nothing stays behind after a crash."""
+    """It lasts as long as its process, which ends with this program. So nothing stays behind after a crash.
 
-    def __init__(self) -> None:
-        command = ["unshare", "--net", sys.executable, "-SIc", "import os; os.write(1, b'.'); os.read(0, 1)"]
-        self.holder = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    Each of the `mounts` is a path of the tester and the place where it appears. None gives an empty, read-only directory.
+    """
+
+    def __init__(self, mounts: Sequence[tuple[Path | None, Path]] = (), network: bool = False) -> None:
+        command = [sys.executable, "-SI", __file__, json.dumps([mounts, network], default=str)]
+        pipe = subprocess.PIPE
+        self.holder = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True)
         if not (self.holder.stdout and self.holder.stdout.read(1)):
-            raise Failed("cannot make a network namespace")
-        self.enter = ["nsenter", f"--net=/proc/{self.holder.pid}/ns/net"]
+            raise OSError(self.holder.communicate()[1].decode().strip().rpartition("\n")[2])
+        kinds = ["--mount"] * bool(mounts) + ["--net"] * network + ["--user"] * (os.geteuid() != 0)
+        self.enter = [shutil.which("nsenter") or "nsenter", f"--target={self.holder.pid}", "--preserve-credentials", *kinds]
 
     def run(self, *argv: str, text: str = "") -> str:
-        done = subprocess.run([*self.enter, *argv], input=text, capture_output=True, text=True, check=False)
-        if done.returncode != 0:
-            raise Failed(f"{' '.join(argv)}: {done.stderr}")
-        return done.stdout
+        return subprocess.check_output([*self.enter, *argv], input=text, text=True)
 
     def ip(self, *lines: str) -> None:
         self.run("ip", "-batch", "-", text="\n".join(lines))
 
     def close(self) -> None:
+        self.holder.kill()
         self.holder.communicate()
 
 
-class NamespaceLab(Lab):
-    """The command line reaches each node through its Unix socket, so only the daemons enter the namespaces."""
+@functools.lru_cache
+def obstacle(network: bool = False) -> str:
+    """Why this tester cannot have mount namespaces, or a network. It is empty if nothing is missing."""
+    if network and (os.geteuid() != 0 or not all(map(shutil.which, ("ip", "tc", "nft")))):
+        return "it needs root, iproute2 and nftables"
+    if not shutil.which("nsenter"):
+        return "it needs nsenter"
+    try:
+        Namespace([(None, Path(tempfile.gettempdir()))], network).close()
+    except OSError as error:
+        return f"it needs root or user namespaces ({error})"
+    return ""
 
-    def __init__(self, program: pathlib.Path, below: Optional[pathlib.Path] = None) -> None:
-        super().__init__(program, below)
-        self.switch = Namespace()
+
+class Network:
+    """Machines on one switch, which has no connection to the outside."""
+
+    def __init__(self) -> None:
+        self.switch = Namespace(network=True)
         self.switch.ip("link add switch type bridge", "link set switch up")
         self.spaces: dict[str, Namespace] = {}
-        self.daemons: dict[str, Any] = {}
 
-    def address(self, node: str) -> str:
-        return f"10.77.0.{list(self.spaces).index(node) + 1}"
-
-    def plug(self, node: str, firewall: bool = False) -> Namespace:
-        """With `firewall`, the machine drops all new incoming connections."""
-        space = self.spaces[node] = Namespace()
-        port = f"port{len(self.spaces)}"
+    def plug(self, node: str, space: Namespace) -> None:
+        others = dict(self.spaces)
+        self.spaces[node] = space
+        port = f"port{self._number(node)}"
         cable = f"link add {port} type veth peer name eth0 address {self._mac(node)} netns {space.holder.pid}"
         self.switch.ip(cable, f"link set {port} master switch up")
         space.ip("link set lo up", f"address add {self.address(node)}/24 dev eth0", "link set eth0 up")
         # The kernel learns only 1,024 neighbours for all namespaces together. Permanent entries do not count.
-        others = [other for other in self.spaces if other != node]
-        space.ip(*(self._neighbour(other) for other in others))
-        for other in others:
-            self.spaces[other].ip(self._neighbour(node))
-        if firewall:
-            space.run("nft", "-f", "-", text=FIREWALL)
-        return space
+        space.ip(*map(self._neighbour, others))
+        for other in others.values():
+            other.ip(self._neighbour(node))
+
+    def limit(self, node: str, mbit: float) -> None:
+        """Limits the link of a node in both directions."""
+        rule = ["root", "tbf", "rate", f"{mbit}mbit", "burst", "64kb", "latency", "1s"]
+        self.spaces[node].run("tc", "qdisc", "replace", "dev", "eth0", *rule)
+        self.switch.run("tc", "qdisc", "replace", "dev", f"port{self._number(node)}", *rule)
+
+    def address(self, node: str) -> str:
+        return f"10.77.0.{self._number(node)}"
+
+    def sent_bytes(self, node: str) -> int:
+        table = Path(f"/proc/{self.spaces[node].holder.pid}/net/dev").read_text()
+        return int(table.partition("eth0:")[2].split()[8])
+
+    def _number(self, node: str) -> int:
+        return list(self.spaces).index(node) + 1
 
     def _mac(self, node: str) -> str:
-        return f"02:00:00:00:00:{list(self.spaces).index(node) + 1:02x}"
+        return f"02:00:00:00:00:{self._number(node):02x}"
 
     def _neighbour(self, node: str) -> str:
         return f"neigh replace {self.address(node)} lladdr {self._mac(node)} dev eth0 nud permanent"
 
-    def start(self, node: str, *argv: str) -> None:
-        """Starts a node on a plugged machine. The first one founds the cluster."""
-        command = [str(self.program), "--home", str(self.home(node)), "start", "--name", node, "--no-mdns", *argv]
-        if self.nodes:
-            ticket = self.base / f"{node}.ticket"
-            ticket.touch(0o600)
-            ticket.write_text(self.json(self.nodes[0], "invite", "--ttl", "10m")["ticket"])
-            command += ["--join", str(ticket)]
-        log = self.base / f"{node}.log"
-        with log.open("w") as file:
-            command = [*self.spaces[node].enter, *command]
-            daemon = subprocess.Popen(command, env=self.environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
-        self.nodes.append(node)
-        self.daemons[node] = daemon
-        until(f"{node} starts", DEADLINE_S, lambda: daemon.poll() is not None or " is node " in log.read_text())
-        if daemon.poll() is not None:
-            raise Failed(f"{node} did not start: {log.read_text()}")
 
-    def received_bytes(self, node: str) -> int:
-        return self._counters(node)[0]
+def _system_call(name: str, *arguments: str | int | None) -> None:
+    values = [os.fsencode(it) if isinstance(it, str) else ctypes.c_ulong(it or 0) for it in arguments]
+    if getattr(ctypes.CDLL(None, use_errno=True), name)(*values):
+        sys.exit(f"{name}{arguments}: {os.strerror(ctypes.get_errno())}")
 
-    def sent_bytes(self, node: str) -> int:
-        return self._counters(node)[8]
 
-    def _counters(self, node: str) -> list[int]:
-        table = pathlib.Path(f"/proc/{self.spaces[node].holder.pid}/net/dev").read_text()
-        return [int(word) for word in table.partition("eth0:")[2].splitlines()[0].split()]
+def _hold(mounts: list[tuple[str | None, str]], network: bool) -> None:
+    # The programs unshare and mount would need the tester to become root in the namespace, and nodes would notice that.
+    user, group = os.geteuid(), os.getegid()
+    _system_call("unshare", NEW_MOUNTS | NEW_NETWORK * network | NEW_USERS * (user != 0))
+    if user != 0:
+        for name, text in ("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1"):
+            Path("/proc/self", name).write_text(text)
+    _system_call("mount", None, "/", None, RECURSIVE | FOLLOWER, None)
+    # An earlier mount may cover the source of a later one.
+    opened = {source: f"/proc/self/fd/{os.open(source, os.O_PATH)}" for source, _ in mounts if source}
+    for source, target in mounts:
+        is_file = source and not os.path.isdir(opened[source])
+        os.makedirs(os.path.dirname(target) if is_file else target, exist_ok=True)
+        if not os.path.exists(target):
+            Path(target).touch()
+        if source:
+            _system_call("mount", opened[source], target, None, BIND | RECURSIVE, None)
+        else:
+            _system_call("mount", "lab", target, "tmpfs", 0, "mode=755")
+    for target in (target for source, target in mounts if not source):
+        _system_call("mount", None, target, None, REMOUNT | BIND | READ_ONLY, None)
+    os.execve("/bin/sh", ["sh", "-c", "echo; read end"], {})
 
-    def close(self) -> None:
-        super().close()
-        for daemon in self.daemons.values():
-            daemon.wait()
-        for space in (*self.spaces.values(), self.switch):
-            space.close()
+
+if __name__ == "__main__":
+    _hold(*json.loads(sys.argv[1]))

@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from lab import DEADLINE_S, until
+from lab import until
 
 PATH = f"{os.environ['PATH']}:/usr/sbin:/sbin"
 # The ports are fixed, because nothing else is in the network namespace.
@@ -85,7 +85,7 @@ def start(directory: Path, cpus: int = 2, memory_mb: int = 4096, gpus: int = 0, 
         daemons = subprocess.Popen(apart, stdout=log, stderr=log, env=environment, cwd=directory)
     try:
         slurm = Slurm(directory, daemons.pid)
-        until("the start of Slurm", DEADLINE_S, lambda: (directory / "slurmctld.pid").exists() and slurm.is_idle())
+        until(lambda: (directory / "slurmctld.pid").exists() and slurm.is_idle(), "the start of Slurm")
         yield slurm
     finally:
         daemons.kill()

@@ -23,6 +23,9 @@ import time
 SDK = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 os.environ["FOUNDATIONS_COMMAND_LINE"] = "True"
 sys.path.insert(0, SDK)
+sys.path.append(os.path.join(SDK, "..", "..", "scripts", "testing"))
+
+from lab import Lab  # noqa: E402
 
 # What was measured, for --json.
 figures = []
@@ -249,24 +252,16 @@ class Cluster:
     """Two nodes on loopback with a processor each."""
 
     def __init__(self, program, directory):
-        self.program = program
-        self.homes = [os.path.join(directory, name) for name in ("one", "two")]
-        self.environment = dict(os.environ, FNODE_HOME=self.homes[0], FNODE_BIN=program, PYTHONPATH=SDK)
+        self.lab = Lab(program, directory, isolated=False)
+        self.environment = dict(os.environ, FNODE_HOME=str(self.lab.home("one")), FNODE_BIN=program, PYTHONPATH=SDK)
 
     def __enter__(self):
-        words = ["start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--cpus", "1"]
-        self.fnode(0, *words, "--name", "one")
-        self.fnode(1, *words, "--name", "two", "--join", "-", given=self.fnode(0, "invite"))
+        for node in ("one", "two"):
+            self.lab.start(node, "--cpus", "1")
         return self
 
     def __exit__(self, *error):
-        for at in (1, 0):
-            self.fnode(at, "shutdown", "--jobs")
-
-    def fnode(self, at, *words, given=""):
-        command = [self.program, "--home", self.homes[at], *words]
-        done = subprocess.run(command, env=self.environment, input=given, stdout=subprocess.PIPE, text=True, check=True)
-        return done.stdout
+        self.lab.close()
 
     def graph_ms(self, directory, parallel, text):
         """Submits a driver's graph; how long its job took, and on how many nodes its stages ran."""
@@ -278,12 +273,12 @@ class Cluster:
         subprocess.run(
             [sys.executable, "driver.py"], cwd=directory, env=environment, stdout=subprocess.DEVNULL, check=True
         )
-        job = json.loads(self.fnode(0, "--json", "jobs"))["jobs"][0]["id"]
-        self.fnode(0, "job", "wait", job)
-        shown = json.loads(self.fnode(0, "--json", "job", "show", job))
+        job = json.loads(self.lab.run("one", "--json", "jobs"))["jobs"][0]["id"]
+        self.lab.run("one", "job", "wait", job)
+        shown = json.loads(self.lab.run("one", "--json", "job", "show", job))
         if shown["state"] != "completed":
-            sys.exit(self.fnode(0, "logs", job))
-        graph = json.loads(self.fnode(0, "--json", "job", "graph", job))
+            sys.exit(self.lab.run("one", "logs", job))
+        graph = json.loads(self.lab.run("one", "--json", "job", "graph", job))
         nodes = {one["node"] for one in graph["runs"][0]["stages"]}
         return shown["ended_unix_ms"] - shown["started_unix_ms"], len(nodes)
 

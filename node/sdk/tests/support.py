@@ -23,10 +23,11 @@ sys.path.insert(0, SDK)
 sys.path.append(os.path.join(REPOSITORY, "scripts/testing"))
 
 import tiers  # noqa: E402, F401
+from lab import DEADLINE_S  # noqa: E402
 
 PREFIX = "/api/fnode/v1"
 # Maximum time in seconds for a child process on a busy machine.
-TIMEOUT_S = 300
+TIMEOUT_S = DEADLINE_S
 _OWN_VARIABLES = ("FNODE_", "FOUNDATIONS_")
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -52,7 +53,7 @@ class Case(unittest.TestCase):
     """A test with its own working directory and without environment variables of fnode. It restores everything."""
 
     def setUp(self):
-        self.dir = os.path.realpath(self.enter(tempfile.TemporaryDirectory()))
+        self.dir = self.make_directory()
         previous_dir = os.getcwd()
         os.chdir(self.dir)
         self.addCleanup(os.chdir, previous_dir)
@@ -69,6 +70,9 @@ class Case(unittest.TestCase):
         os.environ["FNODE_CONTAINERS"] = "off"
         start_anew()
         self.addCleanup(start_anew)
+
+    def make_directory(self):
+        return os.path.realpath(self.enter(tempfile.TemporaryDirectory()))
 
     def enter(self, context):
         """Enters a context manager until the end of the test."""

@@ -12,10 +12,11 @@ import unittest
 from unittest import mock
 
 import support
+from lab import until
+from fixtures import Cached, Notes
 
 import foundations
 from foundations._cache import single_flight, verify
-from foundations._cache.hashing.object_graph import Node
 from foundations._cache.storage import container, entry_files, writer
 
 try:
@@ -29,42 +30,6 @@ except ImportError:
 
 
 CONNECTION = None
-
-
-class Cached(support.Case):
-    def setUp(self):
-        super().setUp()
-        self.ran = []
-
-    def counted(self, result=None, **options):
-        """Returns a cached function that adds its argument to `self.ran` whenever it really runs."""
-        ran = Notes(self.ran)
-
-        @foundations.cache(**options)
-        def work(x, y=1):
-            ran.add(x)
-            return result(x) if callable(result) else (x, y)
-
-        return work
-
-    def records(self):
-        return [path for path in glob.glob(self.path("home", ".fnode", "cache", "values", "*", "*")) if len(path) > 64]
-
-
-class Notes:
-    """A list that a function can change without an effect on its key."""
-
-    def __init__(self, target):
-        self._target = target
-
-    def add(self, note):
-        self._target.append(note)
-
-    def __reduce__(self):
-        return (Notes, ((),))
-
-    def _foundations_describe(self, traversal):
-        return Node(b"notes", [Notes])
 
 
 def first_of_two(x):
@@ -663,7 +628,7 @@ class Processes(Cached):
         self.assertTrue(started.wait(support.TIMEOUT_S))
         for thread in threads[1:]:
             thread.start()
-        self.until(lambda: len(single_flight._waits) == 3)
+        until(lambda: len(single_flight._waits) == 3)
         go.set()
         for thread in threads:
             thread.join(support.TIMEOUT_S)
@@ -721,17 +686,11 @@ class Processes(Cached):
         threads[0].start()
         started.wait(support.TIMEOUT_S)
         threads[1].start()
-        self.until(lambda: single_flight._waits)
+        until(lambda: single_flight._waits)
         go.set()
         for thread in threads:
             thread.join(support.TIMEOUT_S)
         self.assertEqual((len(errors), self.ran), (2, [1, 1]))
-
-    def until(self, holds):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not holds():
-            self.assertLess(time.monotonic(), deadline)
-            threading.Event().wait(0.001)
 
 
 if __name__ == "__main__":

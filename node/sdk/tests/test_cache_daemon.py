@@ -8,7 +8,7 @@ import unittest
 from unittest import mock
 
 import support
-from test_cache import Cached
+from fixtures import Cached
 
 from foundations._cache import lookup
 from foundations._cache.storage import container, daemon, entry_files, writer

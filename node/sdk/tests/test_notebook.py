@@ -11,7 +11,7 @@ import sys
 import unittest
 
 import support
-from test_process import WithDaemon
+from fixtures import WithDaemon
 
 # Found before a test clears its environment.
 JUPYTER = os.environ.get("FNODE_TEST_JUPYTER") or sys.executable

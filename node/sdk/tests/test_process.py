@@ -9,36 +9,10 @@ import sys
 import unittest
 
 import support
+from fixtures import WithDaemon
 
 import foundations
 from foundations._process import runtime_info
-
-
-class WithDaemon(support.Case):
-    def setUp(self):
-        super().setUp()
-        self.track = self.path("track")
-        self.answer = self.start_job
-        self.daemon = self.enter(support.Daemon(os.environ["FNODE_HOME"], lambda *request: self.answer(*request)))
-
-    def start_job(self, method, path, body, headers):
-        self.assertEqual((method, path), ("POST", "/runs"))
-        return 200, {"job": "job-1", "track": self.track, "artifacts_dir": self.path("artifacts")}
-
-    def started_jobs(self):
-        """The requests to start a job."""
-        return [body for _, path, body, _ in self.daemon.requests if path == "/runs"]
-
-    def lines(self):
-        """The lines of the track file."""
-        if not os.path.exists(self.track):
-            return []
-        with open(self.track, encoding="utf-8") as file:
-            return [json.loads(line) for line in file]
-
-    def values(self, kind):
-        """The first values of all lines of a type."""
-        return [line[1] for line in self.lines() if line[0] == kind]
 
 
 class Scripts(WithDaemon):

@@ -2,12 +2,11 @@
 
 import json
 import pathlib
-import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "training"))
 
-from nodes import PATIENCE_S, NodesCase, tiers  # noqa: F401
+from nodes import NodesCase, tiers  # noqa: F401
 
 
 class DataCase(NodesCase):
@@ -39,8 +38,7 @@ class DataCase(NodesCase):
 
     def incomplete(self, *argv, node="a"):
         """The result of a command that must say that it lacks files."""
-        command = [self.lab.program, "--home", self.lab.home(node), "--json", *argv]
-        done = subprocess.run(command, env=self.lab.environment, cwd=self.project, capture_output=True, timeout=PATIENCE_S, check=False)
+        done = self.lab.call(node, "--json", *argv, cwd=self.project)
         self.assertEqual(done.returncode, 3, done)
         return json.loads(done.stdout)
 

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 
 from labs import DataCase
+from lab import until
 
 TRAINING = """
 echo "epoch 1"; head -c 3000000 /dev/urandom > weights.bin; ln -s weights.bin latest; seq 10000
@@ -33,10 +34,8 @@ class Backup(DataCase):
     def destroy(self):
         for node in self.lab.nodes:
             self.lab.kill(node)
-            self.until("the end of its processes", lambda node=node: not self.lab.processes(node))
             subprocess.run(["chmod", "-R", "u+w", self.lab.home(node)], check=True)
             shutil.rmtree(self.lab.home(node))
-        self.lab.nodes, self.lab.down = [], set()
 
     def test_a_cluster_is_restored_after_all_nodes_are_destroyed(self):
         self.start("a", "b", "c")
@@ -56,7 +55,7 @@ class Backup(DataCase):
         script = "if [ -e $C/step ]; then cat $C/step; else echo 7 > $C/step; touch $C/.fnode-complete; gate never; fi"
         running = self.submit(script)
         self.copied(running)
-        self.until("a checkpoint", lambda: self.job(running).get("checkpoint"))
+        until(lambda: self.job(running).get("checkpoint"), "a checkpoint")
         second = self.lab.json("a", "backup", place, "--secrets")
         self.assertTrue(40_000 <= second["new_bytes"] < 50_000, second)
         before = self.contents(jobs)
@@ -104,7 +103,7 @@ class Backup(DataCase):
         self.start("a")
         self.run_job(TRAINING)
         self.lab.start("b")
-        self.until("b has the log", lambda: self.lab.json("b", "jobs")["jobs"])
+        until(lambda: self.lab.json("b", "jobs")["jobs"], "b has the log")
         self.lab.kill("a")
         self.lab.kill("b")
         subprocess.run(["chmod", "-R", "u+w", self.lab.home("b")], check=True)

@@ -3,6 +3,7 @@
 import json
 
 from labs import DataCase, tiers
+from lab import until
 
 LEAK = """
 echo "$KEY"; python3 -c 'import foundations, os; foundations.log_param("key", os.environ["KEY"])'
@@ -24,7 +25,7 @@ class Erase(DataCase):
         self.lab.kill("c")
         self.ok("job", "delete", leak)
         self.ok("job", "delete", long)
-        self.until("c is down", lambda: "c" not in self.lab.alive("a"))
+        until(lambda: "c" not in self.lab.alive("a"), "c is down")
         collected = self.lab.json("a", "gc")
         self.assertEqual(sorted(collected["erased_on"]), ["a", "b"])
         self.assertEqual(collected["erasure_pending"], ["c cannot be reached, and erases when it returns"])
@@ -33,8 +34,8 @@ class Erase(DataCase):
 
         self.lab.restart("c")
         self.lab.start("d")
-        self.until("c has erased", lambda: not self.found("PASSPHRASE7", "c"))
-        self.until("d has the log", lambda: self.lab.json("d", "jobs")["jobs"])
+        until(lambda: not self.found("PASSPHRASE7", "c"), "c has erased")
+        until(lambda: self.lab.json("d", "jobs")["jobs"], "d has the log")
         self.assertEqual(self.found("PASSPHRASE7", "a", "b", "c", "d"), [])
         self.assertEqual([job["id"] for job in self.lab.json("d", "jobs", "--all")["jobs"]], [other])
         self.assertEqual(self.lab.run("d", "logs", other), "harmless\n")
@@ -62,7 +63,7 @@ class Erase(DataCase):
 
     def test_a_step_whose_input_was_erased_fails_with_that_cause(self):
         self.start("a")
-        wait = f"until [ -e {self.lab.base}/go ]; do sleep 0.05; done"
+        wait = f"until [ -e {self.lab.shared}/go ]; do sleep 0.05; done"
         steps = {
             "one": {"command": ["touch", "one.txt"]},
             "gate": {"command": ["sh", "-c", wait]},
@@ -85,7 +86,7 @@ class Erase(DataCase):
         self.ok("workspace", "start", "notes", self.project, "--project", "p", "--tool", tool, "--print")
         self.ok("workspace", "save", "notes")
         self.ok("project", "delete", "p", "--yes")
-        self.until("all is erased", lambda: self.ok("gc") and not self.found("PASSPHRASE7", "a", "b"))
+        until(lambda: self.ok("gc") and not self.found("PASSPHRASE7", "a", "b"), "all is erased")
 
     def test_a_project_is_deleted_with_all_that_it_has_after_asking(self):
         self.start("a")
@@ -104,7 +105,7 @@ class Erase(DataCase):
         self.ok("project", "delete", "p", "--yes")
         self.assertEqual([project["name"] for project in self.lab.json("a", "project", "list")["projects"]], ["other"])
         self.assertIn("there is no project", self.refused("project", "delete", "p", "--yes"))
-        self.until("all is erased", lambda: self.ok("gc") and not self.found("PASSPHRASE7", "a"))
+        until(lambda: self.ok("gc") and not self.found("PASSPHRASE7", "a"), "all is erased")
         self.assertEqual(self.lines(other), ["harmless"])
         self.run_job("true", "--project", "p")
         self.assertEqual(self.lab.json("a", "project", "show", "p")["jobs"], 1)

@@ -3,6 +3,7 @@
 import shutil
 
 from labs import DataCase
+from lab import until
 
 JOBS = range(4)
 
@@ -18,13 +19,13 @@ class Journal(DataCase):
         def completed():
             return {job["id"] for job in self.lab.json(node, "jobs")["jobs"] if job["state"] == "completed"}
 
-        self.until(f"the jobs on {node}", lambda: completed() == {self.jobs[n] for n in numbers})
+        until(lambda: completed() == {self.jobs[n] for n in numbers}, f"the jobs on {node}")
         for n in numbers:
             self.assertEqual(self.lab.run(node, "logs", self.jobs[n]), f"result-{100 + n}\n")
 
     def stop(self, node):
         self.lab.run(node, "shutdown", "--jobs")
-        self.until(f"the end of {node}", lambda: not self.lab.processes(node))
+        until(lambda: not self.lab.processes(node), f"the end of {node}")
         self.lab.down.add(node)
 
     def files(self, pattern):
@@ -45,13 +46,13 @@ class Journal(DataCase):
         return (self.lab.home("a") / "daemon.log").read_text()
 
     def mended(self):
-        self.until("the repair", lambda: "the journal is mended" in self.log())
+        until(lambda: "the journal is mended" in self.log(), "the repair")
         self.assertEqual((len(self.files("*.damaged")), self.files("incomplete")), (1, []))
 
     def make_base(self):
         self.ok("job", "delete", self.run_job("true"))
         self.ok("gc")
-        self.until("a copy of the base", lambda: any("/blobs/blobs/" in path for path in self.found("command-1", "a")))
+        until(lambda: any("/blobs/blobs/" in path for path in self.found("command-1", "a")), "a copy of the base")
 
     def test_a_node_that_joins_gets_everything_behind_a_damaged_entry(self):
         self.start_with_jobs("a")
@@ -73,7 +74,7 @@ class Journal(DataCase):
         self.stop("b")
         self.damage("command-1", keep_index=False)
         self.has_jobs("a", [0, 2, 3])
-        self.until("the rewrite", lambda: self.files("*.damaged"))
+        until(lambda: self.files("*.damaged"), "the rewrite")
         self.lab.restart("b")
         self.has_jobs("a")
         self.mended()
@@ -112,7 +113,6 @@ class Journal(DataCase):
         self.start("a", "b")
         for _ in range(3):
             self.lab.kill("b")
-            self.until("the end of b", lambda: not self.lab.processes("b"))
             self.lab.restart("b")
             self.lab.meet()
         self.stop("b")
@@ -120,9 +120,8 @@ class Journal(DataCase):
         self.lab.restart("b")
         self.run_job("true", "--node", "b")
         self.assertNotIn("two daemons", self.log())
-        self.lab.nodes.append("twin")
-        self.lab.restart("twin")
-        self.until("the warning", lambda: "two daemons" in self.log())
+        self.lab.start("twin", join=False)
+        until(lambda: "two daemons" in self.log(), "the warning")
         self.stop("twin")
-        self.until("b is alive", lambda: sorted(self.lab.alive("a")) == ["a", "b"])
+        until(lambda: sorted(self.lab.alive("a")) == ["a", "b"], "b is alive")
         self.run_job("true", "--node", "b")

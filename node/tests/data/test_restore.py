@@ -113,8 +113,7 @@ class Restore(DataCase):
         for options in (["--check"], []):
             found = self.incomplete("restore", self.place, "--skip-missing", *options, node="new")
             self.assertEqual((found["affected"], len(found["damaged"])), (["dataset rows@v1: rows.txt", *of_job, "secret TOKEN"], 3))
-        self.lab.nodes = []
-        self.lab.start("new")
+        self.lab.start("new", join=False)
         self.lab.run("new", "model", "get", "net", "--to", self.lab.base / "net")
 
     def test_a_backup_takes_a_good_copy_or_says_that_there_is_none(self):
@@ -151,8 +150,7 @@ class Restore(DataCase):
         for state, options in (("active", []), ("paused", ["--paused"])):
             found = self.lab.json(state, "restore", self.place, *options)
             self.assertEqual((found["schedules"], found["pools"], found["paused"]), (["yearly"], ["cloud"], bool(options)))
-            self.lab.nodes.append(state)
-            self.lab.restart(state)
+            self.lab.start(state, join=False)
             states = {it["name"]: it["state"] for noun in ("schedule", "pool") for it in self.lab.json(state, noun, "list")[f"{noun}s"]}
             self.assertEqual(states, {"yearly": state, "resting": "paused", "cloud": state})
         self.lab.run("paused", "schedule", "resume", "yearly")

@@ -3,26 +3,23 @@
 import http.server
 import json
 import os
-import pathlib
 import pty
 import queue
 import shutil
 import subprocess
 import threading
 import time
-import unittest.mock
 import urllib.request
 
 from labs import DataCase
 from nodes import PATIENCE_S
+from lab import until
 
 
 class StorageCase(DataCase):
-    def join(self, node, config=""):
-        self.lab.home(node).mkdir(exist_ok=True)
-        (self.lab.home(node) / "config.toml").write_text(config)
-        self.lab.start(node, "--cpus", "4", "--gpus", "0")
-        self.until(f"{node} reports", lambda: self.node(node).get("has_reported"))
+    def join(self, node, config="", **more):
+        self.lab.start(node, "--cpus", "4", "--gpus", "0", config=config, **more)
+        until(lambda: self.node(node).get("has_reported"), f"{node} reports")
 
     def report(self, *argv):
         done = self.fnode("--json", "storage", *argv)
@@ -37,7 +34,7 @@ class StorageCase(DataCase):
         return sorted(risk["kind"] for risk in self.report()["risks"])
 
     def safe(self):
-        return self.until("no risk", lambda: not (report := self.report())["risks"] and report)
+        return until(lambda: not (report := self.report())["risks"] and report, "no risk")
 
     def train(self, size, node="a", *options):
         return self.run_job(f"head -c {size} /dev/urandom > model.bin", "--node", node, *options)
@@ -74,7 +71,7 @@ class StorageCase(DataCase):
 
     def lose(self, node):
         self.lab.kill(node)
-        self.until(f"{node} is away", lambda: self.node(node)["is_away"])
+        until(lambda: self.node(node)["is_away"], f"{node} is away")
 
 
 class Copies(StorageCase):
@@ -82,7 +79,7 @@ class Copies(StorageCase):
         self.start()
         self.lab.start("first", "--cpus", "4", "--gpus", "0")
         self.write("code.txt", "c" * 20_001)
-        tried = self.lab.base / "tried"
+        tried = self.lab.shared / "tried"
         script = f"""if mkdir {tried} 2> /dev/null; then head -c 30002 /dev/urandom > out; exit 1; fi
             head -c 40003 /dev/urandom > out; head -c 50004 /dev/urandom > $FNODE_CHECKPOINT_DIR/state; yes | head -c 60006"""
         self.lab.run("first", "submit", "--retries", "1", "--wait", "--", "sh", "-c", script, cwd=self.project)
@@ -105,7 +102,7 @@ class Copies(StorageCase):
         self.assertEqual([self.holders(size) for size in sizes], [["a", "c"]] * len(sizes))
         self.run_job("test ${#TOKEN} = 11", "--secret", "TOKEN", "--node", "c")
         self.ok("secret", "remove", "TOKEN")
-        self.until("no copy of the secret", lambda: not self.found("PASSPHRASE7", "a", "c"))
+        until(lambda: not self.found("PASSPHRASE7", "a", "c"), "no copy of the secret")
 
     def test_a_reboot_and_a_new_node_cause_no_copies_but_a_third_copy_can_be_asked_for(self):
         self.start("a", "b")
@@ -119,7 +116,7 @@ class Copies(StorageCase):
         self.safe()
         self.assertEqual(self.holders(100_001), ["a", "b"])
         self.join("d", "copies = 3")
-        self.until("three copies", lambda: self.safe()["copies"] == 3)
+        until(lambda: self.safe()["copies"] == 3, "three copies")
         self.assertEqual(len(self.holders(100_001)), 3)
 
     def test_a_node_with_a_last_copy_is_only_removed_by_force(self):
@@ -161,7 +158,7 @@ class Copies(StorageCase):
 
     def test_a_disk_that_is_not_mounted_is_no_empty_disk(self):
         self.start("a")
-        disk, away = self.lab.base / "disk", self.lab.base / "away"
+        disk, away = self.lab.disk("b") / "disk", self.lab.disk("b") / "away"
         disk.mkdir()
         self.lab.home("b").mkdir()
         (self.lab.home("b") / "blobs").symlink_to(disk)
@@ -194,7 +191,7 @@ class Space(StorageCase):
         self.assertEqual((self.risks(), len(self.large_blobs("a"))), (["no_room"], 3))
         self.join("server")
         self.gc("a")
-        self.until("a is below its limit", lambda: len(self.large_blobs("a")) == 1)
+        until(lambda: len(self.large_blobs("a")) == 1, "a is below its limit")
         self.assertEqual([len(self.holders(size)) for size in sizes], [2, 2, 2])
         self.assertEqual(self.safe()["expired"]["items"], 0)
 
@@ -204,14 +201,14 @@ class Space(StorageCase):
         self.join("b")
         old = self.train(100_001)
         self.ok("job", "keep", self.train(100_002))
-        self.until("a has let it go", lambda: self.gc("a") and self.holders(100_001) == ["b"])
+        until(lambda: self.gc("a") and self.holders(100_001) == ["b"], "a has let it go")
         self.gc("b")
         self.assertEqual((self.safe()["expired"]["items"], self.holders(100_001)), (1, ["b"]))
         self.lab.run("b", "shutdown")
         (self.lab.home("b") / "config.toml").write_text('retention = "1s"')
         self.lab.restart("b")
         self.lab.meet()
-        self.until("it is gone", lambda: self.gc("b") and not self.holders(100_001))
+        until(lambda: self.gc("b") and not self.holders(100_001), "it is gone")
         self.assertEqual((self.safe()["expired"]["items"], self.holders(100_002)), (1, ["a", "b"]))
         self.ok("backup", self.lab.base / "place")
         self.assertIn("expired", self.ok("job", "show", old))
@@ -237,7 +234,7 @@ class Space(StorageCase):
         for node in "ab":
             self.flip(*self.stored(node, 2_000_001))
         self.gc("c")
-        self.until("the spare copy is gone", lambda: self.gc("c") and self.holders(2_000_001) == ["a", "b"])
+        until(lambda: self.gc("c") and self.holders(2_000_001) == ["a", "b"], "the spare copy is gone")
         self.assertEqual((self.get(job) / "model.bin").read_bytes(), (self.lab.base / "good" / "model.bin").read_bytes())
 
     def test_nodes_that_collect_at_the_same_time_leave_a_copy(self):
@@ -253,17 +250,13 @@ class Space(StorageCase):
         self.assertNotEqual(self.holders(100_001), [])
 
     def test_a_job_that_ran_with_a_slow_clock_does_not_expire_early(self):
-        library = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
-        if not library:
-            self.skipTest("it needs faketime")
         self.start()
         self.join("a", 'retention = "90d"')
-        slow = {"LD_PRELOAD": str(library), "FAKETIME": "-400d", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1"}
-        with unittest.mock.patch.dict(self.lab.environment, slow, FAKETIME_FORCE_MONOTONIC_FIX="0"):
-            self.join("b", 'retention = "90d"')
+        self.join("b", 'retention = "90d"', clock="-400d")
         self.lab.run("b", "submit", "--no-bundle", "--node", "b", "--wait", "--", "sh", "-c", "yes | head -c 100001 > out")
-        self.until("only the clocks are a risk", lambda: self.risks() == ["wrong_clock"] * 2)
+        until(lambda: self.risks() == ["wrong_clock"] * 2, "only the clocks are a risk")
         self.assertIn("the clock of this node differs", self.refused("gc"))
+        self.lab.clocks.clear()
         for node in "ba":
             self.lab.run(node, "shutdown", "--jobs")
             self.lab.restart(node)
@@ -340,5 +333,5 @@ class Damage(StorageCase):
         progress.update(after=blobs[4].name, began_unix_ms=int(time.time() * 1000))
         (self.lab.home("a") / "storage-check.json").write_text(json.dumps(progress))
         self.lab.restart("a")
-        self.until("the end of the check", lambda: self.node("a")["check"]["ended_unix_ms"])
+        until(lambda: self.node("a")["check"]["ended_unix_ms"], "the end of the check")
         self.assertEqual(self.node("a")["check"]["bytes"], sum(path.stat().st_size for path in blobs[5:]))

@@ -58,7 +58,6 @@ def run(page):
         environment = _prepare(home, with_packages=any(name != "moto" for name in page.needs))
         return _type_in(steps, home, environment) or _failed_jobs(environment)
     finally:
-        until("the processes of the page end", DEADLINE_S, lambda: lab.kill("home") or not lab.processes("home"))
         lab.close()
 
 
@@ -112,7 +111,7 @@ def _failed_jobs(environment):
     if "no daemon is running" in fnode("status").stderr:
         return []
     others = "not (state = completed or state = failed or state = stopped)"
-    until("the jobs of the page end", JOBS_MAX_S, lambda: all(job["state"] == "skipped" for job in jobs(others)))
+    until(lambda: all(job["state"] == "skipped" for job in jobs(others)), "the jobs of the page end", JOBS_MAX_S)
     return [f"{job['command']} has failed:\n{fnode('logs', job['id']).stdout}" for job in jobs("state = failed")]
 
 

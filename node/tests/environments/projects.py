@@ -14,7 +14,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "scripts/testing"))
 
-from lab import Lab, build  # noqa: E402
+from lab import Lab  # noqa: E402
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 PATIENCE_S = 900
@@ -34,8 +34,7 @@ class ProjectCase(unittest.TestCase):
     """The index `main` has tinya 1.0 and tinyb 2.0, and the index `extra` has tinyb 1.0."""
 
     def setUp(self):
-        self.lab = Lab(build("dev"))
-        self.addCleanup(self.lab.close)
+        self.lab = Lab.of(self)
         self.project, self.index = self.lab.base / "project", self.lab.base / "index"
         self.project.mkdir()
         for index, name, version in [("main", "tinya", "1.0"), ("main", "tinyb", "2.0"), ("extra", "tinyb", "1.0")]:
@@ -60,15 +59,13 @@ class ProjectCase(unittest.TestCase):
 
     def start(self, node, *tools, **variables):
         """Starts a node that has these tools. Only pip is told about the index."""
-        directory = self.lab.base / f"tools-{node}"
+        directory = self.lab.disk(node) / "tools"
         directory.mkdir()
         for tool in tools:
             (directory / tool).symlink_to(TOOLS[tool] or self.skipTest(f"{tool} is not installed"))
         path = os.pathsep.join([str(directory), os.path.dirname(os.path.realpath(sys.executable)), "/usr/bin", "/bin"])
-        before = self.lab.environment
-        self.lab.environment = {**before, "PATH": path, "PIP_INDEX_URL": f"{self.url}/main/", **variables}
-        self.lab.start(node, "--cpus", "2", "--gpus", "0")
-        self.lab.environment = before
+        variables = {"PATH": path, "PIP_INDEX_URL": f"{self.url}/main/", **variables}
+        self.lab.start(node, "--cpus", "2", "--gpus", "0", variables=variables)
         self.lab.meet()
 
     def write(self, files):

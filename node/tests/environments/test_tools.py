@@ -109,12 +109,11 @@ class PipAndUv(ToolCase):
     @unittest.skipUnless((TARGET / "older/01e73e6/fnode").exists(), "scripts/build-older builds it")
     def test_a_released_node_gets_only_the_jobs_that_it_builds_right(self):
         self.start("new", "uv")
-        program, self.lab.program = self.lab.program, TARGET / "older/01e73e6/fnode"
+        self.lab.programs["old"] = TARGET / "older/01e73e6/fnode"
         self.start("old", "uv", UV_DEFAULT_INDEX=f"{self.url}/main/")
         self.write({"pyproject.toml": DEMO + 'dependencies = ["tinya"]\n' + SETUPTOOLS.replace("setuptools", "none")})
         of_release = ["submit", "--node", "new", "--wait", "--", "python", "-c", "import tinya"]
         self.lab.run("old", *of_release, cwd=self.project)
-        self.lab.program = program
         job = self.lab.json("new", "submit", "--node", "old", "--", "true", cwd=self.project)["id"]
         self.assertIn("for the Python environment of this project", self.fnode("job", "explain", job))
         self.replace({"requirements.txt": "tinya\n"})
@@ -151,7 +150,7 @@ class Conda(ToolCase):
         record = {"name": "greet", "version": "1.0", "build": "0", "build_number": 0, "depends": [], "subdir": "noarch"}
         files["info/index.json"] = json.dumps(record)
         files["info/paths.json"] = json.dumps({"paths": paths, "paths_version": 1})
-        package = self.lab.base / "channel/noarch/greet-1.0-0.tar.bz2"
+        package = self.lab.shared / "channel/noarch/greet-1.0-0.tar.bz2"
         package.parent.mkdir(parents=True)
         with tarfile.open(package, "w:bz2") as archive:
             for path, text in files.items():

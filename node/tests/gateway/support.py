@@ -14,7 +14,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parents[2] / "scripts/testing"))
 
 import tiers  # noqa: E402, F401
-from lab import DEADLINE_S, Lab, build, until  # noqa: E402
+from lab import DEADLINE_S, Lab, until  # noqa: E402
 
 MANIFEST = """entrypoints:
   predict: {module: model, function: predict}
@@ -86,7 +86,7 @@ class Load:
     def more(self, count):
         """Waits for further replies, and returns them."""
         start = len(self.replies)
-        until(f"{count} further replies", DEADLINE_S, lambda: len(self.replies) >= start + count)
+        until(lambda: len(self.replies) >= start + count, f"{count} further replies")
         return self.replies[start:]
 
     def failures(self):
@@ -100,7 +100,7 @@ class Cluster:
     """Nodes with one CPU each."""
 
     def __init__(self, *nodes):
-        self.lab = Lab(build("dev"))
+        self.lab = Lab()
         self.package = self.lab.base / "package"
         self.package.mkdir()
         (self.package / "foundations_package_manifest.yaml").write_text(MANIFEST)
@@ -115,7 +115,7 @@ class Cluster:
 
     @property
     def first(self):
-        return next(node for node in self.lab.nodes if node not in self.lab.down)
+        return self.lab.running()[0]
 
     def service(self, *argv):
         return self.lab.json(self.first, "service", *argv)
@@ -125,14 +125,14 @@ class Cluster:
 
     def url(self, name, node=None):
         node = node or self.first
-        until(f"{node} knows {name}", DEADLINE_S, lambda: name in self.lab.run(node, "service", "list"))
+        until(lambda: name in self.lab.run(node, "service", "list"), f"{node} knows {name}")
         return self.show(name, node)["service"]["url"]
 
     def replicas(self, name, *states):
         return [replica for replica in self.show(name)["replicas"] if replica["state"] in (states or ["ready"])]
 
     def metrics(self, node):
-        api = json.loads((self.lab.home(node) / "api.json").read_text())
+        api = self.lab.api(node)
         text = call(f"http://{api['addr']}/metrics", headers={"Authorization": f"Bearer {api['token']}"}).body
         samples = (line.rsplit(" ", 1) for line in text.splitlines() if not line.startswith("#"))
         return {name: float(value) for name, value in samples}

@@ -55,9 +55,9 @@ class Abuse(RemoteCase):
         url = self.start("upload", "--request-timeout", "2s", command=SERVER)
         for framing in ("Content-Length: 9000000", CHUNKED):
             raw = self.send("POST", url, framing)
-            until("the upload has begun", DEADLINE_S, lambda: self.in_progress("upload"))
+            until(lambda: self.in_progress("upload"), "the upload has begun")
             raw.shutdown(socket.SHUT_WR)
-            until("the upload has ended", DEADLINE_S, lambda: not self.in_progress("upload"))
+            until(lambda: not self.in_progress("upload"), "the upload has ended")
         self.assertEqual(reply_to(self.send("POST", url, CHUNKED, body="1\r\na\r\nno size\r\n"))[0], 400)
         self.assertEqual(reply_to(self.send("POST", url, CHUNKED))[0], 504)
 
@@ -66,7 +66,7 @@ class Abuse(RemoteCase):
             # Only the silent upload has taken that long.
             return (seen["p99_ms"] or 0) > 1000 and seen
 
-        self.assertEqual(until("the replica has counted them", DEADLINE_S, traffic)["errors_per_s"], 0)
+        self.assertEqual(until(traffic, "the replica has counted them")["errors_per_s"], 0)
 
     def test_a_chunked_get_keeps_its_body_and_forged_headers_are_removed(self):
         url = self.start("echo", command=SERVER)
@@ -85,13 +85,13 @@ class Abuse(RemoteCase):
             for _ in range(30):
                 self.send("POST", url, token, CHUNKED)
             begun = [self.send("POST", url, token, CHUNKED, body="1\r\na\r\n") for _ in range(UPLOADS_MAX)]
-        until("the uploads have their places", 10, lambda: self.in_progress("open") >= UPLOADS_MAX)
+        until(lambda: self.in_progress("open") >= UPLOADS_MAX, "the uploads have their places", 10)
         with as_stranger():
             begun += [self.send("POST", url, token, CHUNKED, body="1\r\na\r\n") for _ in range(30 - UPLOADS_MAX)]
         reply = call(url)
         self.assertEqual(reply.status, 200, reply.body)
         self.assertLess(reply.seconds, 2)
-        until("the other uploads wait in the gateway", 10, lambda: self.in_progress("open") == UPLOADS_MAX)
+        until(lambda: self.in_progress("open") == UPLOADS_MAX, "the other uploads wait in the gateway", 10)
         # An upload gives up its place before its response. If all ended at once, they would exceed --max-requests.
         for raw in begun:
             raw.sendall(b"0\r\n\r\n")
@@ -109,9 +109,7 @@ class Removal(unittest.TestCase):
         urls = {name: cluster.url(name) for name in lab.nodes}
         self.assertIn("service leaves is stopped", lab.run("stays", "node", "remove", "leaves", "--yes"))
         lab.run("stays", "node", "remove", "kept", "--yes", "--keep-jobs")
-        until(
-            "its replica has ended", DEADLINE_S, lambda: not cluster.replicas("leaves", "starting", "ready", "draining")
-        )
+        until(lambda: not cluster.replicas("leaves", "starting", "ready", "draining"), "its replica has ended")
         self.assertEqual([call(url).status for url in urls.values()], [200, 503, 200])
 
         with self.assertRaisesRegex(Failed, "comes from a node that was removed"):

@@ -5,7 +5,7 @@ import pathlib
 import signal
 import unittest
 
-from support import DEADLINE_S, Cluster, Load, until
+from support import Cluster, Load, until
 
 NODES = ("a", "b", "c")
 # A gateway needs about 0.7 s to leave a silent node, and the cluster at least 4 s to declare it dead.
@@ -37,17 +37,13 @@ class Faults(unittest.TestCase):
             ready = [replica for replica in self.cluster.replicas("twins") if replica["job"] not in without]
             return len(ready) == 2 and ready
 
-        return until("two replicas are ready", DEADLINE_S, two)
+        return until(two, "two replicas are ready")
 
     def jobs_on(self, node):
         return [replica["job"] for replica in self.replicas if replica["node"] == node]
 
     def wait_for_two_workers(self, load):
-        until(
-            "two replicas answer",
-            DEADLINE_S,
-            lambda: len({r.body["pid"] for r in load.more(20) if r.status == 200}) == 2,
-        )
+        until(lambda: len({r.body["pid"] for r in load.more(20) if r.status == 200}) == 2, "two replicas answer")
 
     def check(self, load):
         self.assertEqual(load.failures(), [])
@@ -58,7 +54,7 @@ class Faults(unittest.TestCase):
         with Load(self.cluster.url("twins", gate)) as load:
             self.wait_for_two_workers(load)
             os.kill(replica_of(load.replies[-1].body["pid"]), signal.SIGKILL)
-            failed = until("the replica has failed", DEADLINE_S, lambda: self.cluster.replicas("twins", "failed"))
+            failed = until(lambda: self.cluster.replicas("twins", "failed"), "the replica has failed")
             self.replicas = self.wait_for_two(without=[failed[0]["job"]])
             self.wait_for_two_workers(load)
 
@@ -80,6 +76,6 @@ class Faults(unittest.TestCase):
             self.lab.kill(victim)
             self.wait_for_two(without=self.jobs_on(victim))
             self.cluster.service("scale", "twins", "--replicas", "1")
-            until("the next controller stops a replica", DEADLINE_S, lambda: self.cluster.replicas("twins", "stopped"))
+            until(lambda: self.cluster.replicas("twins", "stopped"), "the next controller stops a replica")
             load.more(10)
         self.check(load)

@@ -9,7 +9,7 @@ import socket
 import sys
 import urllib.parse
 
-from support import DEADLINE_S, HERE, Load, RemoteCase, call, connect, tiers, until
+from support import HERE, Load, RemoteCase, call, connect, tiers, until
 
 SERVER = [sys.executable, "-c", (HERE / "server.py").read_text()]
 
@@ -52,7 +52,7 @@ class Requests(RemoteCase):
                 raw.sendall(data)
                 self.assertEqual(stream.read(len(data)), data)
         in_progress = 'fnode_service_in_progress{service="echo",version="1"}'
-        until("the WebSocket is closed", DEADLINE_S, lambda: self.cluster.metrics("gate")[in_progress] == 0)
+        until(lambda: self.cluster.metrics("gate")[in_progress] == 0, "the WebSocket is closed")
 
     @tiers.gate
     def test_addresses_access_and_metrics(self):
@@ -92,10 +92,10 @@ class Requests(RemoteCase):
 
     def test_full_slow_and_stopped_are_told_apart(self):
         url = self.start("small", "--max-requests", "1", "--request-timeout", "2s")
-        mark = self.cluster.lab.base / "busy"
+        mark = self.cluster.lab.shared / "busy"
         with concurrent.futures.ThreadPoolExecutor() as pool:
             slow = pool.submit(call, url, {"seconds": 60, "mark": str(mark)})
-            until("the slow request runs", DEADLINE_S, mark.with_name("busy-one").exists)
+            until(mark.with_name("busy-one").exists, "the slow request runs")
             full = call(url, {})
         self.cluster.service("stop", "small")
         replies = [full, slow.result(), call(url, {})]
@@ -105,7 +105,7 @@ class Requests(RemoteCase):
     def test_an_idle_service_stops_and_a_request_wakes_it(self):
         url = self.start("lazy", "--min", "0", "--idle", "1s")
         before = call(url, {}).body["pid"]
-        until("no replica is left", DEADLINE_S, lambda: not self.cluster.replicas("lazy", "ready", "draining"))
+        until(lambda: not self.cluster.replicas("lazy", "ready", "draining"), "no replica is left")
         with concurrent.futures.ThreadPoolExecutor() as pool:
             replies = list(pool.map(lambda _: call(url, {}), range(4)))
         self.assertEqual([reply.status for reply in replies], [200] * 4)
@@ -115,7 +115,7 @@ class Requests(RemoteCase):
         # The gateway must not repeat these requests, so repetitions cannot hide a loss.
         with Load(self.start("rolling") + "/effect") as load:
             self.update("rolling", "two")
-            until("the old replica has ended", DEADLINE_S, lambda: self.cluster.replicas("rolling", "stopped"))
+            until(lambda: self.cluster.replicas("rolling", "stopped"), "the old replica has ended")
             self.assertEqual(set(versions(load.more(10))), {"two"})
         self.assertEqual(load.failures(), [])
 
@@ -123,22 +123,20 @@ class Requests(RemoteCase):
     def test_shadow_canary_and_sessions(self):
         url = self.start("split")
         self.update("split", "two", "--shadow")
-        mark = self.cluster.lab.base / "copy"
+        mark = self.cluster.lab.shared / "copy"
 
         def is_copied():
             self.assertEqual(call(url, {"mark": str(mark)}).body["version"], "one")
             return mark.with_name("copy-two").exists()
 
-        until("the shadow gets a copy", DEADLINE_S, is_copied)
+        until(is_copied, "the shadow gets a copy")
         self.assertEqual(call(url, {}, {"fnode-revision": "2"}).body["version"], "two")
         self.assertEqual(call(url, {}, {"fnode-revision": "9"}).status, 404)
 
         self.cluster.service("promote", "split", "--percent", "25")
         other = self.cluster.url("split", "host")
         for gateway in (url, other):
-            until(
-                "the canary gets requests", DEADLINE_S, lambda: "two" in versions(call(gateway, {}) for _ in range(10))
-            )
+            until(lambda: "two" in versions(call(gateway, {}) for _ in range(10)), "the canary gets requests")
         sessions = [{"fnode-session": f"user-{number}"} for number in range(120)]
         replies = [call(url, {}, session) for session in sessions]
         self.assertIn(versions(replies)["two"], range(18, 43))
@@ -151,9 +149,7 @@ class Requests(RemoteCase):
     def test_a_revision_with_errors_is_rolled_back(self):
         with Load(self.start("guarded")) as load:
             self.update("guarded", "broken", "--canary", "50", "--no-wait")
-            until(
-                "the canary is rejected", DEADLINE_S, lambda: self.cluster.show("guarded")["revisions"][0]["rejected"]
-            )
-            until("the errors end", DEADLINE_S, lambda: all(reply.status == 200 for reply in load.more(30)))
+            until(lambda: self.cluster.show("guarded")["revisions"][0]["rejected"], "the canary is rejected")
+            until(lambda: all(reply.status == 200 for reply in load.more(30)), "the errors end")
         failed = {(reply.status, reply.headers["fnode-revision"]) for reply in load.replies if reply.status != 200}
         self.assertEqual(failed, {(500, "2")})

@@ -18,7 +18,7 @@ class OwnCertificate(unittest.TestCase):
         self.cluster = Cluster()
         self.lab = self.cluster.lab
         self.addCleanup(self.lab.close)
-        self.certificate, self.key = self.lab.base / "lab.crt", self.lab.base / "lab.key"
+        self.certificate, self.key = self.lab.disk("gate") / "lab.crt", self.lab.disk("gate") / "lab.key"
         self.lab.home("gate").mkdir()
         settings = f'gateway_cert = "{self.certificate}"\ngateway_key = "{self.key}"\n'
         (self.lab.home("gate") / "config.toml").write_text(settings)

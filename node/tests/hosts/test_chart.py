@@ -32,7 +32,7 @@ class Chart(NetworkTest):
         pod = subprocess.Popen([*self.inside, *words[2:]], env={**self.environment, **variables}, stdout=subprocess.DEVNULL)
         probe = [*self.inside, *container["readinessProbe"]["exec"]["command"]]
         options = {"env": {**self.environment, **variables}, "capture_output": True}
-        until(f"the start of {name}", DEADLINE_S, lambda: subprocess.run(probe, check=False, **options).returncode == 0)
+        until(lambda: subprocess.run(probe, check=False, **options).returncode == 0, f"the start of {name}")
         return pod
 
     def test_the_pods_form_a_cluster_also_after_a_restart(self):
@@ -42,7 +42,7 @@ class Chart(NetworkTest):
         (self.dir / "ticket").write_text(self.fnode("node", "ticket", "lab", "--address", "lab-0.lab.default.svc")["ticket"])
         for order in ([0, 1, 2], [2, 1, 0]):
             pods = [self.start_pod(container, number) for number in order]
-            until("a cluster of three", DEADLINE_S, lambda: self.alive("--home", "lab-2") == names)
+            until(lambda: self.alive("--home", "lab-2") == names, "a cluster of three")
             job = ["submit", "--no-bundle", "--follow", "--node", "lab-1", "--", "printenv", "FNODE_NODE"]
             self.assertEqual(self.call(PROGRAM, "--home", "lab-2", *job).stdout, "lab-1\n")
             for name in names:

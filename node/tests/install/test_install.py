@@ -100,7 +100,7 @@ class Install(unittest.TestCase):
         project = self.dir / "project"
         project.mkdir()
         (project / "train.py").write_text(JOB)
-        lab.start("alpha")
+        lab.start("alpha", desk=True)
         self.assertEqual(lab.run("alpha", "submit", project, "--follow", "--", "python3", "train.py"), "trained\n")
         (job,) = lab.json("alpha", "jobs")["jobs"]
         self.assertEqual((job["state"], job["metrics"]["loss"]["last"]), ("completed", 0.5))

@@ -26,8 +26,7 @@ class LoggerCase(NodesCase):
 
     def setUp(self):
         self.start("a")
-        # The home has no account of W&B, whoever runs the test.
-        variables = {"GATES": self.lab.base, "HOME": self.lab.base, "WANDB_ERROR_REPORTING": "false"}
+        variables = {"GATES": self.lab.shared, "WANDB_ERROR_REPORTING": "false"}
         variables["PYTHONPATH"] = os.environ.get("PYTHONPATH", "")
         self.variables = [f"--env={name}={value}" for name, value in variables.items()]
 

@@ -6,6 +6,7 @@ import pathlib
 import signal
 
 from logger_case import LoggerCase
+from lab import until
 
 
 class Tables(LoggerCase):
@@ -20,7 +21,7 @@ class Tables(LoggerCase):
             gate("more")
             write("metrics.csv", "w", "loss,step,val_loss\\r\\n3.5,0,\\r\\n2.5,1,\\r\\n1.5,2,\\r\\n,2,7\\r\\n")
         """)
-        self.until("two points", lambda: self.curves(job) == {"loss": [(0, 3.5), (1, 2.5)]})
+        until(lambda: self.curves(job) == {"loss": [(0, 3.5), (1, 2.5)]}, "two points")
         self.open_gate("more")
         self.assertEqual(self.curves(self.completed(job)), {"loss": [(0, 3.5), (1, 2.5), (2, 1.5)], "val_loss": [(2, 7)]})
         self.assertEqual(self.params(job), {"rate": 0.1, "net/wide": True})
@@ -34,7 +35,7 @@ class Tables(LoggerCase):
     def test_an_appended_header_names_the_rows_after_it(self):
         first = r"printf 'epoch,loss,acc\n0,9,1\nacc,epoch,loss\n2,1,8\n' > fit.log"
         job = self.submit(first + r"; gate more; printf '3,2,7\niter,loss,acc\n3,3,3\n' >> fit.log")
-        self.until("two points", lambda: self.curves(job).get("acc") == [(0, 1), (1, 2)])
+        until(lambda: self.curves(job).get("acc") == [(0, 1), (1, 2)], "two points")
         self.open_gate("more")
         expected = {"loss": [(0, 9), (1, 8), (2, 7)], "acc": [(0, 1), (1, 2), (2, 3)]}
         self.assertEqual(self.curves(self.completed(job)), expected)
@@ -55,7 +56,7 @@ class Tables(LoggerCase):
     def test_a_submitted_log_that_the_job_writes_again_is_its_own(self):
         self.write("history.csv", "epoch,loss\n0,9\n")
         job = self.submit(r"printf 'epoch,acc\n0,1\n' > z.csv; gate more; printf 'epoch,loss\n0,9\n' > history.csv")
-        self.until("a point", lambda: self.curves(job))
+        until(lambda: self.curves(job), "a point")
         self.open_gate("more")
         self.assertEqual(self.curves(self.completed(job)), {"acc": [(0, 1)], "loss": [(0, 9)]})
 
@@ -78,11 +79,11 @@ class Tables(LoggerCase):
 
     def test_a_new_daemon_goes_on_where_the_last_one_was(self):
         job = self.submit(r"printf 'epoch,loss\n0,2\n' > a.csv; gate more; printf '1,1\n' >> a.csv")
-        self.until("a point", lambda: self.curves(job))
+        until(lambda: self.curves(job), "a point")
         words = {pid: pathlib.Path(f"/proc/{pid}/cmdline") for pid in self.lab.processes("a")}
         (daemon,) = (pid for pid, path in words.items() if path.exists() and b"\0start\0" in path.read_bytes())
         os.kill(daemon, signal.SIGKILL)
-        self.until("the end of the daemon", lambda: daemon not in self.lab.processes("a"))
+        until(lambda: daemon not in self.lab.processes("a"), "the end of the daemon")
         self.lab.restart("a")
         self.open_gate("more")
         self.assertEqual(self.curves(self.completed(job)), {"loss": [(0, 2), (1, 1)]})

@@ -1,6 +1,7 @@
 """Event files of the package tensorboard become metrics. It runs with the Python of `scripts/test-tools science`."""
 
 from logger_case import LoggerCase
+from lab import until
 
 WRITER = """
             import glob, shutil
@@ -21,7 +22,7 @@ class EventFiles(LoggerCase):
             log(val, 6, 0.1)
             val.close()
         """)
-        self.until("a point", lambda: self.curves(job) == {"loss": [(5, 0.2)]})
+        until(lambda: self.curves(job) == {"loss": [(5, 0.2)]}, "a point")
         self.open_gate("more")
         self.assertEqual(self.curves(self.completed(job)), {"loss": [(5, 0.2), (6, 0.1)]})
 

@@ -4,6 +4,7 @@
 import json
 
 from logger_case import LoggerCase
+from lab import until
 
 WRITER = """
     import numpy
@@ -44,8 +45,8 @@ class Writers(LoggerCase):
         job = self.begin(WRITER.format(package))
         curves = {"Loss/train": [(0, 0.1), (1, 1.1)], "acc/a": [(0, 1), (1, 1)], "acc/b": [(0, 2), (1, 2)]}
         curves["hparam/acc"] = [(0, 0.5)]
-        self.until("all values, without a flush", lambda: self.curves(job).keys() >= curves.keys())
-        self.until("the image", lambda: self.artifacts(job))
+        until(lambda: self.curves(job).keys() >= curves.keys(), "all values, without a flush")
+        until(lambda: self.artifacts(job), "the image")
         self.open_gate("end")
         self.assertEqual(self.curves(self.completed(job)), curves)
         self.assertEqual(self.params(job), {"lr": 0.001, "net": "wide", "layers": 3})

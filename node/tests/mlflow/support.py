@@ -3,7 +3,6 @@
 import atexit
 import contextlib
 import functools
-import json
 import os
 import pathlib
 import sys
@@ -15,19 +14,12 @@ os.environ.update(SETTINGS)
 
 import mlflow  # noqa: E402
 import requests  # noqa: E402
-from lab import Lab, build, until  # noqa: E402
+from lab import DEADLINE_S, Lab, until  # noqa: E402
 
 IS_VERSION_3 = mlflow.__version__.startswith("3.")
-DEADLINE_S = 300
 
 
 class Cluster(Lab):
-    def __init__(self):
-        super().__init__(build())
-
-    def api(self, node):
-        return json.loads((self.home(node) / "api.json").read_text())
-
     def url(self, node):
         return "http://" + self.api(node)["addr"]
 
@@ -52,14 +44,6 @@ class Cluster(Lab):
     def job(self, node, run):
         return self.get(node, f"jobs/{run}?current=1").json()
 
-    def crash(self, node):
-        self.kill(node)
-        wait("the processes end", lambda: not self.processes(node))
-
-    def restart(self, node, api="127.0.0.1:0"):
-        self.down.discard(node)
-        self.run(node, "start", "--detach", "--listen", "127.0.0.1:0", "--api", api, "--no-mdns")
-
 
 def start_pair(on_close):
     lab = Cluster()
@@ -73,10 +57,6 @@ def start_pair(on_close):
 @functools.lru_cache(maxsize=None)
 def shared_pair():
     return start_pair(atexit.register)
-
-
-def wait(what, poll):
-    return until(what, DEADLINE_S, poll)
 
 
 def values(client, run, key):
@@ -113,7 +93,7 @@ class Case(unittest.TestCase):
         command = ["submit", self.directory, "--project", self.name, *flags, "--", sys.executable, "main.py"]
         job = self.lab.json("a", *command)["id"]
         meanwhile()
-        wait("the job ends", lambda: self.lab.job("b", job).get("state") in ("completed", "failed"))
+        until(lambda: self.lab.job("b", job).get("state") in ("completed", "failed"), "the job ends")
         if self.lab.job("a", job)["state"] != result:
             self.fail(self.lab.run("a", "logs", job))
         return job.replace("-", "")

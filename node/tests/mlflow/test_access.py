@@ -22,10 +22,8 @@ class Access(unittest.TestCase):
     def setUp(self):
         self.lab = lab = Cluster()
         self.addCleanup(lab.close)
-        lab.home("a").mkdir()
-        (lab.home("a") / "config.toml").write_text('page = "127.0.0.1:0"\nusers = ["nobody"]\n')
-        lab.environment["FNODE_SOCKET"] = str(lab.base / "shared.sock")
-        lab.start("a")
+        socket = {"FNODE_SOCKET": lab.disk("a") / "shared.sock"}
+        lab.start("a", config='page = "127.0.0.1:0"\nusers = ["nobody"]\n', variables=socket)
         self.url, self.client, self.session = lab.url("a"), lab.client("a"), requests.Session()
         self.addCleanup(self.session.close)
         experiment = self.client.create_experiment("owned", tags={"k": "old"})

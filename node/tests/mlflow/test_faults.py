@@ -5,7 +5,8 @@ import signal
 
 import requests
 import tiers
-from support import Case, start_pair, values, wait
+from support import Case, start_pair, values
+from lab import until
 
 ACROSS_A_RESTART = """
 import mlflow, os, time
@@ -31,9 +32,9 @@ class Faults(Case):
             client.log_param(run, f"p{step}", step)
             self.assertTrue(requests.put(self.file(run, "a", step), data="x").ok)
             if step == 1:
-                wait("the run is published", lambda: self.b.search_runs([self.experiment], "params.p1 = '1'"))
-                wait("its files are published", lambda: self.lab.get("b", f"jobs/{run}/artifacts/1").ok)
-            self.lab.crash("a")
+                until(lambda: self.b.search_runs([self.experiment], "params.p1 = '1'"), "the run is published")
+                until(lambda: self.lab.get("b", f"jobs/{run}/artifacts/1").ok, "its files are published")
+            self.lab.kill("a")
             self.lab.restart("a")
             client = self.lab.client("a")
         found = client.get_run(run)
@@ -47,23 +48,23 @@ class Faults(Case):
         self.a.log_metric(run, "loss", 1)
         self.a.log_text(run, "hello", "a.txt")
         self.a.set_terminated(run)
-        wait("a second copy", lambda: len(self.lab.job("a", run)["held_by"]) == 2)
+        until(lambda: len(self.lab.job("a", run)["held_by"]) == 2, "a second copy")
         self.a.log_metric(run, "loss", 2, step=1)
-        self.lab.crash("a")
-        wait("the node is missed", lambda: self.lab.alive("b") == ["b"])
+        self.lab.kill("a")
+        until(lambda: self.lab.alive("b") == ["b"], "the node is missed")
         self.b.log_metric(run, "loss", 3, step=2)
         self.assertEqual(requests.get(self.file(run, "b", "a.txt")).text, "hello")
         self.assertEqual([self.b.get_run(it).info.status for it in (run, idle)], ["FINISHED", "RUNNING"])
         self.lab.restart("a")
-        wait("the old node sends what only it had", lambda: sorted(values(self.b, run, "loss")) == [1, 2, 3])
+        until(lambda: sorted(values(self.b, run, "loss")) == [1, 2, 3], "the old node sends what only it had")
 
     def test_a_job_goes_on_logging_after_a_crash_of_the_daemon(self):
         def crash():
-            wait("the job logs", (self.directory / "logged").exists)
+            until((self.directory / "logged").exists, "the job logs")
             api = self.lab.api("a")
             os.kill(api["pid"], signal.SIGKILL)
-            wait("the daemon ends", lambda: api["pid"] not in self.lab.processes("a"))
-            self.lab.restart("a", api["addr"])
+            until(lambda: api["pid"] not in self.lab.processes("a"), "the daemon ends")
+            self.lab.restart("a", "--api", api["addr"])
             (self.directory / "restarted").touch()
 
         run = self.submit(ACROSS_A_RESTART.format(directory=self.directory), "--node", "a", meanwhile=crash)

@@ -4,7 +4,8 @@ import os
 from unittest import mock
 
 import tiers
-from support import Case, mlflow, values, wait
+from support import Case, mlflow, values
+from lab import until
 
 BOTH = """
 import foundations, mlflow, os
@@ -85,7 +86,7 @@ class Jobs(Case):
         def statuses():
             return {run.info.run_name: run.info.status for run in self.a.search_runs([self.experiment])}
 
-        wait("the second run ends", lambda: statuses().get("second", "RUNNING") != "RUNNING")
+        until(lambda: statuses().get("second", "RUNNING") != "RUNNING", "the second run ends")
         self.assertEqual(statuses(), {"first": "FINISHED", "second": "FAILED"})
 
     def test_lists_sort_numeric_parameters_as_numbers(self):

@@ -5,7 +5,8 @@ import os
 import random
 
 import tiers
-from support import Case, mlflow, values, wait
+from support import Case, mlflow, values
+from lab import until
 
 Metric, ViewType = mlflow.entities.Metric, mlflow.entities.ViewType
 
@@ -126,7 +127,7 @@ class Tracking(Case):
         self.assertEqual(names(order_by=["metrics.loss DESC"]), "eacdb")
         self.assertEqual(names("metrics.loss < 3 and params.`batch size` = '0'"), "ca")
         self.assertEqual(names(page_token=self.a.search_runs([self.experiment], max_results=2).token), "cba")
-        wait("the other node has the metrics", lambda: self.b.search_runs([self.experiment], "metrics.loss = 3"))
+        until(lambda: self.b.search_runs([self.experiment], "metrics.loss = 3"), "the other node has the metrics")
 
     @tiers.gate
     def test_artifacts_go_up_and_down_on_different_nodes(self):
@@ -146,4 +147,4 @@ class Tracking(Case):
     def test_system_metrics_arrive(self):
         mlflow.set_system_metrics_sampling_interval(0.1)
         with mlflow.start_run(log_system_metrics=True) as run:
-            wait("a measurement", lambda: values(self.a, run.info.run_id, "system/cpu_utilization_percentage"))
+            until(lambda: values(self.a, run.info.run_id, "system/cpu_utilization_percentage"), "a measurement")

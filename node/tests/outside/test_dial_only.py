@@ -6,13 +6,12 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
-from lab import Failed, Lab, build
+from lab import Failed, Lab
 
 
 class DialOnly(unittest.TestCase):
     def test_two_nodes_without_ports_work_for_each_other(self):
-        lab = Lab(build("dev"))
-        self.addCleanup(lab.close)
+        lab = Lab.of(self)
         lab.start("lab")
         lab.start("one", "--dial-only")
         lab.start("two", "--dial-only")

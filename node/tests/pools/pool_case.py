@@ -6,18 +6,20 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
-from lab import Failed, Lab, build, until  # noqa: E402
+from lab import Failed, Lab, until  # noqa: E402
 
 PATIENCE_S = 300
 
 
 class PoolCase(unittest.TestCase):
+    isolated = True
+
     def setUp(self):
-        self.lab = Lab(build("dev"))
-        self.addCleanup(self.lab.close)
-        self.base = self.lab.base
-        (self.base / "user").mkdir()
-        self.lab.environment.update(HOME=str(self.base / "user"), TMPDIR=str(self.base))
+        self.lab = Lab.of(self, isolated=self.isolated)
+        # The tools of a pool are on the machine of its owner.
+        self.base = self.lab.disk("owner")
+        (self.base / "home").mkdir()
+        self.lab.environment.update(HOME=str(self.base / "home"), TMPDIR=str(self.base))
 
     def enter(self, context):
         self.addCleanup(context.__exit__, None, None, None)
@@ -37,12 +39,6 @@ class PoolCase(unittest.TestCase):
     def submit(self, *words):
         return self.fnode("submit", "--no-bundle", "--project", "p", "--pool", "p", *words)
 
-    def until(self, what, poll):
-        try:
-            return until(what, PATIENCE_S, poll)
-        except Failed as error:
-            return self.fail(f"{error}: {self.fnode('pool', 'list')}")
-
     def allocations(self, *states):
         """Waits until the pool has allocations in exactly these states, and returns their ids."""
 
@@ -50,11 +46,11 @@ class PoolCase(unittest.TestCase):
             found = self.fnode("pool", "show", "p")["allocations"]
             return [it["state"] for it in found] == list(states) and [[it["id"] for it in found]]
 
-        return self.until(f"allocations {states}", poll)[0]
+        return until(poll, lambda: self.fnode("pool", "list"))[0]
 
     def completes(self, job):
-        self.until("the end of the job", lambda: self.fnode("job", "explain", job)["state"] == "completed")
+        until(lambda: self.fnode("job", "explain", job)["state"] == "completed", "the end of the job")
 
     def remove(self):
         self.fnode("pool", "remove", "p")
-        self.until("the removal", lambda: not self.fnode("pool", "list")["pools"])
+        until(lambda: not self.fnode("pool", "list")["pools"], "the removal")

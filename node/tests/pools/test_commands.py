@@ -3,13 +3,16 @@
 from pool_case import PoolCase
 
 import tiers
+from lab import until
 
 START = """(FNODE_LISTEN=127.0.0.1:0 sh -c "$FNODE_NODE_COMMAND" sh "$FNODE_PROGRAM" "$FNODE_TICKET_FILE" & echo $! > "$1/$FNODE_ALLOCATION"
     wait; rm "$1/$FNODE_ALLOCATION") > "$1.log" 2>&1 &"""
 COMMANDS = ["--start", START, "--list", 'ls "$1"', "--stop", 'kill "$(cat "$1/$FNODE_ALLOCATION")"']
 
 
+@tiers.slow
 class Commands(PoolCase):
+    @tiers.gate
     def test_a_machine_comes_for_a_job_and_goes_with_its_pool(self):
         self.lab.start("owner")
         machines = self.base / "machines"
@@ -28,9 +31,8 @@ class Commands(PoolCase):
         self.assertEqual(self.allocations("joined"), [path.name for path in machines.iterdir()])
         self.remove()
         self.assertEqual(list(machines.iterdir()), [])
-        self.until("the reason", lambda: "is gone" in self.fnode("job", "explain", long["id"])["summary"])
+        until(lambda: "is gone" in self.fnode("job", "explain", long["id"])["summary"], "the reason")
 
-    @tiers.slow
     def test_a_job_that_outlives_its_machine_goes_on_only_with_a_checkpoint(self):
         self.lab.start("owner")
         (machines := self.base / "machines").mkdir()

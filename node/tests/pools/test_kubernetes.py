@@ -6,6 +6,7 @@ import unittest
 from pool_case import PoolCase
 
 import lab_kubernetes
+from lab import until
 
 ENGINE = ["--kubernetes", "--image", "fnode:test"]
 
@@ -25,14 +26,14 @@ class Kubernetes(PoolCase):
         self.assertEqual([job["metadata"]["name"] for job in jobs], ids)
         pod = jobs[0]["spec"]["template"]["spec"]
         self.assertEqual(pod["containers"][0]["resources"]["limits"], {"cpu": "1", "memory": "1073741824", "nvidia.com/gpu": "1"})
-        self.assertNotIn(next(self.base.glob("owner/pools/*/ticket")).read_text(), json.dumps(jobs))
+        self.assertNotIn(next(self.base.glob("data/pools/*/ticket")).read_text(), json.dumps(jobs))
         self.assertEqual(len(cluster.get("secrets", "-nml")["items"]), 1)
         self.fnode("pool", "remove", "p")
-        self.until("the deletion", lambda: all("deletionTimestamp" in it["metadata"] for it in cluster.get("jobs", "-nml")["items"]))
+        until(lambda: all("deletionTimestamp" in it["metadata"] for it in cluster.get("jobs", "-nml")["items"]), "the deletion")
         self.allocations("stopping", "stopping")
         # The garbage collector of a cluster does this when the pods are gone.
         cluster("kubectl", "patch", "-nml", "jobs", *ids, "--type=merge", "-p", '{"metadata": {"finalizers": null}}')
-        self.until("the removal", lambda: not cluster.get("secrets", "-nml")["items"])
+        until(lambda: not cluster.get("secrets", "-nml")["items"], "the removal")
 
     def test_without_a_context_nothing_is_dialled(self):
         calls, stand_in = self.base / "calls", self.base / "bin" / "kubectl"

@@ -18,14 +18,14 @@ elif "--dryrun" not in words:
     task = json.loads(pathlib.Path(words[-1]).read_text())
     for target, source in task["file_mounts"].items():
         subprocess.run(["install", "-D", source, os.path.expanduser(target)], check=True)
-    node = subprocess.Popen(["bash", "-c", task["run"]])
+    node = subprocess.Popen(["bash", "-c", task["run"]], env=dict(os.environ, FNODE_LISTEN="127.0.0.1:0"))
     (home / f"{words[words.index('--cluster') + 1]}.pid").write_text(str(node.pid))
 """
 
 
 class SkyPilot(PoolCase):
     def test_the_task_starts_a_node(self):
-        (sky := self.base / "user" / "sky").write_text(f"#!{sys.executable}\n{SKY}")
+        (sky := self.base / "home" / "sky").write_text(f"#!{sys.executable}\n{SKY}")
         sky.chmod(0o755)
         self.lab.environment["PATH"] = f"{sky.parent}:/usr/bin:/bin"
         self.lab.start("owner")

@@ -6,6 +6,7 @@ import unittest
 from pool_case import PoolCase
 
 import slurm
+from lab import until
 
 SSHD = shutil.which("sshd", path=slurm.PATH)
 
@@ -13,6 +14,8 @@ SSHD = shutil.which("sshd", path=slurm.PATH)
 @unittest.skipUnless(slurm.is_available(), "needs root and Slurm")
 class Slurm(PoolCase):
     engine = ["--slurm"]
+    # The machines of Slurm have a common file system.
+    isolated = False
 
     def setUp(self):
         super().setUp()
@@ -44,9 +47,9 @@ class Slurm(PoolCase):
         self.add(*self.engine, "--", "--partition=short", "--comment=it's $HOME")
         job = self.submit("--array", "1-5", "--", "true")["id"]
         ids = self.allocations("queued", "queued")
-        self.until("the reason", lambda: "PartitionTimeLimit" in self.fnode("job", "explain", job)["summary"])
+        until(lambda: "PartitionTimeLimit" in self.fnode("job", "explain", job)["summary"], "the reason")
         self.assertEqual(self.slurm("squeue", "-h", "-o", "%k").splitlines(), ["it's $HOME"] * 2)
-        ticket = next(self.base.glob("user/.fnode-pools/*/ticket"))
+        ticket = next(self.base.glob("home/.fnode-pools/*/ticket"))
         self.assertEqual(ticket.stat().st_mode & 0o777, 0o600)
         stored = [path.read_text() for path in self.base.glob("slurm/state/hash.*/job.*/script")]
         self.assertTrue(stored and not any(ticket.read_text() in script for script in stored))
@@ -58,7 +61,7 @@ class Slurm(PoolCase):
         self.allocations()
         self.assertEqual(self.queue(), [])
         self.remove()
-        self.until("the deletion of the ticket", lambda: not ticket.exists())
+        until(lambda: not ticket.exists(), "the deletion of the ticket")
 
 
 @unittest.skipUnless(SSHD, "needs OpenSSH")
@@ -71,7 +74,7 @@ class ThroughSsh(Slurm):
         base = self.base
         self.slurm("ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", f"{base}/key")
         self.slurm("mkdir", "-p", "/run/sshd", f"{base}/bin")
-        variables = f"HOME={base}/user TMPDIR={base} FNODE_JOBS_AS=node SLURM_CONF={self.slurm.variables['SLURM_CONF']}"
+        variables = f"HOME={base}/home TMPDIR={base} FNODE_JOBS_AS=node SLURM_CONF={self.slurm.variables['SLURM_CONF']}"
         server = f"HostKey {base}/key\nAuthorizedKeysFile {base}/key.pub\nStrictModes no\nSetEnv {variables}\n"
         (base / "sshd_config").write_text(server)
         client = f"ProxyCommand {SSHD} -i -f {base}/sshd_config\nIdentityFile {base}/key\nIdentitiesOnly yes\n"

@@ -138,12 +138,12 @@ def endings(nodes, train):
     stopped = nodes.submit("a", script, "--name", "stopped")
     lost = nodes.submit("a", "sleep 600", "--name", "lost", "--on-lost", "fail")
     nodes.reached("a", lost, "running")
-    until("the job prints", lambda: b"waiting" in nodes.request("a", f"{API}/jobs/{stopped}/log")[1])
+    until(lambda: b"waiting" in nodes.request("a", f"{API}/jobs/{stopped}/log")[1], "the job prints")
     nodes.run("a", "stop", nodes.submit("a", "true", "--name", "stopped-in-queue", "--after", stopped))
     nodes.run("a", "stop", stopped)
     nodes.reached("a", stopped, "stopped")
     nodes.kill("a")
-    until("the node is gone", lambda: not nodes.processes("a"))
+    until(lambda: not nodes.processes("a"), "the node is gone")
     nodes.restart("a")
     nodes.reached("a", lost, "failed")
 
@@ -185,7 +185,7 @@ def sweep_and_pipeline(nodes):
     nodes.write("pipeline.yaml", PIPELINE)
     nodes.run("a", "sweep", "start", "sweep.yaml", "--name", "first", "--wait")
     nodes.run("a", "pipeline", "run", "pipeline.yaml", "--name", "first", "--wait")
-    nodes.api("a", f"{API}/journals/studies", {"after": "", "id": "first", "entries": ['{"trial": 1}']})
+    nodes.ask("a", f"{API}/journals/studies", {"after": "", "id": "first", "entries": ['{"trial": 1}']})
 
 
 def service(nodes):
@@ -213,7 +213,7 @@ def workspace(nodes):
 
 def mlflow(nodes):
     def post(path, **body):
-        return nodes.api("a", f"/api/2.0/mlflow/{path}", body)
+        return nodes.ask("a", f"/api/2.0/mlflow/{path}", body)
 
     experiment = post("experiments/create", name="iris")["experiment_id"]
     info = post("runs/create", experiment_id=experiment, run_name="tracked", start_time=1000)["run"]["info"]
@@ -221,7 +221,7 @@ def mlflow(nodes):
     metrics = [{"key": "score", "value": step / 4, "step": step, "timestamp": 1000 + step} for step in range(3)]
     post("runs/log-batch", run_id=run, metrics=metrics, params=[{"key": "depth", "value": "3"}])
     folder = info["artifact_uri"].partition(":")[2].strip("/")
-    nodes.api("a", f"/api/2.0/mlflow-artifacts/artifacts/{folder}/model/MLmodel", b"flavors: {}\n", "PUT")
+    nodes.ask("a", f"/api/2.0/mlflow-artifacts/artifacts/{folder}/model/MLmodel", b"flavors: {}\n", "PUT")
     post("runs/update", run_id=run, status="FINISHED", end_time=2000)
     post("runs/set-tag", run_id=run, key="after", value="the end")
     post("registered-models/create", name="iris")
@@ -230,7 +230,7 @@ def mlflow(nodes):
 
 
 def page(nodes):
-    nodes.api("a", f"{API}/views/failures", {"route": "/jobs?state=failed"}, "PUT")
+    nodes.ask("a", f"{API}/views/failures", {"route": "/jobs?state=failed"}, "PUT")
     nodes.run("a", "webhook", "add", "alarm", "http://127.0.0.1:9/alarm", "--on", "failed", "--project", "unused")
 
 
@@ -288,4 +288,4 @@ def erasure(nodes):
 
 
 def wait_until_idle(nodes):
-    until("all jobs have ended", lambda: not nodes.json("a", "status")["unfinished"])
+    until(lambda: not nodes.json("a", "status")["unfinished"], "all jobs have ended")

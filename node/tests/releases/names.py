@@ -28,7 +28,7 @@ def collect(program, sdk):
     nodes = Nodes(program)
     try:
         nodes.start("a")
-        document = nodes.api("a", f"{API}/openapi.json")
+        document = nodes.ask("a", f"{API}/openapi.json")
         metrics = nodes.request("a", f"{API}/metrics")[1].decode()
         words = {
             "settings": re.findall(r'"(?:name|key)": "(\w+)"', json.dumps(nodes.json("a", "config", "show"))),

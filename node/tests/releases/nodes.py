@@ -11,6 +11,7 @@ ROOT = HERE.parents[2]
 sys.path.insert(0, str(ROOT / "scripts/testing"))
 
 import lab  # noqa: E402
+from lab import until  # noqa: E402
 
 FIRST, SECOND, THIRD = RELEASES = ("f45136d", "01e73e6", "7bb5898")
 API = "/api/fnode/v1"
@@ -22,22 +23,16 @@ def current_program():
     return lab.build("dev")
 
 
-def until(what, poll, seconds=PATIENCE_S):
-    return lab.until(what, seconds, poll)
-
-
 class Nodes(lab.Lab):
-    """A lab in which `programs` can give a node another program than the default."""
+    """A lab with a project and a client of the HTTP API."""
 
-    def __init__(self, program):
-        super().__init__(program)
-        self.default_program, self.programs = program, {}
+    def __init__(self, program, **options):
+        super().__init__(program, **options)
         self.environment.update(FNODE_GATEWAY="127.0.0.1:0", FNODE_GPUS="0", FNODE_CPUS="2")
         self.project = self.base / "project"
         self.write("README", "A project")
 
     def run(self, node, *argv, **more):
-        self.program = self.programs.get(node, self.default_program)
         return super().run(node, *argv, **{"cwd": self.project, **more})
 
     def write(self, name, text):
@@ -54,11 +49,11 @@ class Nodes(lab.Lab):
             status, body = self.request(node, f"{API}/jobs/{job}")
             return status == 200 and json.loads(body)["state"] in states and json.loads(body)
 
-        return until(f"job {job} is {' or '.join(states)} on {node}", poll)
+        return until(poll, f"job {job} is {' or '.join(states)} on {node}")
 
     def request(self, node, path, body=None, method=None):
         """Returns the status and the bytes of the response. A body that is not bytes is sent as JSON."""
-        api = json.loads((self.home(node) / "api.json").read_text())
+        api = self.api(node)
         headers = {"Authorization": f"Bearer {api['token']}", "Content-Type": "application/json"}
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         request = urllib.request.Request(f"http://{api['addr']}{path}", data, headers, method=method)
@@ -69,7 +64,7 @@ class Nodes(lab.Lab):
             with error:
                 return error.code, error.read()
 
-    def api(self, node, path, body=None, method=None):
+    def ask(self, node, path, body=None, method=None):
         status, text = self.request(node, path, body, method)
         if status >= 300:
             raise lab.Failed(f"{path} on {node} gave {status}: {text.decode()}")

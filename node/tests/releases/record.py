@@ -42,7 +42,7 @@ def record_names(release, program):
 
 
 def record_data(release, program):
-    nodes = Nodes(program)
+    nodes = Nodes(program, isolated=False)
     try:
         nodes.start("a")
         history.before_snapshot(nodes, release)
@@ -69,14 +69,14 @@ def compact(nodes):
     settings = nodes.home("a") / "config.toml"
     settings.write_text('log_snapshot_every = 20\nlog_horizon = "1s"\n')
     restart(nodes)
-    until("the old segments are deleted", lambda: not any(segment.exists() for segment in segments))
+    until(lambda: not any(segment.exists() for segment in segments), "the old segments are deleted")
     settings.unlink()
     restart(nodes)
 
 
 def shut_down(nodes):
     nodes.run("a", "shutdown", "--jobs")
-    until("the node is gone", lambda: not nodes.processes("a"))
+    until(lambda: not nodes.processes("a"), "the node is gone")
     nodes.down.add("a")
 
 

@@ -102,7 +102,7 @@ class DataOfRelease:
         self.nodes.start("b")
         ignored = self.not_stored + DEPENDS_ON_NODE
         try:
-            until("the history arrives", lambda: not any(self.differences("b", self.recorded, ignored)))
+            until(lambda: not any(self.differences("b", self.recorded, ignored)), "the history arrives")
         except lab.Failed:
             self.check_answers("b", ignored)
         self.check_new_job("b")

@@ -46,15 +46,15 @@ class MixedClusters(unittest.TestCase):
         def poll():
             return [it for it in self.nodes.json(node, kind, "list")[f"{kind}s"] if it["name"] == name]
 
-        return until(f"{kind} {name} has ended on {node}", lambda: [it for it in poll() if it.get("ended_unix_ms")])[0]
+        return until(lambda: [it for it in poll() if it.get("ended_unix_ms")], f"{kind} {name} has ended on {node}")[0]
 
     def test_a_step_with_a_condition_waits_for_the_upgrade_of_the_only_node_with_room(self):
         self.start("new", None, "--cpus", "1")
         self.start("veteran", FIRST)
-        mark = self.nodes.base / "published"
+        mark = self.nodes.shared / "published"
         self.nodes.write("pipeline.yaml", CONDITION.replace("MARK", str(mark)))
         self.nodes.run("new", "pipeline", "run", "pipeline.yaml", "--name", "guarded")
-        until("the first step ends", lambda: self.steps("new", "guarded")["check"]["state"] == "completed")
+        until(lambda: self.steps("new", "guarded")["check"]["state"] == "completed", "the first step ends")
         # This job is behind the step in the queue, so the node has had its chance to take the step.
         self.nodes.submit("new", "true", "--cpus", "2", "--wait")
         self.assertFalse(mark.exists(), "the step has run although its condition is false")
@@ -69,7 +69,7 @@ class MixedClusters(unittest.TestCase):
         self.start("new", None)
         self.start("old", SECOND)
         job = self.nodes.json("new", "submit", "--no-bundle", "--project", "p", "--node", "old", "--", "sleep", "1000")
-        until("the job runs", lambda: self.nodes.json("new", "job", "show", job["id"])["state"] == "running")
+        until(lambda: self.nodes.json("new", "job", "show", job["id"])["state"] == "running", "the job runs")
         with self.assertRaisesRegex(Exception, "older release.*upgrade old"):
             self.nodes.run("new", "exec", job["id"], "true")
         self.upgrade("old")
@@ -124,7 +124,7 @@ class MixedClusters(unittest.TestCase):
         self.check_files_travel_with(THIRD)
 
     def check_upgrade_from(self, release):
-        names, gate = ("a", "b", "c"), self.nodes.base / "gate"
+        names, gate = ("a", "b", "c"), self.nodes.shared / "gate"
         for node in names:
             self.start(node, release)
         script = f"echo start; until [ -e {gate} ]; do sleep 0.05; done; echo end | tee result.txt"

@@ -28,7 +28,7 @@ from mlflow.types.schema import Array, Map
 from sklearn.compose import make_column_transformer
 from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
-from test_models import hiding
+from support import hiding
 
 NUMBERS = {"a": number, "b": number, "c": [True, False]}
 CATEGORIES = {"city": ["007", "7", "Bern", "NA", "Zürich"], "rooms": [10, 20, 30]}

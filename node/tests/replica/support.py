@@ -11,24 +11,14 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "scripts/testing"))
 
-from lab import build  # noqa: E402
+from lab import DEADLINE_S, build, until  # noqa: E402
 
-DEADLINE_S = 300
 MANIFEST = "foundations_package_manifest.yaml"
-
-
-def until(what, poll):
-    deadline = time.monotonic() + DEADLINE_S
-    while not (found := poll()):
-        assert time.monotonic() < deadline, f"{what}: not within {DEADLINE_S} s"
-        time.sleep(0.01)
-    return found
 
 
 def package(code, *names):
@@ -41,6 +31,12 @@ def write(directory, files):
     for name, text in files.items():
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(text)
+
+
+def hiding(*modules):
+    """Options for a replica whose Python lacks these modules."""
+    code = f"import sys\nsys.modules.update(dict.fromkeys({modules!r}))"
+    return {"files": {"sitecustomize.py": code}, "variables": {"PYTHONPATH": f".:{ROOT / 'node' / 'sdk'}"}}
 
 
 def tensor(name, shape, datatype, data=None, **parameters):
@@ -87,7 +83,7 @@ class Replica:
             with contextlib.suppress(OSError):
                 return self.status()["ready"]
 
-        until("the replica is ready", poll)
+        until(poll, "the replica is ready")
         return self
 
     def failure(self):
@@ -123,7 +119,7 @@ class Replica:
         """Sends a request, and returns its future when it is in the replica."""
         before = self.status()["requests"]
         future = self.threads.submit(self.call, path, body)
-        until("the request has arrived", lambda: future.done() or self.status()["requests"] > before)
+        until(lambda: future.done() or self.status()["requests"] > before, "the request has arrived")
         return future
 
     def status(self):

@@ -42,7 +42,7 @@ class Commands(Case):
 
     def test_requests_streams_and_upgrades_are_passed_through(self):
         replica = self.command("$PORT", health_path="/health")
-        until("the health path is asked", (replica.work / "asked").exists)
+        until((replica.work / "asked").exists, "the health path is asked")
         self.assertEqual(replica.call("/")[0], 503)
         (replica.work / "healthy").touch()
         seen = replica.ready().call("/a?b=1", headers={"Host": "lab:1", "Origin": "http://lab:1"})[1]
@@ -58,7 +58,7 @@ class Commands(Case):
         with replica.open("/stream") as response:
             self.assertEqual(response.readline(), b"a\n")
             replica.process.terminate()
-            until("it drains", lambda: replica.status()["draining"])
+            until(lambda: replica.status()["draining"], "it drains")
             (replica.work / "go").touch()
             self.assertEqual(response.read(), b"b\n")
         self.assertEqual(replica.process.wait(DEADLINE_S), 0)

@@ -18,7 +18,7 @@ import numpy
 import pandas
 from sklearn.datasets import load_iris
 from sklearn.linear_model import LogisticRegression
-from support import DEADLINE_S, ROOT, Case, Replica, build, package, tensor, until, write
+from support import DEADLINE_S, Case, hiding, Replica, build, package, tensor, until, write
 
 from lab import Lab
 
@@ -66,12 +66,6 @@ def models():
 
 def tearDownModule():
     FILES.cleanup()
-
-
-def hiding(*modules):
-    """Options for a replica whose Python lacks these modules."""
-    code = f"import sys\nsys.modules.update(dict.fromkeys({modules!r}))"
-    return {"files": {"sitecustomize.py": code}, "variables": {"PYTHONPATH": f".:{ROOT / 'node' / 'sdk'}"}}
 
 
 class ModelFiles(Case):
@@ -284,4 +278,4 @@ class ThroughAnotherNode(Case):
         response = requests.post(url + "/retrain", json={"offset": 10}, timeout=DEADLINE_S)
         self.assertEqual((response.status_code, list(response.json())), (202, ["job_id"]), response.text)
         self.lab.run("a", "job", "wait", response.json()["job_id"])
-        until("the new weights are served", lambda: predict().json() == 11)
+        until(lambda: predict().json() == 11, "the new weights are served")

@@ -56,7 +56,7 @@ FILES = {**package(CODE, *"predict evaluate pid hold rows total words odd".split
 def hold(replica):
     """Keeps a worker busy until the file `go` exists."""
     future = replica.later("/hold", {})
-    until("the worker is busy", (replica.work / "held").exists)
+    until((replica.work / "held").exists, "the worker is busy")
     return future
 
 
@@ -92,7 +92,7 @@ class Routes(Case):
     def test_evaluate_runs_in_another_process(self):
         self.assertEqual(self.call("/evaluate", {"name": "shadow"}, {"fnode-shadow": "1"}), (202, {}))
         self.assertEqual(self.call("/evaluate", {"name": "result"}), (202, {}))
-        until("it has ended", lambda: self.replica.status()["background"] == 0)
+        until(lambda: self.replica.status()["background"] == 0, "it has ended")
         self.assertNotEqual(int((self.replica.work / "result").read_text()), self.call("/pid", {})[1][0])
         self.assertFalse((self.replica.work / "shadow").exists())
 
@@ -138,7 +138,7 @@ class Routes(Case):
         with self.replica.open("/v2/models/words/generate_stream", {"text_input": "a", "repeat": 10**12}) as response:
             self.assertEqual(json.loads(response.readline()[6:])["text_output"], "a")
             self.assertEqual(self.replica.status()["requests"], 1)
-        until("the generator is closed", (self.replica.work / "closed").exists)
+        until((self.replica.work / "closed").exists, "the generator is closed")
 
     def test_hostile_requests_are_refused(self):
         infer = "/v2/models/rows/infer"
@@ -183,7 +183,7 @@ class Life(Case):
             (replica.work / "held").unlink(missing_ok=True)
             hold(replica)
             futures = [replica.later(path, {"xs": each}) for each in lists]
-            until("all wait", lambda: replica.status()["queued"] == len(lists))
+            until(lambda: replica.status()["queued"] == len(lists), "all wait")
             (replica.work / "go").touch()
             return [body if status == 200 else status for status, body in (future.result() for future in futures)]
 
@@ -198,7 +198,7 @@ class Life(Case):
         with replica.open("/predict", {"x": 1}) as response:
             self.assertEqual((response.status, response.headers["retry-after"]), (429, "1"))
         self.assertEqual(held.result()[0], 504)
-        until("it serves again", lambda: replica.call("/predict", {"x": 1})[0] == 200)
+        until(lambda: replica.call("/predict", {"x": 1})[0] == 200, "it serves again")
         self.assertEqual((replica.status()["replaced_workers"], replica.status()["responses"]["full"]), (1, 1))
 
     def test_workers_are_forked_after_loading_and_replaced(self):
@@ -207,7 +207,7 @@ class Life(Case):
         worker, loader = replica.call("/pid", {})[1]
         self.assertNotEqual(worker, loader)
         os.kill(worker, signal.SIGKILL)
-        until("the crash is noticed", lambda: replica.status()["replaced_workers"])
+        until(lambda: replica.status()["replaced_workers"], "the crash is noticed")
         self.assertEqual(replica.call("/pid", {})[1][1], loader)
 
     def test_workers_are_not_forked_from_a_process_with_threads(self):

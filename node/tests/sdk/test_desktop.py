@@ -12,11 +12,10 @@ import sys
 import time
 import unittest
 
-import test_pipelines
-import test_projects
+import cases
 from support import tiers
+from lab import until
 
-START, WAIT_S = test_pipelines.START, test_pipelines.WAIT_S
 
 # The child leaves its process group and its parent. Both report their process ids.
 FAMILY = "(setsid sh -c 'echo $$ > {0}.child; exec sleep 600' &); echo $$ > {0}; exec sleep 600"
@@ -41,16 +40,16 @@ int nvmlDeviceGetProcessUtilization(void *device, struct sample *out, unsigned *
 
 
 @tiers.slow
-class Desktop(test_pipelines.Base):
+class Desktop(cases.Nodes):
     def setUp(self):
-        test_projects.Nodes.setUp(self)
+        super().setUp()
+        self.use("desk")
         os.environ["FNODE_DESKTOP_ROOT"] = self.path("root")
         os.makedirs("root/dev/pts")
         os.makedirs("root/dev/input")
-        self.addCleanup(self.shut_down, os.environ["FNODE_HOME"])
 
     def start(self, *options):
-        self.fnode(*START, "--name", "desk", *options)
+        self.lab.start("desk", "--gpus", "0", *options, desk=True)
 
     def terminal(self):
         """Opens a terminal with a program that reads it. Returns a function that types after a long pause."""
@@ -85,7 +84,7 @@ class Desktop(test_pipelines.Base):
         path = self.path("pid-{}".format(time.monotonic_ns()))
         job = self.submit(user, FAMILY.format(path), *options)
         paths = (path, path + ".child")
-        self.until(lambda: all(os.path.exists(path) and os.path.getsize(path) for path in paths))
+        until(lambda: all(os.path.exists(path) and os.path.getsize(path) for path in paths))
         return job, [int(self.read(path)) for path in paths]
 
     def job(self, job):
@@ -97,9 +96,7 @@ class Desktop(test_pipelines.Base):
     def seconds_until_paused(self, act, pids):
         started = time.monotonic()
         act()
-        while not all(self.stopped(pids)):
-            self.assertLess(time.monotonic() - started, WAIT_S)
-            time.sleep(0.005)
+        until(lambda: all(self.stopped(pids)), every=0.005)
         return time.monotonic() - started
 
     @tiers.gate
@@ -110,7 +107,7 @@ class Desktop(test_pipelines.Base):
         self.sleeper("bob", "--array", "1")
         self.assertIn("the owner is idle", self.fnode("status"))
         self.seconds_until_paused(type_a_line, theirs)
-        self.until(lambda: "owner active" in self.fnode("node", "list"))
+        until(lambda: "owner active" in self.fnode("node", "list"))
         self.assertEqual(self.stopped(own), [False, False])
         self.assertRegex(self.fnode("jobs"), "paused .* the owner of desk types in a terminal")
         self.assertIn("1 paused for the owner", self.fnode("jobs"))
@@ -123,11 +120,11 @@ class Desktop(test_pipelines.Base):
         os.remove("root/dev/pts/0")
         self.fnode("shutdown")
         self.start("--when-idle", "1h")
-        self.until(lambda: self.job(foreign).get("paused"))
+        until(lambda: self.job(foreign).get("paused"))
         self.assertEqual((self.stopped(theirs), self.job(waiting)["state"]), ([True, True], "queued"))
         self.fnode("stop", foreign)
         started = time.monotonic()
-        self.until(lambda: self.job(foreign)["state"] == "stopped")
+        until(lambda: self.job(foreign)["state"] == "stopped")
         self.assertLess(time.monotonic() - started, 9, "a paused job gets SIGTERM without waiting for SIGKILL")
 
     def test_the_pause_is_fast_and_ends_by_itself(self):
@@ -139,7 +136,7 @@ class Desktop(test_pipelines.Base):
         times = []
         for act in (type_a_line, lambda: device.write(struct.pack("llHHi", 0, 0, 1, 30, 1))):
             times.append(self.seconds_until_paused(act, pids))
-            self.until(lambda: not any(self.stopped(pids)))
+            until(lambda: not any(self.stopped(pids)))
         # One of them may be slow on a busy machine.
         self.assertLess(min(times), 1, times)
         self.assertIn("input devices (1), terminals", self.fnode("status"))
@@ -150,9 +147,9 @@ class Desktop(test_pipelines.Base):
         job, pids = self.sleeper("bob", "--timeout", "5s")
         self.seconds_until_paused(type_a_line, pids)
         self.fnode("shutdown")
-        self.until(lambda: not any(self.stopped(pids)))
+        until(lambda: not any(self.stopped(pids)))
         self.start()
-        self.until(lambda: self.job(job)["state"] == "failed")
+        until(lambda: self.job(job)["state"] == "failed")
         ended = self.job(job)
         self.assertEqual(ended["ending"]["reason"], "timed_out")
         self.assertGreater(ended["ended_unix_ms"] - ended["started_unix_ms"], 9_000)
@@ -163,16 +160,14 @@ class Desktop(test_pipelines.Base):
         script = """cd $FNODE_CHECKPOINT_DIR; test -e saved && exec cat saved
             trap 'echo from $FNODE_NODE > saved; exit 1' TERM; echo $$ > {}; sleep 600 & wait"""
         job = self.submit("bob", script.format(self.path("pid")))
-        self.until(lambda: os.path.exists("pid") and self.read("pid"))
+        until(lambda: os.path.exists("pid") and self.read("pid"))
         self.seconds_until_paused(type_a_line, [int(self.read("pid"))])
-        server = ("--home", self.path("server"))
-        self.fnode(*server, *START, "--name", "server", "--join", "-", stdin=self.fnode("invite"))
-        self.addCleanup(self.shut_down, self.path("server"))
+        self.lab.start("server", "--gpus", "0")
         self.fnode("job", "wait", job)
         attempts = [(it["node"]["name"], it["ending"]["reason"]) for it in self.job(job)["attempts"]]
         self.assertEqual(attempts, [("desk", "stopped"), ("server", "exited")])
         self.assertIn("from desk", self.fnode("logs", job))
-        self.assertIn("owner active", self.fnode(*server, "node", "list"))
+        self.assertIn("owner active", self.lab.run("server", "node", "list"))
 
     def test_the_idle_hint_of_logind_pauses_and_the_death_of_the_runner_continues(self):
         self.write("root/run/systemd/seats/seat0", "")
@@ -182,16 +177,16 @@ class Desktop(test_pipelines.Base):
         self.start("--when-idle")
         _, pids = self.sleeper("bob")
         self.seconds_until_paused(lambda: self.write("hint", "IdleHint=no\nIdleSinceHint=6\n"), pids)
-        self.until(lambda: "the owner uses the desktop" in self.fnode("status"))
+        until(lambda: "the owner uses the desktop" in self.fnode("status"))
 
         # The child has a session of its own, so the kernel does not continue it. The runner has adopted it.
         runner = int(self.read("/proc/{}/stat".format(pids[1])).rsplit(")")[-1].split()[1])
         self.assertIn("runner", self.read("/proc/{}/cmdline".format(runner)))
-        daemon = json.loads(self.read(os.path.join(os.environ["FNODE_HOME"], "api.json")))["pid"]
+        daemon = self.lab.api("desk")["pid"]
         self.addCleanup(os.kill, pids[1], signal.SIGKILL)
         for pid, number in ((daemon, signal.SIGSTOP), (runner, signal.SIGKILL), (daemon, signal.SIGKILL)):
             os.kill(pid, number)
-        self.until(lambda: self.stopped(pids[1:]) == [False])
+        until(lambda: self.stopped(pids[1:]) == [False])
 
     @unittest.skipUnless(shutil.which("cc"), "needs a C compiler for a stand-in of NVIDIA's library")
     def test_only_programs_of_the_owner_count_on_the_gpu_and_in_terminals(self):
@@ -204,9 +199,9 @@ class Desktop(test_pipelines.Base):
         self.write("usage", "{} 99".format(pids[0]))
         code = "import os, pty, time\nif pty.fork()[0] == 0: os.symlink(os.ttyname(0), {!r})\ntime.sleep(600)"
         self.submit("bob", 'exec python -c "{}"'.format(code.format(self.path("root/dev/pts/0"))))
-        self.until(lambda: os.path.exists("root/dev/pts/0") and "NVIDIA GPUs" in self.fnode("status"))
+        until(lambda: os.path.exists("root/dev/pts/0") and "NVIDIA GPUs" in self.fnode("status"))
         # The node looks several times while this job runs, and would keep it paused for an hour.
         job = self.submit("bob", "sleep 1.5")
-        self.until(lambda: self.job(job)["state"] == "completed")
+        until(lambda: self.job(job)["state"] == "completed")
         self.seconds_until_paused(lambda: self.write("usage", "{} 60".format(os.getpid())), pids)
-        self.until(lambda: "the owner uses the GPU" in self.fnode("status"))
+        until(lambda: "the owner uses the GPU" in self.fnode("status"))

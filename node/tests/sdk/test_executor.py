@@ -10,90 +10,19 @@ import os
 import signal
 import subprocess
 import sys
-import textwrap
 import threading
 import time
 import unittest
 from unittest import mock
 
 import support
-import test_parallel
+from executor_cases import Lab, Scripts  # noqa: F401
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import _client
 from foundations._executor import arguments, outcome
-
-# `place` is a directory that every node can read.
-CALLS = """
-import os, signal, time
-from stages import note, wait_for
-
-class Odd(Exception):
-    def __init__(self, first, second):
-        super().__init__(first + second)
-
-def fail(kind):
-    raise Odd("a", "b") if kind == "odd" else KeyError(kind)
-
-def die(how):
-    print("last words")
-    os._exit(0) if how == "quietly" else os.kill(os.getpid(), signal.SIGKILL)
-
-def hold(place, name):
-    note(place, name)
-    wait_for(place, "go")
-    return os.environ["FNODE_NODE"]
-
-def meet(place, number):
-    note(place, "met-%d" % number)
-    wait_for(place, "met-0", "met-1")
-    return os.environ["FNODE_NODE"], os.environ.get("FNODE_STARTED_WARM"), os.environ["SEED"]
-
-def change(first, second, same):
-    first[0] = "changed"
-    return second[0], same[0], len(first)
-"""
-
-
-class Lab(test_parallel.Parallel):
-    NODES = ("one", "two")
-    HAS_CLOUDPICKLE = False
-
-    def setUp(self):
-        super().setUp()
-        os.remove("job.config.yaml")
-        self.write("project/calls.py", CALLS)
-        self.enter(mock.patch.object(sys, "path", [os.getcwd(), *sys.path]))
-        self.enter(mock.patch.dict(sys.modules))
-        self.calls = __import__("calls")
-
-    def executor(self, *arguments, **options):
-        executor = foundations.Executor(*arguments, **options)
-        self.addCleanup(executor.terminate_workers)
-        return executor
-
-    def check(self, text, name="driver.py"):
-        """Runs a script, which must succeed. Returns its lines."""
-        self.write("project/" + name, "place = {!r}\n".format(self.place) + textwrap.dedent(text))
-        if not self.HAS_CLOUDPICKLE:
-            self.write("project/cloudpickle.py", "raise ImportError")
-        return self.run_script(name, os.getcwd())
-
-    def until(self, is_done):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not is_done():
-            self.assertLess(time.monotonic(), deadline, self.fnode("jobs"))
-            time.sleep(0.02)
-
-    def notes(self, name):
-        return self.read("place", name).split() if os.path.exists(self.path("place", name)) else []
-
-    def state(self, future):
-        return _client.default().job(future.job_id)["state"]
-
-    def datasets(self):
-        return _client.default().request("GET", "/datasets")["assets"]
 
 
 def result(future):
@@ -128,13 +57,10 @@ class Calls(Lab):
             self.assertEqual(list(pool.map(functools.partial(pop, values), [0] * 4, chunksize=4)), [0] * 4)
 
     def test_calls_keep_the_pythonpath_of_their_node(self):
-        self.write("site/of_node.py", "VALUE = 7")
-        self.write("three/config.toml", "env = {{ PYTHONPATH = {} }}".format(json.dumps(self.path("site"))))
-        self.homes["three"] = self.path("three")
-        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name", "three")
-        self.fnode("--home", self.path("three"), *start, "--join", "-", stdin=self.fnode("invite"))
-        self.addCleanup(self.shut_down, "three")
-        self.until(lambda: "three" in self.fnode("node", "list"))
+        site = self.lab.disk("three") / "site"
+        self.write(site / "of_node.py", "VALUE = 7")
+        self.lab.start("three", config=f'env = {{ PYTHONPATH = "{site}" }}')
+        self.lab.meet()
         call = eval, "__import__('of_node').VALUE, __import__('calls').__name__"
         self.assertEqual(result(self.executor(node="three").submit(*call)), (7, "calls"))
 
@@ -178,43 +104,43 @@ class Calls(Lab):
         self.assertIsInstance(refused, foundations.SubmissionError)
         with self.printed() as lines:
             waiting = self.executor(gpus=1).submit(abs, 1)
-            self.until(lambda: any("does not fit" in text for text in foundations._console._printed))
+            until(lambda: any("does not fit" in text for text in foundations._console._printed))
         self.assertTrue(waiting.cancel(), lines)
 
     def test_waiting_calls_are_cancelled_and_running_ones_are_terminated(self):
         pool = self.executor(node="one")
         running = pool.submit(self.calls.hold, self.place, "running")
-        self.until(running.running)
+        until(running.running)
         waiting = [pool.submit(self.calls.hold, self.place, "waiting") for _ in range(3)]
-        self.until(lambda: all(future.job_id for future in waiting))
+        until(lambda: all(future.job_id for future in waiting))
         self.assertEqual((running.cancel(), waiting[1].cancel()), (False, True))
         self.assertEqual(concurrent.futures.wait(waiting, 0).done, {waiting[1]})
-        self.until(lambda: len(list(_client.default().jobs(state="stopped"))) == 1)
+        until(lambda: len(list(_client.default().jobs(state="stopped"))) == 1)
         pool.shutdown(wait=False, cancel_futures=True)
         self.assertEqual([future.cancelled() for future in (running, *waiting)], [False, True, True, True])
-        self.until(lambda: len(list(_client.default().jobs(state="stopped"))) == 3)
+        until(lambda: len(list(_client.default().jobs(state="stopped"))) == 3)
         pool.terminate_workers()
         self.assertRaisesRegex(foundations.RemoteException, "stopped", result, running)
-        self.until(lambda: self.state(running) == "stopped")
-        self.assertEqual(self.notes("waiting"), [])
+        until(lambda: self.state(running) == "stopped")
+        self.assertEqual(self.noted("waiting"), [])
 
     def test_many_cancelled_calls_need_few_requests(self):
         stop = self.enter(mock.patch.object(_client.Client, "stop", autospec=True, side_effect=_client.Client.stop))
         pool = self.executor()
         with self.assertRaises(concurrent.futures.TimeoutError):
             results = pool.map(time.sleep, [60] * 1000, chunksize=1, timeout=0)
-            self.until(lambda: _client.default().request("GET", "/jobs")["jobs"])
+            until(lambda: _client.default().request("GET", "/jobs")["jobs"])
             next(results)
         pool.terminate_workers()
-        self.until(lambda: not list(_client.default().jobs(state="unfinished")))
+        until(lambda: not list(_client.default().jobs(state="unfinished")))
         self.assertLess(stop.call_count, 100)
 
     def test_max_workers_limits_the_jobs(self):
         pool = self.executor(1)
         first, second = (pool.submit(self.calls.hold, self.place, "held") for _ in range(2))
-        self.until(first.running)
+        until(first.running)
         self.assertIsNone(second.job_id)
-        self.write("place/go", "")
+        self.write(self.shared("go"), "")
         self.assertIn(result(second), self.NODES)
 
     def test_large_values_travel_once_and_are_removed(self):
@@ -239,7 +165,7 @@ class Calls(Lab):
             pool = self.executor()
             for letter in "bcb":
                 self.assertEqual(result(pool.submit(max, letter * 300_000)), letter)
-                self.until(lambda: not pool._pool._unfinished)
+                until(lambda: not pool._pool._unfinished)
                 self.assertEqual([dataset["versions"] for dataset in self.datasets()], [1])
 
 
@@ -248,94 +174,35 @@ class Faults(Lab):
     def test_a_call_survives_the_loss_of_its_node(self):
         pool = self.executor()
         futures = [pool.submit(self.calls.hold, self.place, "held") for _ in range(2)]
-        self.until(lambda: len(self.notes("held")) == 2)
-        self.kill("two")
-        self.write("place/go", "")
+        until(lambda: len(self.noted("held")) == 2)
+        self.lab.kill("two")
+        self.write(self.shared("go"), "")
         self.assertEqual([future.result(2 * support.TIMEOUT_S) for future in futures], ["one", "one"])
 
     def test_a_call_runs_again_if_its_result_is_lost(self):
         read, lost = outcome.read, [([], outcome.LostError("lost"))]
-        self.write("place/go", "")
+        self.write(self.shared("go"), "")
         with mock.patch.object(outcome, "read", lambda *job: lost.pop() if lost else read(*job)):
             self.assertIn(result(self.executor().submit(self.calls.hold, self.place, "held")), self.NODES)
-        self.assertEqual(len(self.notes("held")), 2)
+        self.assertEqual(len(self.noted("held")), 2)
 
     def test_calls_go_on_while_the_own_node_restarts(self):
         future = self.executor(node="two").submit(self.calls.hold, self.place, "held")
-        self.until(future.running)
+        until(future.running)
         with self.printed():
             self.fnode("shutdown")
-            self.write("place/go", "")
-            self.fnode("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns")
+            self.write(self.shared("go"), "")
+            self.lab.restart("one")
             self.assertEqual(result(future), "two")
 
     def test_ctrl_c_stops_the_jobs(self):
         text = "import calls, foundations\nfoundations.Executor().submit(calls.hold, {!r}, 'held').result()"
         command = [sys.executable, self.write("project/driver.py", text.format(self.place))]
         with subprocess.Popen(command, env=dict(os.environ, PYTHONPATH=support.SDK), stderr=subprocess.PIPE) as script:
-            self.until(lambda: self.notes("held"))
+            until(lambda: self.noted("held"))
             script.send_signal(signal.SIGINT)
             self.assertIn(b"KeyboardInterrupt", script.communicate(timeout=support.TIMEOUT_S)[1])
-        self.until(lambda: [job["state"] for job in _client.default().jobs()] == ["stopped"])
-
-
-@tiers.slow
-class Scripts(Lab):
-    @tiers.gate
-    def test_functions_and_classes_of_a_script_and_the_cache_of_the_team(self):
-        script = """
-            import dataclasses, foundations, os, pathlib, time
-
-            @dataclasses.dataclass
-            class Point:
-                x: int
-
-            def moved(point):
-                return Point(point.x + len((pathlib.Path(__file__).parent / "data.txt").read_text())), __file__
-
-            @foundations.cache
-            def slow(x):
-                print("computed", x)
-                return x + 1
-
-            slow(1)
-            foundations._cache.storage.writer.flush()
-            with foundations.Executor() as pool:
-                point, file = pool.submit(moved, Point(1)).result()
-                assert point == Point(4) and file != os.path.abspath(__file__), (point, file)
-                for x in (1, 2, 2):
-                    future = pool.submit(slow, x)
-                    assert future.result() == x + 1
-                    print(foundations.Deployment(future.job_id).get_job_logs().split())
-            slow(2)
-        """
-        self.write("project/data.txt", "abc")
-        self.assertEqual(self.check(script), ["computed 1", "[]", "['computed', '2']", "[]"])
-
-    def test_a_script_in_a_folder_waits_for_its_calls_at_its_end(self):
-        self.write("project/code/helper.py", "def write(path, _):\n    open(path, 'w').close()")
-        script = """
-            import foundations, helper
-            if __name__ == "__main__":
-                foundations.Executor().submit(helper.write, place + "/written", bytes(1 << 20))
-        """
-        self.check(script, "code/driver.py")
-        self.assertEqual(os.listdir(self.place), ["written"])
-
-    def test_a_function_that_a_job_cannot_find_is_explained(self):
-        script = """
-            import foundations
-            if __name__ == "__main__":
-                def hidden():
-                    return 1
-                with foundations.Executor() as pool:
-                    for function in (hidden, lambda: 1):
-                        print(pool.submit(function).exception() or "runs")
-        """
-        lines = self.check(script)
-        self.assertEqual(len(lines), 2)
-        for line in lines:
-            self.assertRegex(line, "^runs$" if self.HAS_CLOUDPICKLE else "or install cloudpickle$")
+        until(lambda: [job["state"] for job in _client.default().jobs()] == ["stopped"])
 
 
 @tiers.slow

@@ -7,14 +7,14 @@ import subprocess
 import unittest
 
 import gpu_machine
-import test_pipelines
-import test_projects
 from gpu_machine import GIB, GPU_IS_LOST, VERSION_MISMATCH
+import cases
+import support
 from support import tiers
+from lab import until
 
 import foundations
 
-START = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name", "rig")
 SHOW = "env | grep '^[A-Z]*_VISIBLE_DEVICES='"
 # A Docker that works up to the creation of a job's container. It records the options of that call.
 DOCKER = """case "$1" in
@@ -27,31 +27,31 @@ esac"""
 
 @tiers.slow
 @unittest.skipUnless(gpu_machine.is_possible(), "it needs a C compiler and user namespaces")
-class Gpus(test_pipelines.Base):
+class Gpus(cases.Nodes):
     def setUp(self):
-        test_projects.Nodes.setUp(self)
+        super().setUp()
+        self.use("rig")
         self.machine = gpu_machine.GpuMachine(self.path("machine"))
-        self.addCleanup(self.shut_down, os.environ["FNODE_HOME"])
 
     def cards(self, count):
         for number in range(count):
             self.machine.nvidia(f"GPU-{number}", bus=number + 1)
 
     def inside(self, *arguments, **variables):
-        command = self.machine.command(test_projects.PROGRAM, *arguments, **variables)
-        return subprocess.run(command, capture_output=True, text=True, timeout=test_pipelines.WAIT_S, check=False)
+        command = self.machine.command(support.PROGRAM, *arguments, **variables)
+        return subprocess.run(command, capture_output=True, text=True, timeout=support.TIMEOUT_S, check=False)
 
     def start(self, *options, offers, **variables):
-        done = self.inside(*START, *options, **variables)
-        self.assertEqual(done.returncode, 0, done.stderr)
-        self.until(lambda: len(self.node()["gpus"]) == offers)
-        return done.stderr
+        # The test plugs cards into this machine, so it works there.
+        warnings = self.lab.start("rig", *options, desk=True, prefix=self.machine.command(**variables))
+        until(lambda: len(self.node()["gpus"]) == offers)
+        return warnings
 
     def node(self):
         return json.loads(self.fnode("node", "show", "--json"))
 
     def shows(self, text):
-        self.until(lambda: text in self.fnode("node", "show"))
+        until(lambda: text in self.fnode("node", "show"))
 
     def submit(self, *options, script=SHOW):
         arguments = ("submit", "--json", "--no-bundle", "--project", "p", "--cpus", "0.1", *options)
@@ -62,7 +62,7 @@ class Gpus(test_pipelines.Base):
 
     def variables(self, job):
         """Waits for the end of a job. Returns its variables about devices, by the first word of their names."""
-        self.until(lambda: self.job(job)["state"] in ("completed", "failed"))
+        until(lambda: self.job(job)["state"] in ("completed", "failed"))
         lines = [line.split("_VISIBLE_DEVICES=") for line in self.fnode("logs", job).splitlines()]
         self.assertEqual(self.job(job)["state"], "completed", lines)
         return dict(line for line in lines if len(line) == 2)
@@ -72,7 +72,7 @@ class Gpus(test_pipelines.Base):
 
     def waits(self, text, *options):
         job = self.submit(*options)
-        self.until(lambda: text in self.fnode("job", "explain", job))
+        until(lambda: text in self.fnode("job", "explain", job))
         return job
 
     @tiers.gate
@@ -109,17 +109,17 @@ class Gpus(test_pipelines.Base):
         self.start(offers=2)
         first = "touch started; until test -e go; do sleep 0.05; done; exit 1"
         job = self.submit("--gpus", "1", script=f"cd {self.dir}; test -e started || {{ {first}; }}; {SHOW}")
-        self.until(lambda: os.path.exists("started"))
+        until(lambda: os.path.exists("started"))
         self.machine.change("GPU-0", error=GPU_IS_LOST)
         self.write("go", "")
         self.assertEqual(self.variables(job)["CUDA"], "GPU-1")
         self.assertIn("the job runs again, and this uses no retry", self.fnode("logs", job))
         reason = "GPU 0 (NVIDIA A100-PCIE, 0000:01:00.0) is not offered: it has fallen off the bus"
         self.shows(reason)
-        self.assertIn(reason, self.read("home", ".fnode", "daemon.log"))
+        self.assertIn(reason, self.read(self.home("rig"), "daemon.log"))
         self.waits(reason, "--gpus", "2")
         own_fault = self.submit("--gpus", "1", script="exit 3")
-        self.until(lambda: self.job(own_fault)["state"] == "failed")
+        until(lambda: self.job(own_fault)["state"] == "failed")
         self.assertEqual(len(self.job(own_fault)["attempts"]), 1)
 
     def resident(self, name, *options):
@@ -128,7 +128,7 @@ class Gpus(test_pipelines.Base):
         return self.submit(*options, script=f"{script}; until test -e {name}.end; do sleep 0.05; done")
 
     def pid(self, name):
-        self.until(lambda: os.path.exists(name))
+        until(lambda: os.path.exists(name))
         return int(self.read(name))
 
     def test_jobs_share_a_card_and_only_the_one_that_exceeds_its_share_is_stopped(self):
@@ -144,7 +144,7 @@ class Gpus(test_pipelines.Base):
         third = self.waits("0 GPUs free, 1 with 30.0 GiB required", "--gpu-share", "30GiB")
         whole = self.waits("0 GPUs free, 1 required", "--gpus", "1")
         self.machine.change("GPU-0", holders=f"{pids[0]}:{39 * GIB},{pids[1]}:{21 * GIB},", used=60 * GIB)
-        self.until(lambda: self.job(greedy)["state"] == "failed")
+        until(lambda: self.job(greedy)["state"] == "failed")
         ending = self.job(greedy)["ending"]
         self.assertEqual(ending["reason"], "out_of_memory")
         self.assertEqual(ending["text"], "it held 21.0 GiB of a GPU, more than its --gpu-share of 20.0 GiB")
@@ -160,13 +160,13 @@ class Gpus(test_pipelines.Base):
         job = self.resident("job", "--gpus", "2", "--retries", "1")
         self.pid("job")
         self.machine.change("GPU-0", percent=80)
-        self.until(lambda: "1 of its 2 GPUs less than 5 %" in self.fnode("jobs"))
+        until(lambda: "1 of its 2 GPUs less than 5 %" in self.fnode("jobs"))
         self.assertIn("fnode: warning: it has used", self.fnode("logs", job))
         self.machine.change("GPU-1", percent=80)
-        self.until(lambda: "warning" not in self.job(job))
+        until(lambda: "warning" not in self.job(job))
         for card in ("GPU-0", "GPU-1"):
             self.machine.change(card, percent=1)
-        self.until(lambda: self.job(job)["state"] == "stopped")
+        until(lambda: self.job(job)["state"] == "stopped")
         self.assertEqual(self.job(job)["ending"]["text"], "it has used 2 of its 2 GPUs less than 5 % for 10 s")
         self.assertEqual(self.job(job)["tags"], {})
 
@@ -203,9 +203,9 @@ class Gpus(test_pipelines.Base):
         self.machine.change("GPU-0", held=4 * GIB, used=4 * GIB, percent=100)
         script = f"cd {self.dir}; {SHOW}; touch started; until test -e go; do sleep 0.05; done"
         first = self.submit("--gpus", "1", script=script)
-        self.until(lambda: os.path.exists("started"))
+        until(lambda: os.path.exists("started"))
         self.machine.change("GPU-1", held=70 * GIB, used=70 * GIB, percent=100)
-        self.until(lambda: self.node()["gpus"][1]["memory_free_bytes"] == 10 * GIB)
+        until(lambda: self.node()["gpus"][1]["memory_free_bytes"] == 10 * GIB)
         note = "GPU 0 (NVIDIA A100-PCIE, 0000:01:00.0) is used by a program outside of fnode"
         self.assertEqual(self.node()["gpu_notes"], [note])
         second = self.waits(note, "--gpus", "1")
@@ -299,7 +299,7 @@ class Gpus(test_pipelines.Base):
         self.shows("container-gpus=nvidia")
         self.fnode("node", "drain", "rig", "--gpu", "0")
         self.submit("--gpus", "1", "--image", "trainer")
-        self.until(lambda: os.path.exists("created") and self.read("created"))
+        until(lambda: os.path.exists("created") and self.read("created"))
         self.assertEqual(
             [word for word in self.read("created").split() if "gpu=" in word], ["--device=nvidia.com/gpu=1"]
         )

@@ -10,8 +10,9 @@ import shutil
 import tarfile
 import unittest
 
-import test_containers
+import container_cases
 from support import tiers
+from lab import until
 
 DOCKER = """#!/bin/sh
 id=$(printf 'a%.0s' $(seq 64))
@@ -27,7 +28,7 @@ printf %s "$found" | sed "s/\\"Id\\": \\"[^\\"]*/\\"Id\\": \\"sha256:$id/"
 
 
 @tiers.slow
-class ImageIds(test_containers.Scenarios, unittest.TestCase):
+class ImageIds(container_cases.Scenarios, unittest.TestCase):
     engine, uid, chosen = "docker", 0, ["architectures", "time_zones"]
 
     @classmethod
@@ -40,11 +41,11 @@ class ImageIds(test_containers.Scenarios, unittest.TestCase):
         cls.env["PATH"] = f"{script.parent}:{cls.env['PATH']}"
 
     def write_image(self, tag, version, **changes):
-        with tarfile.open(fileobj=io.BytesIO(test_containers.image(version))) as archive:
+        with tarfile.open(fileobj=io.BytesIO(container_cases.image(version))) as archive:
             files = {entry.name: archive.extractfile(entry).read() for entry in archive}
         files["config.json"] = json.dumps({**json.loads(files["config.json"]), **changes}).encode()
         files["manifest.json"] = files["manifest.json"].replace(b"localhost/tiny:1", tag.encode())
-        (self.dir / "image.tar").write_bytes(test_containers.tar(files))
+        (self.dir / "image.tar").write_bytes(container_cases.tar(files))
         return "image.tar"
 
     def load(self, *arguments, **changes):
@@ -74,7 +75,7 @@ class ImageIds(test_containers.Scenarios, unittest.TestCase):
     def test_builds_in_two_time_zones_are_compared_in_utc(self):
         file = self.write_image("zones:1", b"stored", created="2026-01-01T12:00:00.5+02:00")
         self.fnode("image", "add", "zones:1", "--file", file, node="desk")
-        self.until(lambda: "zones:1" in self.fnode("image", "list"))
+        until(lambda: "zones:1" in self.fnode("image", "list"))
         self.load("zones:1", b"earlier", created="2026-01-01T18:00:00+09:00")
         self.assertEqual(self.output(self.submit_with("zones:1")), "stored")
         self.load("zones:1", b"later", created="2026-01-01T06:00:00-05:00")

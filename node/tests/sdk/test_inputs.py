@@ -2,11 +2,8 @@
 
 import json
 import os
-import subprocess
 
-import support
-import test_pipelines
-import test_projects
+import cases
 
 from foundations import _client
 
@@ -28,12 +25,8 @@ class Helpers:
         with open(self.write(name, ""), "wb") as file:
             file.write(content)
 
-    def outcome(self, *arguments):
-        command = [test_projects.PROGRAM, *arguments]
-        return subprocess.run(command, capture_output=True, text=True, timeout=support.TIMEOUT_S, check=False)
 
-
-class WithoutNode(Helpers, test_projects.Nodes):
+class WithoutNode(Helpers, cases.Nodes):
     def preview(self, text):
         self.write("f.yaml", text)
         return self.outcome("sweep", "start", "f.yaml", "--dry-run", "--no-bundle")
@@ -83,15 +76,13 @@ class WithoutNode(Helpers, test_projects.Nodes):
             self.assertEqual((settings[key], "the unit is missing" in done.stderr), (shown or "no limit", not shown))
 
     def test_a_node_starts_with_such_a_setting(self):
-        self.write("node/config.toml", "cache_max = 200\n")
-        self.addCleanup(self.outcome, "--home", "node", "shutdown", "--jobs")
-        done = self.outcome("--home", "node", *test_pipelines.START, "--blobs-max", "200", "--retention", "30")
-        self.assertEqual((done.returncode, done.stderr.count("is ignored: the unit is missing")), (0, 3), done.stderr)
-        settings = {it["name"]: it["value"] for it in json.loads(self.fnode("--home", "node", "config", "show", "--json"))}
+        warnings = self.lab.start("one", "--blobs-max", "200", "--retention", "30", config="cache_max = 200\n")
+        self.assertEqual(warnings.count("is ignored: the unit is missing"), 3, warnings)
+        settings = {it["name"]: it["value"] for it in self.lab.json("one", "config", "show")}
         self.assertEqual({settings[key] for key in ("blobs_max", "cache_max", "retention")}, {"no limit"})
 
 
-class WithNode(Helpers, test_pipelines.Base):
+class WithNode(Helpers, cases.OneNode):
     def test_an_ignore_file_is_obeyed_or_stops_the_submission(self):
         for name in ("p/private.txt", "p/sub/key", "p/sub/code", "p/z/key"):
             self.write(name, "")

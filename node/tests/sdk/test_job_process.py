@@ -4,14 +4,12 @@ import http.server
 import json
 import os
 import shutil
-import subprocess
 import threading
 import unittest
 
-import support
-import test_projects
-from test_warm import until
+import cases
 from support import tiers
+from lab import until
 
 MIB = 1 << 20
 IS_ROOT = os.geteuid() == 0
@@ -76,30 +74,22 @@ class Proxy(http.server.BaseHTTPRequestHandler):
 
 
 @tiers.slow
-class JobProcess(test_projects.Nodes):
+class JobProcess(cases.Nodes):
     def setUp(self):
         super().setUp()
-        self.data = os.environ["FNODE_HOME"] = self.path("a-data-directory-" + "x" * 40)
+        self.node = "a-long-directory-" + "x" * 25
+        self.use(self.node)
+        self.data = self.home(self.node)
         os.makedirs(self.data)
         self.write("project/README", "")
         os.chdir("project")
 
     def start(self, config="", **variables):
         """Starts the node. Only the node has `variables`."""
-        self.write(os.path.join(self.data, "config.toml"), config)
-        options = ("--listen", "127.0.0.1:0", "--api", "0", "--no-mdns")
-        done = self.call("start", "--detach", *options, **variables)
-        self.assertEqual(done.returncode, 0, done.stderr)
-        self.addCleanup(self.call, "shutdown", "--jobs")
-
-    def call(self, *arguments, **variables):
-        options = {"env": {**os.environ, **variables}, "timeout": support.TIMEOUT_S, "stdin": subprocess.DEVNULL}
-        return subprocess.run(
-            [test_projects.PROGRAM, *arguments], capture_output=True, text=True, check=False, **options
-        )
+        self.lab.start(self.node, config=config, variables=variables)
 
     def output(self, script, *options, **variables):
-        done = self.call("submit", "--follow", *options, "--", "sh", "-c", script, **variables)
+        done = self.outcome("submit", "--follow", *options, "--", "sh", "-c", script, **variables)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         return done.stdout.strip()
 
@@ -110,7 +100,7 @@ class JobProcess(test_projects.Nodes):
         return json.loads(self.fnode("--json", "submit", *arguments))["id"]
 
     def ended(self, job):
-        self.call("job", "wait", job)
+        self.outcome("job", "wait", job)
         return json.loads(self.fnode("--json", "job", "show", job))
 
     @tiers.gate
@@ -121,7 +111,7 @@ class JobProcess(test_projects.Nodes):
         groups = {kind: self.submit(*options, "--", "python", "sockets.py") for kind, options in kinds.items()}
         lines = []
         for kind, group in groups.items():
-            self.assertEqual(self.call("job", "wait", group).returncode, 0, self.fnode("logs", group + "/3"))
+            self.assertEqual(self.outcome("job", "wait", group).returncode, 0, self.fnode("logs", group + "/3"))
             lines += [self.fnode("logs", f"{group}/{index}").split() for index in range(1, 15)]
             self.assertEqual({line[3] for line in lines[-14:]}, {str(kind == "warm")})
         self.assertEqual([len({line[column] for line in lines}) for column in (0, 1)], [28, 28], lines)
@@ -133,7 +123,7 @@ class JobProcess(test_projects.Nodes):
         self.start('job_disk_max = "1MiB"')
         script = "echo $TMPDIR; until [ -e $TMPDIR/go ]; do sleep 0.05; done; head -c 3M /dev/urandom > $TMPDIR/large"
         job = self.submit("--", "sh", "-c", script + "; sleep 600")
-        until(lambda: "\n" in self.call("logs", job).stdout)
+        until(lambda: "\n" in self.outcome("logs", job).stdout)
         temporary = self.fnode("logs", job).strip()
         self.fnode("shutdown")
         self.start('job_disk_max = "1MiB"')
@@ -145,7 +135,7 @@ class JobProcess(test_projects.Nodes):
     def test_a_directory_of_links_that_was_replaced_is_not_used(self):
         self.start()
         job = self.submit("--", "sh", "-c", "echo $TMPDIR; sleep 600")
-        until(lambda: "\n" in self.call("logs", job).stdout)
+        until(lambda: "\n" in self.outcome("logs", job).stdout)
         links = os.path.dirname(os.path.dirname(self.fnode("logs", job).strip()))
         self.assertEqual(os.stat(links).st_mode & 0o777, 0o711)
         shutil.rmtree(links)
@@ -163,9 +153,8 @@ class JobProcess(test_projects.Nodes):
         self.output("python cached.py")
 
     def test_jobs_keep_the_home_of_their_account_if_they_can_write_to_it(self):
-        os.makedirs(os.environ["HOME"])
         self.start()
-        self.assertEqual(self.output("echo $HOME"), os.environ["HOME"])
+        self.assertEqual(self.output("echo $HOME"), str(self.lab.disk(self.node) / "home"))
 
     def test_a_node_that_lives_in_its_data_directory_keeps_a_home_for_each_user(self):
         self.start(HOME=self.data)
@@ -237,24 +226,24 @@ class JobProcess(test_projects.Nodes):
         mistakes = {"TMPDIR = '/x'": "for each job", "FNODE_USER = 'a'": "set by the node", "A = [1]": "a number"}
         for line, reason in {**mistakes, "'A=B' = 1": "cannot name a variable"}.items():
             self.write(os.path.join(self.data, "config.toml"), "[env]\n" + line)
-            done = self.call("config", "show")
+            done = self.outcome("config", "show")
             self.assertNotEqual(done.returncode, 0)
             self.assertRegex(done.stderr, r"\Afnode: env\..*config.toml cannot be used.*" + reason + r".*\n\Z")
 
     def test_a_name_alone_passes_the_value_of_the_submitter(self):
         self.start()
         self.assertEqual(self.output("echo $SEED", "--env", "SEED", SEED="a=b"), "a=b")
-        done = self.call("submit", "--env", "HF_TOKEN", "--", "true", HF_TOKEN="made-up")
+        done = self.outcome("submit", "--env", "HF_TOKEN", "--", "true", HF_TOKEN="made-up")
         self.assertRegex(done.stderr, "warning: .* --secret HF_TOKEN")
         for command in ("submit", "sweep start", "service start", "workspace start", "schedule add"):
-            done = self.call(*command.split(), "--env", "NOT_SET")
+            done = self.outcome(*command.split(), "--env", "NOT_SET")
             self.assertEqual(done.returncode, 2)
             self.assertIn("no such variable is set here", done.stderr, command)
 
     def test_mapped_files_and_shared_pages_count_neither_for_the_limit_nor_in_figures(self):
         self.start()
         self.write("project/memory.py", MEMORY)
-        files = [self.path("data.bin"), "/dev/shm/" + os.path.basename(self.dir)]
+        files = [self.shared("data.bin"), "/dev/shm/" + self.lab.base.name]
         for path in files:
             with open(path, "wb") as file:
                 self.addCleanup(os.remove, path)

@@ -9,15 +9,13 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import zipfile
 from unittest import mock
 
+import cases
 import support
-import test_projects
 from support import tiers
-
-import lab
+from lab import until
 
 from foundations import _client
 from foundations._errors import DaemonError, FoundationsError, RefusedError
@@ -72,8 +70,8 @@ if __name__ == "__main__":
 """
 
 
-class Lab(test_projects.Nodes):
-    """Base class. `on` runs the program on a node, and `laptop` the command of the wheel."""
+class Lab(cases.Nodes):
+    """Base class. `laptop` runs the command of the wheel."""
 
     @classmethod
     def setUpClass(cls):
@@ -90,26 +88,21 @@ class Lab(test_projects.Nodes):
 
     def setUp(self):
         super().setUp()
-        os.environ.update(FNODE_RESPAWN="0", XDG_CACHE_HOME=self.path("cache"), XDG_CONFIG_HOME=self.path("config"))
+        os.environ.update(XDG_CACHE_HOME=self.path("cache"), XDG_CONFIG_HOME=self.path("config"))
         os.makedirs("programs")
         os.symlink(shutil.which("git"), "programs/git")
         self.variables = {"HOME": self.path("laptop"), "PATH": self.path("programs"), "PYTHONPATH": self.packages}
         self.variables["LANG"] = "C.UTF-8"
+        # The laptop has no node.
+        del os.environ["FNODE_HOME"]
         self.start("one")
-        self.on("one", "user", "add", "ada")
-        made = self.run_program([test_projects.PROGRAM, "--home", "one", "token", "create", "laptop", "--user", "ada"])
+        self.lab.json("one", "user", "add", "ada")
+        made = self.run_program(self.lab.command("one", "token", "create", "laptop", "--user", "ada"))
         self.token = made.stdout.strip()
         *_, self.url, _, self.fingerprint = made.stderr.split()
 
-    def start(self, node, *options, stdin=""):
-        self.write(node + "/config.toml", 'page = "127.0.0.1:0"\n')
-        common = "--detach", "--listen", "0", "--api", "0", "--no-mdns", "--name", node
-        self.fnode("--home", self.path(node), "start", *common, *options, stdin=stdin)
-        shutdown = [test_projects.PROGRAM, "--home", self.path(node), "shutdown", "--jobs"]
-        self.addCleanup(subprocess.run, shutdown, capture_output=True, timeout=support.TIMEOUT_S)
-
-    def on(self, node, *arguments):
-        return json.loads(self.fnode("--home", self.path(node), "--json", *arguments))
+    def start(self, node):
+        self.lab.start(node, config='page = "127.0.0.1:0"\n')
 
     def run_program(self, command, code=0, stdin="", env=None):
         done = subprocess.run(
@@ -151,21 +144,14 @@ class Lab(test_projects.Nodes):
         self.addCleanup(lambda: [idle[0].close() for idle in made._idle])
         return made
 
-    def until(self, read):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not (value := read()):
-            self.assertLess(time.monotonic(), deadline)
-            time.sleep(0.1)
-        return value
-
     def newest(self, node, metric):
         """Waits until the newest job has the metric."""
 
         def read():
-            jobs = [self.on(node, "job", "show", job["id"]) for job in self.on(node, "jobs", "-n", "1")["jobs"]]
+            jobs = [self.lab.json(node, "job", "show", job["id"]) for job in self.lab.json(node, "jobs", "-n", "1")["jobs"]]
             return jobs and metric in jobs[0].get("metrics", {}) and jobs[0]
 
-        return self.until(read)
+        return until(read)
 
 
 @tiers.slow
@@ -182,7 +168,7 @@ class Commands(Lab):
         options = "mnist", "--cpus", "0.5", "--env", "SEED", "--name", "first", "-f"
         done = self.laptop("submit", *options, "--", "py", r".\src\train.py", SEED="7")
         self.assertEqual(done.stdout, "['.fnodeignore', 'data.bin', 'src'] 7\n")
-        job = self.on("one", "job", "show", "first")
+        job = self.lab.json("one", "job", "show", "first")
         self.assertEqual((job["user"], job["project"], job["cpu_milli"]), ("ada", "mnist", 500))
         self.assertEqual(self.laptop("logs", "first").stdout, done.stdout)
         self.assertIn("a%3Ab.txt", self.laptop("job", "get", "first", "--to", "got").stderr)
@@ -192,7 +178,7 @@ class Commands(Lab):
         self.write("mnist/wait.sh", "#!/bin/sh\nsleep 600\n")
         second = self.json("submit", "mnist", "--", r".\wait.sh")
         self.assertEqual(second["sent_bytes"], 20)
-        self.until(lambda: self.on("one", "job", "show", second["id"])["state"] == "running")
+        until(lambda: self.lab.json("one", "job", "show", second["id"])["state"] == "running")
         self.laptop("stop", second["id"])
         self.laptop("job", "wait", second["id"], code=1)
         self.assertRegex(self.laptop("jobs", "--sort", "-submitted").stdout, r"(?s)ada +stopped.*first +ada +completed")
@@ -238,26 +224,26 @@ class Commands(Lab):
         self.write("laptop/.config/fnode/login.json", stored.replace(login.fingerprint(self.fingerprint), "00" * 32))
         refused = self.laptop("submit", "--no-bundle", "--", "true", code=1)
         self.assertIn("has another certificate than the pinned one", refused.stderr)
-        self.assertEqual(self.on("one", "jobs")["jobs"], [])
+        self.assertEqual(self.lab.json("one", "jobs")["jobs"], [])
         self.laptop("login", "--forget")
         self.assertEqual(os.listdir("laptop/.config/fnode"), [])
 
     def test_options_and_their_errors_are_those_of_the_program(self):
         self.log_in()
-        self.on("one", "pause")
+        self.lab.json("one", "pause")
         self.write("p/requirements.txt", "# none\r\n")
         self.write("p/conf/packages.txt", "nothing-like-this\r\n")
         self.write("p.json", '\ufeff{"rate": 0.1}\r\n')
         options = "p --memory 1GiB --array 1-3 --timeout 1h30m --retries 2 --params p.json".split()
         jobs = [
             self.json("submit", *options, "--packages", r"conf\packages.txt", "--", "true"),
-            self.on("one", "submit", *options, "--packages", "conf/packages.txt", "--", "true"),
+            self.lab.json("one", "submit", *options, "--packages", "conf/packages.txt", "--", "true"),
         ]
         names = "project memory_bytes indices timeout_s retries params_json environment".split()
-        ours, theirs = ([self.on("one", "job", "show", job["id"])[name] for name in names] for job in jobs)
+        ours, theirs = ([self.lab.json("one", "job", "show", job["id"])[name] for name in names] for job in jobs)
         self.assertEqual(ours, theirs)
         for wrong in "--cpus x -- true", "--colour -- true", "p true", "p --packages none.txt -- true":
-            expected = self.run_program([test_projects.PROGRAM, "--home", "one", "submit", *wrong.split()], 2).stderr
+            expected = self.run_program(self.lab.command("one", "submit", *wrong.split()), 2).stderr
             self.assertEqual(self.laptop("submit", *wrong.split(), code=2).stderr, expected)
         self.assertIn("--gpu-memory", self.laptop("submit", "--help").stdout)
         self.assertIn("requirements.txt", self.laptop("submit", "--active-env", "--", "true", code=2).stderr)
@@ -270,9 +256,9 @@ class Commands(Lab):
 
     def test_logs_and_files_of_a_running_job(self):
         self.log_in()
-        script = f"seq 5; mkdir out; echo 1 > out/a; ln -s a out/b; until [ -e {self.path('go')} ]; do sleep 0.1; done"
+        script = f"seq 5; mkdir out; echo 1 > out/a; ln -s a out/b; until [ -e {self.shared('go')} ]; do sleep 0.1; done"
         job = self.json("submit", "--no-bundle", "--", "sh", "-c", script + "; echo end")["id"]
-        self.until(lambda: self.laptop("logs", job).stdout and "out/b" in self.laptop("job", "files", job).stdout)
+        until(lambda: self.laptop("logs", job).stdout and "out/b" in self.laptop("job", "files", job).stdout)
         self.assertEqual(self.laptop("logs", job, "-n", "2").stdout, "4\n5\n")
         self.assertIn("running job", self.laptop("job", "get", job, r"out\a", "--to", ".").stdout)
         self.assertEqual(os.listdir("out"), ["a"])
@@ -281,7 +267,7 @@ class Commands(Lab):
             command, env=self.variables, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
         ) as process:
             first = process.stdout.readline()
-            self.write("go", "")
+            self.write(self.shared("go"), "")
             self.assertEqual(first + process.stdout.read(), b"5\nend\n")
         self.laptop("job", "get", job)
         self.assertEqual(self.read(job, "out", "b"), "1\n")
@@ -319,12 +305,12 @@ class Commands(Lab):
 
         link = self.transport(Forgetful)
         job = submit.Submission(link, {"arguments": ["--no-bundle", "--", "true"]}, self.fail).submit()
-        self.assertEqual([listed["id"] for listed in self.on("one", "jobs")["jobs"]], [job["id"]])
+        self.assertEqual([listed["id"] for listed in self.lab.json("one", "jobs")["jobs"]], [job["id"]])
         with mock.patch.object(tracking, "shared", lambda: link):
             run = tracking.begin({"project": "p", "command": ["train.py"]})
         self.write(run["track"], '["m","loss",1,null,5]\n["m","loss",2,null,6]\n')
         run["finish"](0)
-        job = self.on("one", "job", "show", run["job"])
+        job = self.lab.json("one", "job", "show", run["job"])
         self.assertEqual((len(lost), job["state"], job["metrics"]["loss"]["count"]), (2, "completed", 2))
 
     def test_the_node_reads_none_of_its_own_files_for_a_laptop(self):
@@ -345,16 +331,16 @@ class Bundles(Lab):
     def assert_same(self, directory):
         """Returns the job of the laptop, or None if both refuse the directory."""
         arguments = [directory, "--", "true"]
-        command = [test_projects.PROGRAM, "--home", "one", "--json", "submit", *arguments]
+        command = self.lab.command("one", "--json", "submit", *arguments)
         theirs = subprocess.run(command, capture_output=True, text=True, timeout=support.TIMEOUT_S)
         try:
-            submission = submit.Submission(self.lab, {"arguments": arguments}, lambda message: None)
+            submission = submit.Submission(self.link, {"arguments": arguments}, lambda message: None)
             job = submission.submit()["id"]
         except FoundationsError as error:
             self.assertNotEqual(theirs.returncode, 0, error)
             return None
         self.assertEqual(theirs.returncode, 0, theirs.stderr)
-        client, other = _client.Client(self.lab), json.loads(theirs.stdout)["id"]
+        client, other = _client.Client(self.link), json.loads(theirs.stdout)["id"]
         files = [client.request("GET", f"/jobs/{one}/bundle")["files"] for one in (job, other)]
         self.assertEqual(*files)
         self.assertEqual(
@@ -364,8 +350,8 @@ class Bundles(Lab):
 
     def setUp(self):
         super().setUp()
-        self.on("one", "pause")
-        self.lab, self.maxDiff = self.transport(), None
+        self.lab.json("one", "pause")
+        self.link, self.maxDiff = self.transport(), None
 
     @tiers.gate
     def test_a_checkout_with_links_and_odd_names(self):
@@ -451,7 +437,7 @@ class Bundles(Lab):
             self.write(f"p/{index}", str(index))
 
         def sent():
-            return upload.send_bundle(self.lab, listing.list_bundle(self.path("p")))[1]
+            return upload.send_bundle(self.link, listing.list_bundle(self.path("p")))[1]
 
         with mock.patch.object(upload, "_SETTLED_S", -1):
             self.assertEqual((sent(), sent()), (15690, 0))
@@ -461,7 +447,7 @@ class Bundles(Lab):
             self.assertEqual(sent(), 4)
         entry = listing.Entry("file", self.write("large", "x" * 3_000_000), 2_000_000)
         self.assertRaisesRegex(
-            FoundationsError, "changed while it was sent", list, upload.send_files(self.lab, [entry])
+            FoundationsError, "changed while it was sent", list, upload.send_files(self.link, [entry])
         )
 
 
@@ -469,30 +455,24 @@ class Bundles(Lab):
 class TwoNodes(Lab):
     def setUp(self):
         super().setUp()
-        self.start("two", "--join", "-", stdin=self.fnode("--home", "one", "invite").split()[-1])
+        self.start("two")
         client = _client.Client(self.transport())
-        self.until(lambda: len(client.request("GET", "/laptop/ports")["ports"]) == 2)
-        self.until(lambda: any(token["name"] == "laptop" for token in self.on("two", "token", "list")["tokens"]))
+        until(lambda: len(client.request("GET", "/laptop/ports")["ports"]) == 2)
+        until(lambda: any(token["name"] == "laptop" for token in self.lab.json("two", "token", "list")["tokens"]))
         self.assertEqual(self.log_in().stdout.count("https://"), 2)
-
-    def kill(self, node):
-        """Ends all processes of the node, like a power cut."""
-        nodes = lab.Lab(test_projects.PROGRAM, self.dir)
-        nodes.base = pathlib.Path(self.dir)
-        self.until(lambda: nodes.kill(node) or not nodes.processes(node))
 
     def test_commands_go_on_if_a_node_hangs_or_is_down(self):
         self.write("p/a.txt", "hello")
-        pid = json.loads(self.read("one", "api.json"))["pid"]
+        pid = self.lab.api("one")["pid"]
         os.kill(pid, signal.SIGSTOP)
         try:
             self.assertEqual(self.json("jobs")["jobs"], [])
         finally:
             os.kill(pid, signal.SIGCONT)
         self.assertNotEqual(self.json("login")["nodes"][0], self.url, "the node that has answered is asked first")
-        self.kill("two")
+        self.lab.kill("two")
         self.assertEqual(self.laptop("submit", "p", "-f", "--", "cat", "a.txt").stdout, "hello")
-        self.kill("one")
+        self.lab.kill("one")
         self.assertRegex(self.laptop("jobs", code=1).stderr, r"\Afnode: no node of the lab can be used .*refused.*\n\Z")
 
     def test_each_rank_has_a_log_and_an_ending(self):
@@ -510,31 +490,31 @@ class TwoNodes(Lab):
         self.write("p/a.txt", "hello")
         link = self.transport()
         request = submit.Submission(link, {"arguments": ["p", "--", "cat", "a.txt"]}, self.fail).prepare()
-        self.kill("one")
+        self.lab.kill("one")
         job = link.repeat(lambda: _client.Client(link).request("POST", "/jobs", request))["id"]
         self.assertEqual(self.laptop("logs", "-f", job).stdout, "hello")
 
     def test_the_executor_goes_on_through_the_other_node(self):
         process = self.begin(POOL, "project")
         self.assertEqual(process.stdout.readline(), "[(0, True), (1, True)]\n")
-        self.kill("one")
+        self.lab.kill("one")
         self.write("project/go", "")
         self.assertIn("3000000\nZeroDivisionError\n", self.output(process))
 
     def test_tracking_goes_on_through_the_other_node_and_after_an_outage(self):
         process = self.begin(TRACKED)
         job = self.newest("two", "loss")["id"]
-        self.kill("one")
+        self.lab.kill("one")
         self.write("go", "")
         self.newest("two", "note")
-        self.kill("two")
+        self.lab.kill("two")
         self.write("end", "")
         self.assertIn("To send the rest, run: fnode jobs", self.output(process, 1))
         for node in "one", "two":
-            self.start(node)
+            self.lab.restart(node)
         # The nodes have new ports.
         self.url, _, self.fingerprint = self.run_program(
-            [test_projects.PROGRAM, "--home", "two", "token", "create", "again"]
+            self.lab.command("two", "token", "create", "again")
         ).stderr.split()[-3:]
         self.log_in()
         self.assertIn(f"sent the remaining results of job {job}", self.laptop("jobs").stderr)

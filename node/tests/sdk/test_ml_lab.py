@@ -12,9 +12,10 @@ import unittest.mock
 import zipfile
 from datetime import date, datetime, timedelta, timezone
 
+import cases
 import support
-import test_services
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import _client, datasets, models
@@ -75,17 +76,15 @@ class Figure:
             file.write(b"picture")
 
 
-@unittest.skipUnless(test_services.HAS_SKLEARN, "scikit-learn is not installed")
+@unittest.skipUnless(cases.HAS_SKLEARN, "scikit-learn is not installed")
 @tiers.slow
-class Journey(test_services.OneNode):
+class Journey(cases.LargeNode):
     @tiers.gate
     def test_from_data_to_a_scheduled_job_on_three_nodes(self):
         from sklearn.linear_model import LinearRegression
 
-        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--join", "-")
         for name in ("two", "three"):
-            self.fnode("--home", name, *start, "--name", name, "--cpus", "4", stdin=self.fnode("invite"))
-            self.addCleanup(self.fnode, "--home", name, "shutdown", "--jobs")
+            self.lab.start(name, "--cpus", "4")
         # Jobs and replicas run on the other nodes.
         self.fnode("pause")
         env = Environment("housing")
@@ -123,15 +122,14 @@ class Journey(test_services.OneNode):
         self.assertEqual({use["id"] for use in datasets.lineage("houses.csv").used_by}, {exp.job_id, run})
 
         expected = {"datasets": 1, "experiments": 2, "models": 1, "services": 1, "jobs": 2, "schedules": 1}
-        self.until(lambda: self.counts("three") == expected)
+        until(lambda: self.counts("three") == expected)
         self.assertIn("1 dataset, 2 experiments, 1 model, 1 service", self.fnode("project", "show", "housing"))
         env.job_handler.delete_scheduled_job(name)
         env.service_handler.delete_services()
         self.assertEqual(sorted(self.counts("one")), ["datasets", "experiments", "jobs", "models"])
 
     def counts(self, node):
-        home = () if node == "one" else ("--home", node)
-        counts = json.loads(self.fnode(*home, "project", "show", "housing", "--json"))["counts"]
+        counts = self.lab.json(node, "project", "show", "housing")["counts"]
         return {what: count for what, count in counts.items() if count}
 
     @unittest.skipUnless(importlib.util.find_spec("optuna"), "optuna is not installed")
@@ -141,7 +139,7 @@ class Journey(test_services.OneNode):
         self.assertEqual(search.best_experiment().params, search.optuna_study.best_params)
 
 
-class Experiments(test_services.OneNode):
+class Experiments(cases.LargeNode):
     def test_an_experiment_stores_its_values_its_files_and_its_end(self):
         env = Environment("lab")
         exp = env.create_experiment("first try")
@@ -247,7 +245,7 @@ class Experiments(test_services.OneNode):
             self.assertEqual(json.load(response)["experiment"]["name"], "lab")
 
 
-class Files(test_services.OneNode):
+class Files(cases.LargeNode):
     def setUp(self):
         super().setUp()
         self.env = Environment("lab")
@@ -321,7 +319,7 @@ class Files(test_services.OneNode):
 
 
 @tiers.slow
-class Deployments(test_services.OneNode):
+class Deployments(cases.LargeNode):
     def test_jobs_and_services_in_the_forms_of_the_first_generation(self):
         env = Environment("lab")
         jobs, config = env.job_handler, LabJobConfig(command=["sh", "-c", "echo said; exit $CODE"])

@@ -6,8 +6,8 @@ import os
 import pathlib
 import unittest
 
+import cases
 import support
-import test_services
 from support import tiers
 
 import foundations
@@ -218,7 +218,7 @@ class Code(support.Case):
             _pickling.dump((one for one in "ab"), pathlib.Path(self.dir), "the model")
 
 
-class Jobs(test_services.OneNode):
+class Jobs(cases.LargeNode):
     def run_in(self, directory, text):
         self.write(directory + "/main.py", text)
         os.chdir(self.path(directory))
@@ -278,7 +278,7 @@ class Packages(Jobs):
         refuses(missing, "cannot find the model of job", two)
 
     def test_a_service_answers_with_the_package_of_its_job(self):
-        self.write("served/foundations_package_manifest.yaml", test_services.MANIFEST)
+        self.write("served/foundations_package_manifest.yaml", cases.MANIFEST)
         self.write("served/estimators.py", ESTIMATORS)
         train = "from foundations_production import *\nfrom estimators import *\nModel(Slope).fit([1], [2]).run()"
         self.write("served/main.py", train)

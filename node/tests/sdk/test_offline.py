@@ -1,7 +1,6 @@
 """Environments that travel: one node reaches a package index, and the others get the packages from the cluster."""
 
 import functools
-import json
 import os
 import shutil
 import socket
@@ -13,8 +12,8 @@ import unittest
 import zipfile
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
+import cases
 import support
-import test_projects
 from support import tiers
 
 UV = shutil.which("uv") or shutil.which(os.path.join(support.REPOSITORY, "target", "uv", "bin", "uv"))
@@ -42,7 +41,7 @@ class Index(SimpleHTTPRequestHandler):
 
 
 @tiers.slow
-class OfflineLab(test_projects.Nodes):
+class OfflineLab(cases.Nodes):
     def setUp(self):
         super().setUp()
         for name in [name for name in os.environ if name.startswith(("PIP_", "UV_")) or "proxy" in name.lower()]:
@@ -58,7 +57,6 @@ class OfflineLab(test_projects.Nodes):
         # It never answers, like a firewall that drops packets. The tools would wait for more than a minute.
         self.black_hole = self.enter(socket.create_server(("127.0.0.1", 0)))
         self.write("project/requirements.txt", "greeter\n")
-        self.nodes = []
 
     def write_wheel(self):
         info = "greeter-1.0.dist-info/"
@@ -82,34 +80,20 @@ class OfflineLab(test_projects.Nodes):
     def start(self, name, port, with_uv, **variables):
         """Starts a node whose index is at `port`."""
         url = "http://lab:{}@127.0.0.1:{}/".format(PASSWORD, port)
-        os.makedirs(self.path("tools", name))
+        (tools := self.lab.disk(name) / "tools").mkdir()
         if with_uv and UV:
-            os.symlink(UV, self.path("tools", name, "uv"))
-        path = os.pathsep.join([self.path("tools", name), os.path.dirname(sys.executable), "/usr/bin", "/bin"])
-        previous, ticket = dict(os.environ), self.on(self.nodes[0], "invite") if self.nodes else ""
-        os.environ.update(variables, PATH=path, PIP_INDEX_URL=url, UV_DEFAULT_INDEX=url)
-        start = ["start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name", name]
-        self.on(name, *start, *(["--join", "-"] if ticket else []), stdin=ticket)
-        self.addCleanup(self.on, name, "shutdown", "--jobs")
-        os.environ.clear()
-        os.environ.update(previous)
-        self.nodes.append(name)
-
-    def on(self, node, *arguments, stdin=""):
-        return self.fnode("--home", self.path(node), *arguments, stdin=stdin)
-
-    def ask(self, node, *arguments):
-        return json.loads(self.on(node, "--json", *arguments))
+            os.symlink(UV, tools / "uv")
+        path = os.pathsep.join([str(tools), os.path.dirname(sys.executable), "/usr/bin", "/bin"])
+        self.lab.start(name, variables=dict(variables, PATH=path, PIP_INDEX_URL=url, UV_DEFAULT_INDEX=url))
 
     def run_on(self, node, state="completed"):
         """Runs the program of the package, and returns the log."""
-        job = self.ask(node, "submit", "--node", node, "project", "--", "greet")["id"]
-        wait = [test_projects.PROGRAM, "--home", self.path(node), "job", "wait", job]
-        subprocess.run(wait, capture_output=True, timeout=support.TIMEOUT_S)
-        log = self.on(node, "logs", job)
-        self.assertEqual(self.ask(node, "job", "show", job)["state"], state, log)
+        job = self.lab.json(node, "submit", "--node", node, "project", "--", "greet")["id"]
+        self.lab.call(node, "job", "wait", job)
+        log = self.lab.run(node, "logs", job)
+        self.assertEqual(self.lab.json(node, "job", "show", job)["state"], state, log)
         if state == "completed":
-            self.assertRegex(log, r"greetings from {}/environments/\w+/venv True".format(self.path(node)))
+            self.assertRegex(log, r"greetings from {}/environments/\w+/venv True".format(self.home(node)))
         return log
 
     @tiers.gate
@@ -126,16 +110,16 @@ class OfflineLab(test_projects.Nodes):
         self.assertIn("copying the environment from node", log)
         self.assertNotIn("pip install", log)
 
-        (listed,) = self.ask("dark", "env", "list")["environments"]
+        (listed,) = self.lab.json("dark", "env", "list")["environments"]
         self.assertEqual((listed["nodes"], listed["is_portable"]), (["dark", "gate", "twin"], True))
-        self.assertIn(listed["id"], self.on("gate", "env", "list"))
-        shown = self.ask("gate", "env", "show", listed["id"][:4])
+        self.assertIn(listed["id"], self.lab.run("gate", "env", "list"))
+        shown = self.lab.json("gate", "env", "show", listed["id"][:4])
         self.assertIn("greeter==1.0", shown["packages"])
         sources = {copy["node"]: copy["copied_from"] for copy in shown["copies"]}
         self.assertEqual((sources["gate"], sources["dark"]), ("", "gate"))
-        self.assertIn("greeter==1.0", self.on("twin", "env", "show", shown["copies"][0]["key"]))
-        self.assertEqual(self.ask("twin", "env", "gc")["environments"], [])
-        search = ["grep", "-rl", PASSWORD, self.path("gate", "blobs"), self.path("dark", "environments")]
+        self.assertIn("greeter==1.0", self.lab.run("twin", "env", "show", shown["copies"][0]["key"]))
+        self.assertEqual(self.lab.json("twin", "env", "gc")["environments"], [])
+        search = ["grep", "-rl", PASSWORD, self.lab.home("gate") / "blobs", self.lab.home("dark") / "environments"]
         self.assertEqual(subprocess.run(search, capture_output=True).stdout, b"", "credentials must not travel")
 
     @unittest.skipUnless(UV, "uv is not installed")
@@ -157,7 +141,7 @@ class OfflineLab(test_projects.Nodes):
         self.start("gate", self.index_port, with_uv=True, FNODE_SHARE_ENVIRONMENTS="0")
         self.start("twin", self.index_port, with_uv=True)
         self.run_on("gate")
-        self.assertFalse(self.ask("twin", "env", "list")["environments"][0]["is_portable"])
+        self.assertFalse(self.lab.json("twin", "env", "list")["environments"][0]["is_portable"])
         # The check of the index must not wait for the installation, which is slow here.
         self.index.may_answer.clear()
         self.assertNotIn("copying", self.run_on("twin"))
@@ -166,13 +150,13 @@ class OfflineLab(test_projects.Nodes):
         self.removed("twin", *gc, "--dry-run")
         self.assertRaisesRegex(AssertionError, "nothing was removed", self.on, "twin", *gc)
         self.assertEqual(self.removed("twin", *gc, "--yes")["nodes"], [])
-        self.assertEqual(self.ask("gate", "env", "list")["environments"], [])
+        self.assertEqual(self.lab.json("gate", "env", "list")["environments"], [])
 
     def removed(self, node, *command):
         """Repeats a command until the environment is old enough for it."""
         deadline = time.monotonic() + support.TIMEOUT_S
-        while not (found := self.ask(node, *command)["environments"]):
-            self.assertLess(time.monotonic(), deadline, self.on(node, "env", "list"))
+        while not (found := self.lab.json(node, *command)["environments"]):
+            self.assertLess(time.monotonic(), deadline, self.lab.run(node, "env", "list"))
             time.sleep(0.2)
         return found[0]
 

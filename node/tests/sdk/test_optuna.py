@@ -9,9 +9,10 @@ import textwrap
 import threading
 import unittest
 
+import stage_cases
 import support
-import test_parallel
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import _client
@@ -96,7 +97,7 @@ class Rules(unittest.TestCase):
         self.assertEqual((self.states(), self.replay.slots["r"]), (["FAIL", "FAIL"], {1: 1}))
 
 
-class Studies(test_parallel.Parallel):
+class Studies(stage_cases.Parallel):
     """Base class of tests with nodes."""
 
     def write_script(self, text):
@@ -207,7 +208,7 @@ class OnThreeNodes(Studies):
         return _client.Client(_client.SocketTransport(self.address(name)))
 
     def address(self, name):
-        previous, os.environ["FNODE_HOME"] = os.environ["FNODE_HOME"], self.homes[name]
+        previous, os.environ["FNODE_HOME"] = os.environ["FNODE_HOME"], self.home(name)
         try:
             return foundations._home.find()
         finally:
@@ -246,13 +247,13 @@ class OnThreeNodes(Studies):
         optuna.create_study(study_name="s", storage=foundations.optuna.Storage())
         nodes = {self.client(name).request("GET", "/node")["id"]: name for name in self.NODES}
         victim = nodes[self.client("one").request("GET", "/journals/default")["last_writer"]]
-        self.write("place/victim", victim)
+        self.write(self.shared("victim"), victim)
         if victim == "one":
-            os.environ["FNODE_HOME"] = self.homes.pop("two")
+            self.use("two")
         submit = ("submit", "--json", "--array", "1-3", "--env", "PYTHONPATH=" + support.SDK)
         array = json.loads(self.fnode(*submit, "--", "python", "study.py"))["id"]
-        self.wait_until(lambda: self.noted("hangs"), lambda: self.fnode("jobs", array))
-        self.kill(victim)
+        until(lambda: self.noted("hangs"), lambda: self.fnode("jobs", array))
+        self.lab.kill(victim)
         self.assertEqual(self.wait(array), "completed")
         study = self.load("s")
         self.assertEqual(states(study), ["COMPLETE"] * 12 + ["FAIL"])
@@ -269,10 +270,10 @@ class InAPartition(Studies):
     def test_the_longer_version_wins_and_a_running_study_still_gets_its_trials(self):
         def switch(stop, start):
             if stop:
-                self.fnode("--home", self.homes[stop], "shutdown")
+                self.lab.stop(stop)
             if start:
-                self.fnode("--home", self.homes[start], "start", "--detach", "--api", "0", "--no-mdns", *listen)
-                os.environ["FNODE_HOME"] = self.homes[start]
+                self.lab.restart(start)
+                self.use(start)
 
         def objective(trial):
             if trial.number == 1 and not healed:
@@ -280,14 +281,14 @@ class InAPartition(Studies):
                 switch("one", "two")
                 self.load("s").optimize(lambda trial: trial.suggest_float("x", 0, 1) + 10, n_trials=5)
                 switch(None, "one")
-                self.wait_until(lambda: len(self.load("s").trials) == 5, lambda: "the nodes do not meet")
+                until(lambda: len(self.load("s").trials) == 5, lambda: "the nodes do not meet")
             return trial.suggest_float("x", 0, 1)
 
-        healed, listen = [], ("--listen", "127.0.0.1:0")
+        healed = []
         study = optuna.create_study(study_name="s", storage=foundations.optuna.Storage(distribute=False))
-        os.environ["FNODE_HOME"] = self.homes["two"]
+        self.use("two")
         self.load("s")
-        os.environ["FNODE_HOME"] = self.homes["one"]
+        self.use("one")
         # The nodes never run together, so each continues the study on its own.
         switch("two", None)
         study.optimize(objective, n_trials=3)

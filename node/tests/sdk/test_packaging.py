@@ -19,7 +19,6 @@ import unittest
 import zipfile
 
 import support
-import test_projects
 
 sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts/testing"))
 import lab  # noqa: E402
@@ -46,7 +45,7 @@ def documented(beginning, package):
 
 
 @unittest.skipUnless(
-    test_projects.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+    support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
 )
 @unittest.skipUnless(all(map(shutil.which, TOOLS)), "one of these programs is missing: " + ", ".join(TOOLS))
 class Packages(support.Case):
@@ -57,7 +56,7 @@ class Packages(support.Case):
         cls.addClassCleanup(folder.cleanup)
         program = os.path.join(folder.name, "fnode")
         # Debug information and symbols are most of a test build.
-        subprocess.run(["objcopy", "--strip-all", test_projects.PROGRAM, program], check=True)
+        subprocess.run(["objcopy", "--strip-all", support.PROGRAM, program], check=True)
         formats = ["wheel", "tarball"] + (["deb"] if shutil.which("dpkg-deb") else [])
         done = subprocess.run(
             [sys.executable, PACKAGE, "--binary", program, "--output", folder.name, *formats],

@@ -6,244 +6,17 @@ ran.
 
 import json
 import os
-import signal
 import sys
 import textwrap
-import time
 import unittest
-from unittest import mock
 
 import support
-import test_projects
+from stage_cases import Parallel, STAGES
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import _client
-
-# The stages of all tests. `place` is a directory that every node can read.
-STAGES = """
-import os, time
-import foundations
-
-DEADLINE_S = {deadline}
-
-
-def note(place, name):
-    with open(os.path.join(place, name), "a") as file:
-        file.write(os.environ["FNODE_NODE"] + "\\n")
-
-
-def wait_for(place, *names):
-    until = time.monotonic() + DEADLINE_S
-    while not all(os.path.exists(os.path.join(place, name)) for name in names):
-        if time.monotonic() > until:
-            raise TimeoutError("these files are missing: " + " ".join(names))
-        time.sleep(0.01)
-
-
-class Model:
-    def __init__(self, rows):
-        self.rows = rows
-
-
-def seeded_model(seed):
-    import random
-
-    random.seed(seed)
-    return Model([seed, random.random() < 1])
-
-
-def check_models(*models):
-    assert [model.rows for model in models] == [[0, True], [1, True], [2, True]], models
-
-
-def load(size):
-    return list(range(size))
-
-
-def meet(rows, place, number, of):
-    print("meets", number)
-    note(place, "met-%d" % number)
-    wait_for(place, *("met-%d" % other for other in range(of)))
-    foundations.log_metric("met", number)
-    foundations.log_param("param_%d" % number, foundations.load_parameters(log_parameters=False).get("seed"))
-    foundations.set_tag("tag_%d" % number, os.environ.get("SECRET_ISH", ""))
-    with open("file-%d.txt" % number, "w") as file:
-        file.write("number %d of %s" % (number, os.environ["FNODE_JOB_ID"]))
-    foundations.save_artifact("file-%d.txt" % number)
-    return Model([row * number for row in rows])
-
-
-def variables(place, of):
-    note(place, os.environ["FNODE_NODE"])
-    wait_for(place, "two", "three")
-    return [os.environ["TOKEN"], os.environ["SEED"]]
-
-
-def big(place, number):
-    note(place, "big-%d" % number)
-    wait_for(place, "big-0", "big-1")
-    return bytes(70 << 20)
-
-
-def size(content):
-    return len(content)
-
-
-def total(*models):
-    return sum(sum(model.rows) for model in models)
-
-
-def add(number, place=None):
-    if place:
-        note(place, "added")
-    return number + 1
-
-
-def fail(place):
-    wait_for(place, "hangs")
-    raise KeyError("what failed")
-
-
-def hang(place, *rows):
-    note(place, "hangs")
-    wait_for(place, "never")
-
-
-def generator(x):
-    return (number for number in range(x))
-
-
-def listed(numbers, x):
-    return list(numbers) + [x]
-
-
-def once(place, x):
-    note(place, "once")
-    with open(os.path.join(place, "once")) as file:
-        if len(file.read().split()) == 1:
-            wait_for(place, "never")
-    return x
-
-
-def hold(place, x):
-    note(place, "held")
-    wait_for(place, "go")
-    return x
-
-
-def draw(place, x):
-    note(place, "drawn")
-    return x, os.urandom(8).hex()
-
-
-def equal(*drawn):
-    return list(drawn)
-""".format(deadline=support.TIMEOUT_S)
-
-CONFIG = """
-parallel_stages: true
-worker:
-  environment:
-    SECRET_ISH: value
-    PYTHONPATH: {}
-"""
-
-
-class Parallel(test_projects.Nodes):
-    # The names of the nodes, and the number of processors of each node.
-    NODES = ("one", "two", "three")
-    CPUS = "1"
-
-    def setUp(self):
-        super().setUp()
-        # A daemon that is killed must not restart, because the tests simulate the loss of a machine.
-        os.environ["FNODE_RESPAWN"] = "0"
-        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--cpus", self.CPUS)
-        self.fnode(*start, "--name", self.NODES[0])
-        self.addCleanup(self.fnode, "shutdown", "--jobs")
-        self.homes = {self.NODES[0]: os.environ["FNODE_HOME"]}
-        for name in self.NODES[1:]:
-            self.homes[name] = self.path(name)
-            ticket = self.fnode("invite")
-            # `kill` finds the processes of a node by this variable, so no other node may inherit it.
-            with mock.patch.dict(os.environ, FNODE_HOME=self.homes[name]):
-                self.fnode(*start, "--name", name, "--join", "-", stdin=ticket)
-            self.addCleanup(self.shut_down, name)
-        self.place = self.path("place")
-        os.mkdir(self.place)
-        self.write("project/stages.py", STAGES)
-        self.write("project/job.config.yaml", CONFIG.format(json.dumps(support.SDK)))
-        self.write("project/foundations_job_parameters.json", '{"seed": 7}')
-        os.chdir(self.path("project"))
-
-    def shut_down(self, name):
-        if name in self.homes:
-            self.fnode("--home", self.homes[name], "shutdown", "--jobs")
-
-    def kill(self, name):
-        """Kills the daemon, the runner and the jobs of a node, like the loss of its machine."""
-        home = self.homes.pop(name)
-        for pid in [int(entry) for entry in os.listdir("/proc") if entry.isdigit()]:
-            try:
-                with open("/proc/{}/cmdline".format(pid), "rb") as file:
-                    texts = file.read()
-                with open("/proc/{}/environ".format(pid), "rb") as file:
-                    texts += b"\0" + file.read()
-                if {home.encode(), b"FNODE_HOME=" + home.encode()} & set(texts.split(b"\0")):
-                    os.kill(pid, signal.SIGKILL)
-            except (OSError, ProcessLookupError):
-                continue
-
-    def run_driver(self, text, state="completed"):
-        """Runs a driver script, waits for the end of its job, and returns the id of the job."""
-        job = self.start_driver(text)
-        self.assertEqual(self.wait(job), state, self.fnode("logs", job))
-        return job
-
-    def start_driver(self, text):
-        """Runs a driver script and returns the id of its job."""
-        text = "import foundations, stages\nstage = foundations.create_stage\nplace = {!r}\n".format(self.place) + text
-        self.write("project/driver.py", textwrap.dedent(text))
-        self.run_script("driver.py", path=os.getcwd())
-        (job,) = [line["id"] for line in _client.default().jobs(project="default")]
-        return job
-
-    def wait(self, job):
-        """Waits for the end of a job and returns its state."""
-        until = time.monotonic() + 2 * support.TIMEOUT_S
-        while time.monotonic() < until:
-            state = _client.default().wait(job, 30)["state"]
-            if state in ("completed", "failed", "stopped"):
-                return state
-        return "unfinished: " + self.fnode("job", "explain", job)
-
-    def wait_until(self, condition, describe):
-        """Waits until a condition is true. `describe` returns the message for a timeout."""
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not condition():
-            self.assertLess(time.monotonic(), deadline, describe())
-            time.sleep(0.02)
-
-    def noted(self, name):
-        """The nodes that have called the function `note` with this name."""
-        try:
-            return self.read("place", name).split()
-        except FileNotFoundError:
-            return []
-
-    def stages(self, job, name=None):
-        (run,) = json.loads(self.fnode("job", "graph", job, "--json"))["runs"]
-        return [stage for stage in run["stages"] if name in (None, stage["name"])]
-
-    def parts(self, job):
-        return list(_client.default().parts(job))
-
-    def check_clean(self, job):
-        """Checks that all parts have ended, and that the graph has deleted its values in the cache."""
-        ended = ("completed", "failed", "stopped")
-        self.wait_until(lambda: all(part["state"] in ended for part in self.parts(job)), lambda: str(self.parts(job)))
-        self.assertEqual(json.loads(self.fnode("cache", "list", "--json"))["entries"], [])
 
 
 @tiers.slow
@@ -364,19 +137,17 @@ class OnThreeNodes(Parallel):
 
     def test_the_parts_of_a_stopped_job_are_stopped(self):
         job = self.start_driver("stage(stages.equal)(*[stage(stages.hang)(place) for _ in range(3)]).run()\n")
-        self.wait_until(lambda: len(self.noted("hangs")) == 3, lambda: self.fnode("jobs", "--parts", "--all"))
+        until(lambda: len(self.noted("hangs")) == 3, lambda: self.fnode("jobs", "--parts", "--all"))
 
         def seen():
             if '"foundations_stages.json"' not in self.fnode("job", "show", job, "--json"):
                 return "there is no record yet"
             return {(stage["state"], stage["node"]) for stage in self.stages(job, "hang")}
 
-        self.wait_until(lambda: seen() == {("running", name) for name in self.NODES}, lambda: str(seen()))
+        until(lambda: seen() == {("running", name) for name in self.NODES}, lambda: str(seen()))
         self.fnode("stop", job)
         self.assertEqual(self.wait(job), "stopped")
-        self.wait_until(
-            lambda: [part["state"] for part in self.parts(job)] == ["stopped"] * 2, lambda: str(self.parts(job))
-        )
+        until(lambda: [part["state"] for part in self.parts(job)] == ["stopped"] * 2, lambda: str(self.parts(job)))
         self.assertEqual(seen(), {("stopped", name) for name in self.NODES})
         self.assertTrue(all(stage["seconds"] >= 0 for stage in self.stages(job, "hang")), self.stages(job))
         self.assertEqual([stage["state"] for stage in self.stages(job, "equal")], ["not run"])
@@ -402,23 +173,21 @@ class OnThreeNodes(Parallel):
             last.run()
         """
         job = self.start_driver(textwrap.dedent(text))
-        self.wait_until(
-            lambda: self.noted("once") and self.noted("held"), lambda: self.fnode("jobs", "--parts", "--all")
-        )
+        until(lambda: self.noted("once") and self.noted("held"), lambda: self.fnode("jobs", "--parts", "--all"))
         (held,), (node,) = self.noted("held"), self.noted("once")
         self.assertNotEqual(held, node)
         # The node that accepts a job prefers itself if it is free.
         self.assertEqual(held, "one")
-        self.kill(node)
-        self.wait_until(lambda: len(self.noted("once")) == 2, lambda: self.fnode("jobs", "--parts", "--all"))
+        self.lab.kill(node)
+        until(lambda: len(self.noted("once")) == 2, lambda: self.fnode("jobs", "--parts", "--all"))
 
         # Until the part has ended, this node can see it as queued. The job of the graph would then run its stage.
         again = self.noted("once")[1]
-        self.wait_until(
+        until(
             lambda: [(part["state"], part["node"]["name"]) for part in self.parts(job)] == [("completed", again)],
             lambda: str(self.parts(job)),
         )
-        self.write("place/go", "")
+        self.write(self.shared("go"), "")
         self.assertEqual(self.wait(job), "completed", self.fnode("logs", job))
         (once,) = self.stages(job, "once")
         self.assertEqual(once["node"], self.noted("once")[1])
@@ -487,17 +256,17 @@ class AfterTheLossOfANode(Parallel):
             last.run()
         """
         job = self.start_driver(textwrap.dedent(text))
-        self.wait_until(lambda: len(self.noted("held")) == 2, lambda: self.fnode("jobs", "--parts", "--all"))
+        until(lambda: len(self.noted("held")) == 2, lambda: self.fnode("jobs", "--parts", "--all"))
         first_node = _client.default().job(job)["node"]["name"]
-        self.kill(first_node)
-        again = [name for name in self.homes if name != "one"]
+        self.lab.kill(first_node)
+        again = [name for name in self.lab.running() if name != "one"]
 
         def runs_again():
             node = _client.default().job(job).get("node") or {}
             return node.get("name") in again and len(self.noted("held")) >= 3
 
-        self.wait_until(runs_again, lambda: self.fnode("jobs", "--parts", "--all"))
-        self.write("place/go", "")
+        until(runs_again, lambda: self.fnode("jobs", "--parts", "--all"))
+        self.write(self.shared("go"), "")
         self.assertEqual(self.wait(job), "completed", self.fnode("logs", job))
         # The remaining part continued, and the graph used the result that it had already sent.
         self.assertEqual((len(self.noted("held")), len(self.noted("drawn"))), (3, 1))

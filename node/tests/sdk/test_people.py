@@ -5,11 +5,11 @@ import json
 import os
 import re
 import subprocess
-import time
 
+import cases
 import support
-import test_projects
 from support import tiers
+from lab import until
 
 from foundations import _client
 from foundations._errors import DaemonError, RefusedError
@@ -20,16 +20,11 @@ MLFLOW = "/api/2.0/mlflow"
 MARK = "zebra"
 
 
-class Lab(test_projects.Nodes):
+class Lab(cases.Nodes):
     """Base class. The account of the tests starts the cluster, so it is the first admin."""
 
-    def start(self, node, *options, stdin=""):
-        common = "--detach", "--listen", "0", "--api", "0", "--no-mdns"
-        self.cli("start", *common, "--name", node, *options, node=node, stdin=stdin)
-
     def start_first(self, *options):
-        self.start("one", *options)
-        self.addCleanup(self.cli, "shutdown", "--jobs")
+        self.lab.start("one", *options)
         self.me = self.get("/whoami")["user"]["name"]
         self.tokens = {"admin": None}
 
@@ -37,20 +32,13 @@ class Lab(test_projects.Nodes):
         """Runs a command and returns its output, or its messages if it is expected to fail."""
         if who:
             variables["FNODE_TOKEN"] = self.tokens[who]
-        done = subprocess.run(
-            [test_projects.PROGRAM, "--home", self.path(node), *arguments],
-            env=dict(os.environ, **variables),
-            input=stdin,
-            capture_output=True,
-            text=True,
-            timeout=support.TIMEOUT_S,
-        )
+        done = self.lab.call(node, *arguments, variables=variables, input=stdin)
         self.assertEqual(done.returncode, code, done.stdout + done.stderr)
         return done.stderr if code else done.stdout
 
     def open(self, method, path, body=None, who="admin", node="one", headers=None):
         """Sends a request over loopback. The admin has the token of the node."""
-        api = json.loads(self.read(node, "api.json"))
+        api = self.lab.api(node)
         connection = http.client.HTTPConnection(api["addr"], timeout=support.TIMEOUT_S)
         self.addCleanup(connection.close)
         if headers is None:
@@ -88,22 +76,14 @@ class Lab(test_projects.Nodes):
         return self.ok("POST", "/jobs", request, who=who, node=node)["id"]
 
     def finished(self, job, state="completed"):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while (found := self.get(f"/jobs/{job}/wait")["state"]) not in ("completed", "failed", "stopped", "skipped"):
-            self.assertLess(time.monotonic(), deadline, f"job {job} is {found}")
+        ends = "completed", "failed", "stopped", "skipped"
+        found = until(lambda: (now := self.get(f"/jobs/{job}/wait")["state"]) in ends and now)
         self.assertEqual(found, state, self.send("GET", f"/jobs/{job}/log"))
         return job
 
-    def until(self, read):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not (value := read()):
-            self.assertLess(time.monotonic(), deadline, self.send("GET", "/overview"))
-            time.sleep(0.05)
-        return value
-
     def blocked(self, name):
         """A script that runs until the test writes the file `name`."""
-        return f"until [ -e {self.path(name)} ]; do sleep 0.05; done"
+        return f"until [ -e {self.shared(name)} ]; do sleep 0.05; done"
 
 
 @tiers.slow
@@ -113,14 +93,13 @@ class TwoNodes(Lab):
     def setUp(self):
         super().setUp()
         self.start_first("--cpus", "8")
-        self.start("two", "--cpus", "8", "--join", "-", stdin=self.cli("invite"))
-        self.addCleanup(self.cli, "shutdown", "--jobs", node="two")
+        self.lab.start("two", "--cpus", "8")
         self.add_users("ada", "bob", "cy", "eve")
         for user, level in ("ada", "admin"), ("bob", "write"), ("cy", "read"):
             self.cli("project", "member", "add", "secret", user, "--level", level)
 
     def sync(self):
-        self.until(lambda: not self.get("/jobs?current=1", node="two").get("behind"))
+        until(lambda: not self.get("/jobs?current=1", node="two").get("behind"))
 
     @tiers.gate
     def test_the_table_of_permissions(self):
@@ -164,7 +143,7 @@ class TwoNodes(Lab):
             self.assertEqual(found, expected, (method, path, body))
 
         # A job has the restriction of the token that has submitted it.
-        script = f"{test_projects.PROGRAM} job show {open_job}"
+        script = f"{support.PROGRAM} job show {open_job}"
         self.finished(self.submit("ada", "secret", script))
         limited = self.finished(self.submit("writes", "secret", script), "failed")
         self.assertIn("can only use project secret", self.send("GET", f"/jobs/{limited}/log")[1])
@@ -231,8 +210,8 @@ class TwoNodes(Lab):
         self.ok("POST", "/workspaces", {"name": "uses", "job": dict(request, command=[], gpus=9)}, **ada)
         revision = {"from_job": job, "job": {"command": ["sleep", "600"], "gpus": 9}}
         self.ok("POST", "/services", {"name": "uses", "project": "open", "revision": revision}, **ada)
-        replica = self.until(lambda: self.get("/services/uses")["replicas"])[0]["job"]
-        self.until(lambda: self.send("GET", f"/jobs/{replica}")[0] == 200)
+        replica = until(lambda: self.get("/services/uses")["replicas"])[0]["job"]
+        until(lambda: self.send("GET", f"/jobs/{replica}")[0] == 200)
 
         files = self.get(f"/jobs/{replica}/bundle")
         hashes = {dataset, files["manifest"], self.get(f"/jobs/{loads}")["read"][0]["hash"]}
@@ -282,7 +261,7 @@ class TwoNodes(Lab):
 
         experiment = self.get(f"{MLFLOW}/experiments/get-by-name?experiment_name=open")["experiment"]["experiment_id"]
         self.ok("POST", f"{MLFLOW}/logged-models", {"experiment_id": experiment, "source_run_id": run}, who="eve")
-        entry = self.until(lambda: self.get("/audit?user=eve&action=logged-models")["entries"])[0]
+        entry = until(lambda: self.get("/audit?user=eve&action=logged-models")["entries"])[0]
         self.assertEqual((entry["project"], entry["status"]), ("open", 200))
 
     def test_no_route_shows_a_closed_project(self):
@@ -362,9 +341,9 @@ class TwoNodes(Lab):
         def completed():
             return [self.get(f"/jobs/{job}")["array"]["completed"] for job in jobs]
 
-        self.until(lambda: sum(completed()) > 16)
+        until(lambda: sum(completed()) > 16)
         before = completed()
-        self.until(lambda: sum(completed()) > sum(before) + 32)
+        until(lambda: sum(completed()) > sum(before) + 32)
         bob, ada = (now - then for now, then in zip(completed(), before))
         self.assertTrue(1.5 * bob < ada, (bob, ada))
 
@@ -373,14 +352,14 @@ class TwoNodes(Lab):
         self.tokens["ci"] = token = self.cli("token", "create", "ci", "--project", "secret", who="bob").strip()
         self.add_token("short", user="bob", ttl_s=1)
         for project, is_unknown in ("secert", True), ("secret", False):
-            command = [test_projects.PROGRAM, "--home", self.path("one"), "token", "create", "x", "--project", project]
+            command = [support.PROGRAM, "--home", self.home("one"), "token", "create", "x", "--project", project]
             said = subprocess.run(command, capture_output=True, text=True, timeout=support.TIMEOUT_S).stderr
             self.assertIn(f"only in project {project}, with the scope write", said)
             self.assertEqual("there is no project" in said, is_unknown, said)
             self.cli("token", "revoke", "x")
         self.sync()
         job = self.submit("ci", "secret", "echo up; " + self.blocked("never"), node="two")
-        os.environ.update(FNODE_HOME=self.path("two"), FNODE_TOKEN=token)
+        os.environ.update(FNODE_HOME=self.home("two"), FNODE_TOKEN=token)
         self.assertEqual(_client.default().request("GET", "/whoami")["project"], "secret")
         with self.open("POST", "/page/login", {"token": token}, node="two", headers={}) as login:
             cookie = login.getheader("Set-Cookie").split(";")[0]
@@ -400,22 +379,22 @@ class TwoNodes(Lab):
         self.assertIn("is not a token", self.cli("jobs", code=2))
         del os.environ["FNODE_TOKEN"]
         self.assertEqual(self.send("GET", "/jobs", **session)[0], 401)
-        self.until(lambda: self.send("GET", "/jobs", who="short")[0] == 401)
+        until(lambda: self.send("GET", "/jobs", who="short")[0] == 401)
         self.assertEqual(self.send("POST", f"/jobs/{job}/stop", who="eve", node="two")[0], 403)
         self.cli("user", "edit", "bob", "--disable")
         self.assertIn("is disabled", self.cli("jobs", who="bob", code=1))
         self.cli("user", "remove", "bob")
         self.assertIn("was revoked", self.cli("jobs", who="bob", code=1))
-        found = subprocess.run(["grep", "-rlsF", "-D", "skip", token, self.path("one")], capture_output=True)
+        found = subprocess.run(["grep", "-rlsF", "-D", "skip", token, self.home("one")], capture_output=True)
         self.assertEqual(found.stdout, b"")
 
         # The entries of a node survive its restart, and other nodes show them.
         self.cli("shutdown", node="two")
-        self.start("two")
-        refused = self.until(lambda: self.get("/audit?refused=true&user=eve&node=two")["entries"])[0]
+        self.lab.restart("two")
+        refused = until(lambda: self.get("/audit?refused=true&user=eve&node=two")["entries"])[0]
         wanted = {"action": "POST /jobs/{id}/stop", "target": job, "project": "secret", "from": "loopback"}
         self.assertEqual({key: refused[key] for key in wanted}, wanted)
-        self.until(lambda: self.get(f"/audit?user=bob&action={job}")["entries"])
+        until(lambda: self.get(f"/audit?user=bob&action={job}")["entries"])
         table = self.cli("audit", "--user", "bob", who="ada")
         self.assertRegex(table, rf"two, loopback, token \w+ +POST /jobs +secret +{job}")
         self.assertIn("cy is no longer a member", self.cli("audit", "--action", "/members"))
@@ -447,9 +426,9 @@ class OneNode(Lab):
         self.cli("user", "edit", "ada", "--cpus", "1", "--queued", "2")
         self.cli("project", "quota", "p", "--storage", "1KiB")
         self.cli("shutdown")
-        self.start("one", "--cpus", "2")
+        self.lab.start("one", "--cpus", "2")
         first = self.submit("ada", "p", self.blocked("go"))
-        self.until(lambda: self.get("/users/ada")["usage"]["cpu_milli"] == 1000)
+        until(lambda: self.get("/users/ada")["usage"]["cpu_milli"] == 1000)
         second = self.submit("ada", "p")
         self.finished(self.submit("admin", "p"))
         self.assertIn("the quota of user ada for CPUs is 1, with 1 in use", self.cli("job", "explain", second))
@@ -466,7 +445,7 @@ class OneNode(Lab):
         self.cli("user", "edit", "ada", "--cpus", "1")
         third = self.submit("ada", "p")
         self.assertEqual(self.get(f"/jobs/{third}")["state"], "queued")
-        self.write("go", "")
+        self.write(self.shared("go"), "")
         self.finished(first)
         self.finished(third)
         self.assertEqual(self.get("/users/ada")["quota"]["queued"], 2)
@@ -500,7 +479,7 @@ class OneNode(Lab):
         self.cli("dataset", "add", "closed", self.write("a", "a"), "--project", "vision", who="ada")
         closed_job = self.finished(self.submit("ada", "vision"))
         closed = [{"kind": "dataset", "reference": "closed"}]
-        whoami = [test_projects.PROGRAM, "--json", "whoami"]
+        whoami = [support.PROGRAM, "--json", "whoami"]
 
         def job(project, **more):
             return {"project": project, "command": whoami, "cpu_milli": 100, **more}
@@ -570,14 +549,14 @@ class OneNode(Lab):
 
         # The end of a token stops its schedules, also those that its jobs have made. Their limit stays.
         schedule("direct", "ci", job("open"))
-        add = f"{test_projects.PROGRAM} schedule add @yearly --name indirect --project open --no-bundle -- true"
+        add = f"{support.PROGRAM} schedule add @yearly --name indirect --project open --no-bundle -- true"
         self.finished(self.submit("ci", "open", add))
         self.ok("POST", "/services", dict(revision, name="cis", project="open"), who="ci")
         said = self.cli("token", "revoke", "ci")
         self.assertRegex(said, r"skip their runs from now on: direct, indirect; services .*: cis; jobs ")
         self.refused("was revoked", "POST", "/schedules/direct/run", who="ada")
         self.ok("PATCH", "/schedules/indirect", {"pattern": "* * * * * *"}, who="ada")
-        self.until(lambda: "was revoked" in self.cli("schedule", "show", "indirect"))
+        until(lambda: "was revoked" in self.cli("schedule", "show", "indirect"))
         self.cli("schedule", "resume", "direct", who="ada")
         self.assertEqual(rights(self.ok("POST", "/schedules/direct/run", who="ada")["job"]), ("ada", "open"))
 
@@ -622,12 +601,12 @@ class OneNode(Lab):
         def audited():
             return {(it["user"], it["status"]) for it in self.get("/audit?action=retrain")["entries"]}
 
-        self.until(lambda: audited() >= {("cy", 403), ("bob", 403), ("ada", 202)})
+        until(lambda: audited() >= {("cy", 403), ("bob", 403), ("ada", 202)})
 
     def test_a_long_queue_does_not_starve_a_later_user(self):
         self.add_users("ada", "bob")
         many = self.submit("ada", "p", "sleep 0.05", array="1-10000", priority=100)
-        self.until(lambda: self.get(f"/jobs/{many}")["array"]["completed"] > 4)
+        until(lambda: self.get(f"/jobs/{many}")["array"]["completed"] > 4)
         self.finished(self.submit("bob", "p"))
         # Ada's jobs take four minutes, and a job that does not fit is preferred after 30 s.
         self.assertLess(self.get(f"/jobs/{many}")["array"]["completed"], 300)

@@ -4,16 +4,15 @@ import json
 import os
 import signal
 import subprocess
-import time
 
+import cases
 import support
-import test_projects
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import _client, pipelines
 
-START = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--gpus", "0")
 WAIT_S = support.TIMEOUT_S
 
 FILE = """
@@ -44,27 +43,7 @@ def shell(text, **keys):
     return {"command": ["sh", "-c", text], "no_bundle": True, **keys}
 
 
-class Base(test_projects.Nodes):
-    def setUp(self):
-        super().setUp()
-        self.fnode(*START, "--name", "one")
-        self.addCleanup(self.shut_down, os.environ["FNODE_HOME"])
-
-    def shut_down(self, home):
-        subprocess.run([test_projects.PROGRAM, "--home", home, "shutdown", "--jobs"], capture_output=True)
-
-    def refused(self, *arguments):
-        done = subprocess.run([test_projects.PROGRAM, *arguments], capture_output=True, text=True, timeout=WAIT_S)
-        self.assertNotEqual(done.returncode, 0, done.stdout)
-        return done.stderr + done.stdout
-
-    def until(self, read):
-        deadline = time.monotonic() + WAIT_S
-        while not read():
-            if time.monotonic() > deadline:
-                self.fail(subprocess.getoutput(test_projects.PROGRAM + " status"))
-            time.sleep(0.05)
-
+class Base(cases.OneNode):
     def states(self, pipeline):
         return {name: step["state"] for name, step in pipeline.steps.items()}
 
@@ -153,22 +132,12 @@ class OneNode(Base):
 class TwoNodes(Base):
     def setUp(self):
         super().setUp()
-        self.first, self.second = os.environ["FNODE_HOME"], self.path("two")
-        self.fnode("--home", self.second, *START, "--name", "two", "--join", "-", stdin=self.fnode("invite"))
-        self.addCleanup(self.shut_down, self.second)
-        self.until(lambda: len(json.loads(self.fnode("node", "list", "--json"))["nodes"]) == 2)
-
-    def pid(self, home):
-        with open(os.path.join(home, "api.json")) as file:
-            return json.load(file)["pid"]
-
-    def use(self, home):
-        os.environ["FNODE_HOME"] = home
-        support.start_anew()
+        self.lab.start("two", "--gpus", "0")
+        self.lab.meet()
 
     @tiers.gate
     def test_outputs_travel_and_the_submitting_node_is_not_needed(self):
-        go = self.path("go")
+        go = self.shared("go")
         steps = {
             "a": shell("head -c 100000 /dev/zero > data", nodes="one"),
             "b": shell("wc -c < inputs/a/data > size", inputs="a", nodes="two"),
@@ -176,28 +145,30 @@ class TwoNodes(Base):
             "c": shell("cat inputs/b/size", inputs="b", needs="hold"),
         }
         pipeline = pipelines.run({"steps": steps}, project="p")
-        self.until(lambda: pipeline.refresh().steps["hold"]["state"] == "running")
-        self.shut_down(self.first)
-        self.use(self.second)
-        self.write("go", "")
+        until(lambda: pipeline.refresh().steps["hold"]["state"] == "running")
+        self.lab.stop("one", "--jobs")
+        self.use("two")
+        self.write(self.shared("go"), "")
         self.assertEqual(pipeline.wait(WAIT_S).state, "completed")
         self.assertEqual(self.fnode("logs", "pipeline.c").strip(), "100000")
 
     def test_of_two_retries_at_the_same_time_one_runs(self):
         script = "test -e {0}/mended && echo $FNODE_JOB_ID >> {0}/runs && until test -e {0}/go; do sleep 0.1; done"
-        pipeline = pipelines.run({"steps": {"a": shell(script.format(self.dir))}}, project="p")
-        self.until(lambda: pipeline.refresh().state == "failed")
-        self.write("mended", "")
-        homes = (self.first, self.second)
-        commands = [[test_projects.PROGRAM, "--home", home, "pipeline", "retry", pipeline.id] for home in homes]
+        pipeline = pipelines.run({"steps": {"a": shell(script.format(self.shared()))}}, project="p")
+        until(lambda: pipeline.refresh().state == "failed")
+        self.write(self.shared("mended"), "")
+        commands = [self.lab.command(node, "pipeline", "retry", pipeline.id) for node in self.lab.nodes]
         retries = [subprocess.Popen(it, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) for it in commands]
         errors = "".join(retry.communicate(timeout=WAIT_S)[1] for retry in retries)
         self.assertEqual(errors.count("has no step that has failed"), 1, errors)
-        self.write("go", "")
+        self.write(self.shared("go"), "")
         self.assertEqual(pipeline.wait(WAIT_S).state, "completed")
-        self.assertEqual(self.read("runs").split(), [self.jobs(pipeline)["a"]])
+        self.assertEqual(self.read(self.shared("runs")).split(), [self.jobs(pipeline)["a"]])
 
     def test_an_interrupted_submission_is_completed_on_another_node(self):
+        self.lab.stop("one", "--jobs")
+        self.lab.restart("one", variables={"FNODE_RESPAWN": None})
+        self.lab.meet()
         steps = [
             {"name": name, "needs": needs, "job": {"command": ["true"], "nodes": ["two"]}}
             for name, needs in (("a", []), ("b", ["a"]), ("c", ["b"]))
@@ -205,20 +176,20 @@ class TwoNodes(Base):
         request = {"id": "01a1fd04-0afa-78ca-93ae-0dd9bbed2d77", "name": "cut", "project": "p"}
         request["definition"] = {"steps": steps}
         # The first job waits up to 5 s for its second copy. Meanwhile, the node that submits it goes away.
-        peer, client = self.pid(self.second), _client.default()
+        peer, client = self.lab.api("two")["pid"], _client.default()
         os.kill(peer, signal.SIGSTOP)
         try:
             self.assertRaises(foundations.DaemonError, client.request, "POST", "/pipelines", request, 0.2)
-            self.until(lambda: client.request("GET", "/jobs")["jobs"])
-            os.kill(self.pid(self.first), signal.SIGKILL)
+            until(lambda: client.request("GET", "/jobs")["jobs"])
+            os.kill(self.lab.api("one")["pid"], signal.SIGKILL)
         finally:
             os.kill(peer, signal.SIGCONT)
-        self.use(self.second)
-        self.until(pipelines.list)
+        self.use("two")
+        until(pipelines.list)
         pipeline = pipelines.get("cut")
         self.assertEqual((pipeline.state, pipeline.steps["c"]["state"]), ("incomplete", "missing"))
         self.assertEqual(pipeline.retry().wait(WAIT_S).state, "completed")
         _client.default().request("POST", "/pipelines", request)
         self.assertEqual(len(json.loads(self.fnode("jobs", "--json"))["jobs"]), 3, "each step was submitted once")
         # The runner has started the daemon again.
-        self.until(lambda: "cut" in subprocess.getoutput(f"{test_projects.PROGRAM} --home {self.first} pipeline list"))
+        until(lambda: "cut" in self.lab.call("one", "pipeline", "list").stdout)

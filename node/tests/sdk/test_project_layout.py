@@ -4,7 +4,7 @@ import json
 import os
 import unittest
 
-import test_services
+import cases
 from support import tiers
 
 import foundations
@@ -27,7 +27,7 @@ if __name__ == "__main__":
 """
 
 
-class Layout(test_services.OneNode):
+class Layout(cases.LargeNode):
     def test_a_project_with_config_src_and_artifacts_is_trained_and_served(self):
         files = {
             "config/" + FILE: '{"factor": 3}',
@@ -50,7 +50,7 @@ class Layout(test_services.OneNode):
 
 
 @tiers.slow
-class DefaultProject(test_services.OneNode):
+class DefaultProject(cases.LargeNode):
     def projects(self):
         """The project of a script, of its stages, of its submission, and of jobs from both commands."""
         before = {job["id"] for job in _client.default().jobs()}

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import unittest
 
+import cases
 import support
 from support import tiers
 
@@ -44,52 +45,11 @@ ROUNDS = int(os.environ.get("FNODE_TEST_ROUNDS", "3"))
 PROGRAM = support.PROGRAM
 
 
-@unittest.skipUnless(PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN")
-class Nodes(support.Case):
-    """Base class of tests that start nodes."""
-
-    def setUp(self):
-        super().setUp()
-        os.environ["FNODE_BIN"] = PROGRAM
-        # Jobs use the same Python as the tests.
-        os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ["PATH"]
-        # The users of the tests have no accounts on this machine.
-        os.environ["FNODE_JOBS_AS"] = "node"
-
-    def fnode(self, *arguments, stdin=""):
-        """Runs a command and returns its output."""
-        done = subprocess.run(
-            [PROGRAM, *arguments],
-            input=stdin,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            universal_newlines=True,
-            timeout=support.TIMEOUT_S,
-        )
-        self.assertEqual(done.returncode, 0, done.stderr)
-        return done.stdout
-
-    def run_script(self, name, path=""):
-        """Runs a script and returns its output without messages of the package. `path` comes first on Python's path."""
-        done = subprocess.run(
-            [sys.executable, name],
-            env=dict(os.environ, PYTHONPATH=os.pathsep.join(filter(None, (path, support.SDK)))),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            universal_newlines=True,
-            timeout=support.TIMEOUT_S,
-        )
-        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-        return [line for line in done.stdout.splitlines() if not line.startswith("Foundations ")]
-
-
 @tiers.slow
-class Projects(Nodes):
+class Projects(cases.Nodes):
     def setUp(self):
         super().setUp()
-        self.fnode("start", "--detach", "--listen", "0", "--api", "0", "--no-mdns", "--name", "one")
-        self.addCleanup(self.fnode, "shutdown", "--jobs")
+        self.lab.start("one")
 
     def project(self, name):
         """Copies a project, and makes the copy the working directory. Its jobs use the package of this checkout."""
@@ -304,7 +264,7 @@ class Projects(Nodes):
 
 
 @tiers.slow
-class TwoUsers(Nodes):
+class TwoUsers(cases.Nodes):
     """Two users with their own nodes, and each with a checkout of the same project."""
 
     LAB = """
@@ -323,24 +283,19 @@ print(outcome.value[0], outcome.hit)
 
     def setUp(self):
         super().setUp()
-        self.homes = {"ada": self.path("ada", ".fnode"), "bob": self.path("bob", ".fnode")}
-        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name")
-        self.fnode("--home", self.homes["ada"], *start, "desk-of-ada")
-        self.addCleanup(self.fnode, "--home", self.homes["ada"], "shutdown", "--jobs")
-        ticket = self.fnode("--home", self.homes["ada"], "invite")
-        self.fnode("--home", self.homes["bob"], *start, "desk-of-bob", "--join", "-", stdin=ticket)
-        self.addCleanup(self.fnode, "--home", self.homes["bob"], "shutdown", "--jobs")
+        self.lab.start("ada")
+        self.lab.start("bob")
 
     def run_lab(self, user, checkout, text):
         """Runs the project in a checkout of a user and returns its output."""
         self.write(os.path.join(user, checkout, "lab.py"), text)
-        os.environ.update(FNODE_HOME=self.homes[user], FNODE_USER=user, FNODE_PROJECT="vision")
+        os.environ.update(FNODE_HOME=self.home(user), HOME=self.path(user), FNODE_USER=user, FNODE_PROJECT="vision")
         os.environ["FOUNDATIONS_COMMAND_LINE"] = "True"
         os.chdir(self.path(user, checkout))
         return self.run_script("lab.py")
 
     def cache_stats(self, user):
-        return json.loads(self.fnode("--home", self.homes[user], "cache", "stats", "--json"))
+        return json.loads(self.fnode("--home", self.home(user), "cache", "stats", "--json"))
 
     def test_users_share_results_until_one_of_them_changes_the_code(self):
         self.assertEqual(self.run_lab("ada", "checkout", self.LAB), ["21 False"])
@@ -358,7 +313,7 @@ print(outcome.value[0], outcome.hit)
             hits = {row["user"]: row["hits"] for row in stats["hits"]}
             self.assertEqual((hits, stats["silent"]), ({"ada": 2, "bob": 1}, []))
         # A purge affects all nodes.
-        self.fnode("--home", self.homes["bob"], "cache", "purge", "--user", "ada")
+        self.fnode("--home", self.home("bob"), "cache", "purge", "--user", "ada")
         self.assertEqual(self.run_lab("bob", "other", self.LAB), ["21 False"])
 
 
@@ -368,11 +323,8 @@ class ProjectsOfACluster(Projects):
 
     def setUp(self):
         super().setUp()
-        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--join", "-")
         for name in ("two", "three"):
-            other = ("--home", self.path(name))
-            self.fnode(*other, *start, "--name", name, stdin=self.fnode("invite"))
-            self.addCleanup(self.fnode, *other, "shutdown", "--jobs")
+            self.lab.start(name)
         self.fnode("pause")
 
     def tearDown(self):

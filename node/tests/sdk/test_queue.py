@@ -3,21 +3,22 @@
 import json
 import os
 
-import test_pipelines
+import cases
 from support import tiers
+from lab import until
 
 
 @tiers.slow
-class Queue(test_pipelines.Base):
+class Queue(cases.OneNode):
     def submit(self, *options, script="true"):
         arguments = ("submit", "--json", "--no-bundle", "--project", "p", "--cpus", "0.1", *options)
-        return json.loads(self.fnode(*arguments, "--", "sh", "-c", f"cd {self.dir}; {script}"))["id"]
+        return json.loads(self.fnode(*arguments, "--", "sh", "-c", f"cd {self.shared()}; {script}"))["id"]
 
     def job(self, job):
         return json.loads(self.fnode("job", "show", "--json", job))
 
     def reaches(self, state, job):
-        self.until(lambda: self.job(job)["state"] == state)
+        until(lambda: self.job(job)["state"] == state)
 
     def until_file(self, name):
         """A script that says that it runs, and ends when the file `name` exists."""
@@ -38,24 +39,24 @@ class Queue(test_pipelines.Base):
         self.assertIn("it is on hold", self.fnode("jobs"))
         self.assertIn("is released", self.fnode("job", "release", held))
         self.fnode("job", "wait", held)
-        self.assertEqual(self.read("order").split(), ["second", "first", "held"])
+        self.assertEqual(self.read(self.shared("order")).split(), ["second", "first", "held"])
         self.assertEqual(self.job(second)["priority"], 5)
         self.assertIn("has already ended", self.refused("job", "hold", held))
 
     @tiers.gate
     def test_an_array_keeps_its_limit_and_single_jobs_stay_on_hold(self):
         array = self.submit("--array", "1-5%2", script=self.until_file("go"))
-        self.until(lambda: self.job(array)["array"]["running"] == 2)
+        until(lambda: self.job(array)["array"]["running"] == 2)
         self.assertIn("at most 2 at a time", self.fnode("job", "explain", array))
         self.assertIn("1-5%2", self.fnode("job", "show", array))
         self.fnode("job", "hold", f"{array}/3")
         self.assertIn("has already started", self.refused("job", "hold", f"{array}/1"))
         self.assertIn("of its array", self.refused("job", "edit", f"{array}/4", "--priority", "1"))
         self.fnode("job", "edit", array, "--array-limit", "3")
-        self.until(lambda: os.path.exists("started4"))
-        self.assertEqual([os.path.exists(f"started{index}") for index in (3, 5)], [False, False])
-        self.write("go", "")
-        self.until(lambda: self.job(array)["array"]["completed"] == 4)
+        until(lambda: os.path.exists(self.shared("started4")))
+        self.assertEqual([os.path.exists(self.shared(f"started{index}")) for index in (3, 5)], [False, False])
+        self.write(self.shared("go"), "")
+        until(lambda: self.job(array)["array"]["completed"] == 4)
         self.assertEqual(self.job(f"{array}/3")["reason"], "it is on hold")
         self.fnode("job", "release", array)
         self.fnode("job", "wait", array)
@@ -67,7 +68,7 @@ class Queue(test_pipelines.Base):
         job = self.submit()
         self.fnode("job", "hold", job)
         self.fnode("shutdown")
-        self.fnode(*test_pipelines.START, "--name", "one")
+        self.lab.restart("one")
         self.fnode("resume")
         self.reaches("completed", self.submit())
         self.assertEqual(self.job(job)["state"], "queued")
@@ -77,7 +78,7 @@ class Queue(test_pipelines.Base):
     def test_a_running_job_gets_a_longer_or_a_shorter_timeout(self):
         script = "trap 'echo warned' USR1; " + self.until_file("never")
         longer = self.submit("--timeout", "8s", "--signal", "USR1@1s", script=script)
-        self.until(lambda: os.path.exists("started"))
+        until(lambda: os.path.exists(self.shared("started")))
         self.fnode("job", "edit", longer, "--timeout", "none")
         clock = self.submit("--timeout", "9s", script="sleep 600")
         self.reaches("failed", clock)
@@ -94,7 +95,7 @@ class Queue(test_pipelines.Base):
         saved = "$FNODE_CHECKPOINT_DIR/state"
         script = f"test -e {saved} && exit 0; trap 'echo 1 > {saved}; exit 1' TERM; " + self.until_file("never")
         willing = self.submit("--preemptible", script=script)
-        self.until(lambda: os.path.exists("started"))
+        until(lambda: os.path.exists(self.shared("started")))
         other = self.submit("--preemptible")
         self.fnode("job", "wait", self.submit())
         self.fnode("job", "wait", willing, other)

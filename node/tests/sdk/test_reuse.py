@@ -5,10 +5,10 @@ import json
 import os
 import textwrap
 
-import test_projects
-from test_sweeps import Driver
-from test_warm import is_running, until
+import cases
+from cases import is_running
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import _client
@@ -104,14 +104,14 @@ UNUSUAL = """
 
 
 @tiers.slow
-class Reuse(Driver, test_projects.Nodes):
+class Reuse(cases.Driver, cases.Nodes):
     def setUp(self):
         super().setUp()
+        os.environ["SHARED"] = self.shared()
         self.start_node()
-        self.addCleanup(self.fnode, "shutdown", "--jobs")
 
     def start_node(self):
-        self.fnode("start", "--detach", "--listen", "0", "--api", "0", "--no-mdns", "--name", "one", "--cpus", "1")
+        self.lab.start("one", "--cpus", "1")
 
     def show(self, trial):
         return json.loads(self.fnode("--json", "job", "show", trial.job.job_name()))
@@ -204,7 +204,7 @@ class Reuse(Driver, test_projects.Nodes):
                     if not foundations.report(step, x):
                         break
 
-            options = {"scheduler": tune.ASHA(3, resume=False), "env": {"GATE": os.path.abspath("gate")}}
+            options = {"scheduler": tune.ASHA(3, resume=False), "env": {"GATE": os.environ["SHARED"] + "/gate"}}
             foundations.sweep(trial, {"x": range(10)}, search="grid", reuse=True, name="gated", **options)
             """
         )
@@ -217,7 +217,7 @@ class Reuse(Driver, test_projects.Nodes):
         running(5)
         self.fnode("shutdown")
         self.start_node()
-        self.write("project/gate", "")
+        self.write(self.shared("gate"), "")
         self.fnode("stop", running(7).job.job_name())
         trials = sweep.wait().trials()
         self.assertEqual([it.state for it in trials], ["completed", *["pruned"] * 6, "stopped", "pruned", "pruned"])
@@ -237,15 +237,15 @@ class Reuse(Driver, test_projects.Nodes):
                     print("-", x, file=file)
                 return x
 
-            env = {"GATE": os.path.abspath("gate"), "EVENTS": os.path.abspath("events")}
+            env = {"GATE": os.environ["SHARED"] + "/gate", "EVENTS": os.environ["SHARED"] + "/events"}
             foundations.sweep(trial, {"x": range(300)}, search="grid", reuse=True, name="mixed", cpus=0.5, env=env)
             """
         )
         sweep = foundations.get_sweep("mixed")
         until(lambda: sweep.details()["trials"]["completed"] == 299)
-        self.write("project/gate", "")
+        self.write(self.shared("gate"), "")
         self.assertEqual([trial.value for trial in sweep.wait().trials()], list(range(300)))
-        with open(self.path("project/events")) as file:
+        with open(self.shared("events")) as file:
             events = [line.split() for line in file]
         self.assertEqual(sorted(int(x) for sign, x in events if sign == "+"), list(range(300)))
         self.assertEqual(max(itertools.accumulate(int(sign + "1") for sign, _ in events)), 2)
@@ -278,16 +278,16 @@ class Reuse(Driver, test_projects.Nodes):
                     time.sleep(0.01)
                 return x
 
-            env = {"GATE": os.path.abspath("gate")}
+            env = {"GATE": os.environ["SHARED"] + "/gate"}
             foundations.sweep(trial, {"x": range(120)}, search="grid", reuse=True, name="held", env=env)
             """
         )
         sweep = foundations.get_sweep("held")
-        until(lambda: os.path.exists(self.path("project/gate-reached")))
+        until(lambda: os.path.exists(self.shared("gate-reached")))
         sweep.pause()
         # The node answers after it has acted on the pause.
         self.fnode("status")
-        self.write("project/gate", "")
+        self.write(self.shared("gate"), "")
         # The node has one CPU, so this job runs after all trials that it has accepted.
         self.fnode("submit", "--wait", "--no-bundle", "--", "true")
         until(lambda: sweep.details()["trials"]["running"] == 0)

@@ -4,28 +4,24 @@ import concurrent.futures
 import datetime
 import json
 import os
-import pathlib
 import subprocess
-import sys
 import unittest
 
+import cases
 import support
-import test_projects
-import test_services
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import datasets, schedules
 
-sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts/testing"))
-import lab  # noqa: E402
 
 RARELY = "0 0 29 2 *"
 MISSED = "no node could start it before the next tick"
 
 
 @tiers.slow
-class OneNode(test_services.OneNode):
+class OneNode(cases.LargeNode):
     def log(self, job):
         self.fnode("job", "wait", job)
         return self.fnode("logs", job).strip()
@@ -50,13 +46,13 @@ class OneNode(test_services.OneNode):
 
         report.edit("*/2 * * * * *", directory="report", env={"MORE": "two"})
         self.assertEqual(report.details()["job"]["retries"], 2)
-        (tick, *_) = self.until(lambda: [tick for tick in report.history() if tick.run and not tick.reason])
+        (tick, *_) = until(lambda: [tick for tick in report.history() if tick.run and not tick.reason])
         self.assertEqual((self.log(tick.run), tick.time.second % 2), ("one two", 0))
 
         self.assertEqual((report.pause().state, report.next_runs), ("paused", []))
         self.assertRegex(self.fnode("schedule", "list"), "report +report .* Every 2 seconds +paused")
         after = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=2)
-        self.until(lambda: datetime.datetime.now(datetime.timezone.utc) > after)
+        until(lambda: datetime.datetime.now(datetime.timezone.utc) > after)
         self.assertIn("the schedule was paused", [tick.reason for tick in report.resume().history()])
         self.assertRegex(self.fnode("schedule", "show", "report", "--all"), "JST +skipped +the schedule was paused")
         self.assertEqual([one.name for one in schedules.list("report")], ["report"])
@@ -83,7 +79,7 @@ class OneNode(test_services.OneNode):
         first = slow.run()
         self.assertRaisesRegex(foundations.RefusedError, "has not ended", slow.run)
         slow.edit("* * * * * *")
-        self.until(lambda: "has not ended" in slow.history()[0].reason)
+        until(lambda: "has not ended" in slow.history()[0].reason)
         second = slow.edit(RARELY, ["echo", "fast"], overlap="replace").run()
         self.assertEqual(self.log(second), "fast")
         self.assertEqual({tick.run: tick.state for tick in slow.history()}[first], "stopped")
@@ -105,14 +101,14 @@ class OneNode(test_services.OneNode):
         check = schedules.add("* * * * * *", ["true"], no_bundle=True, datasets="orders", paused=True)
         datasets.remove("orders")
         check.resume()
-        self.until(lambda: any(tick.state == "skipped" and "no dataset" in tick.reason for tick in check.history()))
+        until(lambda: any(tick.state == "skipped" and "no dataset" in tick.reason for tick in check.history()))
 
     def test_a_schedule_runs_a_pipeline(self):
         steps = "  first: {command: [sh, -c, 'echo $FNODE_SCHEDULE > name']}\n"
         steps += "  second: {inputs: [first], command: [cat, inputs/first/name]}\n"
         file = self.write("flow/pipeline.yaml", "steps:\n" + steps)
         flow = schedules.add("*/2 * * * * *", pipeline=file, name="flow", overlap="skip")
-        (tick, *_) = self.until(lambda: [tick for tick in flow.history() if tick.state == "completed"])
+        (tick, *_) = until(lambda: [tick for tick in flow.history() if tick.state == "completed"])
         flow.pause()
         (_, second) = json.loads(self.fnode("pipeline", "show", tick.run, "--json"))["steps"]
         self.assertEqual(self.log(second["job"]["id"]), "flow")
@@ -125,7 +121,7 @@ class OneNode(test_services.OneNode):
         self.assertRaisesRegex(foundations.CommandError, "must be read again", flow.edit, param=["code=1"])
         self.assertRaisesRegex(foundations.CommandError, "write them in its file", flow.edit, retries=1)
         flow.edit(directory="flow", param=["code=1"]).edit(project="other")
-        program = test_projects.PROGRAM
+        program = support.PROGRAM
         self.assertEqual(subprocess.getstatusoutput(program + " schedule run flow --follow")[0], 1)
         self.assertIn("such as flow.a", subprocess.getoutput(program + " logs flow"))
         first = self.fnode("logs", "flow.a")
@@ -142,7 +138,7 @@ class OneNode(test_services.OneNode):
         output = self.foundations("monitor", "create", "churn", "sh", "check.sh")
         self.assertIn("Successfully created monitor 'drift' in project 'churn'", output)
         monitor = schedules.get("churn-drift")
-        (job, *_) = self.until(lambda: [tick.run for tick in monitor.history() if tick.run])
+        (job, *_) = until(lambda: [tick.run for tick in monitor.history() if tick.run])
         for verb, state in [("pause", "paused"), ("resume", "active")]:
             self.assertIn("Successfully", self.foundations("monitor", verb, "churn", "drift"))
             self.assertEqual(monitor.refresh().state, state)
@@ -152,11 +148,9 @@ class OneNode(test_services.OneNode):
 
 
 @tiers.slow
-class ThreeNodes(support.Case):
+class ThreeNodes(cases.Nodes):
     def setUp(self):
         super().setUp()
-        self.lab = lab.Lab(pathlib.Path(test_projects.PROGRAM))
-        self.addCleanup(self.lab.close)
         for node in "abc":
             self.lab.start(node, "--cpus", "1", "--gpus", "0")
         self.lab.meet()
@@ -171,7 +165,7 @@ class ThreeNodes(support.Case):
             rows = [row for row in self.history(node) if row["state"] == "completed"]
             return max((row["tick"]["unix_ms"] for row in rows if row["tick"]["unix_ms"] > unix_ms), default=0)
 
-        return lab.until("a completed run", support.TIMEOUT_S, find)
+        return until(find, "a completed run")
 
     def check_that_one_node_gets_a_name(self):
         arguments = ("schedule", "add", "@yearly", "--name", "same", "--no-bundle", "--", "true")
@@ -184,7 +178,7 @@ class ThreeNodes(support.Case):
         # The second time, the name is free again.
         for _ in range(2):
             self.check_that_one_node_gets_a_name()
-        self.write("beat/run.sh", "echo $FNODE_SCHEDULE_TICK $FNODE_JOB_ID >> {}".format(self.path("runs")))
+        self.write("beat/run.sh", "echo $FNODE_SCHEDULE_TICK $FNODE_JOB_ID >> {}".format(self.shared("runs")))
         self.write("beat/large", os.urandom(50_000).hex())
         added = self.lab.json("a", "schedule", "add", "*/2 * * * * *", self.path("beat"), "--", "sh", "run.sh")
         self.assertNotIn("warning", added)
@@ -199,9 +193,7 @@ class ThreeNodes(support.Case):
             self.lab.kill(node)
         killed = now_ms()
         for node in survivor, other:
-            addresses = ["--api", "127.0.0.1:0", "--listen", "127.0.0.1:0", "--no-mdns"]
-            self.lab.run(node, "start", "--detach", "--name", node, "--cpus", "1", "--gpus", "0", *addresses)
-            self.lab.down.remove(node)
+            self.lab.restart(node)
         self.completed_after(survivor, killed)
 
         self.lab.run(survivor, "schedule", "pause", "beat")
@@ -210,7 +202,7 @@ class ThreeNodes(support.Case):
         self.assertEqual({later[0] - earlier[1] for earlier, later in zip(spans, spans[1:])}, {2000}, rows)
         self.assertEqual({row["reason"] for row in rows if not row["job"]}, {MISSED})
         # A job of a killed node runs again, but it is the same job.
-        runs = {tuple(line.split()) for line in self.read("runs").splitlines()}
+        runs = {tuple(line.split()) for line in self.read(self.shared("runs")).splitlines()}
         self.assertEqual(len(dict(runs)), len(runs), runs)
 
 

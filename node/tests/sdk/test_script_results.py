@@ -7,12 +7,12 @@ import os
 import signal
 import subprocess
 import sys
-import time
 import unittest
 
+import cases
 import support
-from test_projects import PROGRAM, Nodes
 from support import tiers
+from lab import until
 
 import foundations
 from foundations._jobs import data_frames
@@ -38,25 +38,18 @@ LONG = TRAIN + "sys.stdout.flush()\nsys.stdin.read()\n"
 
 
 @tiers.slow
-class ResultsOfScripts(Nodes):
+class ResultsOfScripts(cases.Nodes):
     def setUp(self):
         super().setUp()
-        self.homes = [self.path("one"), self.path("two")]
-        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name")
-        self.on(0, *start, "one")
-        self.addCleanup(self.on, 0, "shutdown", "--jobs")
-        self.on(1, *start, "two", "--join", "-", stdin=self.on(0, "invite"))
-        self.addCleanup(self.on, 1, "shutdown", "--jobs")
+        # Scripts run on both machines.
+        self.lab.start("one", desk=True)
+        self.lab.start("two", desk=True)
         os.mkdir("digits")
-
-    def on(self, node, *arguments, stdin=""):
-        """Runs a command on a node."""
-        return self.fnode("--home", self.homes[node], *arguments, stdin=stdin)
 
     def start(self, node, text, *arguments):
         """Starts a script in the directory of the project."""
         self.write("digits/train.py", text)
-        environment = dict(os.environ, FNODE_HOME=self.homes[node], PYTHONPATH=support.SDK, PYTHONDONTWRITEBYTECODE="1")
+        environment = dict(os.environ, FNODE_HOME=self.home(node), PYTHONPATH=support.SDK, PYTHONDONTWRITEBYTECODE="1")
         del environment["FOUNDATIONS_COMMAND_LINE"]
         script = subprocess.Popen(
             [sys.executable, "train.py", *arguments],
@@ -79,28 +72,26 @@ class ResultsOfScripts(Nodes):
         return lines[0]
 
     def row(self, node, job):
-        os.environ["FNODE_HOME"] = self.homes[node]
+        self.use(node)
         rows, _ = data_frames.metrics_table("digits", include_input_params=False)
         return next(row for row in rows if row["job_id"] == job)
 
     def started_row(self, node, job):
         """The row of the job when the node knows that the job has started."""
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while self.row(node, job)["status"] == "queued" and time.monotonic() < deadline:
-            time.sleep(0.01)
+        until(lambda: self.row(node, job)["status"] != "queued")
         return self.row(node, job)
 
     def download(self, node, job, to):
         """Downloads the directory of the job and returns the content of its file."""
-        os.environ["FNODE_HOME"] = self.homes[node]
+        self.use(node)
         directory = foundations.create_syncable_directory("checkpoints", self.path(to), source_job_id=job)
         return self.read(str(directory), "last")
 
     def get_artifacts(self, node, job, to):
-        os.environ["FNODE_HOME"] = self.homes[node]
+        self.use(node)
         command = ["foundations", "get", "artifacts", "scheduler", job, "--save_dir", self.path(to)]
         done = subprocess.run(
-            command, executable=PROGRAM, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=support.TIMEOUT_S
+            command, executable=support.PROGRAM, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=support.TIMEOUT_S
         )
         self.assertEqual(done.returncode, 0, done.stdout.decode())
         return self.read(to, "model.txt")
@@ -109,8 +100,8 @@ class ResultsOfScripts(Nodes):
     def test_every_node_has_the_results_at_the_end_of_a_script(self):
         for number in range(SCRIPTS):
             with self.subTest(number=number):
-                job = self.run_to_its_end(0, TRAIN, str(number))
-                first, then = (1, 0) if number % 2 else (0, 1)
+                job = self.run_to_its_end("one", TRAIN, str(number))
+                first, then = ("two", "one") if number % 2 else ("one", "two")
                 text = str(number)
                 if number % 3 == 0:
                     self.assertEqual(self.get_artifacts(first, job, "got-" + text), text)
@@ -121,32 +112,32 @@ class ResultsOfScripts(Nodes):
 
     def test_the_results_of_a_running_script_can_be_read(self):
         for number in range(3):
-            script = self.start(0, LONG, str(number))
+            script = self.start("one", LONG, str(number))
             job = script.stdout.readline().strip()
-            for node in (1, 0):
+            for node in ("two", "one"):
                 row = self.started_row(node, job)
                 self.assertEqual((row.get("score"), row["status"]), (number, "running"))
                 self.assertEqual(self.download(node, job, "running-{}-{}".format(number, node)), str(number))
             script.communicate(timeout=support.TIMEOUT_S)
-            self.assertEqual(self.row(1, job)["status"], "completed")
+            self.assertEqual(self.row("two", job)["status"], "completed")
 
     def test_the_files_of_a_killed_script_can_be_read(self):
-        script = self.start(0, LONG, "7")
+        script = self.start("one", LONG, "7")
         job = script.stdout.readline().strip()
         script.send_signal(signal.SIGKILL)
         script.communicate(timeout=support.TIMEOUT_S)
-        self.assertEqual(self.get_artifacts(1, job, "got"), "7")
+        self.assertEqual(self.get_artifacts("two", job, "got"), "7")
 
     def test_a_job_without_files_under_a_key_causes_a_warning(self):
-        job = self.run_to_its_end(0, "import os, foundations\nprint(os.environ['FNODE_JOB_ID'])\n")
-        os.environ["FNODE_HOME"] = self.homes[1]
+        job = self.run_to_its_end("one", "import os, foundations\nprint(os.environ['FNODE_JOB_ID'])\n")
+        self.use("two")
         with self.printed() as lines:
             foundations.create_syncable_directory("checkpoints", self.path("none"), source_job_id=job)
         self.assertEqual(lines, ["Foundations WARNING: Job {} has no files under the key `checkpoints`.".format(job)])
 
     def test_a_deployment_to_a_local_environment_returns_when_the_job_has_ended(self):
         self.write("digits/main.py", "print('done')\n")
-        os.environ["FNODE_HOME"] = self.homes[0]
+        self.use("one")
         for kind, is_ended in (("local", True), ("scheduler_plugin", False)):
             self.write("config/lab.config.yaml", "job_deployment_env: {}\n".format(kind))
             with self.printed():

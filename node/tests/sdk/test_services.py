@@ -1,26 +1,22 @@
 """Datasets, models and services on a real node: from Python, with `fnode service`, and with `foundations`."""
 
-import importlib.util
 import io
 import json
 import os
 import shutil
-import subprocess
 import tarfile
-import time
 import unittest
 import zipfile
 
+import cases
 import support
-import test_projects
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import datasets, models, services
 from lab_client import Environment
 
-MANIFEST = "entrypoints:\n  predict:\n    module: model\n    function: predict\n"
-HAS_SKLEARN = importlib.util.find_spec("sklearn") is not None
 
 TRAIN = """
 import foundations
@@ -33,36 +29,7 @@ foundations.models.add("sum", "sum.txt")
 """
 
 
-class OneNode(test_projects.Nodes):
-    def setUp(self):
-        super().setUp()
-        self.fnode("start", "--detach", "--listen", "0", "--api", "0", "--no-mdns", "--name", "one", "--cpus", "8")
-        self.addCleanup(self.fnode, "shutdown", "--jobs")
-        os.symlink(test_projects.PROGRAM, "foundations")
-
-    def foundations(self, *arguments, code=0):
-        """Runs the command `foundations`, and returns all its output."""
-        command = [self.path("foundations"), *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=support.TIMEOUT_S)
-        self.assertEqual(done.returncode, code, done.stdout + done.stderr)
-        return done.stderr + done.stdout
-
-    def until(self, read):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not (value := read()):
-            self.assertLess(time.monotonic(), deadline, self.fnode("service", "list") + self.fnode("jobs"))
-            time.sleep(0.1)
-        return value
-
-    def completed(self, **arguments):
-        with self.printed():
-            job = foundations.submit(**arguments)
-            job.wait_for_deployment_to_complete()
-        self.assertEqual(job.get_true_job_status(), "completed", job.get_job_logs())
-        return job
-
-
-class Versions(OneNode):
+class Versions(cases.LargeNode):
     def test_versions_aliases_and_lineage(self):
         first = datasets.add("numbers", self.write("numbers.txt", "1 2"), aliases="small", metadata={"rows": 2})
         self.assertEqual(datasets.add("numbers", "numbers.txt"), first)
@@ -130,9 +97,9 @@ class Versions(OneNode):
 
 
 @tiers.slow
-class Services(OneNode):
+class Services(cases.LargeNode):
     def package(self, factor):
-        self.write("package/foundations_package_manifest.yaml", MANIFEST)
+        self.write("package/foundations_package_manifest.yaml", cases.MANIFEST)
         self.write(
             "package/model.py", "import os\nF = {}\ndef predict(x): return [x * F, os.getenv('A')]".format(factor)
         )
@@ -149,7 +116,7 @@ class Services(OneNode):
         with self.assertRaises(foundations.ServiceError) as caught:
             service.predict(x=None)
         self.assertEqual(caught.exception.status, 500)
-        self.until(lambda: "TypeError" in self.fnode("service", "logs", "times"))
+        until(lambda: "TypeError" in self.fnode("service", "logs", "times"))
 
         service.update(directory=self.package(3), canary=10)
         self.assertEqual([service.call("predict", {"x": 1}, revision=n) for n in (1, 2)], [[2, "a"], [3, "a"]])
@@ -168,7 +135,7 @@ class Services(OneNode):
         self.assertEqual(service.state, "stopped")
         self.assertEqual(services.start("times").predict(x=1), [5, "a"])
         self.fnode("service", "scale", "times", "--replicas", "2")
-        self.until(lambda: service.refresh().ready_replicas == 2)
+        until(lambda: service.refresh().ready_replicas == 2)
         self.fnode("service", "remove", "times")
         self.assertRaises(foundations.NotFoundError, services.get, "times")
         self.assertRaisesRegex(foundations.CommandError, "has nothing to run", services.start, "times")
@@ -207,7 +174,7 @@ class Services(OneNode):
             "monitor 'check-py' in project 'churn'", self.foundations("monitor", "create", "churn", "check.py")
         )
         self.fnode("job", "wait", "check-py")
-        points = self.until(lambda: service.history()["production_metrics"].get("roc"))
+        points = until(lambda: service.history()["production_metrics"].get("roc"))
         self.assertEqual(points, [{"column": "2026-03-01", "unix_ms": 1772323200000, "value": 0.5}])
 
     def test_a_job_that_is_no_package_leaves_no_service(self):
@@ -218,9 +185,9 @@ class Services(OneNode):
         self.assertEqual(services.list(), [])
 
 
-@unittest.skipUnless(HAS_SKLEARN, "scikit-learn is not installed")
+@unittest.skipUnless(cases.HAS_SKLEARN, "scikit-learn is not installed")
 @tiers.slow
-class ModelPackage(OneNode):
+class ModelPackage(cases.LargeNode):
     def test_the_mnist_project_is_trained_served_evaluated_and_retrained(self):
         from sklearn.datasets import load_digits
 
@@ -242,12 +209,12 @@ class ModelPackage(OneNode):
         self.assertGreater(first, 0.7)
 
         self.assertEqual(service.call("evaluate", {"eval_period": "2026-03-01"}), {})
-        (point,) = self.until(lambda: service.history()["production_metrics"].get("accuracy"))
+        (point,) = until(lambda: service.history()["production_metrics"].get("accuracy"))
         self.assertEqual((point["column"], point["value"]), ("2026-03-01", first))
 
         retraining = service.call("retrain", {"training_images": 1300})["job_id"]
         # Every request during the update must succeed.
-        self.until(lambda: service.predict(images=images[:1])["training_images"] == 1300)
+        until(lambda: service.predict(images=images[:1])["training_images"] == 1300)
         self.assertEqual(service.details()["revisions"][0]["job"], retraining)
         self.assertGreater(accuracy(), first)
 

@@ -6,14 +6,13 @@ import json
 import os
 import runpy
 import shutil
-import textwrap
-import time
 import unittest
 
+import cases
+import stage_cases
 import support
-import test_parallel
-import test_projects
 from support import tiers
+from lab import until
 
 import foundations
 from foundations import _client, testing, tune
@@ -21,7 +20,6 @@ from foundations._sweeps import reports, start, trial
 from foundations._sweeps.durations import Durations
 from foundations._sweeps.space import SpaceEncoder
 
-CONFIG = "worker:\n  environment:\n    PYTHONPATH: {}\n".format(json.dumps(support.SDK))
 HAS_CLOUDPICKLE = importlib.util.find_spec("cloudpickle") is not None
 
 
@@ -206,26 +204,11 @@ class Reports(support.Case):
         self.assertRaisesRegex(ValueError, "no value for the objective `loss`", foundations.report, 1, {"los": 1})
 
 
-class Driver:
-    """Runs scripts that start sweeps."""
-
-    def drive(self, text, directory="project"):
-        """Runs a script in a project. Returns the JSON values that it prints."""
-        self.write(directory + "/job.config.yaml", CONFIG)
-        self.write(
-            directory + "/driver.py",
-            "import json, os, foundations\nfrom foundations import tune\n" + textwrap.dedent(text),
-        )
-        os.chdir(self.path(directory))
-        return [json.loads(line) for line in self.run_script("driver.py")]
-
-
 @tiers.slow
-class Searches(Driver, test_projects.Nodes):
+class Searches(cases.Driver, cases.Nodes):
     def setUp(self):
         super().setUp()
-        self.fnode("start", "--detach", "--listen", "0", "--api", "0", "--no-mdns", "--name", "one", "--cpus", "2")
-        self.addCleanup(self.fnode, "shutdown", "--jobs")
+        self.lab.start("one", "--cpus", "2")
 
     def test_a_script_without_a_main_block_runs_two_sweeps(self):
         (second,) = self.drive(
@@ -384,7 +367,7 @@ class Searches(Driver, test_projects.Nodes):
         self.assertEqual(seen, [{"score": 0.5}, "RemoteException", None])
 
     def test_a_job_starts_a_sweep_in_its_project(self):
-        self.write("project/job.config.yaml", CONFIG)
+        self.write("project/job.config.yaml", cases.CONFIG)
         text = "import foundations\ndef f(x): return x\n"
         text += "print('best', foundations.sweep(f, {'x': 4}, max_trials=1).wait().best.value)"
         os.chdir(os.path.dirname(self.write("project/main.py", text)))
@@ -396,7 +379,7 @@ class Searches(Driver, test_projects.Nodes):
 
 
 @tiers.slow
-class Generators(Driver, test_parallel.Parallel):
+class Generators(cases.Driver, stage_cases.Parallel):
     SCRIPT = """
         import random, stages
 
@@ -423,17 +406,14 @@ class Generators(Driver, test_parallel.Parallel):
         self.assertEqual(len(expected), 7)
 
         (sweep,) = self.drive(self.SCRIPT % (self.place, True))
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not (os.path.exists(self.path("place", "held")) and self.read("place", "held")):
-            self.assertLess(time.monotonic(), deadline, self.fnode("jobs"))
-            time.sleep(0.01)
-        lost = self.read("place", "held").strip()
+        until(lambda: self.noted("held"))
+        lost = self.read(self.place, "held").strip()
         self.assertEqual(foundations.Sweep(sweep).state, "running")
-        self.kill(lost)
-        self.write("place/go", "")
+        self.lab.kill(lost)
+        self.write(self.shared("go"), "")
         trials = foundations.Sweep(sweep).wait(2 * support.TIMEOUT_S).trials()
         self.assertEqual([(it.state, it.params) for it in trials], [("completed", params) for params in expected])
-        self.assertEqual(len(set(self.read("place", "held").split())), 2)
+        self.assertEqual(len(set(self.read(self.place, "held").split())), 2)
 
 
 if __name__ == "__main__":

@@ -5,12 +5,12 @@ import importlib.util
 import json
 import os
 import sys
-import time
 import unittest
 import urllib.parse
 
+import cases
 import support
-import test_projects
+from lab import until
 
 from foundations import _client
 
@@ -32,17 +32,10 @@ writer.close()
 
 
 @unittest.skipUnless(importlib.util.find_spec("tensorboard"), "TensorBoard is not installed; pip install tensorboard")
-class TensorBoard(test_projects.Nodes):
+class TensorBoard(cases.Nodes):
     def submit(self, *arguments):
         submitted = self.fnode("submit", "--json", self.path("code"), "--cpus", "0.1", "--", sys.executable, *arguments)
         return json.loads(submitted)["id"]
-
-    def until(self, read):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not (value := read()):
-            self.assertLess(time.monotonic(), deadline, self.fnode("logs", self.board))
-            time.sleep(0.1)
-        return value
 
     def steps(self, address, host):
         def get(path):
@@ -57,19 +50,18 @@ class TensorBoard(test_projects.Nodes):
         return [step for run in runs for _, step, _ in get("scalars?tag=loss&run=" + run)]
 
     def test_the_events_of_a_running_job_are_followed_until_its_end(self):
-        self.fnode("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns")
-        self.addCleanup(self.fnode, "shutdown", "--jobs")
+        self.lab.start("one")
         with open(SCRIPT) as file:
             self.write("code/board.py", file.read().replace("UPDATE_EVERY_S = 15", "UPDATE_EVERY_S = 0.2"))
         self.write("code/train.py", TRAIN)
-        job = self.submit("train.py", self.path("code"))
+        job = self.submit("train.py", self.shared())
         self.board = self.submit("board.py", job)
         client = _client.default()
-        host = self.until(lambda: client.request("POST", f"/jobs/{self.board}/tool").get("host"))
+        host = until(lambda: client.request("POST", f"/jobs/{self.board}/tool").get("host"))
         address = client.request("GET", "/node")["api"]
         for step in range(3):
-            self.write(f"code/{step}", "")
-            self.until(lambda step=step: self.steps(address, host) == list(range(step + 1)))
+            self.write(self.shared(str(step)), "")
+            until(lambda step=step: self.steps(address, host) == list(range(step + 1)))
         self.fnode("job", "wait", job)
 
 

@@ -6,12 +6,13 @@ import re
 import signal
 import subprocess
 import sys
-import time
 import unittest
 
+import cases
 import support
-import test_projects
+from cases import is_running, state
 from support import tiers
+from lab import until
 
 # Each case is the body of a function in the script below. Its output and its ending must not depend on the start.
 CASES = {
@@ -103,43 +104,23 @@ for name in sys.argv[1:]:
 """
 
 
-def until(condition):
-    deadline = time.monotonic() + support.TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, "the condition did not become true"
-        time.sleep(0.01)
-
-
-def state(pid):
-    try:
-        with open("/proc/{}/stat".format(pid)) as file:
-            return file.read().rpartition(")")[2].split()[0]
-    except OSError:
-        return "Z"
-
-
-def is_running(pid):
-    return state(pid) != "Z"
-
-
 @tiers.slow
-class WarmStarts(test_projects.Nodes):
+class WarmStarts(cases.Nodes):
     def setUp(self):
         super().setUp()
         self.start_node()
-        self.addCleanup(self.fnode, "shutdown", "--jobs")
         self.write("project/probe.py", PROBE)
         os.chdir("project")
 
     def start_node(self):
-        self.fnode("start", "--detach", "--listen", "0", "--api", "0", "--no-mdns", "--name", "one", "--cpus", "4")
+        self.lab.start("one", "--cpus", "4")
 
     def submit(self, *command, options=("--warm",)):
         return json.loads(self.fnode("--json", "submit", *options, "--", "python", *command))["id"]
 
     def finish(self, job_id):
         """Waits for a job. Returns its record and its log."""
-        subprocess.run([test_projects.PROGRAM, "job", "wait", job_id], capture_output=True, timeout=support.TIMEOUT_S)
+        subprocess.run([support.PROGRAM, "job", "wait", job_id], capture_output=True, timeout=support.TIMEOUT_S)
         return json.loads(self.fnode("--json", "job", "show", job_id)), self.fnode("logs", job_id)
 
     def log_of(self, *command, **options):
@@ -158,15 +139,15 @@ class WarmStarts(test_projects.Nodes):
                     variables = file.read()
             except OSError:
                 continue
-            if self.dir.encode() in variables and b"FNODE_ATTEMPT_ID=---" in variables:
+            if bytes(self.lab.base) in variables and b"FNODE_ATTEMPT_ID=---" in variables:
                 found.append(int(pid))
         return found
 
     def install(self, **modules):
         """Writes modules that count as installed. Returns the options of a job that finds them."""
         for name, text in modules.items():
-            self.write("site-packages/{}.py".format(name), text)
-        variables = ("PYTHONPATH=" + self.path("site-packages"), "PYTHONDONTWRITEBYTECODE=1")
+            self.write(self.shared("site-packages", name + ".py"), text)
+        variables = ("PYTHONPATH=" + self.shared("site-packages"), "PYTHONDONTWRITEBYTECODE=1")
         return ("--warm", "--env", variables[0], "--env", variables[1])
 
     @tiers.gate
@@ -311,7 +292,7 @@ class WarmStarts(test_projects.Nodes):
         self.assertEqual([(is_running(pid), is_warm) for pid, is_warm in orphans], [(False, "True")] * 3)
 
     def test_a_job_survives_its_server_and_the_daemon_and_keeps_its_identity(self):
-        gate = self.path("gate")
+        gate = self.shared("gate")
         os.mkfifo(gate)
         self.write(
             "project/wait.py",
@@ -380,7 +361,6 @@ class WarmStarts(test_projects.Nodes):
         until(lambda: len(self.servers()) == 2 * 8)
         self.fnode("shutdown", "--jobs")
         until(lambda: not self.servers())
-        self.start_node()
 
 
 if __name__ == "__main__":

@@ -10,9 +10,10 @@ import subprocess
 import time
 import urllib.parse
 
+import cases
 import support
-import test_projects
 from support import tiers
+from lab import until
 
 # A tool that runs the body of a request in a shell, and shows the headers that it gets.
 SHELL = """
@@ -61,58 +62,32 @@ class Browser:
 
 
 @tiers.slow
-class Workspaces(test_projects.Nodes):
+class Workspaces(cases.Nodes):
     def setUp(self):
         super().setUp()
-        os.environ.update(FNODE_CONTAINERS="off", FNODE_RESPAWN="0")
         self.write("demo/shell.py", SHELL)
-        self.node("alpha")
-
-    def node(self, name, *more, stdin=""):
-        addresses = ["--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--cpus", "4"]
-        self.fnode("--home", self.path(name), "start", "--detach", "--name", name, *addresses, *more, stdin=stdin)
-        self.addCleanup(self.cut_power, name)
+        self.join("alpha")
 
     def join(self, name):
-        self.node(name, "--join", "-", stdin=self.on("alpha", "invite")["ticket"])
-
-    def cut_power(self, name):
-        """Kills the daemon, the runner and the jobs. Their arguments or variables name the data directory."""
-        for process in glob.glob("/proc/[0-9]*"):
-            with contextlib.suppress(OSError), open(process + "/cmdline", "rb") as words:
-                with open(process + "/environ", "rb") as variables:
-                    text = (words.read() + variables.read()).replace(b"\0", b"/")
-                if os.fsencode(self.path(name) + "/") in text:
-                    os.kill(int(os.path.basename(process)), signal.SIGKILL)
-
-    def on(self, node, *arguments):
-        return json.loads(self.fnode("--home", self.path(node), "--json", *arguments))
+        self.lab.start(name, "--cpus", "4")
 
     def workspace(self, verb, *arguments, node="alpha", name="notes"):
-        return self.on(node, "workspace", verb, name, *arguments)
+        return self.lab.json(node, "workspace", verb, name, *arguments)
 
     def start(self, *arguments, name="notes"):
         started = self.workspace("start", "demo", "--tool", "shell=exec python shell.py", *arguments, name=name)
         return Browser(started["url"])
 
-    def until(self, is_wanted, name="notes"):
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not is_wanted(shown := self.workspace("show", name=name)):
-            self.assertLess(time.monotonic(), deadline, shown)
-            time.sleep(0.25)
-        return shown
+    def reaches(self, is_wanted, name="notes"):
+        return until(lambda: is_wanted(shown := self.workspace("show", name=name)) and shown, every=0.25)
 
     def refusal(self, *arguments, **variables):
-        command = [test_projects.PROGRAM, "--home", self.path("alpha"), "workspace", *arguments]
-        options = dict(capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=support.TIMEOUT_S)
-        done = subprocess.run(command, env={**os.environ, **variables}, **options)
-        self.assertNotEqual(done.returncode, 0, done.stdout)
-        return done.stderr
+        return self.lab.refused("alpha", "workspace", *arguments, variables=variables)
 
     @tiers.gate
     def test_files_and_datasets_move_with_it_and_earlier_saves_can_be_restored(self):
         self.join("beta")
-        self.on("alpha", "dataset", "add", "numbers", self.write("numbers.txt", "1 2"), "--project", "demo")
+        self.lab.json("alpha", "dataset", "add", "numbers", self.write("numbers.txt", "1 2"), "--project", "demo")
         browser = self.start("--node", "alpha")
         browser.run("echo first > a.txt; mkdir .git; echo main > .git/HEAD; ln -s /usr/share shared")
         browser.run("ln -s $PWD/a.txt own")
@@ -137,42 +112,42 @@ class Workspaces(test_projects.Nodes):
         self.assertEqual(self.workspace("save")["warnings"], [])
 
         self.assertEqual(self.workspace("stop")["state"], "stopped")
-        self.assertEqual(glob.glob(self.path("*/jobs/checkpoints/notes.*")), [])
+        self.assertEqual(glob.glob(f"{self.lab.base}/nodes/*/data/jobs/checkpoints/notes.*"), [])
         self.workspace("get", "--to", "last")
         self.assertEqual(self.read("last", "a.txt"), "second\n")
         self.workspace("start", "--from", first["id"])
         self.assertEqual(browser.run("cat a.txt"), "first")
-        self.assertEqual([it["name"] for it in self.on("alpha", "dataset", "list")["assets"]], ["numbers"])
-        self.assertEqual(self.on("alpha", "service", "list")["services"], [])
+        self.assertEqual([it["name"] for it in self.lab.json("alpha", "dataset", "list")["assets"]], ["numbers"])
+        self.assertEqual(self.lab.json("alpha", "service", "list")["services"], [])
 
         self.check_that_dropped_saves_are_freed(browser)
         self.assertIn("--yes", self.refusal("remove", "notes"))
         self.workspace("remove", "--yes")
-        self.assertEqual(self.on("alpha", "workspace", "list")["workspaces"], [])
+        self.assertEqual(self.lab.json("alpha", "workspace", "list")["workspaces"], [])
         self.assertEqual(browser.request("/")[0], 401)
 
     def check_that_dropped_saves_are_freed(self, browser):
         def stored(node):
             found = set()
-            for path in glob.glob(self.path(node + "/blobs/blobs/*/*")):
+            for path in glob.glob(self.home(node) + "/blobs/blobs/*/*"):
                 with contextlib.suppress(FileNotFoundError):
                     if os.stat(path).st_size < 20:
                         with open(os.open(path, os.O_RDONLY | os.O_NOATIME), "rb") as blob:
                             found.add(blob.read())
             return found
 
-        self.on("alpha", "dataset", "add", "shared", self.write("shared.txt", "state 1"), "--project", "demo")
+        self.lab.json("alpha", "dataset", "add", "shared", self.write("shared.txt", "state 1"), "--project", "demo")
         for number in range(14):
             browser.run("printf 'state {}' > state".format(number))
             self.workspace("save")
         kept = {b"first\n", b"state 1", *(b"state %d" % number for number in range(4, 14))}
         dropped = {b"state 0", b"state 2", b"state 3"}
         self.assertLessEqual(kept | dropped, stored("alpha") & stored("beta"))
-        for path in glob.glob(self.path("*/blobs/blobs/*/*")):
+        for path in glob.glob(f"{self.lab.base}/nodes/*/data/blobs/blobs/*/*"):
             os.utime(path, ns=(os.stat(path).st_mtime_ns - 3600 * 10**9,) * 2)
         self.workspace("start", "--idle", "2h")
         # One of them stays if it is the last save of an hour.
-        self.until(lambda _: all(len(stored(node) & dropped) <= 1 for node in ("alpha", "beta")))
+        self.reaches(lambda _: all(len(stored(node) & dropped) <= 1 for node in ("alpha", "beta")))
         self.assertLessEqual(kept, stored("alpha") & stored("beta"))
 
     def check_that_new_work_stays_in_the_project(self, browser):
@@ -188,10 +163,10 @@ class Workspaces(test_projects.Nodes):
             python -c 'import foundations; foundations.submit(command="m.py")'
             echo all done"""
         self.assertRegex(browser.run(script), "all done$")
-        self.assertEqual([it["name"] for it in self.on("beta", "project", "list")["projects"]], ["demo"])
-        counts = self.on("beta", "project", "show", "demo")["counts"]
+        self.assertEqual([it["name"] for it in self.lab.json("beta", "project", "list")["projects"]], ["demo"])
+        counts = self.lab.json("beta", "project", "show", "demo")["counts"]
         self.assertEqual([counts[kind] for kind in ("pipelines", "schedules", "services")], [1, 1, 1])
-        self.on("alpha", "service", "remove", "inner")
+        self.lab.json("alpha", "service", "remove", "inner")
 
     def test_it_stops_after_a_warning_although_a_tab_is_open_and_work_or_input_keeps_it(self):
         browser = self.start("--idle", "never")
@@ -207,13 +182,13 @@ class Workspaces(test_projects.Nodes):
         self.workspace("start", "--idle", "8s")
         self.workspace("keep", "never")
 
-        warned = self.until(lambda it: it["warnings"])
+        warned = self.reaches(lambda it: it["warnings"])
         self.assertIn("it is idle and stops in", warned["warnings"][0])
         browser.request("/_/input", "")
-        self.until(lambda it: it["stops_unix_ms"] != warned["stops_unix_ms"] and it["state"] == "running")
+        self.reaches(lambda it: it["stops_unix_ms"] != warned["stops_unix_ms"] and it["state"] == "running")
 
         seen = []
-        self.until(lambda it: seen.append(browser.request("/_/state")[2]) or it["state"] == "stopped")
+        self.reaches(lambda it: seen.append(browser.request("/_/state")[2]) or it["state"] == "stopped")
         self.assertTrue(any('"stops_in_ms": ' in text and '"stops_in_ms": null' not in text for text in seen), seen)
         self.assertIn("it was idle for 8 s", self.workspace("show")["reason"])
         status, _, text = browser.request("/")
@@ -226,15 +201,15 @@ class Workspaces(test_projects.Nodes):
         browser = self.start("--node", "beta", "--save-every", "1s")
         before = self.workspace("save")["last_save"]["id"]
         old = browser.run("echo saved > a.txt; pwd")
-        self.until(lambda it: it["last_save"]["id"] != before)
-        daemon = json.loads(self.read("beta", "api.json"))["pid"]
+        self.reaches(lambda it: it["last_save"]["id"] != before)
+        daemon = self.lab.api("beta")["pid"]
         os.kill(daemon, signal.SIGSTOP)
         self.write(os.path.join(old, "b.txt"), "not saved")
 
-        self.until(lambda it: (it["state"], it["node"]["name"]) == ("running", "alpha"))
+        self.reaches(lambda it: (it["state"], it["node"]["name"]) == ("running", "alpha"))
         self.assertEqual(browser.run("cat *.txt; echo new > a.txt"), "saved")
         os.kill(daemon, signal.SIGCONT)
-        shown = self.until(lambda it: it["warnings"] and not os.path.exists(old))
+        shown = self.reaches(lambda it: it["warnings"] and not os.path.exists(old))
         self.assertIn("beta had later changes", shown["warnings"][0])
         (second,) = [save["id"] for save in shown["saves"] if save["is_second_version"]]
         self.workspace("get", "--from", second, "--to", "second")
@@ -243,40 +218,40 @@ class Workspaces(test_projects.Nodes):
 
     def test_two_workspaces_that_got_the_same_name_keep_their_files_and_get_second_copies(self):
         self.join("beta")
-        self.fnode("--home", self.path("beta"), "shutdown")
+        self.lab.stop("beta")
         self.start().run("echo alpha > a.txt")
         self.assertEqual(self.workspace("save")["last_save"]["copies"], 1)
-        self.fnode("--home", self.path("alpha"), "shutdown")
-        self.node("beta")
+        self.lab.stop("alpha")
+        self.lab.restart("beta")
         self.workspace("start", "demo", node="beta")
-        self.node("alpha", "--join", "-", stdin=self.on("beta", "invite")["ticket"])
+        self.lab.restart("alpha", ticket=self.lab.ticket("beta"))
 
-        (warning,) = self.until(lambda it: it["warnings"])["warnings"]
+        (warning,) = self.reaches(lambda it: it["warnings"])["warnings"]
         name = warning.rpartition("is now called ")[2]
-        shown = self.until(lambda it: it["last_save"]["copies"] == 2 and it["state"] == "running", name=name)
+        shown = self.reaches(lambda it: it["last_save"]["copies"] == 2 and it["state"] == "running", name=name)
         self.assertIn("it was created as notes", shown["warnings"][0])
         self.assertEqual(Browser(self.workspace("open", name=name)["url"]).run("echo on >> a.txt"), "")
-        self.on("alpha", "gc", "--older-than", "1s", "--yes")
+        self.lab.json("alpha", "gc", "--older-than", "1s", "--yes")
         self.workspace("stop", name=name)
         started = self.workspace("start", name=name)
         self.assertEqual((Browser(started["url"]).run("cat a.txt"), started["warnings"]), ("alpha\non", []))
         self.workspace("remove", "--yes", name=name)
-        self.assertEqual([it["name"] for it in self.on("alpha", "workspace", "list")["workspaces"]], ["notes"])
+        self.assertEqual([it["name"] for it in self.lab.json("alpha", "workspace", "list")["workspaces"]], ["notes"])
 
     def test_nothing_is_lost_by_a_restart_of_the_daemon_or_of_the_machine(self):
         browser = self.start("--save-every", "1h")
         # A save cannot have the second name.
         process = browser.run(r"echo unsaved > a.txt; echo odd > 'b\c.txt'; echo $PPID")
-        self.fnode("--home", self.path("alpha"), "shutdown")
-        self.node("alpha")
+        self.lab.stop("alpha")
+        self.lab.restart("alpha")
         cookie, browser = browser.cookie, Browser(self.workspace("open")["url"])
         browser.cookie = cookie
         self.assertEqual(browser.run("echo $PPID"), process)
 
-        self.cut_power("alpha")
-        self.node("alpha")
+        self.lab.kill("alpha")
+        self.lab.restart("alpha")
         browser = Browser(self.workspace("start")["url"])
-        self.until(lambda it: browser.request("/shell/")[0] == 200)
+        self.reaches(lambda it: browser.request("/shell/")[0] == 200)
         self.assertEqual(browser.run("cat *.txt"), "unsaved\nodd")
         self.assertIn(r"not saved: b\c.txt", self.workspace("save")["warnings"][0])
 
@@ -284,9 +259,9 @@ class Workspaces(test_projects.Nodes):
         self.join("beta")
         browser = self.start("--node", "beta", "--save-every", "1h")
         browser.run("echo unsaved > a.txt")
-        self.cut_power("beta")
-        self.node("beta")
-        self.until(lambda it: browser.request("/shell/")[0] == 200)
+        self.lab.kill("beta")
+        self.lab.restart("beta")
+        self.reaches(lambda it: browser.request("/shell/")[0] == 200)
         self.assertEqual(browser.run("cat a.txt; echo $FNODE_NODE"), "unsaved\nbeta")
 
         saved = self.workspace("save")["last_save"]
@@ -303,7 +278,7 @@ class Workspaces(test_projects.Nodes):
         browser, other = self.start(), self.start(name="other")
         self.assertEqual(browser.status, 303)
         self.assertEqual(Browser(browser.link.geturl()).status, 401, "the link works once")
-        token = "Bearer " + json.loads(self.read("alpha", "api.json"))["token"]
+        token = "Bearer " + self.lab.api("alpha")["token"]
         for headers in ({"Cookie": ""}, {"Cookie": other.cookie}, {"Cookie": "", "Authorization": token}):
             self.assertEqual(browser.request("/shell/", **headers)[0], 401, headers)
         for headers in ({"Origin": "http://" + other.link.netloc}, {"Sec-Fetch-Site": "same-site"}):
@@ -319,5 +294,5 @@ class Workspaces(test_projects.Nodes):
         self.assertIn("can open workspace notes", self.refusal("open", "notes", FNODE_USER="eve"))
         self.assertIn("not from a job", other.run("fnode workspace open notes"))
         self.assertIn("cannot name a workspace", self.refusal("start", "a.b"))
-        self.fnode("--home", self.path("alpha"), "page", "--end")
+        self.lab.run("alpha", "page", "--end")
         self.assertEqual(browser.request("/shell/")[0], 401)

@@ -12,13 +12,14 @@ import sys
 import unittest
 from unittest import mock
 
+import executor_cases
 import support
-import test_executor
+from lab import until
 
 from foundations import _client
 
 
-class Lab(test_executor.Lab):
+class Lab(executor_cases.Lab):
     HAS_CLOUDPICKLE = True
 
     def jobs(self, **filters):
@@ -26,7 +27,7 @@ class Lab(test_executor.Lab):
         return [job for job in _client.default().jobs(**filters) if "foundations._executor" in job["command"]]
 
 
-class Scripts(test_executor.Scripts):
+class Scripts(executor_cases.Scripts):
     HAS_CLOUDPICKLE = True
 
     def test_a_notebook_sends_its_functions_arrays_and_cached_functions(self):
@@ -99,7 +100,7 @@ class Joblib(Lab):
             print(list(squares))
         """
         self.assertEqual(self.check(script), ["True", "True", "[0, 1, 4]"])
-        self.until(lambda: sorted(job["state"] for job in self.jobs()) == ["failed", "stopped"])
+        until(lambda: sorted(job["state"] for job in self.jobs()) == ["failed", "stopped"])
 
 
 APP = """
@@ -199,7 +200,7 @@ class Submitit(Lab):
         shown = [job[key] for key in ("name", "timeout_s", "memory_bytes", "priority")]
         self.assertEqual(shown, ["sum", 300, 256 << 20, 3])
         # The last job outlives its script.
-        self.write("place/go", "")
+        self.write(self.shared("go"), "")
         self.assertEqual(self.check("import pickle\nprint(pickle.load(open('job.pkl', 'rb')).result())"), ["500000"])
 
     def test_a_function_continues_from_its_checkpoint_after_a_timeout(self):
@@ -222,7 +223,7 @@ class Submitit(Lab):
             print(good.result(), "ZeroDivisionError" in str(bad.exception()), bad.state)
         """
         self.assertEqual(self.check(script), ["2.0 True FAILED"])
-        self.assertEqual([len(self.notes(f"rounds-{fails}")) for fails in (False, True)], [2, 2])
+        self.assertEqual([len(self.noted(f"rounds-{fails}")) for fails in (False, True)], [2, 2])
         self.assertEqual(_client.default().job(self.jobs()[0]["id"])["signal"], {"name": "USR2", "before_s": 90})
 
     def test_a_function_that_gives_way_to_another_job_continues_from_its_checkpoint(self):

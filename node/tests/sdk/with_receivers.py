@@ -3,9 +3,9 @@
 import json
 import random
 
+import cases
 import hydra
-import test_pipelines
-import test_values
+import value_cases
 import yaml
 from omegaconf import OmegaConf
 from wandb.sdk.launch.sweeps.utils import create_sweep_command_args
@@ -38,7 +38,7 @@ BY_HAND = [
 ]
 
 
-class Hydra(test_values.Case):
+class Hydra(value_cases.Case):
     def test_the_configuration_has_every_value(self):
         self.write("conf/config.yaml", "".join(f"p{number}: null\n" for number in range(30)))
         for macro, config in (("args_no_hyphens", "config"), ("args_override_hydra", "config"), ("args_append_hydra", None)):
@@ -48,11 +48,11 @@ class Hydra(test_values.Case):
                 self.assert_same(OmegaConf.to_container(composed, resolve=True), params)
 
 
-class Wandb(test_values.Case):
+class Wandb(value_cases.Case):
     def test_the_arguments_are_those_of_its_agent(self):
         def generate(generator):
             """Python writes the exponents of small numbers with two digits, and keeps the order of keys."""
-            found = json.loads(json.dumps(test_values.value(generator), sort_keys=True))
+            found = json.loads(json.dumps(value_cases.value(generator), sort_keys=True))
             return generate(generator) if "e-" in repr(found) or "e+" in repr(found) else found
 
         for macro in ("args", "args_no_equals", "args_no_hyphens", "args_no_boolean_flags"):
@@ -61,7 +61,7 @@ class Wandb(test_values.Case):
                 self.assertEqual(command[1:], wanted[macro])
 
 
-class WandbScripts(test_pipelines.Base):
+class WandbScripts(cases.OneNode):
     def test_a_script_that_changes_its_directory_gets_the_parameters_and_its_own_path(self):
         script = (
             "import os\nos.chdir('/')\nimport wandb\n"
@@ -75,7 +75,7 @@ class WandbScripts(test_pipelines.Base):
         self.assertIn("lr is 0.1 program: train.py", self.fnode("logs", sweep + "/0"))
 
 
-class Yaml(test_values.Case):
+class Yaml(value_cases.Case):
     def assert_read_like_pyyaml(self, text):
         wanted = yaml.safe_load(text)["parameters"]["x"]["value"]
         self.write("sweep.yaml", text)
@@ -91,7 +91,7 @@ class Yaml(test_values.Case):
         generator = random.Random(1)
         for _ in range(150):
             # PyYAML takes `1e5` for a text, and writes it without quotes.
-            values = [it for it in (test_values.value(generator) for _ in range(12)) if "1e5" not in repr(it)]
+            values = [it for it in (value_cases.value(generator) for _ in range(12)) if "1e5" not in repr(it)]
             is_flow = generator.random() < 0.5
             text = yaml.safe_dump(
                 values,

@@ -11,7 +11,7 @@ import unittest
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "scripts/testing"))
 
-from lab import Lab, build, until  # noqa: E402
+from lab import Lab, until  # noqa: E402
 
 PATIENCE_S = 300
 IS_ROOT = os.geteuid() == 0
@@ -26,13 +26,15 @@ class SessionCase(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.lab = lab = Lab(build("dev"))
-        cls.addClassCleanup(lab.close)
+        cls.lab = lab = Lab.of(cls)
         lab.base.chmod(0o755)
-        lab.environment.update(HOME=str(lab.base), TERM="xterm", **cls.variables)
+        lab.environment.update(TERM="xterm", **cls.variables)
         if cls.is_ordinary and IS_ROOT:
-            os.chown(lab.base, NOBODY, NOBODY)
-            real, lab.program = shutil.copy(lab.program, lab.base / "fnode"), lab.base / "as-nobody"
+            homes = [lab.disk(name) / "home" for name in ("desk", "worker")]
+            for directory in (lab.base, lab.base / "home", *homes, *(home.parent for home in homes)):
+                directory.mkdir(exist_ok=True)
+                os.chown(directory, NOBODY, NOBODY)
+            real, lab.program = shutil.copy(lab.program, lab.shared / "fnode"), lab.shared / "as-nobody"
             user = f"--reuid {NOBODY} --regid {NOBODY} --clear-groups"
             lab.program.write_text(f'#!/bin/sh\nexec setpriv {user} {real} "$@"\n')
             lab.program.chmod(0o755)
@@ -41,7 +43,7 @@ class SessionCase(unittest.TestCase):
         lab.meet()
 
     def command(self, *argv, node="desk"):
-        return [str(word) for word in (self.lab.program, "--home", self.lab.home(node), *argv)]
+        return self.lab.command(node, *argv)
 
     def call(self, command, input=b"", **variables):
         options = {"env": {**self.lab.environment, **variables}, "cwd": self.lab.base, "timeout": PATIENCE_S}
@@ -78,13 +80,10 @@ class SessionCase(unittest.TestCase):
         return job
 
     def in_state(self, job, state):
-        return self.until(state, lambda: (now := self.lab.json("desk", "job", "show", job))["state"] == state and now)
-
-    def until(self, what, poll):
-        return until(what, PATIENCE_S, poll)
+        return until(lambda: (now := self.lab.json("desk", "job", "show", job))["state"] == state and now, state)
 
     def gone(self, pid):
-        self.until(f"the end of process {pid}", lambda: not os.path.exists(f"/proc/{int(pid)}/fd/1"))
+        until(lambda: not os.path.exists(f"/proc/{int(pid)}/fd/1"), f"the end of process {pid}")
 
 
 class Terminal:
@@ -108,10 +107,7 @@ class Terminal:
         return self.tmux("capture-pane", "-p", "-J")
 
     def shows(self, text):
-        try:
-            return self.case.until(repr(text), lambda: text in (now := self.screen()) and now)
-        except Exception as error:
-            raise AssertionError(f"{error}\n{self.screen()}") from None
+        return until(lambda: text in (now := self.screen()) and now, lambda: f"{text!r} in\n{self.screen()}")
 
     def close(self):
         self.tmux("kill-server")

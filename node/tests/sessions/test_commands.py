@@ -9,6 +9,7 @@ import sys
 from support import PATIENCE_S, SessionCase
 
 import tiers
+from lab import until
 
 # It answers only after the end of its input.
 REVERSER = """
@@ -44,7 +45,7 @@ class Commands(SessionCase):
     @tiers.gate
     def test_a_port_is_forwarded_until_the_job_ends(self):
         job = self.running("--env", f"CODE={REVERSER}", script=f'exec {sys.executable} -c "$CODE"')
-        port = int(self.until("the port", lambda: self.ok("logs", job).strip()))
+        port = int(until(lambda: self.ok("logs", job).strip(), "the port"))
         forward = self.background("--json", "forward", job, port)
         local = json.loads(forward.stdout.readline())["local_port"]
         for data in (b"", random.Random(1).randbytes(1 << 20)):
@@ -83,9 +84,9 @@ class Commands(SessionCase):
 
     def test_a_debugger_can_signal_the_job(self):
         job = self.running(script="trap 'echo got' USR1; echo $$; while :; do sleep 0.1; done")
-        pid = self.until("the process", lambda: self.ok("logs", job).strip())
+        pid = until(lambda: self.ok("logs", job).strip(), "the process")
         self.ok("exec", "--debug", job, "sh", "-c", f"kill -USR1 {pid}")
-        self.until("the signal", lambda: "got" in self.ok("logs", job))
+        until(lambda: "got" in self.ok("logs", job), "the signal")
 
     def test_a_job_that_cannot_be_entered_says_why(self):
         self.refused("has not started", "exec", self.submit("--cpus", "999"), "true")

@@ -1,6 +1,7 @@
 """`fnode shell` and `fnode exec` in the terminals of tmux."""
 
 from support import SessionCase, Terminal
+from lab import until
 
 
 class Terminals(SessionCase):
@@ -45,19 +46,19 @@ class Terminals(SessionCase):
         second.type("\r~.")
         second.shows("continue it with")
         first.type("clear; fnode shell --attach moved")
-        self.until("a clear screen", lambda: "taken" not in first.screen())
+        until(lambda: "taken" not in first.screen(), "a clear screen")
         first.shows("runs on worker")
         first.tmux("send-keys", "C-u")
         first.type("echo still $KEPT")
         first.shows("still 42")
         first.close()
-        self.until("the end", lambda: self.lab.json("desk", "job", "show", "moved")["state"] != "running")
+        until(lambda: self.lab.json("desk", "job", "show", "moved")["state"] != "running", "the end")
 
     def test_a_shell_that_cannot_start_says_why_and_ctrl_c_stops_its_job(self):
         terminal = Terminal(self)
         terminal.type("fnode shell --project p --name large --gpus 8")
         self.assertIn("GPU", terminal.shows("is queued"))
-        self.until("the second message", lambda: terminal.screen().count("is queued") > 1)
+        until(lambda: terminal.screen().count("is queued") > 1, "the second message")
         terminal.tmux("send-keys", "C-c")
         self.in_state("large", "stopped")
 

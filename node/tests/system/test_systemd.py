@@ -11,10 +11,13 @@ import shlex
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 
 from machine import ROOT, TARGET, TIMEOUT_S, Machine, obstacle
+
+sys.path.insert(0, str(ROOT / "scripts/testing"))
+
+from lab import until  # noqa: E402
 
 PROGRAM = os.environ.get("FNODE_BIN", TARGET / "debug/fnode")
 RELEASED = "01e73e6"
@@ -53,17 +56,15 @@ def setUpModule():
     machine.run(f"dpkg -i /root/fnode.deb && useradd --create-home ada && mv /usr/bin/podman {PODMAN}")
 
 
-def until(condition):
-    deadline = time.monotonic() + TIMEOUT_S / 4
-    while machine.run(f"if {{ {condition}; }} >/dev/null 2>&1; then echo yes; else sleep 1; fi") != "yes":
-        if time.monotonic() > deadline:
-            state = machine.run("journalctl -n 40 -u 'fnode*'; tail /var/lib/fnode/run/runner.log || true")
-            raise AssertionError(f"never true: {condition}\n{state}")
+def holds_soon(condition):
+    script = f"if {{ {condition}; }} >/dev/null 2>&1; then echo yes; else sleep 1; fi"
+    logs = "journalctl -n 40 -u 'fnode*'; tail /var/lib/fnode/run/runner.log || true"
+    until(lambda: machine.run(script) == "yes", lambda: f"{condition}\n{machine.run(logs)}", TIMEOUT_S / 4)
 
 
 def start(command="systemctl restart fnode"):
     machine.run(command)
-    until(f"{FNODE} status")
+    holds_soon(f"{FNODE} status")
 
 
 def output_of_job(script, *options):
@@ -86,7 +87,7 @@ class Service(unittest.TestCase):
 
     def submit_waiting_job(self):
         answer = machine.run(f"{SUBMIT} --json --memory {MEMORY} -- sh -c {shlex.quote(WAITING_JOB)} 2>/dev/null")
-        until("[ -s /tmp/starts ]")
+        holds_soon("[ -s /tmp/starts ]")
         return json.loads(answer)["id"]
 
     def finish(self, job, starts=1):
@@ -101,7 +102,7 @@ class Service(unittest.TestCase):
         for event in ["systemctl restart fnode", "kill -9 $daemon", "dpkg -i /root/fnode.deb"]:
             daemon = machine.run("systemctl show -P MainPID fnode")
             machine.run(f"daemon={daemon}; {event}")
-            until(f"[ ! -e /proc/{daemon} ] && systemctl is-active fnode && {FNODE} status")
+            holds_soon(f"[ ! -e /proc/{daemon} ] && systemctl is-active fnode && {FNODE} status")
         self.assertEqual(self.finish(job), str(MEMORY))
         # An idle runner ends with its daemon. The next one finds the cgroups in use.
         start()
@@ -181,9 +182,9 @@ class Service(unittest.TestCase):
     def test_rootless_podman_works_with_the_documented_steps(self):
         self.addCleanup(machine.run, f"mv /usr/bin/podman {PODMAN}")
         start(f"mv {PODMAN} /usr/bin && systemctl start fnode")
-        until("journalctl -u fnode | grep 'Podman cannot work.*NoNewPrivileges'")
+        holds_soon("journalctl -u fnode | grep 'Podman cannot work.*NoNewPrivileges'")
         start(documented("Rootless Podman"))
-        until(f"{FNODE} node show lab | grep container-engine=podman")
+        holds_soon(f"{FNODE} node show lab | grep container-engine=podman")
         # The owner of these files needs a subordinate id.
         machine.run("""
             cd / && tar -ch --owner=1234 bin/sh $(ldd bin/sh | grep -o '/[^ ]*') 2>/dev/null |

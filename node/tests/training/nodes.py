@@ -9,17 +9,17 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
 import tiers  # noqa: F401
-from lab import Lab, build, until
+from lab import DEADLINE_S, Lab, until
 
-PATIENCE_S = 300
+PATIENCE_S = DEADLINE_S
+TWO = ("--nodes", "2")
 
 
 class NodesCase(unittest.TestCase):
     """Each test has its own nodes and a project directory. Node `a` takes the commands."""
 
     def start(self, *names):
-        self.lab = Lab(build("dev"))
-        self.addCleanup(self.lab.close)
+        self.lab = Lab.of(self)
         self.project = self.lab.base / "project"
         self.write("README", "a project")
         for name in names:
@@ -43,32 +43,27 @@ class NodesCase(unittest.TestCase):
 
     def fnode(self, *argv):
         """Runs a command that may fail."""
-        command = [self.lab.program, "--home", self.lab.home("a"), *argv]
-        options = {"env": self.lab.environment, "cwd": self.project, "timeout": PATIENCE_S}
-        return subprocess.run(command, capture_output=True, text=True, errors="replace", check=False, **options)
+        return self.lab.call("a", *argv, cwd=self.project)
 
     def ok(self, *argv):
         return self.lab.run("a", *argv, cwd=self.project)
 
     def submit(self, script, *options):
         """In the script, `gate NAME` waits until the test calls `open_gate(NAME)`."""
-        gate = f'gate() {{ until [ -e "{self.lab.base}/$1" ]; do sleep 0.05; done; }}; C=$FNODE_CHECKPOINT_DIR'
+        gate = f'gate() {{ until [ -e "{self.lab.shared}/$1" ]; do sleep 0.05; done; }}; C=$FNODE_CHECKPOINT_DIR'
         return self.lab.json("a", "submit", *options, "--", "bash", "-c", f"{gate}\n{script}", cwd=self.project)["id"]
 
     def open_gate(self, name):
-        (self.lab.base / name).touch()
+        (self.lab.shared / name).touch()
 
     def job(self, job):
         return self.lab.json("a", "job", "show", job)
 
-    def until(self, what, poll):
-        return until(what, PATIENCE_S, poll)
-
     def ended(self, job):
-        return self.until("the end", lambda: (now := self.job(job))["state"] in ("completed", "failed", "stopped") and now)
+        return until(lambda: (now := self.job(job))["state"] in ("completed", "failed", "stopped") and now, "the end")
 
     def printed(self, job, text):
-        self.until(f"{text!r} in the log", lambda: text in self.ok("logs", job))
+        until(lambda: text in self.ok("logs", job), f"{text!r} in the log")
 
     def lines(self, job):
         """What the job itself has printed."""
@@ -81,7 +76,7 @@ class NodesCase(unittest.TestCase):
 
     def copied(self, job):
         """Waits until two nodes have the last checkpoint or the outputs."""
-        return self.until("a second copy", lambda: len((now := self.job(job)).get("held_by", [])) == 2 and now)
+        return until(lambda: len((now := self.job(job)).get("held_by", [])) == 2 and now, "a second copy")
 
     def curve(self, job, metric):
         points = map(json.loads, self.ok("export", "--series", "--format", "json").splitlines())
@@ -95,3 +90,25 @@ class NodesCase(unittest.TestCase):
             except FileNotFoundError:
                 continue
         return [size for size in sizes if size > 1 << 20]
+
+
+class RanksCase(NodesCase):
+    def ranks(self, job):
+        """The nodes of the last attempt, once all its ranks run."""
+
+        def nodes():
+            last = self.job(job)["attempts"][-1:]
+            return [part["node"]["name"] for attempt in last for part in [attempt, *attempt.get("ranks", [])] if "ending" not in part]
+
+        return until(lambda: len(now := nodes()) > 1 and now, "two ranks")
+
+
+class BatchCase(RanksCase):
+    def sbatch(self, headers, script, *options):
+        gate = f'gate() {{ until [ -e "{self.lab.shared}/$1" ]; do sleep 0.05; done; }}; export -f gate'
+        self.write("job.sh", f"#!/bin/bash\n#SBATCH {headers}\n{gate}\n{script}\n")
+        return json.loads(self.ok("--json", "submit", *options, "--sbatch", "job.sh"))["id"]
+
+    def completed(self, job):
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        return self.lines(job)

@@ -3,6 +3,7 @@
 import unittest
 
 from nodes import NodesCase, tiers
+from lab import until
 
 MARK = 'touch $C/.fnode-complete; while [ -e $C/.fnode-complete ]; do sleep 0.05; done'
 # Saves after step 3, and then goes on until step 5. A later attempt ends at step 8.
@@ -75,14 +76,14 @@ class Saves(NodesCase):
         job = self.submit(script)
         self.printed(job, "saved")
         self.copied(job)
-        self.until("two saves on each node", lambda: [len(self.large_blobs(node)) for node in "ab"] == [2, 2])
+        until(lambda: [len(self.large_blobs(node)) for node in "ab"] == [2, 2], "two saves on each node")
         self.open_gate("end")
-        self.until("the last save alone", lambda: [len(self.large_blobs(node)) for node in "ab"] == [1, 1])
+        until(lambda: [len(self.large_blobs(node)) for node in "ab"] == [1, 1], "the last save alone")
 
     def test_a_checkpoint_has_any_number_of_files(self):
         self.start("a")
         job = self.submit(f"(cd $C; seq 20500 | xargs touch); {MARK}; echo saved; gate never")
-        self.until("the checkpoint", lambda: self.job(job).get("checkpoint", {}).get("files") == 20500)
+        until(lambda: self.job(job).get("checkpoint", {}).get("files") == 20500, "the checkpoint")
 
     def test_the_job_says_why_a_save_is_not_stored(self):
         self.start("a")
@@ -98,13 +99,13 @@ class Results(NodesCase):
     @tiers.gate
     def test_the_last_checkpoint_is_fetched_registered_archived_and_kept(self):
         self.start("a")
-        archive = self.lab.base / "archive"
+        archive = self.lab.shared / "archive"
         job = self.submit("echo weights > $C/model.pt", "--archive", f"file://{archive}")
         self.ended(job)
         self.ok("model", "add", "trained", "checkpoint", "--from-job", job)
         self.ok("model", "get", "trained", "--to", self.lab.base / "model")
         archived = archive / "archive" / job / "artifacts"
-        self.until("the archive", (archived.parent / "job.json").exists)
+        until((archived.parent / "job.json").exists, "the archive")
         self.ok("job", "keep", job)
         self.ok("gc", "--older-than", "1s")
         for directory in (self.get(job) / "checkpoint", self.lab.base / "model", archived / "checkpoint"):
@@ -116,7 +117,7 @@ class Results(NodesCase):
         self.printed(job, "saved")
         self.ok("pause")
         self.open_gate("end")
-        self.until("the failure", lambda: self.job(job)["state"] == "queued")
+        until(lambda: self.job(job)["state"] == "queued", "the failure")
         self.ok("stop", job)
         self.ended(job)
         self.assertEqual((self.get(job) / "checkpoint" / "model.pt").read_text(), "weights\n")
@@ -130,7 +131,7 @@ class Results(NodesCase):
         self.ok("stop", job)
         self.ended(job)
         self.lab.restart("b")
-        self.until("its outputs", lambda: self.job(job).get("outputs"))
+        until(lambda: self.job(job).get("outputs"), "its outputs")
         self.assertEqual((self.get(job) / "outputs" / "model").read_text(), "2\n")
         resumed = self.ended(self.lab.json("a", "job", "rerun", job, "--resume")["id"])
         self.assertEqual(self.lines(resumed["id"]), ["2"])
@@ -183,7 +184,7 @@ class History(NodesCase):
         first, second = ["step 0", "step 1", "step 2"], [f"step {step}" for step in range(2, 8)]
         self.assertEqual(self.lines(job), first + second)
         self.lab.restart(lost)
-        self.until("the whole log", lambda: self.lines(job) == [*first, "after the save", *second])
+        until(lambda: self.lines(job) == [*first, "after the save", *second], "the whole log")
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ import subprocess
 import unittest
 
 from nodes import NodesCase, tiers
+from lab import until
 
 ODD_FILES = r"""
 echo 1 > X.npy; echo 2 > x.npy; echo 3 > 'back\slash'; echo 4 > $'line\nbreak'; echo 5 > $'caf\xe9'
@@ -52,7 +53,7 @@ class Outputs(NodesCase):
         self.printed(job, "model")
         self.limit_room("a", 4)
         self.open_gate("go")
-        self.until("the notice", lambda: self.job(job).get("waits_for_storage"))
+        until(lambda: self.job(job).get("waits_for_storage"), "the notice")
         self.assertRegex(self.ok("job", "show", job), "running: the job has ended, but its files are not stored yet.*too full")
         self.assertIn("not stored yet", self.ok("jobs"))
         waited = self.fnode("job", "wait", job, "--timeout", "1s")
@@ -81,7 +82,7 @@ class Inputs(NodesCase):
     @tiers.gate
     def test_links_of_a_project_work_in_its_job(self):
         self.start("a")
-        data = self.lab.base / "mounted"
+        data = self.lab.shared / "mounted"
         data.mkdir()
         (data / "rows").write_text("data\n")
         self.write("configs/base.yaml", "config\n")
@@ -94,10 +95,10 @@ class Inputs(NodesCase):
 
     def test_the_node_does_not_write_through_a_link_of_a_project(self):
         self.start("a")
-        victim = self.lab.base / "victim"
+        victim = self.lab.shared / "victim"
         victim.write_text("untouched")
         (self.project / "foundations_job_parameters.json").symlink_to(victim)
-        (self.project / "outputs").symlink_to(self.lab.base)
+        (self.project / "outputs").symlink_to(self.lab.shared)
         self.ok("submit", "--wait", "--params", '{"lr": 1}', "--", "grep", "lr", "foundations_job_parameters.json")
         self.assertEqual(victim.read_text(), "untouched")
         self.assertIn("is a file or a link", self.fnode("submit", "--checkpoint", "outputs/a", "--", "true").stderr)

@@ -5,9 +5,9 @@ import os
 import signal
 import sys
 
-from nodes import NodesCase, tiers
+from nodes import TWO, RanksCase, tiers
+from lab import until
 
-TWO = ("--nodes", "2")
 # Each rank saves its own part of step $1, and marks the save when the test lets it.
 SAVE = 'save() { echo $1 > $C/part-$NODE_RANK; touch $C/.fnode-complete; while [ -e $C/.fnode-complete ]; do sleep 0.05; done; }\n'
 RAY = """#!{python}
@@ -39,17 +39,6 @@ while not ahead.exists():
 save(2)
 sys.exit(1)
 """
-
-
-class RanksCase(NodesCase):
-    def ranks(self, job):
-        """The nodes of the last attempt, once all its ranks run."""
-
-        def nodes():
-            last = self.job(job)["attempts"][-1:]
-            return [part["node"]["name"] for attempt in last for part in [attempt, *attempt.get("ranks", [])] if "ending" not in part]
-
-        return self.until("two ranks", lambda: len(now := nodes()) > 1 and now)
 
 
 class Rounds(RanksCase):
@@ -85,7 +74,7 @@ class Rounds(RanksCase):
         for victim in (1, 0):
             job = self.submit(script, *TWO, *(word for name in "bcd" for word in ("--node", name)))
             nodes = self.ranks(job)
-            self.until("the second save", lambda job=job: self.saved(job) == 2)
+            until(lambda job=job: self.saved(job) == 2, "the second save")
             self.copied(job)
             self.lab.kill(nodes[victim])
             self.open_gate("end")
@@ -94,7 +83,7 @@ class Rounds(RanksCase):
             for rank in "01":
                 self.assertIn("found 2 2", self.ok("logs", job, "--rank", rank))
             self.assertEqual([path.read_text() for path in sorted((self.get(job) / "checkpoint").iterdir())], ["3\n"] * 2)
-            (self.lab.base / "end").unlink()
+            (self.lab.shared / "end").unlink()
             self.lab.restart(nodes[victim])
             self.lab.meet()
 
@@ -122,10 +111,10 @@ class Faults(RanksCase):
 
     def test_a_frozen_rank_is_replaced_and_a_deadlock_fails(self):
         self.start("a", "b")
-        script = f"[ $FNODE_ATTEMPT = 2 ] && exit; echo $$ > {self.lab.base}/pid-$NODE_RANK; while echo; do sleep 0.2; done"
+        script = f"[ $FNODE_ATTEMPT = 2 ] && exit; echo $$ > {self.lab.shared}/pid-$NODE_RANK; while echo; do sleep 0.2; done"
         job = self.submit(script, *TWO, "--hang-timeout", "3s", "--grace", "1s")
-        pid = self.lab.base / "pid-1"
-        os.kill(int(self.until("rank 1", lambda: pid.exists() and pid.read_text())), signal.SIGSTOP)
+        pid = self.lab.shared / "pid-1"
+        os.kill(int(until(lambda: pid.exists() and pid.read_text(), "rank 1")), signal.SIGSTOP)
         ended = self.ended(job)
         self.assertEqual(ended["state"], "completed")
         self.assertRegex(ended["attempts"][0]["ending"]["text"], "rank 1 on .: a process was suspended")
@@ -135,7 +124,7 @@ class Faults(RanksCase):
 
     def test_only_saves_that_all_ranks_have_marked_are_restored(self):
         self.start("a", "b")
-        self.write("marks.py", MARKS.format(base=self.lab.base))
+        self.write("marks.py", MARKS.format(base=self.lab.shared))
         job = self.submit("python3 marks.py", *TWO, "--retries", "1")
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
         self.assertIn("found 1 1", self.ok("logs", job))
@@ -165,7 +154,7 @@ class Faults(RanksCase):
         first, _ = self.ranks(job)
         self.limit_room(first, 4)
         self.open_gate("go")
-        self.until("the notice", lambda: self.job(job).get("waits_for_storage"))
+        until(lambda: self.job(job).get("waits_for_storage"), "the notice")
         early = self.fnode("job", "get", job, "--to", self.lab.base / "early")
         self.assertRegex(early.stderr, "lacks the files of rank 1.*too full")
         self.limit_room(first, 44)
@@ -176,7 +165,7 @@ class Faults(RanksCase):
     def test_room_is_kept_and_filled_with_short_jobs(self):
         self.start("a", "b")
         blocker = self.submit("gate end", "--node", "b", "--timeout", "1h")
-        self.until("the first job", lambda: self.job(blocker)["state"] == "running")
+        until(lambda: self.job(blocker)["state"] == "running", "the first job")
         cpus = self.lab.json("a", "status")["nodes"][0]["cpu_milli"] / 1000
         large = self.submit("true", *TWO, "--cpus", str(cpus))
         self.assertEqual(self.ended(self.submit("true", "--timeout", "1m"))["state"], "completed")
@@ -203,9 +192,9 @@ class Faults(RanksCase):
 
     def test_a_stand_in_for_ray_gets_its_addresses_and_one_token(self):
         self.start("a", "b")
-        self.write("bin/ray", RAY.format(python=sys.executable, base=self.lab.base))
+        self.write("bin/ray", RAY.format(python=sys.executable, base=self.lab.shared))
         (self.project / "bin/ray").chmod(0o755)
-        joined = f"os.path.exists('{self.lab.base}/joined')"
+        joined = f"os.path.exists('{self.lab.shared}/joined')"
         self.write("ray.py", f"import os\ninit = lambda: None\nnodes = lambda: [{{'Alive': True}}, {{'Alive': {joined}}}]")
         job = self.submit("echo $RAY_ADDRESS", *TWO, "--engine", "ray", "--cpus", "2", "--env", f"PATH=bin:{os.environ['PATH']}")
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))

@@ -5,8 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from nodes import tiers
-from test_ranks import RanksCase
+from nodes import BatchCase, tiers
+from lab import until
 
 TWO_NODES = """#!/bin/bash -l
 #SBATCH --nodes=2 --ntasks-per-n 2 -t 10
@@ -21,17 +21,6 @@ echo input | srun -l -N1 -n1 -w "${hosts[1]}" sh -c 'cat; echo $SLURMD_NODENAME 
 srun python -c "import foundations, os; foundations.log_metric('loss', int(os.environ['SLURM_PROCID']), step=1)"
 srun sh -c 'exit $SLURM_PROCID' 2> /dev/null || echo code $?
 """
-
-
-class BatchCase(RanksCase):
-    def sbatch(self, headers, script, *options):
-        gate = f'gate() {{ until [ -e "{self.lab.base}/$1" ]; do sleep 0.05; done; }}; export -f gate'
-        self.write("job.sh", f"#!/bin/bash\n#SBATCH {headers}\n{gate}\n{script}\n")
-        return json.loads(self.ok("--json", "submit", *options, "--sbatch", "job.sh"))["id"]
-
-    def completed(self, job):
-        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
-        return self.lines(job)
 
 
 class Scripts(BatchCase):
@@ -104,9 +93,9 @@ class Details(BatchCase):
         self.start("a", "b")
         script = """srun bash -c 'trap "sleep 1; touch saved-$SLURM_PROCID; exit" TERM; echo up $SLURM_PROCID; gate never'"""
         job = self.sbatch("-N2", script)
-        self.until("both tasks", lambda: {"up 0", "up 1"} <= set(self.lines(job)))
+        until(lambda: {"up 0", "up 1"} <= set(self.lines(job)), "both tasks")
         self.ok("stop", job)
-        self.until("the end of the attempt", lambda: "ending" in self.job(job)["attempts"][0])
+        until(lambda: "ending" in self.job(job)["attempts"][0], "the end of the attempt")
         self.assertEqual(sorted(path.name for path in self.get(job).iterdir()), ["saved-0", "saved-1"])
 
     def test_a_warned_task_requeues_its_job(self):

@@ -6,6 +6,7 @@ import subprocess
 
 import nodes
 import tiers
+from lab import until
 
 # It saves when it is told to stop and then exits with 0, as Lightning does.
 TRAINING = """
@@ -22,16 +23,15 @@ print(draw()[:8].hex())"""
 class TemporaryNodes(nodes.NodesCase):
     def rent(self, *options):
         """Starts the temporary node t in the foreground, with a data directory of its own choice."""
-        (ticket := self.lab.base / "ticket").write_text(self.ok("invite").strip().splitlines()[-1])
-        (self.lab.base / "t").mkdir(exist_ok=True)
-        self.lab.nodes.append("t")
-        self.lab.down.add("t")
-        self.outside = {**self.lab.environment, "TMPDIR": str(self.lab.home("t")), "HOME": str(self.lab.base)}
-        command = [self.lab.program, "start", "--temporary", "--name", "t", "--listen", "127.0.0.1:0", "--join", ticket]
+        (ticket := self.lab.disk("t") / "ticket").write_text(self.lab.ticket("a"))
+        self.lab.home("t").mkdir(exist_ok=True)
+        self.outside = {**self.lab.environment, "TMPDIR": str(self.lab.home("t")), "HOME": str(self.lab.disk("t"))}
+        command = [*self.lab.inside("t"), self.lab.program, "start", "--temporary", "--name", "t", "--join", ticket]
+        command += ["--listen", "127.0.0.1:0", "--gateway", "127.0.0.1:0", "--no-mdns"]
         node = subprocess.Popen([*command, "--cpus", "4", "--pool", "p", *options], env=self.outside, stdout=subprocess.DEVNULL)
         self.addCleanup(node.wait)
         self.addCleanup(node.kill)
-        self.until("the temporary node", lambda: any(it.get("temporary") and it["accepting"] == "yes" for it in self.nodes()))
+        until(lambda: any(it.get("temporary") and it["accepting"] == "yes" for it in self.nodes()), "the temporary node")
         return node
 
     def nodes(self):
@@ -39,7 +39,7 @@ class TemporaryNodes(nodes.NodesCase):
 
     def assert_gone(self, node):
         self.assertEqual(node.wait(nodes.PATIENCE_S), 0)
-        self.until("a list without it", lambda: not any(it.get("temporary") for it in self.nodes()))
+        until(lambda: not any(it.get("temporary") for it in self.nodes()), "a list without it")
         self.assertEqual(list(self.lab.home("t").glob("fnode-temporary-*")), [])
 
     def interrupt(self, how):
@@ -100,18 +100,17 @@ class TemporaryNodes(nodes.NodesCase):
         ticket = self.ok("invite").strip().splitlines()[-1]
         for options in (["--idle-exit", "5s"], ["--until", "30s"]):
             self.assert_gone(self.rent(*options))
-        self.lab.nodes.append("b")
-        self.lab.run("b", "start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--join", "-", input=ticket)
-        self.until("two nodes", lambda: len(self.nodes()) == 2)
+        self.lab.start("b", ticket=ticket)
+        until(lambda: len(self.nodes()) == 2, "two nodes")
 
     def test_it_returns_with_its_directory_and_runs_each_job_once(self):
         self.start("a")
         self.ok("pause")
-        home, runs = self.lab.base / "kept", self.lab.base / "runs"
+        home, runs = self.lab.home("t") / "kept", self.lab.shared / "runs"
         for count in (1, 2, 3):
             job = self.submit(f"echo run >> {runs}", "--interruptible")
             node = self.rent("--home", home)
-            self.until("a live node", lambda: "t" in self.lab.alive("a"))
+            until(lambda: "t" in self.lab.alive("a"), "a live node")
             self.assertEqual((self.ended(job)["state"], runs.read_text()), ("completed", "run\n" * count))
             node.terminate()
             self.assert_gone(node)
@@ -127,7 +126,7 @@ class TemporaryNodes(nodes.NodesCase):
         self.printed(job, "saving")
         node.kill()
         self.open_gate("go")
-        self.until("a list without it", lambda: not any(it.get("temporary") for it in self.nodes()))
+        until(lambda: not any(it.get("temporary") for it in self.nodes()), "a list without it")
         self.assertEqual((self.job(job)["state"], self.job(job)["checkpoint"]["files"]), ("queued", 1))
 
     def test_its_models_cached_results_and_submissions_outlive_it(self):

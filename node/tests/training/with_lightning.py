@@ -19,7 +19,7 @@ class Lightning(NodesCase):
         self.undisturbed = self.submit("exec python3 train.py", "--checkpoint", "outputs")
         # Lightning fails if two jobs create its experiment at the same moment.
         self.printed(self.undisturbed, "epoch 0")
-        self.wait = self.lab.base / "wait"
+        self.wait = self.lab.shared / "wait"
         self.wait.touch()
         self.disturbed = self.submit("exec python3 train.py", "--checkpoint", "outputs", "--env", f"WAIT_IF={self.wait}")
         self.assertEqual(self.ended(self.undisturbed)["state"], "completed", self.ok("logs", self.undisturbed))

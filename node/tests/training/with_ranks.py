@@ -5,7 +5,8 @@ import pathlib
 import shutil
 import sys
 
-from test_ranks import TWO, RanksCase
+from nodes import TWO, RanksCase
+from lab import until
 
 DASK = """import os, dask.bag
 from distributed import Client
@@ -44,15 +45,15 @@ class Frameworks(RanksCase):
         return (got / "weights").read_text()
 
     def survives(self, victim, *words):
-        disturbed = self.run_on_two("--checkpoint", "saves", *words, self.lab.base / "go")
+        disturbed = self.run_on_two("--checkpoint", "saves", *words, self.lab.shared / "go")
         self.printed(disturbed, "paused")
         self.copied(disturbed)
         self.lab.kill(self.ranks(disturbed)[victim])
-        self.until("the next attempt", lambda: len(self.job(disturbed)["attempts"]) == 2)
+        until(lambda: len(self.job(disturbed)["attempts"]) == 2, "the next attempt")
         self.open_gate("go")
         weights = self.weights(disturbed)
         self.assertIn("from step 6", self.ok("logs", disturbed, "--rank", "1"))
-        self.assertEqual(weights, self.weights(self.run_on_two("--checkpoint", "saves", *words, self.lab.base / "go")))
+        self.assertEqual(weights, self.weights(self.run_on_two("--checkpoint", "saves", *words, self.lab.shared / "go")))
 
     def test_torchrun_with_a_sharded_checkpoint(self):
         self.survives(1, "--", "torchrun", "train.py", "plain")

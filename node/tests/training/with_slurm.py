@@ -8,7 +8,7 @@ import sys
 import unittest
 from pathlib import Path
 
-from test_sbatch import BatchCase
+from nodes import BatchCase
 
 import slurm
 
