@@ -163,19 +163,13 @@ class Machine:
         """Switches the machine on: its node starts, and joins with `ticket` if it is new."""
         if self.network:
             self.network.switch(self.number, True)
-        argv = ["start", "--detach", "--name", self.node, "--listen", f"{self.address}:{self.port}"]
-        argv += ["--api", "127.0.0.1:0", "--no-mdns", "--cpus", "16", "--gpus", "0"] + (["--join", "-"] if ticket else [])
-        variables = {name: value for name, value in self.lab.environment.items() if name != "FNODE_RESPAWN"}
+        argv = ["--listen", f"{self.address}:{self.port}", "--cpus", "16", "--gpus", "0"]
+        variables = {"FNODE_RESPAWN": None}
         # Faults follow each other within seconds, so a silent machine gets no ten minutes.
         variables["FNODE_REPAIR_AFTER"] = "5s"
         if self.library:
             variables.update(LD_PRELOAD=str(self.library), TORTURE_FAULTS=str(self.faults))
-        command = [*self.inside, self.lab.program, "--home", self.home, *argv]
-        done = subprocess.run(
-            command, env=variables, input=ticket or "", capture_output=True, text=True, timeout=STUCK_S, check=False
-        )
-        if done.returncode != 0:
-            raise Failed(f"{self.node} does not start: {done.stderr.strip()}")
+        self.lab.start(self.node, *argv, variables=variables, prefix=self.inside, join=False, ticket=ticket or "")
         self.is_on = True
         if not self.port:
             # Keep the port, so that peers find the node after a restart.

@@ -35,7 +35,7 @@ class Failed(Exception):
     """A command or a check failed."""
 
 
-def check_rust():
+def check_rust() -> None:
     """Exits with a message unless this machine has a Rust that can build the program."""
     wanted = workspace_setting("rust-version")
     remedy = f"install Rust {wanted} or newer (https://rustup.rs), or a package of fnode as docs/install.md says"
@@ -49,12 +49,12 @@ def check_rust():
         sys.exit(f"cannot build fnode with {found[0]}, which is too old; run rustup update, or {remedy}")
 
 
-def build_command(profile):
+def build_command(profile: str) -> list[str]:
     """With the profile dev, this command builds nothing that the tests do not need as well."""
     return ["cargo", "build", "--profile", profile, "--locked", "-p", "node", "--bin", "fnode"]
 
 
-def build(profile="release"):
+def build(profile: str = "release") -> Path:
     """Returns the path of the program. Builds it if necessary, unless FNODE_BIN names one."""
     given = os.environ.get("FNODE_BIN") or os.environ.get("FNODE_TEST_BIN")
     if given:
@@ -70,11 +70,11 @@ def build(profile="release"):
     return (ROOT / target / ("debug" if profile == "dev" else profile) / "fnode").resolve()
 
 
-def workspace_setting(name):
-    return re.search(rf'^{name} = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE).group(1)
+def workspace_setting(name: str) -> str:
+    return re.findall(rf'^{name} = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[0]
 
 
-def version():
+def version() -> str:
     """The version of the program in this checkout."""
     return workspace_setting("version")
 
@@ -161,7 +161,7 @@ class Lab:
     def of(cls, case: Any, **options: Any) -> Lab:
         """A lab that ends with a test, or with a class of tests."""
         lab = cls(**options)
-        (case.addClassCleanup if isinstance(case, type) else case.addCleanup)(lab.close)
+        (case.addCleanup if isinstance(case, unittest.TestCase) else case.addClassCleanup)(lab.close)
         return lab
 
     def disk(self, node: str) -> Path:
@@ -293,7 +293,7 @@ class Lab:
         # All machines have the same software, even if it is installed below /tmp.
         searched = ":".join(self.environment.get(name, "") for name in ("PATH", "PYTHONPATH")).split(":")
         software = [ROOT, ROOT / "target", self.program, *self.programs.values(), sys.prefix, sys.base_prefix, *searched]
-        paths = {Path(spell(path)) for path in software if os.path.exists(path) for spell in (str, os.path.realpath)}
+        paths = {it for path in map(Path, map(str, software)) if os.path.exists(path) for it in (path, path.resolve())}
         kept = sorted(path for path in paths if tmp in path.parents and self.base not in (path, *path.parents))
         return [(disk / "tmp", tmp), *zip(kept, kept), (None, self.base), (disk, disk), (self.shared, self.shared)]
 

@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_port_in_use_is_a_problem_unless_this_node_uses_it() {
-        let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let number = listener.local_addr().unwrap().port();
         let context = |running| Context::new(std::path::Path::new("/"), number, running);
         assert_eq!(port(&context(false)).state, CheckState::Fail);

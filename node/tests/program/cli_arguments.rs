@@ -196,7 +196,7 @@ fn start_errors_are_one_line() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let holder = format!("port {port} on 127.0.0.1 is in use by process {} (", std::process::id());
-    node.refused(&["start", "--api", &port], 1, &holder);
+    node.refused(&["start", "--listen", "127.0.0.1:0", "--no-mdns", "--api", &port], 1, &holder);
     let file = node.file("text");
     let home = file.to_str().unwrap();
     let line = format!("cannot use the data directory {home}");

@@ -18,8 +18,8 @@ TWO = ("--nodes", "2")
 class NodesCase(unittest.TestCase):
     """Each test has its own nodes and a project directory. Node `a` takes the commands."""
 
-    def start(self, *names):
-        self.lab = Lab.of(self)
+    def start(self, *names, **options):
+        self.lab = Lab.of(self, **options)
         self.project = self.lab.base / "project"
         self.write("README", "a project")
         for name in names:

@@ -31,7 +31,8 @@ print("ranks", process_allgather(jax.numpy.array(jax.process_index())).tolist())
 class Frameworks(RanksCase):
     def setUp(self):
         os.environ["PATH"] = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}"
-        self.start("a", "b", "c", "d")
+        # The frameworks listen on all addresses.
+        self.start("a", "b", "c", "d", network=True)
         shutil.copy(pathlib.Path(__file__).parent / "ranks_project" / "train.py", self.project)
 
     def run_on_two(self, *words):

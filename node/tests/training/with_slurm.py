@@ -96,7 +96,8 @@ class Comparison(BatchCase):
 class Frameworks(BatchCase):
     def setUp(self):
         os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        self.start("a", "b")
+        # The frameworks listen on all addresses.
+        self.start("a", "b", network=True)
         shutil.copy(Path(__file__).parent / "ranks_project" / "train.py", self.project)
 
     def test_lightning(self):
