@@ -9,6 +9,7 @@ use crate::capacity::Requirement;
 use crate::id::NodeId;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
+use crate::job_options::secret_parts;
 use crate::role::JobRole;
 use crate::view::{NodeView, View};
 
@@ -76,6 +77,9 @@ features! {
     Temporary: "temporary-nodes", "--outside, --interruptible and --pool",
     /// It follows the rules of [`crate::keeping`], and answers their questions.
     Keeper: "keeper", "repairs of files",
+    /// The options in [`crate::job_options::JobOptions`] that name earlier jobs.
+    EarlierJobs: "earlier-jobs", "the inputs or the checkpoints of this job",
+    PersonalSecrets: "personal-secrets", "personal secrets",
 }
 
 impl Feature {
@@ -88,7 +92,7 @@ impl Feature {
         Self::ALL.iter().map(|feature| (feature.label(), String::new()))
     }
 
-    /// The features that the role and the inputs of a job need.
+    /// The features that the role, the inputs and the secrets of a job need.
     pub fn of_job(spec: &GroupSpec) -> impl Iterator<Item = Self> + use<> {
         let of_role = match spec.role {
             JobRole::Plain => None,
@@ -97,7 +101,8 @@ impl Feature {
             JobRole::Replica { .. } => Some(Self::Services),
             JobRole::Workspace(_) => Some(Self::Workspaces),
         };
-        of_role.into_iter().chain(spec.inputs.is_some().then_some(Self::Inputs))
+        let personal = spec.secrets.iter().find_map(|name| secret_parts(name).1).map(|_| Self::PersonalSecrets);
+        of_role.into_iter().chain(spec.inputs.is_some().then_some(Self::Inputs)).chain(personal)
     }
 
     /// Adds this feature to the requirements of a job, or removes it.

@@ -11,8 +11,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::feature::Feature;
-use crate::id::{JobId, NodeId};
+use crate::id::{GroupId, JobId, NodeId};
 use crate::job::GroupSpec;
+use crate::pipeline::{Plan, StepInput};
 use crate::record::Checkpoint;
 use crate::round::{ComputeEngine, NodeCount};
 use crate::version::{from_text, to_text};
@@ -82,6 +83,18 @@ options! {
     hang_s: u64 => SeveralNodes,
     /// Only an offer has it. Read it with [`GroupSpec::round`].
     round: Vec<NodeId> => SeveralNodes,
+    /// The jobs whose outputs the user has asked for with `--input`.
+    job_inputs: Vec<(JobId, StepInput)> => EarlierJobs,
+    /// The plan of a step that is a sweep, or that reads one. Other steps have it in their role.
+    step: Plan => EarlierJobs,
+    /// Earlier groups, the newest first. Each job continues from the checkpoint that its index has there.
+    continues: Vec<GroupId> => EarlierJobs,
+}
+
+/// The variable of a secret, and the user of a personal one. Such a secret is called `VARIABLE@USER`.
+#[must_use]
+pub fn secret_parts(name: &str) -> (&str, Option<&str>) {
+    name.split_once('@').map_or((name, None), |(variable, user)| (variable, Some(user)))
 }
 
 /// Takes a value only if storing it gives the same text again, because nodes compare their snapshots by hash.
@@ -101,6 +114,10 @@ impl JobOptions {
 }
 
 impl GroupSpec {
+    pub fn secret_variables(&self) -> impl Iterator<Item = &str> {
+        self.secrets.iter().map(|name| secret_parts(name).0)
+    }
+
     /// Changes the options, and the features that the job requires because of them.
     pub fn edit_options(&mut self, edit: impl FnOnce(&mut JobOptions)) {
         edit(&mut self.options);

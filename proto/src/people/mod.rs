@@ -52,6 +52,9 @@ pub struct Token {
     pub created_by: String,
     pub created_unix_ms: u64,
     pub expires_unix_ms: u64,
+    /// Whether it may set and use the secrets of its user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secrets: bool,
 }
 
 /// The name of a document. Things that people change independently have separate documents.

@@ -24,11 +24,13 @@ pub struct Step {
     pub condition: String,
     /// The length of the longest chain of needs.
     pub depth: u32,
-    /// `None` if the step is known to be skipped.
+    /// `None` if the step is known to be skipped. For a sweep, it is one of its rounds.
     pub job: Option<GroupId>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_sweep: bool,
 }
 
-/// The outputs of a step that another one gets as files.
+/// The outputs of a step or a job that another one gets as files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepInput {
     pub step: String,

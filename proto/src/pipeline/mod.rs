@@ -64,10 +64,11 @@ pub fn collection(id: GroupId) -> String {
     format!("{PIPELINES}/{id}")
 }
 
-/// The name of the document with the request of a step.
+/// The name of the document with the request of a step. Earlier releases must not find that of a sweep, because they
+/// would run it as one job.
 #[must_use]
-pub fn request_document(step: &str) -> String {
-    format!("request/{step}")
+pub fn request_document(step: &str, is_sweep: bool) -> String {
+    format!("{}/{step}", if is_sweep { "sweep" } else { "request" })
 }
 
 impl Round {
@@ -92,17 +93,19 @@ impl Round {
         self.steps.iter().find(|other| other.name == step)?.job
     }
 
-    /// Gives a job to each step that may run. A step keeps its job of the `earlier` round if it is `reusable`, has not
-    /// changed, and waits for the same jobs. New ids follow from the round, so a repeated submission has the same ones.
-    pub fn assign(&mut self, pipeline: GroupId, earlier: &Self, reusable: &BTreeSet<String>) {
+    /// Whether a step is the same as in the `earlier` round, and waits for the same jobs.
+    #[must_use]
+    pub fn repeats(&self, step: &Step, earlier: &Self) -> bool {
+        earlier.steps.iter().any(|old| *old == Step { job: old.job, depth: old.depth, ..step.clone() })
+            && step.needs.iter().all(|need| self.job_of(need) == earlier.job_of(need))
+    }
+
+    /// Gives a job to each step that may run. A step that [`Self::repeats`] gets its job in `reusable`, if it has one
+    /// there. New ids follow from the round, so a repeated submission has the same ones.
+    pub fn assign(&mut self, pipeline: GroupId, earlier: &Self, reusable: &BTreeMap<String, GroupId>) {
         for at in 0..self.steps.len() {
             let step = &self.steps[at];
-            let is_unchanged = |old: &&Step| {
-                reusable.contains(&step.name)
-                    && **old == Step { job: old.job, depth: old.depth, ..step.clone() }
-                    && step.needs.iter().all(|need| self.job_of(need) == earlier.job_of(need))
-            };
-            let kept = earlier.steps.iter().find(is_unchanged).and_then(|old| old.job);
+            let kept = reusable.get(&step.name).copied().filter(|_| self.repeats(step, earlier));
             let is_off = Condition::parse(&step.condition) == Ok(Condition::Constant(false));
             let may_run = !is_off && !matches!(self.first_gate(step), Gate::Never(_));
             self.steps[at].job = may_run.then(|| kept.unwrap_or_else(|| self.new_id(pipeline, at)));
@@ -145,8 +148,12 @@ impl Round {
             condition: measured.map(|job| (job, step.condition.clone())),
             follows_all: follows_all(step.when),
         };
-        let plan = plan.jobs().next().is_some().then(|| JsonText::new(&plan));
-        spec.role = JobRole::Step { pipeline, name: step.name.clone(), plan };
+        let reads_sweep = plan.jobs().any(|job| self.steps.iter().any(|it| it.is_sweep && it.job == Some(job)));
+        if !step.is_sweep {
+            let plan = (!reads_sweep && plan.jobs().next().is_some()).then(|| JsonText::new(&plan));
+            spec.role = JobRole::Step { pipeline, name: step.name.clone(), plan };
+        }
+        spec.edit_options(|options| options.step = (step.is_sweep || reads_sweep).then_some(plan));
     }
 }
 
@@ -154,7 +161,9 @@ impl Plan {
     /// The plan of a job. It is empty for most jobs.
     #[must_use]
     pub fn of(spec: &GroupSpec) -> Self {
-        let JobRole::Step { plan: Some(plan), .. } = &spec.role else { return Self::default() };
+        let JobRole::Step { plan: Some(plan), .. } = &spec.role else {
+            return spec.options.step.clone().unwrap_or_default();
+        };
         plan.value().unwrap_or_default()
     }
 
@@ -164,12 +173,20 @@ impl Plan {
     }
 }
 
+/// The jobs whose outputs a job gets, as a step or with `--input`.
+#[must_use]
+pub fn job_inputs(spec: &GroupSpec) -> Vec<(JobId, StepInput)> {
+    let of_steps = Plan::of(spec).inputs.into_iter().map(|(group, input)| (JobId::only(group), input));
+    of_steps.chain(spec.options.job_inputs.iter().flatten().cloned()).collect()
+}
+
 /// Whether the job is a step that did not run because of its condition, or because of how an earlier step ended. In the
 /// counts of the log and for dependencies, it has failed.
 #[must_use]
 pub fn is_skipped(spec: &GroupSpec, job: &JobRecord) -> bool {
     let ending = job.outcome.as_ref().map(|outcome| &outcome.ending);
-    matches!((&spec.role, ending), (JobRole::Step { .. }, Some(Ending::NotStarted(StartFailure::Dependency(_)))))
+    (matches!(spec.role, JobRole::Step { .. }) || spec.options.step.is_some())
+        && matches!(ending, Some(Ending::NotStarted(StartFailure::Dependency(_))))
 }
 
 fn follows_all(trigger: Trigger) -> bool {

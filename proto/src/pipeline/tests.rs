@@ -20,7 +20,7 @@ fn reading(inputs: &[&str], step: Step) -> Step {
 fn round(steps: Vec<Step>, earlier: &Round, reusable: &[&str]) -> Round {
     let number = earlier.number + u32::from(!earlier.steps.is_empty());
     let mut round = Round { number, steps: sorted(steps).unwrap(), ..Round::default() };
-    round.assign(ID, earlier, &reusable.iter().map(|name| (*name).to_owned()).collect());
+    round.assign(ID, earlier, &jobs_of(earlier, reusable));
     round
 }
 
@@ -32,6 +32,22 @@ fn spec_of(round: &Round, name: &str) -> GroupSpec {
 
 fn diamond() -> Vec<Step> {
     vec![step("d", &["b", "c"]), step("c", &["a"]), reading(&["a"], step("b", &[])), step("a", &[])]
+}
+
+fn jobs_of(round: &Round, steps: &[&str]) -> BTreeMap<String, GroupId> {
+    steps.iter().filter_map(|name| Some(((*name).to_owned(), round.job_of(name)?))).collect()
+}
+
+#[test]
+fn only_a_sweep_and_its_readers_are_kept_from_earlier_releases() {
+    let tune = Step { is_sweep: true, ..reading(&["a"], step("tune", &[])) };
+    let steps = vec![step("a", &[]), tune, reading(&["tune"], step("b", &[])), reading(&["a"], step("c", &["tune"]))];
+    let round = round(steps, &Round::default(), &[]);
+    for (name, input, is_new) in [("tune", "a", true), ("b", "tune", true), ("c", "a", false)] {
+        let spec = spec_of(&round, name);
+        assert_eq!(crate::feature::Feature::EarlierJobs.is_required(&spec.requirement), is_new, "{name}");
+        assert_eq!(job_inputs(&spec), [(JobId::only(round.job_of(input).unwrap()), StepInput::parse(input).unwrap())]);
+    }
 }
 
 #[test]
@@ -46,7 +62,7 @@ fn two_retries_at_different_times_have_the_same_jobs() {
     let first = round(diamond(), &Round::default(), &[]);
     let (one, wider) = (round(diamond(), &first, &["a", "c"]), round(diamond(), &first, &["a"]));
     let mut later = Round { unix_ms: one.unix_ms + 5_000, ..one.clone() };
-    later.assign(ID, &first, &["a".to_owned(), "c".to_owned()].into());
+    later.assign(ID, &first, &jobs_of(&first, &["a", "c"]));
     assert_eq!(later.steps, one.steps);
     assert!(one.job_of("b") > first.job_of("b"), "the job of the retry is the newer one");
     assert_eq!(wider.job_of("b"), one.job_of("b"));

@@ -80,8 +80,8 @@ pub(crate) struct Controller {
     reported: BTreeSet<u32>,
     /// Trials of a population that continue as soon as there is room, with what they copy.
     generation: VecDeque<(u32, TrialPlan)>,
-    /// Parameters that an earlier round has chosen for trials that this round repeats.
-    repeated: BTreeMap<u32, String>,
+    /// What an earlier round has recorded about the trials that this round repeats.
+    repeated: BTreeMap<u32, TrialRecord>,
     /// Trials with an outcome that TPE has seen.
     observed: IndexRanges,
     rule: Rule,
@@ -189,7 +189,7 @@ impl Controller {
 
     /// Takes in the records from the store. Returns the trials whose jobs must be judged again.
     pub(crate) fn on_loaded(&mut self, history: SweepHistory) -> Vec<u32> {
-        let SweepHistory { record, own, earlier, foreign } = history;
+        let SweepHistory { record, own, earlier, foreign, .. } = history;
         self.on_record(&record);
         if !std::mem::replace(&mut self.is_loaded, true) {
             foreign.into_iter().for_each(|past| self.observe(&past.record, past.result));
@@ -209,7 +209,7 @@ impl Controller {
 
     fn learn_from_earlier(&mut self, number: u32, past: PastTrial, has_begun_again: bool) {
         if self.unstarted.contains(number) {
-            self.repeated.extend(past.record.plan.and_then(|plan| plan.params).map(|params| (number, params)));
+            self.repeated.insert(number, past.record);
         } else if !has_begun_again {
             self.add_reports(number, &past.record, &TrialRecord::default());
             self.observe(&past.record, past.result);
@@ -438,14 +438,18 @@ impl Controller {
     }
 
     fn first_plan(&mut self, number: u32) -> TrialPlan {
+        let earlier = self.repeated.remove(&number).unwrap_or_default();
         let until = match &self.rule {
             Rule::None => None,
             Rule::Halving(rule) => Some(rule.first_milestone(number)),
             Rule::Median(rule) => Some(rule.first_milestone()),
-            &Rule::Population { interval, max_step, .. } => Some(interval.min(max_step)),
+            // The generations that a repeated trial has behind it are not selected again.
+            &Rule::Population { interval, max_step, .. } => {
+                Some(earlier.last_report().map_or(0, |(step, _)| step).saturating_add(interval).min(max_step))
+            }
         };
         let is_tpe = matches!(self.definition.search, Search::Tpe { .. });
-        let params = self.repeated.remove(&number).or_else(|| is_tpe.then(|| json(&self.suggest(number))));
+        let params = earlier.plan.and_then(|plan| plan.params).or_else(|| is_tpe.then(|| json(&self.suggest(number))));
         TrialPlan { revision: 1, order: TrialOrder::Run { until }, params, inherits: None }
     }
 

@@ -239,3 +239,14 @@ fn a_later_round_repeats_a_trial_with_its_parameters() {
     controller.on_loaded(SweepHistory { earlier: first.history.own.clone(), ..SweepHistory::default() });
     assert_eq!(controller.step(room(1, 0)), [Action::Plan(5, first.history.own[&5].record.plan.clone().unwrap())]);
 }
+
+#[test]
+fn a_repeated_trial_of_a_population_goes_on_with_its_next_generation() {
+    let population =
+        |max_step| definition(Search::Random, Some(Scheduler::Population { interval: 2, max_step, quantile: 0.25 }));
+    let first = Lab::new(population(4), 4).finish();
+    let mut controller = Controller::new(population(10), IndexRanges::from_indices([3]));
+    controller.on_loaded(SweepHistory { earlier: first.history.own.clone(), ..SweepHistory::default() });
+    let [Action::Plan(3, plan)] = &controller.step(room(1, 0))[..] else { panic!("the trial gets a plan") };
+    assert_eq!(plan.order, TrialOrder::Run { until: Some(6) });
+}

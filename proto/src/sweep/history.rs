@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use super::definition::{Definition, ROUNDS_MAX, round_group};
 use super::record::{SweepRecord, TrialRecord};
 use super::trial::TrialResult;
-use crate::id::{GroupId, Member};
+use crate::id::{GroupId, JobId, Member};
+use crate::job::JobState;
 use crate::record::JobRecord;
 
 /// Access to the records of sweeps.
@@ -34,6 +35,8 @@ pub struct SweepHistory {
     pub earlier: BTreeMap<u32, PastTrial>,
     /// The trials of the sweeps that are named for a warm start.
     pub foreign: Vec<PastTrial>,
+    /// When the first trial of this round started. It is only read for a sweep with a time limit.
+    pub began_unix_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -50,6 +53,15 @@ impl SweepHistory {
     /// Those of `source`.
     pub fn read<S: TrialSource>(source: &S, group: GroupId, definition: &Definition) -> Result<Self, S::Error> {
         let mut history = Self { record: source.round(group)?.unwrap_or_default(), ..Self::default() };
+        if definition.max_seconds.is_some() {
+            source.visit_jobs(group, &mut |_, job| {
+                let starts = job
+                    .attempts
+                    .values()
+                    .filter_map(|it| it.started_unix_ms.or_else(|| Some(it.finished.as_ref()?.ended_unix_ms)));
+                history.began_unix_ms = starts.chain(history.began_unix_ms).min();
+            })?;
+        }
         let has_target = definition.objective.as_ref().is_some_and(|objective| objective.target.is_some());
         if definition.needs_plans() || has_target {
             history.own = read_round(source, group, definition)?;
@@ -72,6 +84,30 @@ impl SweepHistory {
         }
         Ok(history)
     }
+}
+
+/// The best trial of a sweep at the end of the round `group`, and its parameters as JSON.
+///
+/// # Errors
+/// Those of `source`.
+pub fn best_trial<S: TrialSource>(
+    source: &S,
+    group: GroupId,
+    definition: &Definition,
+) -> Result<Option<(JobId, String)>, S::Error> {
+    let mut trials = BTreeMap::new();
+    for round in definition.earlier_rounds().chain([group]) {
+        trials.extend(read_round(source, round, definition)?.into_iter().map(|(number, it)| (number, (round, it))));
+    }
+    let ranked = trials.into_iter().filter_map(|(number, (group, PastTrial { record, result }))| {
+        let result = result.filter(|result| result.state != JobState::Failed)?;
+        let value = result.objective.map(|it| it.0).or_else(|| Some(record.last_report()?.1.value.get()))?;
+        let params = result.params.unwrap_or_else(|| definition.params(number, record.plan.as_ref()));
+        Some((definition.rank(result.state, &record, value)?, JobId { group, member: Member::Index(number) }, params))
+    });
+    Ok(ranked
+        .min_by_key(|it| it.0)
+        .map(|(_, job, params)| (job, super::spelling::json(&definition.space.nest(&params)))))
 }
 
 fn add_round(trials: &mut BTreeMap<u32, PastTrial>, later: BTreeMap<u32, PastTrial>) {

@@ -1,6 +1,8 @@
 //! One trial of a sweep: the specification with which it runs, and its result. The worker uses the first, and the
 //! coordinator and the API use the second.
 
+use std::cmp::Reverse;
+
 use super::command;
 use super::definition::Definition;
 use super::record::{TrialOrder, TrialPlan, TrialRecord};
@@ -10,7 +12,7 @@ use crate::id::{GroupId, NodeId};
 use crate::job::{BundleRef, GroupSpec, JobState};
 use crate::record::{AttemptRecord, JobRecord};
 use crate::role::{JobRole, JsonText, TrialRole};
-use crate::track::{Scalar, Summary};
+use crate::track::{Float, Scalar, Summary};
 
 /// What the record of its job says about a trial.
 #[derive(Clone, Debug, PartialEq)]
@@ -80,6 +82,18 @@ impl TrialRecord {
 }
 
 impl Definition {
+    /// A key by which better trials come first: completed ones, then those that came furthest, then failed ones.
+    #[must_use]
+    pub fn rank(&self, state: JobState, record: &TrialRecord, value: f64) -> Option<(u8, Reverse<u64>, Float)> {
+        let reached = record.last_report().map_or(0, |(step, _)| step);
+        let (class, reached) = match state {
+            JobState::Completed if !record.is_held_back() => (0, 0),
+            JobState::Failed => (2, reached),
+            _ => (1, reached),
+        };
+        value.is_finite().then(|| (class, Reverse(reached), self.loss(value).into()))
+    }
+
     /// The parameters of a trial with this plan.
     #[must_use]
     pub fn params(&self, trial: u32, plan: Option<&TrialPlan>) -> Params {
@@ -117,8 +131,9 @@ pub fn is_trial(spec: &GroupSpec) -> bool {
     matches!(spec.role, JobRole::Trial(_))
 }
 
-/// Turns a round or a trial of a sweep into an ordinary job.
+/// Turns a round or a trial of a sweep into an ordinary job, which continues no earlier one.
 pub fn detach(spec: &mut GroupSpec) {
+    spec.edit_options(|options| options.continues = None);
     match &spec.role {
         JobRole::Trial(trial) => spec.env.extend(trial.variables_for_repetition()),
         JobRole::Sweep { .. } => {}

@@ -213,6 +213,9 @@ pub struct TokenRequest {
     pub scope: Option<AccessLevel>,
     /// Lifetime in seconds. `null`: 90 days.
     pub ttl_s: Option<u64>,
+    /// Whether the token may set and use the secrets of its user.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub secrets: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -226,6 +229,9 @@ pub struct TokenInfo {
     pub created_by: String,
     pub created_unix_ms: u64,
     pub expires_unix_ms: u64,
+    /// Whether it may set and use the secrets of its user.
+    #[serde(default)]
+    pub secrets: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

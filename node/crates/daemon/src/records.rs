@@ -3,9 +3,10 @@
 
 use proto::people::PEOPLE;
 use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
-use proto::sweep::{self, ROUNDS_MAX};
-use proto::{DocumentKey, GroupId, JobId};
-use store::{GroupFilter, Parts, Store};
+use proto::sweep::history::TrialSource;
+use proto::sweep::{self, ROUNDS_MAX, SweepRecord, TrialRecord};
+use proto::{DocumentKey, GroupId, GroupSpec, JobId, Member};
+use store::{GroupFilter, Parts, Store, StoreError};
 
 use crate::context::Context;
 use crate::error::NodeError;
@@ -55,6 +56,21 @@ impl Context {
         Ok(())
     }
 
+    /// The earlier jobs that a job continues, from the newest to the last one that started from the beginning.
+    pub(crate) fn continued(&self, spec: &GroupSpec, member: Member) -> Result<Vec<JobId>, NodeError> {
+        let mut earlier = Vec::new();
+        for &group in spec.options.continues.iter().flatten() {
+            let Some(had) = self.group(group)?.and_then(|it| it.submitted).filter(|it| it.spec.contains(member)) else {
+                continue;
+            };
+            earlier.push(JobId { group, member });
+            if had.spec.options.continues.is_none() {
+                break;
+            }
+        }
+        Ok(earlier)
+    }
+
     /// `None` if there are no events about the job yet.
     pub(crate) fn job(&self, job: JobId) -> Result<Option<JobRecord>, NodeError> {
         match self.store.record(&RecordKey::Job(job))? {
@@ -83,15 +99,7 @@ pub(crate) fn for_each_job(
     group: GroupId,
     mut visit: impl FnMut(JobId, &JobRecord),
 ) -> Result<(), NodeError> {
-    let mut after = None;
-    loop {
-        let page = store.jobs_of(group, after, BATCH)?;
-        page.iter().for_each(|&(member, ref record)| visit(JobId { group, member }, record));
-        match page.last() {
-            Some(&(last, _)) if page.len() == BATCH => after = Some(last),
-            _ => return Ok(()),
-        }
-    }
+    visit_all(|after| store.jobs_of(group, after, BATCH), &mut |member, job| visit(JobId { group, member }, &job))
 }
 
 /// Calls `visit` for each group, or for each unfinished one, the newest first. This includes deleted groups and parts.
@@ -106,5 +114,43 @@ pub(crate) fn for_each_group(
         page.iter().try_for_each(|(id, group)| visit(*id, group))?;
         let Some(&(last, _)) = page.last() else { return Ok(()) };
         filter.before = Some(last);
+    }
+}
+
+/// The records of sweeps in the store of this node. All methods block.
+#[derive(Clone)]
+pub struct StoredSweeps(pub(crate) Store);
+
+impl TrialSource for StoredSweeps {
+    type Error = NodeError;
+
+    fn round(&self, group: GroupId) -> Result<Option<SweepRecord>, NodeError> {
+        Ok(match self.0.record(&RecordKey::Sweep(group))? {
+            Some(Record::Sweep(record)) => Some(record),
+            _ => self.0.record(&RecordKey::Group(group))?.map(|_| SweepRecord::default()),
+        })
+    }
+
+    fn visit_jobs(&self, group: GroupId, visit: &mut dyn FnMut(Member, JobRecord)) -> Result<(), NodeError> {
+        visit_all(|after| self.0.jobs_of(group, after, BATCH), visit)
+    }
+
+    fn visit_trials(&self, group: GroupId, visit: &mut dyn FnMut(Member, TrialRecord)) -> Result<(), NodeError> {
+        visit_all(|after| self.0.trials_of(group, after, BATCH), visit)
+    }
+}
+
+fn visit_all<T>(
+    read: impl Fn(Option<Member>) -> Result<Vec<(Member, T)>, StoreError>,
+    visit: &mut dyn FnMut(Member, T),
+) -> Result<(), NodeError> {
+    let mut after = None;
+    loop {
+        let batch = read(after)?;
+        after = batch.get(BATCH - 1).map(|(member, _)| *member);
+        batch.into_iter().for_each(|(member, record)| visit(member, record));
+        if after.is_none() {
+            return Ok(());
+        }
     }
 }

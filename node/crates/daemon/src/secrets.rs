@@ -37,15 +37,17 @@ impl Secrets {
         Self(dir)
     }
 
+    pub(crate) fn check(name: &str, value: &[u8]) -> Result<(), SecretError> {
+        check_name(name)?;
+        if value.len() > SECRET_MAX || value.contains(&0) { Err(SecretError::Value(name.to_owned())) } else { Ok(()) }
+    }
+
     /// Stores `value` under `name`. Replaces an earlier value.
     ///
     /// # Errors
     /// [`SecretError`].
     pub fn set(&self, name: &str, value: &[u8]) -> Result<(), SecretError> {
-        check_name(name)?;
-        if value.len() > SECRET_MAX || value.contains(&0) {
-            return Err(SecretError::Value(name.to_owned()));
-        }
+        Self::check(name, value)?;
         let write = || {
             std::fs::create_dir_all(&self.0)?;
             write_private(&self.0.join(name), value)

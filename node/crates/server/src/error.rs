@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
 use blobs::BlobError;
-use daemon::{NodeError, SecretError};
+use daemon::NodeError;
 use proto::people::{AccessError, Resource};
 use store::StoreError;
 
@@ -90,16 +90,6 @@ impl From<NodeError> for ApiError {
 impl From<BlobError> for ApiError {
     fn from(error: BlobError) -> Self {
         NodeError::Blob(error).into()
-    }
-}
-
-impl From<SecretError> for ApiError {
-    fn from(error: SecretError) -> Self {
-        let code = match &error {
-            SecretError::Io { .. } => ErrorCode::Internal,
-            _ => ErrorCode::BadInput,
-        };
-        Self(ErrorBody::new(code, error.to_string(), ""))
     }
 }
 

@@ -187,7 +187,7 @@ pub(crate) enum TokenCommand {
     #[command(
         after_help = "Programs get the token in FNODE_TOKEN, MLFLOW_TRACKING_TOKEN or Authorization: Bearer.\n\n\
                             EXAMPLES:\n  fnode token create ci --project vision --scope write --ttl 30d\n  \
-                            fnode token create laptop --user ada    an admin creates a personal token for ada"
+                            fnode token create laptop --user ada --secrets    an admin creates a personal token for ada"
     )]
     Create(TokenArgs),
     /// List the tokens that you manage
@@ -214,6 +214,9 @@ pub(crate) struct TokenArgs {
     /// The user as whom the token acts. Only admins may name another one
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
+    /// Let the token set and use the secrets of its user
+    #[arg(long)]
+    pub(crate) secrets: bool,
     /// Time for which the token is valid
     #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = values::period)]
     pub(crate) ttl: Duration,

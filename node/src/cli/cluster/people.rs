@@ -181,7 +181,8 @@ pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Pri
         TokenCommand::Create(args) => {
             let (user, project) = (args.user.unwrap_or_default(), args.project.unwrap_or_default());
             let ttl_s = Some(args.ttl.as_secs().max(1));
-            let request = TokenRequest { name: args.name, user, project, scope: args.scope, ttl_s };
+            let request =
+                TokenRequest { name: args.name, user, project, scope: args.scope, ttl_s, secrets: args.secrets };
             let new: NewToken = client.post("/tokens", &request).await?;
             output.print(&new, |new| new.token.clone())?;
             if !output.is_json() {
@@ -235,7 +236,8 @@ fn token_table(all: &TokenList) -> String {
         let is_valid = now_unix_ms() < token.expires_unix_ms;
         let expires = if is_valid { date(token.expires_unix_ms) } else { "expired".to_owned() };
         let project = token.project.clone().unwrap_or_else(|| "(all)".to_owned());
-        [&token.id, &token.name, &token.user, &project, &serde_text(&token.scope), &expires].map(Cell::new).into()
+        let scope = serde_text(&token.scope) + if token.secrets { ", secrets" } else { "" };
+        [&token.id, &token.name, &token.user, &project, &scope, &expires].map(Cell::new).into()
     };
     table(&["id", "name", "user", "project", "scope", "expires"], all.tokens.iter().map(row))
 }

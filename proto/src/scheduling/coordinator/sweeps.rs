@@ -40,6 +40,7 @@ impl Coordinator {
     ) {
         let Some(sweep) = self.sweep(group) else { return };
         sweep.load_at = None;
+        sweep.began_unix_ms.get_or_insert(history.began_unix_ms.unwrap_or(now.unix_ms));
         for number in sweep.controller.on_loaded(history) {
             self.judge_job(now, JobId { group, member: Member::Index(number) }, view, out);
         }
@@ -122,12 +123,13 @@ impl Coordinator {
         if state.recount.is_some() {
             return Vec::new();
         }
+        let began = sweep.began_unix_ms.filter(|_| !submitted.spec.after.is_empty());
         let needs_places = sweep.controller.definition().needs_plans();
         sweep.controller.step(Circumstances {
             free: if needs_places { free_places(&submitted.spec, own, view) } else { 0 },
             assigned: state.jobs.assignments().len(),
             tally: live.record.tally,
-            age_ms: now.unix_ms.saturating_sub(submitted.hlc.unix_ms),
+            age_ms: now.unix_ms.saturating_sub(began.unwrap_or(submitted.hlc.unix_ms)),
         })
     }
 }

@@ -69,6 +69,8 @@ pub(crate) struct SweepState {
     pub(crate) controller: Controller,
     /// When to request the history from the store. `None` if it has arrived.
     pub(crate) load_at: Option<Timestamp>,
+    /// The time limit of a round that has waited for other jobs counts from here.
+    pub(crate) began_unix_ms: Option<u64>,
 }
 
 /// The parent job of a group, as far as it is known.
@@ -126,7 +128,7 @@ impl GroupState {
                     controller.on_attempted(*number);
                 }
             }
-            Box::new(SweepState { controller, load_at: Some(Timestamp::default()) })
+            Box::new(SweepState { controller, load_at: Some(Timestamp::default()), began_unix_ms: None })
         });
         if sweep.as_ref().is_some_and(|sweep| !sweep.controller.queues_all()) {
             queue = MemberSet::default();

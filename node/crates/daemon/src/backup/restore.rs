@@ -25,6 +25,7 @@ use crate::cluster::Cluster;
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::home::Home;
+use crate::replication::secret_copies::named_secrets;
 use crate::secrets::Secrets;
 use crate::versions::written;
 
@@ -135,8 +136,14 @@ async fn fill(
     let described = describe(backup, &damaged, Some(&blobs)).await?;
     let secrets = backup.index.secrets.iter().filter(|(_, (id, _))| !damaged.contains(id));
     for (name, &(id, size)) in secrets.clone() {
-        let set = Secrets::new(home.secrets()).set(name, &blobs.read_small(id, size)?);
-        set.map_err(|error| NodeError::Invalid(error.to_string()))?;
+        let (stored, value) = (Secrets::new(home.secrets()), blobs.read_small(id, size)?);
+        if !name.contains('@') {
+            stored.set(name, &value).map_err(|error| NodeError::Invalid(error.to_string()))?;
+            continue;
+        }
+        for personal in named_secrets(&backup.store)?.iter().filter(|it| it.name == *name) {
+            stored.store_copy(personal.root.id, &value).map_err(unwritable(&home.secrets()))?;
+        }
     }
     // Peers can fetch any blob.
     let mut private = secrets.map(|(_, &(id, _))| id).filter(|id| !backup.index.files.contains_key(id));

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::image::{IMAGES, StoredImage};
 use proto::keeping::{Item, ItemKind, Need, Root, of_group, of_job, placement_key};
-use proto::pipeline::Plan;
+use proto::pipeline::job_inputs;
 use proto::record::{Record, RecordKey};
+use proto::sweep::Definition;
 use proto::version::{AssetKind, History, PINS, Pin, collection, from_text};
 use proto::workspace::{CLAIMS, StoredWorkspace, WORKSPACES, Workspace, named};
 use proto::{DocumentKey, GroupId, JobId, Member};
@@ -37,14 +38,20 @@ impl Inventory {
         let parse = |(group, end): (String, String)| Some((group.parse().ok()?, end.parse().ok()?));
         let witnessed: BTreeMap<GroupId, u64> =
             store.documents(WITNESSED_ENDS)?.into_iter().filter_map(parse).collect();
-        // The steps of pipelines whose outputs a later step still needs.
+        // The groups whose outputs or checkpoints a later job still needs.
         let mut awaited = BTreeSet::new();
         for_each_group(store, true, |_, record| {
-            awaited.extend(record.submitted.iter().flat_map(|it| Plan::of(&it.spec).inputs).map(|(step, _)| step));
+            let Some(spec) = record.submitted.as_ref().map(|it| &it.spec) else { return Ok(()) };
+            awaited.extend(job_inputs(spec).into_iter().map(|(job, _)| job.group));
+            awaited.extend(spec.options.continues.iter().flatten());
             Ok(())
         })?;
         for_each_group(store, false, |group, record| {
             let Some(spec) = record.submitted.as_ref().map(|it| &it.spec) else { return Ok(()) };
+            // The best trial can be in an earlier round. These have lower ids, so they come later.
+            if awaited.contains(&group) {
+                awaited.extend(Definition::of(spec).iter().flat_map(Definition::earlier_rounds));
+            }
             let owner = self.owner(ItemOwner {
                 project: spec.project.clone(),
                 user: spec.user.clone(),

@@ -1,5 +1,6 @@
 //! Lets secrets outlast their node. A document names each secret with a random id, and the keeper keeps copies under that
 //! id. The values never enter the log. When a node is removed, all nodes *inherit* its secrets.
+//! A personal secret belongs to no node. It has only copies, and counts as inherited from the start.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use super::Replication;
 use crate::error::{NodeError, blocking};
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_requests::ask_keeper;
-use crate::secrets::Secrets;
+use crate::secrets::{SecretError, Secrets};
 
 /// The name of a document is `NODE/NAME`, and its text is the id.
 const COLLECTION: &str = "storage/secrets";
@@ -23,7 +24,7 @@ pub(crate) struct NamedSecret {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) root: Root,
-    /// Whether its node was removed.
+    /// Whether its node was removed, or it is personal.
     pub(crate) is_inherited: bool,
 }
 
@@ -38,7 +39,7 @@ pub(crate) fn named_secrets(store: &store::Store) -> Result<Vec<NamedSecret>, No
     let parse = |(key, id): (String, String)| {
         let (node, name) = key.split_once('/')?;
         let (node, root) = (node.parse().ok()?, Root { id: id.parse().ok()?, form: Form::Secret });
-        let is_inherited = nodes.iter().any(|(other, record)| *other == node && record.removed);
+        let is_inherited = name.contains('@') || nodes.iter().any(|(other, record)| *other == node && record.removed);
         Some(NamedSecret { node, name: name.to_owned(), root, is_inherited })
     };
     Ok(documents.into_iter().filter_map(parse).collect())
@@ -86,7 +87,8 @@ impl Replication {
     /// [`NodeError`].
     pub async fn remove_secret(&self, name: &str) -> Result<bool, NodeError> {
         let (_turn, me) = (self.publishing.lock().await, self.context.me);
-        let was_here = self.secrets().remove(name).map_err(|error| NodeError::Invalid(error.to_string()))?;
+        let was_here = !name.contains('@')
+            && self.secrets().remove(name).map_err(|error| NodeError::Invalid(error.to_string()))?;
         let mut named = named_secrets(&self.context.store)?;
         named.retain(|it| it.name == name && (it.node == me || (it.is_inherited && !was_here)));
         self.context.event_loop.write_all(named.iter().map(|it| naming(it.node, name, None)).collect()).await?;
@@ -94,14 +96,27 @@ impl Replication {
         Ok(was_here || !named.is_empty())
     }
 
-    /// Call it after a user has set a secret. The new value replaces the inherited ones.
+    /// Stores a secret. The new value replaces the inherited ones.
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn replace_inherited(&self, name: &str) -> Result<(), NodeError> {
-        let inherited = named_secrets(&self.context.store)?.into_iter().filter(|it| it.is_inherited && it.name == name);
-        let events = inherited.map(|it| naming(it.node, name, None)).collect();
-        self.context.event_loop.write_all(events).await
+    pub async fn set_secret(&self, name: &str, value: Vec<u8>) -> Result<(), NodeError> {
+        let (_turn, me) = (self.publishing.lock().await, self.context.me);
+        let (secrets, (variable, user)) = (self.secrets(), proto::job_options::secret_parts(name));
+        let (variable, copy) = (variable.to_owned(), user.map(|_| ContentId(rand::random())));
+        let store = move || {
+            let Some(id) = copy else { return secrets.set(&variable, &value) };
+            Secrets::check(&variable, &value)?;
+            secrets.store_copy(id, &value).map_err(|source| SecretError::Io { name: variable, source })
+        };
+        blocking(move || store().map_err(|error| NodeError::Invalid(error.to_string()))).await?;
+        let mut replaced = named_secrets(&self.context.store)?;
+        replaced.retain(|it| it.is_inherited && it.name == name && it.node != me);
+        let events = copy
+            .map(|_| naming(me, name, copy))
+            .into_iter()
+            .chain(replaced.iter().map(|it| naming(it.node, name, None)));
+        self.context.event_loop.write_all(events.collect()).await
     }
 
     /// The value of a copy, from this node or one of `providers`.

@@ -6,62 +6,22 @@ mod reports;
 
 use std::sync::Arc;
 
-use proto::record::{JobRecord, Record, RecordKey};
-use proto::sweep::history::{SweepHistory, TrialSource};
-use proto::sweep::{Definition, SweepRecord, TrialRecord};
-use proto::{GroupId, Input, JobId, Member};
-use store::{Store, StoreError};
+use proto::record::{Record, RecordKey};
+use proto::sweep::history::SweepHistory;
+use proto::sweep::{Definition, TrialRecord};
+use proto::{GroupId, Input, JobId};
+use store::Store;
 
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
+pub use crate::records::StoredSweeps;
 pub use reports::{ReportDecision, TrialReport};
-
-/// Number of records that are read from the store at a time.
-const BATCH: usize = 1_000;
 
 /// The sweeps of the cluster, and the trials that run on this node.
 pub struct Sweeps {
     context: Arc<Context>,
     jobs: Arc<Jobs>,
-}
-
-/// The records of sweeps in the store of this node. All methods block.
-#[derive(Clone)]
-pub struct StoredSweeps(Store);
-
-impl TrialSource for StoredSweeps {
-    type Error = NodeError;
-
-    fn round(&self, group: GroupId) -> Result<Option<SweepRecord>, NodeError> {
-        Ok(match self.0.record(&RecordKey::Sweep(group))? {
-            Some(Record::Sweep(record)) => Some(record),
-            _ => self.0.record(&RecordKey::Group(group))?.map(|_| SweepRecord::default()),
-        })
-    }
-
-    fn visit_jobs(&self, group: GroupId, visit: &mut dyn FnMut(Member, JobRecord)) -> Result<(), NodeError> {
-        visit_all(|after| self.0.jobs_of(group, after, BATCH), visit)
-    }
-
-    fn visit_trials(&self, group: GroupId, visit: &mut dyn FnMut(Member, TrialRecord)) -> Result<(), NodeError> {
-        visit_all(|after| self.0.trials_of(group, after, BATCH), visit)
-    }
-}
-
-fn visit_all<T>(
-    read: impl Fn(Option<Member>) -> Result<Vec<(Member, T)>, StoreError>,
-    visit: &mut dyn FnMut(Member, T),
-) -> Result<(), NodeError> {
-    let mut after = None;
-    loop {
-        let batch = read(after)?;
-        after = batch.get(BATCH - 1).map(|(member, _)| *member);
-        batch.into_iter().for_each(|(member, record)| visit(member, record));
-        if after.is_none() {
-            return Ok(());
-        }
-    }
 }
 
 /// Reads the history of a round for the core. `None` if that fails; the core asks again later. Blocks.

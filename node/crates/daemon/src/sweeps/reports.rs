@@ -101,10 +101,11 @@ impl Sweeps {
             match order {
                 TrialOrder::Run { until: Some(milestone) } if milestone <= report.step => {
                     if !record.reports.contains_key(&milestone) && run.attempt.node_rank() == 0 {
-                        self.context
-                            .event_loop
-                            .write(Event::TrialReported { job, milestone, report: report.values })
-                            .await?;
+                        // A trial that continues has passed some milestones already. Its present value would be unfair there.
+                        let mut earlier = self.context.continued(&run.spec, job.member)?.into_iter();
+                        let passed = earlier.find_map(|job| Some(self.trial(job).ok()?.reports.get(&milestone)?.1));
+                        let report = passed.filter(|_| milestone < report.step).unwrap_or(report.values);
+                        self.context.event_loop.write(Event::TrialReported { job, milestone, report }).await?;
                     }
                 }
                 order => return Ok(Some(order)),

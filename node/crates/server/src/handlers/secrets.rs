@@ -30,10 +30,8 @@ pub(crate) async fn set(
         let hint = "encode it as text, for example with base64";
         return Err(ErrorBody::bad_input(format!("the value of {name} is not UTF-8 text"), hint).into());
     }
-    let (handle, kept) = (api.node.clone(), name.clone());
-    blocking(move || handle.jobs().secrets().set(&kept, &value)).await?;
+    api.node.replication().set_secret(&name, value.to_vec()).await?;
     api.node.keeper().publish().await;
-    api.node.replication().replace_inherited(&name).await?;
     api.node.keeper().wake_all();
     Ok(done(
         "set",

@@ -29,9 +29,9 @@ const TOKENS_MAX: usize = 10_000;
 const NAMED_MAX: usize = 20;
 
 fn info(hash: &str, token: &Token) -> TokenInfo {
-    let Token { name, user, project, scope, created_by, created_unix_ms, expires_unix_ms } = token.clone();
+    let Token { name, user, project, scope, created_by, created_unix_ms, expires_unix_ms, secrets } = token.clone();
     let (id, scope) = (id_of(hash).to_owned(), scope.into());
-    TokenInfo { id, name, user, project, scope, created_by, created_unix_ms, expires_unix_ms }
+    TokenInfo { id, name, user, project, scope, created_by, created_unix_ms, expires_unix_ms, secrets }
 }
 
 /// The tokens that the caller may see, and with the scope `admin` also revoke.
@@ -99,9 +99,17 @@ fn checked(rights: &Rights, request: TokenRequest) -> Result<Token, ApiError> {
         check_project(project)?;
         policy.check(&Actor::user(&user), project, scope)?;
     }
+    let secrets = request.secrets;
+    if secrets && rights.token().is_some_and(|parent| !parent.secrets) {
+        let message = "this token may not use secrets, so it cannot create one that may";
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "create it on a node, or ask an admin").into());
+    }
+    if secrets && scope < Level::Write {
+        return Err(ErrorBody::bad_input("a token that only reads cannot use secrets", "use --scope write").into());
+    }
     let expires_unix_ms = rights.token().map_or(u64::MAX, |parent| parent.expires_unix_ms).min(now + ttl_s * 1_000);
     let created_by = actor.user.clone();
-    Ok(Token { name: request.name, user, project, scope, created_by, created_unix_ms: now, expires_unix_ms })
+    Ok(Token { name: request.name, user, project, scope, created_by, created_unix_ms: now, expires_unix_ms, secrets })
 }
 
 /// Jobs and tokens with a lower scope do not manage tokens.

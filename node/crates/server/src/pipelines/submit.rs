@@ -13,12 +13,11 @@ use axum::{Extension, Json};
 use daemon::spawn;
 use daemon::versions::written;
 use daemon::{NodeError, NodeHandle, unix_ms};
-use proto::blob::FileKind;
 use proto::event::Event;
 use proto::job::IndexRanges;
 use proto::pipeline::{PIPELINES, Pipeline, Round, Step, StepError, collection, request_document};
-use proto::version::{check_paths, from_text, inputs, is_within, to_text};
-use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobOrigin, ManifestFile};
+use proto::version::{from_text, inputs, to_text};
+use proto::{DOCUMENT_MAX, GroupId, GroupSpec, JobOrigin};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -188,7 +187,11 @@ pub(crate) async fn retry(
         reusable.remove(name);
     }
     (round.number, round.unix_ms) = (earlier.number + 1, unix_ms());
-    round.assign(*id, &earlier, &reusable);
+    round.assign(
+        *id,
+        &earlier,
+        &reusable.into_iter().filter_map(|name| Some((name.clone(), earlier.job_of(&name)?))).collect(),
+    );
     if round.steps == earlier.steps {
         return conflict("has no step that has failed or changed", "name the first step to repeat with --from STEP");
     }
@@ -230,7 +233,8 @@ fn make_room(node: &NodeHandle) -> Result<Vec<Event>, ApiError> {
 impl Launch {
     fn new(stored: StoredPipeline) -> Self {
         let saved = |step: &Step| {
-            let (_, text) = stored.documents.iter().find(|(name, _)| *name == request_document(&step.name))?;
+            let (_, text) =
+                stored.documents.iter().find(|(name, _)| *name == request_document(&step.name, step.is_sweep))?;
             Some((step.name.clone(), from_text(text)?))
         };
         let requests = stored.round.steps.iter().filter_map(saved).collect();
@@ -252,7 +256,7 @@ impl Launch {
         let round = Round { unix_ms: id.unix_ms(), ..Round::default() };
         let mut launch = Self::new(StoredPipeline { id, pipeline, round, earlier: Vec::new(), documents: Vec::new() });
         launch.define(&request.definition)?;
-        launch.stored.round.assign(id, &Round::default(), &BTreeSet::new());
+        launch.stored.round.assign(id, &Round::default(), &BTreeMap::new());
         launch.checked(node, caller).await
     }
 
@@ -306,9 +310,9 @@ impl Launch {
             }
             let checked = checked_spec(node, caller, &request, &view, &names).await;
             let (_, mut spec) = checked.map_err(|error| in_step(&step.name, error))?;
-            check_input_paths(node, step, &spec).await.map_err(|error| in_step(&step.name, error))?;
             saved.versions = by_hash(request.inputs, &spec);
             round.connect(*id, step, &mut spec);
+            crate::versions::check_inputs(node, &spec).await.map_err(|error| in_step(&step.name, error))?;
             spec.origin.adopt(&self.origin);
             self.jobs.push((step.clone(), spec));
         }
@@ -319,7 +323,7 @@ impl Launch {
     /// The events that write the documents that have changed. The one by which a pipeline is found comes last.
     fn documents(&self) -> Result<Vec<Event>, ApiError> {
         let StoredPipeline { id, pipeline, round, documents: known, .. } = &self.stored;
-        let requests = self.requests.iter().map(|(step, saved)| (request_document(step), to_text(saved)));
+        let requests = self.requests.iter().map(|(step, saved)| (request_document(step, false), to_text(saved)));
         let variables =
             (self.origin != JobOrigin::default()).then(|| (VARIABLES.to_owned(), to_text(&self.origin.variables())));
         let mut events = Vec::new();
@@ -393,25 +397,4 @@ fn by_hash(mut requests: Vec<InputRequest>, spec: &GroupSpec) -> Vec<InputReques
         }
     }
     requests
-}
-
-/// Checks that no dataset, model or submitted file is where the outputs of another step will be.
-async fn check_input_paths(node: &NodeHandle, step: &Step, spec: &GroupSpec) -> Result<(), ApiError> {
-    let outputs = step.inputs.iter().map(|input| input.with_files(ContentId([0; 32])));
-    check_paths(&inputs(spec).into_iter().chain(outputs).collect::<Vec<_>>())?;
-    let Some(bundle) = spec.bundle.filter(|_| !step.inputs.is_empty()) else { return Ok(()) };
-    let files = node.fetch_manifest(bundle.manifest).await?.files;
-    for input in &step.inputs {
-        let is_in_the_way = |file: &&ManifestFile| {
-            is_within(&file.path, &input.path)
-                || is_within(&input.path, &file.path) && file.kind != FileKind::EmptyDirectory
-        };
-        if let Some(file) = files.iter().find(is_in_the_way) {
-            let (name, path) = (&input.step, &input.path);
-            let message = format!("the outputs of {name} would be at {path}, but the directory has {}", file.path);
-            let hint = format!("leave that out with .fnodeignore, or choose another path: PATH={name}");
-            return Err(ErrorBody::bad_input(message, hint).into());
-        }
-    }
-    Ok(())
 }

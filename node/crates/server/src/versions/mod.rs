@@ -30,6 +30,8 @@ use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::ApiError;
 
+/// Stands for the outputs of a job, which may not exist yet.
+const NO_FILES: proto::ContentId = proto::ContentId([0; 32]);
 /// Maximum number of inputs of a job.
 const INPUTS_MAX: usize = 64;
 /// Maximum time for which a submission waits for the copies of a model of MLflow.
@@ -287,13 +289,15 @@ pub(crate) async fn add_requested(
 
 /// Checks that the caller can read the datasets and models of a job, except those of MLflow.
 pub(crate) fn check_inputs_readable(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
+    spec.options.job_inputs.iter().flatten().try_for_each(|(job, _)| crate::lookup::check_readable(node, job.group))?;
     let mut named = inputs(spec).into_iter().filter(|input| !input.label.starts_with("mlflow"));
     named.try_for_each(|input| check_readable(node, input.kind, &input.name))
 }
 
 /// Checks that the inputs of a job still exist, and that its files are not in their way.
 pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
-    let all = inputs(spec);
+    let outputs = proto::pipeline::job_inputs(spec).into_iter().map(|(_, it)| it.with_files(NO_FILES));
+    let all: Vec<Input> = inputs(spec).into_iter().chain(outputs).collect();
     check_paths(&all)?;
     check_inputs_readable(node, spec)?;
     let bundle = match spec.bundle {
@@ -305,9 +309,17 @@ pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<
             is_within(&file.path, &path) || is_within(&path, &file.path) && file.kind != FileKind::EmptyDirectory
         };
         if let Some(file) = bundle.files.iter().find(is_in_the_way) {
-            let message = format!("the {kind} {name} would be at {path}, but the job's directory has {}", file.path);
-            let hint = format!("leave that out with .fnodeignore, or choose another path: --{kind} PATH={name}");
+            let (what, option) = if manifest == NO_FILES {
+                ("outputs of".to_owned(), String::new())
+            } else {
+                (kind.to_string(), format!("--{kind} "))
+            };
+            let message = format!("the {what} {name} would be at {path}, but the job's directory has {}", file.path);
+            let hint = format!("leave that out with .fnodeignore, or choose another path: {option}PATH={name}");
             return Err(ErrorBody::bad_input(message, hint).into());
+        }
+        if manifest == NO_FILES {
+            continue;
         }
         let (versions, wanted) = (node.versions().clone(), name.clone());
         let is_removed = blocking(move || versions.history(kind, &wanted)).await?.was_removed(manifest);

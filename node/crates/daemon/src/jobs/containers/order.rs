@@ -72,7 +72,7 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
         gpus,
         cdi_gpus,
         ports: ports.flatten(),
-        secrets: spec.secrets.iter().cloned().collect(),
+        secrets: spec.secret_variables().map(str::to_owned).collect(),
         grace_ms: start.grace_ms,
         proxy,
     };
@@ -91,7 +91,7 @@ fn give_gpus(
     const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
     let uuids = || run.reservation.gpus.iter().map(|entry| proto::gpus::card_of(entry));
     // The job's own value counts the cards of the container, and must not choose among those of the machine.
-    let is_given = run.spec.env.contains_key(VISIBLE) || run.spec.secrets.contains(VISIBLE);
+    let is_given = run.spec.env.contains_key(VISIBLE) || run.spec.secret_variables().any(|name| name == VISIBLE);
     let indices = env.get(VISIBLE).filter(|_| !is_given).cloned().unwrap_or_default();
     let (hooked, described) = match engine.cdi_names(uuids().zip(indices.split(',').chain(std::iter::repeat("")))) {
         Some(names) => (Vec::new(), names),
@@ -136,7 +136,7 @@ fn variables(
 ) -> BTreeMap<String, String> {
     let (spec, mut env) = (&run.spec, order.start.env.clone());
     let given = spec.variables();
-    let is_given = |name: &str| given.contains_key(name) || spec.secrets.iter().any(|secret| secret == name);
+    let is_given = |name: &str| given.contains_key(name) || spec.secret_variables().any(|secret| secret == name);
     let is_mounted =
         |path: &str| jobs.programs.containers.config.mounts.iter().any(|dir| Path::new(path).starts_with(dir));
     env.retain(|name, value| {

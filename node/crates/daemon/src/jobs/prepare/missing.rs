@@ -28,6 +28,11 @@ pub(super) async fn input(jobs: &Jobs, input: &Input) -> StartFailure {
 pub(super) async fn secret(jobs: &Jobs, name: &str) -> StartFailure {
     let waiting = StartFailure::SecretMissing(name.to_owned());
     let Ok(others) = jobs.context.event_loop.other_members().await else { return waiting };
+    if jobs.replication.catch_up().await.is_err()
+        || (name.contains('@') && jobs.replication.secret_names().is_ok_and(|all| all.contains(name)))
+    {
+        return waiting;
+    }
     let request = PeerRequest::Secrets(vec![name.to_owned()]);
     for node in others {
         if !matches!(ask(&jobs.context, node, &request).await, Some(PeerResponse::Secrets(found)) if found.is_empty()) {

@@ -23,6 +23,7 @@ use proto::codec::Enveloped;
 use proto::core_io::Run;
 use proto::entry::Position;
 use proto::job::{ExternalProcess, StartFailure};
+use proto::job_options::secret_parts;
 use proto::record::{AttemptKey, Record, RecordKey, Submitted};
 use proto::{AttemptId, GroupId, GroupSpec, JobRole, Member, NodeId, codec};
 use serde::{Deserialize, Serialize};
@@ -94,6 +95,7 @@ fn is_plain(spec: &GroupSpec) -> bool {
         && spec.environment.is_none()
         && spec.options.checkpoint.is_none()
         && spec.options.resume.is_none()
+        && !proto::feature::Feature::EarlierJobs.is_required(&spec.requirement)
         && spec.options.nodes.is_none()
         && spec.options.unknown.is_empty()
         && spec.unreadable.is_empty()
@@ -204,14 +206,18 @@ pub(crate) fn may_continue(run: &Run) -> bool {
     run.checkpoint.is_some() || run.spec.options.resume.is_some() || run.spec.options.checkpoint.is_some()
 }
 
-/// Writes the parameters file. The bundle may have a link with its name, which must not be followed.
+/// Writes the parameters file.
 fn write_params(spec: &GroupSpec, work: &Path) -> Result<(), StartFailure> {
     if spec.params_json.is_empty() {
         return Ok(());
     }
-    let (path, text) = (work.join(PARAMS_FILE), trials::params_text(spec));
-    let write = || std::fs::File::create_new(&path)?.write_all(text.as_bytes());
-    write().or_else(|_| std::fs::remove_file(&path).and_then(|()| write())).map_err(|error| system(&error))
+    write_anew(&work.join(PARAMS_FILE), &trials::params_text(spec))
+}
+
+/// The bundle may have a link with the name of the file, which must not be followed.
+fn write_anew(path: &Path, text: &str) -> Result<(), StartFailure> {
+    let write = || std::fs::File::create_new(path)?.write_all(text.as_bytes());
+    write().or_else(|_| std::fs::remove_file(path).and_then(|()| write())).map_err(|error| system(&error))
 }
 
 /// Whether the job needs nothing but its bundle.
@@ -247,18 +253,17 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     }
     let mut env = secrets(jobs, run).await?;
     make_dirs(jobs, run)?;
-    let (earlier_outputs, workspace) = match &spec.role {
-        JobRole::Plain | JobRole::Sweep { .. } | JobRole::Trial(_) | JobRole::Replica { .. } => (Vec::new(), None),
-        JobRole::Step { .. } => (steps::begin(jobs, run).await?, None),
-        JobRole::Workspace(_) => (Vec::new(), Hosted::of(&jobs.workspaces, run)),
-    };
+    let (earlier, workspace) = (steps::begin(jobs, run).await?, Hosted::of(&jobs.workspaces, run));
     let work = work_dir(&jobs.context.home, run);
     if let Some(bundle) = spec.bundle {
         unpack_bundle(jobs, run, bundle.manifest, &work).await?;
     }
     write_params(spec, &work)?;
-    env.extend(meeting::restore_and_meet(jobs, run).await?);
-    provide_inputs(jobs, [proto::version::inputs(spec), earlier_outputs].concat(), &work).await?;
+    env.extend(meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?).await?);
+    provide_inputs(jobs, [proto::version::inputs(spec), earlier.inputs].concat(), &work).await?;
+    for (path, text) in earlier.params {
+        write_anew(&work.join(path), &text)?;
+    }
     let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
         Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
         None => None,
@@ -330,7 +335,7 @@ async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, Sta
     add_copied(jobs, submitter, wanted, &mut values).await;
     match wanted.iter().find(|name| !values.contains_key(*name)) {
         Some(name) => Err(missing::secret(jobs, name).await),
-        None => Ok(values),
+        None => Ok(values.into_iter().map(|(name, value)| (secret_parts(&name).0.to_owned(), value)).collect()),
     }
 }
 

@@ -1,19 +1,24 @@
-//! Prepares a step of a pipeline: checks its condition, and links the outputs of earlier steps into its directory.
+//! What a job gets from earlier jobs: their outputs, their checkpoints, and the metric for the condition of a step.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proto::core_io::Run;
 use proto::event::Event;
 use proto::fields::{SKIP_REASON, TaggedFields};
 use proto::job::StartFailure;
-use proto::pipeline::{Condition, INPUT_JOBS_MAX, Plan, StepInput};
+use proto::job_options::Resume;
+use proto::pipeline::{Condition, INPUT_JOBS_MAX, Plan, StepInput, job_inputs};
 use proto::record::{GroupRecord, JobRecord};
+use proto::sweep::Definition;
+use proto::sweep::history::best_trial;
 use proto::version::Input;
-use proto::{ContentId, GroupId, JobId, Manifest, Member, codec};
+use proto::{ContentId, JobId, JobState, Manifest, Member, codec};
 
-use crate::error::NodeError;
+use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::results::collect;
+use crate::records::StoredSweeps;
 
 /// Maximum time to wait for the records of earlier steps. The offer of a job can arrive before them.
 const RECORDS_WAIT: Duration = Duration::from_secs(5);
@@ -21,42 +26,83 @@ const RECORDS_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Gives the job back to its coordinator, which offers it again later.
 const NOT_YET: StartFailure = StartFailure::BundleMissing(ContentId([0; 32]));
 
-/// Returns the outputs of earlier steps that this one gets. Fails if the step must be skipped.
-pub(super) async fn begin(jobs: &Jobs, run: &Run) -> Result<Vec<Input>, StartFailure> {
-    let (plan, mut inputs) = (Plan::of(&run.spec), Vec::new());
-    check(jobs, run, &plan).await?;
-    for (group, input) in &plan.inputs {
-        for (member, outputs) in outputs_of(jobs, *group).map_err(|_| NOT_YET)? {
-            inputs.push(linked(jobs, input, member, outputs)?);
-        }
-    }
-    Ok(inputs)
+#[derive(Default)]
+pub(super) struct EarlierOutputs {
+    pub(super) inputs: Vec<Input>,
+    /// The path and the text of the parameters of each best trial.
+    pub(super) params: Vec<(String, String)>,
 }
 
-/// Waits until the earlier steps are known here, and tests the condition.
-async fn check(jobs: &Jobs, run: &Run, plan: &Plan) -> Result<(), StartFailure> {
-    let has_ended = |job| jobs.group(job).ok().flatten().is_some_and(|group| group.is_finished());
-    if !plan.jobs().all(has_ended) {
+/// The jobs that an input stands for and that have ended. For a sweep, that is its best trial.
+#[derive(Default)]
+struct Source {
+    /// Only the jobs of a whole array have an index here.
+    jobs: Vec<(Member, JobRecord)>,
+    params: Option<String>,
+    /// Why its results cannot be used.
+    problem: Option<&'static str>,
+}
+
+/// Fails if the job is a step that must be skipped.
+pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<EarlierOutputs, StartFailure> {
+    let (plan, mut earlier) = (Plan::of(&run.spec), EarlierOutputs::default());
+    wait_for(jobs, plan.jobs().map(JobId::only).collect(), plan.follows_all).await?;
+    wait_for(jobs, run.spec.options.job_inputs.iter().flatten().map(|(job, _)| *job).collect(), true).await?;
+    check(jobs, run, &plan).await?;
+    for (job, input) in job_inputs(&run.spec) {
+        let source = usable(jobs, job).await?;
+        for (member, record) in &source.jobs {
+            earlier.inputs.push(linked(jobs, &input, *member, outputs(record))?);
+        }
+        earlier.params.extend(source.params.map(|text| (format!("{}.params.json", input.path), text)));
+    }
+    Ok(earlier)
+}
+
+/// Adds the checkpoints of the job that `run` continues.
+pub(super) async fn continuing(jobs: &Jobs, run: &Run) -> Result<Run, StartFailure> {
+    let mut run = run.clone();
+    wait_for(jobs, run.spec.options.continues.iter().flatten().copied().map(JobId::only).collect(), true).await?;
+    for job in jobs.context.continued(&run.spec, run.attempt.job.member).map_err(|_| NOT_YET)? {
+        let record = jobs.job(job).map_err(|_| NOT_YET)?.unwrap_or_default();
+        let checkpoints: Vec<_> = proto::checkpoint::kept(&record).copied().collect();
+        for checkpoint in &checkpoints {
+            if !jobs.replication.is_lost(checkpoint.bundle.manifest).await {
+                run.spec.options.resume = Some(Resume { job, checkpoints });
+                return Ok(run);
+            }
+            collect::note_in_log(jobs, &run, &format!("a checkpoint of job {job} was removed, so it is not used"));
+        }
+    }
+    Ok(run)
+}
+
+/// Waits until this node knows how the `earlier` jobs have ended. Without `must_end`, some may still run.
+async fn wait_for(jobs: &Jobs, earlier: Vec<JobId>, must_end: bool) -> Result<(), StartFailure> {
+    let has_ended = |job: &JobId| match job.member {
+        Member::Only => jobs.group(job.group).ok().flatten().is_some_and(|group| group.is_finished()),
+        Member::Index(_) => jobs.job(*job).ok().flatten().is_some_and(|job| job.outcome.is_some()),
+    };
+    if !earlier.iter().all(has_ended) {
         jobs.replication.catch_up().await.map_err(|_| NOT_YET)?;
     }
     let deadline = Instant::now() + RECORDS_WAIT;
-    while plan.follows_all && !plan.jobs().all(has_ended) {
+    while must_end && !earlier.iter().all(has_ended) {
         if Instant::now() >= deadline {
             return Err(NOT_YET);
         }
         tokio::time::sleep(RECORDS_CHECK_EVERY).await;
     }
-    for group in plan.inputs.iter().map(|(group, _)| *group).chain(plan.condition.iter().map(|(group, _)| *group)) {
-        if is_erased(jobs, group).map_err(|_| NOT_YET)? {
-            let why = format!("it needs the results of job {group}, which was deleted; use fnode pipeline retry");
-            return Err(StartFailure::System(why));
-        }
-    }
+    Ok(())
+}
+
+/// Tests the condition of a step.
+async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFailure> {
     let Some((group, text)) = plan.condition.clone() else { return Ok(()) };
     let Ok(Condition::Metric { step, metric, comparison }) = Condition::parse(&text) else {
         return Err(StartFailure::System(format!("this node cannot read the condition {text}")));
     };
-    let job = jobs.job(JobId::only(group)).map_err(|_| NOT_YET)?.unwrap_or_default();
+    let job = usable(jobs, JobId::only(group)).await?.jobs.pop().map(|(_, job)| job).unwrap_or_default();
     let Some(value) = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.metrics.get(&metric))
     else {
         return Err(StartFailure::System(format!("step {step} has not logged the metric {metric:?} of the condition")));
@@ -72,12 +118,38 @@ async fn check(jobs: &Jobs, run: &Run, plan: &Plan) -> Result<(), StartFailure> 
     Err(StartFailure::Dependency(JobId::only(group)))
 }
 
-/// Whether a job of the group has run, and its results were erased. It would look like a job without outputs.
-fn is_erased(jobs: &Jobs, group: GroupId) -> Result<bool, NodeError> {
-    let is_deleted = jobs.group(group)?.is_some_and(|record| record.marks.deleted);
+async fn usable(jobs: &Arc<Jobs>, job: JobId) -> Result<Source, StartFailure> {
+    let jobs = jobs.clone();
+    let source = blocking(move || source(&jobs, job)).await.map_err(|_| NOT_YET)?;
+    source
+        .problem
+        .map_or(Ok(source), |why| Err(StartFailure::System(format!("it needs the results of job {job}, {why}"))))
+}
+
+/// Blocks.
+fn source(jobs: &Jobs, job: JobId) -> Result<Source, NodeError> {
+    let (group, mut source) = (jobs.group(job.group)?.unwrap_or_default(), Source::default());
+    let mut single = Some(job);
+    match group.submitted.as_ref().and_then(|it| Definition::of(&it.spec)) {
+        _ if job.member != Member::Only => {}
+        Some(_) if !group.is_finished() => single = None,
+        Some(sweep) => {
+            (single, source.params) = best_trial(&StoredSweeps(jobs.context.store.clone()), job.group, &sweep)?.unzip()
+        }
+        None => (single, source.jobs) = (None, jobs.jobs_of(job.group, None, INPUT_JOBS_MAX)?),
+    }
+    source.jobs.extend(single.map(|job| jobs.job(job)).transpose()?.flatten().map(|record| (Member::Only, record)));
+    source.jobs.retain(|(_, job)| job.outcome.is_some());
+    // An erased job would look like one without outputs.
     let has_run = |job: &JobRecord| job.outcome.as_ref().is_some_and(|outcome| outcome.attempt.is_some());
-    let is_erased = |job: &JobRecord| (is_deleted || job.marks.deleted) && has_run(job) && job.attempts.is_empty();
-    Ok(jobs.jobs_of(group, None, INPUT_JOBS_MAX)?.iter().any(|(_, job)| is_erased(job)))
+    let is_erased =
+        |job: &JobRecord| (group.marks.deleted || job.marks.deleted) && has_run(job) && job.attempts.is_empty();
+    if source.jobs.iter().any(|(_, job)| is_erased(job)) || (group.marks.deleted && source.jobs.is_empty()) {
+        source.problem = Some("which was deleted; use fnode pipeline retry, or another --input");
+    } else if source.jobs.is_empty() && group.sweep_state == Some(JobState::Completed) {
+        source.problem = Some("but no trial has logged the objective of that sweep; see fnode sweep show");
+    }
+    Ok(source)
 }
 
 /// A job without outputs gives an empty directory, and each job of an array has its own.
@@ -94,19 +166,16 @@ fn linked(jobs: &Jobs, input: &StepInput, member: Member, outputs: Option<Conten
     Ok(linked)
 }
 
-/// The jobs of a group that have ended, each with the manifest of its outputs.
-fn outputs_of(jobs: &Jobs, group: GroupId) -> Result<Vec<(Member, Option<ContentId>)>, NodeError> {
-    let outputs = |job: &JobRecord| Some(job.counted()?.1.finished.as_ref()?.outputs?.manifest);
-    let records = jobs.jobs_of(group, None, INPUT_JOBS_MAX)?;
-    Ok(records.iter().filter(|(_, job)| job.outcome.is_some()).map(|(member, job)| (*member, outputs(job))).collect())
+fn outputs(job: &JobRecord) -> Option<ContentId> {
+    Some(job.counted()?.1.finished.as_ref()?.outputs?.manifest)
 }
 
-/// The outputs of earlier steps that a group still needs.
+/// The outputs of earlier jobs that a group still needs.
 pub(crate) fn needed_outputs(jobs: &Jobs, group: &GroupRecord) -> Result<Vec<ContentId>, NodeError> {
     let mut needed = Vec::new();
     let submitted = group.submitted.iter().filter(|_| !group.is_finished());
-    for (earlier, _) in submitted.flat_map(|submitted| Plan::of(&submitted.spec).inputs) {
-        needed.extend(outputs_of(jobs, earlier)?.into_iter().filter_map(|(_, outputs)| outputs));
+    for (earlier, _) in submitted.flat_map(|submitted| job_inputs(&submitted.spec)) {
+        needed.extend(source(jobs, earlier)?.jobs.iter().filter_map(|(_, job)| outputs(job)));
     }
     Ok(needed)
 }

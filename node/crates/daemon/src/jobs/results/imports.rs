@@ -128,7 +128,7 @@ fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) ->
     let is_submitted = |path: &str| bundle.iter().any(|bundle| bundle.get(path).is_some());
     // Times cannot tell the files of the node from those that the job has written in its first moment.
     let is_given = |path: &str, changed_unix_ms: u64| {
-        let has_inputs = run.spec.inputs.is_some() || matches!(run.spec.role, JobRole::Step { .. });
+        let has_inputs = run.spec.inputs.is_some() || !proto::pipeline::job_inputs(&run.spec).is_empty();
         changed_unix_ms <= started_unix_ms && (has_inputs || is_submitted(path))
     };
     let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
