@@ -107,7 +107,7 @@ class FnodeJob(core.Job):
         if self.num_tasks == 1:
             return super().exception()
         errors = filter(None, (self.task(number).exception() for number in range(self.num_tasks)))
-        return min(errors, key=lambda error: isinstance(error, utils.UncompletedJobError), default=None)
+        return min(errors, key=lambda error: not isinstance(error, utils.FailedJobError), default=None)
 
     def results(self) -> List[Any]:
         """The result of each task."""
