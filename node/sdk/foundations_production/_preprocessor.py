@@ -108,6 +108,7 @@ def _run(state: dict[str, Any], fitted: Any, staged: list[Any], args: Any, kwarg
         execution = execute(stage, lambda it: results[id(it)] if isinstance(it, Stage) else state["params"][it])
         if execution.error is not None:
             raise execution.error
+        assert execution.outcome is not None
         results[id(stage)] = execution.outcome.value
     return results[id(last)]
 

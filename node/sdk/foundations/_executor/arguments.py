@@ -10,7 +10,7 @@ import threading
 import time
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import Any, Callable, Dict, Iterable, Set
+from typing import Any, BinaryIO, Callable, Dict, Iterable, Set, cast
 
 from .. import _client, _console, _program
 from .._cache.storage.container import Container
@@ -48,7 +48,7 @@ class ArgumentStore:
     def add(self, content: Container) -> str:
         """Returns the name of a value. It stays until `release` was called as often as `add` and `use`."""
         digest = hashlib.sha256()
-        content.write_to(SimpleNamespace(write=digest.update))
+        content.write_to(cast(BinaryIO, SimpleNamespace(write=digest.update)))
         name = digest.hexdigest()
         with self._lock:
             if name not in self._files:

@@ -12,7 +12,9 @@ from .._json_values import restored
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from datetime import datetime
-    from typing import Any, Callable, Dict, Iterator, Optional
+    from typing import Any, Callable, Dict, Iterator, Optional, TypeVar
+
+    T = TypeVar("T")
 
 # Time in seconds for which requests are repeated while the daemon restarts. It restarts within seconds after a crash.
 _RETRY_MAX_S = 30.0
@@ -304,7 +306,7 @@ def now() -> float:
     return time()
 
 
-def _retry(request: Callable[[], Dict[str, Any]]) -> Dict[str, Any]:
+def _retry(request: Callable[[], T]) -> T:
     """Repeats a request while the daemon restarts, for at most `_RETRY_MAX_S`."""
     deadline = monotonic() + _RETRY_MAX_S
     while True:

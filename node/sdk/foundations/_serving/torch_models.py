@@ -200,7 +200,7 @@ class Torch(Model):
 
     def predict(self, arguments: dict, parameters: dict) -> Any:
         choices = [self._choices(name, value) for name, value in arguments.items()]
-        errors = []
+        errors: list[Exception] = []
         for values in itertools.islice(itertools.product(*choices), _ATTEMPTS_MAX):
             # A model may change its input before it fails.
             copies = [value.clone() if isinstance(value, torch.Tensor) else value for value in values]
@@ -209,8 +209,9 @@ class Torch(Model):
                     return _arrays(self._forward({**parameters, **dict(zip(arguments, copies))}))
             except (RuntimeError, IndexError, TypeError, AttributeError) as error:
                 if any(isinstance(name, tuple) for name in arguments) and not isinstance(error, RuntimeError):
-                    error = self._wrong_names(name[1] for name in arguments)
-                errors.append(error)
+                    errors.append(self._wrong_names(name[1] for name in arguments))
+                else:
+                    errors.append(error)
         raise next((error for error in errors if "type" not in str(error).strip().rpartition("\n")[2]), errors[0])
 
     def _forward(self, values: dict) -> Any:

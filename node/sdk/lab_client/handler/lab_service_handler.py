@@ -72,8 +72,10 @@ class LabServiceHandler:
 
     def check_service_status(self, service: Service) -> bool:
         """Waits until a service answers or fails."""
-        while service.refresh().status == "pending":
+        service.refresh()
+        while service.status == "pending":
             time.sleep(_POLL_S)
+            service.refresh()
         if not service.is_healthy:
             _console.warning("Service {0} is {1}; see fnode service show {0}".format(service.id, service.state))
         return bool(service.is_healthy)
