@@ -9,6 +9,9 @@ import signal
 import subprocess
 import time
 
+import allowed
+import skips
+
 # Time after which a quiet run shows what it is waiting for.
 PROGRESS_S = 60
 # Time for a step to stop its nodes after an interrupt.
@@ -41,9 +44,9 @@ class Step:
     cpus: int = 1
     # Whether it gets only the processor time that the tests leave. This is for steps without deadlines.
     background: bool = False
-    # Whether it runs again after a failure. If it then passes, it is reported as FLAKY, which is a bug to fix.
-    retry: bool = False
-    # If this is set, the step only prepares others. A failure counts as a skip with this reason.
+    # The path of the report in which cargo-nextest stores what the tests have printed.
+    junit: object = None
+    # If this is set, the step only prepares others. Outside of CI, a failure counts as a skip with this reason.
     if_it_fails: str = ""
     # If this is set, the step is skipped with this reason.
     skip: str = ""
@@ -51,6 +54,10 @@ class Step:
     # Changes to the environment. None removes a variable.
     variables: dict = dataclasses.field(default_factory=dict)
     timeout_s: int = 3600
+
+    def has_tests(self):
+        """Other steps are one check, whose result is their exit code."""
+        return not {"unittest", "nextest", "--show-output", "--test", "scripts/test-mlflow"}.isdisjoint(self.command)
 
 
 class Attempt:
@@ -60,6 +67,8 @@ class Attempt:
         self.step, self.is_retry, self.began = step, is_retry, time.monotonic()
         self.log = logs / (re.sub(r"[^\w.]+", "-", step.name) + (".retry.log" if is_retry else ".log"))
         variables = {name: str(value) for name, value in {**os.environ, **step.variables}.items() if value is not None}
+        if step.junit:
+            step.junit.unlink(missing_ok=True)
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
                 ["nice", "-n", "19" if step.background else "0", *step.command],
@@ -127,6 +136,8 @@ def count_tests(output):
         add(number_first, line, passed="passed", failed="failed", ignored="skipped")
     node = {"pass": "passed", "fail": "failed", "cancelled": "failed", "skipped": "skipped"}
     add(r"^\S (?P<kind>[a-z]+) (?P<number>\d+)$", output, **node)
+    # node reports a file without tests as one test.
+    counts["passed"] -= len(re.findall(r"^✔ \S+\.test\.js \(", output, re.MULTILINE))
     for ran, rest in re.findall(r"^Ran (\d+) tests? in .*\n\n(?:OK|FAILED)(.*)", output, re.MULTILINE):
         before = sum(counts.values())
         add(r"(?P<kind>[a-z]+)=(?P<number>\d+)", rest, failures="failed", errors="failed", skipped="skipped")
@@ -166,8 +177,10 @@ def select(steps, words, tier):
 class Run:
     """Starts the steps in their order, as soon as their dependencies have ended and enough processors are free."""
 
-    def __init__(self, steps, cpus, logs):
-        self.waiting, self.cpus, self.logs = list(steps), cpus, logs
+    def __init__(self, steps, cpus, logs, is_ci=False):
+        self.waiting, self.cpus, self.logs, self.is_ci = list(steps), cpus, logs, is_ci
+        # The skips that allowed.py does not list, counted by step and reason.
+        self.unlisted = collections.Counter()
         self.running = []
         self.names = {step.name for step in steps}
         self.has_passed = {}
@@ -178,7 +191,7 @@ class Run:
         self.began = self.printed_at = time.monotonic()
 
     def run(self):
-        """Returns whether no step has failed."""
+        """Returns whether the run has passed."""
         try:
             while self.waiting or self.running:
                 has_progress = self.start_steps()
@@ -194,7 +207,7 @@ class Run:
         finally:
             stop(self.running)
         self.summarize()
-        return not self.failures
+        return not self.counts["failed"]
 
     def summarize(self):
         recalled = self.failures or list(self.first_failures.values())
@@ -202,6 +215,9 @@ class Run:
             lines = without_passes(attempt.output())[-RECAP_MAX // len(recalled) :]
             print(f"\n---- last output of {attempt.step.name}\n{lines}")
         print()
+        for (name, reason), count in self.unlisted.items():
+            verdict = "failed, because scripts/gate/allowed.py does not list this skip" if self.is_ci else "not tested"
+            print(f"{verdict}: {name}: {reason}" + (f" ({count} tests)" if count > 1 else ""))
         for name in self.flaky:
             print(f"FLAKY, a bug: passed only on its retry: {name}")
         for attempt in self.failures:
@@ -239,12 +255,26 @@ class Run:
 
     def skip(self, step, reason):
         self.has_passed[step.name] = False
-        self.counts["skipped"] += 1
+        self.counts[self.judge_skip(step, reason)] += 1
         self.say("skipped", f"{step.name}: {reason}")
+
+    def judge_skip(self, step, reason):
+        """Returns what a skip counts as."""
+        if allowed.may_skip(step.name, reason):
+            return "skipped"
+        self.unlisted[step.name, reason] += 1
+        return "failed" if self.is_ci else "skipped"
+
+    def count(self, step, output):
+        counts, silent = count_tests(output), skips.rust_skips(output, step.junit)
+        counts["passed"] -= len(silent)
+        reasons = silent + skips.other_skips(output, counts.pop("skipped", 0))
+        counts.update(self.judge_skip(step, reason) for reason in reasons)
+        return +counts
 
     def finish(self, attempt, code):
         step, output = attempt.step, attempt.output()
-        if code != 0 and step.if_it_fails:
+        if code != 0 and step.if_it_fails and not self.is_ci:
             self.skip(step, f"{step.if_it_fails} (see {attempt.log})")
             return
         # nextest repeats single tests by itself.
@@ -252,12 +282,16 @@ class Run:
         if code != 0 or flaky:
             self.first_failures.setdefault(step.name, attempt)
             print(f"\n---- output of {step.name}\n{without_passes(output)}\n---- end of {attempt.log}\n")
-        if code != 0 and step.retry and not attempt.is_retry:
+        if code != 0 and allowed.may_retry(failed_tests(output)) and not attempt.is_retry:
             self.say("again", f"{step.name}: failed after {attempt.seconds():.0f} s")
             self.running.append(Attempt(step, self.logs, is_retry=True))
             return
-        counts = count_tests(output)
+        counts = self.count(step, output)
         text = "".join(f"{counts[kind]} {kind}, " for kind in ("passed", "failed", "skipped") if counts[kind])
+        if code == 0 and step.has_tests() and not counts:
+            code, text = 1, "it has run no test, "
+        if code == 0 and step.junit and not step.junit.exists():
+            code, text = 1, f"it has not written {step.junit}, "
         if code != 0:
             # It may have ended before it counted its tests.
             counts["failed"] = max(1, counts["failed"])
@@ -272,7 +306,8 @@ class Run:
         self.flaky += [f"{step.name}: {name}" for name in flaky]
         self.counts += counts
         self.has_passed[step.name] = code == 0
-        self.say("FAILED" if code else "FLAKY" if flaky else "ok", f"{step.name}: {text}{attempt.seconds():.0f} s")
+        state = "FAILED" if counts["failed"] else "FLAKY" if flaky else "ok"
+        self.say(state, f"{step.name}: {text}{attempt.seconds():.0f} s")
 
     def show_progress(self):
         for attempt in self.running:

@@ -53,7 +53,7 @@ BUILD_TIMEOUT_S = 2 * 3600
 
 
 def succeeds(*command):
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+    return bool(shutil.which(command[0])) and subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
 def cargo(command, *more):
@@ -94,14 +94,16 @@ def rust_tests(tier):
         nextest = cargo("nextest run", "--test-threads", str(CPUS + 2))
         profile = "default" if tier == THOROUGH else tier.name.lower()
         most = [*nextest, "--profile", profile, "-E", "not test(upgrade::)"]
-        upgrades = [*nextest, "-E", "test(upgrade::)"]
+        upgrades = [*nextest, "--profile", "upgrades", "-E", "test(upgrade::)"]
+        reports = [ROOT / "target" / "nextest" / name / "junit.xml" for name in (profile, "upgrades")]
     else:
         # Cargo alone cannot choose single tests for the gate, so that runs all of them.
         plain, everything = cargo("test", "--lib", "--no-fail-fast"), ["--bins", "--tests"]
         chosen = ["--test=proto", "--test=tidy"] if tier == QUICK else everything
-        most, upgrades = [*plain, *chosen, "--", "--skip", "upgrade::"], [*plain, *everything, "--", "upgrade::"]
+        most = [*plain, *chosen, "--", "--show-output", "--skip", "upgrade::"]
+        upgrades, reports = [*plain, *everything, "--", "--show-output", "upgrade::"], [None, None]
     variables = {"FNODE_TEST_MOTO": MOTO, "FNODE_TEST_IS_BUILT": "1"}
-    long = {"needs": ("build",), "cpus": CPUS, "timeout_s": BUILD_TIMEOUT_S}
+    long = {"needs": ("build",), "cpus": CPUS, "timeout_s": BUILD_TIMEOUT_S, "junit": reports[0]}
     yield Step("Rust tests", most, QUICK, wants=("install moto",), variables=variables, **long)
     # Cargo locks the target directory while it compiles. This order keeps the tests from waiting for the slow checks.
     begun = {"after_line": ("Rust tests", r"^ *(Starting|running) \d+ test")}
@@ -119,7 +121,7 @@ def rust_tests(tier):
     missing = "" if succeeds("scripts/build-older", "--is-there") else "their commits are not in this checkout"
     yield background("earlier versions", ["scripts/build-older"], skip=missing, timeout_s=3 * BUILD_TIMEOUT_S, **late)
     last = {"needs": ("earlier versions",), "after": ("doc links",), "variables": variables}
-    yield Step("Rust tests of upgrades", upgrades, THOROUGH, **last)
+    yield Step("Rust tests of upgrades", upgrades, THOROUGH, junit=reports[1], **last)
     if seeds := os.environ.get("FNODE_SIM_SEEDS"):
         sim = ["cargo", "run", "--locked", "--quiet", "-p", "cluster-tests", "--bin", "sim", "--", "--seeds", seeds]
         more = {"needs": ("build",), "after": ("lints of Rust", "doc links"), "timeout_s": 24 * 3600}
@@ -141,7 +143,7 @@ def sdk_tests(name, python, modules, wants=("compile the package",), variables=(
     command = [python, *(["-W", "error::ResourceWarning"] if strict else []), "-m", "unittest", "-v", *modules]
     variables = {"PYTHONDONTWRITEBYTECODE": "1", "FNODE_TEST_BIN": PROGRAM, **dict(variables)}
     directory = module_path(modules[0]).parent
-    return Step(name, command, wants=wants, retry=True, directory=directory, variables=variables, **more)
+    return Step(name, command, wants=wants, directory=directory, variables=variables, **more)
 
 
 def other_pythons():
@@ -171,10 +173,16 @@ def python_tests():
             more["variables"] = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
         if module == "test_jupyter_server":
             more["wants"] = ("compile the package", "install jupyterlab")
+        if module == "test_offline":
+            # That step also installs uv.
+            more["wants"] = ("compile the package", "install science")
         yield sdk_tests(f"Python package, {module}", sys.executable, [module], **more)
 
 
 def python_tests_without_a_node():
+    yield Step("rules of the gate", discover("scripts/gate/tests"), after=("lints and types of Python",))
+    modules = ["test_cache", "test_jobs", "test_stages.Results", "test_tracking.Numpy"]
+    yield sdk_tests("arrays and tables in the package", SCIENCE, modules, needs=("install science",), strict=False)
     yield sdk_tests(
         "cases of the cache with numpy, pandas and scikit-learn",
         SCIENCE,
@@ -195,7 +203,7 @@ def python_tests_without_a_node():
 
 def with_nodes(name, command, needs=(), variables=(), **more):
     variables = {"FNODE_BIN": PROGRAM, **dict(variables)}
-    return Step(name, command, needs=(*BUILT, *needs), retry=True, variables=variables, **more)
+    return Step(name, command, needs=(*BUILT, *needs), variables=variables, **more)
 
 
 def discover(directory, *more, python=sys.executable):
@@ -321,6 +329,7 @@ def pool_tests():
         yield tool(name, "it cannot be installed, so its pools are not tested", tier=THOROUGH)
     for step in modules_of("node/tests/pools", "pools", ["commands"]):
         step.wants = tuple(f"install {name}" for name in ("slurm", "kubernetes") if step.name.endswith(name))
+        step.wants += ("install sshd",) * step.name.endswith("slurm")
         yield step
 
 
@@ -329,7 +338,8 @@ def system_tests():
     yield with_nodes("machines with a shared home", [*test, "test_machines"], **more)
     hosts = {"directory": "node/tests/hosts"}
     yield with_nodes("a ticket before the first node", [*test, "test_ticket"], **hosts)
-    yield with_nodes("SSH hosts and the Helm chart", [*test, "test_ssh", "test_chart"], tier=THOROUGH, **hosts)
+    hosts.update(tier=THOROUGH, wants=("install sshd", "install kubernetes"))
+    yield with_nodes("SSH hosts and the Helm chart", [*test, "test_ssh", "test_chart"], **hosts)
     # It emulates a processor, which would slow down the nodes of the Rust tests.
     more.update(tier=THOROUGH, wants=("earlier versions",), after=("Rust tests",), cpus=2, timeout_s=7200)
     yield with_nodes("system service in a virtual machine", [*test, "test_systemd"], **more)
@@ -388,7 +398,7 @@ def all_steps(tier):
 
 def main():
     description = "Runs the gate: format, lints, unit tests, and a real test of every feature."
-    parser = argparse.ArgumentParser(prog="scripts/test", description=description)
+    parser = argparse.ArgumentParser(prog="scripts/test", description=description, allow_abbrev=False)
     parser.add_argument("words", nargs="*", metavar="WORD", help="run the steps of any tier whose names contain a word")
     tiers, choice = parser.add_mutually_exclusive_group(), {"dest": "tier", "action": "store_const", "default": GATE}
     tiers.add_argument("--quick", const=QUICK, help="run only lints, unit tests, golden files and some seeds", **choice)
@@ -411,7 +421,8 @@ def main():
     print(f"{len(steps)} steps; their output is in {logs}", flush=True)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda number, _: sys.exit(128 + number))
-    return 0 if Run(steps, args.jobs, logs).run() else 1
+    is_ci = os.environ.get("CI", "").lower() not in ("", "0", "false")
+    return 0 if Run(steps, args.jobs, logs, is_ci).run() else 1
 
 
 if __name__ == "__main__":

@@ -1,0 +1,38 @@
+"""What a run of scripts/test may leave out in CI, and which tests get a second try."""
+
+from __future__ import annotations
+
+import re
+
+# Patterns for the whole name of a step, and for the whole reason of a skip. Any other skip fails the run in CI.
+SKIPS = [
+    # The machines of CI have no driver for Vulkan.
+    ("Rust tests", "no Vulkan adapter here .*"),
+    # Steps in target/science run these tests with their packages.
+    (
+        "Python package, test_(cache|cache_key|jobs|ml_lab|optuna|orbit|stages|tensorboard|tracking)",
+        "(cloudpickle|numpy|Optuna|pandas|polars|pytest|scikit-learn|TensorBoard) is not installed.*",
+    ),
+    # The step for test_jobs runs this test without pandas.
+    ("arrays and tables in the package", "pandas is installed"),
+    # Mixed clusters need the programs of earlier releases, which only the thorough run builds.
+    ("releases", "needs FNODE_TEST_TIER=thorough"),
+    # Each scenario runs with one of the three engines.
+    ("Python package, test_containers", "another engine runs this scenario.*"),
+]
+
+# The tests that get a second try, each with its reason. Rust tests would be listed in .config/nextest.toml.
+RETRIES = {
+    "test_mapped_files_and_shared_pages_count_neither_for_the_limit_nor_in_figures": (
+        "a busy node measures rarely, and without a measurement it reports the kernel's peak, which includes mapped files"
+    ),
+}
+
+
+def may_skip(step: str, reason: str) -> bool:
+    return any(re.fullmatch(steps, step) and re.fullmatch(reasons, reason) for steps, reasons in SKIPS)
+
+
+def may_retry(failed: list[str]) -> bool:
+    """Whether a step with these failed tests runs again. unittest adds the class to a name, in parentheses."""
+    return bool(failed) and all(name.partition(" (")[0] in RETRIES for name in failed)

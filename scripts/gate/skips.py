@@ -1,0 +1,28 @@
+"""Reads from the output of a step which tests have left out their checks, and why."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from xml.etree import ElementTree
+
+# Rust has no way to skip a test that has begun. Such a test prints this line, and passes.
+RUST_SKIP = re.compile(r"^skipped: (.*)", re.MULTILINE)
+UNITTEST_SKIP = re.compile(r"(?:^|\.\.\. )skipped ['\"](.*)['\"]$", re.MULTILINE)
+NODE_SKIP = re.compile(r"^ *﹣ .* # (.*)", re.MULTILINE)
+NO_REASON = "no reason is given"
+
+
+def rust_skips(output: str, junit: Path | None) -> list[str]:
+    """One reason for each test, from the report of cargo-nextest, or else from `cargo test -- --show-output`."""
+    if junit and junit.exists():
+        printed = ["\n".join(case.itertext()) for case in ElementTree.parse(junit).iter("testcase")]
+    else:
+        printed = re.split(r"^---- \S+ stdout ----$", output, flags=re.MULTILINE)[1:]
+    return ["; ".join(dict.fromkeys(found)) for text in printed if (found := RUST_SKIP.findall(text))]
+
+
+def other_skips(output: str, count: int) -> list[str]:
+    """The reasons of the `count` skips that a test program has reported."""
+    reasons = UNITTEST_SKIP.findall(output) + NODE_SKIP.findall(output)
+    return reasons + [NO_REASON] * (count - len(reasons))
