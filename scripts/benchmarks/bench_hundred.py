@@ -38,8 +38,7 @@ def _start(lab: Lab, count: int) -> None:
     for number in range(count):
         node, is_outside = f"n{number}", number % 3 == 2
         lab.start(node, "--cpus", "1", "--gpus", "0", *(["--temporary", "--dial-only"] if is_outside else []), firewall=is_outside)
-    for node in lab.nodes:
-        until(lambda node=node: len(lab.alive(node)) == count, f"{node} sees all nodes", 600)
+    until(lambda: all(len(lab.alive(node)) == count for node in lab.nodes), "each node sees all nodes", 600)
 
 
 def _memory_mb(process: int) -> float:
