@@ -336,6 +336,8 @@ def pool_tests():
 def system_tests():
     test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/system"}
     yield with_nodes("machines with a shared home", [*test, "test_machines"], **more)
+    yield with_nodes("the lab of the tests", [*test, "test_lab"], directory="node/tests/fixture")
+    yield Step("rules of the tests", [*test, "test_rules"], QUICK, directory="node/tests/fixture")
     hosts = {"directory": "node/tests/hosts"}
     yield with_nodes("a ticket before the first node", [*test, "test_ticket"], **hosts)
     hosts.update(tier=THOROUGH, wants=("install sshd", "install kubernetes"))
