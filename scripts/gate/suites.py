@@ -42,7 +42,9 @@ SCIENCE = TARGET / "science" / "bin" / "python"
 MOTO = TARGET / "moto" / "bin" / "moto_server"
 MLFLOW_VERSIONS = os.environ.get("MLFLOW_VERSIONS", "2.22.5 3.18.0").split()
 # The modules of these folders that take longest.
-SLOW_MODULES = "test_warm test_projects test_parallel test_sweeps test_cache_cases test_cache_mutations".split()
+SLOW_MODULES = """
+    test_offline test_job_process test_warm test_projects test_parallel test_sweeps test_cache_cases test_cache_mutations
+""".split()
 # The exceptions to the rule in `module_tier`.
 MODULE_TIERS = {
     **dict.fromkeys(["test_cache_cases", "test_notebook"], GATE),
@@ -70,7 +72,9 @@ def background(name, command, timeout_s=BUILD_TIMEOUT_S, **more):
 
 def preparations():
     yield Step("format", ["cargo", "fmt", "--all", "--check"], QUICK, cpus=0)
-    yield Step("build", cargo("test", "--no-run"), QUICK, cpus=CPUS, timeout_s=BUILD_TIMEOUT_S)
+    # With huge pages, the allocator of rustc causes a third of the page faults.
+    variables = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
+    yield Step("build", cargo("test", "--no-run"), QUICK, cpus=CPUS, variables=variables, timeout_s=BUILD_TIMEOUT_S)
     yield Step("lints and types of Python", ["scripts/lint", "python"], QUICK, cpus=0)
     yield tool("web", tier=QUICK, skip="" if shutil.which("npm") else "it needs npm")
     yield Step("lints of JavaScript", ["scripts/lint", "javascript"], QUICK, needs=("install web",), cpus=0)
