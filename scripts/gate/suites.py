@@ -27,6 +27,9 @@ import sys
 
 from suite_runner import Run, Step, Tier, select
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "testing"))
+import linted_build  # noqa: E402
+
 QUICK, GATE, THOROUGH = Tier
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
@@ -73,7 +76,7 @@ def background(name, command, timeout_s=BUILD_TIMEOUT_S, **more):
 def preparations():
     yield Step("format", ["cargo", "fmt", "--all", "--check"], QUICK, cpus=0)
     # With huge pages, the allocator of rustc causes a third of the page faults.
-    variables = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
+    variables = {**linted_build.VARIABLES, "MALLOC_CONF": "thp:always,metadata_thp:always"}
     yield Step("build", cargo("test", "--no-run"), QUICK, cpus=CPUS, variables=variables, timeout_s=BUILD_TIMEOUT_S)
     yield Step("lints and types of Python", ["scripts/lint", "python"], QUICK, cpus=0)
     yield tool("web", tier=QUICK, skip="" if shutil.which("npm") else "it needs npm")
@@ -106,15 +109,15 @@ def rust_tests(tier):
         chosen = ["--test=proto", "--test=tidy"] if tier == QUICK else everything
         most = [*plain, *chosen, "--", "--show-output", "--skip", "upgrade::"]
         upgrades, reports = [*plain, *everything, "--", "--show-output", "upgrade::"], [None, None]
-    variables = {"FNODE_TEST_MOTO": MOTO, "FNODE_TEST_IS_BUILT": "1"}
+    variables = {**linted_build.VARIABLES, "FNODE_TEST_MOTO": MOTO, "FNODE_TEST_IS_BUILT": "1"}
     long = {"needs": ("build",), "cpus": CPUS, "timeout_s": BUILD_TIMEOUT_S, "junit": reports[0]}
     yield Step("Rust tests", most, QUICK, wants=("install moto",), variables=variables, **long)
     # Cargo locks the target directory while it compiles. This order keeps the tests from waiting for the slow checks.
     begun = {"after_line": ("Rust tests", r"^ *(Starting|running) \d+ test")}
-    clippy = cargo("clippy", "--all-targets", "--quiet", "--", "-D", "warnings")
-    yield background("lints of Rust", clippy, tier=QUICK, **begun)
+    yield background("lints of Rust", [sys.executable, linted_build.__file__], after=("build",), tier=QUICK, **begun)
     late = {"tier": THOROUGH, "needs": ("build",)}
-    yield background("Rust doc tests", cargo("test", "--doc", "--quiet"), after=("lints of Rust",), **late, **begun)
+    doc_tests = cargo("test", "--doc", "--quiet")
+    yield background("Rust doc tests", doc_tests, after=("lints of Rust",), variables=variables, **late, **begun)
     yield background(
         "doc links",
         cargo("doc", "--no-deps", "--document-private-items", "--quiet"),
@@ -129,7 +132,7 @@ def rust_tests(tier):
     if seeds := os.environ.get("FNODE_SIM_SEEDS"):
         sim = ["cargo", "run", "--locked", "--quiet", "-p", "cluster-tests", "--bin", "sim", "--", "--seeds", seeds]
         more = {"needs": ("build",), "after": ("lints of Rust", "doc links"), "timeout_s": 24 * 3600}
-        yield Step(f"simulator, seeds {seeds}", sim, QUICK, **more)
+        yield Step(f"simulator, seeds {seeds}", sim, QUICK, variables=variables, **more)
 
 
 def compile_package(name, python, tier):

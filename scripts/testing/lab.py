@@ -20,6 +20,7 @@ import warnings
 from pathlib import Path
 from typing import Any, Callable, Mapping, Optional, Sequence
 
+import linted_build
 from lab_namespaces import FIREWALL, Namespace, Network, obstacle
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -64,7 +65,8 @@ def build(profile: str = "release") -> Path:
     command = build_command(profile)
     if not sys.stderr.isatty():
         command.append("--quiet")
-    if subprocess.run(command, cwd=ROOT, check=False).returncode != 0:
+    variables = linted_build.variables_if_installed() if profile == "dev" else {}
+    if subprocess.run(command, cwd=ROOT, env={**os.environ, **variables}, check=False).returncode != 0:
         sys.exit("fnode was not built; the reason is above")
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     return (ROOT / target / ("debug" if profile == "dev" else profile) / "fnode").resolve()

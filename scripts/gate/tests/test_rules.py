@@ -127,6 +127,19 @@ class Steps(Case):
 
 
 class Commands(Case):
+    def test_the_lints_of_rust_come_from_the_build_and_cover_all_targets(self):
+        steps = [step for step in suites.all_steps(suites.GATE) if step.name in ("build", "lints of Rust")]
+        for step in steps:
+            step.directory, step.background, step.variables["CARGO_TARGET_DIR"] = self.dir, False, None
+        self.expect([self.rust("", "generate-lockfile")], 1, 0, 0)
+        self.expect(steps, 2, 0, 0)
+        self.assertNotIn("Compiling", (self.dir / "lints-of-Rust.log").read_text())
+        for name in ("src/lib.rs", "tests/it.rs", "benches/it.rs"):
+            self.write(name, "pub fn same(number: u8) -> bool { number == number }")
+            for _ in range(2):
+                self.assertIn("clippy::eq_op", self.expect(steps, 1, 1, 0))
+            self.write(name, "")
+
     def test_listing_and_mistakes_install_nothing(self):
         """On this path, all packages are missing, the user is root, and apt-get only leaves a file."""
         for name, text in {"apt-get": f": > {self.dir}/called; exit 1", "id": "echo 0"}.items():
