@@ -65,12 +65,10 @@ pub(super) fn hint(error: &clap::Error, help: &str) -> Option<String> {
             let word = word(ContextKind::InvalidArg)?;
             Some(format!("there is no option {word}; use: {}", find(&SUBMIT_OPTIONS, word)?))
         }
-        ErrorKind::UnknownArgument if help.starts_with("fnode job rerun") => {
+        ErrorKind::UnknownArgument if help.starts_with("fnode job edit") => {
             let word = word(ContextKind::InvalidArg)?;
-            let long = word.strip_prefix("--")?;
-            let is_of_submit =
-                Cli::command().find_subcommand("submit")?.get_arguments().any(|arg| arg.get_long() == Some(long));
-            is_of_submit.then(|| format!("job rerun has no option {word}; use: fnode submit {word}"))
+            api::options::JobOption::named(word.strip_prefix("--")?)?;
+            Some(format!("a submitted job keeps its {word}; stop it, and use: fnode job rerun JOB {word}"))
         }
         _ => None,
     }

@@ -17,6 +17,7 @@ mod guess;
 mod hosts;
 mod image;
 mod jobs;
+mod options;
 mod output;
 mod page;
 mod pipeline;

@@ -19,6 +19,7 @@ pub mod image;
 pub mod job;
 pub mod journal;
 pub mod node;
+pub mod options;
 pub mod overview;
 pub mod page;
 pub mod part;

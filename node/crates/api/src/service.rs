@@ -98,6 +98,9 @@ pub struct TrafficShare {
 #[serde(deny_unknown_fields, default)]
 pub struct UpdateServiceRequest {
     pub revision: RevisionRequest,
+    /// Options of `fnode submit` that change, such as `--gpus=2`, `--timeout=none` or `--warm=false`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
     /// Percent of the traffic for the new revision. The default is 100.
     pub canary_percent: Option<u8>,
     /// Whether the new revision gets only copies of requests, whose responses are dropped.
@@ -183,6 +186,9 @@ pub struct ServiceDetails {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RevisionInfo {
     pub number: u32,
+    /// The options of `fnode submit` that were given for its replicas.
+    #[serde(default)]
+    pub options: Vec<String>,
     /// What it runs, for people: `digits@v3`, `job 0199…` or a command.
     pub source: String,
     /// The container image of its replicas, as `NAME@ID`.

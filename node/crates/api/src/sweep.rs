@@ -268,6 +268,11 @@ pub struct ResumeRequest {
     pub bundle: String,
     /// Python environment that belongs to `bundle`.
     pub environment: Option<super::submit::EnvironmentInfo>,
+    /// Git checkout that belongs to `bundle`.
+    pub checkout: Option<super::record::CheckoutInfo>,
+    /// Options of `fnode submit` that change, such as `--gpus=2`, `--timeout=none` or `--warm=false`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
 }
 
 /// `POST /sweeps/{id}/extend`. The new trials start when the present ones have ended.
@@ -282,6 +287,9 @@ pub struct ExtendRequest {
     /// The number of trials that the sweep must have now. If it has more, nothing is added, and this is no error. So
     /// the request can be repeated.
     pub first: Option<u32>,
+    /// Options of `fnode submit` that change, such as `--gpus=2`, `--timeout=none` or `--warm=false`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
 }
 
 /// `POST /jobs/{id}/reports`: a trial has reached a milestone and asks whether it may go on.

@@ -228,6 +228,28 @@ pub struct InputRequest {
     pub path: String,
 }
 
+impl InputRequest {
+    /// Its path in the job's directory.
+    pub(crate) fn place(&self) -> String {
+        let name = match self.reference.strip_prefix("models:/") {
+            Some(registered) => registered.split(['/', '@']).next(),
+            None => self.reference.split('@').next(),
+        };
+        if self.path.is_empty() {
+            proto::version::collection(self.kind.into(), name.unwrap_or_default())
+        } else {
+            self.path.clone()
+        }
+    }
+}
+
+impl From<&proto::version::Input> for InputRequest {
+    fn from(proto::version::Input { kind, name, label, pattern, path, .. }: &proto::version::Input) -> Self {
+        let path = if *path == proto::version::collection(*kind, name) { String::new() } else { path.clone() };
+        Self { kind: (*kind).into(), reference: format!("{name}@{label}"), pattern: pattern.clone(), path }
+    }
+}
+
 /// `POST /datasets/{reference}/uses`: makes the files available on this machine, and records that a job reads them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]

@@ -62,6 +62,7 @@ pub use mlflow::backup::find_model_in_backup;
 pub use page::tls::{Certificate, LabConfig};
 pub use routes::described_routes;
 pub use serving::directory::Directory;
+pub use submission::package_files::PackageFiles;
 
 /// Prefix of all paths of the API.
 pub const API_PREFIX: &str = "/api/fnode/v1";

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use daemon::{NodeError, NodeHandle};
 use proto::feature::Feature;
+use proto::job::IndexRanges;
+use proto::record::{GroupRecord, JobRecord};
 use proto::sweep::{Definition, trial};
 use proto::{GroupSpec, JobId, Member};
 use serde_json::Value;
@@ -19,6 +21,26 @@ pub(crate) fn spec_of_trial(node: &NodeHandle, job: JobId, spec: &GroupSpec) -> 
         definition.specialize(job.group, number, &mut spec);
         trial::detach(&mut spec);
     }
+    Ok(spec)
+}
+
+/// The specification of a job of its own that repeats `id`, with the edits that it has got.
+pub(crate) fn spec_to_repeat(
+    node: &NodeHandle,
+    id: JobId,
+    (submitted, group): (&GroupSpec, &GroupRecord),
+    job: Option<&JobRecord>,
+) -> Result<GroupSpec, NodeError> {
+    let mut spec = spec_of_trial(node, id, submitted)?;
+    if let Member::Index(index) = id.member {
+        spec.array = IndexRanges::from_indices([index]);
+        // With the name of the sweep, the new job would hide the trial.
+        if proto::sweep::is_sweep(submitted) && !spec.name.is_empty() {
+            (spec.name, spec.array) = (format!("{}-trial-{index}", spec.name), IndexRanges::default());
+        }
+    }
+    spec.timeout_s = group.edited_timeout_s(job).unwrap_or(spec.timeout_s);
+    spec.edit_options(|options| options.array_limit = group.array_limit().filter(|_| id.member == Member::Only));
     Ok(spec)
 }
 

@@ -17,7 +17,7 @@ pub(crate) enum ImageCommand {
             fnode image add train:1 --file train.tar")]
     Add {
         /// Name and tag of the image
-        #[arg(value_name = "IMAGE", value_parser = image_name)]
+        #[arg(value_name = "IMAGE", value_parser = crate::cli::values::image)]
         name: String,
         /// Read the image from a file that docker save has written. This needs no engine
         #[arg(long, value_name = "PATH")]
@@ -33,15 +33,10 @@ pub(crate) enum ImageCommand {
     #[command(after_help = "EXAMPLES:\n  fnode image remove train:1\n  fnode image remove train:latest --old")]
     Remove {
         /// Name and tag for all versions, or NAME:TAG@ID for one
-        #[arg(value_name = "IMAGE", value_parser = image_name)]
+        #[arg(value_name = "IMAGE", value_parser = crate::cli::values::image)]
         name: String,
         /// Keep the current version
         #[arg(long)]
         old: bool,
     },
-}
-
-/// Checks the name of an image.
-pub(crate) fn image_name(text: &str) -> Result<String, String> {
-    api::image::parse_name(text).map(|_| text.to_owned()).map_err(|error| error.hint)
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::resources::ResourceOptions;
+use crate::cli::options::arguments;
+use api::options::{Options, entrances};
+
 use crate::cli::values;
 
 pub(crate) const LIST_EXAMPLES: &str = "\
@@ -110,8 +112,10 @@ pub(crate) enum JobCommand {
     Edit(EditArgs),
     /// Submit a job again, with the files of that time or with new ones
     #[command(after_help = "\
+            What you do not give stays as it was. The value none removes an option, and --FLAG=false a flag.\n\n\
             EXAMPLES:\n  \
             fnode job rerun 0193c2                  the same code and requirements\n  \
+            fnode job rerun train --resume -- --epochs 20    continue with more epochs\n  \
             fnode job rerun 0193c2 --memory 32GiB   more memory\n  \
             fnode job rerun 0193c2 --fresh          the code that is now in the current directory\n  \
             fnode job rerun 0193c2 --failed         only the failed jobs of the array\n  \
@@ -297,12 +301,13 @@ pub(crate) struct ExplainArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::RERUN))]
 pub(crate) struct RerunArgs {
     /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
     /// Use the files that are now in this directory, not those of the earlier job [default: the current directory]
-    #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
+    #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = ".", conflicts_with = "--no-bundle")]
     pub(crate) fresh: Option<PathBuf>,
     /// Continue from the last checkpoint of the earlier job, for example after a timeout or a stop
     #[arg(long)]
@@ -310,11 +315,11 @@ pub(crate) struct RerunArgs {
     /// Repeat only the jobs of the array that have failed. They keep their indices
     #[arg(long, conflicts_with = "resume")]
     pub(crate) failed: bool,
+    /// Another command. If it begins with an option or with NAME=VALUE, it is added to the earlier command
+    #[arg(value_name = "COMMAND", last = true, num_args = 1.., allow_hyphen_values = true)]
+    pub(crate) command: Vec<String>,
     #[command(flatten)]
-    pub(crate) resources: ResourceOptions,
-    /// Maximum duration of an attempt [default: as before]
-    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
-    pub(crate) timeout: Option<std::time::Duration>,
+    pub(crate) options: Options,
     /// Print the output until the job ends. Ctrl-C does not stop the job
     #[arg(long, short)]
     pub(crate) follow: bool,
@@ -338,10 +343,10 @@ pub(crate) struct EditArgs {
     pub(crate) job: String,
     /// Jobs with a higher priority run first. This only affects your jobs of the same project
     #[arg(long, value_name = "N", group = "changes", allow_negative_numbers = true,
-          value_parser = clap::value_parser!(i32).range(-1_000_000..=1_000_000))]
+          value_parser = values::priority)]
     pub(crate) priority: Option<i32>,
     /// Maximum duration of an attempt since its start, or none. A job that has run longer is stopped at once
-    #[arg(long, value_name = "DURATION", group = "changes", value_parser = parse_timeout, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", group = "changes", value_parser = values::seconds_or_none, allow_hyphen_values = true)]
     pub(crate) timeout: Option<u64>,
     /// Maximum number of jobs of the array that run at a time, or none. Jobs that run go on
     #[arg(long, value_name = "N", group = "changes", value_parser = parse_array_limit, allow_hyphen_values = true)]
@@ -448,14 +453,6 @@ pub(crate) struct LogsArgs {
     /// For a job on several nodes: the node whose log is printed, counted from 0
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     pub(crate) rank: u32,
-}
-
-/// Returns seconds, and 0 for no limit.
-pub(crate) fn parse_timeout(text: &str) -> Result<u64, String> {
-    if text.trim().eq_ignore_ascii_case("none") {
-        return Ok(0);
-    }
-    values::duration(text).map(|timeout| timeout.as_secs().max(1)).map_err(|why| format!("{why}, or none"))
 }
 
 /// Returns 0 for no limit.

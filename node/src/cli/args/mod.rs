@@ -13,7 +13,6 @@ mod page;
 mod people;
 mod pipeline;
 mod pool;
-mod resources;
 mod schedule;
 mod service;
 mod session;
@@ -32,11 +31,10 @@ pub(crate) use backup::{BackupArgs, RestoreArgs};
 pub(crate) use cache::{CacheArgs, CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs, CacheVerifyArgs};
 pub(crate) use environment::{EnvCommand, EnvGcArgs};
 pub(crate) use hosts::{AddNodeArgs, InitNodeArgs, NewTicketArgs};
-pub(crate) use image::{ImageCommand, image_name};
+pub(crate) use image::ImageCommand;
 pub(crate) use job::{
     CompareArgs, DeleteArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs,
     GraphArgs, JobArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
-    parse_timeout,
 };
 pub(crate) use node::{DrainArgs, LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
@@ -47,18 +45,17 @@ pub(crate) use pipeline::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs
 pub(crate) use pool::{PoolAddArgs, PoolCommand};
 pub(crate) use schedule::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs, ScheduleOptions};
 pub(crate) use service::{
-    PolicyOptions, ReplicaOptions, RevisionOptions, ScalingOptions, ServiceCallArgs, ServiceCommand, ServiceLogsArgs,
-    ServiceOpenArgs, ServicePromoteArgs, ServiceRollbackArgs, ServiceScaleArgs, ServiceStartArgs, ServiceUpdateArgs,
-    WaitOptions,
+    PolicyOptions, RevisionOptions, ScalingOptions, ServiceCallArgs, ServiceCommand, ServiceLogsArgs, ServiceOpenArgs,
+    ServicePromoteArgs, ServiceRollbackArgs, ServiceScaleArgs, ServiceStartArgs, ServiceUpdateArgs, WaitOptions,
 };
 pub(crate) use session::{ExecArgs, ForwardArgs, PortPair, ShellArgs, SshProxyArgs};
 pub(crate) use storage::{FreesArgs, StorageArgs, StorageCommand};
 pub(crate) use submit::SubmitArgs;
 pub(crate) use sweep::{
     SweepBestArgs, SweepCommand, SweepExportArgs, SweepExtendArgs, SweepFollowArgs, SweepListArgs, SweepReportArgs,
-    SweepResumeArgs, SweepStartArgs, SweepTrialsArgs, TrialOptions,
+    SweepResumeArgs, SweepStartArgs, SweepTrialsArgs,
 };
-pub(crate) use version::{AddArgs, GetVersionArgs, Notes, VersionCommand, dataset_input, model_input};
+pub(crate) use version::{AddArgs, GetVersionArgs, Notes, VersionCommand};
 pub(crate) use workspace::{WorkspaceCommand, WorkspaceStartArgs};
 
 use super::values;
@@ -145,7 +142,7 @@ pub(crate) enum Command {
             fnode doctor --json")]
     Doctor,
     /// Submit a directory and a command as a job
-    #[command(after_help = submit::EXAMPLES)]
+    #[command(after_help = submit::EXAMPLES, args = super::options::arguments(&api::options::entrances::SUBMIT))]
     Submit(Box<SubmitArgs>),
     /// List jobs, the newest first (same as: fnode job list)
     #[command(after_help = job::LIST_EXAMPLES)]

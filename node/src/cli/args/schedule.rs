@@ -1,18 +1,19 @@
 //! Arguments and help texts of `fnode schedule`.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
+use clap::{Args, Subcommand};
 
 use super::SubmitArgs;
+use crate::cli::options::arguments;
 use crate::cli::values::{self, Pair};
+use api::options::entrances;
 use api::schedule::OverlapOption;
 
 const ADD_EXAMPLES: &str = "\
 PATTERN has five fields: minute, hour, day, month and weekday. A sixth field before them gives the second.
 @hourly, @daily, @weekly, @monthly and @yearly are short forms. Each run gets a copy of DIR as it is now.
+--name names the schedule and its jobs; the default is the name of the project.
 
 EXAMPLES:
   fnode schedule add \"0 2 * * *\" --timezone Europe/Berlin --name nightly --gpus 1 . -- python train.py
@@ -96,6 +97,7 @@ pub(crate) struct ScheduleName {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SCHEDULE))]
 pub(crate) struct ScheduleAddArgs {
     /// When to run: a cron pattern, in quotes
     #[arg(value_name = "PATTERN")]
@@ -108,6 +110,7 @@ pub(crate) struct ScheduleAddArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SCHEDULE_EDIT))]
 pub(crate) struct ScheduleEditArgs {
     /// Name of the schedule
     #[arg(value_name = "SCHEDULE")]
@@ -146,46 +149,16 @@ pub(crate) struct ScheduleOptions {
     /// Value of a parameter of the pipeline; repeatable
     #[arg(long = "param", short = 'p', value_name = "NAME=VALUE", value_parser = super::pipeline::param)]
     pub(crate) pipeline_params: Vec<Pair>,
-    // This must come first, because `job` takes its values out of the matches.
-    #[command(flatten)]
-    pub(crate) given: ExplicitSubmitArgs,
     #[command(flatten)]
     pub(crate) job: SubmitArgs,
-}
-
-/// The names of the fields of [`SubmitArgs`] that the user has given. An edit must not apply the defaults of the others.
-#[derive(Debug, Default)]
-pub(crate) struct ExplicitSubmitArgs(pub(crate) BTreeSet<String>);
-
-impl FromArgMatches for ExplicitSubmitArgs {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let submit = SubmitArgs::augment_args(clap::Command::new("submit"));
-        let ids = submit.get_arguments().map(|arg| arg.get_id().to_string());
-        Ok(Self(ids.filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine)).collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|given| *self = given)
-    }
-}
-
-impl Args for ExplicitSubmitArgs {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        command
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        command
-    }
 }
 
 /// Adapts the arguments of `fnode submit`.
 fn for_schedules(arg: clap::Arg) -> clap::Arg {
     match arg.get_id().as_str() {
         "command" => arg.required(false).required_unless_present(clap::builder::Resettable::<clap::Id>::Reset),
-        "dir" => arg.hide_default_value(true),
-        "name" => arg.help("Name of the jobs, and of a new schedule [default: the name of the project]"),
-        "after" | "follow" | "wait" | "propagate" => arg.hide(true),
+        "dir" => arg.help("Directory in which the jobs run. Each gets its own copy"),
+        "follow" | "wait" | "propagate" => arg.hide(true),
         _ => arg,
     }
 }

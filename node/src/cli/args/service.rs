@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::resources::ResourceOptions;
-use crate::cli::values::{self, Pair};
+use crate::cli::options::arguments;
+use api::options::{Options, entrances};
+
+use crate::cli::values;
 
 const START_EXAMPLES: &str = "\
 A service runs a package (foundations_package_manifest.yaml), models, or a command that listens on $PORT.
@@ -90,13 +92,11 @@ pub(crate) struct ServiceNameArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SERVICE))]
 pub(crate) struct ServiceStartArgs {
     /// Name of the service. It is part of its URL
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// Name of the project [default: in a job its project, else the name of DIR, or the project of --job or --model]
-    #[arg(long, value_name = "NAME", value_parser = values::project)]
-    pub(crate) project: Option<String>,
     #[command(flatten)]
     pub(crate) wait: WaitOptions,
     #[command(flatten)]
@@ -108,6 +108,7 @@ pub(crate) struct ServiceStartArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SERVICE_UPDATE))]
 pub(crate) struct ServiceUpdateArgs {
     /// Name of the service
     #[arg(value_name = "NAME")]
@@ -137,28 +138,22 @@ pub(crate) struct WaitOptions {
 #[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct RevisionOptions {
     /// Directory with a package, or with the files of the command. Each replica gets its own copy
-    #[arg(value_name = "DIR", conflicts_with = "job")]
+    #[arg(value_name = "DIR", conflicts_with_all = ["job", "--no-bundle"])]
     pub(crate) dir: Option<PathBuf>,
     /// Server that listens on $PORT, and its arguments
     #[arg(value_name = "COMMAND", last = true, num_args = 1.., allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
     /// Id or name of a completed job. Replicas get its files, its outputs and its Python environment
-    #[arg(long, value_name = "JOB", help_heading = "Source")]
+    #[arg(long, value_name = "JOB", conflicts_with = "--no-bundle", help_heading = "Source")]
     pub(crate) job: Option<String>,
     /// Model such as digits, digits@v3, digits@champion or models:/digits/3; repeatable
     #[arg(long = "model", value_name = "MODEL", help_heading = "Source")]
     pub(crate) models: Vec<String>,
-    /// Run the replicas in containers of this image. Without a command, the image's command is the server
-    #[arg(long, value_name = "IMAGE", value_parser = super::image_name, help_heading = "Source")]
-    pub(crate) image: Option<String>,
     /// Port on which the server listens in its container [default: $PORT]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..), help_heading = "Source")]
     pub(crate) port: Option<u16>,
-    /// Run the command instead of the entry point of the image
-    #[arg(long, requires = "command", help_heading = "Source")]
-    pub(crate) no_entrypoint: bool,
     #[command(flatten)]
-    pub(crate) replica: ReplicaOptions,
+    pub(crate) replica: Options,
 
     /// For a command: path that returns 200 when it is ready [default: when it accepts connections]
     #[arg(long, value_name = "PATH", help_heading = "Requests")]
@@ -181,32 +176,6 @@ pub(crate) struct RevisionOptions {
     /// Maximum time from the start of a replica's process until it is ready
     #[arg(long, value_name = "DURATION", value_parser = values::duration, help_heading = "Requests")]
     pub(crate) start_timeout: Option<Duration>,
-}
-
-/// The options that replicas have in common with other jobs.
-#[derive(Debug, Default, PartialEq, Args)]
-#[command(next_help_heading = "Each replica")]
-pub(crate) struct ReplicaOptions {
-    #[command(flatten)]
-    pub(crate) resources: ResourceOptions,
-    /// Python version, for example 3.11
-    #[arg(long, value_name = "VERSION", value_parser = values::python)]
-    pub(crate) python: Option<String>,
-    /// Label that the node must have; repeatable
-    #[arg(long = "label", value_name = "KEY[=VALUE]", value_parser = values::required_label)]
-    pub(crate) labels: Vec<Pair>,
-    /// Name or id of a node that may run replicas; repeatable
-    #[arg(long = "node", value_name = "NODE")]
-    pub(crate) nodes: Vec<String>,
-    /// Environment variable; KEY alone passes your own value; repeatable
-    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable)]
-    pub(crate) env: Vec<Pair>,
-    /// Secret that replicas receive as an environment variable (see fnode secret set); repeatable
-    #[arg(long = "secret", value_name = "NAME", value_parser = values::secret_name)]
-    pub(crate) secrets: Vec<String>,
-    /// Use the Python of the node, even if the directory, the job or the model has requirements
-    #[arg(long)]
-    pub(crate) no_env: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Args)]

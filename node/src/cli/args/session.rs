@@ -1,13 +1,11 @@
 //! Arguments and help texts of `fnode shell`, `exec`, `forward`, `ssh-config` and `ssh-proxy`.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use api::version::InputRequest;
 use clap::Args;
 
-use super::resources::ResourceOptions;
-use crate::cli::values::{self, Pair};
+use crate::cli::options::arguments;
+use api::options::{Options, entrances};
 
 pub(crate) const SHELL_EXAMPLES: &str = "\
 The shell is a job, which ends when you exit or close the terminal. If the connection is lost, the shell waits
@@ -49,69 +47,19 @@ EXAMPLES:
   fnode ssh-proxy --key ~/.ssh/fnode_ed25519 train.fnode ada";
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SHELL))]
 pub(crate) struct ShellArgs {
     /// Directory of which the shell gets a copy [default: an empty directory]
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", conflicts_with = "--no-bundle")]
     pub(crate) dir: Option<PathBuf>,
     /// Program and arguments to run in place of the shell
     #[arg(value_name = "COMMAND", last = true, allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
     /// Continue a shell that runs. Another terminal that has it loses it
-    #[arg(long, value_name = "JOB", conflicts_with_all = ["dir", "command", "ResourceOptions", "project", "name",
-          "timeout", "python", "labels", "nodes", "data", "image", "datasets", "models", "env", "secrets", "no_env"])]
+    #[arg(long, value_name = "JOB", conflicts_with_all = ["dir", "command"])]
     pub(crate) attach: Option<String>,
-    /// Name of the project [default: as for fnode submit]
-    #[arg(long, value_name = "NAME", value_parser = values::project)]
-    pub(crate) project: Option<String>,
-    /// Name of the job
-    #[arg(long, value_name = "NAME", default_value = "shell")]
-    pub(crate) name: String,
-    /// End the shell after this time, for example 2h
-    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
-    pub(crate) timeout: Option<Duration>,
-
     #[command(flatten)]
-    pub(crate) resources: ResourceOptions,
-    /// Python version, for example 3.11
-    #[arg(long, value_name = "VERSION", value_parser = values::python, help_heading = "Requirements")]
-    pub(crate) python: Option<String>,
-    /// Label that the node must have; repeatable
-    #[arg(long = "label", value_name = "KEY[=VALUE]", value_parser = values::required_label,
-          help_heading = "Requirements")]
-    pub(crate) labels: Vec<Pair>,
-    /// Name or id of a node that may run the shell; repeatable
-    #[arg(long = "node", value_name = "NODE", help_heading = "Requirements")]
-    pub(crate) nodes: Vec<String>,
-    /// Path that must exist on the node; repeatable
-    #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
-    pub(crate) data: Vec<String>,
-
-    /// Run in a container of this image, for example python:3.12
-    #[arg(long, value_name = "IMAGE", value_parser = super::image_name, conflicts_with_all = ["python", "active_env"],
-          help_heading = "Environment and files")]
-    pub(crate) image: Option<String>,
-    /// Dataset that the shell finds in datasets/NAME or at PATH; repeatable
-    #[arg(long = "dataset", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::dataset_input,
-          help_heading = "Environment and files")]
-    pub(crate) datasets: Vec<InputRequest>,
-    /// Model that the shell finds in models/NAME or at PATH; repeatable
-    #[arg(long = "model", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::model_input,
-          help_heading = "Environment and files")]
-    pub(crate) models: Vec<InputRequest>,
-    /// Environment variable; KEY alone passes your own value; repeatable
-    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable,
-          help_heading = "Environment and files")]
-    pub(crate) env: Vec<Pair>,
-    /// Secret that the shell receives as an environment variable; repeatable
-    #[arg(long = "secret", value_name = "NAME", value_parser = values::secret_name,
-          help_heading = "Environment and files")]
-    pub(crate) secrets: Vec<String>,
-    /// Use the Python of the node, even if DIR lists packages
-    #[arg(long, help_heading = "Environment and files")]
-    pub(crate) no_env: bool,
-    /// Install the packages of your active Python environment, in the same versions
-    #[arg(long, conflicts_with = "no_env", requires = "dir", help_heading = "Environment and files")]
-    pub(crate) active_env: bool,
+    pub(crate) options: Options,
 }
 
 #[derive(Debug, Args)]

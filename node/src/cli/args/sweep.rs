@@ -6,8 +6,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::ExportFormat;
-use super::resources::ResourceOptions;
-use crate::cli::values::{self, Pair};
+use crate::cli::options::arguments;
+use api::options::{Options, entrances};
+
+use crate::cli::values;
 use api::sweep::TrialStatus;
 
 const START_EXAMPLES: &str = "\
@@ -64,7 +66,7 @@ pub(crate) enum SweepCommand {
             A trial that runs again has the same number and the same parameters.\n\n\
             EXAMPLES:\n  \
             fnode sweep resume first\n  \
-            fnode sweep resume first --failed\n  \
+            fnode sweep resume first --failed --memory 32GiB\n  \
             fnode sweep resume first --failed --fresh .    after you have corrected the program")]
     Resume(SweepResumeArgs),
     /// Stop a sweep and its running trials
@@ -94,12 +96,13 @@ pub(crate) enum SweepCommand {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SWEEP))]
 pub(crate) struct SweepStartArgs {
     /// File that describes the sweep
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Directory in which the trials run. Each trial gets its own copy
-    #[arg(value_name = "DIR", default_value = ".")]
+    #[arg(value_name = "DIR", default_value = ".", conflicts_with = "--no-bundle")]
     pub(crate) dir: PathBuf,
     /// Program and arguments. ${args} stands for all parameters as --NAME=VALUE, and ${NAME} for one value
     #[arg(value_name = "COMMAND", last = true, num_args = 1.., allow_hyphen_values = true)]
@@ -119,95 +122,9 @@ pub(crate) struct SweepStartArgs {
     pub(crate) dry_run: bool,
 
     #[command(flatten)]
-    pub(crate) options: TrialOptions,
-    /// Run in an empty directory and send no files
-    #[arg(long, conflicts_with = "dir", help_heading = "Environment and files")]
-    pub(crate) no_bundle: bool,
-    /// The file in DIR that lists the packages, if it has several or another name
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["no_env", "no_bundle", "active_env"], help_heading = "Environment and files")]
-    pub(crate) packages: Option<String>,
-    /// Use the Python of the node, even if DIR has a requirements.txt, uv.lock or pyproject.toml
-    #[arg(long, help_heading = "Environment and files")]
-    pub(crate) no_env: bool,
-    /// Install the packages of your active Python environment for the trials, in the same versions
-    #[arg(long, conflicts_with_all = ["no_env", "no_bundle"], help_heading = "Environment and files")]
-    pub(crate) active_env: bool,
-    /// Do not store the files that the trials create or change
-    #[arg(long, help_heading = "Environment and files")]
-    pub(crate) no_outputs: bool,
-    /// Secret that the trials receive as an environment variable (see fnode secret set); repeatable
-    #[arg(long = "secret", value_name = "NAME", value_parser = values::secret_name,
-          help_heading = "Environment and files")]
-    pub(crate) secrets: Vec<String>,
-    /// Jobs with a higher priority run first. This only affects your jobs of the same project
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(i32).range(-1_000_000..=1_000_000),
-          allow_negative_numbers = true, help_heading = "Scheduling")]
-    pub(crate) priority: i32,
-
+    pub(crate) options: Options,
     #[command(flatten)]
     pub(crate) then: SweepFollowArgs,
-}
-
-/// The options of trials that can also be written in the file.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct TrialOptions {
-    /// Run the trials in containers of this image, for example python:3.12
-    #[arg(long, value_name = "IMAGE", value_parser = super::image_name, help_heading = "Environment and files")]
-    pub(crate) image: Option<String>,
-    /// Name of the project [default: in a job its project, else the name of the directory]
-    #[arg(long, value_name = "NAME", value_parser = values::project)]
-    pub(crate) project: Option<String>,
-    /// Name of the sweep
-    #[arg(long, value_name = "NAME")]
-    pub(crate) name: Option<String>,
-
-    #[command(flatten)]
-    pub(crate) resources: ResourceOptions,
-    /// Python version, for example 3.11
-    #[arg(long, value_name = "VERSION", value_parser = values::python, help_heading = "Requirements")]
-    pub(crate) python: Option<String>,
-    /// Label that the node must have; repeatable
-    #[arg(long = "label", value_name = "KEY[=VALUE]", value_parser = values::required_label,
-          help_heading = "Requirements")]
-    pub(crate) labels: Vec<Pair>,
-    /// Name or id of a node that may run trials; repeatable
-    #[arg(long = "node", value_name = "NODE", help_heading = "Requirements")]
-    pub(crate) nodes: Vec<String>,
-    /// Path that must exist on the node, for example of a dataset; repeatable
-    #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
-    pub(crate) data: Vec<String>,
-
-    /// Dataset that the trials find in datasets/NAME or at PATH, for example images@v3; repeatable
-    #[arg(long = "dataset", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::dataset_input,
-          help_heading = "Environment and files")]
-    pub(crate) datasets: Vec<api::version::InputRequest>,
-    /// Model that the trials find in models/NAME or at PATH, for example digits@champion; repeatable
-    #[arg(long = "model", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::model_input,
-          help_heading = "Environment and files")]
-    pub(crate) models: Vec<api::version::InputRequest>,
-    /// Environment variable for the trials; KEY alone passes your own value; repeatable
-    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable,
-          help_heading = "Environment and files")]
-    pub(crate) env: Vec<Pair>,
-    /// Start Python trials from a process that has already imported their packages
-    #[arg(long, help_heading = "Environment and files")]
-    pub(crate) warm: bool,
-
-    /// Maximum duration of an attempt of a trial
-    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true,
-          help_heading = "Scheduling")]
-    pub(crate) timeout: Option<Duration>,
-    /// Number of times to retry a failed trial [default: 0]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1000),
-          allow_negative_numbers = true, help_heading = "Scheduling")]
-    pub(crate) retries: Option<u32>,
-    /// Trials use only what is idle, also beyond your quota, and give way to other jobs without using a retry
-    #[arg(long, help_heading = "Scheduling")]
-    pub(crate) preemptible: bool,
-    #[command(flatten)]
-    pub(crate) several: super::resources::NodeOptions,
-    #[command(flatten)]
-    pub(crate) beyond: super::resources::OutsideOptions,
 }
 
 /// What a command does after it has started trials.
@@ -282,6 +199,7 @@ pub(crate) struct SweepWaitArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SWEEP_ROUND))]
 pub(crate) struct SweepResumeArgs {
     #[command(flatten)]
     pub(crate) name: SweepNameArgs,
@@ -289,19 +207,26 @@ pub(crate) struct SweepResumeArgs {
     #[arg(long)]
     pub(crate) failed: bool,
     /// Run these trials with the present files of this directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "--no-bundle")]
     pub(crate) fresh: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) options: Options,
+
     #[command(flatten)]
     pub(crate) then: SweepFollowArgs,
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::SWEEP_ROUND))]
 pub(crate) struct SweepExtendArgs {
     #[command(flatten)]
     pub(crate) name: SweepNameArgs,
     /// Number of trials to add
     #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) trials: u32,
+    #[command(flatten)]
+    pub(crate) options: Options,
+
     #[command(flatten)]
     pub(crate) then: SweepFollowArgs,
 }

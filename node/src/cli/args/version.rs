@@ -1,13 +1,12 @@
-//! Arguments and help texts of `fnode dataset` and `fnode model`, and the inputs of jobs.
+//! Arguments and help texts of `fnode dataset` and `fnode model`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use proto::version::{Pattern, Reference, check_alias, check_name};
+use proto::version::{check_alias, check_name};
 use serde_json::{Map, Value};
 
-use crate::cli::values;
-use api::version::{AssetKind, InputRequest, is_mlflow_reference};
+use crate::cli::values::{self, pattern};
 
 pub(crate) const DATASET_EXAMPLES: &str = "\
 A REFERENCE is NAME (the latest version), NAME@v3, NAME@ALIAS or NAME@HASH.
@@ -177,10 +176,6 @@ fn alias(text: &str) -> Result<String, String> {
     check_alias(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
-fn pattern(text: &str) -> Result<String, String> {
-    Pattern::parse(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
-}
-
 fn metadata(text: &str) -> Result<Map<String, Value>, String> {
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text)
@@ -188,24 +183,4 @@ fn metadata(text: &str) -> Result<Map<String, Value>, String> {
     }
     let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("write KEY=VALUE")?;
     Ok(Map::from_iter([(key.to_owned(), serde_json::from_str(value).unwrap_or_else(|_| value.into()))]))
-}
-
-pub(crate) fn dataset_input(text: &str) -> Result<InputRequest, String> {
-    input(AssetKind::Dataset, text)
-}
-
-pub(crate) fn model_input(text: &str) -> Result<InputRequest, String> {
-    input(AssetKind::Model, text)
-}
-
-/// Parses `[PATH=]REFERENCE[:PATTERN]`. A pattern may contain `=`, as in `year=2026`.
-fn input(kind: AssetKind, text: &str) -> Result<InputRequest, String> {
-    let (path, rest) = text.split_once('=').filter(|(path, _)| !path.contains(':')).unwrap_or(("", text));
-    let colon = rest.match_indices(':').nth(usize::from(is_mlflow_reference(rest)));
-    let (reference, selected) = colon.map_or((rest, ""), |(at, _)| (&rest[..at], &rest[at + 1..]));
-    if !is_mlflow_reference(reference) {
-        Reference::parse(kind.into(), reference).map_err(|error| error.to_string())?;
-    }
-    let path = path.trim_start_matches("./").trim_end_matches('/').to_owned();
-    Ok(InputRequest { kind, reference: reference.to_owned(), pattern: pattern(selected)?, path })
 }

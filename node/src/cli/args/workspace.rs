@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::version::InputRequest;
 use clap::{Args, Subcommand};
 
-use super::resources::ResourceOptions;
+use crate::cli::options::arguments;
+use api::options::{Options, entrances};
+
 use crate::cli::values::{self, Pair};
 
 const START_EXAMPLES: &str = "\
@@ -117,6 +118,7 @@ pub(crate) struct WorkspaceName {
 }
 
 #[derive(Debug, Args)]
+#[command(args = arguments(&entrances::WORKSPACE))]
 pub(crate) struct WorkspaceStartArgs {
     /// Name of the workspace: lowercase letters, digits and -
     #[arg(value_name = "NAME")]
@@ -124,9 +126,6 @@ pub(crate) struct WorkspaceStartArgs {
     /// Directory with the first files. Its requirements.txt, uv.lock or pyproject.toml is installed
     #[arg(value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// Name of the project, whose datasets the workspace gets [default: in a job its project, else the name of DIR]
-    #[arg(long, value_name = "NAME", value_parser = values::project)]
-    pub(crate) project: Option<String>,
     /// Stop it after this time without input and work, or never [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = seconds_or_never)]
     pub(crate) idle: Option<u32>,
@@ -153,40 +152,7 @@ pub(crate) struct WorkspaceStartArgs {
     #[arg(long, requires = "node", help_heading = "Requirements")]
     pub(crate) only_there: bool,
     #[command(flatten)]
-    pub(crate) resources: ResourceOptions,
-    /// Python version, for example 3.11
-    #[arg(long, value_name = "VERSION", value_parser = values::python, help_heading = "Requirements")]
-    pub(crate) python: Option<String>,
-    /// Label that the node must have; repeatable
-    #[arg(long = "label", value_name = "KEY[=VALUE]", value_parser = values::required_label,
-          help_heading = "Requirements")]
-    pub(crate) labels: Vec<Pair>,
-    /// Path that must exist on the node; repeatable
-    #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
-    pub(crate) data: Vec<String>,
-
-    /// Dataset that it finds in datasets/NAME, besides those of its project; repeatable
-    #[arg(long = "dataset", value_name = "REFERENCE[:PATTERN]", value_parser = super::dataset_input,
-          help_heading = "Environment and files")]
-    pub(crate) datasets: Vec<InputRequest>,
-    /// Model that it finds in models/NAME; repeatable
-    #[arg(long = "model", value_name = "REFERENCE[:PATTERN]", value_parser = super::model_input,
-          help_heading = "Environment and files")]
-    pub(crate) models: Vec<InputRequest>,
-    /// Environment variable; KEY alone passes your own value; repeatable
-    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable,
-          help_heading = "Environment and files")]
-    pub(crate) env: Vec<Pair>,
-    /// Secret that it receives as an environment variable (see fnode secret set); repeatable
-    #[arg(long = "secret", value_name = "NAME", value_parser = values::secret_name,
-          help_heading = "Environment and files")]
-    pub(crate) secrets: Vec<String>,
-    /// Container image in which it runs. The image needs python3
-    #[arg(long, value_name = "IMAGE", value_parser = super::image_name, help_heading = "Environment and files")]
-    pub(crate) image: Option<String>,
-    /// Do not install the requirements of DIR
-    #[arg(long, help_heading = "Environment and files")]
-    pub(crate) no_env: bool,
+    pub(crate) options: Options,
 }
 
 fn seconds_or_never(text: &str) -> Result<u32, String> {

@@ -21,9 +21,9 @@ use super::submission::Submission;
 use crate::cli::args::{Cli, Command, SubmitArgs};
 use crate::cli::error::{CliError, explain_usage};
 use crate::cli::exit::Exit;
-use crate::cli::submit::package_files::PackageFiles;
-use crate::cli::submit::{request, slips};
+use crate::cli::submit::{files, request, slips};
 use api::submit::SubmitRequest;
+use server::PackageFiles;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -61,9 +61,10 @@ pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
             }
         }
     };
-    let given = std::mem::replace(&mut args.dir, directory.to_owned());
+    let given = args.dir.replace(directory.to_owned()).unwrap_or_else(|| ".".into());
     // Also without a bundle, `directory` has the name of the default project.
-    let no_bundle = std::mem::take(&mut args.no_bundle);
+    let no_bundle = args.files().is_none();
+    args.options = args.options.without("no-bundle");
     let request = checked_request(&args, input.package_files)?;
     // The laptop sends this file empty, so a text is what the submission has written.
     let params_file = std::fs::read_to_string(directory.join(params::FILE)).unwrap_or_default();
@@ -74,11 +75,11 @@ pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
 }
 
 fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -> Result<SubmitRequest, CliError> {
-    if args.active_env {
+    if args.options.has("active-env") {
         let what = "--active-env needs a node on this machine, because its packages must fit Linux";
         return Err(CliError::usage(what, "list the packages in a requirements.txt"));
     }
-    if args.params.as_ref().is_some_and(|text| !text.trim_start().starts_with(['{', '['])) {
+    if args.options.value("params").is_some_and(|text| !text.trim_start().starts_with(['{', '['])) {
         return Err(CliError::usage("--params is not a JSON object", "use a file with one, or JSON text"));
     }
     let mut request = request(args)?;
@@ -89,8 +90,9 @@ fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -
     let manifest = Manifest { files, removed: Vec::new() };
     manifest.check().map_err(|error| CliError::Wrong(error.to_string()))?;
     if !args.command.iter().any(|word| word.starts_with('/') || word.contains("=/") || word.contains("..")) {
-        slips::warn(&args.dir, &args.command);
+        slips::warn(args.dir(), &args.command);
     }
-    request.environment = PackageFiles::of(&args.dir, &manifest).for_job(args, &request.python, false)?;
+    let environment = files::environment(&PackageFiles::of(&manifest), args.dir(), &request, false)?;
+    request.set_files(String::new(), environment, None);
     Ok(request)
 }

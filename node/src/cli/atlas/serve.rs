@@ -26,7 +26,6 @@ use api::error::ErrorCode;
 use api::job::JobDetails;
 use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, name_from};
 use api::service::{RevisionRequest, ServiceDetails, StartServiceRequest, UpdateServiceRequest};
-use api::submit::EnvironmentRuleOption;
 use yaml::ConfigError;
 
 pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Console) -> Result<Exit, AtlasError> {
@@ -110,8 +109,9 @@ async fn start_directory(
     requests::check_package(directory)?;
     ConfigDirs::of_process().environment(&model.env)?;
     let (name, exists) = service_name(client, &model.project_name, &model.model_name).await?;
-    let options = RevisionOptions { dir: Some(directory.to_owned()), ..RevisionOptions::default() };
-    let revision = requests::revision(client, &options, EnvironmentRuleOption::Lenient, false).await?;
+    let replica = crate::cli::options::of_values([("environment", "lenient")])?;
+    let options = RevisionOptions { dir: Some(directory.to_owned()), replica, ..RevisionOptions::default() };
+    let revision = requests::first(client, &options, &model.project_name, false).await?;
     if !exists {
         let project = model.project_name.clone();
         return start(client, &StartServiceRequest { name, project, revision, ..Default::default() }, console).await;

@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Parser as _;
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConfigDirs, ObjectStores, absolute, is_local};
@@ -15,9 +14,10 @@ use super::job_config::{self, JobConfig};
 use super::job_values::JobValues;
 use super::params::{self, AtlasParams};
 use super::split::split;
-use crate::cli::args::{Cli, Command, SubmitArgs};
+use crate::cli::args::SubmitArgs;
 use crate::cli::client::Client;
-use crate::cli::error::{CliError, explain_usage, plain};
+use crate::cli::error::{CliError, plain};
+use crate::cli::options::{of_values, of_words};
 use crate::cli::submit::{Submitted, prepare_job, submit_job};
 use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
@@ -433,48 +433,36 @@ fn warn_of_size(bundle_bytes: u64, console: Console) {
     }
 }
 
-/// The arguments for `fnode submit`. Its parser checks them.
+/// The arguments for `fnode submit`. The options of the caller have precedence over the configuration.
 fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
-    let mut argv: Vec<String> = ["fnode", "submit", "--project", &request.project].map(str::to_owned).to_vec();
-    if request.gpus > 0 {
-        argv.extend(["--gpus".to_owned(), request.gpus.to_string()]);
-    }
-    let is_given = |name: &str| request.options.iter().any(|option| option.split('=').next() == Some(name));
-    if request.memory_bytes > 0 && !is_given("--memory") {
-        argv.extend(["--memory".to_owned(), format!("{}B", request.memory_bytes)]);
-    }
-    for (name, value) in &request.environment {
-        argv.extend(["--env".to_owned(), format!("{name}={value}")]);
-    }
-    // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must
-    // not stop a job.
-    let lenient = "lenient".to_owned();
-    let record = request.params.as_ref().and_then(AtlasParams::for_log);
-    let options = [
-        ("--environment", Some(&lenient)),
-        ("--archive", request.stores.archive.as_ref()),
-        ("--cache-store", request.stores.cache_store.as_ref()),
-        ("--params", record),
+    let configured = [
+        ("project", Some(request.project.clone())),
+        ("gpus", (request.gpus > 0).then(|| request.gpus.to_string())),
+        ("memory", (request.memory_bytes > 0).then(|| format!("{}B", request.memory_bytes))),
+        // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must
+        // not stop a job.
+        ("environment", Some("lenient".to_owned())),
+        ("archive", request.stores.archive.clone()),
+        ("cache-store", request.stores.cache_store.clone()),
+        ("params", request.params.as_ref().and_then(AtlasParams::for_log).cloned()),
     ];
-    for (option, value) in options.into_iter().filter(|(option, _)| !is_given(option)) {
-        argv.extend(value.into_iter().flat_map(|value| [option.to_owned(), value.clone()]));
+    let variables = request.environment.iter().map(|(name, value)| ("env", Some(format!("{name}={value}"))));
+    let configured: Vec<_> = configured.into_iter().chain(variables).collect();
+    let (script, given): (Vec<_>, Vec<_>) =
+        request.options.iter().cloned().partition(|word| word.starts_with("--sbatch="));
+    let options = of_values(configured.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))))?
+        .then(&of_words(&given)?);
+    let mut args = SubmitArgs {
+        dir: Some(request.directory.clone()),
+        command: request.command.clone(),
+        options,
+        ..SubmitArgs::default()
+    };
+    if let Some((_, script)) = script.first().and_then(|word| word.split_once('=')) {
+        // Beside a batch script, the command has its arguments.
+        args.sbatch = [vec![script.to_owned()], std::mem::take(&mut args.command)].concat();
     }
-    argv.extend(request.options.iter().cloned());
-    let mut argv: Vec<std::ffi::OsString> = argv.into_iter().map(Into::into).collect();
-    argv.extend((!is_given("--no-bundle")).then(|| request.directory.clone().into_os_string()));
-    argv.push("--".into());
-    // Beside a batch script, the command has its arguments.
-    let (command, of_script) = request.command.split_at(if is_given("--sbatch") { 0 } else { request.command.len() });
-    argv.extend(command.iter().map(Into::into));
-    match Cli::try_parse_from(&argv).map(|cli| cli.command) {
-        Ok(Command::Submit(args)) => Ok(SubmitArgs { sbatch: [&args.sbatch[..], of_script].concat(), ..*args }),
-        Ok(_) => Err(CliError::Wrong("the arguments are not a valid submission".to_owned())),
-        Err(error) => {
-            let (text, _) = explain_usage(&error, &argv);
-            let line = text.trim_end().trim_start_matches("fnode: ");
-            Err(CliError::Wrong(line.trim_end_matches("; see fnode submit --help").to_owned()))
-        }
-    }
+    Ok(args)
 }
 
 fn write_parameters(directory: &Path, params: &AtlasParams) -> Result<(), ConfigError> {

@@ -8,9 +8,10 @@ use api::pipeline::{PipelineDefinition, PipelineRequest, StepRequest};
 use proto::pipeline::{Condition, Step, StepError};
 use proto::text::shell::Inserter;
 
-use super::options::{self, Mistake, entries, text, texts};
+use super::options;
 use crate::cli::args::SubmitArgs;
 use crate::cli::error::CliError;
+use crate::cli::options::file::{Mistake, command, entries, text, texts};
 use crate::cli::values::{self, Pair};
 use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
@@ -72,10 +73,12 @@ impl PipelineFile {
         }
         let steps =
             content.get("steps").ok_or_else(|| Mistake::anywhere("the file has no steps; add the key `steps`"))?;
+        let of_project = crate::cli::options::of_values([("project", project.as_str())])
+            .map_err(|error| Mistake::anywhere(&error.to_string()))?;
         let mut jobs = Vec::new();
         for entry in entries(steps)? {
             let mut args = options::job(entry, defaults, &dir)?;
-            args.project = Some(project.clone());
+            args.options = args.options.then(&of_project);
             definition.steps.push(step(entry, &args)?);
             jobs.push(args);
         }
@@ -147,7 +150,7 @@ fn insert_params(
                 return insert_params(&mut entry.value, entry.line, params, room);
             }
             // The words are separated first, so that a value with spaces or quotes stays one argument.
-            let words = options::command(entry)?;
+            let words = command(entry)?;
             let filled = words.iter().zip(Inserter::for_command(&words));
             let filled = filled.map(|(word, inserter)| filled_text(word, inserter, entry.line, params, room));
             entry.value = Value::List(filled.collect::<Result<_, _>>()?);

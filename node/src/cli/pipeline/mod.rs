@@ -4,7 +4,6 @@ mod file;
 mod options;
 mod show;
 
-pub(crate) use options::is_node_count;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -133,13 +132,14 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     // Steps with the same directory get the same files, also if these change in the meantime.
     let mut sent: BTreeMap<String, SubmitRequest> = BTreeMap::new();
     for (step, args) in request.definition.steps.iter_mut().zip(&file.jobs) {
-        let files = (&args.dir, args.no_bundle, args.no_env, args.active_env, args.environment, &args.python);
-        let key = format!("{files:?} {:?} {:?}", step.job.image, args.packages);
+        let job = &mut step.job;
+        let key = format!("{:?}", (args.files(), job.packages(), job.rule(), &job.python, &job.image));
         if !sent.contains_key(&key) {
             sent.insert(key.clone(), prepare_job(client, args, is_quiet).await?.0);
         }
         let SubmitRequest { bundle, checkout, environment, python, .. } = sent[&key].clone();
-        step.job = SubmitRequest { bundle, checkout, environment, python, ..std::mem::take(&mut step.job) };
+        job.python = python;
+        job.set_files(bundle, environment, checkout);
     }
     request.id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
     request.user = super::named_user();

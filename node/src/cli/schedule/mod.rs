@@ -67,7 +67,7 @@ pub(super) async fn remove(client: &mut Client, name: &str) -> Result<Done, CliE
 }
 
 async fn add(client: &mut Client, args: ScheduleAddArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
-    let name = args.options.job.name.clone();
+    let name = args.options.job.options.value("name").unwrap_or_default().to_owned();
     if !name.is_empty() {
         check_name(&name).map_err(CliError::Refused)?;
     }

@@ -26,7 +26,6 @@ use api::service::{
     CallRequest, CallResponse, ReplicaInfo, RollbackRequest, ServiceDetails, ServiceSettingsRequest, ServiceStatus,
     Services, StartServiceRequest, TrafficShare, UpdateServiceRequest,
 };
-use api::submit::EnvironmentRuleOption;
 use wait::{Waited, wait_for_revision};
 
 /// The node stops reading the response of a call after this time, or this size.
@@ -106,9 +105,13 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
     let options = &args.revision;
     let settings = requests::settings(args.scaling, args.policy);
     let is_package = options.models.is_empty() && options.command.is_empty() && options.port.is_none();
-    let has_source = !is_package || options.job.is_some() || options.dir.is_some() || options.image.is_some();
+    let has_source = !is_package || options.job.is_some() || options.dir.is_some() || options.replica.has("image");
     let changed: ServiceDetails = if !has_source {
-        if *options != RevisionOptions::default() || find(&mut client, &args.name).await?.is_none() {
+        let only_project =
+            crate::cli::options::of_values(options.replica.value("project").map(|name| ("project", name)))?;
+        if *options != (RevisionOptions { replica: only_project, ..RevisionOptions::default() })
+            || find(&mut client, &args.name).await?.is_none()
+        {
             let remedy = "give a directory, --job JOB, --model MODEL, --image IMAGE, or a command after --";
             return Err(CliError::usage(format!("service {} has nothing to run", args.name), remedy));
         }
@@ -117,18 +120,16 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
         let dir = options.dir.as_deref();
         dir.filter(|dir| is_package && !requests::is_model(dir)).map(requests::check_package).transpose()?;
         let project = match dir {
-            Some(dir) => {
-                super::project_or_default(args.project.as_deref())?.unwrap_or_else(|| requests::project_of(dir))
+            Some(dir) => super::project_or_default(options.replica.value("project"))?
+                .unwrap_or_else(|| requests::project_of(dir)),
+            None => {
+                options.replica.value("project").map(str::to_owned).or_else(super::project_of_job).unwrap_or_default()
             }
-            None => args.project.clone().or_else(super::project_of_job).unwrap_or_default(),
         };
-        if let Some(image) = &options.image {
-            super::image::make_ready(&mut client, image, &project, output.is_json()).await?;
-        }
         let request = StartServiceRequest {
             name: args.name.clone(),
+            revision: requests::first(&mut client, options, &project, output.is_json()).await?,
             project,
-            revision: requests::revision(&mut client, options, EnvironmentRuleOption::Exact, output.is_json()).await?,
             settings,
         };
         client.post("/services", &request).await?
@@ -150,18 +151,10 @@ async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Printer) -
         return print_summary(&change(&mut client, &args.name, &settings).await?, output);
     }
     // A wrong name is noticed before a large directory is sent.
-    let service = details(&mut client, &args.name).await?.service;
-    let is_stopped = service.state == ServiceStatus::Stopped;
-    if let Some(image) = &args.revision.image {
-        super::image::make_ready(&mut client, image, &service.project, output.is_json()).await?;
-    }
-    let mut revision =
-        requests::revision(&mut client, &args.revision, EnvironmentRuleOption::Exact, output.is_json()).await?;
-    if let Some(job) = &mut revision.job {
-        // Without `--gpus`, the other options about GPUs must not lower their number.
-        job.gpus = args.revision.replica.resources.gpus.unwrap_or(0);
-    }
-    let request = UpdateServiceRequest { revision, canary_percent: args.canary, shadow: args.shadow };
+    let service = details(&mut client, &args.name).await?;
+    let is_stopped = service.service.state == ServiceStatus::Stopped;
+    let request = requests::next(&mut client, &args.revision, &service, output.is_json()).await?;
+    let request = UpdateServiceRequest { canary_percent: args.canary, shadow: args.shadow, ..request };
     let mut changed: ServiceDetails = client.post(&format!("{}/revisions", route(&args.name)), &request).await?;
     let revision = newest_revision(&changed);
     if has_settings {

@@ -3,23 +3,50 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cli::args::{PolicyOptions, ReplicaOptions, RevisionOptions, ScalingOptions};
+use crate::cli::args::{PolicyOptions, RevisionOptions, ScalingOptions};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::jobs::find_job::find_job;
 use crate::cli::output::say;
-use crate::cli::submit::bundle;
-use api::node::NodeInfo;
-use api::service::{RevisionRequest, ServiceSettingsRequest};
-use api::submit::{EnvironmentRuleOption, SubmitRequest, check_project};
+use crate::cli::submit::files;
+use api::service::{RevisionRequest, ServiceDetails, ServiceSettingsRequest, UpdateServiceRequest};
+use api::submit::{Packages, SubmitRequest, check_project};
 
 const MANIFEST: &str = "foundations_package_manifest.yaml";
 
-/// `rule` is for the Python environment that the directory defines.
-pub(crate) async fn revision(
+/// The first revision of a service in `project`, which is empty if the node chooses it.
+pub(crate) async fn first(
     client: &mut Client,
     options: &RevisionOptions,
-    rule: EnvironmentRuleOption,
+    project: &str,
+    is_quiet: bool,
+) -> Result<RevisionRequest, CliError> {
+    let (user, project, command) = (crate::cli::named_user(), project.to_owned(), options.command.clone());
+    let mut job = SubmitRequest { user, project, command, cpu_milli: 0, ..SubmitRequest::default() };
+    files::change(client, &mut job, &options.replica, options.dir.as_deref(), is_quiet).await?;
+    revision(client, options, job, is_quiet).await
+}
+
+/// The next revision. The node merges it with the newest one.
+pub(crate) async fn next(
+    client: &mut Client,
+    options: &RevisionOptions,
+    service: &ServiceDetails,
+    is_quiet: bool,
+) -> Result<UpdateServiceRequest, CliError> {
+    let earlier = crate::cli::options::of_words(service.revisions.first().map_or(&[], |newest| &newest.options))?;
+    let mut job = SubmitRequest { project: service.service.project.clone(), ..earlier.request() };
+    let given = files::change(client, &mut job, &options.replica, options.dir.as_deref(), is_quiet).await?;
+    let (SubmitRequest { bundle, environment, checkout, .. }, command) = (job, options.command.clone());
+    let job = SubmitRequest { bundle, environment, checkout, command, cpu_milli: 0, ..SubmitRequest::default() };
+    let revision = revision(client, options, job, is_quiet).await?;
+    Ok(UpdateServiceRequest { revision, options: given.words(), ..UpdateServiceRequest::default() })
+}
+
+async fn revision(
+    client: &mut Client,
+    options: &RevisionOptions,
+    job: SubmitRequest,
     is_quiet: bool,
 ) -> Result<RevisionRequest, CliError> {
     let from_job = match &options.job {
@@ -30,25 +57,11 @@ pub(crate) async fn revision(
     if !is_quiet && !options.command.is_empty() && !names_address && options.port.is_none() {
         say("fnode: the command must listen on $PORT, but does not mention it; in a shell, write '$PORT' in quotes");
     }
-    let has_job = options.dir.is_some() || !options.command.is_empty() || options.replica != ReplicaOptions::default();
-    let has_job = has_job || options.image.is_some() || options.port.is_some();
-    let mut job = replica_job(options);
-    if let Some(dir) = &options.dir {
-        // Check that the daemon runs before a large directory is read.
-        let _: NodeInfo = client.get("/node").await?;
-        let sent = bundle::send(client, dir, None, is_quiet).await?;
-        job.bundle.clone_from(&sent.answer.manifest);
-        job.checkout.clone_from(&sent.checkout);
-        job.environment = if options.replica.no_env { None } else { sent.packages.choose(rule, is_quiet) };
-        if let Some(environment) = &mut job.environment {
-            environment.python.clone_from(&job.python);
-        }
-    }
     Ok(RevisionRequest {
         from_job,
         models: options.models.clone(),
-        job: has_job.then_some(job),
-        no_env: options.replica.no_env,
+        no_env: job.packages() == Packages::None,
+        job: Some(job),
         health_path: options.health.as_ref().map(|path| format!("/{}", path.trim_start_matches('/'))),
         port: options.port,
         workers: options.workers,
@@ -59,31 +72,6 @@ pub(crate) async fn revision(
         start_timeout_s: options.start_timeout.map(seconds),
         based_on: None,
     })
-}
-
-/// Empty values and zeros mean that the option was not given.
-fn replica_job(options: &RevisionOptions) -> SubmitRequest {
-    let replica = &options.replica;
-    SubmitRequest {
-        user: crate::cli::named_user(),
-        project: options.dir.as_deref().map(project_of).unwrap_or_default(),
-        command: options.command.clone(),
-        image: options.image.clone(),
-        no_entrypoint: options.no_entrypoint,
-        cpu_milli: replica.resources.cpus.unwrap_or(0),
-        memory_bytes: replica.resources.memory.unwrap_or_default().0,
-        gpus: replica.resources.gpu_count(0),
-        gpu_memory_bytes: replica.resources.gpu_memory.unwrap_or_default().0,
-        gpu_model: replica.resources.gpu_model.clone(),
-        gpu_vendor: replica.resources.gpu_vendor.clone(),
-        gpu_share_bytes: replica.resources.gpu_share,
-        python: replica.python.clone().unwrap_or_default(),
-        labels: replica.labels.iter().cloned().collect(),
-        nodes: replica.nodes.iter().cloned().collect(),
-        env: replica.env.iter().cloned().collect(),
-        secrets: replica.secrets.iter().cloned().collect(),
-        ..SubmitRequest::default()
-    }
 }
 
 /// The name of a directory. Empty if no project can have that name.

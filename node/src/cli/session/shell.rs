@@ -7,7 +7,6 @@ use api::Done;
 use api::error::ErrorCode;
 use api::job::JobStatus;
 use api::job::session::{SHELL_COMMAND, SessionKind, SessionRequest};
-use api::submit::OnLostOption;
 use tokio::time::{Instant, sleep};
 
 use super::relay::{self, Relay, SessionEnd};
@@ -18,6 +17,7 @@ use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::jobs::find_job::find_job;
 use crate::cli::jobs::follow::{interruptible, is_passing};
+use crate::cli::options::of_values;
 use crate::cli::output::say;
 use crate::cli::submit::submit_job;
 
@@ -25,6 +25,9 @@ use crate::cli::submit::submit_job;
 const RECONNECT_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, CliError> {
+    if args.attach.is_some() && !args.options.is_empty() {
+        return Err(CliError::usage("--attach cannot be used with the options of a new shell", "leave them out"));
+    }
     check_daemon(&mut client).await?;
     let id = match &args.attach {
         Some(job) => find_job(&mut client, job).await?,
@@ -50,28 +53,13 @@ pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, C
 }
 
 async fn submit(client: &mut Client, args: ShellArgs) -> Result<String, CliError> {
-    let args = SubmitArgs {
-        no_bundle: args.dir.is_none(),
-        dir: args.dir.unwrap_or_else(|| ".".into()),
-        command: SHELL_COMMAND.map(str::to_owned).into_iter().chain(args.command).collect(),
-        project: args.project,
-        name: args.name,
-        resources: args.resources,
-        python: args.python,
-        labels: args.labels,
-        nodes: args.nodes,
-        data: args.data,
-        image: args.image,
-        datasets: args.datasets,
-        models: args.models,
-        env: args.env,
-        secrets: args.secrets,
-        no_env: args.no_env,
-        active_env: args.active_env,
-        timeout: args.timeout,
-        on_lost: OnLostOption::Fail,
-        ..SubmitArgs::default()
-    };
+    let mut options = of_values([("name", "shell"), ("on-lost", "fail")])?.then(&args.options);
+    if args.dir.is_none() {
+        options.request().check_files().map_err(CliError::Refused)?;
+        options = options.then(&of_values([("no-bundle", "true")])?);
+    }
+    let command = SHELL_COMMAND.map(str::to_owned).into_iter().chain(args.command).collect();
+    let args = SubmitArgs { dir: args.dir, command, options, ..SubmitArgs::default() };
     let answer = submit_job(client, &args, false).await?.answer;
     if !answer.warning.is_empty() {
         say(&format!("fnode: warning: {}", answer.warning));

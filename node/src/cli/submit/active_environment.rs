@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use api::job::{JobDetails, JobStatus};
+use api::submit::ACTIVE_PACKAGES;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::Method;
 use serde::Deserialize;
@@ -15,8 +16,6 @@ use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::output::say;
 
-/// Name of the list of packages in the bundle.
-pub(crate) const REQUIREMENTS_FILE: &str = ".fnode.requirements.txt";
 /// Maximum size of the last lines of a log that are searched for an error of Python.
 const TAIL_MAX: usize = 64 << 10;
 
@@ -93,7 +92,7 @@ pub(crate) async fn explain_missing_module(client: &mut Client, job: &JobDetails
             "fnode: the job used {python} on node {node}, which has no module {module}; submit it with --active-env \
              to use the packages of your active environment, or list them in requirements.txt"
         ),
-        Some(REQUIREMENTS_FILE) => format!(
+        Some(ACTIVE_PACKAGES) => format!(
             "fnode: the job used {python} with the packages of your environment, which have no module {module}; \
              install it and submit the job again"
         ),

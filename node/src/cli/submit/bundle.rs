@@ -15,11 +15,10 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use proto::blob::FileKind;
 use proto::{ContentId, ManifestFile, codec};
 
-use super::active_environment::{ActiveEnvironment, REQUIREMENTS_FILE};
+use super::active_environment::ActiveEnvironment;
 use super::batches;
 use super::bundle_warnings;
 use super::checkout;
-use super::package_files::PackageFiles;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::say;
@@ -27,6 +26,7 @@ use api::blob::{BlobResponse, BundleResponse};
 use api::error::{ErrorBody, ErrorCode};
 use api::record::{CheckoutInfo, DiffInfo};
 use blobs::{DirSurvey, PackProgress, RESERVE_BYTES, survey};
+use server::PackageFiles;
 
 /// Number of bytes that are read at a time.
 const CHUNK: usize = 256 << 10;
@@ -72,14 +72,19 @@ pub(crate) async fn send(
         CheckoutInfo { diff: diff_info, is_dirty, ..looked.word }
     });
     if let Some(text) = active.map(ActiveEnvironment::requirements) {
-        generated.insert(add_file(&mut surveyed, REQUIREMENTS_FILE, &text), text);
+        generated.insert(add_file(&mut surveyed, api::submit::ACTIVE_PACKAGES, &text), text);
     }
     add_description(&mut surveyed, &mut generated);
     Ok(Sent { checkout, ..store(client, &surveyed, generated, is_quiet).await? })
 }
 
 /// Like [`send`], for a directory in which its user goes on working. It keeps its repositories.
-pub(crate) async fn send_with_repositories(client: &mut Client, dir: &Path, is_quiet: bool) -> Result<Sent, CliError> {
+pub(crate) async fn send_with_repositories(
+    client: &mut Client,
+    dir: &Path,
+    active: Option<&ActiveEnvironment>,
+    is_quiet: bool,
+) -> Result<Sent, CliError> {
     let mut surveyed = hash(client, dir, true, is_quiet)?;
     let mut without = surveyed.manifest.clone();
     without.files.retain(|file| !file.path.split('/').any(|part| part == ".git"));
@@ -93,6 +98,9 @@ pub(crate) async fn send_with_repositories(client: &mut Client, dir: &Path, is_q
         ));
     }
     let mut generated = BTreeMap::new();
+    if let Some(text) = active.map(ActiveEnvironment::requirements) {
+        generated.insert(add_file(&mut surveyed, api::submit::ACTIVE_PACKAGES, &text), text);
+    }
     add_description(&mut surveyed, &mut generated);
     store(client, &surveyed, generated, is_quiet).await
 }
@@ -143,7 +151,7 @@ async fn store(
         answer.missing.remove(at);
     }
     sent_bytes += upload(client, surveyed, &answer, is_quiet).await?;
-    let packages = PackageFiles::of(&surveyed.dir, &surveyed.manifest);
+    let packages = PackageFiles::of(&surveyed.manifest);
     let outside_links = bundle_warnings::outside_links(&surveyed.manifest);
     Ok(Sent { answer, sent_bytes, manifest_bytes, packages, checkout: None, outside_links })
 }

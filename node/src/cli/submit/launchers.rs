@@ -10,7 +10,7 @@ use crate::cli::output::say;
 const SCRIPT_MAX: u64 = 1 << 20;
 
 /// `dir` is the submitted directory.
-pub(super) fn warn(dir: Option<&PathBuf>, request: &SubmitRequest) {
+pub(super) fn warn(dir: Option<&Path>, request: &SubmitRequest) {
     let read = |word: &str| {
         let is_script = |path: &PathBuf| path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() < SCRIPT_MAX);
         std::fs::read_to_string(Some(Path::join(dir?, word)).filter(is_script)?).ok()

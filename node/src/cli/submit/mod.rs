@@ -5,12 +5,11 @@ pub(crate) mod batches;
 pub(crate) mod bundle;
 pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
+pub(crate) mod files;
 mod launchers;
-pub(crate) mod package_files;
 pub(crate) mod sbatch;
 pub(crate) mod slips;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use proto::{ByteSize, GroupId};
@@ -25,16 +24,11 @@ use crate::cli::jobs::find_job::find_job;
 use crate::cli::jobs::follow;
 use crate::cli::jobs::follow::LogStart;
 use crate::cli::output::time::{counted, now_unix_ms};
-use active_environment::ActiveEnvironment;
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
-use api::node::NodeInfo;
-use api::submit::{CACHE_MODE, DependencyInfo, SubmitRequest, SubmitResponse, WARM_START, check_project};
+use api::submit::{CACHE_MODE, SubmitRequest, SubmitResponse, check_project};
 use bundle::Sent;
-use objects::VARIABLES;
 
-/// Maximum size of parameters, because they are stored in the log.
-const PARAMS_MAX: u64 = 128 << 10;
 /// Number of times to repeat a submission without a response. This is safe because the request contains the id of the
 /// job.
 const REPEATS_MAX: u32 = 3;
@@ -113,26 +107,12 @@ pub(crate) async fn prepare_job(
     if let Some(image) = &request.image {
         super::image::make_ready(client, image, &request.project, is_quiet).await?;
     }
-    launchers::warn((!args.no_bundle).then_some(&args.dir), &request);
-    let mut sent = None;
-    if !args.no_bundle {
-        check_directory(&args.dir)?;
-        // Check that the daemon runs before a large directory is read.
-        let _: NodeInfo = client.get("/node").await?;
-        let active = args.active_env.then(|| ActiveEnvironment::read(&args.dir)).transpose()?;
-        if let Some(active) = active.as_ref().filter(|_| args.python.is_none()) {
-            request.python.clone_from(&active.python);
-        }
-        let bundle = bundle::send(client, &args.dir, active.as_ref(), is_quiet).await?;
-        bundle_warnings::warn_about_links(&bundle.outside_links, &args.data);
-        request.bundle.clone_from(&bundle.answer.manifest);
-        request.checkout.clone_from(&bundle.checkout);
-        slips::warn(&args.dir, &args.command);
-        active_environment::SUBMITTED_DIR.get_or_init(|| args.dir.clone());
-        request.environment = bundle.packages.for_job(args, &request.python, is_quiet)?;
-        sent = Some(bundle);
-    }
-    Ok((request, sent))
+    launchers::warn(args.files(), &request);
+    let Some(dir) = args.files() else { return Ok((request, None)) };
+    let sent = files::send(client, dir, &mut request, is_quiet).await?;
+    slips::warn(dir, &args.command);
+    active_environment::SUBMITTED_DIR.get_or_init(|| dir.to_owned());
+    Ok((request, Some(sent)))
 }
 
 /// Sends the request until there is a response. If the response of an earlier request was lost, the id shows that the
@@ -233,77 +213,33 @@ async fn finish(
 
 pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     if !args.sbatch.is_empty() || args.dry_run {
-        let what = "only fnode submit and foundations.submit on a node read batch scripts";
+        let what = "only a job, a step or a schedule that is submitted on a node can be a batch script";
         return Err(CliError::usage(what, "submit it there, or give a command instead of --sbatch"));
     }
-    let id = GroupId::v7(now_unix_ms(), rand::random());
-    Ok(SubmitRequest {
-        id: id.to_string(),
+    let mut request = SubmitRequest {
+        id: GroupId::v7(now_unix_ms(), rand::random()).to_string(),
         user: super::named_user(),
         project: project(args)?,
-        name: args.name.clone(),
         command: args.command.clone(),
-        bundle: String::new(),
-        cpu_milli: args.resources.cpus.unwrap_or(1_000),
-        memory_bytes: args.resources.memory.unwrap_or_default().0,
-        gpus: args.resources.gpu_count(0),
-        gpu_memory_bytes: args.resources.gpu_memory.unwrap_or_default().0,
-        gpu_model: args.resources.gpu_model.clone(),
-        gpu_vendor: args.resources.gpu_vendor.clone(),
-        gpu_share_bytes: args.resources.gpu_share,
-        python: args.python.clone().unwrap_or_default(),
-        labels: args.labels.iter().cloned().collect(),
-        nodes: args.nodes.iter().cloned().collect(),
-        data: args.data.iter().cloned().collect(),
-        inputs: args.datasets.iter().chain(&args.models).cloned().collect(),
-        env: env(args, std::env::var(CACHE_MODE).ok()),
-        secrets: args.secrets.iter().cloned().collect(),
-        array: args.array.clone().unwrap_or_default(),
-        timeout_s: args.timeout.map_or(0, |timeout| timeout.as_secs().max(1)),
-        retries: args.retries,
-        on_lost: args.on_lost,
-        priority: args.priority,
-        after: args.after.iter().map(|(job, trigger)| DependencyInfo { job: job.clone(), trigger: *trigger }).collect(),
-        capture: !args.no_capture,
-        keep_outputs: !args.no_outputs,
-        params: args.params.as_deref().map(params).transpose()?.unwrap_or_default(),
-        environment: None,
-        checkout: None,
-        image: args.image.clone(),
-        no_entrypoint: args.no_entrypoint,
-        checkpoint: args.checkpoint.clone(),
-        grace_s: args.grace.map(|grace| grace.as_secs().max(1)),
-        signal: args.signal.clone(),
-        preemptible: args.preemptible,
-        outside: args.beyond.outside,
-        interruptible: args.beyond.interruptible,
-        pool: args.beyond.pool.clone(),
-        node_count: args.several.node_count,
-        processes: args.several.processes,
-        engine: args.several.engine,
-        hang_timeout_s: args.several.hang_timeout,
-    })
-}
-
-/// Environment variables of the job. They include the URLs of object stores, so that the node that runs the job knows
-/// them. The cache mode of this process is inherited, unless `--env` sets another one.
-fn env(args: &SubmitArgs, cache_mode: Option<String>) -> BTreeMap<String, String> {
-    let mode = cache_mode.filter(|mode| !mode.is_empty()).map(|mode| (CACHE_MODE.to_owned(), mode));
-    let places = VARIABLES.iter().zip([&args.archive, &args.cache_store]);
-    let places = places.filter_map(|(name, place)| Some(((*name).to_owned(), place.clone()?)));
-    let warm = args.warm.then(|| (WARM_START.to_owned(), "1".to_owned()));
-    mode.into_iter().chain(warm).chain(args.env.iter().cloned()).chain(places).collect()
+        // The cache mode of this process is inherited, unless `--env` sets another one.
+        env: std::env::var(CACHE_MODE)
+            .into_iter()
+            .filter(|mode| !mode.is_empty())
+            .map(|mode| (CACHE_MODE.to_owned(), mode))
+            .collect(),
+        ..SubmitRequest::default()
+    };
+    super::options::with_params(&args.options)?.apply(&mut request);
+    Ok(request)
 }
 
 /// The project from `--project`, or the default one, or else the name of the directory.
 fn project(args: &SubmitArgs) -> Result<String, CliError> {
-    if let Some(project) = super::project_or_default(args.project.as_deref())? {
+    if let Some(project) = super::project_or_default(args.options.value("project"))? {
         return Ok(project);
     }
-    let dir = if args.no_bundle { Path::new(".") } else { args.dir.as_path() };
-    if !args.no_bundle {
-        check_directory(dir)?;
-    }
+    args.files().map(check_directory).transpose()?;
+    let dir = args.files().unwrap_or(Path::new("."));
     let full = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
     let name = full.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
     match check_project(&name) {
@@ -330,29 +266,6 @@ fn check_directory(dir: &Path) -> Result<(), CliError> {
     Err(CliError::usage(line, "use the directory with the files of the job, or --no-bundle"))
 }
 
-/// The parameters from JSON text, or from a file with JSON.
-fn params(given: &str) -> Result<String, CliError> {
-    // An empty file means that there are no parameters. Readers of the parameters have the same rule.
-    let checked = |name: &str, text: String| match serde_json::from_str::<serde_json::Map<String, _>>(&text) {
-        Err(error) if !text.trim().is_empty() => {
-            Err(CliError::Wrong(format!("{name} is not a JSON object: {}", proto::text::explain_json(&text, &error))))
-        }
-        _ => Ok(text),
-    };
-    if given.trim_start().starts_with(['{', '[']) {
-        return checked("--params", given.to_owned());
-    }
-    let path = Path::new(given);
-    let remedy = r#"use a file with JSON, or JSON text such as '{"lr": 0.1}'"#;
-    let refuse = |source| CliError::File { verb: "read", path: path.to_owned(), source, remedy };
-    let size = std::fs::metadata(path).map_err(refuse)?.len();
-    if size > PARAMS_MAX {
-        let what = format!("{given} has {}, more than {}", ByteSize(size), ByteSize(PARAMS_MAX));
-        return Err(CliError::usage(what, "put it into the directory instead"));
-    }
-    checked(given, super::text_file::read(path, u64::MAX, remedy)?)
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
@@ -369,56 +282,6 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_converted_to_a_request() {
-        let args = parse(&[
-            "--no-bundle",
-            "--project",
-            "p",
-            "--cpus",
-            "0.5",
-            "--memory",
-            "1GiB",
-            "--gpu-memory",
-            "8GiB",
-            "--env",
-            "A=b=c",
-            "--array",
-            "1-3,5",
-            "--timeout",
-            "2h",
-            "--after",
-            "0193:one_done",
-            "--label",
-            "fast",
-            "--no-capture",
-            "--params",
-            "{\"lr\": 1}",
-            "--priority",
-            "-5",
-            "--",
-            "python",
-            "-c",
-            "print(1)",
-        ]);
-        let request = request(&args).unwrap();
-        assert_eq!(request.command, ["python", "-c", "print(1)"]);
-        assert_eq!((request.cpu_milli, request.memory_bytes, request.gpus), (500, 1 << 30, 1));
-        assert_eq!((request.env["A"].as_str(), request.array.as_str(), request.timeout_s), ("b=c", "1-3,5", 7_200));
-        assert_eq!((request.labels["fast"].as_str(), request.capture, request.priority), ("", false, -5));
-        assert_eq!(request.check(), Ok(()));
-    }
-
-    #[test]
-    fn a_job_inherits_the_cache_mode_unless_it_has_its_own() {
-        let env = |words: &[&str], mode: Option<&str>| {
-            super::env(&parse(&[words, &["--", "true"]].concat()), mode.map(str::to_owned)).get(CACHE_MODE).cloned()
-        };
-        assert_eq!(env(&[], Some("off")).as_deref(), Some("off"));
-        assert_eq!(env(&["--env", "FNODE_CACHE=verify:0.1"], Some("off")).as_deref(), Some("verify:0.1"));
-        assert_eq!((env(&[], None), env(&[], Some(""))), (None, None));
-    }
-
-    #[test]
     fn the_default_project_is_the_name_of_the_directory() {
         let tmp = tempfile::tempdir().unwrap();
         let dir = tmp.path().join("mnist");
@@ -427,17 +290,5 @@ mod tests {
         assert_eq!(project(&args).unwrap(), "mnist");
         let root = parse(&["/", "--", "true"]);
         assert!(project(&root).unwrap_err().to_string().ends_with("choose a name with --project NAME"));
-    }
-
-    #[test]
-    fn parameters_are_a_json_object_or_a_file_with_one() {
-        let tmp = tempfile::tempdir().unwrap();
-        let file = tmp.path().join("params.json");
-        std::fs::write(&file, "{\"lr\": 0.1}").unwrap();
-        assert_eq!(params(file.to_str().unwrap()).unwrap(), "{\"lr\": 0.1}");
-        assert!(params("[1]").is_err(), "parameters must be an object");
-        assert!(params("{").is_err() && params("/no/such/file").is_err());
-        std::fs::write(&file, "lr: 1").unwrap();
-        assert!(params(file.to_str().unwrap()).is_err());
     }
 }

@@ -6,41 +6,27 @@ use std::path::{Path, PathBuf};
 use proto::text::shell::Inserter;
 use serde_json::Value as Json;
 
-use crate::cli::args::TrialOptions;
 use crate::cli::error::CliError;
+use crate::cli::options::file::{Mistake, add, command, entries, option_of, text};
 use crate::cli::output::say;
 use crate::cli::settings::Variables;
-use crate::cli::values;
+use api::options::Options;
+use api::options::entrances::SWEEP;
 use api::sweep_definition::DefinitionError;
 use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
 /// The command of a file that has only a `program`.
 const DEFAULT_COMMAND: [&str; 3] = ["${interpreter}", "${program}", "${args}"];
-/// Characters that have a meaning for a shell. A command with them must be written as a list.
-const SHELL_CHARACTERS: [char; 11] = ['"', '\'', '\\', '|', '&', ';', '<', '>', '(', '`', '\n'];
-const RETRIES_MAX: u32 = 1_000;
 const RULES: Rules = Rules { plain, warn: Some(|text| say(&format!("fnode: warning: {text}"))), ..Rules::TYPED };
 
 #[derive(Debug, Default)]
 pub(super) struct SweepFile {
     path: PathBuf,
     content: Map,
-    pub(super) options: TrialOptions,
+    pub(super) options: Options,
     pub(super) definition: serde_json::Map<String, Json>,
     program: Option<String>,
     command: Vec<String>,
-}
-
-/// What is wrong in a line of the file, and what to do.
-struct Mistake {
-    line: usize,
-    text: String,
-}
-
-impl Mistake {
-    fn new(entry: &YamlEntry, text: &str) -> Self {
-        Self { line: entry.line, text: format!("{}: {text}", entry.key) }
-    }
 }
 
 impl SweepFile {
@@ -52,31 +38,29 @@ impl SweepFile {
     fn of(path: &Path, content: Map) -> Result<Self, CliError> {
         let mut file = Self { path: path.to_owned(), ..Self::default() };
         for entry in content.entries.iter().filter(|entry| !entry.is_extension()) {
-            file.add(entry).map_err(|Mistake { line, text }| file.refuse(Some(line), &text))?;
+            file.add(entry).map_err(|Mistake { line, text }| file.refuse(line, &text))?;
         }
         Ok(Self { content, ..file })
     }
 
     fn add(&mut self, entry: &YamlEntry) -> Result<(), Mistake> {
-        let options = &mut self.options;
+        let mut add_option = |entry| add(&mut self.options, &SWEEP, entry, Path::new("."));
         match entry.key.as_str() {
             // Files for Weights & Biases have these keys.
             "description" | "entity" => {}
-            "name" => options.name = Some(text(entry)?),
-            "project" => options.project = Some(parsed(entry, values::project)?),
             "program" => self.program = Some(text(entry)?),
             "command" => self.command = command(entry)?,
-            "warm" => options.warm = parsed(entry, |text| text.parse().map_err(|_| "write true or false".to_owned()))?,
-            "preemptible" => {
-                options.preemptible = parsed(entry, |text| text.parse().map_err(|_| "write true or false".to_owned()))?
+            "resources" => {
+                for entry in entries(entry)? {
+                    if !add_option(entry)? {
+                        return Err(Mistake::new(
+                            entry,
+                            "this is not a resource; use an option of fnode submit, such as cpus, memory or gpus",
+                        ));
+                    }
+                }
             }
-            "image" => options.image = Some(parsed(entry, crate::cli::args::image_name)?),
-            "timeout" => options.timeout = Some(parsed(entry, values::duration)?),
-            "retries" => options.retries = Some(parsed(entry, retries)?),
-            "resources" => entries(entry)?.iter().try_for_each(|entry| add_resource(options, entry))?,
-            "datasets" => options.datasets = inputs(entry, crate::cli::args::dataset_input)?,
-            "models" => options.models = inputs(entry, crate::cli::args::model_input)?,
-            "env" => options.env = pairs(entry, values::variable)?,
+            _ if add_option(entry)? => {}
             key => drop(self.definition.insert(key.to_owned(), json(&entry.value, entry)?)),
         }
         Ok(())
@@ -168,14 +152,10 @@ impl SweepFile {
 
 /// Words and names stay as they are written. The search and the amounts have types.
 fn plain(path: &[&str], text: &str) -> Plain {
+    let is_text = |key: &str| ["program", "nodes"].contains(&key) || option_of(key).is_some_and(|it| !it.is_amount());
     match path {
         ["command", ..] | ["env", _] => Plain::AsWritten,
-        ["name" | "project" | "program" | "image" | "datasets" | "models", ..]
-        | ["resources", "python" | "gpu_model" | "labels" | "nodes" | "data", ..]
-            if !yaml::is_null(text) =>
-        {
-            Plain::AsWritten
-        }
+        ["resources", key, ..] | [key, ..] if is_text(key) && !yaml::is_null(text) => Plain::AsWritten,
         ["parameters", _] | ["parameters", .., "parameters", _] if text.is_empty() => {
             Plain::Refused("this parameter has no values; add them, remove it, or write null")
         }
@@ -214,101 +194,6 @@ fn line_inside(value: &Value, path: &[String]) -> Option<usize> {
             line_inside(item, rest).or(first_line)
         }
         _ => None,
-    }
-}
-
-fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mistake> {
-    match entry.key.as_str() {
-        "cpus" => options.resources.cpus = Some(parsed(entry, values::cpus)?),
-        "memory" => options.resources.memory = Some(parsed(entry, values::memory)?),
-        "gpus" => options.resources.gpus = Some(parsed(entry, values::gpus)?),
-        "gpu_memory" => options.resources.gpu_memory = Some(parsed(entry, values::gpu_memory)?),
-        "gpu_model" => options.resources.gpu_model = Some(parsed(entry, values::gpu_model)?),
-        "gpu_vendor" => options.resources.gpu_vendor = Some(parsed(entry, values::gpu_vendor)?),
-        "gpu_share" => options.resources.gpu_share = Some(parsed(entry, values::gpu_share)?),
-        "python" => options.python = Some(parsed(entry, values::python)?),
-        "labels" => options.labels = pairs(entry, values::required_label)?,
-        "nodes" if crate::cli::pipeline::is_node_count(entry) => {
-            options.several.node_count = Some(parsed(entry, str::parse)?)
-        }
-        "nodes" => options.nodes = texts(entry)?,
-        "processes" => {
-            options.several.processes =
-                Some(parsed(entry, |text| text.parse().map_err(|_| "write a number".to_owned()))?)
-        }
-        "engine" => {
-            options.several.engine = Some(parsed(entry, |text| {
-                clap::ValueEnum::from_str(text, true).map_err(|_| "write dask or ray".to_owned())
-            })?)
-        }
-        "hang_timeout" => options.several.hang_timeout = Some(parsed(entry, crate::cli::args::parse_timeout)?),
-        "data" => options.data = texts(entry)?,
-        _ => {
-            let text = "this is not a resource; use cpus, memory, gpus, gpu_memory, gpu_model, gpu_vendor, \
-                        gpu_share, python, labels, nodes, processes, engine, hang_timeout or data";
-            return Err(Mistake::new(entry, text));
-        }
-    }
-    Ok(())
-}
-
-fn retries(text: &str) -> Result<u32, String> {
-    let count = text.parse().ok().filter(|count| *count <= RETRIES_MAX);
-    count.ok_or_else(|| format!("write a number from 0 to {RETRIES_MAX}"))
-}
-
-fn command(entry: &YamlEntry) -> Result<Vec<String>, Mistake> {
-    match &entry.value {
-        Value::Text(text) if text.trim().contains(SHELL_CHARACTERS) => {
-            Err(Mistake::new(entry, "no shell reads this text; write a list of arguments, such as [sh, -c, 'a | b']"))
-        }
-        Value::Text(text) => Ok(text.split_whitespace().map(str::to_owned).collect()),
-        _ => texts(entry),
-    }
-}
-
-/// A single value, read like the option with the same name.
-fn parsed<T>(entry: &YamlEntry, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Mistake> {
-    parse(&text(entry)?).map_err(|text| Mistake::new(entry, &text))
-}
-
-/// Keys with values, each read like an option `KEY=VALUE`.
-fn pairs<T>(entry: &YamlEntry, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
-    entries(entry)?.iter().map(|entry| parsed(entry, |value| parse(&format!("{}={value}", entry.key)))).collect()
-}
-
-fn entries(entry: &YamlEntry) -> Result<&[YamlEntry], Mistake> {
-    match &entry.value {
-        Value::Map(map) => Ok(&map.entries),
-        Value::Null => Ok(&[]),
-        _ => Err(Mistake::new(entry, "write keys with values")),
-    }
-}
-
-fn text(entry: &YamlEntry) -> Result<String, Mistake> {
-    scalar(&entry.value).ok_or_else(|| Mistake::new(entry, "write a single value"))
-}
-
-/// A list of single values, or one of them.
-fn texts(entry: &YamlEntry) -> Result<Vec<String>, Mistake> {
-    let items =
-        if let Value::List(items) = &entry.value { items.as_slice() } else { std::slice::from_ref(&entry.value) };
-    let texts: Option<Vec<String>> = items.iter().map(scalar).collect();
-    texts.ok_or_else(|| Mistake::new(entry, "write a list of texts; put a text with `: ` or brackets in quotes"))
-}
-
-fn inputs<T>(entry: &YamlEntry, parse: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
-    texts(entry)?.iter().map(|text| parse(text).map_err(|why| Mistake::new(entry, why.as_str()))).collect()
-}
-
-fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::Null => Some(String::new()),
-        Value::Bool(value) => Some(value.to_string()),
-        Value::Int(number) => Some(number.to_string()),
-        Value::Float(number) => Some(format!("{number:?}")),
-        Value::Text(text) => Some(text.clone()),
-        Value::List(_) | Value::Map(_) => None,
     }
 }
 

@@ -19,8 +19,8 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say, table};
 use crate::cli::jobs::follow::{is_passing, reconnect};
-use crate::cli::jobs::rerun::send_fresh_files;
 use crate::cli::output::time::{ago, now_unix_ms};
+use crate::cli::submit::files;
 use api::Done;
 use api::job::JobDetails;
 use api::sweep::{
@@ -102,21 +102,34 @@ async fn list(mut client: Client, args: &SweepListArgs, output: Printer) -> Resu
 
 async fn resume(mut client: Client, args: &SweepResumeArgs, output: Printer) -> Result<Exit, CliError> {
     let sweep = details(&mut client, &args.name.sweep).await?;
-    let mut request = ResumeRequest { failed: args.failed, ..ResumeRequest::default() };
-    if let Some(dir) = &args.fresh {
-        let earlier: JobDetails = client.get(&format!("/jobs/{}", last_round(&sweep))).await?;
-        let (sent, environment) = send_fresh_files(&mut client, dir, &earlier, output).await?;
-        (request.bundle, request.environment) = (sent.answer.manifest, environment);
+    let (options, job) = changed_trials(&mut client, &sweep, &args.options, args.fresh.as_deref(), output).await?;
+    let mut request = ResumeRequest { failed: args.failed, options, ..ResumeRequest::default() };
+    if args.fresh.is_some() {
+        (request.bundle, request.environment, request.checkout) = (job.bundle, job.environment, job.checkout);
     }
     let done = change(&mut client, &sweep.line.id, "resume", &request).await?;
     watch::announce(client, &sweep.line.id, (&done, &done.done), args.then, output).await
 }
 
 async fn extend(mut client: Client, args: &SweepExtendArgs, output: Printer) -> Result<Exit, CliError> {
-    let sweep = details(&mut client, &args.name.sweep).await?.line;
-    let request = ExtendRequest { trials: Some(args.trials), params: Vec::new(), first: None };
+    let sweep = details(&mut client, &args.name.sweep).await?;
+    let (options, _) = changed_trials(&mut client, &sweep, &args.options, None, output).await?;
+    let (request, sweep) =
+        (ExtendRequest { trials: Some(args.trials), options, ..ExtendRequest::default() }, sweep.line);
     let done = change(&mut client, &sweep.id, "extend", &request).await?;
     watch::announce(client, &sweep.id, (&done, &done.done), args.then, output).await
+}
+
+/// The options that change for the next round, and the job of its trials.
+async fn changed_trials(
+    client: &mut Client,
+    sweep: &SweepDetails,
+    given: &api::options::Options,
+    dir: Option<&std::path::Path>,
+    output: Printer,
+) -> Result<(Vec<String>, api::submit::SubmitRequest), CliError> {
+    let mut job = files::asked_for(&client.get::<JobDetails>(&format!("/jobs/{}", last_round(sweep))).await?)?;
+    Ok((files::change(client, &mut job, given, dir, output.is_json()).await?.words(), job))
 }
 
 async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> Result<Exit, CliError> {

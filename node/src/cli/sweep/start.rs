@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::file::{SweepFile, unknown_macro};
 use super::trials::{parameter_cells, parameter_names};
 use super::watch;
-use crate::cli::args::{SubmitArgs, SweepStartArgs, TrialOptions};
+use crate::cli::args::{SubmitArgs, SweepStartArgs};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
@@ -33,7 +33,8 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     let checked = PreviewRequest { definition, command, samples };
     let preview = sweep_definition::preview(&checked).map_err(|error| file.locate(&error))?;
     preview.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
-    if !args.no_bundle {
+    let options = file.options.clone().then(&args.options);
+    if options.value("no-bundle").is_none() {
         file.check_program(&args.dir)?;
     }
     if let Some(name) = preview.samples.first().and_then(|sample| unknown_macro(&sample.command)) {
@@ -41,7 +42,8 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
             "fnode: warning: ${{{name}}} is not a parameter of the sweep, so it stays in the command as it is"
         ));
     }
-    let submission = submission(args, file.options, checked.command);
+    let submission =
+        SubmitArgs { dir: Some(args.dir.clone()), command: checked.command, options, ..SubmitArgs::default() };
     if args.dry_run {
         submit::request(&submission)?.check().map_err(CliError::Refused)?;
         return output.print(&preview, preview_text).map(|()| Exit::Done);
@@ -67,40 +69,6 @@ fn connect_wandb(mut command: Vec<String>, directory: &Path) -> Vec<String> {
         command.splice(1..1, ["-m", "foundations.wandb_trial"].map(str::to_owned));
     }
     command
-}
-
-/// The trials as `fnode submit` would describe them. Options replace single values of the file, and add to its lists.
-fn submission(args: &SweepStartArgs, file: TrialOptions, command: Vec<String>) -> SubmitArgs {
-    let given = args.options.clone();
-    SubmitArgs {
-        dir: args.dir.clone(),
-        command,
-        project: given.project.or(file.project),
-        name: given.name.or(file.name).unwrap_or_default(),
-        resources: given.resources.or(file.resources),
-        python: given.python.or(file.python),
-        labels: [file.labels, given.labels].concat(),
-        nodes: if given.nodes.is_empty() { file.nodes } else { given.nodes },
-        data: [file.data, given.data].concat(),
-        datasets: [file.datasets, given.datasets].concat(),
-        models: [file.models, given.models].concat(),
-        env: [file.env, given.env].concat(),
-        image: given.image.or(file.image),
-        warm: given.warm || file.warm,
-        secrets: args.secrets.clone(),
-        no_bundle: args.no_bundle,
-        no_env: args.no_env,
-        packages: args.packages.clone(),
-        active_env: args.active_env,
-        no_outputs: args.no_outputs,
-        timeout: given.timeout.or(file.timeout),
-        retries: given.retries.or(file.retries).unwrap_or_default(),
-        priority: args.priority,
-        several: given.several.or(&file.several),
-        preemptible: given.preemptible || file.preemptible,
-        beyond: given.beyond,
-        ..SubmitArgs::default()
-    }
 }
 
 fn started_text(submitted: &Submitted, with_next: bool) -> String {

@@ -1,6 +1,7 @@
 //! `fnode workspace start`: combines the options with those that the workspace has, waits, and opens it.
 
 use api::error::ErrorCode;
+use api::options::Options;
 use api::submit::{EnvironmentRuleOption, SubmitRequest};
 use api::workspace::{StartWorkspaceRequest, WorkspaceDetails, WorkspaceStatus};
 use serde::Serialize;
@@ -12,8 +13,8 @@ use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::{Printer, say};
 use crate::cli::service::requests::project_of;
-use crate::cli::submit::bundle;
-use crate::cli::{image, named_user, project_or_default};
+use crate::cli::submit::{bundle, files};
+use crate::cli::{named_user, project_or_default};
 
 #[derive(Serialize)]
 struct Started {
@@ -55,57 +56,43 @@ pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output:
 
 /// The job of the workspace so far, or a new one, with the options that were given.
 async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
-    let mut job = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
-        Err(error) if error.has_code(ErrorCode::NotFound) => new_job(client, args, output).await?,
+    let (mut job, dir) = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
+        Err(error) if error.has_code(ErrorCode::NotFound) => (new_job(args)?, args.dir.as_deref()),
         existing => {
             if let Some(dir) = args.dir.as_ref().filter(|_| existing.is_ok() && !output.is_json()) {
                 say(&format!("fnode: workspace {} keeps its files; {} is not copied again", args.name, dir.display()));
             }
-            existing?.request
+            (existing?.request, None)
         }
     };
-    job.project = args.project.clone().unwrap_or(job.project);
-    job.cpu_milli = args.resources.cpus.unwrap_or(job.cpu_milli);
-    job.memory_bytes = args.resources.memory.map_or(job.memory_bytes, |size| size.0);
-    job.gpus = args.resources.gpu_count(job.gpus);
-    job.drop_unused_gpu_options();
-    job.gpu_memory_bytes = args.resources.gpu_memory.map_or(job.gpu_memory_bytes, |size| size.0);
-    job.gpu_model = args.resources.gpu_model.clone().or(job.gpu_model);
-    job.gpu_vendor = args.resources.gpu_vendor.clone().or(job.gpu_vendor);
-    job.gpu_share_bytes = args.resources.gpu_share.or(job.gpu_share_bytes);
-    job.python = args.python.clone().unwrap_or(job.python);
-    job.labels.extend(args.labels.iter().cloned());
-    job.data.extend(args.data.iter().cloned());
-    job.env.extend(args.env.iter().cloned());
-    job.secrets.extend(args.secrets.iter().cloned());
+    let earlier = job.clone();
+    files::change(client, &mut job, &args.options, None, output.is_json()).await?;
+    if let Some(dir) = dir {
+        let sent =
+            bundle::send_with_repositories(client, dir, files::active(dir, &mut job)?.as_ref(), output.is_json())
+                .await?;
+        job.set_files(sent.answer.manifest, files::environment(&sent.packages, dir, &job, output.is_json())?, None);
+    } else if Options::of(&job) == Options::of(&earlier) {
+        // The same command opens a workspace that runs.
+        job = earlier;
+    }
     if args.node.is_some() {
         job.nodes = args.node.iter().filter(|_| args.only_there).cloned().collect();
     }
-    if !args.datasets.is_empty() || !args.models.is_empty() {
-        job.inputs = args.datasets.iter().chain(&args.models).cloned().collect();
+    if job.image.is_some() && job.environment.is_some() {
+        job.choose_packages(job.packages());
     }
-    if let Some(name) = &args.image {
-        image::make_ready(client, name, &job.project, output.is_json()).await?;
-        job.image = Some(name.clone());
-    }
-    job.environment = job.environment.filter(|_| !args.no_env && job.image.is_none());
-    if let Some(environment) = &mut job.environment {
-        environment.python.clone_from(&job.python);
-    }
+    job.check_files().map_err(CliError::Refused)?;
     Ok(job)
 }
 
-async fn new_job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
-    let project = project_or_default(args.project.as_deref())?
-        .or_else(|| args.dir.as_deref().map(project_of))
-        .filter(|project| !project.is_empty());
+fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, CliError> {
+    let project = project_or_default(None)?.or_else(|| args.dir.as_deref().map(project_of)).filter(|it| !it.is_empty());
     let mut job =
         SubmitRequest { project: project.unwrap_or_else(|| "default".to_owned()), ..SubmitRequest::default() };
-    if let Some(dir) = &args.dir {
-        let sent = bundle::send_with_repositories(client, dir, output.is_json()).await?;
+    if args.dir.is_some() {
         // The node's packages stay visible, because JupyterLab is usually one of them.
-        job.environment = sent.packages.choose(EnvironmentRuleOption::Lenient, output.is_json() || args.no_env);
-        job.bundle = sent.answer.manifest;
+        job.set_rule(EnvironmentRuleOption::Lenient);
     }
     Ok(job)
 }

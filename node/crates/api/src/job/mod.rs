@@ -310,6 +310,12 @@ pub struct JobDetails {
     /// default is 600.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hang_timeout_s: Option<u64>,
+    /// All its options that differ from the default, such as `--gpus=2`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
+    /// The line for a shell that submits the same job from the directory of its project.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub submit_command: String,
     /// Jobs that must end before this job starts.
     #[serde(default)]
     pub after: Vec<DependencyInfo>,

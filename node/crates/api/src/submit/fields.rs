@@ -1,12 +1,135 @@
-//! Checks single fields of a submission. Other requests with such a field use the same checks.
+//! Checks the fields of a submission. Other requests with such a field use the same checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use objects::{EndPoint, VARIABLES};
+use proto::ByteSize;
 use proto::job::IndexRanges;
 
-use super::NAME_MAX;
+use super::{
+    AFTER_MAX, CPU_MILLI_MAX, GPU_MEMORY_MAX, GPUS_MAX, MEMORY_MAX, NAME_MAX, PRIORITY_MAX, RETRIES_MAX,
+    SPEC_BYTES_MAX, SubmitRequest, TIMEOUT_MAX_S,
+};
 use crate::error::ErrorBody;
+
+impl SubmitRequest {
+    /// Checks everything that can be checked without the state of the cluster.
+    ///
+    /// # Errors
+    /// The first problem, with a hint.
+    pub fn check(&self) -> Result<(), ErrorBody> {
+        self.check_image()?;
+        if self.image.is_none() || !self.command.is_empty() {
+            check_command(&self.command)?;
+        }
+        check_project(&self.project)?;
+        check_text("the job's name", &self.name)?;
+        self.check_amounts()?;
+        self.check_gpu_choice()?;
+        self.check_outside()?;
+        self.options()?;
+        for (key, value) in &self.labels {
+            check_label(key, value)?;
+        }
+        check_places(&self.env)?;
+        let variables = self.env.keys().filter(|name| !VARIABLES.contains(&name.as_str()));
+        for key in variables.chain(&self.secrets) {
+            check_variable(key)?;
+        }
+        if let Some(both) = self.secrets.iter().find(|name| self.env.contains_key(*name)) {
+            let message = format!("{both} is given both as a variable and as a secret");
+            return Err(ErrorBody::bad_input(message, "leave out one of --env and --secret"));
+        }
+        if let Some(path) = self.data.iter().find(|path| !path.starts_with('/')) {
+            let hint = "give the absolute path of data that lies on the nodes";
+            return Err(ErrorBody::bad_input(format!("data path {path:?} is not absolute"), hint));
+        }
+        check_python(&self.python)?;
+        if !self.params.is_empty() && serde_json::from_str::<serde::de::IgnoredAny>(&self.params).is_err() {
+            return Err(ErrorBody::bad_input("the parameters are not JSON", "give a file with JSON, or JSON text"));
+        }
+        self.check_size()
+    }
+
+    fn check_image(&self) -> Result<(), ErrorBody> {
+        self.image.as_deref().map(crate::image::parse_name).transpose()?;
+        if self.no_entrypoint && (self.image.is_none() || self.command.is_empty()) {
+            return Err(ErrorBody::bad_input(
+                "--no-entrypoint needs an image and a command",
+                "give both, or leave it out",
+            ));
+        }
+        if self.image.is_some() && !self.python.is_empty() {
+            return Err(ErrorBody::bad_input(
+                "a job in a container uses the Python of its image",
+                "leave out --python",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_amounts(&self) -> Result<(), ErrorBody> {
+        let refuse = |flag: &str, given: String, bounds: String| {
+            Err(ErrorBody::bad_input(format!("{flag} {given} cannot be had"), format!("give {bounds}")))
+        };
+        if !(1..=CPU_MILLI_MAX).contains(&self.cpu_milli) {
+            let bounds = format!("0.001 to {}", CPU_MILLI_MAX / 1_000);
+            return refuse("cpus", format!("{}", f64::from(self.cpu_milli) / 1_000.0), bounds);
+        }
+        if self.memory_bytes > MEMORY_MAX.0 {
+            return refuse("memory", ByteSize(self.memory_bytes).to_string(), format!("at most {MEMORY_MAX}"));
+        }
+        if self.gpus > GPUS_MAX {
+            let message = format!("{} GPUs are more than any machine has", self.gpus);
+            return Err(ErrorBody::bad_input(message, format!("ask for at most {GPUS_MAX}")));
+        }
+        if self.gpu_memory_bytes > GPU_MEMORY_MAX.0 {
+            let given = ByteSize(self.gpu_memory_bytes).to_string();
+            return refuse("gpu memory", given, format!("at most {GPU_MEMORY_MAX}"));
+        }
+        if self.gpu_memory_bytes > 0 && self.gpus == 0 {
+            let hint = "add --gpus N";
+            return Err(ErrorBody::bad_input("GPU memory is asked for, but no GPU", hint));
+        }
+        if self.timeout_s > TIMEOUT_MAX_S {
+            return refuse("timeout", format!("{} s", self.timeout_s), "at most 365d".to_owned());
+        }
+        if self.retries > RETRIES_MAX {
+            return refuse("retries", self.retries.to_string(), format!("at most {RETRIES_MAX}"));
+        }
+        if self.priority.unsigned_abs() > PRIORITY_MAX.unsigned_abs() {
+            return refuse("priority", self.priority.to_string(), format!("-{PRIORITY_MAX} to {PRIORITY_MAX}"));
+        }
+        if self.after.len() > AFTER_MAX {
+            return refuse("after", format!("{} jobs", self.after.len()), format!("at most {AFTER_MAX} jobs"));
+        }
+        Ok(())
+    }
+
+    fn check_size(&self) -> Result<(), ErrorBody> {
+        let pairs = |map: &BTreeMap<String, String>| map.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let texts = |set: &BTreeSet<String>| set.iter().map(String::len).sum();
+        let parts: [usize; 7] = [
+            self.command.iter().map(String::len).sum(),
+            pairs(&self.env),
+            pairs(&self.labels),
+            texts(&self.nodes),
+            texts(&self.data),
+            texts(&self.secrets),
+            self.params.len(),
+        ];
+        let bytes: usize = parts.iter().sum();
+        if bytes <= SPEC_BYTES_MAX {
+            return Ok(());
+        }
+        let message = format!(
+            "command, variables and parameters have {}, more than the {} of one submission",
+            ByteSize(bytes as u64),
+            ByteSize(SPEC_BYTES_MAX as u64)
+        );
+        Err(ErrorBody::bad_input(message, "put large values into a file of the bundle"))
+    }
+}
 
 /// Parses the indices of an array, and the number after `%` that limits how many of its jobs run at a time. There are
 /// no indices if the text is empty.

@@ -27,14 +27,6 @@ pub fn check_gpu_vendor(text: &str) -> Result<(), ErrorBody> {
 }
 
 impl SubmitRequest {
-    /// Removes what only makes sense with a GPU, if the job has none. For requests that change an earlier one.
-    pub fn drop_unused_gpu_options(&mut self) {
-        if self.gpus == 0 {
-            (self.gpu_memory_bytes, self.gpu_model, self.gpu_vendor) = (0, None, None);
-            self.gpu_share_bytes = None;
-        }
-    }
-
     /// `None` if the job gets whole GPUs.
     #[must_use]
     pub fn gpu_share(&self) -> Option<ByteSize> {

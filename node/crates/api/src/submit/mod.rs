@@ -1,6 +1,7 @@
 //! The request and the response of a submission. [`SubmitRequest::to_spec`] is the only place that creates a
 //! [`GroupSpec`] from a request. Everything in the log has therefore passed its checks, whichever client sent it.
 
+mod choices;
 mod editing;
 mod fields;
 mod gpus;
@@ -23,13 +24,14 @@ use super::job::JobStatus;
 use super::node::NodeRef;
 use super::record::CheckoutInfo;
 use super::version::InputRequest;
+pub use choices::{ACTIVE_PACKAGES, CHOICES, Choices, Packages};
 pub use editing::EditRequest;
 use fields::check_python;
 pub use fields::{CACHE_MODE, WARM_START, check_label, check_places, check_project, check_variable, parse_array};
 pub(crate) use fields::{check_command, check_text};
 pub use gpus::{check_gpu_model, check_gpu_vendor};
 pub use nodes::{EngineOption, NodeCountInfo, RankInfo};
-use objects::VARIABLES;
+
 pub use rerun::RerunRequest;
 pub use saving::{SignalInfo, signal_name};
 
@@ -226,7 +228,7 @@ pub struct EnvironmentInfo {
 }
 
 /// Whether an environment may use the packages of the node, and what happens if a package cannot be installed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EnvironmentRuleOption {
     /// Use only the requested packages. The job fails if they cannot be installed.
@@ -337,123 +339,6 @@ impl Default for SubmitRequest {
 }
 
 impl SubmitRequest {
-    /// Checks everything that can be checked without the state of the cluster.
-    ///
-    /// # Errors
-    /// The first problem, with a hint.
-    pub fn check(&self) -> Result<(), ErrorBody> {
-        self.check_image()?;
-        if self.image.is_none() || !self.command.is_empty() {
-            check_command(&self.command)?;
-        }
-        check_project(&self.project)?;
-        check_text("the job's name", &self.name)?;
-        self.check_amounts()?;
-        self.check_gpu_choice()?;
-        self.check_outside()?;
-        self.options()?;
-        for (key, value) in &self.labels {
-            check_label(key, value)?;
-        }
-        check_places(&self.env)?;
-        let variables = self.env.keys().filter(|name| !VARIABLES.contains(&name.as_str()));
-        for key in variables.chain(&self.secrets) {
-            check_variable(key)?;
-        }
-        if let Some(both) = self.secrets.iter().find(|name| self.env.contains_key(*name)) {
-            let message = format!("{both} is given both as a variable and as a secret");
-            return Err(ErrorBody::bad_input(message, "leave out one of --env and --secret"));
-        }
-        if let Some(path) = self.data.iter().find(|path| !path.starts_with('/')) {
-            let hint = "give the absolute path of data that lies on the nodes";
-            return Err(ErrorBody::bad_input(format!("data path {path:?} is not absolute"), hint));
-        }
-        check_python(&self.python)?;
-        if !self.params.is_empty() && serde_json::from_str::<serde::de::IgnoredAny>(&self.params).is_err() {
-            return Err(ErrorBody::bad_input("the parameters are not JSON", "give a file with JSON, or JSON text"));
-        }
-        self.check_size()
-    }
-
-    fn check_image(&self) -> Result<(), ErrorBody> {
-        self.image.as_deref().map(super::image::parse_name).transpose()?;
-        if self.no_entrypoint && (self.image.is_none() || self.command.is_empty()) {
-            return Err(ErrorBody::bad_input(
-                "--no-entrypoint needs an image and a command",
-                "give both, or leave it out",
-            ));
-        }
-        if self.image.is_some() && !self.python.is_empty() {
-            return Err(ErrorBody::bad_input(
-                "a job in a container uses the Python of its image",
-                "leave out --python",
-            ));
-        }
-        Ok(())
-    }
-
-    fn check_amounts(&self) -> Result<(), ErrorBody> {
-        let refuse = |flag: &str, given: String, bounds: String| {
-            Err(ErrorBody::bad_input(format!("{flag} {given} cannot be had"), format!("give {bounds}")))
-        };
-        if !(1..=CPU_MILLI_MAX).contains(&self.cpu_milli) {
-            let bounds = format!("0.001 to {}", CPU_MILLI_MAX / 1_000);
-            return refuse("cpus", format!("{}", f64::from(self.cpu_milli) / 1_000.0), bounds);
-        }
-        if self.memory_bytes > MEMORY_MAX.0 {
-            return refuse("memory", ByteSize(self.memory_bytes).to_string(), format!("at most {MEMORY_MAX}"));
-        }
-        if self.gpus > GPUS_MAX {
-            let message = format!("{} GPUs are more than any machine has", self.gpus);
-            return Err(ErrorBody::bad_input(message, format!("ask for at most {GPUS_MAX}")));
-        }
-        if self.gpu_memory_bytes > GPU_MEMORY_MAX.0 {
-            let given = ByteSize(self.gpu_memory_bytes).to_string();
-            return refuse("gpu memory", given, format!("at most {GPU_MEMORY_MAX}"));
-        }
-        if self.gpu_memory_bytes > 0 && self.gpus == 0 {
-            let hint = "add --gpus N";
-            return Err(ErrorBody::bad_input("GPU memory is asked for, but no GPU", hint));
-        }
-        if self.timeout_s > TIMEOUT_MAX_S {
-            return refuse("timeout", format!("{} s", self.timeout_s), "at most 365d".to_owned());
-        }
-        if self.retries > RETRIES_MAX {
-            return refuse("retries", self.retries.to_string(), format!("at most {RETRIES_MAX}"));
-        }
-        if self.priority.unsigned_abs() > PRIORITY_MAX.unsigned_abs() {
-            return refuse("priority", self.priority.to_string(), format!("-{PRIORITY_MAX} to {PRIORITY_MAX}"));
-        }
-        if self.after.len() > AFTER_MAX {
-            return refuse("after", format!("{} jobs", self.after.len()), format!("at most {AFTER_MAX} jobs"));
-        }
-        Ok(())
-    }
-
-    fn check_size(&self) -> Result<(), ErrorBody> {
-        let pairs = |map: &BTreeMap<String, String>| map.iter().map(|(key, value)| key.len() + value.len()).sum();
-        let texts = |set: &BTreeSet<String>| set.iter().map(String::len).sum();
-        let parts: [usize; 7] = [
-            self.command.iter().map(String::len).sum(),
-            pairs(&self.env),
-            pairs(&self.labels),
-            texts(&self.nodes),
-            texts(&self.data),
-            texts(&self.secrets),
-            self.params.len(),
-        ];
-        let bytes: usize = parts.iter().sum();
-        if bytes <= SPEC_BYTES_MAX {
-            return Ok(());
-        }
-        let message = format!(
-            "command, variables and parameters have {}, more than the {} of one submission",
-            ByteSize(bytes as u64),
-            ByteSize(SPEC_BYTES_MAX as u64)
-        );
-        Err(ErrorBody::bad_input(message, "put large values into a file of the bundle"))
-    }
-
     /// Converts the request to the specification that is stored in the log.
     ///
     /// # Errors
@@ -488,7 +373,72 @@ impl SubmitRequest {
         };
         let given = self.options()?;
         spec.edit_options(|options| *options = given);
+        Choices::edit(&mut spec.env, |it| {
+            it.outside = self.allows_outside().then_some((self.outside, self.interruptible))
+        });
         Ok(spec)
+    }
+
+    /// The inverse of [`Self::to_spec`]: what the user has asked for, with the versions and the image that the job has got.
+    #[must_use]
+    pub fn of_spec(spec: &GroupSpec) -> Self {
+        let (required, options, image) = (&spec.requirement, &spec.options, proto::image::of(spec));
+        let has_time = required.outside_time().is_some();
+        let (outside, interruptible) =
+            Choices::of(&spec.env).outside.unwrap_or((has_time, required.allows_outside() && !has_time));
+        let implies_one_node = options.processes.is_some() || options.engine.is_some();
+        let dependency = |it: &Dependency| DependencyInfo { job: it.on.to_string(), trigger: it.trigger.into() };
+        Self {
+            id: String::new(),
+            user: spec.user.clone(),
+            project: spec.project.clone(),
+            name: spec.name.clone(),
+            command: spec.command.clone(),
+            bundle: spec.bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
+            cpu_milli: if required.cpu_milli == 0 { Self::default().cpu_milli } else { required.cpu_milli },
+            memory_bytes: required.memory.0,
+            gpus: required.gpus,
+            gpu_memory_bytes: required.gpu_memory.0,
+            gpu_model: required.gpu_model().map(str::to_owned),
+            gpu_vendor: required.gpu_vendor().map(str::to_owned),
+            gpu_share_bytes: required.gpu_share().map(|share| share.0),
+            python: required.python.clone(),
+            labels: asked_labels(spec),
+            nodes: required.nodes.clone(),
+            data: required.data.clone(),
+            inputs: proto::version::inputs(spec).iter().map(Into::into).collect(),
+            env: spec.env.clone(),
+            secrets: spec.secrets.clone(),
+            array: options
+                .array_limit
+                .map_or_else(|| spec.array.to_string(), |limit| format!("{}%{limit}", spec.array)),
+            timeout_s: spec.timeout_s,
+            retries: spec.retries,
+            on_lost: spec.on_lost.into(),
+            priority: spec.priority,
+            after: spec.after.iter().map(dependency).collect(),
+            capture: spec.capture,
+            keep_outputs: spec.keep_outputs,
+            params: spec.params_json.clone(),
+            environment: spec.environment.as_ref().map(Into::into),
+            checkout: spec.checkout.as_ref().map(Into::into),
+            image: image.as_ref().map(proto::image::Image::reference),
+            no_entrypoint: image.is_some_and(|image| image.no_entrypoint),
+            checkpoint: options
+                .checkpoint
+                .as_ref()
+                .map(|path| proto::blob::os_path(path).to_string_lossy().into_owned()),
+            grace_s: options.grace_s,
+            signal: options.warning.filter(|_| spec.timeout_s > 0).map(Into::into),
+            preemptible: required.is_preemptible(),
+            outside,
+            interruptible,
+            pool: required.pool().map(str::to_owned),
+            node_count: options.nodes.filter(|count| count.max > 1 || !implies_one_node).map(Into::into),
+            processes: options.processes,
+            engine: options.engine.map(Into::into),
+            hang_timeout_s: options.hang_s,
+        }
     }
 
     /// Requirements of each job.
@@ -510,6 +460,22 @@ impl SubmitRequest {
         proto::feature::Feature::Preemption.require(&mut requirement, self.preemptible);
         proto::feature::Feature::Sessions.require(&mut requirement, crate::job::session::is_shell(&self.command));
         requirement
+    }
+}
+
+/// The labels of a job without those that other options imply.
+fn asked_labels(spec: &GroupSpec) -> BTreeMap<String, String> {
+    let (mut labels, mut implied) =
+        (proto::feature::user_labels(&spec.requirement.labels), GroupSpec::new("", "", Vec::new()));
+    implied.requirement.gpus = spec.requirement.gpus;
+    proto::image::of(spec).iter().for_each(|image| proto::image::set(&mut implied, image));
+    labels.retain(|key, value| implied.requirement.labels.get(key) != Some(value));
+    labels
+}
+
+impl From<&EnvironmentSpec> for EnvironmentInfo {
+    fn from(EnvironmentSpec { path, content, python, rule }: &EnvironmentSpec) -> Self {
+        Self { path: path.clone(), content: content.to_string(), python: python.clone(), rule: (*rule).into() }
     }
 }
 

@@ -24,7 +24,7 @@ pub struct NodeCountInfo {
 }
 
 /// A cluster that is started on the nodes of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EngineOption {
     Dask,

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::EnvironmentInfo;
+use crate::error::ErrorBody;
+use crate::options::{Options, entrances};
 use crate::record::CheckoutInfo;
 
 /// What to change when a job is submitted again. Fields that are absent do not change.
@@ -13,6 +15,12 @@ pub struct RerunRequest {
     pub name: Option<String>,
     /// Program and arguments.
     pub command: Option<Vec<String>>,
+    /// Arguments that are added to the command.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub arguments: Vec<String>,
+    /// Options of `fnode submit` that change, such as `--gpus=2`, `--timeout=none` or `--warm=false`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
     /// Parameters as the JSON text of an object. Without `command`, a trial of a sweep also gets them in its command.
     pub params: Option<String>,
     /// Required CPUs, in thousandths.
@@ -48,4 +56,30 @@ pub struct RerunRequest {
     /// Whether the new array has only the indices whose jobs have failed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub failed: bool,
+}
+
+impl RerunRequest {
+    /// All options, also those that have a field of their own.
+    ///
+    /// # Errors
+    /// The first wrong one.
+    pub fn options(&self) -> Result<Options, ErrorBody> {
+        let amount = |number: Option<u64>, unit: &str| {
+            number.map(|it| if it == 0 { "none".to_owned() } else { format!("{it}{unit}") })
+        };
+        let fields = [
+            ("name", self.name.clone()),
+            ("params", self.params.clone()),
+            ("cpus", self.cpu_milli.map(|milli| format!("{milli}m"))),
+            ("memory", amount(self.memory_bytes, "B")),
+            ("gpus", self.gpus.map(|gpus| gpus.to_string())),
+            ("gpu-memory", amount(self.gpu_memory_bytes, "B")),
+            ("gpu-model", self.gpu_model.clone()),
+            ("gpu-vendor", self.gpu_vendor.clone()),
+            ("gpu-share", amount(self.gpu_share_bytes, "B")),
+            ("timeout", amount(self.timeout_s, "s")),
+        ];
+        let words = fields.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
+        Options::parse(&entrances::RERUN, &words.chain(self.options.clone()).collect::<Vec<_>>())
+    }
 }

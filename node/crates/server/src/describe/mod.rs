@@ -360,18 +360,13 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
     JobDetails {
         sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
-        env: spec.shown_variables(),
+        env: spec.shown_variables().into_iter().filter(|(name, _)| name != api::submit::CHOICES).collect(),
         after: after(spec),
         artifacts: Vec::new(),
         bundle: spec.bundle.map(bundle),
         checkout: checkout(spec, &line),
         image: proto::image::of(spec).map(|image| image.reference()),
-        environment: spec.environment.as_ref().map(|environment| EnvironmentInfo {
-            path: environment.path.clone(),
-            content: environment.content.to_string(),
-            python: environment.python.clone(),
-            rule: environment.rule.into(),
-        }),
+        environment: spec.environment.as_ref().map(EnvironmentInfo::from),
         // Outputs without files only contain the names of removed files.
         outputs: outputs.filter(|outputs| outputs.files > 0).map(bundle),
         checkpoint: job.and_then(|job| checkpoint(job, names)),

@@ -174,9 +174,7 @@ impl Work {
 }
 
 async fn check_job(node: &NodeHandle, caller: &Caller, job: &SubmitRequest) -> Result<GroupSpec, ApiError> {
-    if !job.after.is_empty() {
-        return Err(ErrorBody::bad_input("the job of a schedule cannot wait for other jobs", "use a pipeline").into());
-    }
+    api::options::entrances::SCHEDULE.check_request(job, "")?;
     let (view, names) = view(node).await?;
     if !job.inputs.is_empty() {
         checked_spec(node, caller, job, &view, &names).await?;

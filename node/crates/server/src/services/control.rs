@@ -158,7 +158,8 @@ pub(crate) async fn add_revision(
         Some(caller) => submission::work::user_for(caller, &before.service.user).await?,
         None => before.service.user.clone(),
     };
-    let draft = RevisionDraft::new(node, caller, &user, inherit(old, request.revision), base).await?;
+    let draft =
+        RevisionDraft::new(node, caller, &user, inherit(old, request.revision, &request.options)?, base).await?;
     let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
     let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
     let number = u32::try_from(number).unwrap_or(u32::MAX);

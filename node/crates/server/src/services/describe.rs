@@ -151,6 +151,11 @@ fn revision_info(stored: &StoredService, number: u32, revision: &Revision, repli
     RevisionInfo {
         number,
         source: revision.source.clone(),
+        options: proto::version::from_text(&revision.request)
+            .iter()
+            .flat_map(super::request::options_of)
+            .map(|word| crate::auth::rights::foreign::shorten_hashes(&word))
+            .collect(),
         job: revision.job.map(|job| job.to_string()).unwrap_or_default(),
         image: proto::image::of(&revision.spec).map(|image| image.reference()),
         models: revision.models.iter().map(|model| format!("{}@{}", model.name, model.label)).collect(),

@@ -3,14 +3,18 @@
 use std::ops::RangeInclusive;
 
 use api::error::ErrorBody;
+use api::options::Options;
+use api::options::entrances::{SERVICE, SERVICE_UPDATE};
 use api::service::{RevisionRequest, ServiceSettingsRequest, TrafficShare};
-use api::submit::SubmitRequest;
+use api::submit::{Packages, SubmitRequest};
 use proto::ContentId;
 use proto::service::{REPLICAS_MAX, Service, Shares};
 
 const NAME_MAX: usize = 64;
 const MODELS_MAX: usize = 100;
 const DAY_S: u32 = 86_400;
+/// Options that mean nothing for a replica, but that the job of a request may have.
+const TOLERATED: &str = "project name on-lost checkpoint no-outputs no-capture archive warm no-bundle";
 
 pub(super) fn check_name(name: &str) -> Result<(), ErrorBody> {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
@@ -46,15 +50,9 @@ pub(super) fn check_revision(request: &RevisionRequest) -> Result<(), ErrorBody>
         return Err(ErrorBody::bad_input(format!("{path:?} is not a path"), "write it like /health"));
     }
     let job = request.job.clone().unwrap_or_default();
-    if !job.array.is_empty() || !job.after.is_empty() || !job.id.is_empty() || job.retries > 0 || job.timeout_s > 0 {
-        let message = "a replica cannot have an id, an array, dependencies, retries or a timeout of its job";
-        return Err(ErrorBody::bad_input(message, "leave them out; a replica that ends is always replaced"));
-    }
-    if job.preemptible || job.has_ranks() || job.allows_outside() {
-        return Err(ErrorBody::bad_input(
-            "a replica cannot be preemptible, run outside or have ranks",
-            "leave that out",
-        ));
+    SERVICE.check_request(&job, TOLERATED)?;
+    if !job.id.is_empty() {
+        return Err(ErrorBody::bad_input("a replica cannot have an id", "leave it out"));
     }
     if !request.from_job.is_empty() && !job.bundle.is_empty() {
         return Err(ErrorBody::bad_input("both a job and a directory are given", "give only one of them"));
@@ -74,52 +72,54 @@ fn has_files(request: &RevisionRequest) -> bool {
     !request.from_job.is_empty() || request.job.as_ref().is_some_and(|job| !job.bundle.is_empty())
 }
 
-/// `new` with everything that it does not give from `old`.
-pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> RevisionRequest {
+/// The options that a request gives. In its job, 0 CPUs mean that none are given.
+pub(super) fn options_of(request: &RevisionRequest) -> Vec<String> {
+    let job = request.job.clone().unwrap_or(SubmitRequest { cpu_milli: 0, ..SubmitRequest::default() });
+    let chosen = if request.no_env { "no-env packages active-env" } else { "" };
+    let mut words = Options::of(&job).without(TOLERATED).without("cpus").without(chosen).words();
+    words.extend((job.cpu_milli > 0).then(|| format!("--cpus={}", f64::from(job.cpu_milli) / 1_000.0)));
+    words.extend(request.no_env.then(|| "--no-env".to_owned()));
+    words
+}
+
+/// `new` and the `options`, with everything that they do not give from `old`.
+pub(super) fn inherit(
+    mut old: RevisionRequest,
+    mut new: RevisionRequest,
+    options: &[String],
+) -> Result<RevisionRequest, ErrorBody> {
     let (had_files, gives_files, gives_models) = (has_files(&old), has_files(&new), !new.models.is_empty());
     let mut job = old.job.take().unwrap_or_default();
     // Files and models replace each other, unless they were used together.
     let is_combined = !job.command.is_empty() || old.port.is_some() || (had_files && !old.models.is_empty());
-    let given = new.job.unwrap_or(SubmitRequest { cpu_milli: 0, ..SubmitRequest::default() });
-    if gives_files || (gives_models && !is_combined) {
+    if old.no_env {
+        job.choose_packages(Packages::None);
+    }
+    let environment = new.job.as_mut().and_then(|job| job.environment.take()).filter(|_| !new.no_env);
+    let options = Options::parse(&SERVICE_UPDATE, &[&options_of(&new), options].concat())?;
+    let given = new.job.unwrap_or_default();
+    let has_new_source = gives_files || (gives_models && !is_combined);
+    if has_new_source {
         old.from_job = new.from_job;
-        (job.bundle, job.environment, job.checkout) = (given.bundle, given.environment, given.checkout);
+        if given.bundle.is_empty() {
+            job.set_files(String::new(), None, None);
+        }
+    }
+    options.apply(&mut job);
+    if !given.bundle.is_empty() {
+        job.set_files(given.bundle, environment, given.checkout);
     }
     if gives_models || (gives_files && !is_combined) {
         old.models = new.models;
     }
-    let describes_gpu = given.gpu_memory_bytes > 0 || given.gpu_model.is_some() || given.gpu_vendor.is_some();
-    let describes_gpu = describes_gpu || given.gpu_share_bytes.is_some_and(|bytes| bytes > 0);
-    let job = SubmitRequest {
-        command: or_old(given.command, job.command),
-        cpu_milli: or_old(given.cpu_milli, job.cpu_milli),
-        memory_bytes: or_old(given.memory_bytes, job.memory_bytes),
-        gpus: or_old(given.gpus, job.gpus).max(u32::from(describes_gpu)),
-        gpu_memory_bytes: or_old(given.gpu_memory_bytes, job.gpu_memory_bytes),
-        gpu_model: given.gpu_model.or(job.gpu_model),
-        gpu_vendor: given.gpu_vendor.or(job.gpu_vendor),
-        gpu_share_bytes: given.gpu_share_bytes.or(job.gpu_share_bytes),
-        python: or_old(given.python, job.python),
-        labels: or_old(given.labels, job.labels),
-        nodes: or_old(given.nodes, job.nodes),
-        data: or_old(given.data, job.data),
-        env: job.env.into_iter().chain(given.env).collect(),
-        secrets: or_old(given.secrets, job.secrets),
-        priority: or_old(given.priority, job.priority),
-        params: or_old(given.params, job.params),
-        inputs: or_old(given.inputs, job.inputs),
-        image: given.image.or(job.image),
-        no_entrypoint: given.no_entrypoint || job.no_entrypoint,
-        bundle: job.bundle,
-        environment: job.environment,
-        checkout: job.checkout,
-        ..given
-    };
-    RevisionRequest {
+    if !given.command.is_empty() {
+        job.command = given.command;
+    }
+    Ok(RevisionRequest {
         from_job: old.from_job,
         models: old.models,
+        no_env: job.packages() == Packages::None,
         job: Some(job),
-        no_env: new.no_env || (old.no_env && !gives_files),
         health_path: new.health_path.or(old.health_path),
         port: new.port.or(old.port),
         workers: new.workers.or(old.workers),
@@ -129,11 +129,7 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
         timeout_s: new.timeout_s.or(old.timeout_s),
         start_timeout_s: new.start_timeout_s.or(old.start_timeout_s),
         based_on: None,
-    }
-}
-
-fn or_old<T: Default + PartialEq>(given: T, old: T) -> T {
-    if given == T::default() { old } else { given }
+    })
 }
 
 /// Applies all settings except `traffic`. Returns the new token, if one was created.
@@ -175,6 +171,7 @@ mod tests {
 
     #[test]
     fn an_update_replaces_the_source_and_keeps_the_rest() {
+        let inherit = |old, new| inherit(old, new, &[]).unwrap();
         let job = |job: &str| RevisionRequest { from_job: job.to_owned(), ..RevisionRequest::default() };
         let model = |name: &str| RevisionRequest { models: vec![name.to_owned()], ..RevisionRequest::default() };
         let source = |request: RevisionRequest| format!("{} {}", request.from_job, request.models.concat());

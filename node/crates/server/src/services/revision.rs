@@ -59,6 +59,7 @@ impl RevisionDraft {
         }
         let is_command = matches!(kind, ReplicaKind::Command { .. });
         fix_image(&mut request, &mut spec)?;
+        SubmitRequest::of_spec(&spec).check_files()?;
         crate::submission::fit_to_environment(node, &mut spec).await?;
         add_inputs(node, &mut spec, &models).await?;
         super::origin::record(node, caller, before, &mut spec)?;
@@ -158,7 +159,7 @@ async fn base_spec(
         project: "default".to_owned(),
         command: COMMAND.map(str::to_owned).to_vec(),
         cpu_milli: if job.cpu_milli == 0 { SubmitRequest::default().cpu_milli } else { job.cpu_milli },
-        priority: if job.priority == 0 { PRIORITY_DEFAULT } else { job.priority },
+        priority: job.given_priority().unwrap_or(PRIORITY_DEFAULT),
         secrets: caller.map(|_| job.secrets.clone()).unwrap_or_default(),
         capture: true,
         keep_outputs: false,

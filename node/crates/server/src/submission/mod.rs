@@ -1,6 +1,7 @@
 //! Checks a request for a job, converts it to a specification, and lets the node accept it. Every feature that starts
 //! jobs uses it. `work.rs` limits the rights of jobs that are made from stored ones.
 
+pub(crate) mod package_files;
 pub(crate) mod work;
 
 use std::collections::BTreeSet;
@@ -9,11 +10,13 @@ use std::time::{Duration, Instant};
 use api::error::{ErrorBody, ErrorCode};
 use api::explain::JobExplanation;
 use api::job::JobStatus;
-use api::submit::{RerunRequest, Resolved, SubmitRequest, SubmitResponse};
+use api::submit::{Choices, RerunRequest, Resolved, SubmitRequest, SubmitResponse};
+use api::version::InputRequest;
 use axum::Json;
 use blobs::BlobStore;
 use daemon::{NodeError, NodeHandle, ViewSnapshot};
-use proto::blob::FileKind;
+use exec::environment::{is_conda_file, needs_project};
+use proto::blob::{FileKind, os_path};
 use proto::capacity::UnmetRequirement;
 use proto::explain::Explanation;
 use proto::feature::{CONDA_LABEL, Feature, user_labels};
@@ -69,6 +72,20 @@ pub(crate) async fn spec_for_any_project(
     node.check_member()?;
     check_places(request, view, names)?;
     let group = requested_id(request, node).await?;
+    check_secrets(&request.secrets, node, caller)?;
+    let mut spec = derive(node, request, (group, user(caller, &request.user).await?), None).await?;
+    set_lineage(node, &mut spec, caller)?;
+    Ok((group, spec))
+}
+
+/// Derives a specification from what the user has asked for. It keeps the versions and the image of the `earlier` job, as
+/// far as the request still names them.
+async fn derive(
+    node: &NodeHandle,
+    request: &SubmitRequest,
+    (group, user): (Option<GroupId>, String),
+    earlier: Option<&GroupSpec>,
+) -> Result<GroupSpec, ApiError> {
     let mut after = Vec::with_capacity(request.after.len());
     for dependency in &request.after {
         // The only possible cycle is a job that depends on its own id, because the id of a new job is not known to
@@ -83,19 +100,28 @@ pub(crate) async fn spec_for_any_project(
         "" => None,
         text => Some(bundle_of(node, text).await?),
     };
+    if earlier.is_none_or(|earlier| earlier.bundle != bundle.as_ref().map(|bundle| bundle.0)) {
+        check_diff(request, bundle.as_ref())?;
+    }
     check_environment(request, bundle.as_ref())?;
-    check_diff(request, bundle.as_ref())?;
-    check_secrets(&request.secrets, node, caller)?;
-    let user = user(caller, &request.user).await?;
     let mut spec = request.to_spec(Resolved { bundle: bundle.as_ref().map(|(bundle, _)| *bundle), after, user })?;
     if let Some((_, files)) = &bundle {
         fit_to_files(&mut spec, files)?;
     }
-    versions::add_requested(node, &mut spec, &request.inputs).await?;
-    crate::images::add_requested(node, &mut spec, request).await?;
+    let mut kept = earlier.map(proto::version::inputs).unwrap_or_default();
+    kept.retain(|input| request.inputs.contains(&input.into()));
+    proto::version::set_inputs(&mut spec, &kept);
+    let is_new = |wanted: &&InputRequest| kept.iter().all(|input| **wanted != input.into());
+    versions::add_requested(node, &mut spec, &request.inputs.iter().filter(is_new).cloned().collect::<Vec<_>>())
+        .await?;
+    match earlier.and_then(proto::image::of).filter(|image| Some(image.reference()) == request.image) {
+        Some(image) => {
+            crate::images::set(&mut spec, &proto::image::Image { no_entrypoint: request.no_entrypoint, ..image })
+        }
+        None => crate::images::add_requested(node, &mut spec, request).await?,
+    }
     fit_to_environment(node, &mut spec).await?;
-    set_lineage(node, &mut spec, caller)?;
-    Ok((group, spec))
+    Ok(spec)
 }
 
 /// Checks that the checkpoint directory can be made among the files of a job, and keeps the job from nodes that cannot
@@ -114,84 +140,64 @@ pub(crate) fn fit_to_files(spec: &mut GroupSpec, files: &Manifest) -> Result<(),
     }
 }
 
-/// Keeps a job from nodes that cannot build its environment, or would build another one.
+/// Gives a job the environment that its user has chosen. Keeps it from nodes that cannot build that, or would build another one.
 pub(crate) async fn fit_to_environment(node: &NodeHandle, spec: &mut GroupSpec) -> Result<(), ApiError> {
-    let wanted = spec.environment.as_ref().filter(|_| !proto::image::has_image(spec));
-    let (mut is_project, mut is_conda) = (false, false);
-    if let Some((wanted, bundle)) = wanted.zip(spec.bundle) {
+    let (choices, mut is_project) = (Choices::of(&spec.env), false);
+    if let Some(bundle) = spec.bundle.filter(|_| spec.environment.is_some() || choices.packages.is_some()) {
         let (files, blobs) = (node.fetch_manifest(bundle.manifest).await?, node.blobs().clone());
-        let path = proto::blob::os_path(&wanted.path);
-        is_conda = exec::environment::is_conda_file(&path);
-        let read = move |path: &std::path::Path| match files.get(path.to_str()?)?.kind {
-            FileKind::File { content, .. } => blobs.read_small(content, 16 << 20).ok(),
-            _ => None,
+        let (asked, mut wanted) = (SubmitRequest::of_spec(spec), spec.environment.take());
+        let choose = move || {
+            let read = |path: &std::path::Path| match files.get(path.to_str()?)?.kind {
+                FileKind::File { content, .. } => blobs.read_small(content, 16 << 20).ok(),
+                _ => None,
+            };
+            if choices.packages.is_some() {
+                wanted = package_files::PackageFiles::of(&files).for_job(&asked, &read)?.0;
+            }
+            wanted.iter_mut().for_each(|it| it.rule = choices.rule.map_or(it.rule, Into::into));
+            let is_project = wanted.as_ref().is_some_and(|it| needs_project(&os_path(&it.path), &read));
+            Ok::<_, ApiError>((wanted, is_project && asked.image.is_none()))
         };
-        is_project = blocking(move || Ok::<_, NodeError>(exec::environment::needs_project(&path, &read))).await?;
+        (spec.environment, is_project) = blocking(choose).await?;
     }
+    proto::image::of(spec).iter().for_each(|image| crate::images::set(spec, image));
+    let is_conda = spec.environment.as_ref().is_some_and(|it| is_conda_file(&os_path(&it.path)));
     Feature::Projects.require(&mut spec.requirement, is_project);
     spec.requirement.labels.remove(CONDA_LABEL);
     spec.requirement.labels.extend(is_conda.then(|| (CONDA_LABEL.to_owned(), String::new())));
     Ok(())
 }
 
-/// Applies the changes of a request to the specification of the earlier job. They are checked like a new submission.
-pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) -> Result<(), ApiError> {
-    if request == RerunRequest::default() {
+/// Merges changes into what was asked for an earlier job, and derives its specification anew. The earlier dependencies go,
+/// because they have ended or may never succeed.
+pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: RerunRequest) -> Result<(), ApiError> {
+    spec.after.clear();
+    if spec.check_readable().is_err() {
+        // Its adoption refuses it.
         return Ok(());
     }
-    let image = proto::image::of(spec).map(|image| image.name);
-    let required = &mut spec.requirement;
-    let gpus = request.gpus.unwrap_or(required.gpus);
-    let gpu_memory_bytes = request.gpu_memory_bytes.unwrap_or(if gpus == 0 { 0 } else { required.gpu_memory.0 });
-    let kept = |old: Option<&str>| old.filter(|_| gpus > 0).map(str::to_owned);
-    let gpu_model = request.gpu_model.or(kept(required.gpu_model()));
-    let gpu_vendor = request.gpu_vendor.or(kept(required.gpu_vendor()));
-    let gpu_share_bytes = request.gpu_share_bytes.or(required.gpu_share().filter(|_| gpus > 0).map(|share| share.0));
-    let needs_gpu = gpu_memory_bytes > 0 || gpu_share_bytes > Some(0) || gpu_model.is_some() || gpu_vendor.is_some();
-    let changed = SubmitRequest {
-        project: spec.project.clone(),
-        name: request.name.unwrap_or_else(|| spec.name.clone()),
-        command: request.command.unwrap_or_else(|| spec.command.clone()),
-        image,
-        params: request.params.unwrap_or_else(|| spec.params_json.clone()),
-        cpu_milli: request.cpu_milli.unwrap_or(required.cpu_milli),
-        memory_bytes: request.memory_bytes.unwrap_or(required.memory.0),
-        gpus: if request.gpus.is_none() { gpus.max(u32::from(needs_gpu)) } else { gpus },
-        gpu_memory_bytes,
-        gpu_model,
-        gpu_vendor,
-        gpu_share_bytes,
-        timeout_s: request.timeout_s.unwrap_or(spec.timeout_s),
-        signal: spec.options.warning.map(Into::into),
-        bundle: request.bundle.unwrap_or_default(),
-        environment: request.environment,
-        checkout: request.checkout,
-        ..SubmitRequest::default()
-    };
-    let bundle = match changed.bundle.as_str() {
-        "" => None,
-        text => Some(bundle_of(node, text).await?),
-    };
-    check_environment(&changed, bundle.as_ref())?;
-    check_diff(&changed, bundle.as_ref())?;
-    let new =
-        changed.to_spec(Resolved { bundle: bundle.as_ref().map(|(bundle, _)| *bundle), ..Resolved::default() })?;
-    (required.cpu_milli, required.memory) = (new.requirement.cpu_milli, new.requirement.memory);
-    (required.gpus, required.gpu_memory) = (new.requirement.gpus, new.requirement.gpu_memory);
-    required.choose_gpus(new.requirement.gpu_model(), new.requirement.gpu_vendor());
-    required.share_gpus(new.requirement.gpu_share());
-    (spec.name, spec.command, spec.params_json) = (new.name, new.command, new.params_json);
-    spec.timeout_s = new.timeout_s;
-    if let Some((_, files)) = &bundle {
-        fit_to_files(spec, files)?;
-        (spec.bundle, spec.environment, spec.checkout) = (new.bundle, new.environment, new.checkout);
+    let (options, mut request, (view, names)) = (changes.options()?, SubmitRequest::of_spec(spec), view(node).await?);
+    check_places(&options.request(), &view, &names)?;
+    // A repeated trial has variables that no user may set.
+    let is_of_node = |name: &String, _: &mut String| api::submit::check_variable(name).is_err();
+    options.apply(&mut request);
+    let of_node: Vec<_> = request.env.extract_if(.., is_of_node).collect();
+    request.command = [changes.command.unwrap_or(request.command), changes.arguments].concat();
+    if let Some(bundle) = changes.bundle.filter(|bundle| !bundle.is_empty()) {
+        request.set_files(bundle, changes.environment, changes.checkout);
     }
-    if let Some(image) = proto::image::of(spec) {
-        crate::images::set(spec, &image);
+    request.check_files()?;
+    let mut new = derive(node, &request, (None, spec.user.clone()), Some(spec)).await?;
+    new.env.extend(of_node);
+    new.near.append(&mut spec.near);
+    new.edit_options(|options| options.resume = spec.options.resume.take());
+    for feature in [Feature::ExactValues, Feature::Retraining] {
+        feature.require(&mut new.requirement, feature.is_required(&spec.requirement));
     }
-    if bundle.is_some() {
-        fit_to_environment(node, spec).await?;
+    if new.project != spec.project && new.bundle.is_some() && new.bundle == spec.bundle {
+        rights::foreign::add_sources(spec, [spec.project.clone()]);
     }
+    *spec = GroupSpec { role: spec.role.clone(), origin: spec.origin.clone(), parent: spec.parent, ..new };
     Ok(())
 }
 

@@ -23,6 +23,8 @@ use crate::state::RouterState;
 use crate::submission::{self, accept, change, check_secrets, checked_spec};
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
+use api::options::Options;
+use api::options::entrances::{SWEEP, SWEEP_ROUND};
 use api::submit::{RerunRequest, SubmitResponse};
 use api::sweep::{ExtendRequest, ResumeRequest, SweepRequest, TrialStatus};
 use api::sweep_definition::{self, ParsedDefinition};
@@ -38,10 +40,7 @@ pub(crate) async fn start(
     ValidJson(SweepRequest { job, definition }): ValidJson<SweepRequest>,
 ) -> ApiResult<SubmitResponse> {
     let node = &api.node;
-    if !job.array.is_empty() || !job.params.is_empty() {
-        let message = "a sweep cannot have an array or parameters of its own";
-        return Err(ErrorBody::bad_input(message, "use max_trials and parameters in its definition").into());
-    }
+    SWEEP.check_request(&job, "")?;
     let parsed = blocking(move || sweep_definition::parse(&definition).map_err(ErrorBody::from)).await?;
     let ParsedDefinition { mut definition, trials, warm_start } = parsed;
     for name in &warm_start {
@@ -90,22 +89,16 @@ pub(crate) async fn resume(
     let sweep = Sweep::find(&node, &id).await?;
     let is_paused = sweep.unfinished().any(|round| round.record.is_paused() && round.group.stop.is_none());
     let numbers = to_repeat(shared, &sweep, request.failed).await?;
-    if numbers.is_empty() && (!is_paused || !request.bundle.is_empty()) {
+    if numbers.is_empty() && (!is_paused || !request.bundle.is_empty() || !request.options.is_empty()) {
         let what = if request.failed { "stopped or failed" } else { "stopped" };
         let hint =
             if request.failed { "add trials with: fnode sweep extend" } else { "repeat failed trials with --failed" };
         return Err(conflict(format!("sweep {} has no {what} trials to run again", sweep.label()), hint));
     }
     if !numbers.is_empty() {
-        let mut spec = GroupSpec { array: numbers.clone(), ..GroupSpec::clone(&sweep.last().spec) };
-        if !request.bundle.is_empty() {
-            let files = RerunRequest {
-                bundle: Some(request.bundle),
-                environment: request.environment,
-                ..RerunRequest::default()
-            };
-            change(&node, &mut spec, files).await?;
-        }
+        let ResumeRequest { bundle, environment, checkout, options, .. } = request;
+        let changes = RerunRequest { bundle: Some(bundle), environment, checkout, options, ..RerunRequest::default() };
+        let spec = next_spec(&node, &sweep, numbers.clone(), changes).await?;
         add_round(&node, &caller, &sweep, spec, with_all_pinned(&sweep, &numbers)).await?;
     }
     node.write_all(set_paused(&sweep, false)).await?;
@@ -168,7 +161,8 @@ pub(crate) async fn extend(
     let pinned: Result<_, sweep_definition::DefinitionError> = (first..).zip(&request.params).map(pin).collect();
     definition.pinned = pinned.map_err(ErrorBody::from)?;
     let array = IndexRanges::from_range(first, first + count - 1);
-    let spec = GroupSpec { array, ..GroupSpec::clone(&sweep.last().spec) };
+    let changes = RerunRequest { options: request.options, ..RerunRequest::default() };
+    let spec = next_spec(&api.node, &sweep, array, changes).await?;
     add_round(&api.node, &caller, &sweep, spec, definition).await?;
     Ok(changed("extend", &sweep, &format!("has {} more, {} in all", trials(count.into()), first + count)))
 }
@@ -203,6 +197,19 @@ fn added_count(definition: &Definition, request: &ExtendRequest, present: u32) -
     }
 }
 
+/// The trials `array`, like those of the last round except for the changes.
+async fn next_spec(
+    node: &NodeHandle,
+    sweep: &Sweep,
+    array: IndexRanges,
+    changes: RerunRequest,
+) -> Result<GroupSpec, ApiError> {
+    Options::parse(&SWEEP_ROUND, &changes.options)?;
+    let mut spec = GroupSpec { array: IndexRanges::default(), ..GroupSpec::clone(&sweep.last().spec) };
+    change(node, &mut spec, changes).await?;
+    Ok(GroupSpec { array, ..spec })
+}
+
 /// Submits the next round. It starts when the last one has ended.
 async fn add_round(
     node: &NodeHandle,
@@ -220,17 +227,13 @@ async fn add_round(
     definition.continues = Some(Continuation { sweep: sweep.id, round });
     definition.write_to(&mut spec);
     let last = sweep.unfinished().last();
-    spec.after =
-        last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }).into_iter().collect();
+    spec.after.extend(last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }));
     check_secrets(&spec.secrets, node, caller)?;
     crate::versions::check_inputs(node, &spec).await?;
     // Later rounds run the code of this one, so it must not come from another user.
     submission::work::require_user(&format!("sweep {}", sweep.label()), &spec.user)?;
     submission::work::adopt(node, caller, &mut spec).await?;
     rights::check_submission(node, &spec).await?;
-    if let Some(bundle) = spec.bundle {
-        crate::submission::bundle_of(node, &bundle.manifest.to_string()).await?;
-    }
     let group = round_group(sweep.id, round);
     if !reserve(node, group).await? {
         return Err(conflict(

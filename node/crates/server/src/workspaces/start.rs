@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::error::{ErrorBody, ErrorCode};
-use api::submit::{DependencyInfo, SubmitRequest, TriggerOption};
+use api::submit::{Choices, DependencyInfo, Packages, SubmitRequest, TriggerOption};
 use api::version::{AssetKind, InputRequest};
 use api::workspace::{MoveWorkspaceRequest, StartWorkspaceRequest, WorkspaceDetails};
 use axum::Extension;
@@ -140,17 +140,11 @@ fn check(request: &StartWorkspaceRequest) -> Result<(), ErrorBody> {
     if request.save_every_s == Some(0) || request.idle_s == Some(1) {
         return Err(ErrorBody::bad_input("the time between saves or the idle time is too short", "use at least 2s"));
     }
-    if request.job.as_ref().is_some_and(|job| job.preemptible || job.has_ranks() || job.allows_outside()) {
-        return Err(ErrorBody::bad_input(
-            "a workspace cannot be preemptible, run outside or have ranks",
-            "leave that out",
-        ));
+    let Some(job) = &request.job else { return Ok(()) };
+    if !job.command.is_empty() {
+        return Err(ErrorBody::bad_input("a workspace has no command", "add a tool instead"));
     }
-    let is_plain = |job: &SubmitRequest| job.command.is_empty() && job.array.is_empty() && job.after.is_empty();
-    if !request.job.as_ref().is_none_or(is_plain) {
-        return Err(ErrorBody::bad_input("a workspace has no command, array or dependency", "add a tool instead"));
-    }
-    Ok(())
+    api::options::entrances::WORKSPACE.check_request(job, "name timeout signal retries on-lost checkpoint no-outputs no-capture archive warm no-bundle no-entrypoint params")
 }
 
 async fn create(
@@ -258,15 +252,17 @@ async fn job_request(node: &NodeHandle, stored: &StoredWorkspace) -> Result<Subm
     let (handle, mut request) = (node.clone(), request_of(&stored.workspace));
     let (project, named) = (request.project.clone(), request.inputs.clone());
     request.inputs.extend(blocking(move || datasets_of(&handle, &project, &named)).await?);
+    let is_chosen = Choices::of(&request.env).packages.is_some_and(|packages| packages != Packages::None);
+    let has_packages = request.environment.is_some() || (is_chosen && request.image.is_none());
     Ok(SubmitRequest {
         id: String::new(),
         user: String::new(),
         name: format!("workspace {}", stored.name),
         command: AGENT.map(str::to_owned).to_vec(),
         // The files come from a save. The bundle is only needed to build the environment.
-        bundle: if request.environment.is_some() { request.bundle.clone() } else { String::new() },
+        bundle: if has_packages { request.bundle.clone() } else { String::new() },
         checkout: None,
-        priority: if request.priority == 0 { PRIORITY_DEFAULT } else { request.priority },
+        priority: request.given_priority().unwrap_or(PRIORITY_DEFAULT),
         capture: true,
         keep_outputs: false,
         no_entrypoint: request.image.is_some(),

@@ -10,15 +10,14 @@ mod values;
 
 use std::path::Path;
 
-use api::submit::{OnLostOption, SubmitRequest};
-use clap::{Args as _, FromArgMatches as _};
-use proto::text::shell::is_plain;
+use api::submit::SubmitRequest;
 use serde::Serialize;
 
 use crate::cli::args::SubmitArgs;
 use crate::cli::client::Client;
 use crate::cli::error::{CliError, plain};
 use crate::cli::exit::Exit;
+use crate::cli::options::{of_values, of_words};
 use crate::cli::output::{Printer, say};
 use crate::cli::text_file;
 use translation::Translation;
@@ -46,9 +45,7 @@ struct DryRun {
 
 impl ScriptReport {
     fn options_text(&self) -> String {
-        let quoted =
-            |word: &String| if is_plain(word) { word.clone() } else { format!("'{}'", word.replace('\'', r"'\''")) };
-        self.options.iter().map(quoted).collect::<Vec<_>>().join(" ")
+        api::options::shell_line(self.options.iter().map(String::as_str))
     }
 
     /// For callers that must return a job.
@@ -82,7 +79,14 @@ pub(crate) async fn submit(client: Client, mut args: SubmitArgs, output: Printer
     super::submit(client, &args, output).await
 }
 
-pub(super) fn is_batch(command: &[String]) -> bool {
+/// Like [`apply`], for a step or a schedule.
+pub(crate) fn expand(args: &mut SubmitArgs) -> Result<(), CliError> {
+    let Some(report) = apply(args)? else { return Ok(()) };
+    report.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {}: {warning}", report.script)));
+    report.refuse_dry_run(args)
+}
+
+pub(crate) fn is_batch(command: &[String]) -> bool {
     command.first_chunk::<4>().is_some_and(|start| *start == COMMAND)
 }
 
@@ -91,26 +95,39 @@ pub(crate) fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliEr
     let words = std::mem::take(&mut args.sbatch);
     let Some((given, arguments)) = words.split_first() else { return Ok(None) };
     let wrong = |line: String| CliError::Wrong(format!("{given}: {line}"));
-    super::check_directory(&args.dir)?;
-    let script = locate(&args.dir, given).map_err(wrong)?;
-    let text = text_file::read(&args.dir.join(&script), SCRIPT_MAX, "name a script that you can read")?;
+    if let Some(name) = ["no-bundle", "processes", "engine"].into_iter().find(|name| args.options.value(name).is_some())
+    {
+        return Err(CliError::usage(
+            format!("--sbatch cannot be used with --{name}"),
+            "the script is a file of the job, and starts its own tasks",
+        ));
+    }
+    super::check_directory(args.dir())?;
+    let script = locate(args.dir(), given).map_err(wrong)?;
+    let text = text_file::read(&args.dir().join(&script), SCRIPT_MAX, "name a script that you can read")?;
     interpreter(&text).map_err(wrong)?;
     let mut warnings = slips(&text, arguments);
     let headers = headers::read(&text, &mut warnings).map_err(wrong)?;
-    let mut translation = Translation::new(headers, args).map_err(wrong)?;
-    merge(args, parse(&translation.options).map_err(wrong)?);
-    if args.signal.is_some() && args.checkpoint.is_none() {
+    let mut translation = Translation::new(headers, &args.options).map_err(wrong)?;
+    let (after, of_job): (Vec<String>, Vec<String>) =
+        translation.options.iter().cloned().partition(|word| !word.contains('='));
+    args.propagate |= after.iter().any(|word| word == "--propagate");
+    args.dry_run |= after.iter().any(|word| word == "--dry-run");
+    let read = of_words(&of_job).map_err(|error| wrong(format!("{error}; correct the header")))?;
+    // The translation begins with the number of nodes on the command line, and may have lowered it to that of the tasks.
+    let options = of_values(script.rsplit('/').next().map(|name| ("name", name)))?
+        .then(&read)
+        .then(&args.options.clone().without("nodes"));
+    if options.has("signal") && !options.has("checkpoint") {
         let text = "a requeued job keeps only the directory that --checkpoint names; let the script save there, as \
                     with Lightning's default_root_dir, and give --retries";
         warnings.push(text.to_owned());
     }
-    if args.name.is_empty() {
-        script.rsplit('/').next().unwrap_or_default().clone_into(&mut args.name);
-    }
-    translation.variable("SLURM_JOB_NAME", Some(&args.name));
-    translation.variable(job::IMAGE_VARIABLE, args.image.as_ref());
-    // Of variables with the same name, the last one counts.
-    args.env.splice(..0, translation.variables);
+    translation.variable("SLURM_JOB_NAME", options.value("name"));
+    translation.variable(job::IMAGE_VARIABLE, options.value("image"));
+    let variables: Vec<String> =
+        translation.variables.iter().map(|(name, value)| format!("--env={name}={value}")).collect();
+    args.options = of_words(&variables)?.then(&options);
     args.command = [&COMMAND.map(str::to_owned)[..], std::slice::from_ref(&script), arguments].concat();
     warnings.extend(translation.warnings);
     Ok(Some(ScriptReport { script, options: translation.options, warnings }))
@@ -149,34 +166,4 @@ fn slips(script: &str, arguments: &[String]) -> Vec<String> {
         warnings.push(format!("{word} is an argument of the script; options of fnode come before --sbatch"));
     }
     warnings
-}
-
-fn parse(options: &[String]) -> Result<SubmitArgs, String> {
-    let parser = SubmitArgs::augment_args(clap::Command::new("submit").no_binary_name(true));
-    let matches = parser.try_get_matches_from(options.iter().map(String::as_str).chain(["--sbatch=script"]));
-    matches.and_then(|matches| SubmitArgs::from_arg_matches(&matches)).map_err(|error| {
-        let cause = error.to_string();
-        format!("{}; correct the header", cause.lines().next().unwrap_or_default().trim_start_matches("error: "))
-    })
-}
-
-/// The translation has already left out what the command line replaces.
-fn merge(args: &mut SubmitArgs, read: SubmitArgs) {
-    args.resources = args.resources.clone().or(read.resources);
-    // The translation begins with the number on the command line, and may have lowered it to that of the tasks.
-    args.several.node_count = read.several.node_count;
-    args.timeout = args.timeout.or(read.timeout);
-    args.array = args.array.take().or(read.array);
-    args.signal = args.signal.take().or(read.signal);
-    args.name.push_str(&read.name);
-    args.labels.extend(read.labels);
-    args.nodes.extend(read.nodes);
-    args.after.extend(read.after);
-    args.data.extend(read.data);
-    args.env.splice(..0, read.env);
-    args.propagate |= read.propagate;
-    args.dry_run |= read.dry_run;
-    if read.on_lost == OnLostOption::Fail {
-        args.on_lost = read.on_lost;
-    }
 }

@@ -4,7 +4,7 @@
 use super::options::{SlurmOptions, take, take_count};
 use super::translation::Translation;
 use super::values;
-use crate::cli::args::SubmitArgs;
+use api::options::Options;
 
 /// The model of GPUs, and their number.
 type Gpus = (Option<String>, u64);
@@ -24,7 +24,7 @@ impl Layout {
 }
 
 /// Removes its headers from `headers`. `given` is the command line.
-pub(super) fn translate(headers: &mut SlurmOptions, given: &SubmitArgs, out: &mut Translation) -> Result<(), String> {
+pub(super) fn translate(headers: &mut SlurmOptions, given: &Options, out: &mut Translation) -> Result<(), String> {
     let mut layout = layout(headers, given, out)?;
     let per_gpu = take_count(headers, "ntasks-per-gpu")?;
     if per_gpu.is_some() && (layout.tasks.or(layout.tasks_per_node).is_some() || headers.contains_key("gpus-per-task"))
@@ -44,7 +44,7 @@ pub(super) fn translate(headers: &mut SlurmOptions, given: &SubmitArgs, out: &mu
         (each, None) => each.unwrap_or(1).saturating_mul(layout.local_tasks()),
     };
     let mut cpus = cpus.max(take_count(headers, "mincpus")?.unwrap_or(1));
-    match given.resources.cpus {
+    match given.value("cpus").map(|_| given.request().cpu_milli) {
         Some(milli) => cpus = milli.div_ceil(1_000).into(),
         None => out.option("cpus", cpus),
     }
@@ -55,9 +55,9 @@ pub(super) fn translate(headers: &mut SlurmOptions, given: &SubmitArgs, out: &mu
     out.variable("SLURM_NTASKS_PER_NODE", layout.tasks_per_node);
 
     let kinds = ["mem", "mem-per-cpu", "mem-per-gpu"];
-    if let Some(memory) = given.resources.memory {
+    if given.has("memory") {
         headers.retain(|name, _| !kinds.contains(name));
-        out.variable("SLURM_MEM_PER_NODE", Some(memory.0 >> 20));
+        out.variable("SLURM_MEM_PER_NODE", Some(given.request().memory_bytes >> 20));
     } else if kinds.iter().filter(|name| headers.contains_key(**name)).count() > 1 {
         return Err(format!("the script has several of --{}; keep one", kinds.join(", --")));
     }
@@ -75,8 +75,8 @@ pub(super) fn translate(headers: &mut SlurmOptions, given: &SubmitArgs, out: &mu
     Ok(())
 }
 
-fn layout(headers: &mut SlurmOptions, given: &SubmitArgs, out: &mut Translation) -> Result<Layout, String> {
-    let on_command_line = given.several.node_count.map(|count| (u64::from(count.min), u64::from(count.max)));
+fn layout(headers: &mut SlurmOptions, given: &Options, out: &mut Translation) -> Result<Layout, String> {
+    let on_command_line = given.request().node_count.map(|count| (u64::from(count.min), u64::from(count.max)));
     let mut nodes = on_command_line.or(take(headers, "nodes", values::range, "write 2, or a range such as 2-4")?);
     let (tasks, tasks_per_node) = (take_count(headers, "ntasks")?, take_count(headers, "ntasks-per-node")?);
     if let Some(names) = take(headers, "nodelist", values::hosts, "write names such as alpha,gpu[1-2]")? {
@@ -106,7 +106,7 @@ fn layout(headers: &mut SlurmOptions, given: &SubmitArgs, out: &mut Translation)
 }
 
 /// Returns the GPUs of each node.
-fn gpus(headers: &mut SlurmOptions, layout: &Layout, given: &SubmitArgs, out: &mut Translation) -> Result<u64, String> {
+fn gpus(headers: &mut SlurmOptions, layout: &Layout, given: &Options, out: &mut Translation) -> Result<u64, String> {
     let remedy = "write gpu:2 or gpu:a100:2; for a part of a GPU, remove it and give --gpu-share before --sbatch";
     let mut asked: Vec<Gpus> = take(headers, "gres", values::gres, remedy)?.into_iter().collect();
     let mut read = |name| take(headers, name, values::gpus, "write 2 or a100:2");
@@ -121,23 +121,24 @@ fn gpus(headers: &mut SlurmOptions, layout: &Layout, given: &SubmitArgs, out: &m
     }
     if let Some((model, all)) = of_job {
         let (min, max) = layout.nodes;
-        if given.resources.gpus.is_none() && (min != max || !all.is_multiple_of(min)) {
+        if !given.has("gpus") && (min != max || !all.is_multiple_of(min)) {
             return Err(format!("--gpus={all} cannot be divided evenly among the nodes; use --gpus-per-node"));
         }
         asked.push((model, all / min));
         out.variable("SLURM_GPUS", Some(all));
     }
-    let count = given.resources.gpus.map(u64::from).or(asked.first().map(|gpus| gpus.1)).unwrap_or(0);
+    let count =
+        given.has("gpus").then(|| given.request().gpus.into()).or(asked.first().map(|gpus| gpus.1)).unwrap_or(0);
     let model = asked.iter().find_map(|gpus| gpus.0.as_ref());
     let differs = |(other, number): &Gpus| *number != count || (other.is_some() && other.as_ref() != model);
-    if given.resources.gpus.is_none() && asked.iter().any(differs) {
+    if !given.has("gpus") && asked.iter().any(differs) {
         return Err("the headers ask for different GPUs on each node; keep one of them, or add --nodes".to_owned());
     }
     if count > 0 {
-        if given.resources.gpus.is_none() {
+        if !given.has("gpus") {
             out.option("gpus", count);
         }
-        if let Some(model) = model.filter(|_| given.resources.gpu_model.is_none()) {
+        if let Some(model) = model.filter(|_| !given.has("gpu-model")) {
             out.option("gpu-model", model);
         }
         out.variable("SLURM_GPUS_ON_NODE", Some(count));

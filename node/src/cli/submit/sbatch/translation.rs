@@ -8,7 +8,7 @@ use api::submit::{parse_array, signal_name};
 use super::job::{DIRECTORY_VARIABLE, SIGNAL_VARIABLE};
 use super::options::{SlurmOptions, take};
 use super::{resources, values};
-use crate::cli::args::SubmitArgs;
+use api::options::Options;
 
 /// Headers without which the script computes the same, and what to use instead.
 const IGNORED: [(&str, &str); 5] = [
@@ -46,18 +46,18 @@ pub(super) struct Translation {
 
 impl Translation {
     /// `given` is the command line. Its options replace the headers about the same thing.
-    pub(super) fn new(mut headers: SlurmOptions, given: &SubmitArgs) -> Result<Self, String> {
+    pub(super) fn new(mut headers: SlurmOptions, given: &Options) -> Result<Self, String> {
         let replaced = [
-            (!given.name.is_empty(), "job-name"),
-            (given.resources.cpus.is_some(), "exclusive"),
-            (!given.nodes.is_empty(), "nodelist exclude"),
-            (!given.labels.is_empty(), "partition constraint"),
-            (!given.after.is_empty(), "dependency"),
-            (given.timeout.is_some(), "time"),
-            (given.signal.is_some(), "signal"),
-            (given.array.is_some(), "array"),
+            ("name", "job-name"),
+            ("cpus", "exclusive"),
+            ("node", "nodelist exclude"),
+            ("label", "partition constraint"),
+            ("after", "dependency"),
+            ("timeout", "time"),
+            ("signal", "signal"),
+            ("array", "array"),
         ];
-        headers.retain(|name, _| !replaced.iter().any(|&(is_given, names)| is_given && has(names, name)));
+        headers.retain(|name, _| !replaced.iter().any(|&(option, names)| given.has(option) && has(names, name)));
         let mut out = Self::default();
         resources::translate(&mut headers, given, &mut out)?;
         out.add_limits(&mut headers, given)?;
@@ -82,14 +82,14 @@ impl Translation {
         self.variables.extend(value.map(|value| (name.to_owned(), value.to_string())));
     }
 
-    fn add_limits(&mut self, headers: &mut SlurmOptions, given: &SubmitArgs) -> Result<(), String> {
+    fn add_limits(&mut self, headers: &mut SlurmOptions, given: &Options) -> Result<(), String> {
         let minutes = take(headers, "time", values::minutes, "write 30, 2:00:00 or 1-12")?.filter(|&it| it > 0);
         if let Some(minutes) = minutes {
             self.option("timeout", format!("{minutes}m"));
         }
         let signal = take(headers, "signal", signal, "write for example USR1@600")?;
         match &signal {
-            Some(_) if minutes.is_none() && given.timeout.is_none() => {
+            Some(_) if minutes.is_none() && given.value("timeout").is_none() => {
                 self.warnings.push("ignoring --signal, because the job has no time limit; add --time".to_owned());
             }
             Some((name, seconds)) => {
@@ -98,7 +98,7 @@ impl Translation {
                     .push(format!("SIG{name} goes to every process that handles it, in the script and in its tasks"));
                 self.variable(SIGNAL_VARIABLE, Some(name));
             }
-            None => self.variable(SIGNAL_VARIABLE, given.signal.as_ref().map(|signal| short_name(&signal.name))),
+            None => self.variable(SIGNAL_VARIABLE, given.request().signal.map(|signal| short_name(&signal.name))),
         }
         if headers.get("gpu-bind").is_some_and(|value| value == "none") {
             self.variable("SLURM_GPU_BIND", headers.remove("gpu-bind"));
@@ -106,13 +106,13 @@ impl Translation {
         Ok(())
     }
 
-    fn add_array(&mut self, headers: &mut SlurmOptions, given: &SubmitArgs) -> Result<(), String> {
+    fn add_array(&mut self, headers: &mut SlurmOptions, given: &Options) -> Result<(), String> {
         let array = take(headers, "array", values::array, "write for example 0-15:4%2")?;
         if let Some(array) = &array {
             self.option("array", array);
         }
         // The parser of the option reports a wrong limit.
-        if let Some(Ok((indices, _))) = array.as_ref().or(given.array.as_ref()).map(|text| parse_array(text)) {
+        if let Some(Ok((indices, _))) = array.as_deref().or(given.value("array")).map(parse_array) {
             let (first, last) = (indices.nth(0).unwrap_or(0), indices.last().unwrap_or(0));
             let step = indices.nth(1).map_or(1, |second| second - first);
             let is_regular = indices.iter().zip(indices.iter().skip(1)).all(|(index, next)| next - index == step);
@@ -221,7 +221,7 @@ fn short_name(signal: &str) -> String {
 mod tests {
     use super::*;
 
-    fn options(headers: &str, given: &SubmitArgs) -> Result<String, String> {
+    fn options(headers: &str, given: &Options) -> Result<String, String> {
         let headers = super::super::headers::read(&format!("#SBATCH {headers}"), &mut Vec::new())?;
         Ok(Translation::new(headers, given)?.options.join(" "))
     }
@@ -237,7 +237,7 @@ mod tests {
             ("-d afterok:a,afterany:b", "--cpus=1 --after=a:all_succeeded --after=b:all_done"),
             ("--export=NONE,A=1 -p big -A lab", "--cpus=1 --env=A=1 --label=big"),
         ] {
-            assert_eq!(options(headers, &SubmitArgs::default()).as_deref(), Ok(expected));
+            assert_eq!(options(headers, &Options::default()).as_deref(), Ok(expected));
         }
     }
 
@@ -245,14 +245,13 @@ mod tests {
     fn what_cannot_be_honoured_is_refused() {
         let wrong = "--mem=0|--gres=gpu:1,fpga:1|--exclusive|-p a,b|-c $N|-N2 -G3|-N2 -w a|-d afterok:7|-d singleton";
         for headers in wrong.split('|') {
-            assert!(options(headers, &SubmitArgs::default()).unwrap_err().contains("; "), "{headers}");
+            assert!(options(headers, &Options::default()).unwrap_err().contains("; "), "{headers}");
         }
     }
 
     #[test]
     fn the_command_line_replaces_headers() {
-        let mut given = SubmitArgs { nodes: vec!["a".to_owned()], ..SubmitArgs::default() };
-        given.resources.cpus = Some(3_000);
+        let given = crate::cli::options::of_values([("node", "a"), ("cpus", "3")]).unwrap();
         assert_eq!(options("--exclusive -x b -c 8 --mem-per-cpu=10", &given).as_deref(), Ok("--memory=30MiB"));
     }
 }

@@ -383,10 +383,18 @@ async fn details(
     };
     let line = describe::job_line(id, group, job, preparing as u64, &names);
     let mut details = describe::job(line.unwrap_or_default(), id, group, job, &names);
-    if let Some(submitted) = group.submitted.as_ref().filter(|it| is_sweep(&it.spec) && id.member != Member::Only) {
-        let trial = crate::trial_spec::spec_of_trial(node, id, &submitted.spec)?;
-        (details.line.command, details.params_json) = (trial.command, trial.params_json);
-        crate::sweeps::mark_pauses(&mut details);
+    if let Some(submitted) = &group.submitted {
+        let spec = crate::trial_spec::spec_to_repeat(node, id, (&submitted.spec, group), job)?;
+        let options = api::options::Options::of(&api::submit::SubmitRequest::of_spec(&spec));
+        details.options = options.words();
+        // A script that was only tracked has no bundle, but needs its files.
+        let is_tracked = spec.requirement.cpu_milli == 0;
+        details.submit_command =
+            options.without(if is_tracked { "no-bundle node" } else { "" }).submit_command(&spec.command);
+        if is_sweep(&submitted.spec) && id.member != Member::Only {
+            (details.line.command, details.params_json) = (spec.command, spec.params_json);
+            crate::sweeps::mark_pauses(&mut details);
+        }
     }
     details.line.provisional = match job {
         Some(job) => describe::is_provisional(job, &view),

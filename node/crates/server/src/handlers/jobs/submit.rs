@@ -14,7 +14,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records, view};
 use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
-use crate::trial_spec::{command_of_trial, spec_of_trial};
+use crate::trial_spec::{command_of_trial, spec_of_trial, spec_to_repeat};
 use crate::versions;
 use api::error::{ErrorBody, ErrorCode};
 use api::part::PartRequest;
@@ -38,14 +38,14 @@ pub(crate) async fn rerun(
     let id = job_id(&api.node, &id).await?;
     let (group, job) = job_records(&api.node, id).await?;
     let has_ended = has_ended(id, &group, job.as_ref());
-    let array_limit = group.array_limit().filter(|_| id.member == Member::Only);
+
     let (view, names) = view(&api.node).await?;
-    let Some(submitted) = group.submitted else {
+    let Some(submitted) = &group.submitted else {
         return Err(
             ErrorBody::not_found(format!("job {id} is not known on this node yet"), "try again in a moment").into()
         );
     };
-    let mut spec = spec_of_trial(&api.node, id, &submitted.spec)?;
+    let mut spec = spec_to_repeat(&api.node, id, (&submitted.spec, &group), job.as_ref())?;
     if proto::sweep::is_sweep(&spec) {
         let hint =
             "repeat its failed trials with fnode sweep resume --failed, or start it again with fnode sweep start";
@@ -56,34 +56,27 @@ pub(crate) async fn rerun(
         let hint = "start the script again, or submit its directory with: fnode submit";
         return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
     }
-    if let Member::Index(index) = id.member {
-        spec.array = IndexRanges::from_indices([index]);
-        // With the name of the sweep, the new job would hide the trial.
-        if proto::sweep::is_sweep(&submitted.spec) && !spec.name.is_empty() {
-            (spec.name, spec.array) = (format!("{}-trial-{index}", spec.name), IndexRanges::default());
-        }
-    }
     if request.failed {
         spec.array = failed_indices(&api.node, id, &submitted.spec).await?;
     }
     let resume =
         if request.resume { Some(resume_of(&api.node, (id, has_ended), &submitted.spec, job).await?) } else { None };
-    spec.edit_options(|options| (options.resume, options.array_limit) = (resume, array_limit));
-    let of_params = request.params.as_deref().and_then(|params| command_of_trial(&submitted.spec, params));
+    spec.edit_options(|options| options.resume = resume);
+    let options = request.options()?;
+    if options.has("array") && (request.failed || request.resume) {
+        return Err(ErrorBody::bad_input("--failed and --resume choose the jobs", "leave out --array").into());
+    }
+    let waited = !spec.after.is_empty() && !options.has("after");
+    let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
     change(&api.node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
     check_secrets(&spec.secrets, &api.node, &caller)?;
     versions::check_inputs(&api.node, &spec).await?;
     versions::check_repeatable(&api.node, &spec).await?;
-    // The dependencies have ended, or may never succeed.
-    let waited = !std::mem::take(&mut spec.after).is_empty();
     submission::work::adopt(&api.node, &caller, &mut spec).await?;
     // Only the owner of the node repeats a job in the name of its user.
     if let Caller::User { name } = caller {
         spec.user = name;
-    }
-    if let Some(bundle) = spec.bundle {
-        bundle_of(&api.node, &bundle.manifest.to_string()).await?;
     }
     let mut response = accept(&api.node, None, spec, &view, &names).await?;
     if waited && response.warning.is_empty() {

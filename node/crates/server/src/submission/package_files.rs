@@ -1,22 +1,21 @@
-//! Chooses the file of a submitted directory that defines the Python environment, and tells the user about the choice.
+//! Chooses the file of a submitted directory that defines the Python environment. The command line does that for new files,
+//! and the node when the choice changes for files that it has.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use api::submit::{EnvironmentInfo, EnvironmentRuleOption};
+use api::error::ErrorBody;
+use api::submit::{ACTIVE_PACKAGES, EnvironmentRuleOption, Packages, SubmitRequest};
 use exec::environment::{Declared, declared_in, is_conda_file};
-use proto::Manifest;
 use proto::blob::FileKind;
+use proto::job::EnvironmentSpec;
+use proto::{ContentId, Manifest};
 
-use super::active_environment::REQUIREMENTS_FILE;
-use crate::cli::args::SubmitArgs;
-use crate::cli::error::CliError;
-use crate::cli::output::say;
+type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<Vec<u8>>;
 
 /// Additional path of requirements in projects of Foundations.
 const CONFIG_REQUIREMENTS: &str = "config/requirements.txt";
 /// Files that define an environment. The most explicit one comes first.
-const ENVIRONMENT_FILES: [&str; 10] = [
-    REQUIREMENTS_FILE,
+const ENVIRONMENT_FILES: [&str; 9] = [
     "requirements.txt",
     CONFIG_REQUIREMENTS,
     "pylock.toml",
@@ -34,54 +33,55 @@ const PROJECT_FILES: [&str; 4] = ["uv.lock", "poetry.lock", "pyproject.toml", "s
 
 /// The files of a bundle that may list packages.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PackageFiles {
-    dir: PathBuf,
+pub struct PackageFiles {
     /// Their paths and content ids.
-    files: Vec<(String, String)>,
+    files: Vec<(String, ContentId)>,
 }
 
 impl PackageFiles {
-    pub(crate) fn of(dir: &Path, manifest: &Manifest) -> Self {
+    #[must_use]
+    pub fn of(manifest: &Manifest) -> Self {
         let endings = [".txt", ".in", ".toml", ".lock", ".yml", ".yaml", "setup.py", "Pipfile"];
         let files = manifest.files.iter().filter(|file| endings.iter().any(|end| file.path.ends_with(end)));
         let files = files.filter_map(|file| match file.kind {
-            FileKind::File { content, .. } => Some((file.path.clone(), content.to_string())),
+            FileKind::File { content, .. } => Some((file.path.clone(), content)),
             _ => None,
         });
-        Self { dir: dir.to_owned(), files: files.collect() }
+        Self { files: files.collect() }
     }
 
-    /// The environment that the options of `fnode submit` ask for.
-    pub(crate) fn for_job(
+    /// The environment that the job asks for, and a note for the user if it was chosen automatically.
+    ///
+    /// # Errors
+    /// The file that the job names is not there.
+    pub fn for_job(
         &self,
-        args: &SubmitArgs,
-        python: &str,
-        is_quiet: bool,
-    ) -> Result<Option<EnvironmentInfo>, CliError> {
-        let environment = match &args.packages {
-            Some(path) => Some(self.named(path, args.environment)?),
-            None if args.no_env => None,
-            None => self.choose(args.environment, is_quiet || args.image.is_some()),
+        job: &SubmitRequest,
+        read: ReadFile<'_>,
+    ) -> Result<(Option<EnvironmentSpec>, Option<String>), ErrorBody> {
+        let packages = job.packages();
+        let (path, note) = match &packages {
+            Packages::None => (None, None),
+            Packages::Active => (Some(ACTIVE_PACKAGES), None),
+            Packages::File(path) => (Some(path.trim_start_matches("./")), None),
+            Packages::Automatic => self.choose(job.rule(), read),
         };
-        Ok(environment.map(|found| EnvironmentInfo { python: python.to_owned(), ..found }))
-    }
-
-    /// The environment of the file that the user has named.
-    pub(crate) fn named(&self, path: &str, rule: EnvironmentRuleOption) -> Result<EnvironmentInfo, CliError> {
-        let found = self.files.iter().find(|file| file.0 == path.trim_start_matches("./"));
-        let (path, content) = found.cloned().ok_or_else(|| {
-            let what = format!("the submitted directory has no file {path} that lists packages");
-            CliError::usage(what, "give the path of a requirements file, a pyproject.toml or an environment.yml in it")
+        let Some(path) = path else { return Ok((None, note)) };
+        let (path, content) = self.files.iter().find(|file| file.0 == path).cloned().ok_or_else(|| match packages {
+            Packages::Active => ErrorBody::bad_input("--active-env needs new files", "give the directory as well"),
+            _ => ErrorBody::bad_input(
+                format!("the submitted directory has no file {path} that lists packages"),
+                "give --packages a requirements file, a pyproject.toml or an environment.yml in it",
+            ),
         })?;
-        Ok(EnvironmentInfo { path, content, python: String::new(), rule })
+        Ok((Some(EnvironmentSpec { path, content, python: job.python.clone(), rule: job.rule().into() }), note))
     }
 
-    /// Chooses a file, and prints which one it is and which ones are ignored.
-    pub(crate) fn choose(&self, rule: EnvironmentRuleOption, is_quiet: bool) -> Option<EnvironmentInfo> {
-        let (used, ignored) = self.sort(rule);
+    /// The file to use, and a note that says which one it is and which ones are ignored.
+    fn choose(&self, rule: EnvironmentRuleOption, read: ReadFile<'_>) -> (Option<&str>, Option<String>) {
+        let (used, ignored) = self.sort(rule, read);
         let list = ignored.join(", ");
         let note = match used {
-            Some(REQUIREMENTS_FILE) => None,
             Some(used) if ignored.is_empty() => Some(format!("the packages come from {used}")),
             Some(used) => Some(format!("the packages come from {used}; ignored: {list} (choose with --packages)")),
             None if ignored.is_empty() => None,
@@ -89,24 +89,19 @@ impl PackageFiles {
                 "no packages are installed; ignored: {list} (name a file with --packages, or use --active-env)"
             )),
         };
-        if let Some(note) = note.filter(|_| !is_quiet) {
-            say(&format!("fnode: {note}"));
-        }
-        self.named(used?, rule).ok()
+        (used, note)
     }
 
     /// Returns the file to use, and the others that declare packages. `config/requirements.txt` counts only with the
     /// lenient rule, which projects of Foundations use. conda cannot build on the packages of a node.
-    fn sort(&self, rule: EnvironmentRuleOption) -> (Option<&str>, Vec<&str>) {
+    fn sort(&self, rule: EnvironmentRuleOption, read: ReadFile<'_>) -> (Option<&str>, Vec<&str>) {
         let paths = || self.files.iter().map(|file| file.0.as_str());
-        let read = |path: &Path| std::fs::read(self.dir.join(path)).ok();
         let declared = |path: &str| declared_in(Path::new(path), &read);
         let find = |name: &str| {
             paths().find(|path| *path == name).or_else(|| paths().find(|path| path.eq_ignore_ascii_case(name)))
         };
         let known = ENVIRONMENT_FILES.iter().filter_map(|name| find(name));
-        let known: Vec<&str> =
-            known.filter(|path| *path == REQUIREMENTS_FILE || declared(path) != Declared::Nothing).collect();
+        let known: Vec<&str> = known.filter(|path| declared(path) != Declared::Nothing).collect();
         let is_exact = rule == EnvironmentRuleOption::Exact;
         let is_conda = |path: &str| is_conda_file(Path::new(path));
         let mut usable = known.clone();
@@ -121,7 +116,7 @@ impl PackageFiles {
         };
         let used = usable.first().map(|&first| {
             let is_less = |conda: &&str| includes(conda, first) || declared(first) == Declared::OwnPackage;
-            let conda = usable.iter().copied().find(|path| is_conda(path) && first != REQUIREMENTS_FILE);
+            let conda = usable.iter().copied().find(|path| is_conda(path));
             conda.filter(is_less).unwrap_or(first)
         });
         let is_further = |path: &&str| {
@@ -146,12 +141,9 @@ mod tests {
     use super::*;
 
     fn sorted(rule: EnvironmentRuleOption, files: &[(&str, &str)]) -> String {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::create_dir(dir.path().join("config")).unwrap();
-        files.iter().for_each(|(path, text)| std::fs::write(dir.path().join(path), text).unwrap());
-        let files = files.iter().map(|file| (file.0.to_owned(), String::new())).collect();
-        let files = PackageFiles { dir: dir.path().to_owned(), files };
-        let (used, ignored) = files.sort(rule);
+        let read = |path: &Path| files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.into());
+        let listed = PackageFiles { files: files.iter().map(|file| (file.0.to_owned(), ContentId([0; 32]))).collect() };
+        let (used, ignored) = listed.sort(rule, &read);
         format!("{} | {}", used.unwrap_or_default(), ignored.join(" "))
     }
 

@@ -1,0 +1,262 @@
+//! Every option of a job: its name, its help, and its place in a request. The command line, the files of sweeps and
+//! pipelines, the Python package and the command that the page copies all follow this table.
+
+use objects::VARIABLES;
+
+use super::values::{self, seconds_text, size_text, text, word_text};
+use super::{Access, JobOption};
+use crate::submit::{EnvironmentRuleOption, Packages, SubmitRequest, WARM_START, check_variable};
+use crate::version::AssetKind;
+
+/// A field with a default value.
+macro_rules! field {
+    ($field:ident, $parse:expr, $show:expr) => {
+        single!(
+            |job, given| job.$field = given.map($parse).transpose()?.unwrap_or(SubmitRequest::default().$field),
+            (job.$field != SubmitRequest::default().$field).then(|| $show(&job.$field))
+        )
+    };
+}
+
+/// A field that is an `Option`.
+macro_rules! optional {
+    ($field:ident, $parse:expr, $show:expr) => {
+        single!(|job, given| job.$field = given.map($parse).transpose()?, job.$field.as_ref().map($show))
+    };
+}
+
+/// A field that has the value `$on` with the flag.
+macro_rules! flag {
+    ($field:ident = $on:literal) => {
+        single!(|job, given| job.$field = given.is_some() == $on, (job.$field == $on).then(String::new))
+    };
+}
+
+/// A variable of the job.
+macro_rules! variable {
+    ($name:expr, $parse:expr) => {
+        single!(
+            |job, given| match given.map($parse).transpose()? {
+                Some(value) => job.env.insert($name.to_owned(), value),
+                None => job.env.remove($name),
+            },
+            job.env.get($name).cloned()
+        )
+    };
+}
+
+/// One of the choices of packages, which replace each other.
+macro_rules! packages {
+    ($make:expr, $choice:pat => $shown:expr) => {
+        single!(
+            |job, given| match given {
+                Some(given) => job.choose_packages($make(given.to_owned())),
+                #[allow(unused_variables)]
+                None if matches!(job.packages(), $choice) => job.choose_packages(Packages::Automatic),
+                None => {}
+            },
+            if let $choice = job.packages() { Some($shown) } else { None }
+        )
+    };
+}
+
+/// A set or a map.
+macro_rules! list {
+    ($field:ident, $parse:expr, $show:expr) => {
+        repeatable!(
+            |job, given| match given {
+                Some(given) => job.$field.extend([$parse(given)?]),
+                None => job.$field.clear(),
+            },
+            job.$field.iter().map($show)
+        )
+    };
+}
+
+/// The datasets or the models. Their key is their path.
+macro_rules! inputs {
+    ($kind:expr) => {
+        repeatable!(
+            |job, given| {
+                let new = given.map(|given| values::input($kind, given)).transpose()?;
+                job.inputs
+                    .retain(|old| old.kind != $kind || new.as_ref().is_some_and(|new| new.place() != old.place()));
+                job.inputs.extend(new);
+                job.inputs.sort_by_key(|input| input.kind == AssetKind::Model)
+            },
+            job.inputs.iter().filter(|input| input.kind == $kind).map(values::input_text)
+        )
+    };
+}
+
+macro_rules! single {
+    (|$job:ident, $given:ident| $set:expr, $get:expr) => {
+        Access {
+            is_repeatable: false,
+            set: |$job, $given| {
+                $set;
+                Ok(())
+            },
+            get: |$job| Vec::from_iter($get),
+        }
+    };
+}
+
+macro_rules! repeatable {
+    ($($both:tt)*) => { Access { is_repeatable: true, ..single!($($both)*) } };
+}
+
+macro_rules! options {
+    ($($heading:literal { $($(#[doc = $help:literal])* $name:literal $($value:literal)? => $access:expr,)* })*) => {
+        pub static OPTIONS: &[JobOption] = &[$($(JobOption {
+            name: $name,
+            flag: concat!("--", $name),
+            value_name: concat!($($value)?),
+            heading: $heading,
+            help: concat!($($help),*).trim_ascii(),
+            access: $access,
+        },)*)*];
+    };
+}
+
+options! {
+    "Names" {
+        /// Name of the project [default: in a job its project, else the setting default_project or the name of DIR]
+        "project" "NAME" => field!(project, values::project, String::clone),
+        /// Name of the job
+        "name" "NAME" => field!(name, text, String::clone),
+    }
+    "Requirements" {
+        /// Number of CPUs, for example 0.5 or 4 [default: 1]
+        "cpus" "N" => field!(cpu_milli, values::cpus, values::cpus_text),
+        /// Memory, for example 16GiB
+        "memory" "SIZE" => field!(memory_bytes, |it| values::memory(it).map(|size| size.0), size_text),
+        /// Number of GPUs. They are of one model, and only jobs with --gpu-share share them
+        "gpus" "N" => field!(gpus, values::gpus, u32::to_string),
+        /// Free memory on each GPU. Without --gpus, the job gets one GPU
+        "gpu-memory" "SIZE" => field!(gpu_memory_bytes, |it| values::gpu_memory(it).map(|size| size.0), size_text),
+        /// Model of the GPUs, for example a100 or a100,h100. With "any", the GPUs of a job may differ
+        "gpu-model" "MODEL" => optional!(gpu_model, values::gpu_model, String::clone),
+        /// Vendor of the GPUs: nvidia, amd or intel
+        "gpu-vendor" "VENDOR" => optional!(gpu_vendor, values::gpu_vendor, String::clone),
+        /// Share each GPU with other jobs, and use at most this much of its memory, for example 6GiB. none: whole GPUs
+        "gpu-share" "SIZE" => optional!(gpu_share_bytes, values::gpu_share, size_text),
+        /// Python version, for example 3.11
+        "python" "VERSION" => single!(
+            |job, given| job.set_python(given.map(values::python).transpose()?.unwrap_or_default()),
+            Some(job.python.clone()).filter(|version| !version.is_empty())
+        ),
+        /// Label that the node must have; repeatable
+        "label" "KEY[=VALUE]" => list!(labels, values::required_label, values::label_text),
+        /// Name or id of a node that may run the job; repeatable
+        "node" "NODE" => list!(nodes, text, String::clone),
+        /// Path that must exist on the node, for example of a dataset; repeatable
+        "data" "PATH" => list!(data, text, String::clone),
+    }
+    "Several nodes" {
+        /// Start on this many nodes together, for example 2; 2:4 takes what is free. CPUs, memory and GPUs count for each
+        "nodes" "N[:MAX]" => optional!(node_count, str::parse, ToString::to_string),
+        /// Start the command this many times on each node, with RANK and WORLD_SIZE. Not needed with torchrun
+        "processes" "N" => optional!(processes, |it| values::number(it, 1..=1_024), u32::to_string),
+        /// Start a cluster of dask or ray on the nodes, and run the command once beside it
+        "engine" "ENGINE" => optional!(engine, |it| values::word(it, "dask or ray"), word_text),
+        /// Fail if no rank computes or writes for this time; none: never [default: 10m]
+        "hang-timeout" "DURATION" => optional!(hang_timeout_s, values::seconds_or_none, seconds_text),
+    }
+    "Outside the lab" {
+        /// Allow temporary nodes, such as those of a pool, if their remaining time covers --timeout
+        "outside" => flag!(outside = true),
+        /// Allow all temporary nodes. If one leaves, the job saves and continues elsewhere without using a retry
+        "interruptible" => flag!(interruptible = true),
+        /// Run only on the nodes of this pool. Without --timeout, the job is interruptible
+        "pool" "NAME" => optional!(pool, text, String::clone),
+    }
+    "Environment and files" {
+        /// Run in a container of this image, for example python:3.12. Without a command, the image's command runs
+        "image" "IMAGE" => single!(|job, given| job.set_image(given.map(values::image).transpose()?), job.image.clone()),
+        /// Run the command instead of the entry point of the image. By default, it is passed to the entry point
+        "no-entrypoint" => flag!(no_entrypoint = true),
+        /// Dataset that the job finds in datasets/NAME or at PATH, for example images@v3; repeatable
+        "dataset" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Dataset),
+        /// Model that the job finds in models/NAME or at PATH, for example digits@champion; repeatable
+        "model" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Model),
+        /// Environment variable for the job; KEY alone passes your own value; repeatable
+        "env" "KEY[=VALUE]" => repeatable!(
+            |job, given| match given {
+                Some(given) => job.env.extend([values::variable(given)?]),
+                None => job.env.retain(|name, value| !is_users(name, value)),
+            },
+            job.env.iter().filter(|(name, value)| is_users(name, value)).map(|(name, value)| format!("{name}={value}"))
+        ),
+        /// Secret that the job receives as an environment variable (see fnode secret set); repeatable
+        "secret" "NAME" => list!(secrets, values::secret_name, String::clone),
+        /// Parameters for the job: a JSON file, or JSON text. The job can read them from a file
+        "params" "FILE|JSON" => field!(params, text, String::clone),
+        /// Run in an empty directory and send no files
+        "no-bundle" => single!(
+            |job, given| if given.is_some() { job.set_files(String::new(), None, None) },
+            job.bundle.is_empty().then(String::new)
+        ),
+        /// Use the Python of the node, even if the files have a requirements.txt, uv.lock or pyproject.toml
+        "no-env" => packages!(|_| Packages::None, Packages::None => String::new()),
+        /// The file in DIR that lists the packages, if it has several or another name
+        "packages" "FILE" => packages!(Packages::File, Packages::File(path) => path),
+        /// Install the packages of your active Python environment for the job, in the same versions
+        "active-env" => packages!(|_| Packages::Active, Packages::Active => String::new()),
+        /// exact: the job only gets its own packages; lenient: it also gets those of the node, and starts even if its own
+        /// cannot be installed [default: exact]
+        "environment" "RULE" => single!(
+            |job, given| job.set_rule(values::word(given.unwrap_or("exact"), "exact or lenient")?),
+            (job.rule() != EnvironmentRuleOption::Exact).then(|| word_text(&job.rule()))
+        ),
+        /// Do not store standard output and standard error
+        "no-capture" => flag!(capture = false),
+        /// Do not store the files that the job creates or changes
+        "no-outputs" => flag!(keep_outputs = false),
+        /// Start a Python job from a process that has already imported its packages
+        "warm" => Access {
+            get: |job| Vec::from_iter(job.env.get(WARM_START).filter(|value| *value == "1").cloned()),
+            ..variable!(WARM_START, |_| text("1"))
+        },
+        /// Archive the files of the job in this object store, not in the node's store: s3://BUCKET/PREFIX, gs://…, az://…
+        /// or file:///DIRECTORY
+        "archive" "PLACE" => variable!(VARIABLES[0], values::end_point),
+        /// Share the cached results of the job through this object store, not through the node's store
+        "cache-store" "PLACE" => variable!(VARIABLES[1], values::end_point),
+    }
+    "Scheduling" {
+        /// Submit one job for each index: 1-1000 or 1,5,7-9. Each job finds its index in FNODE_ARRAY_INDEX. With
+        /// 1-1000%4, at most 4 run at a time
+        "array" "INDICES" => field!(array, values::array, String::clone),
+        /// Stop the job if it runs longer than this, for example 2h. The time starts again with each retry
+        "timeout" "DURATION" => field!(timeout_s, values::seconds, seconds_text),
+        /// Number of times to retry a failed job [default: 0]
+        "retries" "N" => field!(retries, |it| values::number(it, 0..=crate::submit::RETRIES_MAX), u32::to_string),
+        /// What to do if the node of the job is lost: rerun or fail [default: rerun]
+        "on-lost" "WHAT" => field!(on_lost, |it| values::word(it, "rerun or fail"), word_text),
+        /// Jobs with a higher priority run first. This only affects your jobs of the same project
+        "priority" "N" => single!(
+            |job, given| job.set_priority(given.map(values::priority).transpose()?),
+            job.given_priority().as_ref().map(i32::to_string)
+        ),
+        /// Use only what is idle, also beyond your quota. The job saves and gives way to others without using a retry
+        "preemptible" => flag!(preemptible = true),
+        /// Start after other work; repeatable. TRIGGER is all_succeeded (default), all_failed, all_done, one_succeeded,
+        /// one_failed or one_done
+        "after" "JOB[:TRIGGER]" => list!(after, values::after, |it| format!("{}:{}", it.job, word_text(&it.trigger))),
+    }
+    "Saving work" {
+        /// Directory of the project in which the job saves, for example outputs. It is copied to a second node after each
+        /// save, and restored if the job runs again [default: $FNODE_CHECKPOINT_DIR]
+        "checkpoint" "DIR" => optional!(checkpoint, text, String::clone),
+        /// Time to save between SIGTERM and SIGKILL when the job is stopped, moved or timed out [default: 10s]
+        "grace" "DURATION" => optional!(grace_s, values::seconds, seconds_text),
+        /// Send a signal before the timeout, for example USR1@10m. A job that has got it never counts as completed
+        "signal" "SIGNAL@DURATION" => optional!(signal, values::signal, |it| format!("{}@{}", it.name, seconds_text(&it.before_s))),
+    }
+}
+
+/// Whether the variable belongs to `--env`, and not to the node or to another option.
+fn is_users(name: &str, value: &str) -> bool {
+    check_variable(name).is_ok() && name != crate::submit::CHOICES && (name, value) != (WARM_START, "1")
+}

@@ -1,0 +1,134 @@
+//! What a user has asked for, where the other fields of a request or a specification have only the result.
+//!
+//! The stored form is a variable of the job. Released nodes refuse stored requests with a field that they do not know,
+//! but they pass a variable on. It is absent if the result shows the choice, as it does for most jobs.
+
+use std::collections::BTreeMap;
+
+use proto::version::{from_text, to_text};
+use serde::{Deserialize, Serialize};
+
+use super::{EnvironmentInfo, EnvironmentRuleOption, SubmitRequest};
+use crate::error::ErrorBody;
+use crate::record::CheckoutInfo;
+
+/// The name of the variable.
+pub const CHOICES: &str = "FOUNDATIONS_CHOICES";
+/// The file in a bundle that lists the packages of `--active-env`.
+pub const ACTIVE_PACKAGES: &str = ".fnode.requirements.txt";
+
+/// Where the Python packages of a job come from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Packages {
+    Automatic,
+    None,
+    Active,
+    File(String),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Choices {
+    pub packages: Option<Packages>,
+    pub rule: Option<EnvironmentRuleOption>,
+    /// Services and workspaces have another default.
+    has_priority_zero: bool,
+    /// In a specification: the flags `--outside` and `--interruptible`, which other options can imply.
+    pub(super) outside: Option<(bool, bool)>,
+}
+
+impl Choices {
+    #[must_use]
+    pub fn of(variables: &BTreeMap<String, String>) -> Self {
+        variables.get(CHOICES).and_then(|text| from_text(text)).unwrap_or_default()
+    }
+
+    pub(super) fn edit(variables: &mut BTreeMap<String, String>, edit: impl FnOnce(&mut Self)) {
+        let mut choices = Self::of(variables);
+        edit(&mut choices);
+        variables.remove(CHOICES);
+        variables.extend((choices != Self::default()).then(|| (CHOICES.to_owned(), to_text(&choices))));
+    }
+}
+
+impl SubmitRequest {
+    #[must_use]
+    pub fn packages(&self) -> Packages {
+        Choices::of(&self.env).packages.unwrap_or_else(|| self.evident_packages())
+    }
+
+    fn evident_packages(&self) -> Packages {
+        match self.environment.as_ref().map(|environment| environment.path.as_str()) {
+            None | Some("requirements.txt") => Packages::Automatic,
+            Some(ACTIVE_PACKAGES) => Packages::Active,
+            Some(path) => Packages::File(path.to_owned()),
+        }
+    }
+
+    /// Unless [`Self::set_files`] follows, the node finds the environment among the present files.
+    pub fn choose_packages(&mut self, packages: Packages) {
+        let rule = self.environment.take().map(|environment| environment.rule);
+        Choices::edit(&mut self.env, |it| (it.packages, it.rule) = (Some(packages), it.rule.or(rule)));
+    }
+
+    /// # Errors
+    /// The packages should come from files, and there are none.
+    pub fn check_files(&self) -> Result<(), ErrorBody> {
+        if self.bundle.is_empty() && matches!(self.packages(), Packages::Active | Packages::File(_)) {
+            return Err(ErrorBody::bad_input("--packages and --active-env need files", "give the directory as well"));
+        }
+        Ok(())
+    }
+
+    /// Replaces the files. The choice of packages stays, unless `environment` contradicts it.
+    pub fn set_files(&mut self, bundle: String, environment: Option<EnvironmentInfo>, checkout: Option<CheckoutInfo>) {
+        let (asked, rule) = (self.packages(), self.rule());
+        let holds = match (&asked, &environment) {
+            (Packages::File(path), Some(found)) => found.path == path.trim_start_matches("./"),
+            (Packages::None, None) | (Packages::Automatic, Some(_)) => true,
+            _ => false,
+        };
+        let rule = Some(rule).filter(|&rule| environment.is_none() && rule != EnvironmentRuleOption::Exact);
+        (self.bundle, self.environment, self.checkout) = (bundle, environment, checkout);
+        let packages = Some(asked).filter(|asked| holds && *asked != self.evident_packages());
+        Choices::edit(&mut self.env, |it| (it.packages, it.rule) = (packages, rule));
+    }
+
+    #[must_use]
+    pub fn rule(&self) -> EnvironmentRuleOption {
+        self.environment
+            .as_ref()
+            .map(|environment| environment.rule)
+            .or(Choices::of(&self.env).rule)
+            .unwrap_or_default()
+    }
+
+    pub fn set_rule(&mut self, rule: EnvironmentRuleOption) {
+        self.environment.iter_mut().for_each(|environment| environment.rule = rule);
+        Choices::edit(&mut self.env, |it| it.rule = self.environment.is_none().then_some(rule));
+    }
+
+    pub fn set_python(&mut self, version: String) {
+        self.environment.iter_mut().for_each(|environment| environment.python.clone_from(&version));
+        self.python = version;
+    }
+
+    /// A job that leaves its container needs its packages again.
+    pub(crate) fn set_image(&mut self, image: Option<String>) {
+        if self.image.is_some() && image.is_none() {
+            self.choose_packages(self.packages());
+        }
+        self.image = image;
+    }
+
+    #[must_use]
+    pub fn given_priority(&self) -> Option<i32> {
+        Some(self.priority).filter(|&priority| priority != 0 || Choices::of(&self.env).has_priority_zero)
+    }
+
+    pub(crate) fn set_priority(&mut self, priority: Option<i32>) {
+        self.priority = priority.unwrap_or(0);
+        Choices::edit(&mut self.env, |it| it.has_priority_zero = priority == Some(0));
+    }
+}

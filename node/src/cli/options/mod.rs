@@ -1,0 +1,123 @@
+//! The options of a job on the command line. `file.rs` reads them from YAML, and `api::options` declares them.
+
+pub(crate) mod file;
+
+use std::path::Path;
+
+use api::options::{Argument, Entrance, JobOption, OPTIONS, Options};
+use api::submit::SubmitRequest;
+use clap::{Arg, ArgAction};
+use proto::ByteSize;
+
+use super::error::CliError;
+use super::output::say;
+use super::values;
+
+/// Maximum size of parameters, because they are stored in the log.
+const PARAMS_MAX: u64 = 128 << 10;
+
+/// The arguments of a command that has a field of the type [`Options`]. Those that it refuses are hidden.
+pub(crate) fn arguments(entrance: &'static Entrance) -> impl Iterator<Item = Arg> {
+    OPTIONS.iter().filter(|option| option.name != entrance.own).map(move |option| {
+        let parse = move |text: &str| {
+            let text = completed(option, text)?;
+            option.read(entrance, &text).map(|_| Argument(entrance, text))
+        };
+        // What is not given stays as it was.
+        let help = option.help.split(" [default").next().filter(|_| entrance.is_change).unwrap_or(option.help);
+        let arg = Arg::new(option.flag).long(option.name).help(help).help_heading(option.heading).value_parser(parse);
+        let arg = arg.hide(entrance.check(option.name).is_err());
+        let arg = arg.action(if option.is_repeatable() { ArgAction::Append } else { ArgAction::Set });
+        match (option.is_flag(), entrance.is_change) {
+            (true, true) => arg.value_name("false").num_args(0..=1).require_equals(true).default_missing_value("true"),
+            (true, false) => arg.num_args(0).default_missing_value("true"),
+            (false, _) => arg.value_name(option.value_name).allow_hyphen_values(option.is_amount()),
+        }
+    })
+}
+
+/// Gives `--env KEY` the value that it has in this process.
+fn completed(option: &JobOption, text: &str) -> Result<String, String> {
+    if option.name == "env" && !text.contains('=') && text != "none" {
+        values::own_variable(text)
+    } else {
+        Ok(text.to_owned())
+    }
+}
+
+/// Options that the program itself gives, by their names. A flag has the value `true`.
+pub(crate) fn of_values<'a>(values: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Options, CliError> {
+    let words: Vec<String> = values.into_iter().map(|(name, value)| format!("--{name}={value}")).collect();
+    of_words(&words)
+}
+
+pub(crate) fn of_words(words: &[String]) -> Result<Options, CliError> {
+    let complete = |word: &String| match word.strip_prefix("--env=").zip(JobOption::named("env")) {
+        Some((text, env)) => completed(env, text)
+            .map(|text| format!("--env={text}"))
+            .map_err(|why| CliError::Wrong(format!("{word}: {why}"))),
+        None => Ok(word.clone()),
+    };
+    let words: Vec<String> = words.iter().map(complete).collect::<Result<_, _>>()?;
+    Options::parse(&api::options::entrances::SUBMIT, &words)
+        .map_err(|error| CliError::Wrong(CliError::Refused(error).to_string()))
+}
+
+/// Replaces the name of a file with parameters by its text.
+pub(crate) fn with_params(options: &Options) -> Result<Options, CliError> {
+    let Some(given) = options.value("params") else { return Ok(options.clone()) };
+    Ok(options.clone().without("params").then(&of_values([("params", params(given)?.as_str())])?))
+}
+
+/// Names the values of repeatable options that a change has removed, although it gives others.
+pub(crate) fn note_replaced(earlier: &SubmitRequest, given: &Options) {
+    let mut changed = earlier.clone();
+    given.apply(&mut changed);
+    let now = Options::of(&changed).words();
+    for word in Options::of(earlier).without("env").words().iter().filter(|word| !now.contains(word)) {
+        let option = word[2..].split('=').next().and_then(JobOption::named);
+        if let Some(option) = option.filter(|option| option.is_repeatable() && given.value(option.name).is_some()) {
+            say(&format!("fnode: the new {} replaces {word}", option.flag));
+        }
+    }
+}
+
+/// The parameters from JSON text, or from a file with JSON.
+fn params(given: &str) -> Result<String, CliError> {
+    // An empty file means that there are no parameters. Readers of the parameters have the same rule.
+    let checked = |name: &str, text: String| match serde_json::from_str::<serde_json::Map<String, _>>(&text) {
+        Err(error) if !text.trim().is_empty() => {
+            Err(CliError::Wrong(format!("{name} is not a JSON object: {}", proto::text::explain_json(&text, &error))))
+        }
+        _ => Ok(text),
+    };
+    if given.trim_start().starts_with(['{', '[']) {
+        return checked("--params", given.to_owned());
+    }
+    let path = Path::new(given);
+    let remedy = r#"use a file with JSON, or JSON text such as '{"lr": 0.1}'"#;
+    let refuse = |source| CliError::File { verb: "read", path: path.to_owned(), source, remedy };
+    let size = std::fs::metadata(path).map_err(refuse)?.len();
+    if size > PARAMS_MAX {
+        let what = format!("{given} has {}, more than {}", ByteSize(size), ByteSize(PARAMS_MAX));
+        return Err(CliError::usage(what, "put it into the directory instead"));
+    }
+    checked(given, super::text_file::read(path, u64::MAX, remedy)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_are_a_json_object_or_a_file_with_one() {
+        let tmp = tempfile::tempdir().unwrap();
+        let file = tmp.path().join("params.json");
+        std::fs::write(&file, "{\"lr\": 0.1}").unwrap();
+        assert_eq!(params(file.to_str().unwrap()).unwrap(), "{\"lr\": 0.1}");
+        assert!(params("[1]").is_err(), "parameters must be an object");
+        assert!(params("{").is_err() && params("/no/such/file").is_err());
+        std::fs::write(&file, "lr: 1").unwrap();
+        assert!(params(file.to_str().unwrap()).is_err());
+    }
+}
