@@ -112,3 +112,15 @@ def _command(program: Program, path: list[str]) -> Iterator[str]:
 def page(program: Program, title: str, names: list[str]) -> list[str]:
     commands = [block for name in names for block in _command(program, [name])]
     return [f"# {title}", "Each command prints its part of this page with `--help`.", *commands]
+
+
+def option_kinds(program: Program) -> str:
+    """The module from which the Python package knows the options of a job."""
+    of_rerun = {entry.split()[0] for entry in read_help(program, ["fnode", "job", "rerun"]).options}
+    lines = ['"""The options of a job. scripts/reference writes this module from the help of the program."""', "", "KINDS = {"]
+    for entry, text in read_help(program, ["fnode", "submit"]).options.items():
+        flag, _, value = entry.partition(" ")
+        if flag.startswith("--") and (flag in of_rerun or f"{flag}[=<false>]" in of_rerun):
+            kind = "repeated" if "repeatable" in text else {"": "flag", "<DURATION>": "duration"}.get(value, "single")
+            lines.append(f'    "{flag[2:].replace("-", "_")}": "{kind}",')
+    return "\n".join([*lines, "}", ""])

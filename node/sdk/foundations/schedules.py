@@ -11,12 +11,11 @@ Example::
 from __future__ import annotations
 
 import datetime
-import json
 import os
 from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from . import _client, _program
-from ._versions.assets import reference_texts
+from ._jobs import submit_options
 
 __all__ = ["Schedule", "Tick", "add", "get", "list", "preview", "remove"]
 
@@ -181,14 +180,8 @@ def preview(pattern: str, timezone: str = "UTC", count: int = 5) -> List[datetim
 def _run(verb: str, first: str, command: Sequence[str], directory: _Path, options: Dict[str, Any]) -> Any:
     if isinstance(command, str):
         raise TypeError("command must be a list of the program and its arguments, not a string")
-    options["env"] = ["{}={}".format(*pair) for pair in (options.get("env") or {}).items()]
-    for kind in ("dataset", "model"):
-        if kind + "s" in options:
-            options[kind] = reference_texts(options.pop(kind + "s"))
-    if isinstance(options.get("params"), dict):
-        options["params"] = json.dumps(options["params"])
     places = [] if directory is None else [os.path.abspath(directory)]
-    flags = _program.options(**options)
+    flags = submit_options.words(options, is_change=verb == "edit")
     return _program.run("schedule", verb, first, *places, *flags, *(["--", *command] if command else []))
 
 

@@ -18,8 +18,9 @@ from urllib.parse import quote, urlsplit
 
 from . import _client, _program
 from ._errors import ServiceError
+from ._jobs import submit_options
 from ._jobs.deployment import Deployment
-from ._versions.assets import Reference, reference_texts
+from ._versions.assets import Reference
 
 __all__ = ["Service", "get", "list", "start"]
 
@@ -229,12 +230,8 @@ def _run(
 ) -> Dict[str, Any]:
     if isinstance(command, str):
         raise TypeError("command must be a list of the program and its arguments, not a string")
-    flags = _program.options(
-        job=job.job_name() if isinstance(job, Deployment) else job,
-        model=reference_texts(models),
-        env=["{}={}".format(*pair) for pair in (env or {}).items()],
-        **options,
-    )
+    job = job.job_name() if isinstance(job, Deployment) else job
+    flags = submit_options.words(dict(options, job=job, models=models, env=env), is_change=verb == "update")
     places = [] if directory is None else [os.path.abspath(directory)]
     return _program.run("service", verb, name, *places, *flags, *(["--", *command] if command else []))
 

@@ -150,7 +150,7 @@ class Submit(Case):
         self.assertGreater(len(options), 35)
         known = {*submit_options.NAMES, *submit_options.AFTER_SUBMISSION, "params"}
         missing = {option.replace("-", "_") for option in options} - known
-        self.assertEqual(missing, set(), "add them to foundations/_jobs/submit_options.py")
+        self.assertEqual(missing, set(), "run scripts/reference")
 
     def test_the_arguments_have_their_documented_names(self):
         names = (

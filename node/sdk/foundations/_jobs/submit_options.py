@@ -1,34 +1,28 @@
-"""Converts keyword arguments to the options of ``fnode submit``, for `submit`, `Executor` and its adapters.
+"""Converts keyword arguments to the options of ``fnode submit``, for all functions that start or change work.
 
-The program checks the values. A test compares `NAMES` with the help of the program.
+The program checks the values.
 """
 
 from __future__ import annotations
 
+import json
 import math
 import os
 from collections.abc import Iterable, Mapping
 from typing import Any, Callable, Dict, List, Tuple
 
 from .. import _config, _program
+from .option_kinds import KINDS
 
-_FLAGS = "no_entrypoint no_bundle no_env active_env no_capture no_outputs warm preemptible outside interruptible".split()
-_DURATIONS = ["timeout", "grace", "hang_timeout"]
-_REPEATED = "label node data dataset model env secret after".split()
-_SINGLE = """project name cpus memory gpus gpu_memory gpu_model gpu_vendor gpu_share python image packages environment
-    archive cache_store array retries on_lost priority checkpoint signal nodes processes engine sbatch pool""".split()
-# The options that describe a job.
-NAMES = (*_FLAGS, *_DURATIONS, *_REPEATED, *_SINGLE)
+# The options that describe a job. Each function has its own rule for `params`.
+NAMES = (*(name for name in KINDS if name != "params"), "sbatch")
 # The options that say what the caller does after the submission.
 AFTER_SUBMISSION = ("follow", "wait", "propagate")
 # The names that Foundations had, and those of `sweep`.
 _OTHER_NAMES = {
     "project_name": "project",
     "num_gpus": "gpus",
-    "labels": "label",
-    "datasets": "dataset",
-    "models": "model",
-    "secrets": "secret",
+    **{name + "s": name for name, kind in KINDS.items() if kind == "repeated" and name not in ("node", "data")},
 }
 
 
@@ -63,22 +57,32 @@ def convert(caller: str, given: Mapping[str, Any]) -> Tuple[Dict[str, Any], List
     values = _config.job_values(found.pop("project", None), found.pop("gpus", None), found.pop("ram", None))
     # The command of a Python submission always replaces the entry point of an image.
     found.pop("no_entrypoint", None)
-    return values, _program.options(**{name: _converter(name)(value) for name, value in found.items()})
+    return values, words(found)
+
+
+def words(given: Mapping[str, Any], is_change: bool = False) -> List[str]:
+    """Options for a command of the program, which also checks their names. In a change, False removes a flag."""
+    found = []
+    for name, value in given.items():
+        name = _OTHER_NAMES.get(name, name)
+        if KINDS.get(name) == "flag" and value is False and is_change:
+            value = "false"
+        elif name in NAMES and value is not None and value is not False and str(value) != "none":
+            value = _converter(name)(value)
+        elif name == "params" and isinstance(value, Mapping):
+            value = json.dumps(dict(value))
+        found += _program.options(**{name: value})
+    return found
 
 
 def _converter(name: str) -> Callable[[Any], Any]:
-    if name in _FLAGS:
-        return bool
-    if name in _DURATIONS:
-        return _duration
     if name in ("dataset", "model"):
         from .._versions.assets import reference_texts
 
         return reference_texts
-    if name in _REPEATED:
-        return _items
-    special: Dict[str, Callable[[Any], Any]] = {"array": _array, "nodes": _nodes}
-    return special.get(name, str)
+    converters: Dict[str, Callable[[Any], Any]] = {"flag": bool, "duration": _duration, "repeated": _items}
+    converters.update(array=_array, nodes=_nodes)
+    return converters.get(name) or converters.get(KINDS.get(name, ""), str)
 
 
 def _is_several(value: Any) -> bool:

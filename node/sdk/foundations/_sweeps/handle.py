@@ -158,12 +158,13 @@ class Sweep:
         """Starts no further trial until `resume`. Running trials continue."""
         self._change("pause", None)
 
-    def resume(self, failed: bool = False) -> None:
+    def resume(self, failed: bool = False, **options: Any) -> None:
         """Continues a paused sweep, or runs the stopped trials of an ended one.
 
         :param failed: whether to run the failed trials again, too.
+        :param options: options of ``fnode submit`` that change for these trials, such as ``memory="32GiB"``.
         """
-        self._change("resume", {"failed": failed})
+        self._change("resume", {"failed": failed, **_changes(options)})
 
     def stop(self) -> None:
         """Stops all trials, and the generator of the search. Does nothing if the sweep has ended."""
@@ -180,14 +181,16 @@ class Sweep:
             if error.code != "conflict":
                 raise
 
-    def extend(self, trials: Optional[int] = None, params: Iterable[Mapping[str, Any]] = ()) -> None:
+    def extend(self, trials: Optional[int] = None, params: Iterable[Mapping[str, Any]] = (), **options: Any) -> None:
         """Adds trials. They start when the present ones have ended, and the search knows all earlier results.
 
         :param trials: the number of trials to add. The default is the length of `params`.
         :param params: the parameters of the first new trials. The search chooses values that are missing.
+        :param options: as for `resume`.
         """
         encoder = SpaceEncoder(allows_objects=False)
-        self._change("extend", {"trials": trials, "params": [encoder.pinned(values) for values in params]})
+        pinned = [encoder.pinned(values) for values in params]
+        self._change("extend", {"trials": trials, "params": pinned, **_changes(options)})
 
     def _path(self, rest: str = "") -> str:
         return "/sweeps/" + _client.segment(self.id) + rest
@@ -297,3 +300,9 @@ class _ProgressLine:
     def close(self) -> None:
         if self._length:
             print(file=sys.stderr, flush=True)
+
+
+def _changes(options: Mapping[str, Any]) -> Dict[str, List[str]]:
+    from .._jobs import submit_options
+
+    return {"options": submit_options.words(options, is_change=True)} if options else {}

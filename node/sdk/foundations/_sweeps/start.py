@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import sys
 
-from .. import _client, _config, _console
+from .. import _client, _console
 from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
+from .._jobs import submit_options
 from .._jobs.deployment import _retry
 from .._json_values import is_single, scalar
 from .._stages import driver_script
@@ -63,6 +64,7 @@ def sweep(
     reuse: bool = False,
     cache: Optional[bool] = None,
     dry_run: bool = False,
+    **options: Any,
 ) -> Any:
     """Starts a search for the best parameters. Each trial is a job with a copy of the working directory.
 
@@ -102,6 +104,7 @@ def sweep(
         trials take less than half a second. With a scheduler it never does.
     :param dry_run: only check the target and the search, print the number of trials and some samples, and return the
         parameters of up to 1,000 trials.
+    :param options: every other option of ``fnode submit``, as for `submit`: ``checkpoint="outputs"``, ``dataset="images"``.
     :returns: the `Sweep`.
     :raises TypeError: an argument has a wrong type, or the function does not take the parameters of the space.
     :raises ConfigurationError: the definition is invalid. This is also a `ValueError`.
@@ -121,6 +124,9 @@ def sweep(
     """
     # The helpers take the arguments by name.
     given = dict(locals())
+    submit_options.check("sweep", options)
+    options.update((key, value) for key, value in given.items() if key in (*submit_options.NAMES, "secrets"))
+    options["secrets"] = secrets or None
     if driver_script.is_loading():
         return [] if dry_run else skip()
     check_not_recursive()
@@ -145,7 +151,7 @@ def sweep(
         if shipped is not None:
             shipping.serialize(shipped)
         return _print_preview(previewed, definition)
-    job = prepare(shipping.command_task(command), shipped, given)
+    job = prepare(shipping.command_task(command), shipped, options, reuse)
     if generator is not None:
         return adaptive.start(job, definition, scalar(max_trials))
     return submit(job, definition)
@@ -172,19 +178,11 @@ def preview(definition: Dict[str, Any], samples: int) -> Dict[str, Any]:
         raise _public_error(error) from None
 
 
-def prepare(task: Dict[str, Any], value: Any, given: Mapping[str, Any]) -> Dict[str, Any]:
-    """Sends the directory and returns the job of the trials. `given` has arguments of `sweep`."""
-    options = ["--env=FNODE_WARM=1"] if given.get("warm") else []
-    options += ["--env=FOUNDATIONS_REUSE_PROCESS=1"] if given.get("reuse") else []
-    options += ["--preemptible"] if given.get("preemptible") else []
-    of_gpus = ("gpu_memory", "gpu_model", "gpu_vendor", "gpu_share")
-    for key in ("name", "cpus", "memory", *of_gpus, "image", "retries", "timeout", "nodes", "processes"):
-        if given.get(key) is not None:
-            shown = _duration(given[key]) if key == "timeout" else given[key]
-            options.append("--{}={}".format(key.replace("_", "-"), shown))
-    options += ["--env={}={}".format(*variable) for variable in (given.get("env") or {}).items()]
-    options += ["--secret={}".format(secret) for secret in _as_list(given.get("secrets", ()))]
-    return shipping.prepare(task, value, options, _config.job_values(given.get("project"), given.get("gpus"), None))
+def prepare(task: Dict[str, Any], value: Any, options: Mapping[str, Any], reuse: bool = False) -> Dict[str, Any]:
+    """Sends the directory and returns the job of the trials."""
+    # A variable of the user has precedence over `warm`.
+    values, words = submit_options.convert("sweep", {"warm": None, **options})
+    return shipping.prepare(task, value, ["--env=FOUNDATIONS_REUSE_PROCESS=1"] * bool(reuse) + words, values)
 
 
 def submit(job: Dict[str, Any], definition: Dict[str, Any]) -> Sweep:
@@ -235,7 +233,7 @@ def _definition(encoder: SpaceEncoder, is_command: bool, given: Mapping[str, Any
     definition = {key: scalar(given[key]) for key in ("max_trials", "max_concurrent", "max_failures", "seed")}
     definition.update(
         method=search if isinstance(search, str) else "random",
-        max_time=None if given["max_time"] is None else _duration(given["max_time"]),
+        max_time=None if given["max_time"] is None else submit_options._duration(given["max_time"]),
         parameters=encoder.parameters({} if given["space"] is None else given["space"]) or None,
         first_trials=[encoder.pinned(params) for params in given["first_trials"]] or None,
         constraints=_as_list(given["constraints"]) or None,
@@ -355,8 +353,3 @@ def _print_preview(previewed: Dict[str, Any], definition: Dict[str, Any]) -> Lis
 
 def _as_list(value: Any) -> List[Any]:
     return [value] if isinstance(value, (str, Sweep)) else list(value)
-
-
-def _duration(value: Union[float, str]) -> str:
-    """Whole seconds, rounded up."""
-    return value if isinstance(value, str) else "{}s".format(-int(-value // 1))

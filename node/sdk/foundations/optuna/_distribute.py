@@ -15,6 +15,7 @@ from typing import Any, Dict, Iterator, List, Set
 
 from .. import _client
 from .._errors import DaemonError, RefusedError, RemoteException, SubmissionError
+from .._jobs import submit_options
 from .._sweeps import shipping
 from . import _storage
 from ._optimize import LOGGER, Run
@@ -164,19 +165,8 @@ def _submit(run: Run, slots: List[int]) -> str:
     task = shipping.command_task(["python", "-m", "foundations.optuna._trial_job"])
     value = (_ScriptState(), run.name, run.study, run.objective, run.catch)
     with _picklable_locks():
-        job = shipping.prepare(task, value, list(_flags(options)))
+        job = shipping.prepare(task, value, submit_options.words(options))
     return str(_client.default().request("POST", "/jobs", dict(job, array=_ranges(slots)))["id"])
-
-
-def _flags(options: Dict[str, Any]) -> Iterator[str]:
-    for name, value in options.items():
-        flag = "--" + name.replace("_", "-")
-        if isinstance(value, dict):
-            value = ["{}={}".format(*pair) for pair in value.items()]
-        if value is True:
-            yield flag
-        elif value is not None and value is not False:
-            yield from ("{}={}".format(flag, one) for one in (value if isinstance(value, (list, tuple)) else [value]))
 
 
 def _ranges(numbers: List[int]) -> str:
