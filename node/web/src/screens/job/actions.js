@@ -12,7 +12,6 @@ import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '
 import { act, ask, copy, Menu, openDialog } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { askToServe } from '../services/deploy.js';
-import { submitCommand } from './command.js';
 import { editAndRun } from './edit.js';
 
 export function Actions({ job }) {
@@ -27,7 +26,7 @@ export function Actions({ job }) {
   useKeys({ c: compare, s: stop, r: mayRerun && (() => rerunJobs([job])) });
   return html`
     <${Menu} icon="more" label="More actions" kind="quiet">
-      <${Button} icon="copy" onClick=${() => copy(submitCommand(job))}>Copy the command<//>
+      <${Button} icon="copy" onClick=${() => copy(job.submit_command)}>Copy the command<//>
       <${Button} icon="copy" onClick=${() => copy(job.id)}>Copy the id<//>
       ${
         maySubmit() &&

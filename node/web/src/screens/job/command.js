@@ -1,4 +1,4 @@
-// Translates between a job and the command line: quoting for a POSIX shell, sizes, and `fnode submit`. Pure functions.
+// Translates between a job and the command line: quoting for a POSIX shell, sizes and options. Pure functions.
 
 import { bytes as sizeText, cpus, plural } from '../../core/format.js';
 
@@ -56,41 +56,12 @@ export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory, nod
 
 const nodeCount = ({ min, max }) => (min === max ? `${min}` : `${min}:${max}`);
 
-/** The command that submits the same job from the directory of its project. */
-export function submitCommand(job) {
-  const options = {
-    project: job.project,
-    name: job.name,
-    image: job.image,
-    cpus: job.cpu_milli !== 1000 && job.cpu_milli / 1000,
-    memory: exactSize(job.memory_bytes),
-    gpus: job.gpus,
-    'gpu-memory': exactSize(job.gpu_memory_bytes),
-    'gpu-model': job.gpu_model,
-    'gpu-vendor': job.gpu_vendor,
-    'gpu-share': exactSize(job.gpu_share_bytes),
-    nodes: job.node_count && nodeCount(job.node_count),
-    processes: job.processes,
-    engine: job.engine,
-    'hang-timeout': job.hang_timeout_s === 0 ? 'none' : job.hang_timeout_s && `${job.hang_timeout_s}s`,
-    python: job.python || job.environment?.python,
-    label: Object.entries(job.labels).map(([key, value]) => (value ? `${key}=${value}` : key)),
-    node: job.nodes,
-    data: job.data,
-    env: Object.entries(job.env).map((pair) => pair.join('=')),
-    secret: job.secrets,
-    params: job.params_json,
-    environment: job.environment?.rule === 'lenient' && 'lenient',
-    array: job.id.split('/')[1] ?? [job.indices, job.array_limit].filter(Boolean).join('%'),
-    timeout: job.timeout_s && `${job.timeout_s}s`,
-    retries: job.retries,
-    'on-lost': job.on_lost === 'fail' && 'fail',
-    priority: job.priority,
-    pool: job.pool,
-    after: job.after.map(({ job, trigger }) => `${job}:${trigger}`),
-  };
-  const flag = ([name, values]) => [values].flat().flatMap((value) => (value ? [`--${name}`, String(value)] : []));
-  const outside = job.interruptible ? '--interruptible' : job.outside && '--outside';
-  const switches = [job.preemptible && '--preemptible', outside, !job.bundle && '--no-bundle'].filter(Boolean);
-  return joinWords(['fnode', 'submit', ...Object.entries(options).flatMap(flag), ...switches, '--', ...job.command]);
+/** The options in a text, each as one word: `--timeout 3d` becomes `--timeout=3d`. */
+export function optionWords(text) {
+  const words = [];
+  for (const word of splitWords(text)) {
+    const isValue = !word.startsWith('--') && /^--[^=]+$/.test(words.at(-1));
+    words.push(isValue ? `${words.pop()}=${word}` : word);
+  }
+  return words;
 }

@@ -6,7 +6,7 @@ import { hasProcess, mainAttempt, packagesOf } from '../../core/job.js';
 import { jobHref } from '../../core/route.js';
 import { Facts, Section, Table, Time } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
-import { requirements, submitCommand } from './command.js';
+import { requirements } from './command.js';
 
 export function Details({ job }) {
   const [machine, packages] = [mainAttempt(job)?.runtime_info, packagesOf(job)];
@@ -15,7 +15,7 @@ export function Details({ job }) {
       <div class="sections">
         ${job.attempts.length > 0 && html`<${Attempts} job=${job} />`}
         <${Section} title="Command" note="submits the same job from your directory">
-          <${Command} text=${submitCommand(job)} />
+          <${Command} text=${job.submit_command} />
         <//>
         <${Section} title="Record"><${Facts} facts=${recordFacts(job)} /><//>
       </div>

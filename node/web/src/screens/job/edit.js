@@ -5,7 +5,7 @@ import { Notice } from '../../ui/basics.js';
 import { rerun } from '../../ui/job-actions.js';
 import { ask, Field } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
-import { indentJson, joinWords, splitWords } from './command.js';
+import { indentJson, joinWords, optionWords, splitWords } from './command.js';
 import { disagreements } from './disagreements.js';
 
 const TRIAL_HINT = 'If you change only the parameters, the sweep puts them into the command.';
@@ -66,14 +66,28 @@ export function editAndRun(job) {
     <${Field} label="Name" name="name" value=${job.name} />
     <${CommandFields} job=${job} />
     <${ResourceFields} job=${job} />
+    <${Field}
+      label="Other options"
+      name="options"
+      class="mono"
+      placeholder="--timeout 3d --gpu-model a100"
+      hint="Options of fnode submit. What you do not give stays as it was."
+    />
+    ${
+      job.checkpoint &&
+      html`<label class="row"><input type="checkbox" name="resume" />Continue from the last checkpoint</label>`
+    }
   `;
   const first = textsOf(job);
-  const run = ({ name, command, params, ...resources }) =>
+  const run = ({ name, command, params, options, resume, ...resources }) =>
     rerun(job, {
       name,
       command: command === first.command ? undefined : splitWords(command),
       params: params === first.params ? undefined : params.trim() || '{}',
       ...readResources(resources),
+      gpus: Number(resources.gpus) === job.gpus ? undefined : Number(resources.gpus),
+      options: optionWords(options),
+      resume: Boolean(resume),
     });
   ask({ title: 'Edit and run', text: 'The new job gets the same files.', fields, confirm: 'Run', run });
 }
