@@ -407,7 +407,12 @@ pub(crate) fn follow(cache: &Arc<Cache>, changed: &[(RecordKey, Record)]) {
     let cache = cache.clone();
     spawn::blocking(move || {
         for (key, contents) in ours {
-            if !cache.files.refers_to_any(key, &contents) {
+            // This task may run so late that the file belongs to a result that was stored after the change.
+            let is_current = || {
+                let known = cache.context.store.cache_entry(key).ok().flatten();
+                known.is_some_and(|record| cache.files.refers_to_any(key, &self::contents(&cache, &record)))
+            };
+            if !cache.files.refers_to_any(key, &contents) && !is_current() {
                 cache.files.remove(key);
             }
             cache.notify_changed(key);
