@@ -3,21 +3,21 @@
 
 mod swarm_peer;
 
-use std::net::{Ipv4Addr, UdpSocket};
-use std::time::Duration;
+use std::process::Command;
 
 use net::{NetEvent, NetIdentity};
 use swarm_peer::{Peer, config, secret, started};
 
-/// Whether this machine hands multicast datagrams back to itself, as mDNS needs.
-fn has_multicast() -> std::io::Result<()> {
-    const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
-    let receiver = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    receiver.join_multicast_v4(&GROUP, &Ipv4Addr::UNSPECIFIED)?;
-    receiver.set_read_timeout(Some(Duration::from_secs(1)))?;
-    let sender = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    sender.send_to(b"x", (GROUP, receiver.local_addr()?.port()))?;
-    receiver.recv(&mut [0; 1]).map(drop)
+/// Set in the copy of the test that has a network of its own.
+const INSIDE: &str = "FNODE_TEST_OWN_NETWORK";
+
+/// Runs its arguments in a network without other machines. Loopback alone is not enough, because mDNS ignores it.
+fn in_own_network() -> Command {
+    let script = "ip link add lan type veth peer name end; ip address add 10.77.0.1/24 dev lan
+        for link in lo end lan; do ip link set $link up; done; ip route add default dev lan; exec \"$@\"";
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--net", "sh", "-ec", script, "sh"]).env(INSIDE, "1");
+    command
 }
 
 async fn on_the_lan(number: u32, byte: u8) -> Peer {
@@ -30,8 +30,12 @@ async fn on_the_lan(number: u32, byte: u8) -> Peer {
 
 #[tokio::test]
 async fn members_meet_on_the_lan_and_foreigners_do_not() {
-    if let Err(error) = has_multicast() {
-        println!("skipped: no multicast on this machine ({error})");
+    if std::env::var_os(INSIDE).is_none() {
+        if !in_own_network().arg("true").status().is_ok_and(|status| status.success()) {
+            return println!("skipped: this needs iproute2 and network namespaces");
+        }
+        let output = in_own_network().arg(std::env::current_exe().unwrap()).arg("meet_on_the_lan").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
         return;
     }
     let foreign = on_the_lan(1, 9).await;
