@@ -98,7 +98,8 @@ def mlflow_tier(version):
 def rust_tests(tier):
     if succeeds("cargo", "nextest", "--version"):
         # Many tests wait for timeouts of real nodes, so more of them run than there are processors.
-        nextest = cargo("nextest run", "--test-threads", str(CPUS + 2))
+        # It would not tell ignored tests from those of other tiers, so they run.
+        nextest = cargo("nextest run", "--run-ignored=all", "--test-threads", str(CPUS + 2))
         profile = "default" if tier == THOROUGH else tier.name.lower()
         most = [*nextest, "--profile", profile, "-E", "not test(upgrade::)"]
         upgrades = [*nextest, "--profile", "upgrades", "-E", "test(upgrade::)"]
