@@ -57,8 +57,9 @@ def measurements():
         track.seek(0)
         return track.read().count("memory_bytes")
 
+# The next measurement may have begun too early.
 before = measurements()
-while measurements() == before:
+while measurements() < before + 2 or "forever" in sys.argv:
     time.sleep(0.05)
 """
 
@@ -255,7 +256,7 @@ class JobProcess(cases.Nodes):
         jobs = [(submit(limit, "mapped", "60", files[0]), 0) for limit in ("50MiB", None)]
         jobs += [(submit("50MiB", "mapped", "60", files[1]), 0)]
         jobs += [(submit(limit, "forked", "60"), 60) for limit in ("120MiB", None)]
-        too_large = [submit("50MiB", kind, "60") for kind in ("forked", "shared")]
+        too_large = [submit("50MiB", kind, "60", "forever") for kind in ("forked", "shared")]
         for job, own in jobs:
             shown = self.ended(job)
             self.assertEqual(shown["state"], "completed", shown)

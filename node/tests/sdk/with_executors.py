@@ -250,11 +250,13 @@ class Submitit(Lab):
 
     def test_tasks_run_together_on_several_nodes(self):
         script = """
-            import foundations.submitit, os, submitit
+            import foundations.submitit, os, signal, submitit
 
             def task(failing):
                 own, ranks = submitit.JobEnvironment(), submitit.helpers.TorchDistributedEnvironment()
                 assert own.global_rank != failing, "this task fails"
+                if failing:
+                    signal.pause()
                 return own.global_rank, own.node, own.local_rank, own.num_nodes, ranks.world_size, ranks.master_addr
 
             executor = submitit.AutoExecutor("logs", cluster="fnode")
