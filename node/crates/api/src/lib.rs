@@ -4,6 +4,21 @@
 //! Names of plain numbers end with their unit (`memory_bytes`, `started_unix_ms`). Requests with unknown fields are
 //! rejected, so that typing errors are noticed. New fields may be added to responses.
 
+/// Converts in both directions between an enum of the API and a stored one with the same variants.
+macro_rules! twins {
+    ($shown:ty, $stored:ty: $($variant:ident)*) => {
+        twins!($shown => $stored: $($variant)*);
+        twins!($stored => $shown: $($variant)*);
+    };
+    ($from:ty => $to:ty: $($variant:ident)*) => {
+        impl From<$from> for $to {
+            fn from(value: $from) -> Self {
+                match value { $(<$from>::$variant => Self::$variant,)* }
+            }
+        }
+    };
+}
+
 pub mod atlas;
 pub mod backup;
 pub mod blob;

@@ -19,25 +19,7 @@ pub enum AccessLevel {
     Admin,
 }
 
-impl From<AccessLevel> for people::Level {
-    fn from(level: AccessLevel) -> Self {
-        match level {
-            AccessLevel::Read => Self::Read,
-            AccessLevel::Write => Self::Write,
-            AccessLevel::Admin => Self::Admin,
-        }
-    }
-}
-
-impl From<people::Level> for AccessLevel {
-    fn from(level: people::Level) -> Self {
-        match level {
-            people::Level::Read => Self::Read,
-            people::Level::Write => Self::Write,
-            people::Level::Admin => Self::Admin,
-        }
-    }
-}
+twins!(AccessLevel, people::Level: Read Write Admin);
 
 /// The limits of a user or a project. `null`: no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

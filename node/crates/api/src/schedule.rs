@@ -192,22 +192,4 @@ pub fn name_from(text: &str) -> String {
     if name.is_empty() { "schedule".to_owned() } else { name }
 }
 
-impl From<OverlapOption> for Overlap {
-    fn from(option: OverlapOption) -> Self {
-        match option {
-            OverlapOption::Allow => Self::Allow,
-            OverlapOption::Skip => Self::Skip,
-            OverlapOption::Replace => Self::Replace,
-        }
-    }
-}
-
-impl From<Overlap> for OverlapOption {
-    fn from(overlap: Overlap) -> Self {
-        match overlap {
-            Overlap::Allow => Self::Allow,
-            Overlap::Skip => Self::Skip,
-            Overlap::Replace => Self::Replace,
-        }
-    }
-}
+twins!(OverlapOption, Overlap: Allow Skip Replace);

@@ -308,23 +308,7 @@ pub struct ImportResponse {
     pub bundle: String,
 }
 
-impl From<AssetKind> for proto::version::AssetKind {
-    fn from(kind: AssetKind) -> Self {
-        match kind {
-            AssetKind::Dataset => Self::Dataset,
-            AssetKind::Model => Self::Model,
-        }
-    }
-}
-
-impl From<proto::version::AssetKind> for AssetKind {
-    fn from(kind: proto::version::AssetKind) -> Self {
-        match kind {
-            proto::version::AssetKind::Dataset => Self::Dataset,
-            proto::version::AssetKind::Model => Self::Model,
-        }
-    }
-}
+twins!(AssetKind, proto::version::AssetKind: Dataset Model);
 
 impl From<proto::version::Link> for VersionLink {
     fn from(link: proto::version::Link) -> Self {

@@ -239,23 +239,7 @@ pub enum EnvironmentRuleOption {
     Lenient,
 }
 
-impl From<EnvironmentRuleOption> for EnvironmentRule {
-    fn from(option: EnvironmentRuleOption) -> Self {
-        match option {
-            EnvironmentRuleOption::Exact => Self::Exact,
-            EnvironmentRuleOption::Lenient => Self::Lenient,
-        }
-    }
-}
-
-impl From<EnvironmentRule> for EnvironmentRuleOption {
-    fn from(rule: EnvironmentRule) -> Self {
-        match rule {
-            EnvironmentRule::Exact => Self::Exact,
-            EnvironmentRule::Lenient => Self::Lenient,
-        }
-    }
-}
+twins!(EnvironmentRuleOption, EnvironmentRule: Exact Lenient);
 
 /// A job that was accepted. The cluster will run it until it has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -358,10 +342,7 @@ impl SubmitRequest {
             array: parse_array(&self.array)?.0,
             timeout_s: self.timeout_s,
             retries: self.retries,
-            on_lost: match self.on_lost {
-                OnLostOption::Rerun => OnLost::Rerun,
-                OnLostOption::Fail => OnLost::Fail,
-            },
+            on_lost: self.on_lost.into(),
             priority: self.priority,
             after: after.map(|(dependency, on)| Dependency { on, trigger: dependency.trigger.into() }).collect(),
             capture: self.capture,
@@ -489,40 +470,9 @@ impl EnvironmentInfo {
     }
 }
 
-impl From<TriggerOption> for Trigger {
-    fn from(option: TriggerOption) -> Self {
-        match option {
-            TriggerOption::AllSucceeded => Self::AllSucceeded,
-            TriggerOption::AllFailed => Self::AllFailed,
-            TriggerOption::AllDone => Self::AllDone,
-            TriggerOption::OneSucceeded => Self::OneSucceeded,
-            TriggerOption::OneFailed => Self::OneFailed,
-            TriggerOption::OneDone => Self::OneDone,
-        }
-    }
-}
+twins!(TriggerOption, Trigger: AllSucceeded AllFailed AllDone OneSucceeded OneFailed OneDone);
 
-impl From<Trigger> for TriggerOption {
-    fn from(trigger: Trigger) -> Self {
-        match trigger {
-            Trigger::AllSucceeded => Self::AllSucceeded,
-            Trigger::AllFailed => Self::AllFailed,
-            Trigger::AllDone => Self::AllDone,
-            Trigger::OneSucceeded => Self::OneSucceeded,
-            Trigger::OneFailed => Self::OneFailed,
-            Trigger::OneDone => Self::OneDone,
-        }
-    }
-}
-
-impl From<OnLost> for OnLostOption {
-    fn from(on_lost: OnLost) -> Self {
-        match on_lost {
-            OnLost::Rerun => Self::Rerun,
-            OnLost::Fail => Self::Fail,
-        }
-    }
-}
+twins!(OnLostOption, OnLost: Rerun Fail);
 
 #[cfg(test)]
 mod tests {

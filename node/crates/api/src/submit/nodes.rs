@@ -79,14 +79,7 @@ impl From<NodeCount> for NodeCountInfo {
     }
 }
 
-impl From<ComputeEngine> for EngineOption {
-    fn from(engine: ComputeEngine) -> Self {
-        match engine {
-            ComputeEngine::Dask => Self::Dask,
-            ComputeEngine::Ray => Self::Ray,
-        }
-    }
-}
+twins!(EngineOption, ComputeEngine: Dask Ray);
 
 impl SubmitRequest {
     /// Whether any option for several nodes is given.
@@ -119,10 +112,7 @@ impl SubmitRequest {
         if !self.nodes.is_empty() && self.nodes.len() < min as usize {
             return refuse("--node names fewer nodes than --nodes needs", "name more of them, or none");
         }
-        let engine = self.engine.map(|engine| match engine {
-            EngineOption::Dask => ComputeEngine::Dask,
-            EngineOption::Ray => ComputeEngine::Ray,
-        });
+        let engine = self.engine.map(Into::into);
         let (nodes, processes, hang_s) = (Some(NodeCount { min, max }), self.processes, self.hang_timeout_s);
         Ok(JobOptions { nodes, processes, engine, hang_s, ..JobOptions::default() })
     }
