@@ -118,7 +118,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
             let ConfigCommand::Show = args.command;
             // Another node that serves the whole machine has its own settings.
             let client = Client::new(&home.value);
-            let next = Settings::read(home, &StartArgs::default(), &variables)?.shown();
+            let next = Settings::read(home, &StartArgs::default(), &variables)?.shown;
             small_runtime()?.block_on(cluster::config::show(client, next, output))
         }
         Command::Sdk(args) => {

@@ -110,7 +110,7 @@ pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer)
         let used = client.get::<SettingsInfo>("/settings").await.map(|info| info.settings);
         (port.and_then(|port| port.trim().parse().ok()).unwrap_or(settings.port()), used.unwrap_or_default())
     } else {
-        (settings.port(), settings.shown())
+        (settings.port(), settings.shown.clone())
     };
     let is_on = |name: &str| used.iter().any(|setting| setting.name == name && setting.value == "true");
     let machine = crate::doctor::Context::new(&home, port, running);

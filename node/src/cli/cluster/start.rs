@@ -49,8 +49,8 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
     let exe = this_program()?;
     let home = Home::new(&settings.home.value).dir().display().to_string();
     let respawn = [respawn_arguments(args), vec!["--home".to_owned(), home]].concat();
-    let (sharing, shown) = (settings.sharing(), settings.shown());
-    let config = Config { temporary: args.temporary.to_config(), ..settings.into_config(ticket, exe, respawn) };
+    let Settings { config, sharing, shown, .. } = settings;
+    let config = Config { temporary: args.temporary.to_config(), join: ticket, exe, respawn_args: respawn, ..config };
     start_logging();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::Start(format!("cannot start threads: {}", plain(&error))))?;

@@ -55,7 +55,7 @@ pub(crate) fn start(
     };
     let result = Settings::for_start(home, &args, &defaults).and_then(|settings| {
         // A daemon in the background gets only the options.
-        args.name.get_or_insert_with(|| settings.name.value.clone());
+        args.name.get_or_insert_with(|| settings.config.name.clone());
         super::start::start(settings, &args, output)
     });
     let has_left = result.is_ok() && !args.detach;

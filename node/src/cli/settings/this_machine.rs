@@ -45,7 +45,7 @@ impl Settings {
             say("fnode: warning: jobs can read the keys and secrets of the node, because this user cannot create \
                  namespaces; fnode doctor says what to do");
         }
-        let has_podman = self.containers.value.contains(&Podman) && Podman.program().is_some();
+        let has_podman = self.config.containers.engines.contains(&Podman) && Podman.program().is_some();
         if has_podman && !rustix::process::geteuid().is_root() && rustix::thread::no_new_privs() == Ok(true) {
             say("fnode: warning: rootless Podman cannot work, because this node runs with NoNewPrivileges; \
                  see \"Rootless Podman\" in docs/install.md");
