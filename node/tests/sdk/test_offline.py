@@ -148,7 +148,7 @@ class OfflineLab(cases.Nodes):
         gc = ("env", "gc", "--older-than", "1s")
         self.assertEqual(self.removed("gate", *gc)["nodes"], ["twin"])
         self.removed("twin", *gc, "--dry-run")
-        self.assertRaisesRegex(AssertionError, "nothing was removed", self.on, "twin", *gc)
+        self.assertIn("nothing was removed", self.lab.refused("twin", *gc))
         self.assertEqual(self.removed("twin", *gc, "--yes")["nodes"], [])
         self.assertEqual(self.lab.json("gate", "env", "list")["environments"], [])
 

@@ -107,8 +107,10 @@ UNUSUAL = """
 class Reuse(cases.Driver, cases.Nodes):
     def setUp(self):
         super().setUp()
-        os.environ["SHARED"] = self.shared()
         self.start_node()
+
+    def drive(self, text, *more):
+        return super().drive(text.replace("SHARED", self.shared()), *more)
 
     def start_node(self):
         self.lab.start("one", "--cpus", "1")
@@ -204,7 +206,7 @@ class Reuse(cases.Driver, cases.Nodes):
                     if not foundations.report(step, x):
                         break
 
-            options = {"scheduler": tune.ASHA(3, resume=False), "env": {"GATE": os.environ["SHARED"] + "/gate"}}
+            options = {"scheduler": tune.ASHA(3, resume=False), "env": {"GATE": "SHARED/gate"}}
             foundations.sweep(trial, {"x": range(10)}, search="grid", reuse=True, name="gated", **options)
             """
         )
@@ -237,7 +239,7 @@ class Reuse(cases.Driver, cases.Nodes):
                     print("-", x, file=file)
                 return x
 
-            env = {"GATE": os.environ["SHARED"] + "/gate", "EVENTS": os.environ["SHARED"] + "/events"}
+            env = {"GATE": "SHARED/gate", "EVENTS": "SHARED/events"}
             foundations.sweep(trial, {"x": range(300)}, search="grid", reuse=True, name="mixed", cpus=0.5, env=env)
             """
         )
@@ -278,7 +280,7 @@ class Reuse(cases.Driver, cases.Nodes):
                     time.sleep(0.01)
                 return x
 
-            env = {"GATE": os.environ["SHARED"] + "/gate"}
+            env = {"GATE": "SHARED/gate"}
             foundations.sweep(trial, {"x": range(120)}, search="grid", reuse=True, name="held", env=env)
             """
         )
