@@ -52,7 +52,6 @@ const BELOW_FEATURES: &[&str] = &[
     "machine",
     "error",
     "bundle",
-    "collections",
     "changes",
     "unfinished",
     "task_report",

@@ -33,8 +33,8 @@ pub mod workspace;
 pub use self::core::core_io;
 use cluster::advert;
 pub use cluster::{clones, feature, keyring, membership, message, round_message, ticket, view};
+pub use history::{collection, entry, erasure, event, log, mending, record, snapshot, snapshotting};
 use history::{congestion, outbox, pace, relay, replication, vector_digests};
-pub use history::{entry, erasure, event, log, mending, record, snapshot, snapshotting};
 use model::indices;
 pub use model::{
     blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, role, round, size,
@@ -48,6 +48,7 @@ pub use storage::{cache_entry, image, lease, output_replication};
 pub use blob::{ContentId, Manifest, ManifestFile};
 pub use cache_entry::{CacheEntry, CacheKey, CacheRecord};
 pub use capacity::{Capacity, Gpu, Requirement};
+pub use collection::{Collection, DocumentQuery, Documents};
 pub use core::Core;
 pub use core_io::{Effect, Input, Now};
 pub use document::{DOCUMENT_MAX, DOCUMENT_NAME_MAX, DocumentKey, DocumentRecord};

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use proto::core_io::{Input, RequestId};
 use proto::event::Event;
 use proto::record::{Record, RecordKey};
-use proto::schedule::{Orders, Overlap, Row, RunState, SETTLE_MS, Schedule, TickHistory, Timetable, turn_unix_ms};
+use proto::schedule::{
+    HISTORIES, Orders, Overlap, Row, RunState, SETTLE_MS, Schedule, TickHistory, Timetable, turn_unix_ms,
+};
 use proto::service::Nodes;
-use proto::{DocumentKey, GroupId, GroupSpec, JobId, Requirement};
+use proto::{GroupId, GroupSpec, JobId, Requirement};
 use rand::RngExt as _;
 
 use super::disk::Disk;
@@ -121,11 +123,10 @@ impl World {
         let mut history = self.hosts[host].disk.ticks(&all.schedule);
         for row in rows {
             let disk = &self.hosts[host].disk;
-            let (slot, text) = history.add(row, |old| disk.run(all.schedule.run_id(old)) == RunState::Unfinished);
-            let document = Box::new(DocumentKey::new(all.schedule.history_collection(), slot));
+            let slot = history.add(row.clone(), |old| disk.run(all.schedule.run_id(old)) == RunState::Unfinished);
             let request = self.next_request();
             all.hosts.entry((host, self.hosts[host].life)).or_default().1 = Some(request);
-            self.step(host, Input::Write { request, event: Event::DocumentWritten { document, body: Some(text) } })?;
+            self.step(host, Input::Write { request, event: HISTORIES.of(all.schedule.id).put(slot, &row) })?;
         }
         Ok(())
     }
@@ -162,7 +163,7 @@ fn run_spec(tick: u64, length_ms: u64) -> GroupSpec {
 
 impl Disk {
     pub(crate) fn ticks(&self, schedule: &Schedule) -> TickHistory {
-        TickHistory::read(self.documents(&schedule.history_collection()))
+        TickHistory::read(self, schedule.id).unwrap_or_default()
     }
 
     pub(crate) fn run(&self, id: GroupId) -> RunState {

@@ -7,11 +7,11 @@ use proto::core_io::{Input, RequestId};
 use proto::event::Event;
 use proto::record::{Record, RecordKey};
 use proto::service::{
-    Controller, Health, JobPhase, Nodes, Observed, ProbeResult, ReplicaJob, Revision, SERVICES, STATES, Service,
-    ServiceState, Shares, read_revisions, revision_document, revisions_of,
+    Controller, Health, JobPhase, Nodes, Observed, ProbeResult, REVISIONS, ReplicaJob, Revision, SERVICES, STATES,
+    Service, ServiceState, Shares, read_revisions, revision_document,
 };
-use proto::version::{AssetKind, History, Version, collection, from_text, to_text};
-use proto::{ContentId, DocumentKey, GroupId, GroupSpec, JobId, NodeId, Requirement};
+use proto::version::{AssetKind, History, Version, collection};
+use proto::{ContentId, DocumentKey, DocumentQuery, Documents, GroupId, GroupSpec, JobId, NodeId, Requirement};
 use rand::RngExt as _;
 
 use super::disk::Disk;
@@ -64,9 +64,9 @@ impl World {
         }
     }
 
-    fn write_document(&mut self, host: usize, key: DocumentKey, body: Option<String>) -> Result<(), Violation> {
+    fn write_document(&mut self, host: usize, event: Event) -> Result<(), Violation> {
         let request = self.next_request();
-        self.step(host, Input::Write { request, event: Event::DocumentWritten { document: Box::new(key), body } })
+        self.step(host, Input::Write { request, event })
     }
 
     /// A user adds a version, and starts, scales or updates the service. The user knows only the disk of one host.
@@ -79,20 +79,20 @@ impl World {
         let (number, manifest) = (self.hosts[host].disk.history().next_number(), ContentId(self.rng.random()));
         let (name, text) = Version { number, manifest, added_unix_ms: unix_ms, ..Version::default() }.document();
         self.services.added.insert(manifest, number);
-        self.write_document(host, DocumentKey::new(collection(AssetKind::Model, NAME), name), Some(text))?;
+        self.write_document(host, collection(AssetKind::Model, NAME).put(name, &text))?;
 
         let new = Service::new(GroupId::v7(unix_ms, self.rng.random()), "p".to_owned(), "ada".to_owned());
         let (mut service, state) = self.hosts[host].disk.service().unwrap_or((new, ServiceState::default()));
         let last = self.hosts[host].disk.revisions(service.id).into_keys().next_back();
         if last.is_none() || self.rng.random() {
             let number = last.unwrap_or(0) + 1;
-            let key = DocumentKey::new(revisions_of(NAME), revision_document(service.id, number));
-            self.write_document(host, key, Some(to_text(&revision(service.id, unix_ms))))?;
+            let name = revision_document(service.id, number);
+            self.write_document(host, REVISIONS.of(NAME).put(name, &revision(service.id, unix_ms)))?;
             service.set_traffic(&state, Shares::from([(number, 100)]), None, unix_ms);
         }
         service.min_replicas = self.rng.random_range(1..4);
         service.max_replicas = service.min_replicas;
-        self.write_document(host, DocumentKey::new(SERVICES, NAME), Some(to_text(&service)))
+        self.write_document(host, SERVICES.put(NAME, &service))
     }
 
     pub(crate) fn on_control(&mut self) -> Result<(), Violation> {
@@ -149,8 +149,7 @@ impl World {
         }
         let mut events: Vec<Event> = orders.stop.into_iter().map(stop).collect();
         if state != before {
-            let document = Box::new(DocumentKey::new(STATES, NAME));
-            events.push(Event::DocumentWritten { document, body: Some(to_text(&state)) });
+            events.push(STATES.put(NAME, &state));
         }
         self.execute(host, events)
     }
@@ -191,7 +190,7 @@ impl World {
             Err(_) => Ok(false),
             Ok(host) if self.hosts[host].disk.service().is_some() => {
                 self.services.removed_us = Some(self.now_us);
-                self.write_document(host, DocumentKey::new(SERVICES, NAME), None).map(|()| false)
+                self.write_document(host, SERVICES.delete(NAME)).map(|()| false)
             }
             Ok(_) => Ok(true),
         }
@@ -222,29 +221,36 @@ fn revision(service: GroupId, created_unix_ms: u64) -> Revision {
     }
 }
 
-impl Disk {
-    pub(crate) fn documents(&self, collection: &str) -> Vec<(String, String)> {
+impl Documents for Disk {
+    type Error = std::convert::Infallible;
+
+    fn texts(
+        &self,
+        DocumentQuery { collection, name, .. }: DocumentQuery<'_>,
+    ) -> Result<Vec<(String, String)>, Self::Error> {
         let from = self.records.range(RecordKey::Document(DocumentKey::new(collection, ""))..);
         let documents = from.map_while(|found| match found {
             (RecordKey::Document(key), Record::Document(record)) if key.collection == collection => Some((key, record)),
             _ => None,
         });
-        documents.filter_map(|(key, record)| Some((key.name.clone(), record.text()?.to_owned()))).collect()
+        let documents = documents.filter(|(key, _)| name.is_none_or(|name| name == key.name));
+        Ok(documents.filter_map(|(key, record)| Some((key.name.clone(), record.text()?.to_owned()))).collect())
     }
+}
 
+impl Disk {
     pub(crate) fn service(&self) -> Option<(Service, ServiceState)> {
-        let service: Service = from_text(&self.documents(SERVICES).pop()?.1)?;
-        let state = self.documents(STATES).pop().and_then(|(_, text)| from_text::<ServiceState>(&text));
+        let (service, state) = (SERVICES.get(self, NAME).ok()??, STATES.get(self, NAME).ok()?);
         let state = state.filter(|state| state.service == Some(service.id)).unwrap_or_default();
         Some((service, state))
     }
 
     pub(crate) fn revisions(&self, service: GroupId) -> BTreeMap<u32, Revision> {
-        read_revisions(service, self.documents(&revisions_of(NAME)))
+        read_revisions(service, REVISIONS.of(NAME).all(self).unwrap_or_default())
     }
 
     pub(crate) fn history(&self) -> History {
-        History::read(self.documents(&collection(AssetKind::Model, NAME)))
+        History::read(collection(AssetKind::Model, NAME).all(self).unwrap_or_default())
     }
 
     fn replicas(&self, nodes: Nodes<'_>) -> BTreeMap<GroupId, ReplicaJob> {

@@ -186,7 +186,7 @@ impl View {
                     group.on_job(job.member, record);
                 }
             }
-            (RecordKey::Document(key), Record::Document(record)) if key.collection == PEOPLE => {
+            (RecordKey::Document(key), Record::Document(record)) if PEOPLE.covers(key) => {
                 self.policy.apply(&key.name, record.text());
             }
             (RecordKey::Node(node), Record::Node(record)) => {

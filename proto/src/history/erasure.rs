@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::blob::ContentId;
+use crate::collection::Collection;
 use crate::document::DocumentKey;
 use crate::event::{Event, Frame};
 use crate::id::{GroupId, JobId};
@@ -17,6 +18,7 @@ use crate::version::PINS;
 pub const RUN_DOCUMENTS: &str = "mlflow-run";
 /// The start of the name of a document that removes a version or a note.
 const REMOVED: &str = "removed/";
+const NOTES: &str = "notes";
 
 /// Something that a user has removed, and that may still be on this node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +49,7 @@ pub fn after_change(key: &RecordKey, old: Option<&Record>, new: &Record) -> Opti
                 return Some(manifest.map_or(Erasable::Text, Erasable::Version));
             }
             // Nodes delete the documents of the other collections by themselves, all the time.
-            new.text().is_none() && !key.collection.contains('/') && key.collection != PINS
+            new.text().is_none() && !key.collection.contains('/') && key.collection != PINS.name()
         }
         (_, Some(Record::Group(old)), Record::Group(new)) => of_marks(&old.marks, &new.marks),
         (_, Some(Record::Job(old)), Record::Job(new)) => of_marks(&old.marks, &new.marks),
@@ -137,7 +139,7 @@ impl Eraser {
 /// The collection of the documents that remove notes of a project.
 #[must_use]
 pub fn note_removals(project: &str) -> String {
-    format!("notes/{project}")
+    format!("{NOTES}/{project}")
 }
 
 /// Tells a note from the others of its project.
@@ -149,8 +151,7 @@ pub fn note_id(stamp: Stamp) -> String {
 /// The event that removes a note of a project.
 #[must_use]
 pub fn note_removal(project: &str, stamp: Stamp) -> Event {
-    let document = Box::new(DocumentKey::new(note_removals(project), format!("{REMOVED}{}", note_id(stamp))));
-    Event::DocumentWritten { document, body: Some(String::new()) }
+    Collection::plain(NOTES).of(project).put(format!("{REMOVED}{}", note_id(stamp)), &String::new())
 }
 
 /// Empties the notes that the documents in [`note_removals`] name. Their stamps stay, because they have displaced older

@@ -1,6 +1,7 @@
 //! The replicated log: its entries and events, the records that follow from them, snapshots, and how all reach other
 //! nodes.
 
+pub mod collection;
 pub(crate) mod congestion;
 pub mod entry;
 pub mod erasure;

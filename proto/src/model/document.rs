@@ -34,8 +34,9 @@ impl DocumentKey {
         Self { collection: collection.into(), name: name.into() }
     }
 
-    fn fits(&self) -> bool {
-        self.collection.len() <= DOCUMENT_NAME_MAX && self.name.len() <= DOCUMENT_NAME_MAX
+    pub(crate) fn fits(&self, body: Option<&String>) -> bool {
+        self.collection.len().max(self.name.len()) <= DOCUMENT_NAME_MAX
+            && body.is_none_or(|body| body.len() <= DOCUMENT_MAX)
     }
 }
 
@@ -47,10 +48,21 @@ impl DocumentRecord {
     }
 }
 
+/// The JSON of a value.
+pub fn to_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// `None` if a newer release has written the text in another format.
+#[must_use]
+pub fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
+    serde_json::from_str(text).ok()
+}
+
 /// Applies a new text. All nodes ignore a document that is too long, so they have the same state. Correct nodes never
 /// write one.
 pub(crate) fn written(records: &mut impl Records, key: &DocumentKey, stamp: Stamp, body: Option<&String>) {
-    if key.fits() && body.is_none_or(|body| body.len() <= DOCUMENT_MAX) {
+    if key.fits(body) {
         edit(records, key, |record| latest(&mut record.body, stamp, body.cloned()));
     }
 }

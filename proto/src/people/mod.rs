@@ -16,13 +16,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::ContentId;
+use crate::collection::Collection;
 
 pub(crate) use quota::cost;
 pub use quota::{Holder, Ledger, Quota, QuotaReached, QuotaUsage, Resource};
 pub use rights::{AccessError, Actor, Level};
 
 /// The collection of all these documents.
-pub const PEOPLE: &str = "people";
+pub const PEOPLE: Collection<String> = Collection::plain("people");
 /// Every token begins with this text, so that programs which search for leaked secrets can find it.
 pub const TOKEN_PREFIX: &str = "fnt_";
 pub const WEIGHT_MAX: u32 = 1_000;

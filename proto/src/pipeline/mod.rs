@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::collection::Collection;
 use crate::dependency::{DependencyStatus, Gate, gate};
 use crate::job::{Dependency, Ending, StartFailure, Trigger};
 use crate::record::JobRecord;
@@ -20,7 +21,7 @@ pub use condition::{Comparison, Condition};
 pub use graph::{STEPS_MAX, Step, StepError, StepInput, sorted};
 
 /// The collection with a [`Pipeline`] for each id.
-pub const PIPELINES: &str = "pipelines";
+pub const PIPELINES: Collection<Pipeline> = Collection::json("pipelines");
 /// Maximum number of jobs of an array whose outputs are an input.
 pub const INPUT_JOBS_MAX: usize = 1_000;
 
@@ -60,8 +61,8 @@ pub struct Plan {
 
 /// The collection with the rounds of a pipeline and the requests of its steps.
 #[must_use]
-pub fn collection(id: GroupId) -> String {
-    format!("{PIPELINES}/{id}")
+pub fn collection(id: GroupId) -> Collection<String> {
+    Collection::plain("pipelines").of(id)
 }
 
 /// The name of the document with the request of a step. Earlier releases must not find that of a sweep, because they

@@ -13,16 +13,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::collection::{Collection, Documents};
 use crate::id::NodeId;
 use crate::size::ByteSize;
-use crate::version::from_text;
 pub use controller::{FAILURES_MAX, ListedMachine, PoolOrders, START_MAX_MS};
 pub use demand::{Demand, WaitingGroup, pool_for, waiting_groups};
 
 /// The collection of [`Pool`] documents, by name.
-pub const POOLS: &str = "pools";
+pub const POOLS: Collection<Pool> = Collection::json("pools");
 /// The collection of [`PoolState`] documents, by [`Pool::id`].
-pub const POOL_STATES: &str = "pool-states";
+pub const POOL_STATES: Collection<PoolState> = Collection::json("pool-states");
 /// The state of a pool with this many allocations still fits into a document.
 pub const NODES_MAX: u32 = 150;
 
@@ -99,15 +99,10 @@ pub enum AllocationPhase {
     Stopping,
 }
 
-/// The pools with their states, sorted by name, from the documents of both collections.
-#[must_use]
-pub fn read(pools: Vec<(String, String)>, states: Vec<(String, String)>) -> Vec<(Pool, PoolState)> {
-    let states = BTreeMap::from_iter(states);
-    let with_state = |pool: Pool| {
-        let state = states.get(&pool.id).and_then(|text| from_text(text)).unwrap_or_default();
-        (pool, state)
-    };
-    pools.iter().filter_map(|(_, text)| from_text(text)).map(with_state).collect()
+/// All pools with their states.
+pub fn read<D: Documents>(from: &D) -> Result<Vec<(Pool, PoolState)>, D::Error> {
+    let with_state = |pool: Pool| POOL_STATES.get(from, &pool.id).map(|state| (pool, state.unwrap_or_default()));
+    POOLS.values(from)?.into_iter().map(with_state).collect()
 }
 
 impl Pool {

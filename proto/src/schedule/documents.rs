@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::timetable::{TimeError, Timetable};
+use crate::collection::{Collection, Documents};
 use crate::id::GroupId;
-use crate::version::{from_text, to_text};
 
 /// The collection of schedules, by name.
-pub const SCHEDULES: &str = "schedules";
-/// With the id of a schedule, this is the collection of its history.
-pub const HISTORY_PREFIX: &str = "schedule-history/";
+pub const SCHEDULES: Collection<Schedule> = Collection::json("schedules");
+/// The rows by their slots, in one collection for the id of each schedule.
+pub const HISTORIES: Collection<Row> = Collection::json("schedule-history");
 pub const SCHEDULES_MAX: usize = 1_000;
 
 /// Number of rows for ticks, and for runs that users start. They do not share slots, because different nodes write them.
@@ -114,11 +114,6 @@ impl Schedule {
         Timetable::new(&self.pattern, &self.timezone)
     }
 
-    #[must_use]
-    pub fn history_collection(&self) -> String {
-        format!("{HISTORY_PREFIX}{}", self.id)
-    }
-
     /// The id of the run of a row. Every node computes the same id for a tick, so their submissions merge.
     #[must_use]
     pub fn run_id(&self, row: &Row) -> GroupId {
@@ -146,15 +141,8 @@ impl Row {
 }
 
 impl TickHistory {
-    /// Reads the documents of [`Schedule::history_collection`].
-    #[must_use]
-    pub fn read(documents: Vec<(String, String)>) -> Self {
-        Self { slots: documents.into_iter().filter_map(|(slot, text)| Some((slot, from_text(&text)?))).collect() }
-    }
-
-    /// The names of its documents.
-    pub fn slots(&self) -> impl Iterator<Item = &String> {
-        self.slots.keys()
+    pub fn read<D: Documents>(from: &D, schedule: GroupId) -> Result<Self, D::Error> {
+        Ok(Self { slots: HISTORIES.of(schedule).by_id(from)? })
     }
 
     /// The newest first. If two nodes have written the same tick, a run counts before a skipped tick.
@@ -173,9 +161,8 @@ impl TickHistory {
         ticks.filter(|&tick| tick <= now_unix_ms).max().unwrap_or(0)
     }
 
-    /// Puts a row into a free slot, or else replaces the oldest row that need not stay. Returns the name and the text
-    /// of its document.
-    pub fn add(&mut self, row: Row, must_stay: impl Fn(&Row) -> bool) -> (String, String) {
+    /// Puts a row into a free slot, or else replaces the oldest row that need not stay. Returns the slot.
+    pub fn add(&mut self, row: Row, must_stay: impl Fn(&Row) -> bool) -> String {
         let (prefix, count) = if row.is_manual() { ("manual-", MANUAL_SLOTS) } else { ("", TICK_SLOTS) };
         let slots = (0..count).map(|number| format!("{prefix}{number:02}"));
         // Later rows come from a clock that is ahead, or this clock is behind. Each side keeps half of the slots.
@@ -183,8 +170,8 @@ impl TickHistory {
         let is_crowded = slots.clone().filter(|slot| self.slots.get(slot).is_some_and(is_later)).count() > count / 2;
         let worth = |old: &Row| (must_stay(old), is_crowded && !is_later(old), old.unix_ms);
         let slot = slots.min_by_key(|slot| self.slots.get(slot).map(worth));
-        let (slot, text) = (slot.unwrap_or_default(), to_text(&row));
+        let slot = slot.unwrap_or_default();
         self.slots.insert(slot.clone(), row);
-        (slot, text)
+        slot
     }
 }

@@ -5,7 +5,7 @@ mod documents;
 mod firing;
 mod timetable;
 
-pub use documents::{HISTORY_PREFIX, Overlap, Row, SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Verdict};
+pub use documents::{HISTORIES, Overlap, Row, SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Verdict};
 pub use firing::{Orders, RunState, SETTLE_MS, Start, UNFINISHED_MAX, firing_order, turn_unix_ms};
 pub use timetable::{TimeError, Timetable};
 

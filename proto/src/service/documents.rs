@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::ContentId;
+use crate::collection::Collection;
 use crate::id::{GroupId, JobId, NodeId};
 use crate::job::{GroupSpec, OnLost};
 use crate::placement::PREFERRED;
 use crate::role::JobRole;
 use crate::size::ByteSize;
-use crate::version::from_text;
 
 /// The collection of [`Service`] documents, by name.
-pub const SERVICES: &str = "service";
+pub const SERVICES: Collection<Service> = Collection::json("service");
 /// The collection of [`ServiceState`] documents, by name.
-pub const STATES: &str = "service-state";
+pub const STATES: Collection<ServiceState> = Collection::json("service-state");
 /// The collection of requests to wake a service, by name. Each request has another text.
-pub const WAKES: &str = "service-wake";
-/// The start of the name of each collection of [`Revision`] documents. The name of the service follows.
-pub const REVISIONS_PREFIX: &str = "service-revision/";
+pub const WAKES: Collection<String> = Collection::plain("service-wake");
+/// The revisions, in one collection for the name of each service.
+pub const REVISIONS: Collection<Revision> = Collection::json("service-revision");
 
 pub const SERVICES_MAX: usize = 200;
 /// Maximum number of revisions of a service. Older ones are removed unless they are in use.
@@ -258,12 +258,6 @@ pub fn main_revision(shares: &Shares) -> Option<u32> {
     shares.iter().rev().max_by_key(|(_, percent)| **percent).map(|(&revision, _)| revision)
 }
 
-/// The collection with the revisions of a service.
-#[must_use]
-pub fn revisions_of(name: &str) -> String {
-    format!("{REVISIONS_PREFIX}{name}")
-}
-
 /// The name of the document of a revision. Two services that got one name in a partition do not share it.
 #[must_use]
 pub fn revision_document(service: GroupId, number: u32) -> String {
@@ -271,9 +265,9 @@ pub fn revision_document(service: GroupId, number: u32) -> String {
 }
 
 /// The revisions of `service` among the documents of its collection.
-pub fn read_revisions(service: GroupId, documents: Vec<(String, String)>) -> BTreeMap<u32, Revision> {
+pub fn read_revisions(service: GroupId, documents: Vec<(String, Revision)>) -> BTreeMap<u32, Revision> {
     let prefix = format!("{service}/");
-    let read = |(name, text): (String, String)| Some((name.strip_prefix(&prefix)?.parse().ok()?, from_text(&text)?));
+    let read = |(name, revision): (String, Revision)| Some((name.strip_prefix(&prefix)?.parse().ok()?, revision));
     documents.into_iter().filter_map(read).collect()
 }
 

@@ -9,9 +9,9 @@ pub mod routing;
 
 pub use controller::{Controller, Orders};
 pub use documents::{
-    ENDED_MAX, EndedReplica, Probation, REPLICAS_MAX, REVISIONS_MAX, REVISIONS_PREFIX, Rejection, Replica,
-    ReplicaOrigin, ReplicaPhase, Revision, Rollout, SERVICES, SERVICES_MAX, STATES, ServedModel, Service, ServiceState,
-    Shares, WAKES, main_revision, read_revisions, revision_document, revisions_of,
+    ENDED_MAX, EndedReplica, Probation, REPLICAS_MAX, REVISIONS, REVISIONS_MAX, Rejection, Replica, ReplicaOrigin,
+    ReplicaPhase, Revision, Rollout, SERVICES, SERVICES_MAX, STATES, ServedModel, Service, ServiceState, Shares, WAKES,
+    main_revision, read_revisions, revision_document,
 };
 pub use observed::{
     GIVE_BACK_IDLE_MS, Health, JobPhase, Nodes, Observed, ProbeResult, ReplicaJob, SpareReplica, gives_back,

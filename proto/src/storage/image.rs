@@ -3,11 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::collection::Collection;
 use crate::role::JsonText;
 use crate::{ContentId, GroupSpec};
 
 /// The collection with one [`StoredImage`] for each version of each name.
-pub const IMAGES: &str = "images";
+pub const IMAGES: Collection<StoredImage> = Collection::json("images");
 /// Maximum number of stored versions in a cluster.
 pub const IMAGES_MAX: usize = 1_000;
 /// Label of nodes with an engine that works. Its value is `podman` or `docker`.

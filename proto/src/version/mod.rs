@@ -12,6 +12,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::collection::{Collection, Documents};
+pub use crate::document::{from_text, to_text};
+use crate::event::Event;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::record::rank;
 use crate::role::JsonText;
@@ -20,7 +23,7 @@ pub use pattern::Pattern;
 pub use reference::{Reference, Selector, VersionError, check_alias, check_name};
 
 /// The collection of [`Pin`]s.
-pub const PINS: &str = "pins";
+pub const PINS: Collection<Pin> = Collection::json("pins");
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -51,8 +54,30 @@ impl fmt::Display for AssetKind {
 
 /// The collection with the [`History`] of a name.
 #[must_use]
-pub fn collection(kind: AssetKind, name: &str) -> String {
-    format!("{}/{name}", kind.plural())
+pub fn collection(kind: AssetKind, name: &str) -> Collection<String> {
+    Collection::plain(kind.plural()).of(name)
+}
+
+/// The events after which the pins whose names begin with `prefix` are those of `manifests`. Users see `holder`.
+pub fn pin_changes<D: Documents>(
+    from: &D,
+    prefix: &str,
+    holder: &str,
+    manifests: impl IntoIterator<Item = ContentId>,
+) -> Result<Vec<Event>, D::Error> {
+    let pin = |manifest| (format!("{prefix}{manifest}"), Pin { manifest, service: holder.to_owned() });
+    let mut wanted: BTreeMap<String, Pin> = manifests.into_iter().map(pin).collect();
+    let surplus =
+        PINS.names(from)?.into_iter().filter(|name| name.starts_with(prefix) && wanted.remove(name).is_none());
+    let mut events: Vec<Event> = surplus.map(|name| PINS.delete(name)).collect();
+    events.extend(wanted.iter().map(|(name, pin)| PINS.put(name, pin)));
+    Ok(events)
+}
+
+/// All datasets or all models. This includes those whose versions were all removed.
+#[must_use]
+pub fn assets(kind: AssetKind) -> Collection<Asset> {
+    Collection::json(kind.plural())
 }
 
 /// What all versions of a name have in common.
@@ -290,7 +315,8 @@ impl Input {
     /// All files of a version, at the usual path.
     #[must_use]
     pub fn new(kind: AssetKind, name: &str, version: &Version) -> Self {
-        let (label, manifest, path) = (version.label.clone(), version.manifest, collection(kind, name));
+        let (label, manifest, path) =
+            (version.label.clone(), version.manifest, collection(kind, name).name().to_owned());
         Self { kind, name: name.to_owned(), label, manifest, pattern: String::new(), path }
     }
 
@@ -352,31 +378,12 @@ pub struct Pin {
     pub service: String,
 }
 
-impl Pin {
-    #[must_use]
-    pub fn to_text(&self) -> String {
-        to_text(self)
-    }
-}
-
 /// Sorts nodes by their rank for a collection, the highest first.
 #[must_use]
 pub fn ranked(collection: &str, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     let key = crate::keeping::placement_key(collection);
     nodes.sort_by_cached_key(|&node| std::cmp::Reverse(rank(key, node)));
     nodes
-}
-
-/// The text of a document.
-#[must_use]
-pub fn to_text(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
-}
-
-/// `None` if a newer program has written the document in another format.
-#[must_use]
-pub fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
-    serde_json::from_str(text).ok()
 }
 
 /// Writes a hash as hexadecimal digits, because jobs read it.

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::ContentId;
+use crate::collection::Collection;
 use crate::id::{AttemptId, GroupId, NodeId, hex};
 use crate::job::{GroupSpec, OnLost};
 use crate::placement::PREFERRED;
@@ -22,7 +23,7 @@ pub use idle::{Activity, IdleClock, Idleness};
 pub use names::{CLAIMS, Named, name_events, named};
 
 /// The collection of [`Workspace`] documents, by name. The collections with their other documents are below it.
-pub const WORKSPACES: &str = "workspaces";
+pub const WORKSPACES: Collection<Workspace> = Collection::json("workspaces");
 /// The name of the [`Requests`] in the collection of a workspace. All other documents there are [`Session`]s.
 pub const REQUESTS: &str = "requests";
 const NAME_MAX: usize = 40;
@@ -166,8 +167,8 @@ impl WorkspaceOrigin {
 
 /// The collection with the sessions and the requests of a workspace.
 #[must_use]
-pub fn collection(id: GroupId) -> String {
-    format!("{WORKSPACES}/{id}")
+pub fn collection(id: GroupId) -> Collection<String> {
+    Collection::plain("workspaces").of(id)
 }
 
 /// Whether `text` can name a workspace or a tool. Such names are part of host names and paths.

@@ -216,17 +216,10 @@ fn a_session_is_kept_as_long_as_it_has_unsaved_files() {
 #[test]
 fn the_workspace_that_loses_its_name_gets_another_one() {
     let of = |id| Workspace { id: GroupId([id; 16]), ..Documents::default().stored(1).workspace };
-    let (long, mut documents) = ("n".repeat(40), BTreeMap::new());
+    let (long, mut documents) = ("n".repeat(40), Vec::new());
     let mut write = |name: &str, id: u8, exists: bool| {
-        for event in name_events(name, of(id).id, exists.then(|| of(id)).as_ref()) {
-            let crate::event::Event::DocumentWritten { document, body } = event else { panic!("{event:?}") };
-            documents.insert(*document, body);
-        }
-        let read = |collection: &str| -> Vec<(String, String)> {
-            let within = documents.iter().filter(|(key, _)| key.collection == collection);
-            within.filter_map(|(key, body)| Some((key.name.clone(), body.clone()?))).collect()
-        };
-        let all = named(read(WORKSPACES), &read(CLAIMS)).into_iter();
+        documents.extend(name_events(name, of(id).id, exists.then(|| of(id)).as_ref()));
+        let all = named(&documents).unwrap().into_iter();
         all.map(|it| (it.name, it.workspace.id.0[0], it.lost_name.is_some())).collect::<Vec<_>>()
     };
     let derived = format!("{}-01010101", &long[..31]);

@@ -236,7 +236,7 @@ impl InputRequest {
             None => self.reference.split('@').next(),
         };
         if self.path.is_empty() {
-            proto::version::collection(self.kind.into(), name.unwrap_or_default())
+            proto::version::collection(self.kind.into(), name.unwrap_or_default()).name().to_owned()
         } else {
             self.path.clone()
         }
@@ -245,7 +245,7 @@ impl InputRequest {
 
 impl From<&proto::version::Input> for InputRequest {
     fn from(proto::version::Input { kind, name, label, pattern, path, .. }: &proto::version::Input) -> Self {
-        let path = if *path == proto::version::collection(*kind, name) { String::new() } else { path.clone() };
+        let path = if *path == proto::version::collection(*kind, name).name() { String::new() } else { path.clone() };
         Self { kind: (*kind).into(), reference: format!("{name}@{label}"), pattern: pattern.clone(), path }
     }
 }

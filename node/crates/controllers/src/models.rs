@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use daemon::{Change, NodeHandle};
-use proto::service::{Nodes, SERVICES, Service};
-use proto::version::{AssetKind, from_text};
-use tokio::sync::broadcast::error::RecvError;
+use daemon::NodeHandle;
+use proto::service::{Nodes, SERVICES};
+use proto::version::AssetKind;
 
 use server::actions::{ApiError, find_service, has_moved, update_service};
 
@@ -17,32 +16,19 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 pub(crate) async fn run(node: NodeHandle) {
     let mut changes = node.changes();
     loop {
-        let documents = node.documents(SERVICES).unwrap_or_default();
-        let follows = |text: &str| from_text::<Service>(text).is_some_and(|service| service.follow && !service.stopped);
-        let names: Vec<String> =
-            documents.into_iter().filter(|(_, text)| follows(text)).map(|(name, _)| name).collect();
-        for name in &names {
+        let mut following = SERVICES.all(&node).unwrap_or_default();
+        following.retain(|(_, service)| service.follow && !service.stopped);
+        for (name, _) in &following {
             if let Err(ApiError(error)) = follow(&node, name).await {
                 tracing::debug!(service = name, error = error.message, "cannot follow the models of a service");
             }
         }
-        let next = tokio::time::Instant::now() + LOOK_EVERY;
-        loop {
-            let change = tokio::select! {
-                change = changes.recv() => change,
-                () = tokio::time::sleep_until(next), if !names.is_empty() => break,
-            };
-            match change {
-                Ok(Change::Document(key)) if key.collection == SERVICES => break,
-                Ok(Change::Document(key))
-                    if key.collection.starts_with(AssetKind::Model.plural()) && !names.is_empty() =>
-                {
-                    break;
-                }
-                Ok(Change::Anything) | Err(RecvError::Lagged(_)) => break,
-                Ok(_) => {}
-                Err(RecvError::Closed) => return,
-            }
+        if following.is_empty() {
+            changes.until(|key| SERVICES.covers(key)).await;
+        } else {
+            let changed =
+                changes.until(|key| SERVICES.covers(key) || key.collection.starts_with(AssetKind::Model.plural()));
+            let _ = tokio::time::timeout(LOOK_EVERY, changed).await;
         }
     }
 }

@@ -4,12 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use daemon::{Change, NodeHandle, unix_ms};
+use daemon::{NodeHandle, unix_ms};
 use futures::future::join_all;
 use proto::pool::{AllocationPhase, Demand, ListedMachine, Mode, POOL_STATES, POOLS, Pool, PoolState, pool_for};
-use proto::version::{from_text, to_text};
 use server::actions::{ApiError, LocalPool, PoolAction, all_pools, as_node, blocking};
-use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -37,14 +35,7 @@ pub(crate) async fn run(node: NodeHandle) {
         }
         is_first = false;
         while tasks.try_join_next().is_some() {}
-        loop {
-            match changes.recv().await {
-                Ok(Change::Document(key)) if key.collection == POOLS => break,
-                Ok(Change::Anything) | Err(RecvError::Lagged(_)) => break,
-                Ok(_) => {}
-                Err(RecvError::Closed) => return,
-            }
-        }
+        changes.until(|key| POOLS.covers(key)).await;
     }
 }
 
@@ -64,8 +55,8 @@ struct PoolController {
 
 async fn control(node: NodeHandle, local: LocalPool) {
     let state = loop {
-        match node.document(POOL_STATES, &local.pool.id) {
-            Ok(text) => break text.and_then(|text| from_text::<PoolState>(&text)).unwrap_or_default(),
+        match POOL_STATES.get(&node, &local.pool.id) {
+            Ok(state) => break state.unwrap_or_default(),
             Err(_) => tokio::time::sleep(LOOK_EVERY).await,
         }
     };
@@ -106,9 +97,9 @@ impl PoolController {
             (self.listed_at, self.list_after) = (Some(Instant::now()), (self.list_after * 2).min(LIST_AFTER_MAX));
             if mode == Mode::Removing && self.state.allocations.is_empty() && self.state.engine_error.is_empty() {
                 if shared.is_some() {
-                    self.node.write_document(POOLS, &pool.name, None).await?;
+                    self.node.write(POOLS.delete(&pool.name)).await?;
                 }
-                self.node.write_document(POOL_STATES, &pool.id, None).await?;
+                self.node.write(POOL_STATES.delete(&pool.id)).await?;
                 return Ok(true);
             }
         }
@@ -166,7 +157,7 @@ impl PoolController {
 
     async fn store(&mut self) -> Result<(), ApiError> {
         if self.state != self.stored {
-            self.node.write_document(POOL_STATES, &self.local.pool.id, Some(to_text(&self.state))).await?;
+            self.node.write(POOL_STATES.put(&self.local.pool.id, &self.state)).await?;
             self.stored = self.state.clone();
         }
         Ok(())

@@ -9,14 +9,12 @@ use daemon::spawn;
 use daemon::{Change, NodeError, NodeHandle, unix_ms};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use proto::DocumentKey;
-use proto::schedule::{HISTORY_PREFIX, Orders, Row, SCHEDULES, SETTLE_MS, Schedule, Timetable, Verdict, turn_unix_ms};
+use proto::GroupId;
+use proto::schedule::{HISTORIES, Orders, SCHEDULES, SETTLE_MS, Schedule, Timetable, Verdict, turn_unix_ms};
 use proto::service::Nodes;
-use proto::version::from_text;
-use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
-use server::actions::{ApiError, Runs, StoredSchedule, all_schedules, as_node, blocking, start_run};
+use server::actions::{ApiError, Runs, StoredSchedule, as_node, blocking, start_run};
 
 /// Maximum time between two looks at the wall clock. Timers do not notice when it is set, or when the machine sleeps.
 const LOOK_EVERY_MS: u64 = 15_000;
@@ -66,16 +64,15 @@ pub(crate) async fn run(node: NodeHandle) {
         let expected_unix_ms = wait_ms.map(|wait_ms| unix_ms() + wait_ms);
         loop {
             tokio::select! {
-                change = changes.recv() => match change {
-                    Ok(Change::Document(key)) if key.collection == SCHEDULES => clock.read(key.name).await,
-                    Ok(Change::Document(key)) if key.collection.starts_with(HISTORY_PREFIX) => clock.on_row(key).await,
-                    Ok(Change::Anything) | Err(RecvError::Lagged(_)) => clock.read_all().await,
-                    Ok(_) => continue,
-                    Err(RecvError::Closed) => return,
-                },
-                Some((name, result)) = firings.next() => clock.on_fired(name, result).await,
-                () = sleep_until(deadline), if wait_ms.is_some() => {}
-            }
+                            change = changes.recv() => match change {
+                                Change::Document(key) if SCHEDULES.covers(&key) => clock.read(key.name).await,
+            Change::Document(key) if let Some(Ok(id)) = HISTORIES.owner(&key).map(str::parse) => clock.on_row(id, key.name).await,
+            Change::Anything => clock.read_all().await,
+            _ => continue,
+                            },
+                            Some((name, result)) = firings.next() => clock.on_fired(name, result).await,
+                            () = sleep_until(deadline), if wait_ms.is_some() => {}
+                        }
             break;
         }
         let now = unix_ms();
@@ -88,8 +85,7 @@ pub(crate) async fn run(node: NodeHandle) {
 impl Clock {
     async fn read_all(&mut self) {
         let node = self.node.clone();
-        let Ok(found) = blocking(move || all_schedules(&node)).await else { return };
-        let found: BTreeMap<String, Schedule> = found.into_iter().collect();
+        let Ok(found) = blocking(move || SCHEDULES.by_id::<String, _>(&node)).await else { return };
         self.watched.retain(|name, _| found.contains_key(name));
         // A row that was missed only causes one firing that finds nothing to do.
         for (name, schedule) in found {
@@ -114,11 +110,11 @@ impl Clock {
         }
     }
 
-    async fn on_row(&mut self, key: DocumentKey) {
-        let (id, node) = (key.collection[HISTORY_PREFIX.len()..].parse().ok(), self.node.clone());
-        let Some(watched) = self.watched.values_mut().find(|watched| Some(watched.schedule.id) == id) else { return };
-        let text = blocking(move || node.document(&key.collection, &key.name)).await.ok().flatten();
-        let row = text.and_then(|text| from_text::<Row>(&text)).filter(|row| !row.is_manual());
+    async fn on_row(&mut self, id: GroupId, slot: String) {
+        let node = self.node.clone();
+        let Some(watched) = self.watched.values_mut().find(|watched| watched.schedule.id == id) else { return };
+        let row =
+            blocking(move || HISTORIES.of(id).get(&node, slot)).await.ok().flatten().filter(|row| !row.is_manual());
         if let Some(row) = row.filter(|row| (watched.last_tick..=unix_ms()).contains(&row.unix_ms)) {
             watched.last_tick = row.unix_ms;
             watched.due_unix_ms = watched.schedule.due_unix_ms(&watched.timetable, row.unix_ms);

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use daemon::workspaces::Hosted;
-use daemon::{Change, NodeError, NodeHandle, spawn, unix_ms};
+use daemon::{ChangeWatch, NodeError, NodeHandle, spawn, unix_ms};
+use proto::DocumentKey;
 use proto::event::Event;
 use proto::version::{is_within, to_text};
 use proto::workspace::{Activity, Fence, IdleClock, Idleness, Session, StoredWorkspace, WORKSPACES, is_name};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::broadcast::Receiver;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -170,19 +170,11 @@ impl Keeper {
     }
 
     /// Waits until a document of this workspace may have changed.
-    async fn next_change(&self, changes: &mut Receiver<Change>) {
+    async fn next_change(&self, changes: &mut ChangeWatch) {
         let id = self.hosted.origin.id.to_string();
-        loop {
-            match changes.recv().await {
-                Ok(Change::Document(key)) if is_within(&key.collection, WORKSPACES) => {
-                    if key.name == self.hosted.origin.name || key.name == id || key.collection.ends_with(&id) {
-                        return;
-                    }
-                }
-                Ok(Change::Anything) | Err(_) => return,
-                Ok(_) => {}
-            }
-        }
+        let is_own =
+            |key: &DocumentKey| key.name == self.hosted.origin.name || key.name == id || key.collection.ends_with(&id);
+        changes.until(|key| is_within(&key.collection, WORKSPACES.name()) && is_own(key)).await;
     }
 }
 

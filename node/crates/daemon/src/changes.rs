@@ -5,14 +5,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use proto::erasure::RUN_DOCUMENTS;
 use proto::record::{GroupRecord, Record, RecordKey, Tally};
 use proto::service::ReplicaOrigin;
 use proto::view::View;
-use proto::{DocumentKey, GroupId, JobId};
+use proto::{Collection, DocumentKey, GroupId, JobId};
 use tokio::sync::{broadcast, watch};
 
-use crate::collections::{BATCHES_PREFIX, RUN_DOCUMENTS};
 use crate::recent_ends::RecentEnds;
+
+/// The batches of journals, in one collection for each depth of each journal.
+pub(crate) const BATCHES: Collection<String> = Collection::plain("journal");
 
 /// Maximum number of changed jobs that are remembered. With more, the reader must read all records again.
 const CHANGED_MAX: usize = 100_000;
@@ -30,7 +33,7 @@ pub enum Transition {
     Ended(GroupId),
 }
 
-/// A change that a feature may want to follow. A receiver that has fallen behind must act as for [`Change::Anything`].
+/// A change that a feature may want to follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A document was written or deleted.
@@ -41,6 +44,30 @@ pub enum Change {
     Members,
     /// Any record may have changed.
     Anything,
+}
+
+/// Receives the changes since its creation.
+pub struct ChangeWatch(broadcast::Receiver<Change>);
+
+impl ChangeWatch {
+    /// A reader that has fallen behind gets [`Change::Anything`].
+    pub async fn recv(&mut self) -> Change {
+        match self.0.recv().await {
+            Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
+            change => change.unwrap_or(Change::Anything),
+        }
+    }
+
+    /// Waits until a document that `is_watched` may have changed.
+    pub async fn until(&mut self, is_watched: impl Fn(&DocumentKey) -> bool) {
+        loop {
+            match self.recv().await {
+                Change::Document(key) if is_watched(&key) => return,
+                Change::Anything => return,
+                _ => {}
+            }
+        }
+    }
 }
 
 pub(crate) struct Changes {
@@ -91,10 +118,10 @@ impl Changes {
             match (key, record) {
                 (RecordKey::Job(job), Record::Job(_)) => self.note_job(*job),
                 (RecordKey::Trial(_), _) => self.trials.send_replace(()),
-                (RecordKey::Document(key), _) if key.collection.starts_with(BATCHES_PREFIX) => {
+                (RecordKey::Document(key), _) if BATCHES.owner(key).is_some() => {
                     self.journals.send_replace(());
                 }
-                (RecordKey::Document(key), _) if key.collection == proto::people::PEOPLE => {
+                (RecordKey::Document(key), _) if proto::people::PEOPLE.covers(key) => {
                     self.people_names().take_if(|names| names.insert(key.name.clone()) && names.len() > CHANGES_MAX);
                     self.people.send_modify(|count| *count += 1);
                 }
@@ -121,6 +148,10 @@ impl Changes {
         *self.people_names() = None;
         self.people.send_modify(|count| *count += 1);
         let _ = self.all.send(Change::Anything);
+    }
+
+    pub(crate) fn watch(&self) -> ChangeWatch {
+        ChangeWatch(self.all.subscribe())
     }
 
     pub(crate) fn take_jobs(&self) -> Option<BTreeSet<JobId>> {

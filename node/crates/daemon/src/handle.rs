@@ -9,13 +9,15 @@ use proto::explain::Explanation;
 use proto::people::Policy;
 use proto::record::{GroupRecord, JobRecord, NodeRecord};
 use proto::temporary::Departure;
-use proto::{ClusterId, ContentId, DocumentKey, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
+use proto::{
+    ClusterId, ContentId, DocumentKey, DocumentQuery, Documents, GroupId, GroupSpec, JobId, Manifest, Member, NodeId,
+};
 use tokio::sync::broadcast;
 
 use crate::archive::Archives;
 use crate::backup::Backups;
 use crate::cache::Cache;
-use crate::changes::{Change, Transition};
+use crate::changes::{ChangeWatch, Transition};
 use crate::cleanup::Cleanup;
 use crate::cluster::exclusion::Membership;
 use crate::context::{Context, NodeNews};
@@ -64,6 +66,14 @@ pub enum Resolved {
     Unknown,
     /// The prefix matches several groups. Contains them, up to the limit of the lookup.
     Ambiguous(Vec<GroupId>),
+}
+
+impl Documents for NodeHandle {
+    type Error = NodeError;
+
+    fn texts(&self, query: DocumentQuery<'_>) -> Result<Vec<(String, String)>, NodeError> {
+        Ok(self.context.store.texts(query)?)
+    }
 }
 
 impl NodeHandle {
@@ -189,8 +199,13 @@ impl NodeHandle {
     }
 
     /// Refuses a write that would wait for room on a full disk. Stops and deletions of jobs may wait, because they must
-    /// take effect as soon as there is room.
+    /// take effect as soon as there is room. Also refuses a document that all nodes would ignore.
     fn check_room(&self, events: &[Event]) -> Result<(), NodeError> {
+        if let Some(DocumentKey { collection, name }) = events.iter().find_map(Event::oversized_document) {
+            return Err(NodeError::Invalid(format!(
+                "{collection}/{name} needs more than 64 KiB; put large values into files"
+            )));
+        }
         let may_wait =
             |event: &Event| matches!(event, Event::StopRequested { .. } | Event::Marked { mark: Mark::Deleted, .. });
         if !events.iter().all(may_wait) {
@@ -284,31 +299,6 @@ impl NodeHandle {
     /// [`NodeError::Store`].
     pub fn projects(&self) -> Result<Vec<ProjectSummary>, NodeError> {
         Ok(self.context.store.projects()?)
-    }
-
-    /// The name and the text of each document in a collection, sorted by name.
-    ///
-    /// # Errors
-    /// [`NodeError::Store`].
-    pub fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError> {
-        self.context.documents(collection)
-    }
-
-    /// The text of a document. `None` if it does not exist.
-    ///
-    /// # Errors
-    /// [`NodeError::Store`].
-    pub fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError> {
-        self.context.document(collection, name)
-    }
-
-    /// Writes a document, or deletes it if `body` is `None`. The text may have up to [`proto::DOCUMENT_MAX`] bytes.
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub async fn write_document(&self, collection: &str, name: &str, body: Option<String>) -> Result<(), NodeError> {
-        let document = Box::new(DocumentKey::new(collection, name));
-        self.write(Event::DocumentWritten { document, body }).await
     }
 
     /// All nodes that the log contains.
@@ -428,8 +418,8 @@ impl NodeHandle {
 
     /// The changes of documents, replicas and members from now on.
     #[must_use]
-    pub fn changes(&self) -> broadcast::Receiver<Change> {
-        self.context.changes.all.subscribe()
+    pub fn changes(&self) -> ChangeWatch {
+        self.context.changes.watch()
     }
 
     /// The transitions from now on.

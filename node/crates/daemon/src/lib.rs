@@ -19,7 +19,7 @@ pub mod cache;
 mod changes;
 pub mod cleanup;
 pub(crate) mod cluster;
-mod collections;
+
 mod config;
 mod context;
 mod counters;
@@ -58,7 +58,7 @@ pub mod workspaces;
 pub use archive::Places;
 pub use blob_link::rate::COPY_RATE_MIN;
 pub use cache::trust::CacheTrust;
-pub use changes::{Change, Transition};
+pub use changes::{Change, ChangeWatch, Transition};
 pub use cleanup::Retention;
 pub use cluster::exclusion::Membership;
 pub use cluster::reach::UNREACHABLE_FACT;

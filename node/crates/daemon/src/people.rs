@@ -26,11 +26,11 @@ impl NodeHandle {
         let policy = match (cached.take(), self.context.changes.take_people()) {
             (Some((_, mut policy)), Some(names)) if !names.contains(&founder) => {
                 for name in names {
-                    Arc::make_mut(&mut policy).apply(&name, self.document(PEOPLE, &name)?.as_deref());
+                    Arc::make_mut(&mut policy).apply(&name, PEOPLE.get(self, &name)?.as_deref());
                 }
                 policy
             }
-            _ => Arc::new(Policy::read(&cluster, &self.documents(PEOPLE)?)),
+            _ => Arc::new(Policy::read(&cluster, &PEOPLE.all(self)?)),
         };
         *cached = Some((version, policy.clone()));
         Ok(policy)

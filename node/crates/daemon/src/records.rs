@@ -19,8 +19,8 @@ impl Context {
     pub(crate) fn people_records(&self) -> Vec<(RecordKey, Record)> {
         let read = || -> Result<_, NodeError> {
             let mut records = Vec::new();
-            for (name, _) in self.documents(PEOPLE)? {
-                let key = RecordKey::Document(DocumentKey::new(PEOPLE, name));
+            for name in PEOPLE.names(&self.store)? {
+                let key = RecordKey::Document(DocumentKey::new(PEOPLE.name(), name));
                 records.extend(self.store.record(&key)?.map(|record| (key, record)));
             }
             Ok(records)
@@ -75,19 +75,6 @@ impl Context {
     pub(crate) fn job(&self, job: JobId) -> Result<Option<JobRecord>, NodeError> {
         match self.store.record(&RecordKey::Job(job))? {
             Some(Record::Job(record)) => Ok(Some(record)),
-            _ => Ok(None),
-        }
-    }
-
-    /// The name and the text of each document in a collection, sorted by name.
-    pub(crate) fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError> {
-        Ok(self.store.documents(collection)?)
-    }
-
-    /// The text of a document. `None` if it does not exist.
-    pub(crate) fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError> {
-        match self.store.record(&RecordKey::Document(DocumentKey::new(collection, name)))? {
-            Some(Record::Document(record)) => Ok(record.text().map(ToOwned::to_owned)),
             _ => Ok(None),
         }
     }

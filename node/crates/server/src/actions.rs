@@ -14,7 +14,7 @@ pub use crate::error::ApiError;
 pub use crate::lookup::pools as all_pools;
 pub use crate::pools::engine::{Action as PoolAction, LocalPool};
 pub use crate::schedules::work::start as start_run;
-pub use crate::schedules::{Runs, StoredSchedule, all as all_schedules};
+pub use crate::schedules::{Runs, StoredSchedule};
 pub use crate::services::find as find_service;
 pub use crate::webhooks::{SendError, body as webhook_body, send as call_webhook};
 use crate::{auth::rights, describe, lookup, services, submission};

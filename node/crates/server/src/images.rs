@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use daemon::NodeHandle;
 use daemon::jobs::containers::NewImage;
-use daemon::versions::{Polled, written};
+use daemon::versions::Polled;
 use proto::GroupSpec;
 use proto::image::{ENGINE_LABEL, IMAGES, Image, Reference, StoredImage};
 use proto::job::EnvironmentRule;
@@ -131,7 +131,7 @@ pub(crate) async fn add(
     response.image = Some(info(&image, &stored(node).await?));
     // A job does not wait for the second copy, which the nodes make by themselves.
     if let Some(manifest) = Image::from(&image).manifest().filter(|_| !request.for_job) {
-        match node.versions().copy(IMAGES, manifest).await? {
+        match node.versions().copy(IMAGES.name(), manifest).await? {
             Polled::Running(progress) => (response.done, response.bytes_done) = (false, progress.bytes_done),
             Polled::Done(None) => {}
             Polled::Done(Some(holder)) => response.copied_to = view(node).await?.1.name(holder),
@@ -159,7 +159,7 @@ pub(crate) async fn remove(
             let message = format!("job {job} uses image {}", image.key());
             return Err(ErrorBody::new(ErrorCode::Conflict, message, "stop it, or wait for its end").into());
         }
-        events.push(written(IMAGES, &image.key(), None));
+        events.push(IMAGES.delete(image.key()));
     }
     let done = match events.len() {
         1 => format!("removed 1 version of image {}", reference.name),

@@ -3,12 +3,12 @@
 use api::pipeline::PipelineRequest;
 use api::submit::SubmitRequest;
 use daemon::{NodeError, NodeHandle};
-use proto::schedule::{SCHEDULES, Schedule};
-use proto::version::from_text;
+use proto::Collection;
+use proto::schedule::SCHEDULES;
 use serde::{Deserialize, Serialize};
 
 /// The collection with the work of each schedule, by the id of the schedule.
-pub(crate) const WORK: &str = "schedule-work";
+pub(crate) const WORK: Collection<serde_json::Value> = Collection::json("schedule-work");
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -29,10 +29,8 @@ impl WorkRequest {
 /// The name, the project and the request of each schedule. Blocks.
 pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(String, String, WorkRequest)>, NodeError> {
     let mut all = Vec::new();
-    for (name, text) in node.documents(SCHEDULES)? {
-        let Some(schedule) = from_text::<Schedule>(&text) else { continue };
-        let work =
-            node.document(WORK, &schedule.id.to_string())?.and_then(|text| from_text::<serde_json::Value>(&text));
+    for (name, schedule) in SCHEDULES.all(node)? {
+        let work = WORK.get(node, schedule.id)?;
         let request = work.and_then(|work| WorkRequest::deserialize(&work["request"]).ok());
         all.extend(request.map(|request| (name, schedule.project, request)));
     }

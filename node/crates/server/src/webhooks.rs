@@ -14,11 +14,11 @@ use daemon::NodeHandle;
 use objects::http;
 use serde_json::{Value, json};
 
-use crate::documents::Collection;
+use crate::documents::UserCollection;
 use crate::error::{ApiResult, Path, ValidJson};
 use crate::state::RouterState;
 
-pub(crate) static WEBHOOKS: Collection<Webhook> = Collection::new("webhook", 50);
+pub(crate) static WEBHOOKS: UserCollection<Webhook> = UserCollection::new("webhook", 50);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]

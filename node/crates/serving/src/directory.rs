@@ -114,7 +114,7 @@ impl Directory {
             let stored = StoredService::read(&node, &name).ok().flatten();
             if stored.is_some_and(|stored| stored.is_asleep()) {
                 let request = format!("{} {}", unix_ms(), node.me().short());
-                if let Err(error) = node.write_document(WAKES, &name, Some(request)).await {
+                if let Err(error) = node.write(WAKES.put(&name, &request)).await {
                     tracing::debug!(%error, service = name, "cannot wake a service");
                 }
             }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use daemon::{NodeError, NodeHandle};
-use proto::service::{Revision, SERVICES, STATES, Service, ServiceState, WAKES, read_revisions, revisions_of};
-use proto::version::from_text;
+use proto::service::{REVISIONS, Revision, SERVICES, STATES, Service, ServiceState, WAKES, read_revisions};
 
 /// All documents of a service, as this node has them.
 #[derive(Clone, Debug)]
@@ -18,18 +17,23 @@ pub struct StoredService {
 }
 
 impl StoredService {
+    /// All services, sorted by name. Blocks.
+    pub fn all(node: &NodeHandle) -> Result<Vec<Self>, NodeError> {
+        SERVICES.names(node)?.iter().filter_map(|name| Self::read(node, name).transpose()).collect()
+    }
+
     /// `None` if there is no such service, or if a newer program has written it in another format.
     ///
     /// # Errors
     /// [`NodeError::Store`].
     pub fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
-        let Some(service) = node.document(SERVICES, name)?.and_then(|text| from_text::<Service>(&text)) else {
+        let Some(service) = SERVICES.get(node, name)? else {
             return Ok(None);
         };
-        let state = node.document(STATES, name)?.and_then(|text| from_text::<ServiceState>(&text));
+        let state = STATES.get(node, name)?;
         let state = state.filter(|state| state.service == Some(service.id)).unwrap_or_default();
-        let revisions = read_revisions(service.id, node.documents(&revisions_of(name))?);
-        let wake = node.document(WAKES, name)?.unwrap_or_default();
+        let revisions = read_revisions(service.id, REVISIONS.of(name).all(node)?);
+        let wake = WAKES.get(node, name)?.unwrap_or_default();
         Ok(Some(Self { name: name.to_owned(), service, revisions, state, wake }))
     }
 

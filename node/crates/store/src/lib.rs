@@ -48,7 +48,7 @@ use proto::log::{EntryRange, Head, VersionVector};
 use proto::record::{ClusterRecord, GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use proto::snapshot::{Installed, SignedSnapshot, SnapshotName};
 use proto::view::LiveGroup;
-use proto::{CacheKey, CacheRecord, ContentId, GroupId, Hlc, Member, NodeId};
+use proto::{CacheKey, CacheRecord, ContentId, DocumentQuery, Documents, GroupId, Hlc, Member, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
 pub use cache_entries::CacheEntryRow;
@@ -131,6 +131,17 @@ struct StoreShared {
 struct IncarnationCounter {
     home: Option<std::sync::Weak<Home>>,
     last: Mutex<u64>,
+}
+
+impl Documents for Store {
+    type Error = StoreError;
+
+    fn texts(&self, query: DocumentQuery<'_>) -> Result<Vec<(String, String)>, StoreError> {
+        let Some(name) = query.name else { return self.query(|table| query::documents(table, query.collection)) };
+        let key = RecordKey::Document(proto::DocumentKey::new(query.collection, name));
+        let Some(Record::Document(record)) = self.record(&key)? else { return Ok(Vec::new()) };
+        Ok(Vec::from_iter(record.text().map(|text| (name.to_owned(), text.to_owned()))))
+    }
 }
 
 impl Store {
@@ -452,14 +463,6 @@ impl Store {
     /// [`StoreError::Index`].
     pub fn projects(&self) -> Result<Vec<ProjectSummary>, StoreError> {
         self.query(query::projects)
-    }
-
-    /// Returns the name and the text of each document in a collection, sorted by name.
-    ///
-    /// # Errors
-    /// [`StoreError::Index`].
-    pub fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, StoreError> {
-        self.query(|table| query::documents(table, collection))
     }
 
     /// Returns the record of a cached result.

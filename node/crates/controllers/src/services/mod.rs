@@ -10,10 +10,9 @@ use std::time::Duration;
 use daemon::spawn;
 use daemon::{Change, NodeError, NodeHandle};
 use proto::GroupId;
-use proto::service::{Nodes, REVISIONS_PREFIX, ReplicaOrigin, SERVICES, STATES, WAKES};
+use proto::service::{Nodes, REVISIONS, ReplicaOrigin, SERVICES, STATES, WAKES};
 use proto::view::Presence;
 use store::{GroupFilter, Parts};
-use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -58,11 +57,7 @@ pub(crate) async fn run(node: NodeHandle, directory: Directory) {
             continue;
         }
         change = tokio::select! {
-            received = changes.recv() => match received {
-                Ok(change) => change,
-                Err(RecvError::Lagged(_)) => Change::Anything,
-                Err(RecvError::Closed) => return,
-            },
+            change = changes.recv() => change,
             _ = looks.tick(), if !follower.names.is_empty() => Change::Members,
         };
     }
@@ -71,13 +66,11 @@ pub(crate) async fn run(node: NodeHandle, directory: Directory) {
 impl Follower {
     async fn on_change(&mut self, change: Change) -> Result<(), NodeError> {
         let changed = match change {
-            Change::Document(key) => match key.collection.as_str() {
-                SERVICES | STATES | WAKES => vec![key.name],
-                other => match other.strip_prefix(REVISIONS_PREFIX) {
-                    Some(name) => vec![name.to_owned()],
-                    None => return Ok(()),
-                },
-            },
+            Change::Document(key) if SERVICES.covers(&key) || STATES.covers(&key) || WAKES.covers(&key) => {
+                vec![key.name]
+            }
+            Change::Document(ref key) if let Some(name) = REVISIONS.owner(&key) => vec![name.to_owned()],
+            Change::Document(_) => return Ok(()),
             Change::Replica(name, job) => {
                 let unfinished = self.node.group(job)?.filter(|group| !group.is_finished());
                 let jobs = &mut self.names.entry(name.clone()).or_default().jobs;
@@ -100,7 +93,7 @@ impl Follower {
 
     /// Finds all services and their unfinished replicas. Returns all names.
     async fn read_all(&mut self) -> Result<Vec<String>, NodeError> {
-        for (name, _) in self.node.documents(SERVICES)? {
+        for name in SERVICES.names(&self.node)? {
             self.names.entry(name).or_default();
         }
         if self.names.is_empty() {

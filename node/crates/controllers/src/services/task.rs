@@ -11,8 +11,7 @@ use proto::service::{
     Controller, JobPhase, Nodes, Observed, Orders, ProbeResult, Replica, ReplicaJob, ReplicaOrigin, ReplicaPhase,
     STATES, ServiceState,
 };
-use proto::version::to_text;
-use proto::{DocumentKey, GroupId, JobId, Now, Timestamp};
+use proto::{GroupId, JobId, Now, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -175,8 +174,7 @@ impl ControlTask {
         orders.start.iter().for_each(|replica| self.submit(replica));
         let mut events: Vec<Event> = orders.stop.into_iter().map(stop).collect();
         if self.known_state.as_ref() != Some(&state) {
-            let document = Box::new(DocumentKey::new(STATES, self.name.as_str()));
-            events.push(Event::DocumentWritten { document, body: Some(to_text(&state)) });
+            events.push(STATES.put(&self.name, &state));
             self.known_state = Some(state);
         }
         if events.is_empty() { Ok(()) } else { self.node.write_all(events).await }

@@ -10,8 +10,8 @@ use futures::{StreamExt as _, stream};
 use proto::blob::{FileKind, os_path};
 use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
 use proto::sweep::{ROUNDS_MAX, round_group};
-use proto::version::{AssetKind, History, Reference, VersionError, collection};
-use proto::{ContentId, GroupId, JobId, Manifest, ManifestFile, Member};
+use proto::version::{AssetKind, History, Reference, VersionError, assets, collection};
+use proto::{ContentId, DocumentQuery, Documents, GroupId, JobId, Manifest, ManifestFile, Member};
 
 use super::contents::{NamedPath, code_of, each_group, job_label, loss, paths_of_job};
 use super::opened::{DownloadTarget, OpenBackup, unwritable};
@@ -47,6 +47,14 @@ impl BackupItem {
     pub fn new(label: String, files: Vec<(String, ContentId, u64)>) -> Self {
         let paths = files.into_iter().map(|(path, id, size)| NamedPath { path, id, size: Some(size) }).collect();
         Self { label, paths, made: BTreeMap::new() }
+    }
+}
+
+impl Documents for OpenBackup<'_> {
+    type Error = NodeError;
+
+    fn texts(&self, query: DocumentQuery<'_>) -> Result<Vec<(String, String)>, NodeError> {
+        Ok(self.store.texts(query)?)
     }
 }
 
@@ -86,7 +94,7 @@ impl OpenBackup<'_> {
     /// The names that have versions.
     pub fn names(&self, kind: AssetKind) -> Result<Vec<String>, NodeError> {
         let mut names = Vec::new();
-        for (name, _) in self.store.documents(kind.plural())? {
+        for name in assets(kind).names(self)? {
             if !self.history(kind, &name)?.versions().is_empty() {
                 names.push(name);
             }
@@ -95,7 +103,7 @@ impl OpenBackup<'_> {
     }
 
     fn history(&self, kind: AssetKind, name: &str) -> Result<History, NodeError> {
-        Ok(History::read(self.store.documents(&collection(kind, name))?))
+        Ok(History::read(collection(kind, name).all(self)?))
     }
 
     /// `text` is a name, an id or its beginning, and may end with `/INDEX`. Each job of an array gets a directory.

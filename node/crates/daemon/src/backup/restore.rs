@@ -13,7 +13,6 @@ use proto::event::Event;
 use proto::log::Log;
 use proto::pool::{Mode, POOLS, Pool};
 use proto::schedule::{SCHEDULES, Schedule};
-use proto::version::{from_text, to_text};
 use proto::{ByteSize, ContentId};
 
 use super::OnProgress;
@@ -27,7 +26,6 @@ use crate::error::NodeError;
 use crate::home::Home;
 use crate::replication::secret_copies::named_secrets;
 use crate::secrets::Secrets;
-use crate::versions::written;
 
 #[derive(Clone, Copy)]
 pub struct RestoreOptions {
@@ -196,20 +194,12 @@ async fn describe(
 
 /// The active schedules and the active pools by name, each with the event that pauses it.
 fn pauses(backup: &OpenBackup<'_>) -> Result<[BTreeMap<String, Event>; 2], NodeError> {
-    let of = |collection: &str, pause: fn(&str) -> Option<String>| {
-        let paused =
-            |(name, text): (String, String)| Some((name.clone(), written(collection, &name, Some(pause(&text)?))));
-        backup.store.documents(collection).map(|all| all.into_iter().filter_map(paused).collect())
-    };
-    let schedules = of(SCHEDULES, |text| {
-        from_text::<Schedule>(text).filter(|it| !it.paused).map(|it| to_text(&Schedule { paused: true, ..it }))
-    });
-    let pools = of(POOLS, |text| {
-        from_text::<Pool>(text)
-            .filter(|it| it.mode == Mode::Active)
-            .map(|it| to_text(&Pool { mode: Mode::Paused, ..it }))
-    });
-    Ok([schedules?, pools?])
+    let schedules = SCHEDULES.all(backup)?.into_iter().filter(|(_, it)| !it.paused);
+    let pools = POOLS.all(backup)?.into_iter().filter(|(_, it)| it.mode == Mode::Active);
+    Ok([
+        schedules.map(|(name, it)| (name.clone(), SCHEDULES.put(name, &Schedule { paused: true, ..it }))).collect(),
+        pools.map(|(name, it)| (name.clone(), POOLS.put(name, &Pool { mode: Mode::Paused, ..it }))).collect(),
+    ])
 }
 
 /// Writes the first entries of the log, the identity and the cluster of the new node.

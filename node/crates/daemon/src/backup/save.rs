@@ -23,11 +23,10 @@ use crate::blob_link::BlobLink;
 use crate::bundle::read_manifest;
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
-use crate::inventory::{Inventory, is_inline_blob};
+use crate::inventory::{Inventory, STORAGE_NOTES, is_inline_blob};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::replication::secret_copies::named_secrets;
 use crate::secrets::Secrets;
-use crate::versions::written;
 
 /// A running job can replace its checkpoint before that is saved. The backup then takes another snapshot, up to this number.
 const ROUNDS_MAX: usize = 3;
@@ -94,7 +93,7 @@ impl Backups {
         let place = repository.place.to_string();
         let note =
             serde_json::json!({"unix_ms": unix_ms(), "place": place, "name": backup.name, "missing": backup.missing});
-        if let Err(error) = context.event_loop.write(written("storage", "backup", Some(note.to_string()))).await {
+        if let Err(error) = context.event_loop.write(STORAGE_NOTES.put("backup", &note)).await {
             tracing::warn!(%error, "the backup is complete, but fnode storage will not show it");
         }
         let removed = if request.keep > 0 { repository.prune(request.keep as usize).await? } else { Vec::new() };

@@ -8,11 +8,9 @@ use std::time::{Duration, SystemTime};
 use blobs::{Freed, YOUNG};
 use proto::ContentId;
 use proto::workspace::{StoredWorkspace, WORKSPACES};
-use tokio::sync::broadcast::Receiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Cleanup, PAUSE_FACTOR, References};
-use crate::changes::Change;
 use crate::error::{NodeError, blocking};
 
 const EVERY: Duration = Duration::from_secs(300);
@@ -30,7 +28,7 @@ struct Saves {
 /// Blocks.
 fn sort_saves(cleanup: &Cleanup, since: SystemTime) -> Result<Saves, NodeError> {
     let (blobs, workspaces) = (&cleanup.context.blobs, cleanup.jobs.versions.workspaces()?);
-    if workspaces.len() != cleanup.context.documents(WORKSPACES)?.len() {
+    if workspaces.len() != WORKSPACES.names(&cleanup.context.store)?.len() {
         // The saves of a workspace that this version cannot read would look dropped.
         return Ok(Saves::default());
     }
@@ -72,24 +70,13 @@ async fn look(cleanup: &Arc<Cleanup>) -> Result<Duration, NodeError> {
     Ok(began.elapsed())
 }
 
-/// Waits until a user changes or removes a workspace.
-async fn next_change(changes: &mut Receiver<Change>) {
-    loop {
-        match changes.recv().await {
-            Ok(Change::Document(key)) if key.collection == WORKSPACES => return,
-            Ok(_) => {}
-            Err(_) => return,
-        }
-    }
-}
-
 /// Runs until the node shuts down.
 pub(crate) async fn free_dropped_saves(cleanup: Arc<Cleanup>) {
-    let mut changes = cleanup.context.changes.all.subscribe();
+    let mut changes = cleanup.context.changes.watch();
     loop {
-        let _ = timeout(EVERY, next_change(&mut changes)).await;
+        let _ = timeout(EVERY, changes.until(|key| WORKSPACES.covers(key))).await;
         sleep(SETTLE).await;
-        changes = changes.resubscribe();
+        changes = cleanup.context.changes.watch();
         match look(&cleanup).await {
             Ok(took) => sleep(took * PAUSE_FACTOR).await,
             Err(NodeError::Closing) => return,

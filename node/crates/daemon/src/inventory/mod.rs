@@ -3,22 +3,25 @@
 
 mod sources;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use proto::event::INLINE_MAX;
 use proto::keeping::{Item, ItemKind};
-use proto::{ContentId, JobId};
+use proto::{Collection, ContentId, JobId};
 use store::Store;
 
 use crate::context::{Context, unix_ms};
 use crate::error::NodeError;
 
 /// The collection with a document for each item whose loss a user has accepted. Its name is the id of the root.
-pub(crate) const ACCEPTED_LOSSES: &str = "storage/lost";
+pub(crate) const ACCEPTED_LOSSES: Collection<String> = Collection::plain("storage/lost");
 
 /// The collection with the true ends of groups that ended while a clock was behind, in milliseconds since 1970.
-pub(crate) const WITNESSED_ENDS: &str = "storage/ends";
+pub(crate) const WITNESSED_ENDS: Collection<u64> = Collection::plain("storage/ends");
+
+/// What `fnode storage` shows besides its counts: the last backup.
+pub(crate) const STORAGE_NOTES: Collection<serde_json::Value> = Collection::json("storage");
 
 /// Whose items these are. The jobs of a user in a project share one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -72,9 +75,8 @@ impl Inventory {
 
     fn fill(mut self, store: &Store, now_unix_ms: u64) -> Result<Self, NodeError> {
         self.add_all(store, now_unix_ms)?;
-        let accepted = store.documents(ACCEPTED_LOSSES)?;
-        let accepted: BTreeSet<ContentId> = accepted.iter().filter_map(|(id, _)| id.parse().ok()).collect();
-        self.named.iter_mut().for_each(|it| it.item.need.may_be_gone |= accepted.contains(&it.item.root.id));
+        let accepted = ACCEPTED_LOSSES.by_id::<ContentId, _>(store)?;
+        self.named.iter_mut().for_each(|it| it.item.need.may_be_gone |= accepted.contains_key(&it.item.root.id));
         self.named.sort_unstable_by_key(|it| (it.item.root, it.item.kind, it.item.key));
         Ok(self)
     }

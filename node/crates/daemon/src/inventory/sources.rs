@@ -5,12 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::image::{IMAGES, StoredImage};
 use proto::keeping::{Item, ItemKind, Need, Root, of_group, of_job, placement_key};
 use proto::pipeline::job_inputs;
-use proto::record::{Record, RecordKey};
 use proto::sweep::Definition;
-use proto::version::{AssetKind, History, PINS, Pin, collection, from_text};
-use proto::workspace::{CLAIMS, StoredWorkspace, WORKSPACES, Workspace, named};
-use proto::{DocumentKey, GroupId, JobId, Member};
-use serde::de::DeserializeOwned;
+use proto::version::{AssetKind, History, PINS, Pin, collection};
+use proto::workspace::{StoredWorkspace, WORKSPACES, Workspace, named};
+use proto::{Collection, GroupId, JobId, Member};
 use serde_json::Value;
 use store::Store;
 
@@ -35,9 +33,7 @@ impl Inventory {
     }
 
     fn add_jobs(&mut self, store: &Store, registered: &BTreeSet<JobId>, now: u64) -> Result<(), NodeError> {
-        let parse = |(group, end): (String, String)| Some((group.parse().ok()?, end.parse().ok()?));
-        let witnessed: BTreeMap<GroupId, u64> =
-            store.documents(WITNESSED_ENDS)?.into_iter().filter_map(parse).collect();
+        let witnessed: BTreeMap<GroupId, u64> = WITNESSED_ENDS.by_id(store)?;
         // The groups whose outputs or checkpoints a later job still needs.
         let mut awaited = BTreeSet::new();
         for_each_group(store, true, |_, record| {
@@ -87,10 +83,10 @@ impl Inventory {
 
     fn add_versions(&mut self, store: &Store) -> Result<(), NodeError> {
         for (asset_kind, kind) in [(AssetKind::Dataset, ItemKind::Dataset), (AssetKind::Model, ItemKind::Model)] {
-            for (name, asset) in self.documents::<proto::version::Asset>(store, asset_kind.plural())? {
-                for version in History::read(store.documents(&collection(asset_kind, &name))?).versions() {
+            for (name, asset) in self.documents(store, proto::version::assets(asset_kind))? {
+                for version in History::read(collection(asset_kind, &name).all(store)?).versions() {
                     let (project, user, series) =
-                        (asset.project.clone(), version.user.clone(), collection(asset_kind, &name));
+                        (asset.project.clone(), version.user.clone(), collection(asset_kind, &name).name().to_owned());
                     let owner = ItemOwner { project, user, name: format!("{name}@{}", version.label), series };
                     self.add_protected(kind, Root::manifest(version.manifest), version.total_bytes, owner);
                 }
@@ -100,13 +96,17 @@ impl Inventory {
     }
 
     fn add_workspaces(&mut self, store: &Store) -> Result<(), NodeError> {
-        self.documents::<Workspace>(store, WORKSPACES)?;
-        for it in named(store.documents(WORKSPACES)?, &store.documents(CLAIMS)?) {
-            let documents = store.documents(&proto::workspace::collection(it.workspace.id))?;
+        self.documents(store, WORKSPACES)?;
+        for it in named(store)? {
+            let documents = proto::workspace::collection(it.workspace.id).all(store)?;
             let stored = StoredWorkspace::new(it.name, it.workspace, documents);
             let Workspace { id, project, user, .. } = stored.workspace.clone();
-            let owner =
-                ItemOwner { project, user, name: stored.name.clone(), series: proto::workspace::collection(id) };
+            let owner = ItemOwner {
+                project,
+                user,
+                name: stored.name.clone(),
+                series: proto::workspace::collection(id).name().to_owned(),
+            };
             for manifest in stored.manifests() {
                 let mut saves = stored.history.sessions().iter().flat_map(|session| &session.saves);
                 let bytes = saves.find(|save| save.manifest == manifest).map_or(0, |save| save.bytes);
@@ -120,12 +120,12 @@ impl Inventory {
         for (_, StoredImage { name, manifest, bytes, project, user, .. }) in self.documents(store, IMAGES)? {
             let Ok(manifest) = manifest.parse() else { continue };
             // All images prefer the same nodes, so that layers which they share are kept once.
-            let owner = ItemOwner { project, user, name, series: IMAGES.to_owned() };
+            let owner = ItemOwner { project, user, name, series: IMAGES.name().to_owned() };
             self.add_protected(ItemKind::Image, Root::manifest(manifest), bytes, owner);
         }
         for (_, Pin { manifest, service }) in self.documents(store, PINS)? {
             let name = if service.contains('/') { service.replace('/', " ") } else { format!("service {service}") };
-            let owner = ItemOwner { name, series: format!("{PINS}/{service}"), ..ItemOwner::default() };
+            let owner = ItemOwner { name, series: PINS.of(service).name().to_owned(), ..ItemOwner::default() };
             self.add_protected(ItemKind::Pin, Root::manifest(manifest), 0, owner);
         }
         Ok(())
@@ -159,16 +159,12 @@ impl Inventory {
     }
 
     /// The documents of a collection. It notes one that cannot be read.
-    fn documents<T: DeserializeOwned>(
-        &mut self,
-        store: &Store,
-        collection: &str,
-    ) -> Result<Vec<(String, T)>, NodeError> {
+    fn documents<T>(&mut self, store: &Store, collection: Collection<T>) -> Result<Vec<(String, T)>, NodeError> {
         let mut all = Vec::new();
-        for (name, text) in store.documents(collection)? {
-            match from_text(&text) {
+        for (name, value) in collection.entries(store)? {
+            match value {
                 Some(value) => all.push((name, value)),
-                None => self.unreadable = Some(format!("{collection}/{name}")),
+                None => self.unreadable = Some(format!("{}/{name}", collection.name())),
             }
         }
         Ok(all)
@@ -177,18 +173,16 @@ impl Inventory {
 
 /// The jobs that have the files of the models in the registry of MLflow. They are protected like kept jobs.
 fn registered_runs(store: &Store) -> Result<BTreeSet<JobId>, NodeError> {
-    let existing = |collection: &str| -> Result<Vec<Value>, NodeError> {
-        let all = store.documents(collection)?.into_iter().filter_map(|(_, text)| from_text::<Value>(&text));
-        Ok(all.filter(|it| it["is_deleted"] != true).collect())
+    let existing = |collection: Collection<Value>| -> Result<Vec<Value>, NodeError> {
+        Ok(collection.values(store)?.into_iter().filter(|it| it["is_deleted"] != true).collect())
     };
     let (text, mut runs) = (|value: &Value| value.as_str().unwrap_or_default().to_owned(), BTreeSet::new());
-    for model in existing("mlflow-registered")? {
-        for version in existing(&format!("mlflow-version/{}", text(&model["id"])))? {
+    for model in existing(Collection::json("mlflow-registered"))? {
+        for version in existing(Collection::json("mlflow-version").of(text(&model["id"])))? {
             let run = match text(&version["location"]).split('/').filter(|it| !it.is_empty()).collect::<Vec<_>>()[..] {
                 [_, experiment, "models", id, ..] => {
-                    let key = RecordKey::Document(DocumentKey::new(format!("mlflow-model/{experiment}"), id));
-                    let Some(Record::Document(logged)) = store.record(&key)? else { continue };
-                    text(&logged.text().and_then(from_text::<Value>).unwrap_or_default()["files_run"])
+                    let logged: Option<Value> = Collection::json("mlflow-model").of(experiment).get(store, id)?;
+                    text(&logged.unwrap_or_default()["files_run"])
                 }
                 [_, _, run, ..] => run.to_owned(),
                 _ => continue,

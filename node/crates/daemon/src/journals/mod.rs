@@ -9,18 +9,18 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use api::journal::JournalPage;
-use proto::DocumentKey;
+use proto::Collection;
 use proto::event::Event;
 
 use chain::{Batches, Chain, Header};
 
-use crate::collections::BATCHES_PREFIX;
+use crate::changes::BATCHES;
 use crate::context::Context;
 use crate::error::{NodeError, blocking};
 use crate::peer_messages::payloads::Cursor;
 
 /// The collection with a document for each journal. Its text is the user who created the journal.
-const JOURNAL_NAMES: &str = "journals";
+const JOURNAL_NAMES: Collection<String> = Collection::plain("journals");
 /// Number of journals that stay in memory while no request uses them.
 const IDLE_MAX: usize = 16;
 /// A page ends with the batch that reaches this size.
@@ -101,15 +101,15 @@ impl Batches for StoredBatches<'_> {
     type Error = NodeError;
 
     fn at(&self, depth: usize) -> Result<Vec<(u128, Header)>, NodeError> {
-        let documents = self.context.documents(&level_name(self.name, depth))?;
+        let documents = level(self.name, depth).all(&self.context.store)?;
         let parse = |(id, text): &(String, String)| Some((u128::from_str_radix(id, 16).ok()?, Header::parse(text)?));
         Ok(documents.iter().filter_map(parse).collect())
     }
 }
 
 /// The collection of the batches that have `depth` batches before them. It has several only if the journal has forked.
-fn level_name(journal: &str, depth: usize) -> String {
-    format!("{BATCHES_PREFIX}{depth}/{journal}")
+fn level(journal: &str, depth: usize) -> Collection<String> {
+    BATCHES.of(depth).of(journal)
 }
 
 /// The width is fixed, so that names are ordered like ids.
@@ -124,7 +124,7 @@ fn page(context: &Context, name: &str, chain: &Chain, after: Cursor) -> Result<J
     }
     let (mut entries, mut end, mut bytes) = (Vec::new(), after, 0);
     for cursor in chain.after(after) {
-        let Some(text) = context.document(&level_name(name, cursor.length - 1), &batch_name(cursor.last))? else {
+        let Some(text) = level(name, cursor.length - 1).get(&context.store, batch_name(cursor.last))? else {
             return Ok(diverged);
         };
         entries.extend(text.split('\n').skip(1).map(ToOwned::to_owned));
@@ -139,17 +139,17 @@ fn page(context: &Context, name: &str, chain: &Chain, after: Cursor) -> Result<J
 
 /// The documents of all branches, the deepest first, and then that of the name. A deletion that is interrupted thus
 /// leaves a shorter journal, which can be deleted again.
-fn documents_of(context: &Context, name: &str) -> Result<Vec<DocumentKey>, NodeError> {
-    let mut keys = vec![DocumentKey::new(JOURNAL_NAMES, name)];
-    for level in (0..usize::MAX).map(|depth| level_name(name, depth)) {
-        let documents = context.documents(&level)?;
-        if documents.is_empty() {
+fn deletions(context: &Context, name: &str) -> Result<Vec<Event>, NodeError> {
+    let mut events = vec![JOURNAL_NAMES.delete(name)];
+    for depth in 0..usize::MAX {
+        let of_level = level(name, depth).clear(&context.store)?;
+        if of_level.is_empty() {
             break;
         }
-        keys.extend(documents.into_iter().map(|(id, _)| DocumentKey::new(&level, id)));
+        events.extend(of_level);
     }
-    keys.reverse();
-    Ok(keys)
+    events.reverse();
+    Ok(events)
 }
 
 impl Journals {
@@ -162,7 +162,7 @@ impl Journals {
     /// # Errors
     /// [`NodeError::Store`].
     pub fn list(&self) -> Result<Vec<(String, String)>, NodeError> {
-        self.context.documents(JOURNAL_NAMES)
+        Ok(JOURNAL_NAMES.all(&self.context.store)?)
     }
 
     /// The next entries after `after` that this node has.
@@ -183,11 +183,8 @@ impl Journals {
         let journal = self.memory.open(name);
         let _no_appends = journal.ordering.lock().await;
         let (context, name) = (self.context.clone(), name.to_owned());
-        let keys = blocking(move || documents_of(&context, &name)).await?;
-        for some in keys.chunks(DELETIONS_AT_ONCE) {
-            let events: Vec<Event> =
-                some.iter().map(|key| Event::DocumentWritten { document: Box::new(key.clone()), body: None }).collect();
-            self.context.event_loop.write_all(events).await?;
+        for some in blocking(move || deletions(&context, &name)).await?.chunks(DELETIONS_AT_ONCE) {
+            self.context.event_loop.write_all(some.to_vec()).await?;
         }
         Ok(())
     }

@@ -4,14 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::event::Event;
 use proto::record::rank;
 use proto::view::Presence;
-use proto::{DocumentKey, GroupId, NodeId};
+use proto::{GroupId, NodeId};
 use tokio::time::{Instant, timeout_at};
 
 use super::chain::{Header, id_of};
-use super::{JOURNAL_NAMES, Journals, OpenJournal, batch_name, level_name};
+use super::{JOURNAL_NAMES, Journals, OpenJournal, batch_name, level};
 use crate::error::{NodeError, blocking};
 use crate::event_loop::ViewSnapshot;
 use crate::peer_messages::payloads::{AppendOutcome, JournalAppend};
@@ -130,16 +129,15 @@ async fn write(journals: &Arc<Journals>, append: JournalAppend, depth: usize, he
         let limits = format!("{BATCHES_MAX} appends or {} MiB", BYTES_MAX >> 20);
         return Err(NodeError::Invalid(format!("journal {name:?} is full ({limits}); continue in another one")));
     }
-    let written = |key, text| Event::DocumentWritten { document: Box::new(key), body: Some(text) };
     let mut events = Vec::new();
     if depth == 0 {
         let shared = journals.clone();
         if blocking(move || shared.list()).await?.len() >= JOURNALS_MAX {
             return Err(NodeError::Invalid(format!("the cluster already has {JOURNALS_MAX} journals; delete one")));
         }
-        events.push(written(DocumentKey::new(JOURNAL_NAMES, name.as_str()), user));
+        events.push(JOURNAL_NAMES.put(&name, &user));
     }
-    events.push(written(DocumentKey::new(level_name(&name, depth), batch_name(id_of(&text))), text));
+    events.push(level(&name, depth).put(batch_name(id_of(&text)), &text));
     journals.context.event_loop.write_all(events).await
 }
 

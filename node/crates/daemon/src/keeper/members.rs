@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use api::storage::NodeStorage;
 use futures::future::join_all;
-use proto::NodeId;
 use proto::feature::Feature;
 use proto::keeping::{COPIES, Disk, Disks};
-use proto::version::{from_text, to_text};
+use proto::version::from_text;
 use proto::view::{NodeView, Presence};
+use proto::{Collection, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::FileKeeper;
@@ -20,10 +20,10 @@ use crate::files_disk;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_requests::ask_keeper;
 use crate::recent_ends::millis;
-use crate::versions::{lock, written};
+use crate::versions::lock;
 
 /// The collection with the [`NodeRules`] that differ from the defaults, by the id of the node.
-const RULES: &str = "storage/rules";
+const RULES: Collection<NodeRules> = Collection::json("storage/rules");
 const STATUS_MAX: Duration = Duration::from_secs(10);
 /// Time for which other nodes come first after repairs have failed here.
 const FAILING_FOR: Duration = Duration::from_secs(600);
@@ -212,7 +212,7 @@ impl FileKeeper {
     }
 
     fn stored_rules(&self, node: NodeId) -> Result<NodeRules, NodeError> {
-        Ok(self.context.document(RULES, &node.to_string())?.and_then(|text| from_text(&text)).unwrap_or_default())
+        Ok(RULES.get(&self.context.store, node)?.unwrap_or_default())
     }
 
     /// Writes the rules and the names of the secrets of this node to the log, if they have changed. After an error, the
@@ -222,7 +222,7 @@ impl FileKeeper {
             let (me, rules) = (self.context.me, self.own_rules());
             self.context.store.check_room()?;
             if !self.context.is_temporary && self.stored_rules(me)? != rules {
-                self.context.event_loop.write(written(RULES, &me.to_string(), Some(to_text(&rules)))).await?;
+                self.context.event_loop.write(RULES.put(me, &rules)).await?;
             }
             self.replication.publish_secrets().await
         };

@@ -195,16 +195,16 @@ impl FileKeeper {
 
     /// Returns whether the members have changed. Surveys that users ask for meanwhile count like others.
     async fn wait_until_due(&self, retry: Duration) -> bool {
-        let (mut changes, mut woken_at) = (self.context.changes.all.subscribe(), None);
+        let (mut changes, mut woken_at) = (self.context.changes.watch(), None);
         loop {
             let members_changed =
-                async { while let Ok(Change::Document(_) | Change::Replica(..)) = changes.recv().await {} };
+                async { while let Change::Document(_) | Change::Replica(..) = changes.recv().await {} };
             tokio::select! {
                 () = sleep(if woken_at.is_some() { PAUSE_PER_NODE } else { LOOK_EVERY }) => {}
                 () = members_changed => sleep(PAUSE_PER_NODE).await,
                 () = self.woken.notified() => woken_at = Some(Instant::now()),
             }
-            changes = changes.resubscribe();
+            changes = self.context.changes.watch();
             let Some(last) = self.last_survey() else { return false };
             let (rested, pause) =
                 (last.began.elapsed().saturating_sub(last.took), PAUSE_PER_NODE * last.members.roster.len() as u32);

@@ -11,16 +11,14 @@ use api::storage::{
 use proto::ByteSize;
 use proto::capacity::DISK_RESERVE;
 use proto::keeping::{ClockCheck, Redundancy};
-use proto::version::from_text;
 
 use super::FileKeeper;
 use super::members::Members;
 use super::survey::{JOBS_MAX, LISTED_MAX, Survey};
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::inventory::{ACCEPTED_LOSSES, job_name, kind_names};
+use crate::inventory::{ACCEPTED_LOSSES, STORAGE_NOTES, job_name, kind_names};
 use crate::recent_ends::millis;
-use crate::versions::written;
 
 /// Up to this number of items, each report counts anew.
 const FEW_ITEMS: u64 = 5_000;
@@ -98,7 +96,7 @@ impl FileKeeper {
                 .cloned()
                 .collect(),
             nodes: members.statuses.iter().map(|status| status.storage.clone()).collect(),
-            last_backup: self.context.document("storage", "backup")?.and_then(|text| from_text(&text)),
+            last_backup: STORAGE_NOTES.read_as().get(&self.context.store, "backup")?,
             projects: sums(space().map(|((owner, _), &bytes)| (owner.project.as_str(), bytes))),
             users: sums(space().map(|((owner, _), &bytes)| (owner.user.as_str(), bytes))),
             kinds: sums(space().map(|((_, kind), &bytes)| (kind_names(*kind).1, bytes))),
@@ -119,7 +117,7 @@ impl FileKeeper {
         self.pass(&mut members, None, &mut |it| {
             if it.members.disks.assess(&it.item, it.held, 0).health == Redundancy::NoCopy {
                 lost.add(it.item.bytes);
-                events.push(written(ACCEPTED_LOSSES, &it.item.root.id.to_string(), Some(String::new())));
+                events.push(ACCEPTED_LOSSES.put(it.item.root.id, &String::new()));
             }
         })
         .await?;

@@ -21,7 +21,6 @@ use crate::error::{NodeError, blocking};
 use crate::inventory::{ItemOwner, NamedItem, WITNESSED_ENDS};
 use crate::recent_ends::millis;
 use crate::records::for_each_job;
-use crate::versions::written;
 
 /// Maximum number of items that a report names.
 pub(super) const LISTED_MAX: usize = 1_000;
@@ -70,13 +69,13 @@ impl FileKeeper {
             if now - end > millis(last.began.elapsed()) {
                 continue;
             }
-            let (name, mut looks_older) = (group.to_string(), false);
+            let mut looks_older = false;
             for_each_job(&self.context.store, group, |_, job| {
                 looks_older |=
                     job.outcome.as_ref().is_some_and(|it| end.saturating_sub(it.hlc.unix_ms) > CLOCK_TOLERANCE_MS);
             })?;
-            if looks_older && self.context.document(WITNESSED_ENDS, &name)?.is_none() {
-                events.push(written(WITNESSED_ENDS, &name, Some(end.to_string())));
+            if looks_older && WITNESSED_ENDS.get(&self.context.store, group)?.is_none() {
+                events.push(WITNESSED_ENDS.put(group, &end));
             }
         }
         self.context.store.check_room()?;

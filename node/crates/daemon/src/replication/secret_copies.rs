@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proto::event::Event;
 use proto::keeping::{Form, Root};
-use proto::{ContentId, DocumentKey, NodeId};
+use proto::{Collection, ContentId, NodeId};
 
 use super::Replication;
 use crate::error::{NodeError, blocking};
@@ -16,7 +16,7 @@ use crate::peer_requests::ask_keeper;
 use crate::secrets::{SecretError, Secrets};
 
 /// The name of a document is `NODE/NAME`, and its text is the id.
-const COLLECTION: &str = "storage/secrets";
+const COLLECTION: Collection<ContentId> = Collection::plain("storage/secrets");
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// A secret that the log names.
@@ -29,16 +29,15 @@ pub(crate) struct NamedSecret {
 }
 
 fn naming(node: NodeId, name: &str, id: Option<ContentId>) -> Event {
-    let document = Box::new(DocumentKey::new(COLLECTION, format!("{node}/{name}")));
-    Event::DocumentWritten { document, body: id.map(|id| id.to_string()) }
+    COLLECTION.set(format!("{node}/{name}"), id.as_ref())
 }
 
 pub(crate) fn named_secrets(store: &store::Store) -> Result<Vec<NamedSecret>, NodeError> {
-    let documents = store.documents(COLLECTION)?;
+    let documents = COLLECTION.all(store)?;
     let nodes = if documents.is_empty() { Vec::new() } else { store.nodes()? };
-    let parse = |(key, id): (String, String)| {
+    let parse = |(key, id): (String, ContentId)| {
         let (node, name) = key.split_once('/')?;
-        let (node, root) = (node.parse().ok()?, Root { id: id.parse().ok()?, form: Form::Secret });
+        let (node, root) = (node.parse().ok()?, Root { id, form: Form::Secret });
         let is_inherited = name.contains('@') || nodes.iter().any(|(other, record)| *other == node && record.removed);
         Some(NamedSecret { node, name: name.to_owned(), root, is_inherited })
     };

@@ -6,7 +6,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
-use proto::version::{AssetKind, History, Input, Pattern, check_paths, collection};
+use proto::version::{AssetKind, Input, Pattern, check_paths, collection};
 use proto::{ContentId, Manifest};
 
 use super::tasks::{Polled, ProgressSink};
@@ -178,7 +178,10 @@ impl Versions {
 
     /// The large files on this node that belong to the newest other version that has any.
     fn base(&self, series: &str, manifest: ContentId) -> Result<Manifest, NodeError> {
-        let (history, blobs) = (History::read(self.context.documents(series)?), &self.context.blobs);
+        let (prefix, name) = series.split_once('/').unwrap_or_default();
+        let kind = AssetKind::ALL.into_iter().find(|kind| kind.plural() == prefix);
+        let history = kind.map(|kind| self.history(kind, name)).transpose()?.unwrap_or_default();
+        let blobs = &self.context.blobs;
         let all = history.versions().iter().rev().map(|it| it.manifest).chain(self.saves_in(series)?);
         let others = all.filter(|&id| id != manifest && blobs.has(id).is_some());
         let mut bases = others.take(BASES_MAX).filter_map(|id| read_manifest(blobs, id).ok()).map(|mut base| {
@@ -213,13 +216,13 @@ impl Versions {
         for _ in 0..=REPAIRS_MAX {
             if input.pattern.is_empty() {
                 while let Polled::Running(progress) =
-                    self.hold(&series, input.manifest, PROGRESS_EVERY).await.map_err(name_version)?
+                    self.hold(series.name(), input.manifest, PROGRESS_EVERY).await.map_err(name_version)?
                 {
                     report(progress);
                 }
             } else {
                 let part = (input.manifest, files.clone());
-                self.fetch(&self.context.blob_link, &series, part, report.clone()).await.map_err(name_version)?;
+                self.fetch(&self.context.blob_link, series.name(), part, report.clone()).await.map_err(name_version)?;
             }
             let (blobs, files, Input { manifest, pattern, .. }) =
                 (self.context.blobs.clone(), files.clone(), input.clone());

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use proto::event::Event;
-use proto::version::{Link, from_text, inputs, to_text};
-use proto::{GroupSpec, JobId};
+use proto::version::{Link, inputs};
+use proto::{Collection, GroupSpec, JobId};
 
-use super::{Versions, written};
+use super::Versions;
 use crate::error::NodeError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,22 +25,22 @@ pub struct Lineage {
     pub made: BTreeSet<Link>,
 }
 
-fn of_job(job: JobId) -> String {
-    format!("lineage/{job}")
+fn of_job(job: JobId) -> Collection<Link> {
+    Collection::json("lineage").of(job)
 }
 
 fn key(link: &Link) -> String {
     format!("{}/{}/{}", link.kind.plural(), link.name, link.manifest)
 }
 
-fn of_version(link: &Link) -> String {
-    format!("uses/{}", key(link))
+fn of_version(link: &Link) -> Collection<String> {
+    Collection::plain("uses").of(key(link))
 }
 
 #[must_use]
 pub fn lineage_events(job: JobId, relation: Relation, link: &Link) -> Vec<Event> {
-    let used = written(&of_version(link), &job.to_string(), Some(String::new()));
-    let related = |verb: &str| written(&of_job(job), &format!("{verb}/{}", key(link)), Some(to_text(link)));
+    let used = of_version(link).put(job, &String::new());
+    let related = |verb: &str| of_job(job).put(format!("{verb}/{}", key(link)), link);
     match relation {
         Relation::Submitted => vec![used],
         Relation::Read => vec![used, related("read")],
@@ -54,9 +54,9 @@ impl Versions {
     pub fn lineage(&self, job: JobId, spec: &GroupSpec) -> Result<Lineage, NodeError> {
         let mut lineage =
             Lineage { read: inputs(spec).iter().map(|input| input.link()).collect(), ..Lineage::default() };
-        for (name, text) in self.context.documents(&of_job(job))? {
+        for (name, link) in of_job(job).all(&self.context.store)? {
             let links = if name.starts_with("made/") { &mut lineage.made } else { &mut lineage.read };
-            links.extend(from_text::<Link>(&text));
+            links.insert(link);
         }
         Ok(lineage)
     }
@@ -66,6 +66,6 @@ impl Versions {
     /// # Errors
     /// [`NodeError::Store`].
     pub fn uses(&self, link: &Link) -> Result<Vec<JobId>, NodeError> {
-        Ok(self.context.documents(&of_version(link))?.iter().rev().filter_map(|(job, _)| job.parse().ok()).collect())
+        Ok(of_version(link).all(&self.context.store)?.iter().rev().filter_map(|(job, _)| job.parse().ok()).collect())
     }
 }

@@ -14,11 +14,10 @@ mod workspaces;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use proto::event::Event;
+use proto::ContentId;
 use proto::version::{
-    Asset, AssetKind, History, Input, Reference, Selector, Version, VersionError, collection, from_text,
+    Asset, AssetKind, History, Input, Reference, Selector, Version, VersionError, assets, collection,
 };
-use proto::{ContentId, DocumentKey};
 
 use crate::context::Context;
 use crate::error::NodeError;
@@ -55,16 +54,15 @@ impl Versions {
     /// # Errors
     /// [`NodeError::Store`]. The same holds for the methods below.
     pub fn assets(&self, kind: AssetKind) -> Result<Vec<(String, Asset)>, NodeError> {
-        let documents = self.context.documents(kind.plural())?.into_iter();
-        Ok(documents.filter_map(|(name, text)| Some((name, from_text(&text)?))).collect())
+        Ok(assets(kind).all(&self.context.store)?)
     }
 
     pub fn asset(&self, kind: AssetKind, name: &str) -> Result<Option<Asset>, NodeError> {
-        Ok(self.context.document(kind.plural(), name)?.and_then(|text| from_text(&text)))
+        Ok(assets(kind).get(&self.context.store, name)?)
     }
 
     pub fn history(&self, kind: AssetKind, name: &str) -> Result<History, NodeError> {
-        Ok(History::read(self.context.documents(&collection(kind, name))?))
+        Ok(History::read(collection(kind, name).all(&self.context.store)?))
     }
 
     /// The version that a reference names now.
@@ -100,12 +98,6 @@ impl From<VersionError> for NodeError {
     fn from(error: VersionError) -> Self {
         Self::Invalid(error.to_string())
     }
-}
-
-/// The event that writes a document, or deletes it if there is no text.
-#[must_use]
-pub fn written(collection: &str, name: &str, body: Option<String>) -> Event {
-    Event::DocumentWritten { document: Box::new(DocumentKey::new(collection, name)), body }
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

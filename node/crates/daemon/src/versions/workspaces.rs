@@ -1,8 +1,7 @@
 //! Reads the documents of workspaces. Their saves are kept on two nodes, like the versions of a name.
 
 use proto::ContentId;
-use proto::version::from_text;
-use proto::workspace::{CLAIMS, Named, StoredWorkspace, WORKSPACES, Workspace, WorkspaceOrigin, collection, named};
+use proto::workspace::{Named, StoredWorkspace, WORKSPACES, Workspace, WorkspaceOrigin, collection, named};
 
 use super::Versions;
 use crate::error::NodeError;
@@ -13,7 +12,7 @@ impl Versions {
     /// # Errors
     /// [`NodeError::Store`]. The same holds for the methods below.
     pub fn workspace(&self, name: &str) -> Result<Option<StoredWorkspace>, NodeError> {
-        match self.context.document(WORKSPACES, name)?.and_then(|text| from_text(&text)) {
+        match WORKSPACES.get(&self.context.store, name)? {
             Some(workspace) => self.read_workspace(name.to_owned(), workspace).map(Some),
             None => self.find_workspace(|it| it.name == name),
         }
@@ -34,7 +33,7 @@ impl Versions {
 
     /// The same without their sessions.
     pub fn workspace_names(&self) -> Result<Vec<Named>, NodeError> {
-        Ok(named(self.context.documents(WORKSPACES)?, &self.context.documents(CLAIMS)?))
+        Ok(named(&self.context.store)?)
     }
 
     fn find_workspace(&self, is_it: impl Fn(&Named) -> bool) -> Result<Option<StoredWorkspace>, NodeError> {
@@ -48,20 +47,24 @@ impl Versions {
     }
 
     fn read_workspace(&self, name: String, workspace: Workspace) -> Result<StoredWorkspace, NodeError> {
-        let documents = self.context.documents(&collection(workspace.id))?;
+        let documents = collection(workspace.id).all(&self.context.store)?;
         Ok(StoredWorkspace::new(name, workspace, documents))
     }
 
     /// Remembers the saves on this node, so that their files are freed when they are dropped.
     pub(crate) fn note_if_save(&self, series: &str, manifest: ContentId) {
-        if series.starts_with(WORKSPACES) {
+        if series.starts_with(WORKSPACES.name()) {
             self.context.blobs.note_save(manifest);
         }
     }
 
     /// The saves in `series`, the newest first. Empty if it is not the collection of a workspace.
     pub(super) fn saves_in(&self, series: &str) -> Result<Vec<ContentId>, NodeError> {
-        let all = if series.starts_with(WORKSPACES) { self.workspaces()? } else { Vec::new() };
-        Ok(all.iter().filter(|it| collection(it.workspace.id) == series).flat_map(StoredWorkspace::manifests).collect())
+        let all = if series.starts_with(WORKSPACES.name()) { self.workspaces()? } else { Vec::new() };
+        Ok(all
+            .iter()
+            .filter(|it| collection(it.workspace.id).name() == series)
+            .flat_map(StoredWorkspace::manifests)
+            .collect())
     }
 }

@@ -23,7 +23,7 @@ use crate::bundle::{read_manifest, store_manifest, unpack_failure};
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking, system};
 use crate::replication::Replication;
-use crate::versions::{Versions, lock, written};
+use crate::versions::{Versions, lock};
 
 /// Maximum time for which a start waits for the last save of another node, and the interval for looking.
 const LAST_SAVE_WAIT: Duration = Duration::from_secs(1_800);
@@ -115,7 +115,7 @@ impl Hosted {
     async fn write(&self, stored: &StoredWorkspace, session: Session) -> Result<(), NodeError> {
         self.all.context.store.check_room()?;
         let (collection, changes) = (collection(self.origin.id), stored.history.changes(session));
-        let events = changes.iter().map(|(key, session)| written(&collection, key, session.as_ref().map(to_text)));
+        let events = changes.iter().map(|(key, session)| collection.set(key, session.as_ref().map(to_text).as_ref()));
         let events: Vec<_> = events.collect();
         self.all.context.event_loop.write_all(events).await
     }

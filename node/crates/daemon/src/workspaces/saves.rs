@@ -80,7 +80,7 @@ impl Hosted {
     pub(super) async fn copy(&self, manifest: ContentId) -> Result<u32, NodeError> {
         let (series, deadline) = (collection(self.origin.id), Instant::now() + COPY_MAX);
         while Instant::now() < deadline {
-            if let Polled::Done(holder) = self.all.versions.copy(&series, manifest).await? {
+            if let Polled::Done(holder) = self.all.versions.copy(series.name(), manifest).await? {
                 return Ok(1 + u32::from(holder.is_some()));
             }
         }

@@ -39,7 +39,7 @@ impl Hosted {
         }
         let is_newest = stored.history.newest() == Some(session);
         let Some(last) = session.saves.last().filter(|last| is_newest && last.copies < 2) else { return Ok(()) };
-        if let Polled::Done(Some(_)) = self.all.versions.copy(&collection(self.origin.id), last.manifest).await? {
+        if let Polled::Done(Some(_)) = self.all.versions.copy(collection(self.origin.id).name(), last.manifest).await? {
             let count = |session: &mut Session| {
                 session.saves.iter_mut().filter(|save| save.manifest == last.manifest).for_each(|save| save.copies = 2);
             };

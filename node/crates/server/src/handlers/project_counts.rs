@@ -3,9 +3,10 @@
 
 use api::project::ProjectCounts;
 use daemon::{NodeError, NodeHandle};
+use proto::pipeline::PIPELINES;
+use proto::schedule::SCHEDULES;
 use proto::service::SERVICES;
 use proto::version::AssetKind;
-use serde_json::Value;
 
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
@@ -27,9 +28,9 @@ pub(super) fn without_jobs(node: &NodeHandle, project: &str) -> Result<ProjectCo
     Ok(ProjectCounts {
         datasets: assets(node, AssetKind::Dataset, project)?,
         models: assets(node, AssetKind::Model, project)? + crate::versions::count_registered(node, project),
-        services: documents(node, SERVICES, project)?,
-        schedules: crate::schedules::count(node, project)? as u64,
-        pipelines: documents(node, "pipelines", project)?,
+        services: SERVICES.values(node)?.iter().filter(|it| it.project == project).count() as u64,
+        schedules: SCHEDULES.values(node)?.iter().filter(|it| it.project == project).count() as u64,
+        pipelines: PIPELINES.values(node)?.iter().filter(|it| it.project == project).count() as u64,
         workspaces: crate::workspaces::count(node, project)? as u64,
         ..ProjectCounts::default()
     })
@@ -42,9 +43,4 @@ fn assets(node: &NodeHandle, kind: AssetKind, project: &str) -> Result<u64, Node
         count += u64::from(!node.versions().history(kind, name)?.versions().is_empty());
     }
     Ok(count)
-}
-
-fn documents(node: &NodeHandle, collection: &str, project: &str) -> Result<u64, NodeError> {
-    let belongs = |text: &str| serde_json::from_str::<Value>(text).is_ok_and(|document| document["project"] == project);
-    Ok(node.documents(collection)?.iter().filter(|(_, text)| belongs(text)).count() as u64)
 }

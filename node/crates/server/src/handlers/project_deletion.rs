@@ -4,14 +4,13 @@ use api::Done;
 use api::cache::CachePurgeRequest;
 use axum::Extension;
 use axum::extract::State;
-use daemon::versions::written;
 use daemon::{NodeError, NodeHandle};
 use proto::JobId;
 use proto::erasure::note_removal;
 use proto::event::{Event, Mark};
 use proto::people::{Key, PEOPLE};
-use proto::service::{SERVICES, Service};
-use proto::version::from_text;
+use proto::schedule::SCHEDULES;
+use proto::service::SERVICES;
 use store::{GroupFilter, Parts, ProjectSummary};
 
 use crate::auth::blocking::blocking;
@@ -34,11 +33,10 @@ pub(crate) async fn delete(
     node.catch_up().await?;
     let summary = super::projects::find(node, &name).await?;
     // These come first, because they would start further jobs.
-    for (schedule, _) in schedules::all(node)?.into_iter().filter(|(_, it)| it.project == name) {
+    for (schedule, _) in SCHEDULES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {
         let _ = schedules::control::remove(State(shared.clone()), Path(schedule)).await?;
     }
-    let is_own = |text: &str| from_text::<Service>(text).is_some_and(|service| service.project == name);
-    for (service, _) in node.documents(SERVICES)?.into_iter().filter(|(_, text)| is_own(text)) {
+    for (service, _) in SERVICES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {
         let _ = services::control::remove(State(shared.clone()), Extension(caller.clone()), Path(service)).await?;
     }
     for stored in node.versions().workspaces()?.into_iter().filter(|it| it.workspace.project == name) {
@@ -70,7 +68,7 @@ fn deletion(node: &NodeHandle, ProjectSummary { name, record, .. }: &ProjectSumm
     let members = policy.members.get(name).into_iter().flat_map(|members| members.keys());
     let keys = members.map(|user| Key::Member { project: name, user }).chain([Key::Quota(name), Key::Closed(name)]);
     for key in keys.map(|key| key.name()) {
-        events.extend(node.document(PEOPLE, &key)?.map(|_| written(PEOPLE, &key, None)));
+        events.extend(PEOPLE.get(node, &key)?.map(|_| PEOPLE.delete(&key)));
     }
     Ok(events)
 }

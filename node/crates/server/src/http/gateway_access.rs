@@ -10,8 +10,7 @@ use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use futures::FutureExt as _;
 use proto::people::TOKEN_PREFIX;
-use proto::service::{SERVICES, Service};
-use proto::version::from_text;
+use proto::service::SERVICES;
 use serving::gateway::{ChangeCall, GATEWAY_PORT, Gateway, GatewayConfig, MayRead};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
@@ -141,8 +140,7 @@ async fn caller(from: SocketAddr, to: SocketAddr, users: Arc<Users>, node: &Node
 
 fn has_closed_service(node: &NodeHandle) -> Result<bool, NodeError> {
     let policy = node.policy()?;
-    let is_closed = |text: &str| from_text::<Service>(text).is_some_and(|it| policy.closed.contains(&it.project));
-    Ok(!policy.closed.is_empty() && node.documents(SERVICES)?.iter().any(|(_, text)| is_closed(text)))
+    Ok(!policy.closed.is_empty() && SERVICES.values(node)?.iter().any(|it| policy.closed.contains(&it.project)))
 }
 
 async fn admitted(uid: u32, users: Arc<Users>) -> Option<String> {

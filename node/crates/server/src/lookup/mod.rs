@@ -4,7 +4,7 @@
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::NAME_MAX;
 use daemon::{NodeError, NodeHandle, Resolved, ViewSnapshot};
-use proto::pool::{POOL_STATES, POOLS, Pool, PoolState};
+use proto::pool::{Pool, PoolState};
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member, NodeId};
 use store::GroupFilter;
@@ -35,7 +35,7 @@ pub(crate) async fn view(node: &NodeHandle) -> Result<(ViewSnapshot, Names), Api
 
 /// All pools, sorted by name. Blocks.
 pub fn pools(node: &NodeHandle) -> Result<Vec<(Pool, PoolState)>, daemon::NodeError> {
-    Ok(proto::pool::read(node.documents(POOLS)?, node.documents(POOL_STATES)?))
+    proto::pool::read(node)
 }
 
 /// Finds a job by id, unique prefix or name. If several jobs have the name, the newest is meant. `/INDEX` after any of

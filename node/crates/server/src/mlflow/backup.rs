@@ -2,28 +2,13 @@
 
 use daemon::NodeError;
 use daemon::backup::{BackupItem, OpenBackup};
-use proto::DocumentKey;
 use proto::record::{Record, RecordKey};
 use proto::version::{AssetKind, Reference};
 
-use super::call::Documents;
 use super::catalog::{LABEL_PREFIX, label};
 use super::error::Error;
 use super::model_files::{earlier_attempts, files_at, locate};
 use super::{registry, run};
-
-impl Documents for OpenBackup<'_> {
-    fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError> {
-        Ok(match self.store.record(&RecordKey::Document(DocumentKey::new(collection, name)))? {
-            Some(Record::Document(record)) => record.text().map(str::to_owned),
-            _ => None,
-        })
-    }
-
-    fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError> {
-        Ok(self.store.documents(collection)?)
-    }
-}
 
 /// `text` is a reference such as `net@v2`, or an address of MLflow. A name of `fnode model add` hides a registered one.
 ///

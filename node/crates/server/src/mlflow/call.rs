@@ -10,9 +10,7 @@ use axum::http::{HeaderMap, Uri};
 use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use proto::event::Event;
-use proto::{DOCUMENT_MAX, DocumentKey};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use proto::{Collection, DOCUMENT_MAX};
 use serde_json::{Value, json};
 
 use super::Mlflow;
@@ -124,40 +122,14 @@ pub(super) fn id_of(text: &str) -> String {
 }
 
 /// The documents of a running node, or of a backup.
-pub(super) trait Documents {
-    fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError>;
-    fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError>;
-}
+pub(super) trait Documents: proto::Documents<Error = NodeError> {}
 
-impl Documents for NodeHandle {
-    fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError> {
-        Self::document(self, collection, name)
-    }
+impl<D: proto::Documents<Error = NodeError>> Documents for D {}
 
-    fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError> {
-        Self::documents(self, collection)
-    }
-}
-
-pub(super) fn read<T: DeserializeOwned>(
-    node: &impl Documents,
-    collection: &str,
-    name: &str,
-) -> Result<Option<T>, NodeError> {
-    Ok(node.document(collection, name)?.and_then(|text| serde_json::from_str(&text).ok()))
-}
-
-pub(super) fn read_all<T: DeserializeOwned>(node: &impl Documents, collection: &str) -> Result<Vec<T>, NodeError> {
-    Ok(node.documents(collection)?.into_iter().filter_map(|(_, text)| serde_json::from_str(&text).ok()).collect())
-}
-
-/// The event that writes a document.
-pub(super) fn written(collection: &str, name: &str, value: &impl Serialize) -> Result<Event> {
-    let text = serde_json::to_string(value).unwrap_or_default();
-    if text.len() > DOCUMENT_MAX {
-        return Err(invalid(format!("the tags and other details of one object have at most {DOCUMENT_MAX} bytes")));
-    }
-    Ok(Event::DocumentWritten { document: Box::new(DocumentKey::new(collection, name)), body: Some(text) })
+/// The event that writes a document, or MLflow's error if it is too large.
+pub(super) fn written<T>(collection: &Collection<T>, name: &str, value: &T) -> Result<Event> {
+    let event = Some(collection.put(name, value)).filter(|event| event.oversized_document().is_none());
+    event.ok_or_else(|| invalid(format!("the tags and other details of one object have at most {DOCUMENT_MAX} bytes")))
 }
 
 /// Fails if there is no room for another object.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::Collection;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{MlflowCall, check_count, id_of, read, read_all, written};
+use super::call::{MlflowCall, check_count, id_of, written};
 use super::error::{Code, Error, MlflowReply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
@@ -14,7 +15,7 @@ use super::search::{MlflowSearch, Searchable, wants_deleted};
 use crate::auth::rights;
 use crate::auth::rights::Level;
 
-pub(crate) const COLLECTION: &str = "mlflow-experiment";
+pub(crate) const COLLECTION: Collection<Experiment> = Collection::json("mlflow-experiment");
 pub(super) const DEFAULT_ID: &str = "0";
 const DEFAULT_PROJECT: &str = "default";
 const NAME_MAX: usize = 500;
@@ -24,7 +25,7 @@ const COUNT_MAX: usize = 10_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Experiment {
+pub(crate) struct Experiment {
     pub(super) id: String,
     /// Unlike the name, this never changes.
     pub(super) project: String,
@@ -46,7 +47,7 @@ impl Experiment {
     }
 
     pub(super) fn of_project(node: &NodeHandle, project: &str) -> Result<Self, NodeError> {
-        Ok(read(node, COLLECTION, &id_of_project(project))?.unwrap_or_else(|| Self::new(project)))
+        Ok(COLLECTION.get(node, &id_of_project(project))?.unwrap_or_else(|| Self::new(project)))
     }
 
     pub(super) fn check_active(&self) -> Result<()> {
@@ -99,7 +100,7 @@ pub(super) fn all(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>> {
     let projects = node.projects()?.into_iter().map(|project| Experiment::new(&project.name));
     let policy = node.policy()?;
     let projects = projects.chain(policy.closed.iter().map(|project| Experiment::new(project)));
-    let all = projects.chain([Experiment::new(DEFAULT_PROJECT)]).chain(read_all(node, COLLECTION)?);
+    let all = projects.chain([Experiment::new(DEFAULT_PROJECT)]).chain(COLLECTION.values(node)?);
     Ok(all.map(|experiment| (experiment.id.clone(), experiment)).collect())
 }
 
@@ -112,11 +113,11 @@ pub(super) fn visible(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>>
 
 /// The projects of the experiments that have a document. Blocks.
 pub(super) fn stored_projects(node: &NodeHandle) -> Result<Vec<String>, NodeError> {
-    Ok(read_all::<Experiment>(node, COLLECTION)?.into_iter().map(|experiment| experiment.project).collect())
+    Ok(COLLECTION.values(node)?.into_iter().map(|experiment| experiment.project).collect())
 }
 
 pub(super) async fn find(call: &MlflowCall, id: &str) -> Result<Experiment> {
-    let experiment: Experiment = match read(call.node(), COLLECTION, id)? {
+    let experiment: Experiment = match COLLECTION.get(call.node(), id)? {
         Some(experiment) => experiment,
         None => call
             .blocking(all)
@@ -160,7 +161,7 @@ pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
         updated_unix_ms: now,
         ..Experiment::new(&project)
     };
-    call.node().write(written(COLLECTION, &experiment.id, &experiment)?).await?;
+    call.node().write(written(&COLLECTION, &experiment.id, &experiment)?).await?;
     Ok(json!({"experiment_id": experiment.id}).to_string())
 }
 
@@ -196,7 +197,7 @@ async fn edit(call: &MlflowCall, change: impl FnOnce(&mut Experiment) -> Result<
     rights::require(&experiment.project, Level::Write)?;
     change(&mut experiment)?;
     experiment.updated_unix_ms = unix_ms();
-    call.node().write(written(COLLECTION, &experiment.id, &experiment)?).await?;
+    call.node().write(written(&COLLECTION, &experiment.id, &experiment)?).await?;
     empty()
 }
 

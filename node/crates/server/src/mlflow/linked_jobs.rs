@@ -4,17 +4,17 @@
 use std::cmp::Reverse;
 
 use daemon::{NodeError, NodeHandle};
-use proto::GroupId;
 use proto::event::Event;
 use proto::record::GroupRecord;
+use proto::{Collection, GroupId};
 use store::{GroupFilter, Parts, ProjectSummary};
 
 use super::call::written;
 use super::error::Result;
 use super::experiments::{self, id_of_project};
 
-pub(super) fn collection(project: &str) -> String {
-    format!("mlflow-job/{}", id_of_project(project))
+pub(super) fn collection(project: &str) -> Collection<u64> {
+    Collection::json("mlflow-job").of(id_of_project(project))
 }
 
 /// The event that lists a group with this number of jobs in `project`, too.
@@ -24,8 +24,7 @@ pub(super) fn link(project: &str, group: GroupId, jobs: u64) -> Result<Event> {
 
 /// The linked groups with their numbers of jobs, the newest first.
 fn links(node: &NodeHandle, project: &str) -> Result<Vec<(GroupId, u64)>, NodeError> {
-    let documents = node.documents(&collection(project))?.into_iter().rev();
-    Ok(documents.filter_map(|(group, jobs)| group.parse().ok().zip(jobs.parse().ok())).collect())
+    Ok(collection(project).by_id(node)?.into_iter().rev().collect())
 }
 
 /// Like [`NodeHandle::projects`], with linked groups, and only those that the caller can read. Blocks.

@@ -9,12 +9,13 @@ use daemon::jobs::clients::receive::Addition;
 use daemon::spawn;
 use daemon::{NodeHandle, unix_ms};
 use metrics::Point;
+use proto::Collection;
 use proto::job::Ending;
 use proto::track::Float;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{Documents, MlflowCall, decode_path, read, read_all, written};
+use super::call::{Documents, MlflowCall, decode_path, written};
 use super::error::{MlflowReply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Clause, Field, FieldValue, Schema};
@@ -26,7 +27,7 @@ use crate::auth::rights::Level;
 use crate::describe::cached_run::NAME_TAG;
 
 /// The experiment of each model. The models themselves are in a collection for each experiment.
-pub(super) const EXPERIMENTS: &str = "mlflow-model";
+pub(super) const EXPERIMENTS: Collection<String> = Collection::json("mlflow-model");
 const STATUS_PREFIX: &str = "LOGGED_MODEL_";
 const NAME_MAX: usize = 500;
 const METRICS_MAX: usize = 200;
@@ -103,8 +104,8 @@ impl ModelMetric {
     }
 }
 
-pub(super) fn collection(experiment: &str) -> String {
-    format!("{EXPERIMENTS}/{experiment}")
+pub(super) fn collection(experiment: &str) -> Collection<LoggedModel> {
+    EXPERIMENTS.of(experiment).read_as()
 }
 
 impl LoggedModel {
@@ -149,8 +150,8 @@ impl LoggedModel {
 
 /// Also finds deleted models, because registered versions may still need their files.
 pub(super) fn stored(node: &impl Documents, id: &str) -> Result<LoggedModel> {
-    let experiment: String = read(node, EXPERIMENTS, id)?.unwrap_or_default();
-    read(node, &collection(&experiment), id)?.ok_or_else(|| not_found(format!("Logged model with ID '{id}' not found")))
+    let experiment: String = EXPERIMENTS.get(node, id)?.unwrap_or_default();
+    collection(&experiment).get(node, id)?.ok_or_else(|| not_found(format!("Logged model with ID '{id}' not found")))
 }
 
 pub(super) fn find(call: &MlflowCall, id: &str) -> Result<LoggedModel> {
@@ -196,7 +197,7 @@ pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     };
     // The audit names the project of the last check, and the source run may be in another one.
     rights::require(&experiment.project, Level::Write)?;
-    call.node().write_all(vec![written(EXPERIMENTS, &model.id, &model.experiment)?, model.written()?]).await?;
+    call.node().write_all(vec![written(&EXPERIMENTS, &model.id, &model.experiment)?, model.written()?]).await?;
     model.reply()
 }
 
@@ -388,7 +389,7 @@ pub(super) async fn search(call: &MlflowCall) -> MlflowReply {
         let mut all = Vec::new();
         let visible = super::experiments::visible(node)?;
         for experiment in experiments.iter().filter(|id| visible.contains_key(*id)) {
-            for mut model in read_all(node, &collection(experiment))? {
+            for mut model in collection(experiment).values(node)? {
                 mlflow.model_metrics.add_to(&mut model);
                 all.push(ModelCandidate { model, for_filter: &for_filter, for_order: &for_order });
             }

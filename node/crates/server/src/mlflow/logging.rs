@@ -138,7 +138,7 @@ pub(super) async fn inputs(call: &MlflowCall) -> MlflowReply {
         for fields in call.fields().objects("datasets")? {
             let (input, event) = dataset(fields)?;
             if !run.details.datasets.iter().any(|known| known.name == input.name && known.digest == input.digest) {
-                events.extend(call.node().document(DATASETS, &input.id)?.is_none().then_some(event));
+                events.extend(DATASETS.get(call.node(), &input.id)?.is_none().then_some(event));
                 run.details.datasets.push(input);
             }
         }
@@ -166,7 +166,7 @@ fn dataset(input: Fields<'_>) -> Result<(DatasetInput, Event)> {
     }
     let (name, digest, id) =
         (fields.text("name")?.to_owned(), fields.text("digest")?.to_owned(), id_of(&dataset.to_string()));
-    let event = written(DATASETS, &id, &dataset)?;
+    let event = written(&DATASETS, &id, &dataset)?;
     Ok((DatasetInput { id, name, digest, tags: input.pairs("tags", Fields::tag)? }, event))
 }
 

@@ -2,17 +2,18 @@
 //! same time. They refer to the id of the model, which stays the same when it is renamed.
 
 use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::Collection;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{Documents, MlflowCall, check_count, id_of, read, read_all, written};
+use super::call::{Documents, MlflowCall, check_count, id_of, written};
 use super::error::{Code, Error, MlflowReply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
 use super::search::{MlflowSearch, Searchable};
 use super::versions::Versions;
 
-const COLLECTION: &str = "mlflow-registered";
+const COLLECTION: Collection<Model> = Collection::json("mlflow-registered");
 const NAME_MAX: usize = 256;
 const COUNT_MAX: usize = 10_000;
 /// Clients store prompts as models with this tag.
@@ -35,7 +36,7 @@ pub(super) struct Model {
 impl Model {
     /// The event that deletes it.
     pub(super) fn deletion(&self) -> Option<proto::event::Event> {
-        written(COLLECTION, &self.id, &Self { id: self.id.clone(), is_deleted: true, ..Self::default() }).ok()
+        written(&COLLECTION, &self.id, &Self { id: self.id.clone(), is_deleted: true, ..Self::default() }).ok()
     }
 
     fn to_json(&self, node: &NodeHandle) -> Result<Value> {
@@ -79,11 +80,11 @@ pub(super) fn tag<'a>(tags: &'a Pairs, key: &str) -> Option<FieldValue<'a>> {
 }
 
 pub(super) fn all(node: &impl Documents) -> Result<Vec<Model>, NodeError> {
-    Ok(read_all::<Model>(node, COLLECTION)?.into_iter().filter(|model| !model.is_deleted).collect())
+    Ok(COLLECTION.values(node)?.into_iter().filter(|model| !model.is_deleted).collect())
 }
 
 pub(super) fn find(node: &impl Documents, name: &str) -> Result<Model> {
-    let model = match read::<Model>(node, COLLECTION, &id_of(name))? {
+    let model = match COLLECTION.get(node, &id_of(name))? {
         Some(model) if model.name == name && !model.is_deleted => Some(model),
         _ => all(node)?.into_iter().find(|model| model.name == name),
     };
@@ -108,7 +109,7 @@ pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     check_count(call.blocking(|node| Ok(all(node)?)).await?.len(), COUNT_MAX, "registered models")?;
     // Two nodes that create the model at the same time choose the same id.
     let mut id = id_of(&name);
-    while call.node().document(COLLECTION, &id)?.is_some() {
+    while COLLECTION.get(call.node(), &id)?.is_some() {
         id = id_of(&id);
     }
     let (description, tags) =
@@ -123,7 +124,7 @@ pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
         created_unix_ms: now,
         updated_unix_ms: now,
     };
-    call.node().write(written(COLLECTION, &model.id, &model)?).await?;
+    call.node().write(written(&COLLECTION, &model.id, &model)?).await?;
     model.reply(call).await
 }
 
@@ -152,7 +153,7 @@ async fn edit(call: &MlflowCall, change: impl FnOnce(&mut Model) -> Result<()>) 
     call.check_right(&model.user, "registered model")?;
     change(&mut model)?;
     model.updated_unix_ms = unix_ms();
-    call.node().write(written(COLLECTION, &model.id, &model)?).await?;
+    call.node().write(written(&COLLECTION, &model.id, &model)?).await?;
     model.reply(call).await
 }
 

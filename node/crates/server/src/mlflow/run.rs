@@ -9,11 +9,11 @@ use daemon::{NodeError, NodeHandle};
 use proto::event::{Event, Mark};
 use proto::record::{GroupRecord, JobRecord};
 use proto::track::{Scalar, Summary};
-use proto::{GroupSpec, JobId};
+use proto::{Collection, GroupSpec, JobId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{read, written};
+use super::call::written;
 use super::error::{Result, invalid};
 use super::experiments::id_of_project;
 use super::fields::{Pairs, number_json, pairs_json};
@@ -25,7 +25,8 @@ use crate::describe::{self, Names};
 const NOTE_TAG: &str = "mlflow.note.content";
 const PARENT_TAG: &str = "mlflow.parentRunId";
 /// Datasets by their hash. Many runs use the same one.
-pub(super) const DATASETS: &str = "mlflow-dataset";
+pub(super) const DATASETS: Collection<Value> = Collection::json("mlflow-dataset");
+const DETAILS: Collection<Details> = Collection::json(RUN_DOCUMENTS);
 /// Maximum size of a run's tags in bytes, including the keys of removed ones.
 const TAGS_MAX: usize = 128 << 10;
 
@@ -89,8 +90,8 @@ impl Details {
     pub(super) fn written(&self, job: JobId) -> Result<Event> {
         // A run must still be able to end when its details are full, so they are checked with the longest ending.
         let ended = Self { status: Some(("SCHEDULED".to_owned(), false)), end_unix_ms: Some(u64::MAX), ..self.clone() };
-        written(RUN_DOCUMENTS, &job.to_string(), &ended)?;
-        written(RUN_DOCUMENTS, &job.to_string(), self)
+        written(&DETAILS, &job.to_string(), &ended)?;
+        written(&DETAILS, &job.to_string(), self)
     }
 }
 
@@ -113,7 +114,7 @@ impl Records {
         let Some((spec, line)) = spec.zip(describe::bare_line(id, &group, Some(&job), 0, &Names::default())) else {
             return Ok(None);
         };
-        let details = read(node, RUN_DOCUMENTS, &id.to_string())?.unwrap_or_default();
+        let details = DETAILS.get(node, &id.to_string())?.unwrap_or_default();
         Ok(Some(Self { id, spec, group, job, line, details }))
     }
 
@@ -221,7 +222,7 @@ pub(super) fn read_run(
 fn inputs_json(node: &NodeHandle, details: &Details) -> Result<Value, NodeError> {
     let mut datasets = Vec::new();
     for input in &details.datasets {
-        let dataset: Option<Value> = read(node, DATASETS, &input.id)?;
+        let dataset: Option<Value> = DATASETS.get(node, &input.id)?;
         datasets.extend(dataset.map(|dataset| json!({"dataset": dataset, "tags": pairs_json(&input.tags)})));
     }
     let models: Value = details.model_inputs.iter().map(|id| json!({"model_id": id})).collect();

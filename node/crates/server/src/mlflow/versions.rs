@@ -7,12 +7,12 @@ use api::error::{ErrorBody, ErrorCode};
 use api::version::VersionInfo;
 use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeError, NodeHandle, unix_ms};
-use proto::JobId;
 use proto::event::{Event, Mark};
+use proto::{Collection, JobId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{Documents, MlflowCall, check_count, decode_path, read_all, written};
+use super::call::{Documents, MlflowCall, check_count, decode_path, written};
 use super::error::{Code, Error, MlflowReply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
@@ -80,19 +80,19 @@ fn renumber(versions: &mut [Version]) {
     versions.sort_by_key(|version| version.number);
 }
 
-fn version_collection(model: &Model) -> String {
-    format!("mlflow-version/{}", model.id)
+fn version_collection(model: &Model) -> Collection<Version> {
+    Collection::json("mlflow-version").of(&model.id)
 }
 
-fn alias_collection(model: &Model) -> String {
-    format!("mlflow-alias/{}", model.id)
+fn alias_collection(model: &Model) -> Collection<String> {
+    Collection::plain("mlflow-alias").of(&model.id)
 }
 
 impl Versions {
     pub(super) fn read(node: &impl Documents, model: Model) -> Result<Self> {
-        let mut all = read_all(node, &version_collection(&model))?;
+        let mut all = version_collection(&model).values(node)?;
         renumber(&mut all);
-        Ok(Self { all, aliases: node.documents(&alias_collection(&model))?.into_iter().collect(), model })
+        Ok(Self { all, aliases: alias_collection(&model).by_id(node)?, model })
     }
 
     async fn of_name(call: &MlflowCall, name: &str) -> Result<Self> {
@@ -212,7 +212,7 @@ fn project(node: &NodeHandle, version: &Version) -> Result<Option<String>> {
 pub(crate) fn registered_sizes(node: &NodeHandle) -> Result<Vec<(String, String, u64)>, NodeError> {
     let mut sizes = Vec::new();
     for model in registry::all(node)? {
-        let versions: Vec<Version> = read_all(node, &version_collection(&model))?;
+        let versions: Vec<Version> = version_collection(&model).values(node)?;
         for version in versions.into_iter().filter(|version| !version.is_deleted) {
             sizes.extend(version.stored.map(|(project, bytes)| (version.user, project, bytes)));
         }
@@ -315,7 +315,7 @@ pub(super) fn location(node: &impl Documents, name: &str, which: &str) -> Result
 pub(super) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec<proto::event::Event>, NodeError> {
     let mut events = Vec::new();
     for model in registry::all(node)? {
-        let versions = read_all::<Version>(node, &version_collection(&model))?.into_iter().filter(|it| !it.is_deleted);
+        let versions = version_collection(&model).values(node)?.into_iter().filter(|it| !it.is_deleted);
         let (own, others): (Vec<_>, Vec<_>) =
             versions.partition(|it| it.stored.as_ref().is_some_and(|it| it.0 == project));
         events.extend(model.deletion().filter(|_| others.is_empty() && !own.is_empty()));
@@ -335,7 +335,7 @@ pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), Api
         job.is_some_and(|job| job == id || JobId::only(job.group) == id)
     };
     for model in registry::all(node)? {
-        let mut versions = read_all(node, &version_collection(&model))?;
+        let mut versions = version_collection(&model).values(node)?;
         renumber(&mut versions);
         if let Some(version) = versions.iter().filter(|version| !version.is_deleted).find(needs_job) {
             let (name, number) = (&model.name, version.number);
@@ -483,15 +483,13 @@ pub(super) async fn set_alias(call: &MlflowCall) -> MlflowReply {
         return Err(invalid("an alias has letters, digits, '_' and '-'; 'latest' and names like 'v3' are reserved"));
     }
     check_count(versions.aliases.keys().filter(|other| *other != alias).count(), ALIASES_MAX, "aliases of a model")?;
-    call.node()
-        .write_document(&alias_collection(&versions.model), alias, Some(versions.chosen(call)?.id.clone()))
-        .await?;
+    call.node().write(alias_collection(&versions.model).put(alias, &versions.chosen(call)?.id)).await?;
     empty()
 }
 
 pub(super) async fn delete_alias(call: &MlflowCall) -> MlflowReply {
     let (alias, versions) = (call.fields().name("alias", ALIAS_MAX)?, writable(call).await?);
-    call.node().write_document(&alias_collection(&versions.model), alias, None).await?;
+    call.node().write(alias_collection(&versions.model).delete(alias)).await?;
     empty()
 }
 

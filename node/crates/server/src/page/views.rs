@@ -6,11 +6,11 @@ use api::page::{SavedView, SavedViews};
 use axum::Json;
 use axum::extract::State;
 
-use crate::documents::Collection;
+use crate::documents::UserCollection;
 use crate::error::{ApiResult, Path, ValidJson};
 use crate::state::RouterState;
 
-static VIEWS: Collection<SavedView> = Collection::new("view", 500);
+static VIEWS: UserCollection<SavedView> = UserCollection::new("view", 500);
 
 pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<SavedViews> {
     Ok(Json(SavedViews { views: VIEWS.list(&api.node)? }))

@@ -12,12 +12,11 @@ use api::people::{AuditEntry, AuditPage, AuditQuery};
 use axum::extract::State;
 use axum::response::Response;
 use axum::{Extension, Json};
-use daemon::versions::written;
 use daemon::{NodeError, NodeHandle, unix_ms};
-use proto::NodeId;
 use proto::event::Event;
 use proto::people::TOKEN_PREFIX;
 use proto::version::{from_text, to_text};
+use proto::{Collection, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -72,8 +71,8 @@ impl AuditKind {
         }
     }
 
-    fn collection(self, node: NodeId) -> String {
-        format!("audit/{node}/{}", self as u8)
+    fn collection(self, node: NodeId) -> Collection<StoredPage> {
+        Collection::json("audit").of(node).of(self as u8)
     }
 }
 
@@ -111,8 +110,8 @@ fn add(list: &mut Vec<AuditEntry>, mut entry: AuditEntry, detailed_max: usize) {
 }
 
 /// Appends entries to the newest page of a ring, and returns the events that write the changed pages.
-fn append(page: &mut StoredPage, entries: &[AuditEntry], collection: &str) -> Vec<Event> {
-    let write = |page: &StoredPage| written(collection, &(page.number % PAGES).to_string(), Some(to_text(page)));
+fn append(page: &mut StoredPage, entries: &[AuditEntry], collection: &Collection<StoredPage>) -> Vec<Event> {
+    let write = |page: &StoredPage| collection.put(page.number % PAGES, page);
     let (mut events, mut bytes) = (Vec::new(), to_text(&*page).len());
     for (index, entry) in entries.iter().enumerate() {
         if bytes >= PAGE_BYTES {
@@ -124,10 +123,6 @@ fn append(page: &mut StoredPage, entries: &[AuditEntry], collection: &str) -> Ve
     }
     events.push(write(page));
     events
-}
-
-fn pages(node: &NodeHandle, collection: &str) -> Result<Vec<StoredPage>, NodeError> {
-    Ok(node.documents(collection)?.into_iter().filter_map(|(_, text)| from_text(&text)).collect())
 }
 
 impl Audit {
@@ -174,7 +169,7 @@ impl Audit {
         let collection = kind.collection(self.node.me());
         let mut page = match last.take() {
             Some(page) => page,
-            None => pages(&self.node, &collection)?.into_iter().max_by_key(|page| page.number).unwrap_or_default(),
+            None => collection.values(&self.node)?.into_iter().max_by_key(|page| page.number).unwrap_or_default(),
         };
         self.node.write_all(append(&mut page, entries, &collection)).await?;
         *last = Some(page);
@@ -293,7 +288,7 @@ pub(crate) async fn list(
         entries.retain(is_shown);
         for (id, _) in node.nodes()? {
             for kind in AuditKind::ALL {
-                let all = pages(&node, &kind.collection(id))?.into_iter().flat_map(|page| page.entries);
+                let all = kind.collection(id).values(&node)?.into_iter().flat_map(|page| page.entries);
                 entries.extend(all.filter(is_shown));
             }
             entries.sort_by_key(|entry| Reverse(entry.unix_ms));
@@ -340,7 +335,7 @@ mod tests {
     fn a_ring_keeps_the_newest_entries_without_a_gap() {
         let (mut page, mut stored) = (StoredPage::default(), BTreeMap::new());
         let entries: Vec<AuditEntry> = (0..9_000).map(|number| entry(0, number)).collect();
-        for event in entries.chunks(50).flat_map(|some| append(&mut page, some, "ring")) {
+        for event in entries.chunks(50).flat_map(|some| append(&mut page, some, &Collection::json("ring"))) {
             let Event::DocumentWritten { document, body: Some(text) } = event else { panic!("{event:?}") };
             assert!(text.len() < 2 * PAGE_BYTES);
             stored.insert(document.name, from_text::<StoredPage>(&text).unwrap());

@@ -13,7 +13,7 @@ use proto::people::{AccessError, Holder, Key, Quota};
 use proto::pipeline::PIPELINES;
 use proto::schedule::SCHEDULES;
 use proto::service::SERVICES;
-use proto::version::{AssetKind, from_text, to_text};
+use proto::version::{AssetKind, to_text};
 use proto::workspace::WORKSPACES;
 use serde::Deserialize;
 use store::GroupFilter;
@@ -110,7 +110,7 @@ async fn check_may_close(edit: &Edit<'_>, project: &str) -> Result<(), ApiError>
 }
 
 /// What all documents of objects in a project have.
-#[derive(Deserialize)]
+#[derive(Deserialize, serde::Serialize)]
 struct Owned {
     project: String,
     /// Empty for an experiment that nobody has created.
@@ -126,9 +126,11 @@ fn is_only_used_by(node: &NodeHandle, project: &str, user: &str) -> Result<bool,
     for kind in AssetKind::ALL {
         is_alone &= node.versions().assets(kind)?.iter().all(|(_, it)| it.project != project || it.owner == user);
     }
-    for collection in [SERVICES, SCHEDULES, PIPELINES, WORKSPACES, proto::image::IMAGES, crate::mlflow::EXPERIMENTS] {
-        let mut all = node.documents(collection)?.into_iter().filter_map(|(_, text)| from_text::<Owned>(&text));
-        is_alone &= all.all(|it| it.project != project || it.user == user || it.user.is_empty());
+    let of_work = [SERVICES.read_as::<Owned>(), SCHEDULES.read_as(), PIPELINES.read_as(), WORKSPACES.read_as()];
+    for collection in of_work.into_iter().chain([proto::image::IMAGES.read_as(), crate::mlflow::EXPERIMENTS.read_as()])
+    {
+        is_alone &=
+            collection.values(node)?.iter().all(|it| it.project != project || it.user == user || it.user.is_empty());
     }
     let policy = node.policy()?;
     Ok(is_alone && policy.tokens.values().all(|it| it.project.as_deref() != Some(project) || it.user == user))

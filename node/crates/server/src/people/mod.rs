@@ -12,7 +12,6 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use axum::Json;
 use daemon::NodeHandle;
-use daemon::versions::written;
 use proto::event::Event;
 use proto::people::{Key, PEOPLE};
 use proto::version::to_text;
@@ -20,14 +19,12 @@ use serde::Serialize;
 
 use crate::auth::rights::{Rights, note_target};
 use crate::error::{ApiError, ApiResult};
+use crate::turns;
 
 /// Maximum length of the name of a user, in characters.
 const NAME_MAX: usize = 64;
 /// Maximum length of a description or of the name of a token, in bytes.
 const TEXT_MAX: usize = 200;
-
-/// Held from reading the policy until a change is written, so that requests to one node lose no change.
-static EDITING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Makes the account of this node the first admin of the cluster that it has just started.
 pub(crate) async fn record_founder(node: &NodeHandle, account: &str) {
@@ -41,14 +38,13 @@ struct Edit<'a> {
     node: &'a NodeHandle,
     /// With the newest policy.
     rights: Rights,
-    _turn: tokio::sync::MutexGuard<'static, ()>,
+    _turn: turns::Turn,
 }
 
 impl<'a> Edit<'a> {
     async fn begin(node: &'a NodeHandle, rights: &Rights) -> Result<Self, ApiError> {
         node.check_member()?;
-        node.catch_up().await?;
-        let turn = EDITING.lock().await;
+        let turn = turns::take(node, PEOPLE.name()).await?;
         Ok(Self { node, rights: rights.renewed(node)?, _turn: turn })
     }
 
@@ -79,11 +75,11 @@ impl<'a> Edit<'a> {
 }
 
 fn set(key: Key<'_>, value: &impl Serialize) -> Event {
-    written(PEOPLE, &key.name(), Some(to_text(value)))
+    PEOPLE.put(key.name(), &to_text(value))
 }
 
 fn unset(key: Key<'_>) -> Event {
-    written(PEOPLE, &key.name(), None)
+    PEOPLE.delete(key.name())
 }
 
 fn check_name(name: &str) -> Result<(), ErrorBody> {

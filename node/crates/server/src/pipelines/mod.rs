@@ -10,11 +10,9 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use axum::Json;
 use axum::extract::State;
-use daemon::versions::written;
 use daemon::{NodeError, NodeHandle};
 use proto::event::Event;
 use proto::pipeline::{PIPELINES, Pipeline, Round, collection};
-use proto::version::from_text;
 use proto::{GroupId, JobId};
 
 use crate::auth::blocking::blocking;
@@ -40,7 +38,7 @@ struct StoredPipeline {
 
 impl StoredPipeline {
     fn read(node: &NodeHandle, id: GroupId, pipeline: Pipeline) -> Result<Self, NodeError> {
-        let documents = node.documents(&collection(id))?;
+        let documents = collection(id).all(node)?;
         let mut earlier = Round::all(&documents);
         Ok(Self { id, pipeline, round: earlier.pop().unwrap_or_default(), earlier, documents })
     }
@@ -70,15 +68,14 @@ impl StoredPipeline {
 
     /// The events that remove the pipeline. Its jobs stay.
     fn removal(&self) -> Vec<Event> {
-        let parts = self.documents.iter().map(|(name, _)| written(&collection(self.id), name, None));
-        [written(PIPELINES, &self.id.to_string(), None)].into_iter().chain(parts).collect()
+        let parts = self.documents.iter().map(|(name, _)| collection(self.id).delete(name));
+        [PIPELINES.delete(self.id)].into_iter().chain(parts).collect()
     }
 }
 
 /// All pipelines, the oldest first. Blocks.
 pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(GroupId, Pipeline)>, NodeError> {
-    let documents = node.documents(PIPELINES)?.into_iter();
-    Ok(documents.filter_map(|(id, text)| Some((id.parse().ok()?, from_text(&text)?))).collect())
+    Ok(PIPELINES.by_id(node)?.into_iter().collect())
 }
 
 /// The events that remove the pipelines of a project. Blocks.
@@ -90,7 +87,7 @@ pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec
 
 /// Blocks.
 fn read_by_id(node: &NodeHandle, id: GroupId) -> Result<Option<StoredPipeline>, NodeError> {
-    let pipeline = node.document(PIPELINES, &id.to_string())?.and_then(|text| from_text(&text));
+    let pipeline = PIPELINES.get(node, id)?;
     pipeline.map(|pipeline| StoredPipeline::read(node, id, pipeline)).transpose()
 }
 
@@ -126,7 +123,7 @@ fn search(
     is_visible: impl Fn(&str) -> bool,
 ) -> Result<Option<(GroupId, Pipeline)>, ApiError> {
     if let Ok(id) = text.parse::<GroupId>() {
-        return Ok(node.document(PIPELINES, &id.to_string())?.and_then(|text| Some((id, from_text(&text)?))));
+        return Ok(PIPELINES.get(node, id)?.map(|pipeline| (id, pipeline)));
     }
     let mut all = all(node)?;
     all.retain(|(_, pipeline)| is_visible(&pipeline.project));

@@ -11,7 +11,6 @@ use api::version::{InputRequest, is_mlflow_reference};
 use axum::extract::State;
 use axum::{Extension, Json};
 use daemon::spawn;
-use daemon::versions::written;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::job::IndexRanges;
@@ -19,7 +18,6 @@ use proto::pipeline::{PIPELINES, Pipeline, Round, Step, StepError, collection, r
 use proto::version::{from_text, inputs, to_text};
 use proto::{DOCUMENT_MAX, GroupId, GroupSpec, JobOrigin};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, MutexGuard};
 
 use super::describe::{details, steps};
 use super::{StoredPipeline, all, find, search, stops};
@@ -31,7 +29,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::view;
 use crate::state::RouterState;
 use crate::submission::{accept, checked_spec};
-use crate::turns::{self, ClusterTurn};
+use crate::turns::{self, Turn};
 
 /// Maximum number of pipelines. A new one replaces the oldest that has ended.
 const PIPELINES_MAX: usize = 10_000;
@@ -40,10 +38,6 @@ const OLDEST_MAX: usize = 100;
 const RETRIES_MAX: u32 = 100;
 /// The name of the document with the variables of [`Launch::origin`].
 const VARIABLES: &str = "variables";
-
-/// Changes of the same pipeline on this node happen one after the other. Its id selects the lock.
-static TURNS: [Mutex<()>; 32] = [const { Mutex::const_new(()) }; 32];
-type Turn = (MutexGuard<'static, ()>, Option<ClusterTurn>);
 
 /// The document from which the job of a step can be submitted again.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -76,15 +70,14 @@ impl From<StepError> for ApiError {
 }
 
 async fn turn(id: GroupId) -> Turn {
-    (TURNS[usize::from(id.0[15]) % TURNS.len()].lock().await, None)
+    turns::here(&format!("pipeline {id}")).await
 }
 
 /// Finds a pipeline that the caller may change, and waits until no request to any connected node changes it.
 pub(super) async fn take_turn(node: &NodeHandle, text: &str) -> Result<(Turn, StoredPipeline), ApiError> {
     node.catch_up().await?;
     let (id, _) = find(node, text).await?;
-    let (here, _) = turn(id).await;
-    let turn = (here, Some(turns::take(node, &format!("pipeline {id}")).await?));
+    let turn = turns::take(node, &format!("pipeline {id}")).await?;
     let stored = StoredPipeline::find(node, &id.to_string()).await?;
     stored.require_owner()?;
     Ok((turn, stored))
@@ -333,9 +326,9 @@ impl Launch {
                 let message = format!("{what} needs more than 64 KiB");
                 return Err(ErrorBody::bad_input(message, "put large values into files, and use fewer needs").into());
             }
-            events.push(written(&collection(*id), &name, Some(text)));
+            events.push(collection(*id).put(&name, &text));
         }
-        events.extend(known.is_empty().then(|| written(PIPELINES, &id.to_string(), Some(to_text(pipeline)))));
+        events.extend(known.is_empty().then(|| PIPELINES.put(id, pipeline)));
         Ok(events)
     }
 

@@ -12,7 +12,6 @@ use axum::http::Method;
 use daemon::NodeHandle;
 use proto::ByteSize;
 use proto::pool::{Allocation, Mode, NODES_MAX, POOL_STATES, POOLS, Pool, PoolState};
-use proto::version::to_text;
 
 use self::engine::{Action, LocalPool};
 use crate::auth::rights;
@@ -22,6 +21,7 @@ use crate::lookup::view;
 use crate::routes::Right::{Admin, Owner, Reader};
 use crate::routes::Route;
 use crate::state::RouterState;
+use crate::turns;
 
 const POOLS_MAX: usize = 100;
 const YEAR_S: u64 = 365 * 24 * 3_600;
@@ -105,12 +105,11 @@ async fn add(
     State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<AddPoolRequest>,
 ) -> ApiResult<PoolInfo> {
-    static ADDING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     if let Some(rights) = rights::to_check()? {
         rights.policy.check_admin(&rights.actor)?;
     }
     check(&request)?;
-    let (node, _only_one) = (&api.node, ADDING.lock().await);
+    let (node, _only_one) = (&api.node, turns::take(&api.node, &format!("pool {}", request.name)).await?);
     let (_, names) = view(node).await?;
     if names.pool(&request.name).is_ok() || names.pools.len() >= POOLS_MAX {
         let taken = names.pool(&request.name).map(|_| format!("there is already a pool {}", request.name));
@@ -155,7 +154,7 @@ async fn try_out(node: &NodeHandle, local: &LocalPool) -> Result<(), ApiError> {
     local.renew_ticket(node).await.map_err(refused)?;
     local.run(Action::Check, &format!("{}-0", local.pool.id)).await.map_err(refused)?;
     local.prepare(node).await.map_err(refused)?;
-    Ok(node.write_document(POOLS, &local.pool.name, Some(to_text(&local.pool))).await?)
+    Ok(node.write(POOLS.put(&local.pool.name, &local.pool)).await?)
 }
 
 fn refused(message: String) -> ErrorBody {
@@ -163,6 +162,7 @@ fn refused(message: String) -> ErrorBody {
 }
 
 async fn set_mode(node: &NodeHandle, name: &str, mode: Mode) -> ApiResult<PoolInfo> {
+    let _turn = turns::take(node, &format!("pool {name}")).await?;
     let (_, names) = view(node).await?;
     let (old, state) = names.pool(name)?;
     if old.mode == Mode::Removing && mode != old.mode {
@@ -170,7 +170,7 @@ async fn set_mode(node: &NodeHandle, name: &str, mode: Mode) -> ApiResult<PoolIn
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "add it again when it is gone").into());
     }
     let pool = Pool { mode, generation: old.generation + u64::from(mode == Mode::Active), ..old.clone() };
-    node.write_document(POOLS, name, Some(to_text(&pool))).await?;
+    node.write(POOLS.put(name, &pool)).await?;
     Ok(Json(info(&pool, state, &names)))
 }
 
@@ -189,8 +189,8 @@ async fn remove(
 ) -> ApiResult<Done> {
     let done = if query.force {
         let id = view(&api.node).await?.1.pool(&name)?.0.id.clone();
-        api.node.write_document(POOLS, &name, None).await?;
-        api.node.write_document(POOL_STATES, &id, None).await?;
+        api.node.write(POOLS.delete(&name)).await?;
+        api.node.write(POOL_STATES.delete(&id)).await?;
         format!("pool {name} was removed; look in its engine for machines whose names begin with {id}")
     } else {
         let Json(pool) = set_mode(&api.node, &name, Mode::Removing).await?;

@@ -8,27 +8,21 @@ use api::submit::TIMEOUT_MAX_S;
 use api::{Done, TIME_MAX_MS};
 use axum::extract::State;
 use axum::{Extension, Json};
-use daemon::versions::written;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
-use proto::schedule::{SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Timetable, Verdict};
-use proto::version::{from_text, to_text};
+use proto::schedule::{HISTORIES, SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Timetable, Verdict};
 use proto::{GroupId, NodeId};
-use tokio::sync::Mutex;
 
 use super::pattern::from_cron;
 use super::work::{self, Work};
-use super::{StoredSchedule, all, describe};
+use super::{StoredSchedule, describe};
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
+use crate::documents::check_room;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::state::RouterState;
-
-/// Held from reading a schedule until it is written, so that requests to one node lose no change.
-static EDITING: Mutex<()> = Mutex::const_new(());
-/// Held while a user starts a run, so that the next one sees it.
-static RUNNING: Mutex<()> = Mutex::const_new(());
+use crate::turns;
 
 pub(crate) async fn add(
     State(RouterState { api, .. }): State<RouterState>,
@@ -46,9 +40,9 @@ pub(crate) async fn add(
     };
     (schedule.user, schedule.project) = work.owner();
     // One turn for all names, because a name that is made here depends on the others.
-    let editing = (EDITING.lock().await, crate::turns::take(node, SCHEDULES).await?);
+    let editing = turns::take(node, SCHEDULES.name()).await?;
     let handle = node.clone();
-    let taken = blocking(move || handle.documents(SCHEDULES)).await?.into_iter().collect();
+    let taken = blocking(move || SCHEDULES.entries(&handle)).await?.into_iter().collect();
     let name = free_name(&taken, name, work.name().unwrap_or(&schedule.project))?;
     rights::note_target(&name);
     let stored = StoredSchedule { name, schedule, timetable, history: TickHistory::default() };
@@ -59,19 +53,17 @@ pub(crate) async fn add(
 }
 
 /// Checks that one more schedule with this name can exist. Without a name, it makes one from `default`.
-fn free_name(taken: &BTreeMap<String, String>, name: String, default: &str) -> Result<String, ApiError> {
-    if let Some(text) = taken.get(&name) {
-        let is_own = |old: Schedule| rights::may_name(&old.user) && rights::visible().allows(&old.project);
-        let hint = if from_text(text).is_some_and(is_own) {
+fn free_name(taken: &BTreeMap<String, Option<Schedule>>, name: String, default: &str) -> Result<String, ApiError> {
+    if let Some(old) = taken.get(&name) {
+        let is_own = |old: &Schedule| rights::may_name(&old.user) && rights::visible().allows(&old.project);
+        let hint = if old.as_ref().is_some_and(is_own) {
             format!("choose another --name, or change it with: fnode schedule edit {name}")
         } else {
             "all users and projects share the names of schedules, so choose another --name".to_owned()
         };
         return Err(conflict(format!("schedule {name} already exists"), &hint));
     }
-    if taken.len() >= SCHEDULES_MAX {
-        return Err(conflict(format!("the cluster already has {SCHEDULES_MAX} schedules"), "remove one first"));
-    }
+    check_room(taken.len(), SCHEDULES_MAX, "schedule")?;
     let first = if name.is_empty() { name_from(default) } else { name };
     let numbered = (2..=SCHEDULES_MAX + 1).map(|number| format!("{first}-{number}"));
     Ok(std::iter::once(first.clone()).chain(numbered).find(|name| !taken.contains_key(name)).unwrap_or_default())
@@ -97,7 +89,7 @@ pub(crate) async fn change(
     }
     let work = Work::check(node, &caller, &settings, Some(&before.schedule.user)).await?;
     let work = work.map(|work| work.after(old_work.as_ref())).transpose()?;
-    let editing = EDITING.lock().await;
+    let editing = turns::take(node, SCHEDULES.name()).await?;
     let (old, handle) = (StoredSchedule::find(node, &name).await?, node.clone());
     if old.schedule.id != before.schedule.id {
         return Err(conflict(format!("schedule {name} was removed meanwhile"), "try again"));
@@ -173,7 +165,7 @@ async fn save(
     if work.is_some() {
         events.extend(work::events(node, stored, work).await?);
     }
-    events.push(written(SCHEDULES, &stored.name, Some(to_text(&stored.schedule))));
+    events.push(SCHEDULES.put(&stored.name, &stored.schedule));
     Ok(node.write_all(events).await?)
 }
 
@@ -183,7 +175,8 @@ pub(crate) async fn run(
     Path(name): Path<String>,
 ) -> ApiResult<TickInfo> {
     let node = &api.node;
-    let _running = RUNNING.lock().await;
+    // The next request must see this run.
+    let _running = turns::here("manual runs").await;
     let (stored, handle) = (own(node, &name).await?, node.clone());
     let (runs, mut stored) = blocking(move || Ok::<_, NodeError>((stored.runs(&handle, &[])?, stored))).await?;
     let start =
@@ -202,12 +195,11 @@ pub(crate) async fn remove(
     Path(name): Path<String>,
 ) -> ApiResult<Done> {
     let node = &api.node;
-    let _editing = EDITING.lock().await;
+    let _editing = turns::take(node, SCHEDULES.name()).await?;
     let stored = own(node, &name).await?;
-    let mut events = vec![written(SCHEDULES, &name, None)];
+    let mut events = vec![SCHEDULES.delete(&name)];
     events.extend(work::events(node, &stored, None).await?);
-    let history = stored.schedule.history_collection();
-    events.extend(stored.history.slots().map(|slot| written(&history, slot, None)));
+    events.extend(HISTORIES.of(stored.schedule.id).clear(node)?);
     node.write_all(events).await?;
     let done = format!("schedule {name} was removed; its jobs stay, and those that run continue");
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
@@ -215,10 +207,10 @@ pub(crate) async fn remove(
 
 /// Pauses the schedules whose work comes from the node `removed`, and returns their names.
 pub(crate) async fn pause_from(node: &NodeHandle, removed: NodeId) -> Result<Vec<String>, ApiError> {
-    let (_editing, handle, mut paused) = (EDITING.lock().await, node.clone(), Vec::new());
-    for (name, schedule) in blocking(move || all(&handle)).await? {
+    let (_editing, handle, mut paused) = (turns::here(SCHEDULES.name()).await, node.clone(), Vec::new());
+    for (name, schedule) in blocking(move || SCHEDULES.all(&handle)).await? {
         if !schedule.paused && Work::read(node, &schedule).await?.is_some_and(|work| work.is_from(removed)) {
-            node.write_document(SCHEDULES, &name, Some(to_text(&Schedule { paused: true, ..schedule }))).await?;
+            node.write(SCHEDULES.put(&name, &Schedule { paused: true, ..schedule })).await?;
             paused.push(name);
         }
     }

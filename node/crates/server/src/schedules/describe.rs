@@ -13,12 +13,14 @@ use axum::Json;
 use axum::extract::State;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::GroupId;
-use proto::schedule::{Row, RunState, Schedule, TickHistory, Timetable, UNFINISHED_MAX, Verdict, firing_order};
+use proto::schedule::{
+    Row, RunState, SCHEDULES, Schedule, TickHistory, Timetable, UNFINISHED_MAX, Verdict, firing_order,
+};
 use proto::service::Nodes;
 
+use super::StoredSchedule;
 use super::pattern::from_cron;
 use super::work::{self, Work};
-use super::{StoredSchedule, all};
 use crate::auth::blocking::blocking;
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
@@ -40,7 +42,7 @@ pub(crate) async fn list(
     let visible = rights::visible();
     let read = move || {
         let mut schedules = Vec::new();
-        for (name, schedule) in all(&api.node)?.into_iter().filter(|(name, _)| *name > query.after) {
+        for (name, schedule) in SCHEDULES.all(&api.node)?.into_iter().filter(|(name, _)| *name > query.after) {
             if query.limit > 0 && schedules.len() == query.limit {
                 break;
             }

@@ -9,12 +9,10 @@ pub(crate) mod work;
 use std::collections::BTreeMap;
 
 use api::error::ErrorBody;
-use daemon::versions::written;
 use daemon::{NodeError, NodeHandle};
 use proto::GroupId;
 use proto::event::Event;
-use proto::schedule::{Row, RunState, SCHEDULES, Schedule, TickHistory, TimeError, Timetable};
-use proto::version::from_text;
+use proto::schedule::{HISTORIES, Row, RunState, SCHEDULES, Schedule, TickHistory, TimeError, Timetable};
 
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
@@ -31,11 +29,11 @@ pub struct StoredSchedule {
 impl StoredSchedule {
     /// Blocks. `None` also if a newer version has written a schedule that this one cannot read.
     pub fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
-        let schedule = node.document(SCHEDULES, name)?.and_then(|text| from_text::<Schedule>(&text));
+        let schedule = SCHEDULES.get(node, name)?;
         let Some((Ok(timetable), schedule)) = schedule.map(|schedule| (schedule.timetable(), schedule)) else {
             return Ok(None);
         };
-        let history = TickHistory::read(node.documents(&schedule.history_collection())?);
+        let history = TickHistory::read(node, schedule.id)?;
         Ok(Some(Self { name: name.to_owned(), schedule, timetable, history }))
     }
 
@@ -56,9 +54,9 @@ impl StoredSchedule {
     /// The events that add rows to the history.
     pub fn record(&mut self, rows: impl IntoIterator<Item = Row>, runs: &Runs) -> Vec<Event> {
         let Self { schedule, history, .. } = self;
-        let event = |row| {
-            let (slot, text) = history.add(row, |old| runs.state(schedule.run_id(old)) == RunState::Unfinished);
-            written(&schedule.history_collection(), &slot, Some(text))
+        let event = |row: Row| {
+            let slot = history.add(row.clone(), |old| runs.state(schedule.run_id(old)) == RunState::Unfinished);
+            HISTORIES.of(schedule.id).put(slot, &row)
         };
         rows.into_iter().map(event).collect()
     }
@@ -79,20 +77,10 @@ impl From<TimeError> for ApiError {
     }
 }
 
-/// All schedules, sorted by name. Blocks.
-pub fn all(node: &NodeHandle) -> Result<Vec<(String, Schedule)>, NodeError> {
-    Ok(node.documents(SCHEDULES)?.into_iter().filter_map(|(name, text)| Some((name, from_text(&text)?))).collect())
-}
-
-/// The number of schedules of a project. Blocks.
-pub(crate) fn count(node: &NodeHandle, project: &str) -> Result<usize, NodeError> {
-    Ok(all(node)?.iter().filter(|(_, schedule)| schedule.project == project).count())
-}
-
 /// The schedules that come from the token with this id. Blocks.
 pub(crate) fn made_with(node: &NodeHandle, token: &str) -> Result<Vec<String>, NodeError> {
     let mut names = Vec::new();
-    for (name, schedule) in all(node)? {
+    for (name, schedule) in SCHEDULES.all(node)? {
         if work::Work::load(node, &schedule)?.is_some_and(|work| work.token() == Some(token)) {
             names.push(name);
         }

@@ -1,7 +1,7 @@
 //! What a schedule runs: a job or a pipeline. It is checked with the rights of the user who gives it, and submitted
 //! later by any node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::error::{ErrorBody, ErrorCode};
@@ -9,12 +9,12 @@ use api::job::JobStatus;
 use api::pipeline::{PipelineRequest, PipelineStatus};
 use api::schedule::ScheduleSettings;
 use api::submit::SubmitRequest;
-use daemon::versions::{Polled, written};
+use daemon::versions::Polled;
 use daemon::{NodeError, NodeHandle};
 use proto::event::Event;
 use proto::job::{Dependency, Trigger};
 use proto::schedule::{RunState, Schedule, Start};
-use proto::version::{PINS, Pin, from_text, to_text};
+use proto::version::{PINS, pin_changes, to_text};
 use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -74,14 +74,14 @@ impl Work {
             return Err(ErrorBody::bad_input(message, "put large values into files").into());
         }
         for manifest in work.bundles() {
-            node.versions().confirm(WORK, manifest, COPY_WAIT).await?;
+            node.versions().confirm(WORK.name(), manifest, COPY_WAIT).await?;
         }
         Ok(Some(work))
     }
 
     /// Blocks.
     pub(super) fn load(node: &NodeHandle, schedule: &Schedule) -> Result<Option<Self>, NodeError> {
-        Ok(node.document(WORK, &schedule.id.to_string())?.and_then(|text| from_text(&text)))
+        WORK.read_as().get(node, schedule.id)
     }
 
     pub(super) async fn read(node: &NodeHandle, schedule: &Schedule) -> Result<Option<Self>, ApiError> {
@@ -159,11 +159,11 @@ impl Work {
 
     /// Lets another node copy the files. Returns a warning, or an empty text.
     pub(super) async fn keep(&self, node: &NodeHandle, name: &str) -> Result<String, ApiError> {
-        let (series, deadline) = (format!("{PINS}/{}", pin_owner(name)), Instant::now() + COPY_WAIT);
+        let (series, deadline) = (PINS.of(pin_owner(name)), Instant::now() + COPY_WAIT);
         for manifest in self.bundles() {
-            let mut copy = node.versions().copy(&series, manifest).await?;
+            let mut copy = node.versions().copy(series.name(), manifest).await?;
             while matches!(copy, Polled::Running(_)) && Instant::now() < deadline {
-                copy = node.versions().copy(&series, manifest).await?;
+                copy = node.versions().copy(series.name(), manifest).await?;
             }
             if !matches!(copy, Polled::Done(Some(_))) && !node.view().await?.is_alone {
                 return Ok("no other node has its files yet; until one has, its runs need this node".to_owned());
@@ -194,15 +194,10 @@ pub(super) async fn events(
     work: Option<&Work>,
 ) -> Result<Vec<Event>, ApiError> {
     let (owner, node) = (pin_owner(&stored.name), node.clone());
-    let pin = |manifest| (format!("{owner}/{manifest}"), Some(Pin { manifest, service: owner.clone() }.to_text()));
-    let mut pins: BTreeMap<String, Option<String>> = work.into_iter().flat_map(Work::bundles).map(pin).collect();
-    for (name, _) in blocking(move || node.documents(PINS)).await? {
-        if name.starts_with(&format!("{owner}/")) {
-            pins.entry(name).or_default();
-        }
-    }
-    let pins = pins.into_iter().map(|(name, text)| written(PINS, &name, text));
-    Ok(pins.chain([written(WORK, &stored.schedule.id.to_string(), work.map(to_text))]).collect())
+    let bundles: Vec<_> = work.into_iter().flat_map(Work::bundles).collect();
+    let mut events = blocking(move || pin_changes(&node, &format!("{owner}/"), &owner, bundles)).await?;
+    events.push(WORK.read_as().set(stored.schedule.id, work));
+    Ok(events)
 }
 
 /// Submits a run, unless another node has done so meanwhile.

@@ -16,13 +16,12 @@ use axum::{Extension, Json};
 use daemon::{NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::service::{
-    REVISIONS_MAX, Revision, SERVICES, SERVICES_MAX, STATES, Service, ServiceState, Shares, WAKES, main_revision,
-    revision_document, revisions_of,
+    REVISIONS, REVISIONS_MAX, Revision, SERVICES, SERVICES_MAX, STATES, Service, ServiceState, Shares, WAKES,
+    main_revision, revision_document,
 };
-use proto::version::{PINS, Pin, from_text, to_text};
-use proto::{DocumentKey, GroupId, JobId};
+use proto::version::{from_text, pin_changes};
+use proto::{GroupId, JobId};
 use serving::StoredService;
-use tokio::sync::Mutex;
 
 use super::request::{apply_settings, check_name, check_range, inherit, shares};
 use super::revision::RevisionDraft;
@@ -31,15 +30,13 @@ use crate::auth::acting_user;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::Level;
+use crate::documents::check_room;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::state::RouterState;
-use crate::submission;
+use crate::{submission, turns};
 
 /// Maximum time to wait until the gateway of this node knows a change.
 const ROUTED_MAX: Duration = Duration::from_secs(2);
-
-/// Held from reading the document of a service until it is written, so that requests to one node lose no change.
-pub(super) static EDITING: Mutex<()> = Mutex::const_new(());
 
 pub(crate) async fn start(
     State(shared): State<RouterState>,
@@ -65,7 +62,7 @@ pub(crate) async fn start(
     let project = [&request.project, &draft.project, &job.project].into_iter().find(|project| !project.is_empty());
     project.map_or("default", String::as_str).clone_into(&mut service.project);
     check_project(&service.project)?;
-    let editing = EDITING.lock().await;
+    let editing = turns::take(node, SERVICES.name()).await?;
     let name = free_name(node, request.name)?;
     let revisions = BTreeMap::from([(1, draft.finish(&name, &service, 1)?)]);
     rights::check_submission(node, &revisions[&1].spec).await?;
@@ -78,18 +75,16 @@ pub(crate) async fn start(
 
 /// Checks that one more service with this name can exist. Without a name, it chooses one as Foundations did.
 fn free_name(node: &NodeHandle, name: String) -> Result<String, ApiError> {
-    let taken: BTreeMap<String, String> = node.documents(SERVICES)?.into_iter().collect();
-    if taken.contains_key(&name) {
+    let taken = SERVICES.names(node)?;
+    if taken.contains(&name) {
         return Err(conflict(
             format!("service {name} already exists"),
             &format!("change it with: fnode service update {name}"),
         ));
     }
-    if taken.len() >= SERVICES_MAX {
-        return Err(conflict(format!("the cluster already has {SERVICES_MAX} services"), "remove one first"));
-    }
+    check_room(taken.len(), SERVICES_MAX, "service")?;
     let mut name = name;
-    while name.is_empty() || taken.contains_key(&name) {
+    while name.is_empty() || taken.contains(&name) {
         name = format!("model-{}", rand::random_range(1_000..10_000));
     }
     Ok(name)
@@ -102,8 +97,7 @@ pub(crate) async fn change(
     ValidJson(request): ValidJson<ServiceSettingsRequest>,
 ) -> ApiResult<ServiceDetails> {
     let node = &shared.api.node;
-    node.catch_up().await?;
-    let editing = EDITING.lock().await;
+    let editing = turns::take(node, SERVICES.name()).await?;
     let mut stored = own(node, &caller, &name).await?;
     let (was_stopped, was_following) = (stored.service.stopped, stored.service.follow);
     let token = apply_settings(&mut stored.service, &request)?;
@@ -164,7 +158,7 @@ pub(crate) async fn add_revision(
     let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
     let number = u32::try_from(number).unwrap_or(u32::MAX);
 
-    let _editing = EDITING.lock().await;
+    let _editing = turns::take(node, SERVICES.name()).await?;
     let mut stored = find(node, &before.name).await?;
     if stored.service.id != before.service.id {
         return Err(conflict(format!("service {} was removed meanwhile", before.name), "try again"));
@@ -203,8 +197,7 @@ pub(crate) async fn rollback(
     OptionalJson(request): OptionalJson<RollbackRequest>,
 ) -> ApiResult<ServiceDetails> {
     let node = &shared.api.node;
-    node.catch_up().await?;
-    let editing = EDITING.lock().await;
+    let editing = turns::take(node, SERVICES.name()).await?;
     let mut stored = own(node, &caller, &name).await?;
     let Some(revision) = request.revision.or(stored.service.previous) else {
         return Err(conflict(format!("service {name} has no earlier revision that worked"), "name a revision"));
@@ -221,13 +214,11 @@ pub(crate) async fn remove(
     Path(name): Path<String>,
 ) -> ApiResult<Done> {
     let node = &shared.api.node;
-    node.catch_up().await?;
-    let editing = EDITING.lock().await;
+    let editing = turns::take(node, SERVICES.name()).await?;
     let stored = own(node, &caller, &name).await?;
-    let mut events: Vec<Event> = [SERVICES, STATES, WAKES].map(|collection| write(collection, &name, None)).into();
-    let revisions = revisions_of(&name);
-    events.extend(node.documents(&revisions)?.iter().map(|(number, _)| write(&revisions, number, None)));
-    events.extend(pin_changes(node, &name, BTreeMap::new())?);
+    let mut events = vec![SERVICES.delete(&name), STATES.delete(&name), WAKES.delete(&name)];
+    events.extend(REVISIONS.of(&name).clear(node)?);
+    events.extend(pin_changes(node, &format!("service/{name}/"), &name, [])?);
     events.extend(stored.state.replicas.iter().map(|replica| Event::StopRequested { job: JobId::only(replica.job) }));
     node.write_all(events).await?;
     drop(editing);
@@ -278,37 +269,19 @@ fn set_traffic(
 /// Writes the service and its revision `added`. Removes old revisions, and pins the files of those that are in use.
 pub(super) async fn save(node: &NodeHandle, stored: &StoredService, added: Option<u32>) -> Result<(), ApiError> {
     let StoredService { name, service, revisions, state, .. } = stored;
-    let mut pins = BTreeMap::new();
+    let mut pins = Vec::new();
     for (_, revision) in revisions.iter().filter(|(number, _)| service.uses(state, **number)) {
         let inputs = proto::version::inputs(&revision.spec).into_iter().map(|input| input.manifest);
-        for manifest in revision.spec.bundle.map(|bundle| bundle.manifest).into_iter().chain(inputs) {
-            pins.insert(format!("service/{name}/{manifest}"), Pin { manifest, service: name.clone() }.to_text());
-        }
+        pins.extend(revision.spec.bundle.map(|bundle| bundle.manifest).into_iter().chain(inputs));
     }
-    let mut events = pin_changes(node, name, pins)?;
-    let collection = revisions_of(name);
+    let mut events = pin_changes(node, &format!("service/{name}/"), name, pins)?;
+    let collection = REVISIONS.of(name);
     let added = added.and_then(|number| revisions.get_key_value(&number));
-    events.extend(added.map(|(number, revision)| {
-        write(&collection, &revision_document(service.id, *number), Some(to_text(revision)))
-    }));
-    events.push(write(SERVICES, name, Some(to_text(service))));
+    events.extend(added.map(|(number, revision)| collection.put(revision_document(service.id, *number), revision)));
+    events.push(SERVICES.put(name, service));
     let old = revisions.keys().rev().skip(REVISIONS_MAX).filter(|number| !service.uses(state, **number));
-    events.extend(old.map(|number| write(&collection, &revision_document(service.id, *number), None)));
+    events.extend(old.map(|number| collection.delete(revision_document(service.id, *number))));
     Ok(node.write_all(events).await?)
-}
-
-/// The events that make `wanted` the pins of a service.
-fn pin_changes(node: &NodeHandle, name: &str, mut wanted: BTreeMap<String, String>) -> Result<Vec<Event>, ApiError> {
-    let prefix = format!("service/{name}/");
-    let existing = node.documents(PINS)?.into_iter().filter(|(pin, _)| pin.starts_with(&prefix));
-    let surplus = existing.filter(|(pin, _)| wanted.remove(pin).is_none());
-    let mut events: Vec<Event> = surplus.map(|(pin, _)| write(PINS, &pin, None)).collect();
-    events.extend(wanted.into_iter().map(|(pin, text)| write(PINS, &pin, Some(text))));
-    Ok(events)
-}
-
-fn write(collection: &str, name: &str, body: Option<String>) -> Event {
-    Event::DocumentWritten { document: Box::new(DocumentKey::new(collection, name)), body }
 }
 
 /// Responds when the gateway of this node follows the new settings.

@@ -22,7 +22,6 @@ use axum::http::{Method, Request, header};
 use axum::{Extension, Json};
 use daemon::NodeHandle;
 use futures::StreamExt as _;
-use proto::service::SERVICES;
 use serving::StoredService;
 
 use crate::auth::blocking::blocking;
@@ -55,10 +54,7 @@ pub(crate) async fn list(
 ) -> ApiResult<Services> {
     let node = shared.api.node.clone();
     let (_, names) = view(&node).await?;
-    let all = blocking(move || {
-        let all = node.documents(SERVICES)?.into_iter();
-        all.filter_map(|(name, _)| StoredService::read(&node, &name).transpose()).collect::<Result<Vec<_>, _>>()
-    });
+    let all = blocking(move || StoredService::all(&node));
     let mut services = Vec::new();
     for stored in all.await? {
         let project = &stored.service.project;

@@ -7,7 +7,7 @@ use proto::service::{Revision, SERVICES};
 use proto::{GroupSpec, NodeId};
 use serving::StoredService;
 
-use super::control::{EDITING, save};
+use super::control::save;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::error::ApiError;
@@ -37,17 +37,16 @@ pub(super) fn record(
 /// longer reach such a revision by themselves, through a rejection or by following an alias.
 pub(crate) async fn stop_services_from(node: &NodeHandle, removed: NodeId) -> Result<Vec<String>, ApiError> {
     let mut stopped = Vec::new();
-    let _editing = EDITING.lock().await;
-    for (name, _) in node.documents(SERVICES)? {
-        let Some(mut stored) = StoredService::read(node, &name)? else { continue };
-        let StoredService { service, revisions, state, .. } = &mut stored;
+    let _editing = crate::turns::here(SERVICES.name()).await;
+    for mut stored in StoredService::all(node)? {
+        let StoredService { name, service, revisions, state, .. } = &mut stored;
         let is_foreign = |number: &u32| {
             revisions.get(number).is_some_and(|revision| revision.spec.origin.submitted_on.contains(&removed))
         };
         let before = (service.stopped, service.previous, service.follow);
         let (target, shadow) = (service.target(state), service.current_shadow(state));
         if target.keys().chain(state.shares.keys()).chain(&shadow).any(is_foreign) {
-            stopped.extend((!service.stopped).then_some(name));
+            stopped.extend((!service.stopped).then(|| name.clone()));
             service.stopped = true;
         }
         service.previous = service.previous.filter(|number| !is_foreign(number));
@@ -73,8 +72,7 @@ pub(super) fn require_rights(node: &NodeHandle, stored: &StoredService, number: 
 /// The services that have a revision from the token with this id. Blocks.
 pub(crate) fn made_with(node: &NodeHandle, token: &str) -> Result<Vec<String>, NodeError> {
     let mut names = Vec::new();
-    for (name, _) in node.documents(SERVICES)? {
-        let revisions = StoredService::read(node, &name)?.map(|stored| stored.revisions).unwrap_or_default();
+    for StoredService { name, revisions, .. } in StoredService::all(node)? {
         if revisions.values().any(|revision| rights::tokens::token_of(&revision.spec) == Some(token)) {
             names.push(name);
         }

@@ -64,8 +64,7 @@ impl RevisionDraft {
         add_inputs(node, &mut spec, &models).await?;
         super::origin::record(node, caller, before, &mut spec)?;
         if let Some(first) = models.first().filter(|_| made_by.is_none()) {
-            let asset = node.document(first.input.kind.plural(), &first.input.name)?;
-            let asset: proto::version::Asset = asset.and_then(|text| from_text(&text)).unwrap_or_default();
+            let asset = node.versions().asset(first.input.kind, &first.input.name)?.unwrap_or_default();
             (project, made_by) = (asset.project, first.version.job.parse().ok());
         }
         let served = |(reference, model): (&String, &ResolvedInput)| ServedModel {

@@ -53,7 +53,7 @@ pub(crate) async fn start(
     Feature::ExactValues.require(&mut spec.requirement, needs_exact_values(&spec.command, &definition));
     definition.write_to(&mut spec);
     // The list ignores an id without a submission, so a failure after this write does no harm.
-    node.write_document(SWEEP_DOCUMENTS, &group.to_string(), Some(spec.project.clone())).await?;
+    node.write(SWEEP_DOCUMENTS.put(group, &spec.project)).await?;
     accept(node, Some(group), spec, &view, &names).await
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proto::record::GroupRecord;
 use proto::sweep::history::TrialSource as _;
 use proto::sweep::{Definition, ROUNDS_MAX, SweepRecord, generator_id, round_group};
-use proto::{GroupId, GroupSpec, JobId, Member};
+use proto::{Collection, GroupId, GroupSpec, JobId, Member};
 
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
@@ -14,7 +14,7 @@ use api::error::{ErrorBody, ErrorCode};
 use daemon::{NodeError, NodeHandle};
 
 /// The collection of documents that lists all sweeps. The name of a document is the id, and its text is the project.
-pub(super) const SWEEP_DOCUMENTS: &str = "sweep";
+pub(super) const SWEEP_DOCUMENTS: Collection<String> = Collection::plain("sweep");
 /// Maximum number of sweeps that are compared with a name.
 const NAMED_MAX: usize = 1_000;
 
@@ -96,7 +96,7 @@ impl Sweep {
     /// The newest sweeps of a project, or of all if `project` is empty. Archived ones are left out.
     pub(super) fn newest(node: &NodeHandle, project: &str, limit: usize) -> Result<Vec<Self>, NodeError> {
         let visible = crate::auth::rights::visible();
-        let listed = node.documents(SWEEP_DOCUMENTS)?.into_iter().rev().filter(|(_, of)| visible.allows(of));
+        let listed = SWEEP_DOCUMENTS.all(node)?.into_iter().rev().filter(|(_, of)| visible.allows(of));
         let ids = listed.filter(|(_, of)| project.is_empty() || of == project).filter_map(|(id, _)| id.parse().ok());
         let sweeps = ids.filter_map(|id| Self::read(node, id).transpose());
         sweeps

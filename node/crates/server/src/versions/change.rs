@@ -11,16 +11,15 @@ use api::version::{
 };
 use axum::extract::State;
 use axum::{Extension, Json};
-use daemon::versions::{Polled, Relation, lineage_events, written};
+use daemon::versions::{Polled, Relation, lineage_events};
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::blob::FileKind;
 use proto::event::Event;
 use proto::version::{
-    Asset, AssetKind, History, Input, Reference, Selector, Version, alias_document, alias_version_document,
+    Asset, AssetKind, History, Input, Reference, Selector, Version, alias_document, alias_version_document, assets,
     check_alias, check_name, collection, is_within, metadata_document, to_text,
 };
 use proto::{ContentId, JobId, Manifest, ManifestFile};
-use tokio::sync::Mutex;
 
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
@@ -34,7 +33,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
 use crate::state::RouterState;
-use crate::storage_quota;
+use crate::{storage_quota, turns};
 
 const NAMES_MAX: usize = 100_000;
 const VERSIONS_MAX: usize = 100_000;
@@ -46,9 +45,6 @@ const SOURCE_MAX: usize = 2 << 10;
 const FETCH_WAIT: Duration = Duration::from_secs(30);
 /// Number of removals in one write.
 const BATCH: usize = 200;
-
-/// Requests to this node take turns, so that equal content from two jobs becomes one version.
-static CHANGING: Mutex<()> = Mutex::const_new(());
 
 fn check_limit(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
     let message = format!("the limit is {max} {what}");
@@ -78,7 +74,7 @@ impl Editing {
     }
 
     fn written(&self, (name, text): (String, String)) -> Event {
-        written(&collection(self.kind, &self.name), &name, Some(text))
+        collection(self.kind, &self.name).put(&name, &text)
     }
 
     /// The events for a change of this name and of its `version`.
@@ -92,7 +88,7 @@ impl Editing {
         }
         if self.stored.as_ref() != Some(&asset) {
             check_limit(to_text(&asset).len(), TEXT_MAX, "bytes for the description and the tags")?;
-            events.push(written(self.kind.plural(), &self.name, Some(to_text(&asset))));
+            events.push(assets(self.kind).put(&self.name, &asset));
         }
         let aliases: BTreeSet<&String> = self.history.aliases().keys().chain(&change.set_aliases).collect();
         check_limit(aliases.len(), ALIASES_MAX, "aliases for a name")?;
@@ -101,7 +97,7 @@ impl Editing {
                 let hint = format!("see fnode {} show {}", self.kind, self.name);
                 return Err(ErrorBody::not_found(format!("{} has no alias {alias:?}", self.name), hint).into());
             }
-            events.push(written(&collection(self.kind, &self.name), &alias_document(alias), None));
+            events.push(collection(self.kind, &self.name).delete(alias_document(alias)));
         }
         for alias in &change.set_aliases {
             check_alias(alias)?;
@@ -131,7 +127,7 @@ impl Editing {
             return Err(ErrorBody::new(ErrorCode::Conflict, message, "choose another name").into());
         }
         let (handle, kind) = (node.clone(), self.kind);
-        check_limit(blocking(move || handle.documents(kind.plural())).await?.len() + 1, NAMES_MAX, kind.plural())?;
+        check_limit(blocking(move || assets(kind).names(&handle)).await?.len() + 1, NAMES_MAX, kind.plural())?;
         self.asset = Asset { owner: owner.to_owned(), project: project.to_owned(), ..Asset::default() };
         Ok(())
     }
@@ -168,7 +164,7 @@ pub(crate) async fn add(
     check_limit(request.source.len(), SOURCE_MAX, "bytes for the source")?;
     node.catch_up().await?;
     let mut version = content(node, &caller, &request).await?;
-    if let Polled::Running(_) = node.versions().confirm(&series, version.manifest, FETCH_WAIT).await? {
+    if let Polled::Running(_) = node.versions().confirm(series.name(), version.manifest, FETCH_WAIT).await? {
         let message = "the files are still on their way to this node";
         return Err(ErrorBody::new(ErrorCode::Timeout, message, "repeat the request").into());
     }
@@ -178,7 +174,8 @@ pub(crate) async fn add(
     let is_named = !request.project.is_empty();
     let project = spec.filter(|_| !is_named).map_or(request.project, |it| it.spec.project.clone());
 
-    let turn = CHANGING.lock().await;
+    // Equal content from two jobs must become one version.
+    let turn = turns::here(kind.plural()).await;
     let mut editing = Editing::read(node, kind, &name).await?;
     if editing.stored.is_none() {
         editing.create(node, &version.user, &project).await?;
@@ -202,7 +199,7 @@ pub(crate) async fn add(
             registered_sizes,
         )
         .await?;
-        version.number = node.next_number(&series, editing.history.next_number()).await?;
+        version.number = node.next_number(series.name(), editing.history.next_number()).await?;
         (version.label, version.added_unix_ms) = (format!("v{}", version.number), unix_ms());
     }
     let (is_new, version) = (known.is_none(), known.unwrap_or(version));
@@ -218,7 +215,7 @@ pub(crate) async fn add(
     let history = Editing::read(node, kind, &name).await?.history;
     drop(turn);
 
-    let copy = second_copy(node, &series, manifest).await?;
+    let copy = second_copy(node, series.name(), manifest).await?;
     let version = version_info(&history, history.with_content(manifest).unwrap_or(&version));
     Ok(Json(AddVersionResponse { version, is_new, held_by: copy.held_by, is_copying: !copy.progress.is_ready }))
 }
@@ -300,7 +297,7 @@ pub(crate) async fn change(
 ) -> ApiResult<AssetInfo> {
     let (node, name) = (&api.node, Reference::parse(kind, &reference)?.name);
     node.catch_up().await?;
-    let _turn = CHANGING.lock().await;
+    let _turn = turns::here(kind.plural()).await;
     let version = Found::changeable(node, kind, &reference).await?.version;
     let events = Editing::read(node, kind, &name).await?.events(&version, request)?;
     write(node, events).await?;
@@ -311,10 +308,7 @@ pub(crate) async fn change(
 /// The events that remove a version. Its document stays for its number, but without the address that it came from.
 fn removal(kind: AssetKind, name: &str, version: &Version) -> Vec<Event> {
     let rest = (!version.source.is_empty()).then(|| Version { source: String::new(), ..version.clone() }.document());
-    rest.into_iter()
-        .chain([version.removal()])
-        .map(|(it, text)| written(&collection(kind, name), &it, Some(text)))
-        .collect()
+    rest.into_iter().chain([version.removal()]).map(|(it, text)| collection(kind, name).put(&it, &text)).collect()
 }
 
 /// The events that remove the datasets and models of a project, with their names. Blocks.
@@ -325,9 +319,9 @@ pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec
             let (of_name, history) = (collection(kind, &name), node.versions().history(kind, &name)?);
             events.extend(history.versions().iter().flat_map(|version| removal(kind, &name, version)));
             let is_number = |document: &str| document.starts_with("version/") || document.starts_with("removed/");
-            let others = node.documents(&of_name)?.into_iter().filter(|(document, _)| !is_number(document));
-            events.extend(others.map(|(document, _)| written(&of_name, &document, None)));
-            events.push(written(kind.plural(), &name, None));
+            let others = of_name.all(node)?.into_iter().filter(|(document, _)| !is_number(document));
+            events.extend(others.map(|(document, _)| of_name.delete(&document)));
+            events.push(assets(kind).delete(&name));
         }
     }
     Ok(events)
@@ -344,7 +338,7 @@ pub(crate) async fn remove(
         return Err(ErrorBody::bad_input("--keep needs a name without a version", format!("write {name}")).into());
     }
     node.catch_up().await?;
-    let _turn = CHANGING.lock().await;
+    let _turn = turns::here(kind.plural()).await;
     let named = Found::changeable(node, kind, &text).await?.version;
     let editing = Editing::read(node, kind, &name).await?;
     let (history, all) = (&editing.history, editing.history.versions());
@@ -367,13 +361,12 @@ pub(crate) async fn remove(
     // If the same content is added again, it must not get the old aliases and metadata back.
     let aliases = aliases.into_iter().flat_map(|alias| [alias_document(alias), alias_version_document(alias)]);
     let described = gone.iter().copied().filter(|&id| !history.metadata(id).is_empty());
-    let deleted =
-        aliases.chain(described.map(metadata_document)).map(|it| written(&collection(kind, &name), &it, None));
+    let deleted = aliases.chain(described.map(metadata_document)).map(|it| collection(kind, &name).delete(&it));
     let mut events: Vec<Event> =
         deleted.chain(removed.iter().flat_map(|version| removal(kind, &name, version))).collect();
     if staying.is_empty() {
         let rest = Asset { description: String::new(), tags: BTreeSet::new(), ..editing.asset.clone() };
-        events.push(written(kind.plural(), &name, Some(proto::version::to_text(&rest))));
+        events.push(assets(kind).put(&name, &rest));
     }
     for batch in events.chunks(BATCH) {
         node.write_all(batch.to_vec()).await?;

@@ -9,7 +9,7 @@ use axum::extract::State;
 use daemon::versions::Lineage;
 use daemon::{NodeError, NodeHandle};
 use proto::record::JobRecord;
-use proto::version::{Asset, AssetKind, History, Link, PINS, Pin, Version, from_text};
+use proto::version::{Asset, AssetKind, History, Link, PINS, Version, from_text};
 use proto::{ContentId, GroupSpec, JobId};
 use serde_json::Value;
 
@@ -158,7 +158,7 @@ pub(super) async fn names(node: &NodeHandle, nodes: Vec<proto::NodeId>) -> Resul
 
 /// The services that have pinned a manifest. Blocks.
 fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<String>, NodeError> {
-    let pins = node.documents(PINS)?.into_iter().filter_map(|(_, text)| from_text::<Pin>(&text));
+    let pins = PINS.values(node)?.into_iter();
     let names: BTreeSet<String> = pins.filter(|pin| pin.manifest == manifest).map(|pin| pin.service).collect();
     Ok(names.into_iter().collect())
 }

@@ -120,9 +120,9 @@ pub(crate) async fn copy(
 ) -> ApiResult<CopyResponse> {
     let Found { name, version, .. } = Found::new(&api.node, kind, &reference).await?;
     let series = collection(kind, &name);
-    match split(api.node.versions().hold(&series, version.manifest, WAIT).await?) {
+    match split(api.node.versions().hold(series.name(), version.manifest, WAIT).await?) {
         (progress, None) => Ok(Json(CopyResponse { progress, held_by: Vec::new() })),
-        _ => second_copy(&api.node, &series, version.manifest).await.map(Json),
+        _ => second_copy(&api.node, series.name(), version.manifest).await.map(Json),
     }
 }
 

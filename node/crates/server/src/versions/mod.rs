@@ -230,8 +230,8 @@ pub(crate) async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> 
     if found.history.versions().is_empty() {
         // Only this node has the manifest of a model of MLflow so far.
         let (series, deadline) = (collection(input.kind, &input.name), Instant::now() + COPY_WAIT);
-        node.versions().hold(&series, input.manifest, COPY_WAIT).await?;
-        while matches!(node.versions().copy(&series, input.manifest).await?, Polled::Running(_))
+        node.versions().hold(series.name(), input.manifest, COPY_WAIT).await?;
+        while matches!(node.versions().copy(series.name(), input.manifest).await?, Polled::Running(_))
             && Instant::now() < deadline
         {}
     }

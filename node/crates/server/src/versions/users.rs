@@ -48,7 +48,7 @@ pub(super) async fn of_removed(
             }
         }
         let is_gone = |input: &Input| input.kind == kind && input.name == name && gone.contains(&input.manifest);
-        for (service, _) in node.documents(SERVICES)? {
+        for service in SERVICES.names(&node)? {
             let Some(stored) = StoredService::read(&node, &service)? else { continue };
             let mut used = stored.revisions.iter().filter(|(number, _)| stored.service.uses(&stored.state, **number));
             if used.any(|(_, revision)| inputs(&revision.spec).iter().any(is_gone)) {

@@ -17,19 +17,19 @@ use api::workspace::{
 };
 use axum::Json;
 use axum::extract::State;
-use daemon::versions::{Polled, written};
+use daemon::versions::Polled;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::version::{Version, to_text};
-use proto::workspace::{AGENT, REQUESTS, Requests, StoredWorkspace, collection, name_events};
+use proto::workspace::{AGENT, REQUESTS, Requests, StoredWorkspace, WORKSPACES, collection, name_events};
 use proto::{ContentId, GroupSpec, JobId};
 
 use crate::auth::blocking::blocking;
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::state::RouterState;
-use crate::submission;
 use crate::transfer::output_file;
+use crate::{submission, turns};
 use describe::Surroundings;
 
 const KEEP_MAX_S: u32 = 30 * 24 * 3_600;
@@ -37,9 +37,6 @@ const KEEP_MAX_S: u32 = 30 * 24 * 3_600;
 const FETCH_WAIT: Duration = Duration::from_secs(10);
 /// A node whose disk is full records a stop only when it has room again.
 const STOP_WAIT: Duration = Duration::from_secs(10);
-
-/// Held while the documents of a workspace are read and written, so that two starts do not make two jobs.
-static CHANGES: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 async fn read(node: &NodeHandle, name: &str) -> Result<Option<StoredWorkspace>, ApiError> {
     let (node, name) = (node.clone(), name.to_owned());
@@ -129,7 +126,7 @@ pub(crate) async fn stop(
     State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<WorkspaceDetails> {
-    let _turn = CHANGES.lock().await;
+    let _turn = turns::here(WORKSPACES.name()).await;
     let stored = find_own(&api.node, &name).await?;
     if describe::is_wanted(&api.node, &stored)? {
         let message = format!("this node cannot record the stop of workspace {name} yet; its disk may be full");
@@ -145,7 +142,7 @@ pub(crate) async fn save(
     State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<WorkspaceDetails> {
-    let _turn = CHANGES.lock().await;
+    let _turn = turns::here(WORKSPACES.name()).await;
     let stored = find_own(&api.node, &name).await?;
     if describe::status(&api.node, &stored)? == WorkspaceStatus::Running {
         let served = stored.history.newest().map_or(0, |session| session.served);
@@ -164,7 +161,7 @@ pub(crate) async fn keep(
         let hint = "for more, use fnode workspace start --idle never";
         return Err(ErrorBody::bad_input("a workspace can be kept for at most 30 days", hint).into());
     }
-    let _turn = CHANGES.lock().await;
+    let _turn = turns::here(WORKSPACES.name()).await;
     let stored = find_own(&api.node, &name).await?;
     let keep_until_unix_ms = if for_s == 0 { 0 } else { unix_ms() + u64::from(for_s) * 1_000 };
     request(&api.node, &stored, Requests { keep_until_unix_ms, ..stored.requests }).await?;
@@ -172,22 +169,21 @@ pub(crate) async fn keep(
 }
 
 async fn request(node: &NodeHandle, stored: &StoredWorkspace, requests: Requests) -> Result<(), NodeError> {
-    node.write_document(&collection(stored.workspace.id), REQUESTS, Some(to_text(&requests))).await
+    node.write(collection(stored.workspace.id).put(REQUESTS, &to_text(&requests))).await
 }
 
 pub(crate) async fn remove(
     State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<Done> {
-    let _turn = CHANGES.lock().await;
+    let _turn = turns::here(WORKSPACES.name()).await;
     let stored = find_own(&api.node, &name).await?;
-    let collection = collection(stored.workspace.id);
     let mut events = name_events(&name, stored.workspace.id, None);
-    events.extend(api.node.documents(&collection)?.iter().map(|(document, _)| written(&collection, document, None)));
+    events.extend(collection(stored.workspace.id).clear(&api.node)?);
     events.extend(describe::is_wanted(&api.node, &stored)?.then(|| stop_event(&stored)));
     // Nodes erase the files of a save like those of a removed version.
     let removals = stored.manifests().into_iter().map(|manifest| Version { manifest, ..Version::default() }.removal());
-    events.extend(removals.map(|(name, text)| written("removed-saves", &name, Some(text))));
+    events.extend(removals.map(|(name, text)| proto::Collection::plain("removed-saves").put(&name, &text)));
     api.node.write_all(events).await?;
     let done = format!("workspace {name} and its saves were removed");
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
@@ -201,7 +197,7 @@ pub(crate) async fn files(
 ) -> ApiResult<Outputs> {
     let stored = find_own(&api.node, &name).await?;
     let (id, series) = (find_save(&stored, &query.save)?, collection(stored.workspace.id));
-    if let Polled::Running(_) = api.node.versions().hold(&series, id, FETCH_WAIT).await? {
+    if let Polled::Running(_) = api.node.versions().hold(series.name(), id, FETCH_WAIT).await? {
         let message = "the files are still on their way to this node";
         return Err(ErrorBody::new(ErrorCode::Busy, message, "repeat the request").into());
     }

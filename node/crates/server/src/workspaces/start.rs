@@ -15,7 +15,7 @@ use proto::workspace::{AGENT, StoredWorkspace, WORKSPACES, Workspace, collection
 use proto::{DOCUMENT_MAX, GroupId, JobId, NodeId};
 
 use super::describe::{self, Surroundings, request_of};
-use super::{CHANGES, details, find_own, find_save, read, require_rights, spec_of, stop_event};
+use super::{details, find_own, find_save, read, require_rights, spec_of, stop_event};
 use crate::auth::acting_user::user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
@@ -25,6 +25,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{node_id, view};
 use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, checked_spec};
+use crate::turns;
 
 const WORKSPACES_MAX: usize = 500;
 const OWN_TOOLS_MAX: usize = 16;
@@ -43,8 +44,8 @@ pub(crate) async fn start(
 ) -> ApiResult<WorkspaceDetails> {
     let (node, name) = (&api.node, &request.name);
     check(&request)?;
-    let _turn = CHANGES.lock().await;
-    let _of_cluster = crate::turns::take(node, &format!("workspace {name}")).await?;
+    let _turn = turns::here(WORKSPACES.name()).await;
+    let _of_cluster = turns::take(node, &format!("workspace {name}")).await?;
     let (view, names) = view(node).await?;
     let preferred = (!request.node.is_empty()).then(|| node_id(&view, &names, &request.node)).transpose()?;
     let before = read(node, name).await?;
@@ -66,7 +67,7 @@ pub(crate) async fn start(
                 return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
             }
             // This also makes a derived name its own.
-            if stored != *before || node.document(WORKSPACES, name)?.is_none() {
+            if stored != *before || WORKSPACES.get(node, name)?.is_none() {
                 node.write_all(name_events(name, stored.workspace.id, Some(&stored.workspace))).await?;
             }
         }
@@ -86,7 +87,7 @@ pub(crate) async fn relocate(
     Path(name): Path<String>,
     OptionalJson(request): OptionalJson<MoveWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
-    let (node, _turn) = (&api.node, CHANGES.lock().await);
+    let (node, _turn) = (&api.node, turns::here(WORKSPACES.name()).await);
     let before = find_own(node, &name).await?;
     if let Some(message) = Surroundings::read(node).await?.full_disk(&before) {
         return Err(ErrorBody::new(ErrorCode::DiskFull, message, "free some space there before the move").into());
@@ -233,7 +234,7 @@ async fn launch(
     stored.origin().mark(&mut spec, preferred.or(last_node(&stored)));
     if let Some(files) = stored.workspace.first_files.filter(|_| before.is_none()) {
         // This begins the second copy. The node that runs the workspace waits for it.
-        node.versions().copy(&collection(stored.workspace.id), files).await?;
+        node.versions().copy(collection(stored.workspace.id).name(), files).await?;
     }
     let job = GroupId::v7(unix_ms(), rand::random());
     stored.workspace.job = job;

@@ -15,11 +15,11 @@ use proto::record::{GroupRecord, JobRecord, Tally};
 use proto::{AttemptId, GroupId, GroupSpec, JobId, JobState, Member, NodeId, Requirement};
 use store::{GroupFilter, Parts};
 
-pub use crate::collections::RUN_DOCUMENTS;
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::results::tracking::lock;
+pub use proto::erasure::RUN_DOCUMENTS;
 
 /// The epoch in the attempts of client runs. Coordinators start at 1.
 pub(crate) const EPOCH: u32 = 0;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use proto::ContentId;
 use proto::image::{ENGINE_LABEL, IMAGES, IMAGES_MAX, Image, Reference, StoredImage, is_hex};
 use proto::job::StartFailure;
-use proto::version::{from_text, to_text};
 
 use super::archive;
 use crate::bundle::read_manifest;
@@ -16,7 +15,7 @@ use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::spawn;
-use crate::versions::{Polled, Progress, ProgressSink, written};
+use crate::versions::{Polled, Progress, ProgressSink};
 use exec::container::{Engine, EngineError, LocalImage};
 
 const LONG: Duration = Duration::from_secs(3_600);
@@ -56,7 +55,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError::Store`].
     pub fn images(&self) -> Result<Vec<StoredImage>, NodeError> {
-        Ok(self.context.documents(IMAGES)?.iter().filter_map(|(_, text)| from_text(text)).collect())
+        Ok(IMAGES.values(&self.context.store)?)
     }
 
     /// It has an empty file for each image that this node has loaded, and the layer that is being stored.
@@ -99,7 +98,7 @@ impl Jobs {
         let NewImage { reference, project, user, .. } = new;
         let image = StoredImage { name: reference.name, project, user, added_unix_ms, ..image };
         self.hold_image(&image.manifest).await?;
-        self.context.event_loop.write(written(IMAGES, &image.key(), Some(to_text(&image)))).await?;
+        self.context.event_loop.write(IMAGES.put(image.key(), &image)).await?;
         Ok(image)
     }
 
@@ -145,7 +144,7 @@ impl Jobs {
     /// Makes all files of an image durable on this node.
     async fn hold_image(&self, manifest: &str) -> Result<ContentId, NodeError> {
         let id = manifest.parse().map_err(|_| NodeError::Invalid("the image has an invalid id".to_owned()))?;
-        while let Polled::Running(_) = self.versions.hold(IMAGES, id, LONG).await? {}
+        while let Polled::Running(_) = self.versions.hold(IMAGES.name(), id, LONG).await? {}
         Ok(id)
     }
 

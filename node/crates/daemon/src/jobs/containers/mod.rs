@@ -16,7 +16,6 @@ use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL, IMAGES, StoredI
 use proto::{AttemptId, Ending};
 use tokio::sync::Mutex;
 
-use crate::changes::Change;
 use crate::event_loop::LoopCommand;
 use crate::jobs::Jobs;
 use crate::spawn;
@@ -127,18 +126,11 @@ impl Jobs {
         if self.programs.containers.config.engines.is_empty() {
             return;
         }
-        let mut changes = self.context.changes.all.subscribe();
+        let mut changes = self.context.changes.watch();
         spawn::task(self.clone().wait_for_engine());
         loop {
             self.unload_removed_images().await;
-            loop {
-                match changes.recv().await {
-                    Ok(Change::Document(key)) if key.collection == IMAGES => break,
-                    Ok(Change::Anything) | Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => break,
-                    Ok(_) => {}
-                    Err(_) => return,
-                }
-            }
+            changes.until(|key| IMAGES.covers(key)).await;
         }
     }
 
