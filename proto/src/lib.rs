@@ -32,12 +32,12 @@ pub mod workspace;
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
 pub use self::core::core_io;
 use cluster::advert;
-pub use cluster::{clones, feature, keyring, membership, message, round_message, ticket, view};
+pub use cluster::{clones, duty, feature, keyring, membership, message, round_message, ticket, view};
 pub use history::{collection, entry, erasure, event, log, mending, record, snapshot, snapshotting};
 use history::{congestion, outbox, pace, relay, replication, vector_digests};
 use model::indices;
 pub use model::{
-    blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, role, round, size,
+    blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, ranking, role, round, size,
     stored_spec, time, track,
 };
 use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};

@@ -215,7 +215,8 @@ fn eviction_prefers_replicated_values_and_spares_kept_ones() {
         if is_shared {
             assert!(there.fetch(&key).is_some());
         }
-        let longest = proto::lease::keeper(key.parse().expect("a key"), ids.into_iter());
+        let proto::CacheKey(bytes) = key.parse().expect("a key");
+        let longest = ids.into_iter().max_by_key(|&node| proto::ranking::rank_for(&bytes, node));
         let is_spare = is_shared && longest != Some(ids[0]);
         if is_spare { &mut spare } else { &mut last }.push(key);
     }

@@ -77,6 +77,8 @@ features! {
     Temporary: "temporary-nodes", "--outside, --interruptible and --pool",
     /// It follows the rules of [`crate::keeping`], and answers their questions.
     Keeper: "keeper", "repairs of files",
+    /// It gives no [`crate::duty::Duty`] to a temporary node, once all available nodes have this feature.
+    PermanentDuties: "permanent-duties", "the choice of responsible nodes",
     /// The options in [`crate::job_options::JobOptions`] that name earlier jobs.
     EarlierJobs: "earlier-jobs", "the inputs or the checkpoints of this job",
     PersonalSecrets: "personal-secrets", "personal secrets",

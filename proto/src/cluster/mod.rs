@@ -2,6 +2,7 @@
 
 pub(crate) mod advert;
 pub mod clones;
+pub mod duty;
 pub mod feature;
 pub mod keyring;
 pub mod membership;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
+use crate::duty::{Duty, Nodes};
 use crate::entry::Position;
 use crate::feature::Feature;
 use crate::id::{GroupId, JobId, Member, NodeId};
@@ -14,7 +15,7 @@ use crate::members::EndedMembers;
 use crate::membership::Liveness;
 use crate::message::{Accepting, Advert};
 use crate::people::{Ledger, PEOPLE, Policy};
-use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey, rank};
+use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use crate::time::Timestamp;
 
 /// Time to wait for a daemon that refuses connections, because it may be restarting. During this time, its running
@@ -161,8 +162,7 @@ impl View {
     /// The next coordinator of `group` if the current one is lost: the node with the highest rank that can coordinate it.
     #[must_use]
     pub fn next_coordinator(&self, group: GroupId) -> Option<NodeId> {
-        let able = self.peers().chain([self.me]).filter(|&node| self.can_coordinate(node, group));
-        able.max_by_key(|&node| rank(group, node))
+        Nodes { me: self.me, all: &self.nodes }.responsible(&group.0, Duty::Group(self, group))
     }
 
     /// Updates the view with a changed record. Finished groups are removed.
@@ -423,6 +423,7 @@ impl LiveGroup {
 mod tests {
     use super::*;
     use crate::entry::LogId;
+    use crate::ranking::rank;
     use crate::record::Stamp;
     use crate::test_support::{self, ME, THREE, TWO, group};
 

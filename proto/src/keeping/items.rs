@@ -149,12 +149,6 @@ impl Item {
     }
 }
 
-/// The [`Item::key`] of everything in a collection of documents.
-#[must_use]
-pub fn placement_key(collection: &str) -> GroupId {
-    GroupId(ContentId::of(collection.as_bytes()).0.first_chunk().copied().unwrap_or_default())
-}
-
 /// The items that the jobs of a group share. `need` is the strictest one of these jobs.
 #[must_use]
 pub fn of_group(group: GroupId, record: &GroupRecord, need: Need) -> Vec<Item> {

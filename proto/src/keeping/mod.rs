@@ -9,6 +9,7 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+pub use crate::ranking::placement_key;
 pub use disks::{CLOCK_TOLERANCE_MS, COPIES, ClockCheck, Disk, Disks, REPAIR_AFTER, room};
-pub use items::{Form, Item, ItemKind, Need, Root, of_group, of_job, placement_key};
+pub use items::{Form, Item, ItemKind, Need, Root, of_group, of_job};
 pub use rules::{Assessment, Holding, Obstacle, Redundancy};

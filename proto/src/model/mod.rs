@@ -12,6 +12,7 @@ pub mod job;
 pub mod job_options;
 pub mod members;
 pub mod project;
+pub mod ranking;
 pub mod role;
 pub mod round;
 pub mod size;

@@ -1,16 +1,12 @@
 //! Decides which node acts at a tick, and what it does. The decisions depend only on the log and on the clock, so any
 //! node can make the next one.
 
-use std::cmp::Reverse;
-
 use super::documents::{Overlap, Row, Schedule, TickHistory, Verdict};
 use super::timetable::Timetable;
-use crate::feature::Feature;
+use crate::duty::{Duty, Nodes};
 use crate::id::{GroupId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-use crate::record::{GroupRecord, rank};
-use crate::service::Nodes;
-use crate::view::Presence;
+use crate::record::GroupRecord;
 
 /// Each node waits this much longer than the one before it.
 const STANDBY_MS: u64 = 10_000;
@@ -65,14 +61,7 @@ impl RunState {
 /// The available nodes in the order in which they act for a schedule. Those with a full disk come last.
 #[must_use]
 pub fn firing_order(schedule: GroupId, nodes: Nodes<'_>) -> Vec<NodeId> {
-    let able = nodes.all.iter().filter(|&(&node, seen)| {
-        nodes.presence(node) == Presence::Up && seen.has(Feature::Schedules) && !seen.is_temporary()
-    });
-    let mut able: Vec<_> = able.collect();
-    able.sort_by_cached_key(|&(&node, seen)| {
-        (seen.advert.is_some() && seen.capacity.is_disk_full(), Reverse(rank(schedule, node)))
-    });
-    able.into_iter().map(|(&node, _)| node).collect()
+    nodes.succession(&schedule.0, Duty::Schedule)
 }
 
 /// When this node acts for a tick that is due at `due_unix_ms`, unless another node has done it by then. The waiting

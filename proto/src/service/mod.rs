@@ -7,12 +7,11 @@ mod observed;
 mod rollout;
 pub mod routing;
 
+pub use crate::duty::Nodes;
 pub use controller::{Controller, Orders};
 pub use documents::{
     ENDED_MAX, EndedReplica, Probation, REPLICAS_MAX, REVISIONS, REVISIONS_MAX, Rejection, Replica, ReplicaOrigin,
     ReplicaPhase, Revision, Rollout, SERVICES, SERVICES_MAX, STATES, ServedModel, Service, ServiceState, Shares, WAKES,
     main_revision, read_revisions, revision_document,
 };
-pub use observed::{
-    GIVE_BACK_IDLE_MS, Health, JobPhase, Nodes, Observed, ProbeResult, ReplicaJob, SpareReplica, gives_back,
-};
+pub use observed::{GIVE_BACK_IDLE_MS, Health, JobPhase, Observed, ProbeResult, ReplicaJob, SpareReplica, gives_back};

@@ -4,24 +4,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::documents::{ReplicaOrigin, Revision, Service};
-use crate::blob::ContentId;
 use crate::capacity::{Requirement, UnmetRequirement};
-use crate::feature::Feature;
+use crate::duty::{Duty, Nodes};
 use crate::id::{GroupId, NodeId};
 use crate::job::Ending;
+use crate::ranking::placement_key;
 use crate::record::{GroupRecord, JobRecord, rank};
 use crate::time::Timestamp;
 use crate::view::{NodeView, Presence};
 
 /// Minimum time without requests before a replica gives its GPU to a waiting job.
 pub const GIVE_BACK_IDLE_MS: u64 = 2_000;
-
-/// The nodes, as one of them sees them.
-#[derive(Clone, Copy, Debug)]
-pub struct Nodes<'a> {
-    pub me: NodeId,
-    pub all: &'a BTreeMap<NodeId, NodeView>,
-}
 
 /// The input of one step of a controller.
 #[derive(Clone, Copy, Debug)]
@@ -116,19 +109,10 @@ impl ReplicaJob {
 }
 
 impl Nodes<'_> {
-    #[must_use]
-    pub fn presence(&self, node: NodeId) -> Presence {
-        if node == self.me { Presence::Up } else { self.all.get(&node).map_or(Presence::Down, NodeView::presence) }
-    }
-
     /// The node that controls the service `name`: the available one with the highest rank.
     #[must_use]
     pub fn controller(&self, name: &str) -> NodeId {
-        let key = GroupId(ContentId::of(name.as_bytes()).0.first_chunk().copied().unwrap_or_default());
-        let able = self.all.iter().filter(|&(&node, seen)| {
-            self.presence(node) == Presence::Up && seen.has(Feature::Services) && !seen.is_temporary()
-        });
-        able.map(|(&node, _)| node).max_by_key(|&node| rank(key, node)).unwrap_or(self.me)
+        self.responsible(&placement_key(name).0, Duty::Service).unwrap_or(self.me)
     }
 
     pub(super) fn is_drained(&self, node: NodeId) -> bool {

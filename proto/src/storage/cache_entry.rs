@@ -15,7 +15,7 @@ use crate::codec::encode_body;
 use crate::entry::{Identity, is_signed};
 use crate::event::INLINE_MAX;
 use crate::id::{NodeId, ParseIdError, hex, unhex};
-use crate::lease::keeper;
+use crate::ranking::rank_for;
 use crate::record::{Record, RecordKey, Records, Stamp};
 
 /// Maximum length of the names of functions, projects and users, in bytes.
@@ -158,7 +158,7 @@ impl CacheRecord {
 /// provided that they see the same `others`.
 #[must_use]
 pub fn is_spare(key: CacheKey, me: NodeId, others: impl Iterator<Item = NodeId>) -> bool {
-    keeper(key, others.chain([me])) != Some(me)
+    others.chain([me]).max_by_key(|&node| rank_for(&key.0, node)) != Some(me)
 }
 
 /// Adds a result to the record of `key`.

@@ -381,7 +381,7 @@ pub struct Pin {
 /// Sorts nodes by their rank for a collection, the highest first.
 #[must_use]
 pub fn ranked(collection: &str, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
-    let key = crate::keeping::placement_key(collection);
+    let key = crate::ranking::placement_key(collection);
     nodes.sort_by_cached_key(|&node| std::cmp::Reverse(rank(key, node)));
     nodes
 }

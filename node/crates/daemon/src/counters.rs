@@ -1,11 +1,11 @@
-//! Numbers that count up across the cluster, such as the versions of a registered model. The reachable node with the
-//! highest rank for a counter hands them out. Both halves of a partition can hand out the same number.
+//! Numbers that count up across the cluster, such as the versions of a registered model. The responsible node
+//! hands them out. Both halves of a partition can hand out the same number.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use proto::GroupId;
-use proto::record::rank;
+use proto::duty::Duty;
+use proto::ranking::placement_key;
 
 use crate::context::Context;
 use crate::error::NodeError;
@@ -31,9 +31,9 @@ impl Counters {
 
     /// The next number of the counter `name`. `at_least` is the first one that is unused according to the log.
     pub(crate) async fn next_number(&self, context: &Context, name: &str, at_least: u64) -> Result<u64, NodeError> {
-        let counter = blake3::hash(name.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default();
-        let nodes = context.event_loop.providers().await?.into_iter().chain([context.me]);
-        if let Some(manager) = nodes.max_by_key(|&node| rank(GroupId(counter), node)).filter(|&node| node != context.me)
+        let counter = placement_key(name).0;
+        let manager = context.event_loop.view().await?.responsible(&counter, Duty::Counter);
+        if manager != context.me
             && let Some(PeerResponse::Number(number)) =
                 ask(context, manager, &PeerRequest::NextNumber { counter, at_least }).await
         {

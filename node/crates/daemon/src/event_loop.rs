@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::core_io::RequestError;
+use proto::duty::{Duty, Nodes};
 use proto::entry::Position;
 use proto::event::Event;
 use proto::explain::Explanation;
@@ -96,6 +97,11 @@ pub struct ViewSnapshot {
 }
 
 impl ViewSnapshot {
+    /// The node that has `duty` for `key`.
+    pub(crate) fn responsible(&self, key: &[u8], duty: Duty<'_>) -> NodeId {
+        Nodes { me: self.me, all: &self.nodes }.responsible(key, duty).unwrap_or(self.me)
+    }
+
     /// Whether the entry at `position`, which this node has, is on two disks. Then it cannot be lost with one node.
     #[must_use]
     pub fn is_held(&self, position: Position) -> bool {

@@ -19,6 +19,7 @@ use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{BundleRef, Ending, GroupSpec, JobState, LostReason};
 use crate::project::{self, ProjectRecord};
+pub use crate::ranking::rank;
 use crate::sweep::{self, SweepRecord, TrialRecord};
 use crate::time::Hlc;
 use crate::track::Tracked;
@@ -428,16 +429,6 @@ impl Claim {
     pub fn outranks(&self, other: &Self, group: GroupId) -> bool {
         (self.epoch, rank(group, self.coordinator)) > (other.epoch, rank(group, other.coordinator))
     }
-}
-
-/// Rendezvous rank of `node` for `group` (Thaler and Ravishankar 1998). Every node computes the same order. If a node
-/// joins or leaves, only the groups for which it ranks first are affected.
-#[must_use]
-pub fn rank(group: GroupId, node: NodeId) -> [u8; 32] {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(&group.0);
-    hasher.update(&node.0);
-    *hasher.finalize().as_bytes()
 }
 
 impl GroupRecord {

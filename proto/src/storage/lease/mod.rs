@@ -170,17 +170,6 @@ impl Leases {
     }
 }
 
-/// The node that manages the lease of `key`: the available node with the highest rendezvous rank.
-#[must_use]
-pub fn keeper(key: CacheKey, up: impl Iterator<Item = NodeId>) -> Option<NodeId> {
-    up.max_by_key(|node| {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&key.0);
-        hasher.update(&node.0);
-        *hasher.finalize().as_bytes()
-    })
-}
-
 /// How long to wait for a computation: twice the median of its last durations in milliseconds. `None` if the function
 /// has never finished before.
 #[must_use]

@@ -23,6 +23,10 @@ fn busy(node: u8, since_ms: u64) -> LeaseResponse {
     LeaseResponse::Busy { node: NodeId([node; 32]), since_ms }
 }
 
+fn keeper(key: CacheKey, up: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+    up.max_by_key(|&node| crate::ranking::rank_for(&key.0, node))
+}
+
 #[test]
 fn one_process_computes_while_the_others_wait() {
     let (one, two) = (process(1, 1), process(2, 1));

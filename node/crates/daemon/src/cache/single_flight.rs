@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proto::lease::{LeaseResponse, Process, RENEW_EVERY, keeper, patience};
-use proto::view::{NodeView, Presence};
+use proto::duty::Duty;
+use proto::lease::{LeaseResponse, Process, RENEW_EVERY, patience};
 use proto::{CacheKey, NodeId};
 use tokio::time::Instant;
 
@@ -206,11 +206,7 @@ async fn lease(
 /// The nodes that manage these keys, chosen from the nodes that are up and not in `silent`.
 async fn keepers(cache: &Cache, keys: &[CacheKey], silent: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, NodeError> {
     let view = cache.context.event_loop.view().await?;
-    let is_up = |(id, seen): &(&NodeId, &NodeView)| {
-        **id == view.me || (seen.presence() == Presence::Up && !silent.contains(id))
-    };
-    let up: Vec<NodeId> = view.nodes.iter().filter(is_up).map(|(&id, _)| id).collect();
-    Ok(keys.iter().map(|&key| keeper(key, up.iter().copied()).unwrap_or(view.me)).collect())
+    Ok(keys.iter().map(|key| view.responsible(&key.0, Duty::Lease { silent })).collect())
 }
 
 /// Handles a request for a lease that this node manages. Waits up to `wait` while another program has the lease.

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::record::rank;
+use proto::NodeId;
+use proto::duty::Duty;
 use proto::view::Presence;
-use proto::{GroupId, NodeId};
 use tokio::time::{Instant, timeout_at};
 
 use super::chain::{Header, id_of};
@@ -142,10 +142,7 @@ async fn write(journals: &Arc<Journals>, append: JournalAppend, depth: usize, he
 }
 
 fn orderer(view: &ViewSnapshot, name: &str, last: Option<Header>) -> NodeId {
-    let candidates = peers(view).chain([view.me]);
-    let key = GroupId(id_of(name).to_be_bytes());
-    let writer = last.map(|last| last.writer);
-    candidates.max_by_key(|&node| (Some(node) == writer, rank(key, node))).unwrap_or(view.me)
+    view.responsible(&id_of(name).to_be_bytes(), Duty::Journal { last_writer: last.map(|last| last.writer) })
 }
 
 fn peers(view: &ViewSnapshot) -> impl Iterator<Item = NodeId> + '_ {

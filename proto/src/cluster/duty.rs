@@ -1,0 +1,106 @@
+//! Which node is responsible for something that only one node may do at a time. Nodes with the same view choose the
+//! same one, without a message. Nodes of different releases must agree too, so a change of a choice needs a feature.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::feature::Feature;
+use crate::id::{GroupId, NodeId};
+use crate::ranking::rank_for;
+use crate::view::{NodeView, Presence, View};
+
+/// The nodes, as one of them sees them.
+#[derive(Clone, Copy, Debug)]
+pub struct Nodes<'a> {
+    pub me: NodeId,
+    pub all: &'a BTreeMap<NodeId, NodeView>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Duty<'a> {
+    /// Takes over the jobs of a group.
+    Group(&'a View, GroupId),
+    /// Controls the replicas of a service.
+    Service,
+    /// Fires the ticks of a schedule. Nodes with full disks come last.
+    Schedule,
+    /// Hands out the numbers of a counter.
+    Counter,
+    /// Orders the appends to a journal. The writer of the last batch comes first.
+    Journal { last_writer: Option<NodeId> },
+    /// Says who computes a cached result. `silent` are the nodes that did not answer.
+    Lease { silent: &'a BTreeSet<NodeId> },
+}
+
+impl Nodes<'_> {
+    /// The node that has `duty` for `key`. `None` if no node is able to.
+    #[must_use]
+    pub fn responsible(&self, key: &[u8], duty: Duty<'_>) -> Option<NodeId> {
+        self.succession(key, duty).first().copied()
+    }
+
+    /// The nodes that are able to have `duty` for `key`, in the order in which they take it.
+    #[must_use]
+    pub fn succession(&self, key: &[u8], duty: Duty<'_>) -> Vec<NodeId> {
+        let is_up = |node| self.presence(node) == Presence::Up;
+        let is_able = |&(&node, seen): &(&NodeId, &NodeView)| match duty {
+            Duty::Group(view, group) => view.can_coordinate(node, group),
+            Duty::Service => is_up(node) && seen.has(Feature::Services) && !seen.is_temporary(),
+            Duty::Schedule => is_up(node) && seen.has(Feature::Schedules) && !seen.is_temporary(),
+            Duty::Counter => node == self.me || seen.connected,
+            Duty::Journal { .. } => is_up(node),
+            Duty::Lease { silent } => node == self.me || (is_up(node) && !silent.contains(&node)),
+        };
+        let mut able: Vec<_> = self.all.iter().filter(is_able).collect();
+        // Temporary nodes come last, so they serve their own jobs only while they reach no permanent node.
+        let all_agree = able.iter().all(|(_, seen)| seen.advert.is_none() || seen.has(Feature::PermanentDuties));
+        able.sort_by_cached_key(|&(&node, seen)| {
+            let comes_later = match duty {
+                Duty::Schedule => seen.advert.is_some() && seen.capacity.is_disk_full(),
+                Duty::Journal { last_writer } => last_writer != Some(node),
+                _ => false,
+            };
+            (all_agree && seen.is_temporary(), comes_later, Reverse(rank_for(key, node)))
+        });
+        able.into_iter().map(|(&node, _)| node).collect()
+    }
+
+    #[must_use]
+    pub fn presence(&self, node: NodeId) -> Presence {
+        if node == self.me { Presence::Up } else { self.all.get(&node).map_or(Presence::Down, NodeView::presence) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::capacity::Capacity;
+    use crate::membership::Liveness;
+    use crate::message::Advert;
+    use crate::test_support::{ME, TWO};
+
+    #[test]
+    fn a_temporary_node_has_duties_only_beside_an_older_release() {
+        let silent = BTreeSet::new();
+        for is_upgraded in [false, true] {
+            let mut view = View::new(ME);
+            for (node, incarnation) in [(ME, 1), (TWO, crate::temporary::FIRST_INCARNATION)] {
+                let labels = Feature::labels().filter(|(key, _)| is_upgraded || node == ME || !key.ends_with("duties"));
+                let capacity = Capacity { labels: labels.collect(), ..Capacity::default() };
+                view.on_advert(node, Advert { incarnation, capacity, ..Advert::default() });
+                let seen = view.nodes.get_mut(&node).unwrap();
+                (seen.connected, seen.liveness) = (true, Some(Liveness::Alive));
+            }
+            for (me, key) in (0..32).flat_map(|byte| [ME, TWO].map(|me| (me, [byte; 16]))) {
+                let chosen = |duty| Nodes { me, all: &view.nodes }.responsible(&key, duty).unwrap();
+                let released =
+                    std::cmp::max_by_key(ME, TWO, |node| *blake3::hash(&[&key[..], &node.0].concat()).as_bytes());
+                for duty in [Duty::Counter, Duty::Journal { last_writer: None }, Duty::Lease { silent: &silent }] {
+                    assert_eq!(chosen(duty), if is_upgraded { ME } else { released }, "{duty:?}");
+                }
+                assert_eq!(chosen(Duty::Journal { last_writer: Some(TWO) }), if is_upgraded { ME } else { TWO });
+                assert_eq!([Duty::Service, Duty::Schedule, Duty::Group(&view, GroupId(key))].map(chosen), [ME; 3]);
+            }
+        }
+    }
+}
