@@ -10,6 +10,8 @@
 pub mod checkpoint;
 mod cluster;
 pub mod core;
+pub mod dependency;
+mod effects;
 mod history;
 pub mod injected_bug;
 pub mod keeping;
@@ -20,6 +22,7 @@ pub mod pool;
 pub mod schedule;
 mod scheduling;
 pub mod service;
+mod spreading;
 mod storage;
 pub mod sweep;
 pub mod temporary;
@@ -30,20 +33,23 @@ pub mod version;
 pub mod workspace;
 
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
-pub use self::core::core_io;
-use cluster::advert;
-pub use cluster::{clones, duty, feature, keyring, membership, message, round_message, ticket, view};
-pub use history::{collection, entry, erasure, event, log, mending, record, snapshot, snapshotting};
-use history::{congestion, outbox, pace, relay, replication, vector_digests};
-use model::indices;
+use cluster::temporary_message;
+pub use cluster::{clones, duty, edits, keyring, membership, message, round_message, ticket, view};
+pub use effects::core_io;
+use effects::outbox;
+pub use history::{cache_entry, collection, document, entry, erasure, event, log, project, record, snapshot};
+use history::{congestion, pace, sweep_record, vector_digests};
 pub use model::{
-    blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, ranking, role, round, size,
+    blob, capacity, codec, feature, fields, gpus, id, job, job_options, members, ranking, role, round, size,
     stored_spec, time, track,
 };
-use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
-pub use scheduling::{dependency, edits, explain, owner, verdict};
+use model::{indices, temporary_labels};
+use scheduling::{advert, assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
+pub use scheduling::{explain, owner, verdict};
+pub use spreading::{mending, snapshotting};
+use spreading::{relay, replication};
 use storage::holders;
-pub use storage::{cache_entry, image, lease, output_replication};
+pub use storage::{image, lease, output_replication};
 
 pub use blob::{ContentId, Manifest, ManifestFile};
 pub use cache_entry::{CacheEntry, CacheKey, CacheRecord};

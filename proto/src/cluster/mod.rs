@@ -1,12 +1,12 @@
 //! The nodes of a cluster: who is a member, who is alive, what each can do, and the messages between them.
 
-pub(crate) mod advert;
 pub mod clones;
 pub mod duty;
-pub mod feature;
+pub mod edits;
 pub mod keyring;
 pub mod membership;
 pub mod message;
 pub mod round_message;
+pub(crate) mod temporary_message;
 pub mod ticket;
 pub mod view;

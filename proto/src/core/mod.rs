@@ -50,7 +50,6 @@ use crate::time::{Hlc, Timestamp};
 use crate::view::{LiveGroup, View};
 use crate::worker::Worker;
 
-pub mod core_io;
 mod core_log;
 mod core_members;
 mod core_messages;

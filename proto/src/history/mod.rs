@@ -1,18 +1,17 @@
 //! The replicated log: its entries and events, the records that follow from them, snapshots, and how all reach other
 //! nodes.
 
+pub mod cache_entry;
 pub mod collection;
 pub(crate) mod congestion;
+pub mod document;
 pub mod entry;
 pub mod erasure;
 pub mod event;
 pub mod log;
-pub mod mending;
-pub(crate) mod outbox;
 pub(crate) mod pace;
+pub mod project;
 pub mod record;
-pub(crate) mod relay;
-pub(crate) mod replication;
 pub mod snapshot;
-pub mod snapshotting;
+pub(crate) mod sweep_record;
 pub(crate) mod vector_digests;

@@ -1,10 +1,9 @@
 //! Where jobs run, and how they end. The coordinator places the jobs of a group, and workers run them.
 
+pub(crate) mod advert;
 pub(crate) mod assignment;
 pub(crate) mod backlog;
 pub(crate) mod coordinator;
-pub mod dependency;
-pub mod edits;
 pub mod explain;
 pub(crate) mod group_state;
 pub(crate) mod job_table;

@@ -1,6 +1,5 @@
 //! Which nodes keep which files and cached results, and who computes a missing result.
 
-pub mod cache_entry;
 pub(crate) mod holders;
 pub mod image;
 pub mod lease;

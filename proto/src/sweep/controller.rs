@@ -17,7 +17,6 @@ use super::halving::Halving;
 use super::history::{PastTrial, SweepHistory};
 use super::median::Median;
 use super::population;
-use super::record::{EndReason, Inheritance, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
 use super::space::Params;
 use super::tpe::{Tpe, TrialScore};
 use super::trial::TrialResult;
@@ -25,6 +24,7 @@ use crate::id::NodeId;
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{BundleRef, IndexRanges, JobState};
 use crate::record::Tally;
+use crate::sweep_record::{EndReason, Inheritance, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
 
 /// Without `max_failures`, a sweep is stopped if this many trials have failed and none has had a result.
 const FIRST_FAILURES_MAX: u32 = 20;

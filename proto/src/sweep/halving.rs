@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::record::TrialOrder;
 use crate::injected_bug::{self, InjectedBug};
+use crate::sweep_record::TrialOrder;
 use crate::track::Float;
 
 /// A result on a rung: the loss and the number of the trial. So ties go to the lower number.

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::definition::{Definition, ROUNDS_MAX, round_group};
-use super::record::{SweepRecord, TrialRecord};
 use super::trial::TrialResult;
 use crate::id::{GroupId, JobId, Member};
 use crate::job::JobState;
 use crate::record::JobRecord;
+use crate::sweep_record::{SweepRecord, TrialRecord};
 
 /// Access to the records of sweeps.
 pub trait TrialSource {

@@ -3,17 +3,16 @@
 //!
 //! | question | file |
 //! | --- | --- |
-//! | What is searched? | `definition.rs`, `space.rs`, `scale.rs`, `expression.rs` |
+//! | What is searched? | `model/sweep/`, `scale.rs`, `expression.rs` |
 //! | Which parameters does a trial get? | `sample.rs`, `random.rs`, `sobol.rs`, `tpe.rs`, `parzen.rs` |
 //! | What does a trial run, and what is its result? | `trial.rs`, `command.rs` |
 //! | Which trial starts, pauses or stops? | `controller.rs`, `halving.rs`, `median.rs`, `population.rs` |
-//! | What is in the log? | `record.rs` |
+//! | What is in the log? | `history/sweep_record.rs` |
 //! | How has it ended? | `outcome.rs` |
 //! | Which parameters matter? | `importance.rs` |
 
 pub mod command;
 pub(crate) mod controller;
-mod definition;
 pub mod expression;
 mod halving;
 pub mod history;
@@ -23,20 +22,23 @@ mod outcome;
 mod parzen;
 mod population;
 mod random;
-pub(crate) mod record;
 mod sample;
 mod scale;
 #[cfg(test)]
 mod search_tests;
 mod sobol;
-mod space;
-pub mod spelling;
 pub mod tpe;
 pub mod trial;
 
-pub use definition::{Continuation, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep, round_group};
+pub use crate::model::sweep::definition::{
+    Continuation, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep, round_group,
+};
+pub use crate::model::sweep::space::{Distribution, NESTING_MAX, Parameter, Params, Space};
+pub use crate::model::sweep::spelling;
+use crate::model::sweep::{definition, space};
+pub use crate::sweep_record::{
+    EndReason, Inheritance, REPORTS_MAX, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord,
+};
 pub use outcome::{GENERATOR_FAILED, generator_id, outcome};
-pub use record::{EndReason, Inheritance, REPORTS_MAX, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
 pub use sample::{Axis, Sampler};
 pub use scale::round_to_decimals;
-pub use space::{Distribution, NESTING_MAX, Parameter, Params, Space};

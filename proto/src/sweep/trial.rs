@@ -5,13 +5,13 @@ use std::cmp::Reverse;
 
 use super::command;
 use super::definition::Definition;
-use super::record::{TrialOrder, TrialPlan, TrialRecord};
 use super::space::Params;
 use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::job::{BundleRef, GroupSpec, JobState};
 use crate::record::{AttemptRecord, JobRecord};
 use crate::role::{JobRole, JsonText, TrialRole};
+use crate::sweep_record::{TrialOrder, TrialPlan, TrialRecord};
 use crate::track::{Float, Scalar, Summary};
 
 /// What the record of its job says about a trial.

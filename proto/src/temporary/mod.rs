@@ -4,16 +4,14 @@
 //! This file says how such a node is recognised, and when it is forgotten.
 
 pub(crate) mod handover;
-mod labels;
 pub(crate) mod lifetime;
-mod message;
 
 use std::time::Duration;
 
+pub use crate::temporary_labels::{OUTSIDE_LABEL, POOL_LABEL, TIME_LABEL, is_temporary_key};
+pub use crate::temporary_message::TemporaryMessage;
 pub use handover::Files;
-pub use labels::{OUTSIDE_LABEL, POOL_LABEL, TIME_LABEL, is_temporary_key};
 pub use lifetime::{Departure, Lifespan, usable_time};
-pub use message::TemporaryMessage;
 
 use crate::entry::LogId;
 use crate::event::Event;

@@ -6,12 +6,11 @@ use super::{
     AttemptRecord, ClusterRecord, GroupRecord, JobRecord, Marks, NodeRecord, Record, RecordKey, Records, Stamp,
     earliest, edit_group, edit_job, edit_node, greatest, keep_more_complete, latest, raise_claim,
 };
-use crate::cache_entry;
 use crate::document;
 use crate::id::GroupId;
 use crate::injected_bug::{self, InjectedBug};
 use crate::project;
-use crate::sweep;
+use crate::{cache_entry, sweep_record};
 
 /// Merges `record` of another node into `records`. Ignored if the record's kind does not match its key.
 pub fn merge(key: &RecordKey, record: Record, records: &mut impl Records) {
@@ -25,8 +24,8 @@ pub fn merge(key: &RecordKey, record: Record, records: &mut impl Records) {
         (RecordKey::Cluster, Record::Cluster(theirs)) => raise_secret_number(records, theirs.secret_number),
         (RecordKey::CacheEntry(key), Record::CacheEntry(theirs)) => cache_entry::merge(records, *key, theirs),
         (RecordKey::Document(key), Record::Document(theirs)) => document::merge(records, key, theirs),
-        (RecordKey::Sweep(group), Record::Sweep(theirs)) => sweep::record::merge_sweep(records, *group, &theirs),
-        (RecordKey::Trial(job), Record::Trial(theirs)) => sweep::record::merge_trial(records, *job, theirs),
+        (RecordKey::Sweep(group), Record::Sweep(theirs)) => sweep_record::merge_sweep(records, *group, &theirs),
+        (RecordKey::Trial(job), Record::Trial(theirs)) => sweep_record::merge_trial(records, *job, theirs),
         _ => {}
     }
 }

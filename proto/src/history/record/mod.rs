@@ -20,7 +20,8 @@ use crate::injected_bug::{self, InjectedBug};
 use crate::job::{BundleRef, Ending, GroupSpec, JobState, LostReason};
 use crate::project::{self, ProjectRecord};
 pub use crate::ranking::rank;
-use crate::sweep::{self, SweepRecord, TrialRecord};
+use crate::sweep::{SweepRecord, TrialRecord};
+use crate::sweep_record;
 use crate::time::Hlc;
 use crate::track::Tracked;
 
@@ -347,7 +348,7 @@ pub fn apply_event(stamp: Stamp, event: &Event, records: &mut impl Records) {
         Event::TrialPlanned { .. }
         | Event::TrialReported { .. }
         | Event::SweepPaused { .. }
-        | Event::SweepEnded { .. } => sweep::record::apply(stamp, event, records),
+        | Event::SweepEnded { .. } => sweep_record::apply(stamp, event, records),
         Event::JobFields { job, fields } => edit_job(records, *job, |record| record.fields.merge(fields)),
         Event::Unknown(_) => {}
     }

@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Files;
 use crate::blob::ContentId;
 use crate::codec::{decode_body, encode_body};
 use crate::entry::LogId;
 use crate::event::Frame;
 use crate::log::VersionVector;
 use crate::message::Message;
+use crate::temporary::Files;
 
 const KIND: u16 = 2;
 const VERSION: u8 = 1;

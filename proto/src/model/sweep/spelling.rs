@@ -52,7 +52,7 @@ pub fn json(params: &Value) -> String {
 }
 
 /// The value of an override of Hydra.
-pub(super) fn hydra(value: &Value) -> String {
+pub(crate) fn hydra(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::String(text) if is_word(text) => text.clone(),
@@ -72,7 +72,7 @@ pub(super) fn hydra(value: &Value) -> String {
 }
 
 /// Whether every receiver takes this text without quotes.
-pub(super) fn is_word(text: &str) -> bool {
+pub(crate) fn is_word(text: &str) -> bool {
     text.starts_with(|letter: char| letter.is_ascii_alphabetic() || "_/".contains(letter))
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-./:".contains(letter))
         && !HYDRA_WORDS.iter().any(|word| text.eq_ignore_ascii_case(word))

@@ -1,0 +1,5 @@
+//! What the specification of a sweep contains. The rules are in [`crate::sweep`].
+
+pub(crate) mod definition;
+pub(crate) mod space;
+pub mod spelling;
