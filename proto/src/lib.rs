@@ -33,7 +33,7 @@ pub mod version;
 pub mod workspace;
 
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
-use cluster::temporary_message;
+use cluster::{abilities, temporary_message};
 pub use cluster::{clones, duty, edits, keyring, membership, message, round_message, ticket, view};
 pub use effects::core_io;
 use effects::outbox;
@@ -43,7 +43,7 @@ pub use model::{
     blob, capacity, codec, feature, fields, gpus, id, job, job_options, members, ranking, role, round, size,
     stored_spec, time, track,
 };
-use model::{indices, temporary_labels};
+use model::{indices, input, temporary_labels};
 use scheduling::{advert, assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
 pub use scheduling::{explain, owner, verdict};
 pub use spreading::{mending, snapshotting};

@@ -12,10 +12,11 @@ use std::time::Duration;
 use crate::core_io::RunCheckpoint;
 use crate::event::Event;
 use crate::id::{AttemptId, JobId, Member, NodeId};
-use crate::job::{BundleRef, Ending, GroupSpec, JobState};
+use crate::job::{BundleRef, Ending, GroupSpec};
+pub use crate::keeping::items::{kept, known};
 use crate::outbox::Out;
 use crate::output_replication::{JobArtifacts, providers};
-use crate::record::{AttemptKey, CHECKPOINTS_MAX, Checkpoint, CheckpointMap, JobRecord};
+use crate::record::{AttemptKey, CHECKPOINTS_MAX, Checkpoint, CheckpointMap};
 use crate::sweep::{Definition, TrialPlan};
 use crate::view::View;
 
@@ -91,22 +92,6 @@ pub(crate) fn for_attempt(
     (spec, Some(RunCheckpoint { bundles: vec![(INHERITED, Checkpoint { bundle, saved_unix_ms: 0 })], providers }))
 }
 
-/// The checkpoints from which a job can continue, in the order in which they are tried. Its own come before those of
-/// the job that it resumes.
-#[must_use]
-pub fn known(spec: &GroupSpec, record: &JobRecord) -> Vec<Checkpoint> {
-    let resumed = spec.options.resume.iter().flat_map(|resume| &resume.checkpoints);
-    let mut all: Vec<Checkpoint> = record.checkpoints.values().rev().chain(resumed).copied().collect();
-    all.dedup_by_key(|checkpoint| checkpoint.bundle);
-    all.truncate(CHECKPOINTS_MAX);
-    all
-}
-
-/// The checkpoints whose files are kept as long as the job's outputs are. A completed job needs no fallback.
-pub fn kept(record: &JobRecord) -> impl Iterator<Item = &Checkpoint> {
-    record.checkpoints.values().rev().take(if record.state() == JobState::Completed { 1 } else { CHECKPOINTS_MAX })
-}
-
 /// What happens after an attempt has failed with a checkpoint that may be broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fallback {
@@ -145,6 +130,7 @@ mod tests {
     use crate::id::GroupId;
     use crate::job_options::Resume;
     use crate::record::AttemptRecord;
+    use crate::record::JobRecord;
 
     const ME: NodeId = NodeId([1; 32]);
 

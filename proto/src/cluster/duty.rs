@@ -84,10 +84,10 @@ mod tests {
         let silent = BTreeSet::new();
         for is_upgraded in [false, true] {
             let mut view = View::new(ME);
-            for (node, incarnation) in [(ME, 1), (TWO, crate::temporary::FIRST_INCARNATION)] {
+            for (node, incarnation) in [(ME, 1), (TWO, crate::entry::FIRST_INCARNATION)] {
                 let labels = Feature::labels().filter(|(key, _)| is_upgraded || node == ME || !key.ends_with("duties"));
                 let capacity = Capacity { labels: labels.collect(), ..Capacity::default() };
-                view.on_advert(node, Advert { incarnation, capacity, ..Advert::default() });
+                view.on_advert(node, Advert { version: (incarnation, 1), capacity, ..Advert::default() });
                 let seen = view.nodes.get_mut(&node).unwrap();
                 (seen.connected, seen.liveness) = (true, Some(Liveness::Alive));
             }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::blob::ContentId;
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::codec::Enveloped;
+pub use crate::codec::MESSAGE_MAX;
 use crate::entry::{LogId, Position, SignedEntry};
 use crate::event::Frame;
 use crate::id::{AttemptId, GroupId, Member, NodeId};
@@ -17,9 +18,6 @@ use crate::log::{EntryRange, VersionVector};
 use crate::record::CheckpointMap;
 use crate::snapshot::SnapshotMessage;
 use crate::ticket::Secret;
-
-/// Maximum size of a message in bytes. A message is one frame of the control stream.
-pub const MESSAGE_MAX: usize = 1 << 20;
 
 /// A message to another node. The variants are fixed, and new messages go into [`Message::Framed`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,13 @@
 //! The nodes of a cluster: who is a member, who is alive, what each can do, and the messages between them.
 
+pub(crate) mod abilities;
 pub mod clones;
 pub mod duty;
 pub mod edits;
 pub mod keyring;
 pub mod membership;
 pub mod message;
+mod retirement;
 pub mod round_message;
 pub(crate) mod temporary_message;
 pub mod ticket;

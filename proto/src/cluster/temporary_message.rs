@@ -6,9 +6,9 @@ use crate::blob::ContentId;
 use crate::codec::{decode_body, encode_body};
 use crate::entry::LogId;
 use crate::event::Frame;
+use crate::job::BundleRef;
 use crate::log::VersionVector;
 use crate::message::Message;
-use crate::temporary::Files;
 
 const KIND: u16 = 2;
 const VERSION: u8 = 1;
@@ -37,4 +37,12 @@ impl TemporaryMessage {
     pub fn of(frame: &Frame) -> Option<Self> {
         ((frame.kind, frame.version) == (KIND, VERSION)).then(|| decode_body(&frame.body).ok())?
     }
+}
+
+/// Files that are copied together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Files {
+    /// Single blobs, each with its size.
+    pub blobs: Vec<(ContentId, u64)>,
+    pub bundles: Vec<BundleRef>,
 }

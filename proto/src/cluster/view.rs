@@ -238,7 +238,7 @@ impl View {
 
     /// Whether the owner of `node` lets it start such a job of `user` now.
     pub(crate) fn admits(&self, node: NodeId, user: &str, requirement: &Requirement) -> bool {
-        self.nodes.get(&node).is_none_or(|seen| crate::owner::admits(&seen.capacity, user, requirement))
+        self.nodes.get(&node).is_none_or(|seen| crate::abilities::admits(&seen.capacity, user, requirement))
     }
 
     /// Whether the entry at `position`, which this node has, is also on another node's disk. An outcome is shown as

@@ -3,19 +3,22 @@
 //!
 //! The daemon executes the effects in the order of the list. In tests, the simulator takes the place of the daemon.
 
+use std::fmt;
+use std::time::Duration;
+
 use crate::capacity::{Capacity, Reservation};
 use crate::entry::{Position, VerifiedEntry};
-use crate::event::{AttemptFinished, Event, JobOutcome};
+use crate::event::{AttemptFinished, Event, JobOutcome, LogRef};
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
 use crate::job::{BundleRef, Ending, GroupSpec, StartFailure};
 use crate::log::EntryRange;
 use crate::message::{Accepting, Message};
-use crate::output_replication::JobArtifacts;
+use crate::model::sweep::definition::Definition;
 use crate::record::{GroupRecord, JobRecord, Record, RecordKey};
 use crate::snapshot::{SnapshotInput, SnapshotOrder};
-use crate::sweep::Definition;
 use crate::sweep::history::SweepHistory;
-use crate::temporary::{Departure, Files, TemporaryInput};
+use crate::temporary_message::Files;
+pub use crate::time::Now;
 use crate::time::Timestamp;
 
 /// Identifies a request of a local user until the core sends its [`Reply`]. Unique within one run of the daemon.
@@ -25,15 +28,6 @@ pub struct RequestId(pub u64);
 /// Identifies a batch of log entries that is being written to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreTicket(pub u64);
-
-/// The current time, read by the daemon.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
-    /// Monotonic time, for leases, grace periods and timeouts.
-    pub at: Timestamp,
-    /// Wall-clock time in milliseconds since 1970, for display and for the hybrid clock.
-    pub unix_ms: u64,
-}
 
 /// Something that happened, reported to the core.
 #[derive(Clone, Debug)]
@@ -354,4 +348,64 @@ pub enum News {
         /// Size in bytes.
         bytes: usize,
     },
+}
+
+/// The limits of a temporary node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lifespan {
+    /// The time from now until its machine is taken away.
+    pub left: Option<Duration>,
+    /// It leaves after this time without a job.
+    pub idle_exit: Option<Duration>,
+}
+
+/// Why a temporary node leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// SIGTERM or Ctrl-C. Its jobs may have got the signal, too.
+    Signal,
+    Requested,
+    End,
+    Idle,
+    Lost,
+    /// An older member would count its disk as a copy.
+    OlderMember,
+}
+
+impl fmt::Display for Departure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Signal => "it has received a signal",
+            Self::Requested => "a user has asked for it",
+            Self::End => "its time is over",
+            Self::Idle => "it has no jobs",
+            Self::Lost => "it cannot reach a permanent node",
+            Self::OlderMember => "a member runs an fnode that knows no temporary nodes; upgrade all members first",
+        })
+    }
+}
+
+/// What the daemon reports about temporary nodes.
+#[derive(Clone, Debug)]
+pub enum TemporaryInput {
+    /// The limits of this node.
+    Lifespan(Lifespan),
+    /// This node must hand over and exit, if possible within the given time.
+    Leave(Departure, Option<Duration>),
+    /// An [`crate::Effect::Take`] has ended.
+    Taken { from: NodeId, files: Files, complete: bool },
+}
+
+/// New files of a job. Small files in the log itself are not included.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobArtifacts {
+    pub job: JobId,
+    /// The node that has the original files.
+    pub worker: NodeId,
+    /// The log. `None` if it is stored in the record.
+    pub log: Option<LogRef>,
+    /// The outputs. For a running job, its last checkpoint.
+    pub outputs: Option<BundleRef>,
+    /// Metrics and artifacts.
+    pub tracked: Option<BundleRef>,
 }

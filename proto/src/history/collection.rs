@@ -9,7 +9,8 @@ use std::str::FromStr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::document::{DocumentKey, from_text, to_text};
+use crate::codec::{from_text, to_text};
+use crate::document::DocumentKey;
 use crate::event::Event;
 
 /// Asks for one document, or for all of a collection. Other crates cannot create it, so they read no raw texts.

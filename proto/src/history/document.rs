@@ -48,17 +48,6 @@ impl DocumentRecord {
     }
 }
 
-/// The JSON of a value.
-pub fn to_text(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
-}
-
-/// `None` if a newer release has written the text in another format.
-#[must_use]
-pub fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
-    serde_json::from_str(text).ok()
-}
-
 /// Applies a new text. All nodes ignore a document that is too long, so they have the same state. Correct nodes never
 /// write one.
 pub(crate) fn written(records: &mut impl Records, key: &DocumentKey, stamp: Stamp, body: Option<&String>) {

@@ -221,6 +221,17 @@ impl VerifiedEntry {
     }
 }
 
+/// The incarnations of a temporary node begin here. So each of its entries and adverts shows what it is.
+pub const FIRST_INCARNATION: u64 = 1 << 62;
+
+impl LogId {
+    /// Whether a temporary node writes this log.
+    #[must_use]
+    pub fn is_temporary(self) -> bool {
+        self.incarnation >= FIRST_INCARNATION
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,10 +12,11 @@ use crate::id::{GroupId, JobId};
 use crate::job::{Ending, GroupSpec, StartFailure};
 use crate::project::ProjectRecord;
 use crate::record::{GroupRecord, JobRecord, Marks, Record, RecordKey, Stamp};
-use crate::version::PINS;
 
 /// The collection of documents with further data of MLflow runs. The name of a document is the id of its job.
 pub const RUN_DOCUMENTS: &str = "mlflow-run";
+/// The name of [`crate::version::PINS`].
+pub(crate) const PIN_DOCUMENTS: &str = "pins";
 /// The start of the name of a document that removes a version or a note.
 const REMOVED: &str = "removed/";
 const NOTES: &str = "notes";
@@ -49,7 +50,7 @@ pub fn after_change(key: &RecordKey, old: Option<&Record>, new: &Record) -> Opti
                 return Some(manifest.map_or(Erasable::Text, Erasable::Version));
             }
             // Nodes delete the documents of the other collections by themselves, all the time.
-            new.text().is_none() && !key.collection.contains('/') && key.collection != PINS.name()
+            new.text().is_none() && !key.collection.contains('/') && key.collection != PIN_DOCUMENTS
         }
         (_, Some(Record::Group(old)), Record::Group(new)) => of_marks(&old.marks, &new.marks),
         (_, Some(Record::Job(old)), Record::Job(new)) => of_marks(&old.marks, &new.marks),

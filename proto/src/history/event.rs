@@ -15,8 +15,9 @@ use crate::document::DocumentKey;
 use crate::fields::TaggedFields;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::job::{BundleRef, Ending, GroupSpec, LostReason, Usage};
+use crate::model::sweep::plan::TrialPlan;
 use crate::project::ProjectNote;
-use crate::sweep::{EndReason, Report, TrialPlan};
+use crate::sweep_record::{EndReason, Report};
 use crate::track::Tracked;
 
 /// Maximum size of an event in bytes. It has room for the largest specification with its inline bundle.

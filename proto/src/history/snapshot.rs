@@ -12,12 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::blob::ContentId;
-use crate::codec::{self, DecodeError, Enveloped, encode_body};
+use crate::codec::{self, DecodeError, Enveloped, MESSAGE_MAX, encode_body};
 use crate::entry::{Identity, LogId, is_signed};
 use crate::event::Frame;
 use crate::id::NodeId;
 use crate::log::{Head, VersionVector};
-use crate::message::MESSAGE_MAX;
 use crate::record::{Record, RecordKey, Stamp};
 use crate::time::Hlc;
 

@@ -8,8 +8,8 @@ use super::CLOCK_TOLERANCE_MS;
 use crate::blob::ContentId;
 use crate::fields::EXPIRED;
 use crate::id::GroupId;
-use crate::job::BundleRef;
-use crate::record::{AttemptRecord, GroupRecord, JobRecord, Marks};
+use crate::job::{BundleRef, GroupSpec, JobState};
+use crate::record::{AttemptRecord, CHECKPOINTS_MAX, Checkpoint, GroupRecord, JobRecord, Marks};
 
 /// What the id of a [`Root`] names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -169,7 +169,7 @@ pub fn of_group(group: GroupId, record: &GroupRecord, need: Need) -> Vec<Item> {
 pub fn of_job(group: GroupId, record: &JobRecord, need: Need) -> Vec<Item> {
     let mut items = Vec::new();
     let is_running = record.attempts.values().any(AttemptRecord::is_running);
-    for (age, checkpoint) in crate::checkpoint::kept(record).enumerate() {
+    for (age, checkpoint) in kept(record).enumerate() {
         // The outputs of a completed job have the files of its checkpoint.
         let is_replaced = age > 0 || is_running || record.state() == crate::JobState::Completed;
         items.push(Item::of_bundle(ItemKind::Checkpoint, checkpoint.bundle, group, need.optional_if(is_replaced)));
@@ -192,4 +192,20 @@ pub fn of_job(group: GroupId, record: &JobRecord, need: Need) -> Vec<Item> {
         }
     }
     items
+}
+
+/// The checkpoints from which a job can continue, in the order in which they are tried. Its own come before those of
+/// the job that it resumes.
+#[must_use]
+pub fn known(spec: &GroupSpec, record: &JobRecord) -> Vec<Checkpoint> {
+    let resumed = spec.options.resume.iter().flat_map(|resume| &resume.checkpoints);
+    let mut all: Vec<Checkpoint> = record.checkpoints.values().rev().chain(resumed).copied().collect();
+    all.dedup_by_key(|checkpoint| checkpoint.bundle);
+    all.truncate(CHECKPOINTS_MAX);
+    all
+}
+
+/// The checkpoints whose files are kept as long as the job's outputs are. A completed job needs no fallback.
+pub fn kept(record: &JobRecord) -> impl Iterator<Item = &Checkpoint> {
+    record.checkpoints.values().rev().take(if record.state() == JobState::Completed { 1 } else { CHECKPOINTS_MAX })
 }

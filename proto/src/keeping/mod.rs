@@ -4,7 +4,7 @@
 //! answers. The keeper of the daemon and the simulator apply these rules. See `docs/design/replication.md`.
 
 mod disks;
-mod items;
+pub(crate) mod items;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -207,7 +207,7 @@ impl Capacity {
             lacks.push(UnmetRequirement::Python);
         }
         lacks.extend(self.lacks_as_temporary(requirement));
-        let has_own_rule = |key: &str| crate::gpus::is_gpu_key(key) || key == crate::temporary::TIME_LABEL;
+        let has_own_rule = |key: &str| crate::gpus::is_gpu_key(key) || key == crate::temporary_labels::TIME_LABEL;
         for (key, value) in requirement.labels.iter().filter(|(key, _)| !has_own_rule(key)) {
             if self.labels.get(key).is_none_or(|has| !value.is_empty() && has != value) {
                 lacks.push(UnmetRequirement::Label(key.clone()));

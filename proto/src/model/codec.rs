@@ -185,6 +185,20 @@ pub fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
     }
 }
 
+/// The JSON of a value.
+pub fn to_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// `None` if a newer release has written the text in another format.
+#[must_use]
+pub fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
+    serde_json::from_str(text).ok()
+}
+
+/// Maximum size of a message in bytes. A message is one frame of the control stream.
+pub const MESSAGE_MAX: usize = 1 << 20;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,23 +1,18 @@
 //! What a node can do that nodes of an earlier release cannot. A node announces each feature as a label, and a job
 //! requires the labels of the features that it needs. All releases enforce labels, so no older node runs such a job.
 //!
-//! The first two releases announce nothing. [`NodeView::has`] knows their features.
+//! The first two releases announce nothing. [`crate::view::NodeView::has`] knows their features.
 
 use std::collections::BTreeMap;
 
 use crate::capacity::Requirement;
-use crate::id::NodeId;
-use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::job_options::secret_parts;
 use crate::role::JobRole;
-use crate::view::{NodeView, View};
 
-const LABEL_PREFIX: &str = "fnode.feature/";
+pub(crate) const LABEL_PREFIX: &str = "fnode.feature/";
 /// The label of nodes that have micromamba or conda.
 pub const CONDA_LABEL: &str = "fnode.tool/conda";
-/// The version of the release that has no feature.
-const FIRST_RELEASE: &str = "0.1.0";
 
 macro_rules! features {
     ($($(#[$doc:meta])* $name:ident: $label:literal, $purpose:literal,)*) => {
@@ -28,10 +23,10 @@ macro_rules! features {
         }
 
         impl Feature {
-            const ALL: &[Self] = &[$(Self::$name),*];
+            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
 
             /// Its label, and how users know it.
-            fn texts(self) -> (&'static str, &'static str) {
+            pub(crate) fn texts(self) -> (&'static str, &'static str) {
                 match self {
                     $(Self::$name => (concat!("fnode.feature/", $label), $purpose),)*
                 }
@@ -137,56 +132,11 @@ impl Requirement {
     }
 }
 
-impl NodeView {
-    /// Whether the software of the node has this feature.
-    #[must_use]
-    pub fn has(&self, feature: Feature) -> bool {
-        self.announces(feature) || (feature <= Feature::Pipelines && self.software() != Some(FIRST_RELEASE))
-    }
-
-    fn announces(&self, feature: Feature) -> bool {
-        self.capacity.labels.contains_key(feature.texts().0)
-    }
-
-    /// Number of features in its advert.
-    pub(crate) fn features(&self) -> usize {
-        self.capacity.labels.keys().filter(|key| key.starts_with(LABEL_PREFIX)).count()
-    }
-}
-
-impl View {
-    /// The label of a feature that `spec` needs, and that `node` is known to lack. The node must then neither run nor
-    /// coordinate the job.
-    pub(crate) fn missing_feature<'a>(&self, node: NodeId, spec: &'a GroupSpec) -> Option<&'a str> {
-        let seen = self.nodes.get(&node).filter(|_| !is_injected(InjectedBug::IgnoreFeatures))?;
-        let is_missing = |key: &&str| {
-            key.starts_with(LABEL_PREFIX) && seen.advert.is_some() && !seen.capacity.labels.contains_key(*key)
-        };
-        let of_job = Feature::of_job(spec).find(|&feature| !seen.has(feature)).map(|feature| feature.texts().0);
-        of_job.or_else(|| spec.requirement.labels.keys().map(String::as_str).find(is_missing))
-    }
-
-    /// Makes a new job require the labels of its features, so that also an older coordinator keeps it from older nodes.
-    /// The second release has these features without their labels. Its nodes still get such jobs while no member lacks
-    /// the feature.
-    pub(crate) fn require_features(&self, spec: &mut GroupSpec) {
-        Feature::ALL
-            .iter()
-            .filter(|&&it| it <= Feature::Pipelines)
-            .for_each(|it| it.require(&mut spec.requirement, false));
-        for feature in Feature::of_job(spec).filter(|_| !is_injected(InjectedBug::IgnoreFeatures)) {
-            let nodes = || self.nodes.values();
-            let is_needed = nodes().any(|seen| !seen.has(feature)) || nodes().all(|seen| seen.announces(feature));
-            feature.require(&mut spec.requirement, is_needed);
-        }
-    }
-}
-
 /// The labels that users see: all but those of features, tools, GPUs and temporary nodes.
 #[must_use]
 pub fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let own = labels.iter().filter(|(key, _)| Feature::purpose_of(key).is_none() && !crate::gpus::is_gpu_key(key));
-    let own = own.filter(|(key, _)| *key != CONDA_LABEL && !crate::temporary::is_temporary_key(key));
+    let own = own.filter(|(key, _)| *key != CONDA_LABEL && !crate::temporary_labels::is_temporary_key(key));
     own.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
@@ -194,27 +144,6 @@ pub fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String
 mod tests {
     use super::*;
     use crate::capacity::{Capacity, Reservation, UnmetRequirement};
-
-    #[test]
-    fn a_step_requires_its_label_unless_that_would_only_exclude_the_second_release() {
-        use crate::message::Advert;
-        use crate::test_support::{ME, TWO, group, spec};
-        let mut step = spec(1);
-        step.role = JobRole::Step { pipeline: group(1), name: "publish".to_owned(), plan: None };
-        let current = Capacity { labels: Feature::labels().collect(), ..Capacity::default() };
-        for (software, capacity, is_required, may_run) in [
-            (FIRST_RELEASE, Capacity::default(), true, false),
-            ("0.2.0", Capacity::default(), false, true),
-            ("0.3.0", current.clone(), true, true),
-        ] {
-            let mut view = View::new(ME);
-            view.on_advert(ME, Advert { capacity: current.clone(), ..Advert::default() });
-            view.on_advert(TWO, Advert { software: software.to_owned(), capacity, ..Advert::default() });
-            view.require_features(&mut step);
-            assert_eq!(!step.requirement.labels.is_empty(), is_required, "{software}");
-            assert_eq!(view.missing_feature(TWO, &step).is_none(), may_run, "{software}");
-        }
-    }
 
     #[test]
     fn only_a_node_with_the_feature_runs_a_job_that_needs_it() {

@@ -9,12 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::blob::ContentId;
 use crate::capacity::Requirement;
 use crate::id::{JobId, Member, NodeId};
-use crate::image::Image;
 pub use crate::indices::{ARRAY_MAX, IndexRanges, ParseRangesError};
+use crate::input::Input;
 use crate::job_options::JobOptions;
 use crate::role::{JobOrigin, JobRole, JsonText};
 use crate::size::ByteSize;
-use crate::version::Input;
 
 /// The specification of a group of jobs. It contains everything that is needed to run them, on any node and at any
 /// time. Its stored layout is fixed. New options go into [`JobOptions`], and `stored_spec.rs` completes the encoding.
@@ -441,6 +440,48 @@ impl FromStr for Trigger {
             _ => return Err(()),
         })
     }
+}
+
+/// The image of a job, as it was resolved at the submission.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Image {
+    pub name: String,
+    /// Content id of the manifest. Empty if the cluster does not store the image, so that the job's node must pull it.
+    pub manifest: String,
+    /// The id that engines use for this content. Empty if it is unknown.
+    pub engine_id: String,
+    /// Empty if it is unknown.
+    pub architecture: String,
+    /// Whether the command replaces the entry point.
+    pub no_entrypoint: bool,
+    /// For a service: the port of its server inside the container.
+    pub port: Option<u16>,
+}
+
+/// A saved checkpoint directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The contents of the directory.
+    pub bundle: BundleRef,
+    /// Milliseconds since 1970, measured by the worker.
+    pub saved_unix_ms: u64,
+}
+
+/// The value in [`GroupSpec::near`] for a node that is chosen whenever the job fits there.
+pub(crate) const PREFERRED: ByteSize = ByteSize(u64::MAX);
+
+/// Whether the start failed for a reason that another node, or this one at a later time, may not have. For example, the
+/// disk is full or a node with the files is away. Such failures never end a job.
+#[must_use]
+pub fn is_node_specific(failure: &StartFailure) -> bool {
+    matches!(
+        failure,
+        StartFailure::BundleMissing(_)
+            | StartFailure::DiskFull
+            | StartFailure::DataMissing(_)
+            | StartFailure::SecretMissing(_)
+    )
 }
 
 #[cfg(test)]

@@ -10,13 +10,12 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{from_text, to_text};
 use crate::feature::Feature;
 use crate::id::{GroupId, JobId, NodeId};
-use crate::job::GroupSpec;
-use crate::pipeline::{Plan, StepInput};
-use crate::record::Checkpoint;
+use crate::input::{Plan, StepInput};
+use crate::job::{Checkpoint, GroupSpec};
 use crate::round::{ComputeEngine, NodeCount};
-use crate::version::{from_text, to_text};
 
 /// Time between SIGTERM and SIGKILL unless a job has its own.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(10);

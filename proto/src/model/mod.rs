@@ -8,6 +8,7 @@ pub mod fields;
 pub mod gpus;
 pub mod id;
 pub(crate) mod indices;
+pub(crate) mod input;
 pub mod job;
 pub mod job_options;
 pub mod members;

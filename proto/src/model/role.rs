@@ -6,11 +6,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::codec::{from_text, to_text};
 use crate::id::{GroupId, NodeId};
-use crate::pipeline::Plan;
-use crate::sweep::{Definition, Goal, TrialPlan};
-use crate::version::{from_text, to_text};
-use crate::workspace::WorkspaceOrigin;
+use crate::input::Plan;
+use crate::model::sweep::definition::{Definition, Goal};
+use crate::model::sweep::plan::TrialPlan;
 
 /// The feature to which a job belongs. A part of a job has the role of that job, unless that job is a trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -139,4 +139,11 @@ fn is_within(stored: &Value, known: &Value) -> bool {
         Value::Array(items) => items.iter().enumerate().all(|(at, item)| is_within(item, &known[at])),
         _ => true,
     }
+}
+
+/// What the job of a workspace says about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkspaceOrigin {
+    pub name: String,
+    pub id: GroupId,
 }

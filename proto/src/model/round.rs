@@ -10,16 +10,14 @@ use serde::{Deserialize, Serialize};
 use crate::capacity::{Capacity, Requirement};
 use crate::id::{AttemptId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
-use crate::job::{Ending, GroupSpec, JobState};
-use crate::record::{AttemptKey, AttemptRecord, JobRecord};
-use crate::verdict::is_node_specific;
+use crate::job::{Ending, GroupSpec, JobState, is_node_specific};
 
 /// Maximum number of nodes of a job.
 pub const NODES_MAX: u32 = 128;
 /// A round hangs if no rank has computed or written for this time, unless the job has its own.
 pub const HANG_DEFAULT: Duration = Duration::from_secs(600);
 /// The layout of an attempt's id is fixed, so the rank is in the highest byte of its number.
-const RANK_SHIFT: u32 = 24;
+pub(crate) const RANK_SHIFT: u32 = 24;
 
 /// The number of nodes that a job needs, and the number that it takes if they are free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,26 +53,6 @@ impl AttemptId {
 #[must_use]
 pub fn round_number(number: u32) -> u32 {
     number & ((1 << RANK_SHIFT) - 1)
-}
-
-impl AttemptKey {
-    #[must_use]
-    pub fn node_rank(&self) -> usize {
-        (self.number >> RANK_SHIFT) as usize
-    }
-}
-
-impl JobRecord {
-    /// The attempts that stand for the job: all but those of the higher ranks.
-    pub fn rounds(&self) -> impl DoubleEndedIterator<Item = (&AttemptKey, &AttemptRecord)> {
-        self.attempts.iter().filter(|(key, _)| key.node_rank() == 0)
-    }
-
-    /// The attempts of the higher ranks in the round of `first`, by rank.
-    pub fn other_ranks(&self, first: AttemptKey) -> impl Iterator<Item = (&AttemptKey, &AttemptRecord)> {
-        let is_of_round = move |key: &AttemptKey| (key.epoch, round_number(key.number)) == (first.epoch, first.number);
-        self.attempts.iter().filter(move |(key, _)| key.node_rank() > 0 && is_of_round(key))
-    }
 }
 
 impl GroupSpec {

@@ -8,9 +8,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::id::NodeId;
 use crate::job::GroupSpec;
 use crate::job_options::JobOptions;
-use crate::role::{JobOrigin, JobRole, JsonText, TrialRole};
-use crate::sweep::Goal;
-use crate::workspace::WorkspaceOrigin;
+use crate::model::sweep::definition::Goal;
+use crate::role::{JobOrigin, JobRole, JsonText, TrialRole, WorkspaceOrigin};
 
 type Texts = BTreeMap<String, String>;
 type Written = Vec<(&'static str, Option<String>)>;

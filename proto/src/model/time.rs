@@ -73,6 +73,15 @@ impl fmt::Display for Hlc {
     }
 }
 
+/// The current time, read by the daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Now {
+    /// Monotonic time, for leases, grace periods and timeouts.
+    pub at: Timestamp,
+    /// Wall-clock time in milliseconds since 1970, for display and for the hybrid clock.
+    pub unix_ms: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

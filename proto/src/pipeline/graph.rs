@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Condition;
+use crate::input::StepInput;
 use crate::job::Trigger;
 use crate::version::{AssetKind, Input, Pattern, check_paths};
 use crate::{ContentId, GroupId};
@@ -28,16 +29,6 @@ pub struct Step {
     pub job: Option<GroupId>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_sweep: bool,
-}
-
-/// The outputs of a step or a job that another one gets as files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StepInput {
-    pub step: String,
-    /// Path in the job's directory.
-    pub path: String,
-    /// A [`Pattern`]. Empty: all files.
-    pub pattern: String,
 }
 
 /// A mistake, with the step and the key of a pipeline file that it is in. Both are empty if it is in no step.

@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::Collection;
 use crate::dependency::{DependencyStatus, Gate, gate};
+pub use crate::input::{Plan, StepInput};
 use crate::job::{Dependency, Ending, StartFailure, Trigger};
 use crate::record::JobRecord;
 use crate::role::{JobRole, JsonText};
 use crate::version::{from_text, to_text};
 use crate::{ContentId, GroupId, GroupSpec, JobId};
 pub use condition::{Comparison, Condition};
-pub use graph::{STEPS_MAX, Step, StepError, StepInput, sorted};
+pub use graph::{STEPS_MAX, Step, StepError, sorted};
 
 /// The collection with a [`Pipeline`] for each id.
 pub const PIPELINES: Collection<Pipeline> = Collection::json("pipelines");
@@ -46,17 +47,6 @@ pub struct Round {
     pub chosen: BTreeSet<String>,
     /// In the order of [`sorted`].
     pub steps: Vec<Step>,
-}
-
-/// What the worker does before it starts a step.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Plan {
-    pub inputs: Vec<(GroupId, StepInput)>,
-    /// The job with the metric, and the text of the [`Condition`].
-    pub condition: Option<(GroupId, String)>,
-    /// Whether all these jobs have ended when the step starts.
-    pub follows_all: bool,
 }
 
 /// The collection with the rounds of a pipeline and the requests of its steps.

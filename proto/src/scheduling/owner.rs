@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::capacity::{Capacity, Requirement, Reservation};
+use crate::abilities::is_foreign;
+pub use crate::abilities::{ACTIVE_FACT, admits};
+use crate::capacity::Reservation;
 use crate::id::{AttemptId, NodeId};
 use crate::job::{GroupSpec, OnLost};
 use crate::role::JobRole;
 use crate::time::Timestamp;
 use crate::view::{NodeView, Presence};
 
-/// The fact with the names of the owners, separated by commas. It exists only while one of them uses the machine.
-pub const ACTIVE_FACT: &str = "owner_active";
 /// The fact that says how they use it, for people.
 pub const ACTIVITY_FACT: &str = "owner_activity";
 /// The fact that describes the policy and what the node can see, for people.
@@ -38,12 +38,6 @@ pub struct Desktop {
     moving: BTreeSet<AttemptId>,
 }
 
-/// Whether a node starts a job of `user` now. A process that is only tracked requires no CPU, and is always admitted.
-#[must_use]
-pub fn admits(capacity: &Capacity, user: &str, requirement: &Requirement) -> bool {
-    capacity.facts.get(ACTIVE_FACT).is_none_or(|owners| !is_foreign(owners, user, requirement))
-}
-
 /// Whether a running job is paused while `owners` are present. Replicas and workspaces go on, because people wait for
 /// their responses. A rank of a job on several nodes leaves instead, because all others would wait for it.
 #[must_use]
@@ -51,10 +45,6 @@ pub fn pauses(owners: &str, spec: &GroupSpec) -> bool {
     is_foreign(owners, &spec.user, &spec.requirement)
         && !matches!(spec.role, JobRole::Replica { .. } | JobRole::Workspace(_))
         && spec.round().len() < 2
-}
-
-fn is_foreign(owners: &str, user: &str, requirement: &Requirement) -> bool {
-    requirement.cpu_milli > 0 && !owners.split(',').any(|owner| owner == user)
 }
 
 impl Desktop {
@@ -151,6 +141,7 @@ fn is_open(node: NodeId, seen: &NodeView, spec: &GroupSpec) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::capacity::{Capacity, Requirement};
     use crate::test_support::{ME, TWO, job, spec, view};
 
     const MINUTE: Duration = Duration::from_secs(60);

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use crate::capacity::{Requirement, Reservation};
 use crate::id::{GroupId, NodeId};
-use crate::job::GroupSpec;
+use crate::job::{GroupSpec, PREFERRED};
 use crate::record::rank;
-use crate::size::ByteSize;
 use crate::view::{NodeView, View};
 
 /// The free resources of every node while a set of jobs is placed.
@@ -22,9 +21,6 @@ pub(crate) struct Rooms<'a> {
 /// Unit in bytes for counting a job's input that is already on a node. A gigabit network transfers this amount in an
 /// eighth of a second. Smaller differences are no reason to prefer a node.
 const NEAR_STEP: u64 = 16 << 20;
-
-/// The value in [`GroupSpec::near`] for a node that is chosen whenever the job fits there.
-pub(crate) const PREFERRED: ByteSize = ByteSize(u64::MAX);
 
 /// The score of a node; the smallest is the best. In this order: preferred, a GPU that is shared already, faster
 /// GPUs in steps of 19%, no unused GPU, more input already there, fewer free GPUs, low load in steps of 25%, the bundle

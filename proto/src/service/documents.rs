@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::blob::ContentId;
 use crate::collection::Collection;
 use crate::id::{GroupId, JobId, NodeId};
-use crate::job::{GroupSpec, OnLost};
-use crate::placement::PREFERRED;
+use crate::job::{GroupSpec, OnLost, PREFERRED};
 use crate::role::JobRole;
 use crate::size::ByteSize;
 

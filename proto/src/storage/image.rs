@@ -4,6 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::collection::Collection;
+pub use crate::gpus::GPUS_LABEL;
+pub use crate::job::Image;
 use crate::role::JsonText;
 use crate::{ContentId, GroupSpec};
 
@@ -15,29 +17,10 @@ pub const IMAGES_MAX: usize = 1_000;
 pub const ENGINE_LABEL: &str = "container-engine";
 /// Label with the architecture of the images that the engine runs, such as `amd64`.
 pub const ARCHITECTURE_LABEL: &str = "container-arch";
-/// Label of nodes whose engine can give GPUs to containers.
-pub const GPUS_LABEL: &str = "container-gpus";
 
 const NAME_MAX: usize = 400;
 /// Number of hexadecimal digits that name a version.
 const ID_DIGITS: usize = 12;
-
-/// The image of a job, as it was resolved at the submission.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Image {
-    pub name: String,
-    /// Content id of the manifest. Empty if the cluster does not store the image, so that the job's node must pull it.
-    pub manifest: String,
-    /// The id that engines use for this content. Empty if it is unknown.
-    pub engine_id: String,
-    /// Empty if it is unknown.
-    pub architecture: String,
-    /// Whether the command replaces the entry point.
-    pub no_entrypoint: bool,
-    /// For a service: the port of its server inside the container.
-    pub port: Option<u16>,
-}
 
 /// One version of an image whose files the cluster keeps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

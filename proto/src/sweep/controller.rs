@@ -23,8 +23,9 @@ use super::trial::TrialResult;
 use crate::id::NodeId;
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{BundleRef, IndexRanges, JobState};
+use crate::model::sweep::plan::{Inheritance, TrialOrder, TrialPlan};
 use crate::record::Tally;
-use crate::sweep_record::{EndReason, Inheritance, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
+use crate::sweep_record::{EndReason, Report, SweepRecord, TrialRecord};
 
 /// Without `max_failures`, a sweep is stopped if this many trials have failed and none has had a result.
 const FIRST_FAILURES_MAX: u32 = 20;

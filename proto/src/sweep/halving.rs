@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::injected_bug::{self, InjectedBug};
-use crate::sweep_record::TrialOrder;
+use crate::model::sweep::plan::TrialOrder;
 use crate::track::Float;
 
 /// A result on a rung: the loss and the number of the trial. So ties go to the lower number.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::sweep_record::TrialOrder;
+use crate::model::sweep::plan::TrialOrder;
 use crate::track::Float;
 
 /// After this many milestones, their distance grows by a sixteenth each time. So a trial has few reports, however many

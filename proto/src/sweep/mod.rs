@@ -33,12 +33,11 @@ pub mod trial;
 pub use crate::model::sweep::definition::{
     Continuation, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep, round_group,
 };
+pub use crate::model::sweep::plan::{Inheritance, TrialOrder, TrialPlan};
 pub use crate::model::sweep::space::{Distribution, NESTING_MAX, Parameter, Params, Space};
 pub use crate::model::sweep::spelling;
 use crate::model::sweep::{definition, space};
-pub use crate::sweep_record::{
-    EndReason, Inheritance, REPORTS_MAX, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord,
-};
+pub use crate::sweep_record::{EndReason, REPORTS_MAX, Report, SweepRecord, TrialRecord};
 pub use outcome::{GENERATOR_FAILED, generator_id, outcome};
 pub use sample::{Axis, Sampler};
 pub use scale::round_to_decimals;

@@ -9,9 +9,10 @@ use super::space::Params;
 use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::job::{BundleRef, GroupSpec, JobState};
+use crate::model::sweep::plan::{TrialOrder, TrialPlan};
 use crate::record::{AttemptRecord, JobRecord};
 use crate::role::{JobRole, JsonText, TrialRole};
-use crate::sweep_record::{TrialOrder, TrialPlan, TrialRecord};
+use crate::sweep_record::TrialRecord;
 use crate::track::{Float, Scalar, Summary};
 
 /// What the record of its job says about a trial.

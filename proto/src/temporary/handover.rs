@@ -5,10 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::TemporaryMessage;
-use crate::blob::ContentId;
 use crate::event::Event;
 use crate::id::{AttemptId, GroupId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
@@ -16,6 +13,7 @@ use crate::job::BundleRef;
 use crate::keeping::COPIES;
 use crate::outbox::Out;
 use crate::record::rank;
+use crate::temporary_message::Files;
 use crate::time::Timestamp;
 use crate::view::View;
 
@@ -25,14 +23,6 @@ const WINDOW: usize = 16;
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 /// After this number of failed copies, one copy is enough. Files for which no event waits are given up.
 const FAILURES_MAX: u32 = 30;
-
-/// Files that are copied together.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Files {
-    /// Single blobs, each with its size.
-    pub blobs: Vec<(ContentId, u64)>,
-    pub bundles: Vec<BundleRef>,
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
@@ -159,6 +149,7 @@ impl Transfer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::blob::ContentId;
     use crate::job::Ending;
     use crate::test_support::{THREE, TWO, attempt, did, finished, view};
 

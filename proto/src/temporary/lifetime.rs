@@ -1,49 +1,14 @@
 //! When a temporary node leaves: before its end, when it is idle, or when it has lost the cluster.
 
-use std::fmt;
 use std::time::Duration;
 
+use crate::core_io::{Departure, Lifespan};
 use crate::time::Timestamp;
 
 /// A node that has seen no permanent node for this time leaves, because its machine may cost money.
 const LOST_AFTER: Duration = Duration::from_secs(30 * 60);
 /// A node exits this long after it has begun to leave, even if it could not hand over.
 const LEAVE_MAX: Duration = Duration::from_secs(3_600);
-
-/// The limits of a temporary node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lifespan {
-    /// The time from now until its machine is taken away.
-    pub left: Option<Duration>,
-    /// It leaves after this time without a job.
-    pub idle_exit: Option<Duration>,
-}
-
-/// Why a temporary node leaves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Departure {
-    /// SIGTERM or Ctrl-C. Its jobs may have got the signal, too.
-    Signal,
-    Requested,
-    End,
-    Idle,
-    Lost,
-    /// An older member would count its disk as a copy.
-    OlderMember,
-}
-
-impl fmt::Display for Departure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Signal => "it has received a signal",
-            Self::Requested => "a user has asked for it",
-            Self::End => "its time is over",
-            Self::Idle => "it has no jobs",
-            Self::Lost => "it cannot reach a permanent node",
-            Self::OlderMember => "a member runs an fnode that knows no temporary nodes; upgrade all members first",
-        })
-    }
-}
 
 /// The part of a node's time in which jobs run. A tenth, between 20 s and 5 minutes, is kept for the handover.
 #[must_use]

@@ -7,15 +7,16 @@ mod reference;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use crate::codec::{from_text, to_text};
 use crate::collection::{Collection, Documents};
-pub use crate::document::{from_text, to_text};
 use crate::event::Event;
 use crate::injected_bug::{InjectedBug, is_injected};
+use crate::input::as_text;
+pub use crate::input::{AssetKind, Input};
 use crate::record::rank;
 use crate::role::JsonText;
 use crate::{ContentId, GroupSpec, NodeId};
@@ -23,34 +24,7 @@ pub use pattern::Pattern;
 pub use reference::{Reference, Selector, VersionError, check_alias, check_name};
 
 /// The collection of [`Pin`]s.
-pub const PINS: Collection<Pin> = Collection::json("pins");
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AssetKind {
-    #[default]
-    Dataset,
-    Model,
-}
-
-impl AssetKind {
-    pub const ALL: [Self; 2] = [Self::Dataset, Self::Model];
-
-    /// The collection with an [`Asset`] for each name. It is also the directory in which jobs find their inputs.
-    #[must_use]
-    pub fn plural(self) -> &'static str {
-        match self {
-            Self::Dataset => "datasets",
-            Self::Model => "models",
-        }
-    }
-}
-
-impl fmt::Display for AssetKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.plural().trim_end_matches('s'))
-    }
-}
+pub const PINS: Collection<Pin> = Collection::json(crate::erasure::PIN_DOCUMENTS);
 
 /// The collection with the [`History`] of a name.
 #[must_use]
@@ -296,21 +270,6 @@ fn set_labels(same_number: &mut [Version]) {
     }
 }
 
-/// A version that a job gets as files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Input {
-    pub kind: AssetKind,
-    pub name: String,
-    /// The label at the time of the submission.
-    pub label: String,
-    #[serde(with = "as_text")]
-    pub manifest: ContentId,
-    /// A [`Pattern`]. Empty: all files.
-    pub pattern: String,
-    /// Path in the job's directory.
-    pub path: String,
-}
-
 impl Input {
     /// All files of a version, at the usual path.
     #[must_use]
@@ -384,19 +343,4 @@ pub fn ranked(collection: &str, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     let key = crate::ranking::placement_key(collection);
     nodes.sort_by_cached_key(|&node| std::cmp::Reverse(rank(key, node)));
     nodes
-}
-
-/// Writes a hash as hexadecimal digits, because jobs read it.
-pub(crate) mod as_text {
-    use serde::{Deserialize as _, Deserializer, Serializer};
-
-    use crate::ContentId;
-
-    pub(crate) fn serialize<S: Serializer>(id: &ContentId, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(id)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ContentId, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-    }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::blob::ContentId;
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
-use crate::version::as_text;
+use crate::input::as_text;
 
 /// The newest saves are kept, and the last one of each of the newest hours and days that have any.
 const NEWEST_KEPT: usize = 10;

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::blob::ContentId;
 use crate::collection::Collection;
 use crate::id::{AttemptId, GroupId, NodeId, hex};
-use crate::job::{GroupSpec, OnLost};
-use crate::placement::PREFERRED;
+use crate::job::{GroupSpec, OnLost, PREFERRED};
 use crate::role::JobRole;
+pub use crate::role::WorkspaceOrigin;
 use crate::version::from_text;
 pub use history::{Listed, Save, Session, SessionHistory};
 pub use idle::{Activity, IdleClock, Idleness};
@@ -71,13 +71,6 @@ pub struct StoredWorkspace {
     pub workspace: Workspace,
     pub requests: Requests,
     pub history: SessionHistory,
-}
-
-/// What the job of a workspace says about itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WorkspaceOrigin {
-    pub name: String,
-    pub id: GroupId,
 }
 
 /// Whether an attempt may go on.

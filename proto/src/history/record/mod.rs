@@ -17,11 +17,12 @@ use crate::event::{AttemptFinished, Event, JobOutcome, Mark};
 use crate::fields::TaggedFields;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-use crate::job::{BundleRef, Ending, GroupSpec, JobState, LostReason};
+pub use crate::job::Checkpoint;
+use crate::job::{Ending, GroupSpec, JobState, LostReason};
 use crate::project::{self, ProjectRecord};
 pub use crate::ranking::rank;
-use crate::sweep::{SweepRecord, TrialRecord};
 use crate::sweep_record;
+use crate::sweep_record::{SweepRecord, TrialRecord};
 use crate::time::Hlc;
 use crate::track::Tracked;
 
@@ -163,15 +164,6 @@ pub struct AttemptRecord {
 
 /// Checkpoints by attempt and by their number within the attempt.
 pub type CheckpointMap = BTreeMap<(AttemptKey, u32), Checkpoint>;
-
-/// A saved checkpoint directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Checkpoint {
-    /// The contents of the directory.
-    pub bundle: BundleRef,
-    /// Milliseconds since 1970, measured by the worker.
-    pub saved_unix_ms: u64,
-}
 
 /// The final result of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -587,6 +579,7 @@ impl Marks {
 }
 
 mod merge;
+mod ranks;
 
 pub(crate) use merge::latest_of;
 pub use merge::merge;

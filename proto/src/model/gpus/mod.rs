@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 
 use crate::capacity::{Capacity, Gpu, Requirement, Reservation, UnmetRequirement};
 use crate::feature::Feature;
-use crate::image::GPUS_LABEL;
 use crate::injected_bug::{InjectedBug, is_injected};
 
 pub mod idle;
-mod shares;
+pub(crate) mod shares;
 
 pub use shares::card_of;
 
@@ -264,6 +263,9 @@ impl Capacity {
         choices.into_iter().min_by_key(|(score, _)| *score).map(|(_, gpus)| gpus).unwrap_or_default()
     }
 }
+
+/// Label of nodes whose engine can give GPUs to containers.
+pub const GPUS_LABEL: &str = "container-gpus";
 
 #[cfg(test)]
 mod tests;

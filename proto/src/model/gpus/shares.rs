@@ -8,11 +8,10 @@ use crate::capacity::{Capacity, Gpu, Requirement, Reservation};
 use crate::feature::Feature;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::size::ByteSize;
-use crate::view::View;
 
 /// Labels of a job: the bytes that it gets of each card, and what that counts in thousandths of a card.
 const SHARE_LABEL: &str = "fnode.gpu/share";
-const FRACTION_LABEL: &str = "fnode.gpu/fraction";
+pub(crate) const FRACTION_LABEL: &str = "fnode.gpu/fraction";
 
 /// The part of a card that one attempt has.
 #[derive(Clone, Copy, Debug)]
@@ -49,17 +48,6 @@ impl Requirement {
     pub fn gpu_milli(&self) -> u64 {
         let fraction = || self.labels.get(FRACTION_LABEL).and_then(|text| text.parse::<u64>().ok());
         if self.gpus == 0 { 0 } else { u64::from(self.gpus) * fraction().unwrap_or(1_000).clamp(1, 1_000) }
-    }
-}
-
-impl View {
-    /// Fixes what a share counts: its part of the smallest card that it can get now. Without one, it counts as a card.
-    pub(crate) fn weigh_gpu_share(&self, requirement: &mut Requirement) {
-        let Some(share) = requirement.gpu_share() else { return };
-        let cards = self.nodes.values().flat_map(|seen| &seen.capacity.gpus).filter(|gpu| requirement.accepts(gpu));
-        let smallest = cards.map(|gpu| gpu.memory.0).min();
-        let fraction = smallest.map_or(1_000, |memory| share.0.saturating_mul(1_000) / memory.max(1));
-        requirement.labels.insert(FRACTION_LABEL.to_owned(), fraction.to_string());
     }
 }
 

@@ -4,7 +4,8 @@
 use crate::event::AttemptFinished;
 use crate::id::{AttemptId, JobId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-use crate::job::{Ending, GroupSpec, JobState, LostReason, OnLost, StartFailure};
+pub use crate::job::is_node_specific;
+use crate::job::{Ending, GroupSpec, JobState, LostReason, OnLost};
 use crate::record::{AttemptKey, AttemptRecord, JobRecord};
 
 /// Maximum number of successive attempts that are lost soon after their start. Then the job fails, because it probably
@@ -79,19 +80,6 @@ pub fn visible_state(spec: &GroupSpec, job: JobId, record: &JobRecord) -> JobSta
         JobState::Queued if matches!(judge(spec, job, record, false), JobVerdict::Done { .. }) => JobState::Running,
         state => state,
     }
-}
-
-/// Whether the start failed for a reason that another node, or this one at a later time, may not have. For example, the
-/// disk is full or a node with the files is away. Such failures never end a job.
-#[must_use]
-pub fn is_node_specific(failure: &StartFailure) -> bool {
-    matches!(
-        failure,
-        StartFailure::BundleMissing(_)
-            | StartFailure::DiskFull
-            | StartFailure::DataMissing(_)
-            | StartFailure::SecretMissing(_)
-    )
 }
 
 /// Whether this ending counts as one of the job's retries.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::id::NodeId;
+use crate::job::StartFailure;
 use crate::test_support::{TWO, attempt, ended, job, record, running, spec};
 
 /// The record of a job whose successive attempts ended in this way.

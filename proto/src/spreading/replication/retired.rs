@@ -11,7 +11,7 @@ use crate::log::VersionVector;
 use crate::message::VECTOR_MAX;
 use crate::outbox::Out;
 use crate::snapshotting::Snapshotting;
-use crate::temporary::TemporaryMessage;
+use crate::temporary_message::TemporaryMessage;
 use crate::vector_digests::PartDigest;
 use crate::view::View;
 
@@ -64,8 +64,8 @@ impl Replication {
 mod tests {
     use super::*;
     use crate::codec::encode_body;
+    use crate::entry::FIRST_INCARNATION;
     use crate::message::Message;
-    use crate::temporary::FIRST_INCARNATION;
     use crate::test_support::{ME, TWO, at, did, view};
 
     /// The bytes with which two nodes find that one has an entry more, after `count` nodes have come and gone.

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use crate::core_io::JobArtifacts;
 use crate::core_io::{Effect, Now};
-use crate::event::LogRef;
 use crate::id::{GroupId, JobId, NodeId};
 use crate::job::BundleRef;
 use crate::keeping::Root;
@@ -31,20 +31,6 @@ const PROVIDERS_MAX: usize = 8;
 const FRESH_MAX: Duration = Duration::from_secs(10);
 /// Files that are older are left to the keeper.
 const RECENT_MAX: Duration = crate::keeping::REPAIR_AFTER;
-
-/// New files of a job. Small files in the log itself are not included.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JobArtifacts {
-    pub job: JobId,
-    /// The node that has the original files.
-    pub worker: NodeId,
-    /// The log. `None` if it is stored in the record.
-    pub log: Option<LogRef>,
-    /// The outputs. For a running job, its last checkpoint.
-    pub outputs: Option<BundleRef>,
-    /// Metrics and artifacts.
-    pub tracked: Option<BundleRef>,
-}
 
 /// The copies that this node should make.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::ContentId;
 use crate::entry::{LogId, Position};
-use crate::event::{AttemptFinished, INLINE_MAX};
+use crate::event::{AttemptFinished, INLINE_MAX, LogRef};
 use crate::id::AttemptId;
 use crate::job::{Ending, Usage};
 use crate::membership::Liveness;

@@ -1,0 +1,108 @@
+//! Which jobs a node can and may take, by its features, its GPUs and its owner.
+
+use crate::capacity::{Capacity, Requirement};
+use crate::feature::{Feature, LABEL_PREFIX};
+use crate::gpus::shares::FRACTION_LABEL;
+use crate::id::NodeId;
+use crate::injected_bug::{InjectedBug, is_injected};
+use crate::job::GroupSpec;
+use crate::view::{NodeView, View};
+
+/// The version of the release that has no feature.
+const FIRST_RELEASE: &str = "0.1.0";
+
+impl NodeView {
+    /// Whether the software of the node has this feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.announces(feature) || (feature <= Feature::Pipelines && self.software() != Some(FIRST_RELEASE))
+    }
+
+    fn announces(&self, feature: Feature) -> bool {
+        self.capacity.labels.contains_key(feature.texts().0)
+    }
+
+    /// Number of features in its advert.
+    pub(crate) fn features(&self) -> usize {
+        self.capacity.labels.keys().filter(|key| key.starts_with(LABEL_PREFIX)).count()
+    }
+}
+
+impl View {
+    /// The label of a feature that `spec` needs, and that `node` is known to lack. The node must then neither run nor
+    /// coordinate the job.
+    pub(crate) fn missing_feature<'a>(&self, node: NodeId, spec: &'a GroupSpec) -> Option<&'a str> {
+        let seen = self.nodes.get(&node).filter(|_| !is_injected(InjectedBug::IgnoreFeatures))?;
+        let is_missing = |key: &&str| {
+            key.starts_with(LABEL_PREFIX) && seen.advert.is_some() && !seen.capacity.labels.contains_key(*key)
+        };
+        let of_job = Feature::of_job(spec).find(|&feature| !seen.has(feature)).map(|feature| feature.texts().0);
+        of_job.or_else(|| spec.requirement.labels.keys().map(String::as_str).find(is_missing))
+    }
+
+    /// Makes a new job require the labels of its features, so that also an older coordinator keeps it from older nodes.
+    /// The second release has these features without their labels. Its nodes still get such jobs while no member lacks
+    /// the feature.
+    pub(crate) fn require_features(&self, spec: &mut GroupSpec) {
+        Feature::ALL
+            .iter()
+            .filter(|&&it| it <= Feature::Pipelines)
+            .for_each(|it| it.require(&mut spec.requirement, false));
+        for feature in Feature::of_job(spec).filter(|_| !is_injected(InjectedBug::IgnoreFeatures)) {
+            let nodes = || self.nodes.values();
+            let is_needed = nodes().any(|seen| !seen.has(feature)) || nodes().all(|seen| seen.announces(feature));
+            feature.require(&mut spec.requirement, is_needed);
+        }
+    }
+}
+
+impl View {
+    /// Fixes what a share counts: its part of the smallest card that it can get now. Without one, it counts as a card.
+    pub(crate) fn weigh_gpu_share(&self, requirement: &mut Requirement) {
+        let Some(share) = requirement.gpu_share() else { return };
+        let cards = self.nodes.values().flat_map(|seen| &seen.capacity.gpus).filter(|gpu| requirement.accepts(gpu));
+        let smallest = cards.map(|gpu| gpu.memory.0).min();
+        let fraction = smallest.map_or(1_000, |memory| share.0.saturating_mul(1_000) / memory.max(1));
+        requirement.labels.insert(FRACTION_LABEL.to_owned(), fraction.to_string());
+    }
+}
+
+/// The fact with the names of the owners, separated by commas. It exists only while one of them uses the machine.
+pub const ACTIVE_FACT: &str = "owner_active";
+
+/// Whether a node starts a job of `user` now. A process that is only tracked requires no CPU, and is always admitted.
+#[must_use]
+pub fn admits(capacity: &Capacity, user: &str, requirement: &Requirement) -> bool {
+    capacity.facts.get(ACTIVE_FACT).is_none_or(|owners| !is_foreign(owners, user, requirement))
+}
+
+pub(crate) fn is_foreign(owners: &str, user: &str, requirement: &Requirement) -> bool {
+    requirement.cpu_milli > 0 && !owners.split(',').any(|owner| owner == user)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::role::JobRole;
+
+    #[test]
+    fn a_step_requires_its_label_unless_that_would_only_exclude_the_second_release() {
+        use crate::message::Advert;
+        use crate::test_support::{ME, TWO, group, spec};
+        let mut step = spec(1);
+        step.role = JobRole::Step { pipeline: group(1), name: "publish".to_owned(), plan: None };
+        let current = Capacity { labels: Feature::labels().collect(), ..Capacity::default() };
+        for (software, capacity, is_required, may_run) in [
+            (FIRST_RELEASE, Capacity::default(), true, false),
+            ("0.2.0", Capacity::default(), false, true),
+            ("0.3.0", current.clone(), true, true),
+        ] {
+            let mut view = View::new(ME);
+            view.on_advert(ME, Advert { capacity: current.clone(), ..Advert::default() });
+            view.on_advert(TWO, Advert { software: software.to_owned(), capacity, ..Advert::default() });
+            view.require_features(&mut step);
+            assert_eq!(!step.requirement.labels.is_empty(), is_required, "{software}");
+            assert_eq!(view.missing_feature(TWO, &step).is_none(), may_run, "{software}");
+        }
+    }
+}
