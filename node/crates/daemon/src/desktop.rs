@@ -15,8 +15,7 @@ use proto::owner::{ACTIVE_FACT, ACTIVITY_FACT, Desktop, POLICY_FACT, Policy, pau
 use proto::{AttemptId, GroupSpec, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::jobs::results::collect;
-use crate::jobs::{Jobs, accounts};
+use crate::jobs::{Jobs, accounts, collect};
 use crate::recent_ends::millis;
 use crate::task_report::TaskReport;
 

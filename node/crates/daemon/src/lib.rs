@@ -1,6 +1,6 @@
 //! A running node: startup, the event loop, and the handle that the HTTP API uses.
 //!
-//! Start reading at [`start()`], then `actor/` (the event loop) and `jobs/running/attempts/` (a job from its start to its
+//! Start reading at [`start()`], then `actor/` (the event loop) and `jobs/lifecycle/` (a job from its start to its
 //! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`, `sweeps`,
 //! `journals`, `versions`, `inventory`, `keeper`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
 //! `handle.rs` gives the HTTP server access to all of them.

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_util::either::Either;
 
 use crate::handle::NodeHandle;
-use crate::jobs::running::processes::{ProcessOrigin, SocketPeer};
+use crate::jobs::attempt::processes::{ProcessOrigin, SocketPeer};
 use crate::peer_messages::{read_message, write_message};
 use crate::spawn;
 use crate::tunnels::{Tunnel, connect_to_attempt};

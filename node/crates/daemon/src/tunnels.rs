@@ -86,7 +86,7 @@ pub(crate) async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId, name: &s
     // The real path may be too long for a socket, and the job could make it a link to a socket of the node.
     let socket = directory.socket(Path::new(name))?;
     let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?;
-    if !jobs.processes.is_from_job(&crate::jobs::running::processes::SocketPeer::of(&stream)?) {
+    if !jobs.processes.is_from_job(&crate::jobs::attempt::processes::SocketPeer::of(&stream)?) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     Ok(stream)

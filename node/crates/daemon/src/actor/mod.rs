@@ -37,7 +37,7 @@ use crate::cluster::peers::Peers;
 use crate::context::{Context, unix_ms};
 use crate::event_loop::CommandInbox;
 use crate::jobs::Jobs;
-use crate::jobs::running::attempts::{AttemptUpdate, LocalAttempts};
+use crate::jobs::lifecycle::{AttemptUpdate, LocalAttempts};
 use crate::machine::Machine;
 use crate::replication::Replication;
 use crate::task_report::TaskReport;

@@ -26,7 +26,7 @@ use crate::cache::trust::CacheClient;
 use crate::cache::{self, Cache, FetchedEntry, NAME_MAX, ResultOffer};
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
-use crate::jobs::running::processes::{ProcessOrigin, RunningJob, SocketPeer};
+use crate::jobs::attempt::processes::{ProcessOrigin, RunningJob, SocketPeer};
 use crate::spawn;
 use objects::Place;
 

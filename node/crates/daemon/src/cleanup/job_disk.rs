@@ -9,8 +9,8 @@ use proto::{ByteSize, JobId};
 
 use super::disk_usage::bytes_below;
 use crate::cleanup::Cleanup;
+use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
-use crate::jobs::results::collect::note_in_log;
 use crate::spawn;
 
 /// Minimum time between two measurements.

@@ -5,10 +5,13 @@
 //! running jobs, and `clients/` stores what MLflow clients send. `rounds/` is for jobs on several nodes.
 
 pub(crate) mod accounts;
+pub(crate) mod attempt;
 pub(crate) mod checkpoints;
 pub mod clients;
+pub(crate) mod collect;
 pub mod containers;
 pub mod environments;
+pub(crate) mod lifecycle;
 pub mod live_files;
 pub(crate) mod prepare;
 mod records;
@@ -16,6 +19,8 @@ pub(crate) mod requests;
 pub mod results;
 pub(crate) mod rounds;
 pub mod running;
+pub(crate) mod storing;
+pub(crate) mod tracks;
 pub mod unfinished;
 
 use std::collections::BTreeMap;
@@ -31,6 +36,8 @@ use proto::track::Scalar;
 use crate::archive::Archives;
 use crate::context::Context;
 use crate::jobs::accounts::Accounts;
+use crate::jobs::attempt::processes::JobProcesses;
+use crate::jobs::tracks::tracking::Tracks;
 use crate::machine::Machine;
 use crate::replication::Replication;
 use crate::secrets::Secrets;
@@ -39,8 +46,6 @@ use crate::workspaces::Workspaces;
 use clients::client_runs::OpenRuns;
 use exec::environment::{EnvironmentError, Environments, Listed};
 use results::runtime_info::RuntimeInfos;
-use results::tracking::Tracks;
-use running::processes::JobProcesses;
 
 /// The state of the jobs on this node that the event loop, the HTTP API and other nodes can ask for. The attempts
 /// themselves belong to the event loop (`attempts.rs`).
@@ -57,7 +62,7 @@ pub struct Jobs {
     accounts: Accounts,
     pub(crate) processes: JobProcesses,
     tracks: Tracks,
-    pub(crate) storing: results::storing::AllStoring,
+    pub(crate) storing: storing::AllStoring,
     runtime_infos: RuntimeInfos,
     pub(crate) workspaces: Arc<Workspaces>,
     programs: Programs,
@@ -92,7 +97,7 @@ impl Jobs {
         let versions = Arc::new(Versions::new(context.clone(), replication.clone()));
         Self {
             short_paths: prepare::short_paths::ShortPaths::new(context.home.clone()),
-            own_home: prepare::homes::of_node(&context.home),
+            own_home: attempt::homes::of_node(&context.home),
             secrets: Secrets::new(context.home.secrets()),
             workspaces: Arc::new(Workspaces::new(context.clone(), replication.clone(), versions.clone())),
             versions,

@@ -12,8 +12,8 @@ use proto::sweep::{Goal, Report};
 use proto::{AttemptId, JobRole};
 
 use crate::jobs::Jobs;
-use crate::jobs::results::collect::note_in_log;
-use crate::jobs::results::imports::note_pruned;
+use crate::jobs::collect::note_in_log;
+use crate::jobs::tracks::imports::note_pruned;
 use crate::spawn;
 use crate::sweeps::{ReportDecision, Sweeps, TrialReport};
 

@@ -12,7 +12,7 @@ use proto::sweep::{Definition, Report, Scheduler, TrialOrder, TrialPlan};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::NodeError;
-use crate::jobs::prepare::trials;
+use crate::jobs::attempt::trials;
 use crate::sweeps::Sweeps;
 
 /// Maximum time to wait for the coordinator. A trial must not idle on a GPU while another node takes the sweep over.

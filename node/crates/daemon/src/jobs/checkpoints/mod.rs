@@ -5,7 +5,6 @@
 pub(super) mod ending;
 pub(super) mod parts;
 pub(super) mod restore;
-mod results;
 pub(super) mod store;
 mod times;
 

@@ -21,11 +21,11 @@ use super::store::make_links_relative;
 use super::{list, open};
 use crate::bundle::store_manifest;
 use crate::jobs::Jobs;
+use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
-use crate::jobs::results::collect::note_in_log;
 use crate::jobs::results::reported;
-use crate::jobs::results::tracking::lock;
 use crate::jobs::rounds::{ANSWER_BYTES_MAX, ask, ending};
+use crate::jobs::tracks::tracking::lock;
 use crate::peer_messages::payloads::RankQuestion;
 use crate::spawn;
 

@@ -20,11 +20,11 @@ use crate::bundle::unpack_failure;
 use crate::error::NodeError;
 use crate::error::system;
 use crate::jobs::Jobs;
-use crate::jobs::prepare::trials;
+use crate::jobs::attempt::trials;
+use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{checkpoint_dir, work_dir};
-use crate::jobs::results::collect::note_in_log;
 use crate::jobs::results::reported;
-use crate::jobs::results::tracking::{lock, track_path};
+use crate::jobs::tracks::tracking::{lock, track_path};
 use crate::spawn;
 
 /// Fills the checkpoint directory with the newest checkpoint that is available. The bundle must be unpacked.

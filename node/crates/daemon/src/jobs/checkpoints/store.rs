@@ -21,12 +21,12 @@ use crate::bundle::read_manifest;
 use crate::bundle::store_manifest;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
+use crate::jobs::collect::{note_in_log, note_skipped};
+use crate::jobs::lifecycle::AttemptUpdate;
 use crate::jobs::prepare::checkpoint_dir;
-use crate::jobs::results::collect::{note_in_log, note_skipped};
-use crate::jobs::results::imports;
 use crate::jobs::results::logs::log_path;
-use crate::jobs::results::tracking::{lock, track_path};
-use crate::jobs::running::attempts::AttemptUpdate;
+use crate::jobs::tracks::imports;
+use crate::jobs::tracks::tracking::{lock, track_path};
 use crate::spawn;
 
 /// Minimum interval between two listings.

@@ -18,7 +18,7 @@ use store::{GroupFilter, Parts};
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
-use crate::jobs::results::tracking::lock;
+use crate::jobs::tracks::tracking::lock;
 pub use proto::erasure::RUN_DOCUMENTS;
 
 /// The epoch in the attempts of client runs. Coordinators start at 1.

@@ -23,8 +23,8 @@ use crate::home::ARTIFACTS_DIR;
 use crate::jobs::Jobs;
 use crate::jobs::clients::{client_runs, receive};
 use crate::jobs::results::reported;
-use crate::jobs::results::tracking;
-use crate::jobs::results::tracking::{SERIES_FILE, lock};
+use crate::jobs::tracks::tracking;
+use crate::jobs::tracks::tracking::{SERIES_FILE, lock};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 
 /// Revisions of drafts are greater than this. Those of processes never reach it.

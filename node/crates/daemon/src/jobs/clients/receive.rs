@@ -20,7 +20,7 @@ use proto::{AttemptId, JobId, NodeId};
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::clients::{client_runs, drafts};
-use crate::jobs::results::tracking;
+use crate::jobs::tracks::tracking;
 pub use crate::peer_messages::payloads::Addition;
 use crate::peer_messages::payloads::Receipt;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
@@ -94,7 +94,7 @@ async fn forward(jobs: &Jobs, host: NodeId, attempt: AttemptId, addition: Additi
                 jobs.tracks.note_latest(
                     attempt,
                     Tracked::clone(tracked),
-                    Some(crate::jobs::results::tracking::LATEST_KEPT),
+                    Some(crate::jobs::tracks::tracking::LATEST_KEPT),
                 );
             }
             if changes_state {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use proto::{GroupId, JobId};
 
 use crate::jobs::Jobs;
-use crate::jobs::running::processes::{ProcessOrigin, RunningJob};
+use crate::jobs::attempt::processes::{ProcessOrigin, RunningJob};
 use crate::spawn;
 
 const URI_VARIABLE: &str = "MLFLOW_TRACKING_URI";

@@ -14,9 +14,9 @@ use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::error::system;
 use crate::jobs::Jobs;
-use crate::jobs::prepare::homes;
+use crate::jobs::attempt::homes;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir, work_dir};
-use crate::jobs::results::tracking;
+use crate::jobs::tracks::tracking;
 use exec::container::{ContainerPlan, Engine, LocalImage, Mount};
 use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};
 

@@ -2,13 +2,10 @@
 //! The user documentation describes which files a job finds.
 
 pub(crate) mod directories;
-pub(crate) mod frameworks;
-pub(crate) mod homes;
 pub(crate) mod inherited;
 mod missing;
 pub(crate) mod short_paths;
 pub(crate) mod steps;
-pub(crate) mod trials;
 pub(crate) mod variables;
 pub(crate) mod warm;
 
@@ -34,10 +31,11 @@ use crate::error::system;
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::accounts::{self, User};
+use crate::jobs::attempt::trials;
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
-use crate::jobs::results::tracking;
 use crate::jobs::rounds::meeting;
+use crate::jobs::tracks::tracking;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use crate::workspaces::Hosted;

@@ -16,8 +16,7 @@ use proto::version::Input;
 use proto::{ContentId, JobId, JobState, Manifest, Member, codec};
 
 use crate::error::{NodeError, blocking};
-use crate::jobs::Jobs;
-use crate::jobs::results::collect;
+use crate::jobs::{Jobs, collect};
 use crate::records::StoredSweeps;
 
 /// Maximum time to wait for the records of earlier steps. The offer of a job can arrive before them.

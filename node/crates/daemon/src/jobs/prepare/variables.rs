@@ -11,9 +11,9 @@ use proto::sweep::command::{PARAMS_FILE, PARAMS_VARIABLE};
 
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
+use crate::jobs::attempt::{frameworks, homes};
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir, is_bare};
-use crate::jobs::prepare::{frameworks, homes};
-use crate::jobs::results::tracking;
+use crate::jobs::tracks::tracking;
 
 /// All environment variables of the job, which runs in the directory `work`. Later values replace earlier ones.
 pub(crate) fn variables(

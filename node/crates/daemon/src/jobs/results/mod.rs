@@ -1,12 +1,11 @@
 //! What attempts leave: outputs, logs, metrics and runtime information. `collect.rs` stores them, and `logs.rs` and
 //! `reported.rs` read them, also from other nodes.
 
-pub(crate) mod collect;
-pub(crate) mod imports;
+pub(crate) mod from_checkpoints;
 pub(crate) mod log_times;
 pub(crate) mod logs;
 pub mod reported;
 pub(crate) mod runtime_info;
-pub(crate) mod storing;
 pub(crate) mod traceback;
-pub mod tracking;
+
+pub use crate::jobs::tracks::tracking;

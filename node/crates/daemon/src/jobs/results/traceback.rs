@@ -9,7 +9,8 @@ use proto::{AttemptId, Ending};
 use rustix::fs::OFlags;
 
 use crate::jobs::Jobs;
-use crate::jobs::results::{logs, tracking};
+use crate::jobs::results::logs;
+use crate::jobs::tracks::tracking;
 
 /// Number of bytes at the end of the log that are searched.
 const TAIL_BYTES: u64 = 64 << 10;

@@ -18,10 +18,10 @@ use tokio::sync::oneshot;
 use super::watch::warn_if_alone;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
-use crate::jobs::prepare::trials;
-use crate::jobs::results::collect::note_in_log;
+use crate::jobs::attempt::trials;
+use crate::jobs::collect::note_in_log;
 use crate::jobs::results::logs::{log_len, log_path};
-use crate::jobs::results::tracking::lock;
+use crate::jobs::tracks::tracking::lock;
 
 /// The part of a log in which its exception is searched, in bytes, and the lines that rank 0 repeats in its own.
 const TAIL_BYTES: u64 = 64 << 10;

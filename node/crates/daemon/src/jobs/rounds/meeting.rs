@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use super::ask;
 use crate::error::system;
 use crate::jobs::Jobs;
+use crate::jobs::attempt::frameworks;
 use crate::jobs::checkpoints::restore::restore;
-use crate::jobs::prepare::{attempt_dir, frameworks};
+use crate::jobs::prepare::attempt_dir;
 use crate::peer_messages::payloads::RankQuestion;
 
 /// Pause before another node is asked again. The core ends the round if that node is gone.

@@ -15,9 +15,9 @@ use proto::{AttemptId, Ending};
 
 use super::ask;
 use crate::jobs::Jobs;
-use crate::jobs::results::collect::note_in_log;
+use crate::jobs::collect::note_in_log;
 use crate::jobs::results::logs::{log_len, log_path};
-use crate::jobs::results::tracking::lock;
+use crate::jobs::tracks::tracking::lock;
 use crate::peer_messages::payloads::RankQuestion;
 use crate::spawn;
 

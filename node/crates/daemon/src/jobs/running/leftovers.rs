@@ -13,7 +13,7 @@ use proto::workspace::WorkspaceOrigin;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::{self, attempt_dir};
 use crate::jobs::results::logs::log_path;
-use crate::jobs::results::tracking::track_path;
+use crate::jobs::tracks::tracking::track_path;
 
 /// A file in the attempt's directory with the ending, as JSON.
 const ENDED_FILE: &str = "ended";

@@ -12,9 +12,9 @@ use tokio::time::MissedTickBehavior;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::checkpoints::store::keep_storing;
+use crate::jobs::lifecycle::AttemptUpdate;
 use crate::jobs::results::log_times;
 use crate::jobs::results::logs::{log_len, log_path};
-use crate::jobs::running::attempts::AttemptUpdate;
 use crate::jobs::running::warning::warn_before_timeout;
 use crate::spawn;
 

@@ -2,7 +2,7 @@
 
 use proto::AttemptId;
 
-use super::{LocalAttempts, Remains};
+use crate::jobs::lifecycle::{LocalAttempts, Remains};
 use crate::jobs::prepare;
 use crate::jobs::prepare::directories::AttemptDir;
 use crate::spawn;

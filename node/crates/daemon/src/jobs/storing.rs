@@ -11,8 +11,8 @@ use proto::{AttemptId, JobId, NodeId};
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::checkpoints::Saving;
-use crate::jobs::results::imports::Imports;
-use crate::jobs::results::tracking::lock;
+use crate::jobs::tracks::imports::Imports;
+use crate::jobs::tracks::tracking::lock;
 use crate::peer_messages::payloads::StorageNotices;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 

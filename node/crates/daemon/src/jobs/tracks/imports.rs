@@ -20,9 +20,9 @@ use crate::context::unix_ms;
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::checkpoints::ended_dir;
+use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir, work_dir};
-use crate::jobs::results::collect::note_in_log;
-use crate::jobs::results::tracking::{artifacts_dir, lock, track_path};
+use crate::jobs::tracks::tracking::{artifacts_dir, lock, track_path};
 use crate::spawn;
 
 /// Interval between two reads. It is shorter for a trial that a scheduler may stop.
@@ -57,7 +57,7 @@ fn has_logs(run: &Run) -> bool {
 }
 
 /// Starts a task for each running attempt that is not in `started` yet. Most empty jobs end before they get one.
-pub(super) fn start_tasks(jobs: &Arc<Jobs>, started: &mut BTreeSet<AttemptId>) {
+pub(crate) fn start_tasks(jobs: &Arc<Jobs>, started: &mut BTreeSet<AttemptId>) {
     started.retain(|&attempt| jobs.tracks.is_followed(attempt));
     for run in jobs.running() {
         if jobs.tracks.is_followed(run.attempt) && started.insert(run.attempt) && has_logs(&run) {

@@ -16,7 +16,7 @@ use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::home::Home;
 use crate::jobs::prepare::{PARAMS_FILE, attempt_dir};
-use crate::jobs::results::tracking::track_path;
+use crate::jobs::tracks::tracking::track_path;
 use exec::protocol::LOG_MODE;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
@@ -35,14 +35,14 @@ pub(crate) fn params_line(run: &Run) -> Option<Value> {
 }
 
 /// The content of the parameters file. That of a trial has `Infinity` and `NaN` as Python reads them.
-pub(super) fn params_text(spec: &GroupSpec) -> Cow<'_, str> {
+pub(crate) fn params_text(spec: &GroupSpec) -> Cow<'_, str> {
     let is_wanted = Feature::ExactValues.is_required(&spec.requirement) && spec.params_json.contains(r#"{"f":"#);
     let params = is_wanted.then(|| serde_json::from_str(&spec.params_json).ok()).flatten();
     params.map_or(spec.params_json.as_str().into(), |params: Value| spelling::json(&params).into())
 }
 
 /// Gives `${args_json_file}` its whole path, because the program may change its directory before it reads the file.
-pub(super) fn with_params_path(mut command: Vec<String>, spec: &GroupSpec, work: &Path) -> Vec<String> {
+pub(crate) fn with_params_path(mut command: Vec<String>, spec: &GroupSpec, work: &Path) -> Vec<String> {
     for word in command.iter_mut().filter(|word| is_trial(spec) && !word.contains(char::is_whitespace)) {
         if let Some(option) = word.strip_suffix(PARAMS_FILE).filter(|rest| rest.is_empty() || rest.ends_with('=')) {
             *word = format!("{option}{}", work.join(PARAMS_FILE).display());

@@ -27,9 +27,8 @@ use crate::jobs::Jobs;
 use crate::jobs::clients::drafts;
 use crate::jobs::clients::drafts::Drafts;
 use crate::jobs::prepare::attempt_dir;
-use crate::jobs::results::imports;
-use crate::jobs::running::usage;
-use crate::jobs::running::usage::Meter;
+use crate::jobs::tracks::usage::Meter;
+use crate::jobs::tracks::{imports, usage};
 use crate::spawn;
 use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore, PackError};
@@ -127,7 +126,7 @@ impl Tracks {
     }
 
     /// Whether the track file of `attempt` is read.
-    pub(super) fn is_followed(&self, attempt: AttemptId) -> bool {
+    pub(crate) fn is_followed(&self, attempt: AttemptId) -> bool {
         lock(&self.live).contains_key(&attempt)
     }
 

@@ -16,17 +16,16 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use crate::context::unix_ms;
-use crate::jobs::Jobs;
+use crate::jobs::collect::Collected;
 use crate::jobs::prepare;
 use crate::jobs::prepare::Prepared;
 use crate::jobs::prepare::directories::{AttemptDir, SpareDirs};
-use crate::jobs::results::collect;
-use crate::jobs::results::collect::Collected;
-use crate::jobs::results::storing::Storing;
-use crate::jobs::results::tracking;
 use crate::jobs::rounds::ending::RoundEnd;
-use crate::jobs::running::usage::Meter;
 use crate::jobs::running::watch;
+use crate::jobs::storing::Storing;
+use crate::jobs::tracks::tracking;
+use crate::jobs::tracks::usage::Meter;
+use crate::jobs::{Jobs, collect};
 use crate::spawn;
 use crate::task_report::TaskReport;
 use exec::client::RunnerHandle;
@@ -442,7 +441,7 @@ impl LocalAttempts {
     /// Continues with the attempts that the runner holds when the daemon starts, and with those that have left files.
     pub(crate) fn adopt(&mut self, attempts: Vec<AttemptStatus>, reports: &mut Vec<TaskReport>) -> Vec<Adopted> {
         let mut adopted = Vec::new();
-        let leftovers = super::leftovers::find(&self.jobs, &attempts);
+        let leftovers = crate::jobs::running::leftovers::find(&self.jobs, &attempts);
         for status in attempts.into_iter().chain(leftovers) {
             let mut runs = None;
             let (attempt, started_unix_ms, ended) = match status {

@@ -1,0 +1,6 @@
+//! What all phases of an attempt share: its directory, its processes, and the way to its other ranks.
+
+pub(crate) mod frameworks;
+pub(crate) mod homes;
+pub mod processes;
+pub(crate) mod trials;
