@@ -1,5 +1,6 @@
 //! Reads bundles and makes them durable. The files of a small bundle are stored in the log entry of its submission.
 
+use proto::blob::FileKind;
 use proto::event::INLINE_MAX;
 use proto::job::{BundleRef, StartFailure};
 use proto::{ContentId, Manifest, codec};
@@ -64,4 +65,11 @@ pub(crate) fn make_durable(blobs: &BlobStore, bundle: BundleRef) -> Result<Vec<V
     // The manifest comes first, because readers of the entry start with it.
     let order = std::iter::once(bundle.manifest).chain(needed.into_iter().filter(|&id| id != bundle.manifest));
     order.map(|content| Ok(blobs.read_small(content, INLINE_MAX as u64)?)).collect()
+}
+
+pub(crate) fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> {
+    manifest.files.iter().find_map(|file| match file.kind {
+        FileKind::File { content, size, .. } if file.path == path => Some((content, size)),
+        _ => None,
+    })
 }

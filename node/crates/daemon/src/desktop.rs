@@ -15,7 +15,8 @@ use proto::owner::{ACTIVE_FACT, ACTIVITY_FACT, Desktop, POLICY_FACT, Policy, pau
 use proto::{AttemptId, GroupSpec, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::jobs::{Jobs, accounts, collect};
+use crate::jobs::attempt::layout;
+use crate::jobs::{Jobs, accounts};
 use crate::recent_ends::millis;
 use crate::task_report::TaskReport;
 
@@ -174,7 +175,7 @@ impl Watcher {
             if run.spec.capture {
                 let text =
                     format!("the owner of {} needs it, so the job moves to another node", self.jobs.context.name);
-                collect::note_in_log(&self.jobs, run, &text);
+                layout::note_in_log(&self.jobs, run, &text);
             }
             self.jobs.stop_processes(&self.runner, run);
         }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use proto::Capacity;
 
 use crate::files_disk::free_for_jobs;
 use crate::home::Home;
+use crate::spawn::lock;
 use exec::inventory::gpu::{Benchmark, GpuReport, GpuUsage};
 use exec::inventory::{Caps, Inventory};
 
@@ -30,10 +31,6 @@ pub(crate) struct Machine {
     reserved: Arc<Mutex<BTreeSet<String>>>,
     /// The notes about GPUs that were logged last. It is locked while the GPUs are read, which can take a minute.
     gpu_notes: Arc<Mutex<Vec<String>>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Machine {

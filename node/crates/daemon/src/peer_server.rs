@@ -20,7 +20,6 @@ use crate::handle::NodeHandle;
 use crate::jobs::clients::receive;
 use crate::jobs::live_files;
 use crate::jobs::results::reported;
-use crate::jobs::tracks::tracking;
 use crate::journals::ordering;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_messages::{read_message, write_message};
@@ -101,10 +100,10 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
     Some(match question {
         PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
         PeerRequest::Series { attempt, metric, cut } => {
-            PeerResponse::Series(blocking(move || jobs.tracks().page(attempt, &metric, reported::bounded(cut))).await)
+            PeerResponse::Series(blocking(move || jobs.local_page(attempt, &metric, reported::bounded(cut))).await)
         }
         PeerRequest::SeriesNames { attempt, after } => {
-            PeerResponse::SeriesNames(blocking(move || jobs.tracks().names(attempt, &after)).await)
+            PeerResponse::SeriesNames(blocking(move || jobs.local_names(attempt, &after)).await)
         }
         PeerRequest::SeriesRange { attempt, metric, range } => {
             PeerResponse::Series(reported::live_range(&jobs, attempt, metric, range, Reduction::Peaks).await)
@@ -161,7 +160,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
-            let tracked = blocking(move || tracking::current(&jobs, attempt, files)).await;
+            let tracked = blocking(move || jobs.local_summary(attempt, files)).await;
             PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
         }
     })

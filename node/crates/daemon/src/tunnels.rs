@@ -20,7 +20,7 @@ use tokio_util::either::Either;
 use crate::error::NodeError;
 use crate::handle::NodeHandle;
 use crate::jobs::Jobs;
-use crate::jobs::prepare::attempt_dir;
+use crate::jobs::attempt::layout::attempt_dir;
 use crate::peer_messages::{read_message, write_message};
 
 const SOCKET_NAME: &str = "http.sock";

@@ -9,8 +9,7 @@ use proto::{ByteSize, JobId};
 
 use super::disk_usage::bytes_below;
 use crate::cleanup::Cleanup;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
+use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, note_in_log};
 use crate::spawn;
 
 /// Minimum time between two measurements.

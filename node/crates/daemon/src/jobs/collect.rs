@@ -1,7 +1,7 @@
 //! Stores the files of an attempt that has ended: its outputs and its log become blobs. The attempt's directory is kept
 //! until its end is durable in the log (see `attempts.rs`). After a crash before that, the files are collected again.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,25 +16,25 @@ use proto::track::Summary;
 use proto::verdict::{JobVerdict, judge};
 use proto::{AttemptId, ContentId, Ending, JobState};
 use rustix::fs::OFlags;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::bundle;
 use crate::bundle::store_manifest;
-use crate::jobs::attempt::trials;
+use crate::jobs::attempt::layout::{note_in_log, note_skipped};
+use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::checkpoints::parts;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
-use crate::jobs::lifecycle::{AttemptUpdate, finished};
-use crate::jobs::results::{log_times, logs, runtime_info, traceback};
+use crate::jobs::results::{log_times, runtime_info, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::{gpus, leftovers, warning};
-use crate::jobs::tracks::tracking::lock;
 use crate::jobs::tracks::{imports, tracking};
-use crate::jobs::{Jobs, prepare, rounds};
+use crate::jobs::{Jobs, rounds};
 use crate::spawn;
+use crate::spawn::lock;
 use crate::task_report::TrackUpdate;
 use blobs::{BlobError, Collecting, Outputs, PackError};
-use exec::protocol::{Ended, LOG_MODE};
+use exec::protocol::Ended;
 
 /// Minimum time until files that could not be stored are tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ impl Collected {
 /// Collects the result at once, without a background task. The attempt must have written only its log and, for a trial,
 /// its track file. `None` if a file is too large, or if the runtime information is not ready yet.
 pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option<Collected> {
-    let log_len = logs::log_len(&logs::log_path(&jobs.context.home, run.attempt));
+    let log_len = layout::log_len(&layout::log_path(&jobs.context.home, run.attempt));
     if log_len > INLINE_MAX as u64 {
         return None;
     }
@@ -100,13 +100,13 @@ fn summary_of_trial<'a>(run: &Run, update: Option<&'a mut TrackUpdate>) -> Optio
 }
 
 /// Stores all files of an ended attempt. Its end is not reported before, however long that takes. Its last checkpoint
-/// is sent to `done`. `None` if the node shuts down.
+/// is given to `on_saved`. `None` if the node shuts down.
 pub(crate) async fn collect(
     jobs: &Arc<Jobs>,
     run: &Arc<Run>,
     mut ended: Ended,
     round_end: Option<oneshot::Receiver<RoundEnd>>,
-    done: &mpsc::UnboundedSender<AttemptUpdate>,
+    on_saved: impl Fn(Checkpoint) -> Option<()>,
 ) -> Option<Collected> {
     // The signal of an engine may have reached the job or the runner first.
     if jobs.context.is_temporary && !matches!(ended.ending, Ending::Exited { code: 0 } | Ending::Stopped) {
@@ -132,7 +132,7 @@ pub(crate) async fn collect(
     let (outputs, checkpoint) = until_stored(jobs, run, &ended, files).await?;
     collected.finished.outputs = outputs;
     if let Some(checkpoint) = checkpoint {
-        done.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok()?;
+        on_saved(checkpoint)?;
         // The node is about to leave, and the job continues elsewhere.
         let (is_leaving, since) = (ended.ending == Ending::Lost(LostReason::RunnerDown), Instant::now());
         while is_leaving && is_being_copied(jobs, checkpoint.bundle, since).await {
@@ -185,14 +185,14 @@ async fn until_stored<T: Send + 'static>(
     work: impl Fn(&Jobs, &Run) -> Result<T, PackError> + Send + Sync + 'static,
 ) -> Option<T> {
     let (work, storing) = (Arc::new(work), jobs.storing.of(run.attempt));
-    let dir = prepare::attempt_dir(&jobs.context.home, run.attempt);
+    let dir = layout::attempt_dir(&jobs.context.home, run.attempt);
     loop {
         let (began, shared) = (Instant::now(), (jobs.clone(), run.clone(), ended.clone(), work.clone()));
         let attempt = move || {
             let (jobs, run, ended, work) = shared;
             work(&jobs, &run).inspect_err(|_| {
                 // Temporary files are no outputs, and may be what fills the disk.
-                let _ = job_files::remove_tree(prepare::attempt_dir(&jobs.context.home, run.attempt).join("tmp"));
+                let _ = job_files::remove_tree(layout::attempt_dir(&jobs.context.home, run.attempt).join("tmp"));
                 leftovers::remember_end(&jobs, &ended);
             })
         };
@@ -288,7 +288,7 @@ fn store_files(
     let is_last = has_completed || (last != LastSave::None && is_last_attempt(jobs, run, result));
     let of_all_ranks = lock(&jobs.storing.of(run.attempt).saving).parts.add_outputs(made.manifest.clone());
     let (mut manifest, incomplete) = save.add_to(jobs, run, of_all_ranks, is_last);
-    make_links_relative(&mut manifest, &prepare::work_dir(&jobs.context.home, run), "");
+    make_links_relative(&mut manifest, &layout::work_dir(&jobs.context.home, run), "");
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
     let bundle = if is_empty { None } else { Some(store_manifest(&jobs.context.blobs, &manifest)?) };
     note_skipped(jobs, run, "output not stored", &made);
@@ -308,7 +308,7 @@ fn store_files(
 fn store_files_of_rank(jobs: &Jobs, run: &Run) -> Result<Option<BundleRef>, PackError> {
     let mut made = if run.spec.keep_outputs { outputs(jobs, run, true, true)? } else { Outputs::default() };
     note_skipped(jobs, run, "output not stored", &made);
-    make_links_relative(&mut made.manifest, &prepare::work_dir(&jobs.context.home, run), "");
+    make_links_relative(&mut made.manifest, &layout::work_dir(&jobs.context.home, run), "");
     let all = parts::add_own(jobs, run, &made.manifest)?;
     (!all.files.is_empty()).then(|| store_manifest(&jobs.context.blobs, &all)).transpose()
 }
@@ -319,7 +319,7 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
     let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&jobs.context.blobs, bundle.manifest).ok());
     let large = if small.is_none() { read() } else { None };
     let original = small.as_ref().map(|bundle| &bundle.manifest).or(large.as_ref());
-    let path = prepare::work_dir(&jobs.context.home, run);
+    let path = layout::work_dir(&jobs.context.home, run);
     let dir = match JobDirectory::open(&path) {
         Ok(dir) => dir,
         Err(source) if path.symlink_metadata().is_ok_and(|meta| meta.is_dir()) => {
@@ -341,7 +341,7 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
         if is_secret {
             note_in_log(jobs, run, &format!("output not stored: {path} (it has credentials)"));
         }
-        is_secret || path == prepare::PARAMS_FILE || saved.is_some_and(|dir| proto::version::is_within(path, dir))
+        is_secret || path == layout::PARAMS_FILE || saved.is_some_and(|dir| proto::version::is_within(path, dir))
     };
     let how = Collecting { dir: &dir, path: &path, original, is_ignored: &is_ignored, has_ended: true };
     let mut outputs = jobs.context.blobs.collect(how)?;
@@ -364,21 +364,14 @@ fn has_git_credentials(dir: &JobDirectory, path: &str) -> bool {
     is_config && read().is_ok_and(|text| text.lines().any(has_token))
 }
 
-/// Names the files that have no content or belong to another user in the job's log.
-pub(crate) fn note_skipped(jobs: &Jobs, run: &Run, what: &str, outputs: &Outputs) {
-    for skipped in &outputs.skipped {
-        note_in_log(jobs, run, &format!("{what}: {} ({})", skipped.path, skipped.reason));
-    }
-}
-
 /// A log, and its files that go into the log entry.
 type StoredLog = (LogRef, Vec<Vec<u8>>);
 
 /// Stores the log of the attempt. A small log is stored in the log entry with the attempt's end, so that every node has
 /// it. A larger log becomes a blob.
 fn log(jobs: &Jobs, run: &Run) -> Result<Option<StoredLog>, BlobError> {
-    let path = logs::log_path(&jobs.context.home, run.attempt);
-    let len = logs::log_len(&path);
+    let path = layout::log_path(&jobs.context.home, run.attempt);
+    let len = layout::log_len(&path);
     if len == 0 {
         return Ok(None);
     }
@@ -410,10 +403,16 @@ fn with_times(log: LogRef, mut inline: Vec<Vec<u8>>, path: &Path) -> (LogRef, Ve
     (log, inline)
 }
 
-/// Writes a line into the job's log, because users look there first.
-pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
-    let path = logs::log_path(&jobs.context.home, run.attempt);
-    if let Ok(mut file) = job_files::append_to(&path, LOG_MODE) {
-        let _ = writeln!(file, "fnode: {text}");
+/// The end of an attempt that has left no files.
+pub(crate) fn finished(ended: Ended) -> AttemptFinished {
+    AttemptFinished {
+        attempt: ended.attempt,
+        ending: ended.ending,
+        usage: ended.usage,
+        started_unix_ms: ended.started_unix_ms,
+        ended_unix_ms: ended.ended_unix_ms,
+        outputs: None,
+        log: None,
+        runtime_info: None,
     }
 }

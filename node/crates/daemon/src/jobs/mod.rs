@@ -1,8 +1,11 @@
-//! Jobs on this node, from the order of the core to the record of their end. Start reading at `running/attempts/`.
+//! Jobs on this node, from the order of the core to the record of their end. Start reading at `lifecycle/`.
 //!
-//! `prepare/` makes the directory, the environment and the variables of an attempt. `running/` observes it, and
-//! `checkpoints/` stores its saves. `results/` stores and reads what it leaves. `live_files/` reads the directories of
-//! running jobs, and `clients/` stores what MLflow clients send. `rounds/` is for jobs on several nodes.
+//! It leads an attempt through three phases: `prepare/` makes its directory, environment and variables, `running/`
+//! observes it, and `collect.rs` stores what it leaves. No phase imports a later one.
+//!
+//! The phases use `containers/`, `environments/`, `rounds/` (jobs on several nodes) and `checkpoints/`. `results/` and
+//! `live_files/` read for users, and `clients/` stores what MLflow clients send. `tracks/` and `attempt/` are below all
+//! of them. [`Jobs`] and `storing.rs` hold their state.
 
 pub(crate) mod accounts;
 pub(crate) mod attempt;
@@ -48,7 +51,7 @@ use exec::environment::{EnvironmentError, Environments, Listed};
 use results::runtime_info::RuntimeInfos;
 
 /// The state of the jobs on this node that the event loop, the HTTP API and other nodes can ask for. The attempts
-/// themselves belong to the event loop (`attempts.rs`).
+/// themselves belong to the event loop (`lifecycle/`).
 pub struct Jobs {
     pub(crate) context: Arc<Context>,
     replication: Arc<Replication>,
@@ -62,6 +65,8 @@ pub struct Jobs {
     accounts: Accounts,
     pub(crate) processes: JobProcesses,
     tracks: Tracks,
+    /// What clients have sent, and what is not published yet.
+    pub(crate) drafts: clients::drafts::Drafts,
     pub(crate) storing: storing::AllStoring,
     runtime_infos: RuntimeInfos,
     pub(crate) workspaces: Arc<Workspaces>,
@@ -111,6 +116,7 @@ impl Jobs {
             accounts,
             processes: JobProcesses::default(),
             tracks: Tracks::default(),
+            drafts: Default::default(),
             storing: Default::default(),
             runtime_infos: RuntimeInfos::default(),
             programs,

@@ -12,9 +12,9 @@ use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::checkpoints::Saving;
 use crate::jobs::tracks::imports::Imports;
-use crate::jobs::tracks::tracking::lock;
 use crate::peer_messages::payloads::StorageNotices;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::spawn::lock;
 
 /// Maximum time to wait for the notices of another node.
 const ANSWER_MAX: Duration = Duration::from_millis(500);

@@ -20,7 +20,7 @@ use crate::files_disk;
 use crate::home::Home;
 use crate::peer_messages::keeper::KeeperRequest;
 use crate::private_files::write_private;
-use crate::versions::lock;
+use crate::spawn::lock;
 
 const DAY_MS: u64 = 86_400_000;
 /// Time from the start of one check to that of the next.

@@ -18,7 +18,7 @@ use crate::error::{NodeError, blocking};
 use crate::inventory::Inventory;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_requests::ask_keeper;
-use crate::versions::lock;
+use crate::spawn::lock;
 
 /// Maximum number of damaged files that a node reports, and maximum length of their descriptions in characters.
 const REPORTED_MAX: usize = 100;

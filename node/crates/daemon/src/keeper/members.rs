@@ -20,7 +20,7 @@ use crate::files_disk;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_requests::ask_keeper;
 use crate::recent_ends::millis;
-use crate::versions::lock;
+use crate::spawn::lock;
 
 /// The collection with the [`NodeRules`] that differ from the defaults, by the id of the node.
 const RULES: Collection<NodeRules> = Collection::json("storage/rules");

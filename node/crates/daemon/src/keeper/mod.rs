@@ -34,7 +34,8 @@ use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_requests::ask_keeper;
 use crate::replication::Replication;
 use crate::spawn;
-use crate::versions::{Versions, lock};
+use crate::spawn::lock;
+use crate::versions::Versions;
 pub use report::Sight;
 use survey::Survey;
 

@@ -15,7 +15,8 @@ use super::FileKeeper;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::inventory::NamedItem;
-use crate::versions::{Polled, lock};
+use crate::spawn::lock;
+use crate::versions::Polled;
 
 /// A batch ends at this number of items, or of bytes.
 const BATCH_ITEMS: usize = 4_096;

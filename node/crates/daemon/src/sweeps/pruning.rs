@@ -12,7 +12,7 @@ use proto::sweep::{Goal, Report};
 use proto::{AttemptId, JobRole};
 
 use crate::jobs::Jobs;
-use crate::jobs::collect::note_in_log;
+use crate::jobs::attempt::layout::note_in_log;
 use crate::jobs::tracks::imports::note_pruned;
 use crate::spawn;
 use crate::sweeps::{ReportDecision, Sweeps, TrialReport};

@@ -10,11 +10,12 @@ use proto::version::{AssetKind, Input, Pattern, check_paths, collection};
 use proto::{ContentId, Manifest};
 
 use super::tasks::{Polled, ProgressSink};
-use super::{Versions, chunks, lock};
+use super::{Versions, chunks};
 use crate::blob_link::BlobLink;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::peer_messages::versions::Progress;
+use crate::spawn::lock;
 
 /// Maximum number of times that damaged files are fetched again.
 const REPAIRS_MAX: usize = 3;

@@ -12,7 +12,7 @@ mod tasks;
 mod workspaces;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use proto::ContentId;
 use proto::version::{
@@ -98,8 +98,4 @@ impl From<VersionError> for NodeError {
     fn from(error: VersionError) -> Self {
         Self::Invalid(error.to_string())
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::lock;
 use crate::error::NodeError;
 use crate::peer_messages::versions::Progress;
 use crate::spawn;
+use crate::spawn::lock;
 
 /// Maximum number of tasks of one kind.
 const TASKS_MAX: usize = 256;

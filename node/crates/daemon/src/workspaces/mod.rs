@@ -23,7 +23,8 @@ use crate::bundle::{read_manifest, store_manifest, unpack_failure};
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking, system};
 use crate::replication::Replication;
-use crate::versions::{Versions, lock};
+use crate::spawn::lock;
+use crate::versions::Versions;
 
 /// Maximum time for which a start waits for the last save of another node, and the interval for looking.
 const LAST_SAVE_WAIT: Duration = Duration::from_secs(1_800);

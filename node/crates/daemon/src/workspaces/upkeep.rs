@@ -7,7 +7,8 @@ use proto::workspace::{Session, StoredWorkspace, collection};
 
 use super::{Hosted, Workspaces};
 use crate::error::{NodeError, blocking};
-use crate::versions::{Polled, lock};
+use crate::spawn::lock;
+use crate::versions::Polled;
 
 impl Workspaces {
     /// Tries each of them once.

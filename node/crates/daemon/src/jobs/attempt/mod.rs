@@ -2,5 +2,7 @@
 
 pub(crate) mod frameworks;
 pub(crate) mod homes;
+pub(crate) mod layout;
 pub mod processes;
+pub(crate) mod ranks;
 pub(crate) mod trials;

@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::home::Home;
-use crate::jobs::prepare::{PARAMS_FILE, attempt_dir};
-use crate::jobs::tracks::tracking::track_path;
+use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, track_path};
 use exec::protocol::LOG_MODE;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.

@@ -16,9 +16,8 @@ use super::store::{collect, make_links_relative, newest, record};
 use super::{has_checkpoints, list, open};
 use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::prepare::checkpoint_dir;
-use crate::jobs::tracks::tracking::lock;
+use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log};
+use crate::spawn::lock;
 use crate::temporary::leaving_since;
 
 /// The ranks of one job get a signal within this time of each other, in milliseconds.

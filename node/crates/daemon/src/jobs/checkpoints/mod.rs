@@ -1,6 +1,5 @@
 //! The checkpoint directory of an attempt. `restore.rs` fills it before the start, `store.rs` stores it while the
-//! attempt runs, and `ending.rs` decides what it leaves. `results.rs` finds the files of checkpoints for readers. The
-//! rules are in [`proto::checkpoint`].
+//! attempt runs, and `ending.rs` decides what it leaves. The rules are in [`proto::checkpoint`].
 
 pub(super) mod ending;
 pub(super) mod parts;
@@ -21,7 +20,7 @@ use proto::record::Checkpoint;
 use proto::workspace::WorkspaceOrigin;
 
 use crate::home::Home;
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir, is_bare, work_dir};
+use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, work_dir};
 
 /// Directories with longer paths are not listed. Programs cannot open them by their path.
 const PATH_LEN_MAX: usize = 4_096;
@@ -52,11 +51,6 @@ impl Default for Saving {
 /// False also for a workspace, whose directory is saved in another way.
 fn has_checkpoints(run: &Run) -> bool {
     !is_bare(&run.spec) && WorkspaceOrigin::of(&run.spec).is_none()
-}
-
-/// Where the checkpoint directory is after the end of the attempt.
-pub(super) fn ended_dir(home: &Home, run: &Run) -> PathBuf {
-    attempt_dir(home, run.attempt).join("checkpoint")
 }
 
 /// Moves the checkpoint directory into the directory of an attempt that has ended. Its files become blobs, so the next

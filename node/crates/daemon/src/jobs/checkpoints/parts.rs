@@ -21,13 +21,12 @@ use super::store::make_links_relative;
 use super::{list, open};
 use crate::bundle::store_manifest;
 use crate::jobs::Jobs;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
-use crate::jobs::results::reported;
-use crate::jobs::rounds::{ANSWER_BYTES_MAX, ask, ending};
-use crate::jobs::tracks::tracking::lock;
+use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, note_in_log};
+use crate::jobs::attempt::ranks;
+use crate::jobs::attempt::ranks::{ANSWER_BYTES_MAX, ask};
 use crate::peer_messages::payloads::RankQuestion;
-use crate::spawn;
+use crate::spawn::lock;
+use crate::{bundle, spawn};
 
 /// A file in the attempt's directory with the listing at its start. It survives a restart of the daemon.
 const RESTORED_FILE: &str = "restored";
@@ -134,12 +133,12 @@ pub(crate) fn add_own(jobs: &Jobs, run: &Run, outputs: &Manifest) -> Result<Mani
 
 /// The outputs of a rank that has ended while rank 0 runs, with its listing on this node.
 async fn early_outputs(jobs: &Jobs, run: &Run, rank: usize) -> Option<Manifest> {
-    let Some(outputs) = ending::finished(jobs, run, rank)?.outputs else { return Some(Manifest::default()) };
+    let Some(outputs) = ranks::finished(jobs, run, rank)?.outputs else { return Some(Manifest::default()) };
     jobs.context.blob_link.fetch_bundle(outputs.manifest, &[run.spec.round()[rank]]).await.ok()
 }
 
 fn listing_in(jobs: &Jobs, outputs: &Manifest) -> Option<PartListing> {
-    let Some((content, _)) = reported::file(outputs, PART_LISTING) else { return Some(PartListing::default()) };
+    let Some((content, _)) = bundle::file(outputs, PART_LISTING) else { return Some(PartListing::default()) };
     serde_json::from_slice(&jobs.context.blobs.read_small(content, ANSWER_BYTES_MAX).ok()?).ok()
 }
 

@@ -20,12 +20,10 @@ use crate::bundle::unpack_failure;
 use crate::error::NodeError;
 use crate::error::system;
 use crate::jobs::Jobs;
+use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, track_path, work_dir};
 use crate::jobs::attempt::trials;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::prepare::{checkpoint_dir, work_dir};
-use crate::jobs::results::reported;
-use crate::jobs::tracks::tracking::{lock, track_path};
-use crate::spawn;
+use crate::spawn::lock;
+use crate::{bundle, spawn};
 
 /// Fills the checkpoint directory with the newest checkpoint that is available. The bundle must be unpacked.
 /// Returns the checkpoint. A higher rank takes the one that rank 0 has restored, which is `of_first`.
@@ -142,7 +140,7 @@ fn remove(dir: &Path) -> Result<(), StartFailure> {
 }
 
 fn apply_times(jobs: &Jobs, run: &Run, manifest: &Manifest) -> std::io::Result<()> {
-    if let Some((content, size)) = reported::file(manifest, TIMES) {
+    if let Some((content, size)) = bundle::file(manifest, TIMES) {
         let times = jobs.context.blobs.read_small(content, size).map_err(std::io::Error::other)?;
         times::apply(&checkpoint_dir(&jobs.context.home, run), &without_history(manifest), &times)?;
     }
@@ -157,7 +155,7 @@ fn continue_history(
     tried_first: Vec<Checkpoint>,
 ) -> std::io::Result<()> {
     apply_times(jobs, run, manifest)?;
-    if let Some((track, _)) = reported::file(manifest, TRACK) {
+    if let Some((track, _)) = bundle::file(manifest, TRACK) {
         let earlier = BufReader::new(jobs.context.blobs.open_blob(track).map_err(std::io::Error::other)?);
         let mut track = BufWriter::new(job_files::append_to(&track_path(&jobs.context.home, run.attempt), LOG_MODE)?);
         metrics::continue_track(earlier, checkpoint.saved_unix_ms, &mut track)?;

@@ -14,20 +14,16 @@ use proto::core_io::Run;
 use proto::job::BundleRef;
 use proto::record::{AttemptKey, Checkpoint, JobRecord};
 use proto::{AttemptId, Manifest, ManifestFile, codec};
-use tokio::sync::mpsc;
 
 use super::{Saving, has_checkpoints, open, parts, times};
 use crate::bundle::read_manifest;
 use crate::bundle::store_manifest;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
-use crate::jobs::collect::{note_in_log, note_skipped};
-use crate::jobs::lifecycle::AttemptUpdate;
-use crate::jobs::prepare::checkpoint_dir;
-use crate::jobs::results::logs::log_path;
+use crate::jobs::attempt::layout::{checkpoint_dir, log_path, note_in_log, note_skipped, track_path};
 use crate::jobs::tracks::imports;
-use crate::jobs::tracks::tracking::{lock, track_path};
 use crate::spawn;
+use crate::spawn::lock;
 
 /// Minimum interval between two listings.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -40,7 +36,11 @@ const COPY_PATIENCE: Duration = Duration::from_secs(20);
 const COPY_BYTES_PER_S: u64 = 5 << 20;
 
 /// Stores checkpoints until the task is aborted.
-pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<AttemptUpdate>) {
+pub(crate) async fn keep_storing(
+    jobs: Arc<Jobs>,
+    run: Arc<Run>,
+    on_saved: impl Fn(Checkpoint) + Clone + Send + 'static,
+) {
     let (storing, mut pause) = (jobs.storing.of(run.attempt), LOOK_EVERY);
     let mut uncopied: Option<(BundleRef, Instant)> = None;
     let mut failure: Option<String> = None;
@@ -58,14 +58,12 @@ pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::Unb
             {
                 continue;
             }
-            let (jobs, run, storing, done) = (jobs.clone(), run.clone(), storing.clone(), done.clone());
+            let (jobs, run, storing, on_saved) = (jobs.clone(), run.clone(), storing.clone(), on_saved.clone());
             let work = move || {
                 let mut saving = lock(&storing.saving);
                 let stored = store(&jobs, &run, &mut saving, (&dir, &listing))?;
                 // This is sent under the lock, so it arrives before the end of the attempt.
-                stored
-                    .into_iter()
-                    .for_each(|checkpoint| drop(done.send(AttemptUpdate::Saved(run.attempt, checkpoint))));
+                stored.into_iter().for_each(on_saved);
                 Ok::<_, String>(stored)
             };
             let Ok(stored) = spawn::blocking(work).await else { return };

@@ -18,7 +18,7 @@ use store::{GroupFilter, Parts};
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
-use crate::jobs::tracks::tracking::lock;
+use crate::spawn::lock;
 pub use proto::erasure::RUN_DOCUMENTS;
 
 /// The epoch in the attempts of client runs. Coordinators start at 1.
@@ -58,7 +58,9 @@ pub fn is_client_run(record: &JobRecord) -> bool {
 #[must_use]
 pub fn can_be_run(spec: &GroupSpec) -> bool {
     // A workspace outlives the runs that are started in it.
-    spec.parent.is_none() && !crate::jobs::prepare::is_bare(spec) && !matches!(spec.role, proto::JobRole::Workspace(_))
+    spec.parent.is_none()
+        && !crate::jobs::attempt::layout::is_bare(spec)
+        && !matches!(spec.role, proto::JobRole::Workspace(_))
 }
 
 fn is_open(record: &JobRecord) -> bool {

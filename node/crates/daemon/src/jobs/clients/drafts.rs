@@ -18,17 +18,16 @@ use proto::record::{AttemptKey, AttemptRecord, JobRecord, Record, RecordKey};
 use proto::track::{Tracked, summary_pause};
 use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile};
 
+use crate::bundle;
 use crate::error::{NodeError, blocking};
 use crate::home::ARTIFACTS_DIR;
 use crate::jobs::Jobs;
 use crate::jobs::clients::{client_runs, receive};
-use crate::jobs::results::reported;
 use crate::jobs::tracks::tracking;
-use crate::jobs::tracks::tracking::{SERIES_FILE, lock};
+use crate::jobs::tracks::tracking::{REVISION_BASE, SERIES_FILE, revision};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::spawn::lock;
 
-/// Revisions of drafts are greater than this. Those of processes never reach it.
-const REVISION_BASE: u32 = 1 << 24;
 /// Maximum number of drafts in memory. Each has one open file.
 const DRAFTS_MAX: usize = 128;
 /// A draft is published and dropped after this time without a new line.
@@ -143,18 +142,9 @@ fn path(jobs: &Jobs, attempt: AttemptId, suffix: impl std::fmt::Display) -> Path
     jobs.context.home.drafts().join(format!("{}.{suffix}", attempt.file_name()))
 }
 
-fn revision(attempt: &AttemptRecord) -> u32 {
-    attempt.tracked.as_ref().map_or(0, |tracked| tracked.revision)
-}
-
 /// The record of a job exactly as the log has it.
 pub(crate) fn stored(jobs: &Jobs, job: JobId) -> Result<JobRecord, NodeError> {
     Ok(jobs.context.job(job)?.unwrap_or_default())
-}
-
-/// Whether `latest` is the summary of a draft that the log does not have yet.
-pub(crate) fn is_ahead(latest: &Tracked, attempt: &AttemptRecord) -> bool {
-    latest.revision > revision(attempt).max(REVISION_BASE)
 }
 
 /// The files of published drafts among changed records. The core does not notice new files of jobs that have ended.
@@ -172,7 +162,7 @@ pub(crate) fn published_files(changed: &[(RecordKey, Record)]) -> Option<Vec<Job
 pub(crate) async fn likely_attempt(jobs: &Jobs, job: JobId, record: &JobRecord) -> Option<AttemptKey> {
     let (key, attempt) = record.counted()?;
     if key.worker == jobs.context.me {
-        return jobs.tracks.drafts.get(key.id(job)).map(|_| key);
+        return jobs.drafts.get(key.id(job)).map(|_| key);
     }
     let is_open = key.epoch == client_runs::EPOCH && attempt.is_running();
     let has_forwarded = jobs.tracks.latest(key.id(job)).is_some();
@@ -191,7 +181,7 @@ pub(crate) async fn has_points(jobs: &Jobs, job: JobId, record: &JobRecord) -> b
 pub(crate) async fn fetch_base(jobs: &Jobs, tracked: Option<&Tracked>) -> Result<Manifest, NodeError> {
     let Some(files) = tracked.and_then(|tracked| tracked.files) else { return Ok(Manifest::default()) };
     let manifest = jobs.replication.fetch_manifest(files.manifest).await?;
-    if let Some((content, size)) = reported::file(&manifest, SERIES_FILE) {
+    if let Some((content, size)) = bundle::file(&manifest, SERIES_FILE) {
         jobs.replication.fetch_blob(content, size).await?;
     }
     Ok(manifest)
@@ -203,7 +193,7 @@ pub(crate) async fn open(
     attempt: AttemptId,
     known: &AttemptRecord,
 ) -> Result<SharedDraft, NodeError> {
-    let drafts = &jobs.tracks.drafts;
+    let drafts = &jobs.drafts;
     let draft = match drafts.get(attempt) {
         Some(draft) => draft,
         None => {
@@ -225,7 +215,7 @@ fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifes
         attempt,
         journal,
         revision: revision(&known).max(REVISION_BASE).saturating_add(1),
-        series: reported::file(&manifest, SERIES_FILE),
+        series: bundle::file(&manifest, SERIES_FILE),
         files: known.tracked.as_ref().and_then(|tracked| tracked.files),
         opened_at: Instant::now(),
         due_at: None,
@@ -248,7 +238,7 @@ fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifes
 
 /// Writes the draft of an attempt to the log, if it has one, followed by `events`. The caller has the turn.
 pub(crate) async fn publish(jobs: &Arc<Jobs>, attempt: AttemptId, mut events: Vec<Event>) -> Result<(), NodeError> {
-    let Some(draft) = jobs.tracks.drafts.get(attempt) else { return jobs.context.event_loop.write_all(events).await };
+    let Some(draft) = jobs.drafts.get(attempt) else { return jobs.context.event_loop.write_all(events).await };
     let (shared, sealed) = (jobs.clone(), draft.clone());
     let Some(tracked) = blocking(move || lock(&sealed).seal(&shared)).await? else {
         return jobs.context.event_loop.write_all(events).await;
@@ -267,7 +257,7 @@ pub(crate) async fn publish(jobs: &Arc<Jobs>, attempt: AttemptId, mut events: Ve
 pub(crate) async fn make_room(jobs: &Arc<Jobs>, attempt: AttemptId) -> Result<(), NodeError> {
     loop {
         let oldest = {
-            let open = lock(&jobs.tracks.drafts.open);
+            let open = lock(&jobs.drafts.open);
             let is_full = open.len() >= DRAFTS_MAX && !open.contains_key(&attempt);
             open.iter().take_while(|_| is_full).min_by_key(|(_, (used_at, _))| *used_at).map(|(oldest, _)| *oldest)
         };
@@ -278,15 +268,15 @@ pub(crate) async fn make_room(jobs: &Arc<Jobs>, attempt: AttemptId) -> Result<()
 
 /// Publishes a draft. If the run has another host now, the journal is left for [`recover`].
 async fn flush(jobs: &Arc<Jobs>, attempt: AttemptId, should_drop: bool) -> Result<(), NodeError> {
-    let tracks = &jobs.tracks;
-    let _turn = tracks.drafts.turn(attempt.job).await;
+    let (tracks, drafts) = (&jobs.tracks, &jobs.drafts);
+    let _turn = drafts.turn(attempt.job).await;
     let is_host = is_host(jobs, attempt, &stored(jobs, attempt.job)?);
     if is_host {
         publish(jobs, attempt, Vec::new()).await?;
     }
     if should_drop || !is_host {
         tracks.forget_latest(attempt);
-        lock(&tracks.drafts.open).remove(&attempt);
+        lock(&drafts.open).remove(&attempt);
         let _ = std::fs::remove_file(path(jobs, attempt, SERIES_FILE));
     }
     Ok(())
@@ -298,8 +288,8 @@ fn is_host(jobs: &Jobs, attempt: AttemptId, record: &JobRecord) -> bool {
 
 /// Handles a file that may belong to no draft: it is opened, sent to the new host of its run, or removed.
 async fn recover(jobs: &Arc<Jobs>, attempt: AttemptId, suffix: &str) -> Result<(), NodeError> {
-    let turn = jobs.tracks.drafts.turn(attempt.job).await;
-    if jobs.tracks.drafts.get(attempt).is_some() {
+    let turn = jobs.drafts.turn(attempt.job).await;
+    if jobs.drafts.get(attempt).is_some() {
         return Ok(());
     }
     let (record, file) = (stored(jobs, attempt.job)?, path(jobs, attempt, suffix));
@@ -344,7 +334,7 @@ pub(crate) async fn recover_all(jobs: &Arc<Jobs>) -> bool {
 
 /// Publishes drafts until the node shuts down. It sleeps while there are none.
 pub(crate) async fn publish_when_due(jobs: Arc<Jobs>) {
-    let drafts = &jobs.tracks.drafts;
+    let drafts = &jobs.drafts;
     loop {
         if !recover_all(&jobs).await && lock(&drafts.open).is_empty() {
             drafts.opened.notified().await;

@@ -19,8 +19,8 @@ use proto::{AttemptId, JobId, NodeId};
 
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
+use crate::jobs::attempt::layout;
 use crate::jobs::clients::{client_runs, drafts};
-use crate::jobs::tracks::tracking;
 pub use crate::peer_messages::payloads::Addition;
 use crate::peer_messages::payloads::Receipt;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
@@ -108,7 +108,7 @@ async fn forward(jobs: &Jobs, host: NodeId, attempt: AttemptId, addition: Additi
             return Ok(Receipt::NotReady);
         }
         jobs.replication.catch_up().await?;
-        let _turn = jobs.tracks.drafts.turn(attempt.job).await;
+        let _turn = jobs.drafts.turn(attempt.job).await;
         let record = drafts::stored(jobs, attempt.job)?;
         if let Some((_, old)) = record.counted().filter(|(key, _)| key.worker == host) {
             drafts::fetch_base(jobs, old.tracked.as_deref()).await?;
@@ -133,7 +133,7 @@ pub(crate) async fn serve(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Additi
     let receipt = add_here(jobs, attempt, addition).await;
     jobs.context.changes.note_job(attempt.job);
     match receipt {
-        Ok(Receipt::Stored(_)) if jobs.tracks.drafts.get(attempt).is_some() => {
+        Ok(Receipt::Stored(_)) if jobs.drafts.get(attempt).is_some() => {
             Receipt::Stored(jobs.tracks.latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
         }
         Ok(receipt) => receipt,
@@ -151,7 +151,7 @@ async fn add_here(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -> R
 async fn add_in_turn(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
     let (me, shared) = (jobs.context.me, jobs.clone());
     drafts::make_room(jobs, attempt).await?;
-    let _turn = jobs.tracks.drafts.turn(attempt.job).await;
+    let _turn = jobs.drafts.turn(attempt.job).await;
     let record = drafts::stored(jobs, attempt.job)?;
     let Some((_, known)) = record.counted().filter(|(key, _)| *key == AttemptKey::of(attempt, me)) else {
         return Ok(Receipt::NotReady);
@@ -159,7 +159,7 @@ async fn add_in_turn(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -
     let is_client_run = client_runs::is_client_run(&record);
     match addition {
         Addition::Lines(lines) if known.finished.is_none() => {
-            let path = tracking::track_path(&jobs.context.home, attempt);
+            let path = layout::track_path(&jobs.context.home, attempt);
             let work = move || shared.tracks.while_running(attempt, |reader| append(reader, &path, &lines)).transpose();
             if blocking(work).await?.is_none() {
                 return Ok(Receipt::NotReady);
@@ -168,7 +168,7 @@ async fn add_in_turn(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -
         Addition::Lines(_) if record.outcome.is_none() => return Ok(Receipt::NotReady),
         Addition::Lines(lines) => {
             let draft = drafts::open(jobs, attempt, known).await?;
-            blocking(move || tracking::lock(&draft).add(&shared, &lines)).await?;
+            blocking(move || spawn::lock(&draft).add(&shared, &lines)).await?;
         }
         Addition::Resume if is_client_run => {
             jobs.context.event_loop.write(client_runs::outcome(me, attempt, &record, Ending::Untold)).await?

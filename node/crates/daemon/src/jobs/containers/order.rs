@@ -14,9 +14,8 @@ use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::error::system;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::homes;
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir, work_dir};
-use crate::jobs::tracks::tracking;
+use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, work_dir};
+use crate::jobs::attempt::{homes, layout};
 use exec::container::{ContainerPlan, Engine, LocalImage, Mount};
 use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};
 
@@ -191,7 +190,7 @@ fn serve(image: &Image, order: &JobOrder, start: &mut StartOrder) -> std::io::Re
 fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result<Vec<Mount>> {
     let home = &jobs.context.home;
     let (dir, work) = (attempt_dir(home, run.attempt), work_dir(home, run));
-    let (track, artifacts) = (tracking::track_path(home, run.attempt), tracking::artifacts_dir(home, run.attempt));
+    let (track, artifacts) = (layout::track_path(home, run.attempt), layout::artifacts_dir(home, run.attempt));
     job_files::append_to(&track, LOG_MODE)?;
     std::fs::create_dir_all(&artifacts)?;
     let mut readable = vec![dir.clone(), home.run(), home.sdk(), home.blobs(), jobs.programs.exe.clone()];

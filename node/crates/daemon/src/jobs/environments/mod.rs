@@ -153,7 +153,7 @@ pub(super) async fn build(
         ..request(jobs, user, &wanted.path, bytes, work)
     };
     let sharing = sharing(jobs, user, order).await;
-    let log = crate::jobs::results::logs::log_path(&jobs.context.home, run.attempt);
+    let log = crate::jobs::attempt::layout::log_path(&jobs.context.home, run.attempt);
     let failure_kept = if rule == EnvironmentRule::Lenient { OPTIONAL_FAILURE_KEPT } else { Duration::ZERO };
     match jobs.environments.ensure_shared(&request, &log, failure_kept, sharing).await {
         Ok(built) => Ok(built),

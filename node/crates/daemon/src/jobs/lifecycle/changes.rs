@@ -4,7 +4,7 @@ use exec::client::RunnerError;
 use proto::AttemptId;
 
 use super::LocalAttempts;
-use crate::jobs::collect::note_in_log;
+use crate::jobs::attempt::layout::note_in_log;
 use crate::spawn;
 
 impl LocalAttempts {

@@ -16,14 +16,14 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use crate::context::unix_ms;
-use crate::jobs::collect::Collected;
+use crate::jobs::attempt::layout;
+use crate::jobs::collect::{Collected, finished};
 use crate::jobs::prepare;
 use crate::jobs::prepare::Prepared;
 use crate::jobs::prepare::directories::{AttemptDir, SpareDirs};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::watch;
 use crate::jobs::storing::Storing;
-use crate::jobs::tracks::tracking;
 use crate::jobs::tracks::usage::Meter;
 use crate::jobs::{Jobs, collect};
 use crate::spawn;
@@ -125,16 +125,9 @@ fn report_end(collected: Collected, reports: &mut Vec<TaskReport>) {
 }
 
 impl Jobs {
-    /// Sends SIGTERM to the processes of an attempt, and SIGKILL after its grace period.
-    pub(crate) fn stop_processes(&self, runner: &RunnerHandle, run: &Run) {
-        self.storing.of(run.attempt).note_signal();
-        // This fails only without a runner, and then the attempt is lost.
-        let _ = runner.stop(run.attempt, run.spec.options.grace());
-    }
-
     /// Starts to read the metrics and parameters of an attempt. Bare attempts cannot write any.
     fn track(&self, run: &Run) {
-        if !prepare::is_bare(&run.spec) {
+        if !layout::is_bare(&run.spec) {
             self.tracks.begin(&self.context.home, run.attempt);
         }
     }
@@ -203,7 +196,7 @@ impl LocalAttempts {
         if let Some(prepared) = spare.and_then(|dir| prepare::prepare_in(jobs, run, dir)) {
             return Some(Ok(prepared));
         }
-        prepare::is_simple(&run.spec).then(|| prepare::prepare_simple(jobs, run))
+        layout::is_simple(&run.spec).then(|| prepare::prepare_simple(jobs, run))
     }
 
     /// Prepares an attempt in a separate task.
@@ -271,7 +264,7 @@ impl LocalAttempts {
 
     /// Whether files of an ended attempt are being stored, and do not wait for room.
     pub(crate) fn is_storing(&self) -> bool {
-        let is_stuck = |live: &Live| !tracking::lock(&live.storing.notices).outputs.is_empty();
+        let is_stuck = |live: &Live| !spawn::lock(&live.storing.notices).outputs.is_empty();
         self.table.values().any(|live| matches!(live.stage, AttemptStage::Collecting) && !is_stuck(live))
     }
 
@@ -284,7 +277,7 @@ impl LocalAttempts {
     fn discard(&mut self, attempt: AttemptId) {
         self.table.remove(&attempt);
         self.jobs.tracks.end(attempt);
-        let dir = prepare::attempt_dir(&self.jobs.context.home, attempt);
+        let dir = layout::attempt_dir(&self.jobs.context.home, attempt);
         spawn::blocking(move || job_files::remove_tree(dir));
     }
 
@@ -382,8 +375,10 @@ impl LocalAttempts {
     /// Starts to watch the log and the checkpoints of an attempt, if its process still runs.
     fn watch(&mut self, attempt: AttemptId, began: Instant) {
         let Some(live) = self.table.get_mut(&attempt) else { return };
-        if live.watch.is_none() && matches!(live.stage, AttemptStage::Ordered) && !prepare::is_bare(&live.run.spec) {
-            let task = watch::watch(self.jobs.clone(), live.run.clone(), began, self.done.clone(), self.runner.clone());
+        if live.watch.is_none() && matches!(live.stage, AttemptStage::Ordered) && !layout::is_bare(&live.run.spec) {
+            let (done, attempt) = (self.done.clone(), live.run.attempt);
+            let on_saved = move |checkpoint| drop(done.send(AttemptUpdate::Saved(attempt, checkpoint)));
+            let task = watch::watch(self.jobs.clone(), live.run.clone(), began, on_saved, self.runner.clone());
             live.watch = Some(spawn::task(task).abort_handle());
         }
     }
@@ -398,7 +393,7 @@ impl LocalAttempts {
         if matches!(live.stage, AttemptStage::Collecting) {
             return;
         }
-        if prepare::is_bare(&live.run.spec) {
+        if layout::is_bare(&live.run.spec) {
             self.table.remove(&ended.attempt);
             self.ended.push((ended.attempt, Remains::Nothing));
             let mut collected = Collected::from(finished(ended));
@@ -407,7 +402,7 @@ impl LocalAttempts {
             return;
         }
         if live.run.spec.external_process.is_some() && matches!(ended.ending, Ending::Exited { .. }) {
-            let track = tracking::track_path(&self.jobs.context.home, ended.attempt);
+            let track = layout::track_path(&self.jobs.context.home, ended.attempt);
             // This exit code belongs to the process that waited for the external one. Only the parent of a process
             // learns its exit code. So it is known only if the process has written it to its track file.
             if last_exit(&track).ok().flatten().is_none() {
@@ -432,7 +427,8 @@ impl LocalAttempts {
             crate::jobs::checkpoints::put_aside(&jobs.context.home, &run);
         }
         spawn::task(async move {
-            if let Some(collected) = collect::collect(&jobs, &run, ended, round_end, &done).await {
+            let on_saved = |checkpoint| done.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok();
+            if let Some(collected) = collect::collect(&jobs, &run, ended, round_end, on_saved).await {
                 let _ = done.send(AttemptUpdate::Collected(collected));
             }
         });
@@ -453,12 +449,12 @@ impl LocalAttempts {
                 }
                 AttemptStatus::Ended(ended) => (ended.attempt, ended.started_unix_ms, Some(ended)),
             };
-            if prepare::is_recorded(&self.jobs, attempt) {
+            if layout::is_recorded(&self.jobs, attempt) {
                 // The log already contains the end of the attempt, but the runner was not informed before the restart.
                 self.ended.push((attempt, Remains::Files));
                 continue;
             }
-            let Some(run) = prepare::recall(&self.jobs, attempt) else {
+            let Some(run) = layout::recall(&self.jobs, attempt) else {
                 // Without its specification, the attempt is useless. The coordinator starts another one.
                 tracing::warn!(%attempt, "the runner holds an unknown attempt; its files are removed");
                 self.ended.push((attempt, Remains::Files));
@@ -528,18 +524,4 @@ impl LocalAttempts {
 
 fn never_started(attempt: AttemptId, ending: Ending) -> AttemptFinished {
     finished(Ended { attempt, ending, usage: Usage::default(), started_unix_ms: 0, ended_unix_ms: unix_ms() })
-}
-
-/// The end of an attempt that has left no files.
-pub(crate) fn finished(ended: Ended) -> AttemptFinished {
-    AttemptFinished {
-        attempt: ended.attempt,
-        ending: ended.ending,
-        usage: ended.usage,
-        started_unix_ms: ended.started_unix_ms,
-        ended_unix_ms: ended.ended_unix_ms,
-        outputs: None,
-        log: None,
-        runtime_info: None,
-    }
 }

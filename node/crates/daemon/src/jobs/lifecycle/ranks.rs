@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 
 use super::{AttemptStage, LocalAttempts, never_started, report_end};
 use crate::context::unix_ms;
+use crate::jobs::attempt::ranks::is_first;
 use crate::jobs::rounds::ending::RoundEnd;
-use crate::jobs::rounds::is_first;
 use crate::task_report::TaskReport;
 
 impl AttemptStage {

@@ -2,8 +2,8 @@
 
 use proto::AttemptId;
 
+use crate::jobs::attempt::layout;
 use crate::jobs::lifecycle::{LocalAttempts, Remains};
-use crate::jobs::prepare;
 use crate::jobs::prepare::directories::AttemptDir;
 use crate::spawn;
 
@@ -23,7 +23,7 @@ impl LocalAttempts {
             match remains {
                 Remains::Nothing => {}
                 Remains::Untouched(dir) => unneeded.extend(self.spare_dirs.keep(dir)),
-                Remains::Files => changed.push(prepare::attempt_dir(&self.jobs.context.home, attempt)),
+                Remains::Files => changed.push(layout::attempt_dir(&self.jobs.context.home, attempt)),
             }
         }
         if changed.is_empty() && unneeded.is_empty() {

@@ -18,7 +18,8 @@ use proto::{AttemptId, ContentId, Manifest};
 
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
-use crate::jobs::{Jobs, checkpoints, prepare};
+use crate::jobs::attempt::layout;
+use crate::jobs::{Jobs, checkpoints};
 use crate::peer_messages::files::{FileSelection, LiveEntry, LiveFileProblem, LiveKind};
 
 /// Linux's `PATH_MAX`. Deeper directories are not visited.
@@ -45,7 +46,7 @@ impl From<io::Error> for LiveFileProblem {
 
 /// Fails if the directory of the attempt is gone, or may be removed at any moment.
 pub(super) fn check_live(jobs: &Jobs, attempt: AttemptId) -> Result<(), LiveFileProblem> {
-    let is_live = prepare::attempt_dir(&jobs.context.home, attempt).exists() && !prepare::is_recorded(jobs, attempt);
+    let is_live = layout::attempt_dir(&jobs.context.home, attempt).exists() && !layout::is_recorded(jobs, attempt);
     if is_live { Ok(()) } else { Err(LiveFileProblem::Ended) }
 }
 
@@ -67,9 +68,9 @@ pub(super) struct LiveDirectory {
 
 impl LiveDirectory {
     pub(super) fn open(jobs: &Jobs, attempt: AttemptId) -> Result<Self, LiveFileProblem> {
-        let run = prepare::recall(jobs, attempt).ok_or(LiveFileProblem::Ended)?;
+        let run = layout::recall(jobs, attempt).ok_or(LiveFileProblem::Ended)?;
         let home = &jobs.context.home;
-        let work = JobDirectory::open(&prepare::work_dir(home, &run))?;
+        let work = JobDirectory::open(&layout::work_dir(home, &run))?;
         let mut names = std::iter::once("checkpoint".to_owned()).chain((2..100).map(|n| format!("checkpoint-{n}")));
         let name = names.find(|name| work.metadata(Path::new(name)).is_err());
         let name = name.filter(|_| run.spec.options.checkpoint.is_none());
@@ -213,7 +214,7 @@ impl LiveListing {
             }
             (LiveKind::Link(target), Some(FileKind::Link(given))) => target == given,
             (LiveKind::EmptyDirectory, Some(FileKind::EmptyDirectory)) => true,
-            _ => path == prepare::PARAMS_FILE,
+            _ => path == layout::PARAMS_FILE,
         }
     }
 

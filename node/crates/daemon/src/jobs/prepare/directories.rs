@@ -17,8 +17,8 @@ use proto::{GroupId, Member};
 use rustix::fs::{AtFlags, CWD, OFlags, Timespec, Timestamps};
 
 use crate::home::{CHECKPOINTS_DIR, HOMES_DIR, Home};
+use crate::jobs::attempt::layout;
 use crate::jobs::prepare;
-use crate::jobs::results::logs;
 use exec::protocol::LOG_MODE;
 
 /// Maximum number of unused directories that are kept. Beyond it, the oldest one is removed.
@@ -82,17 +82,17 @@ impl AttemptDir {
     /// Records the directory of `run`, which is complete and which the job has not used yet. `None` if it cannot be
     /// reused: the job is not part of an array, it has checkpoints, or the directory is too large.
     pub(crate) fn remember(home: &Home, run: &Run) -> Option<Self> {
-        if run.attempt.job.member == Member::Only || prepare::is_bare(&run.spec) {
+        if run.attempt.job.member == Member::Only || layout::is_bare(&run.spec) {
             return None;
         }
         let mut remembered = Self {
             group: run.attempt.job.group,
-            dir: prepare::attempt_dir(home, run.attempt),
-            checkpoints: prepare::checkpoint_dir(home, run),
+            dir: layout::attempt_dir(home, run.attempt),
+            checkpoints: layout::checkpoint_dir(home, run),
             entries: Vec::new(),
         };
         let overwritten = if is_trial(&run.spec) { prepare::files_of_trial(home, run).to_vec() } else { Vec::new() };
-        remembered.read(&logs::log_path(home, run.attempt), run.spec.capture, &overwritten).ok()?;
+        remembered.read(&layout::log_path(home, run.attempt), run.spec.capture, &overwritten).ok()?;
         Some(remembered)
     }
 
@@ -155,15 +155,15 @@ impl AttemptDir {
 
     /// Renames the directory for `run`.
     fn hand_over(&mut self, home: &Home, run: &Run) -> io::Result<()> {
-        let checkpoints = prepare::checkpoint_dir(home, run);
+        let checkpoints = layout::checkpoint_dir(home, run);
         // Fails if an earlier attempt of this job has left checkpoints.
         fs::rename(&self.checkpoints, &checkpoints)?;
         self.checkpoints = checkpoints;
-        let dir = prepare::attempt_dir(home, run.attempt);
+        let dir = layout::attempt_dir(home, run.attempt);
         fs::rename(&self.dir, &dir)?;
         self.dir = dir;
         if run.spec.capture {
-            let log = job_files::open(&logs::log_path(home, run.attempt), OFlags::WRONLY, 0)?;
+            let log = job_files::open(&layout::log_path(home, run.attempt), OFlags::WRONLY, 0)?;
             if log.metadata()?.len() > 0 {
                 log.set_len(0)?;
             }
@@ -278,10 +278,10 @@ mod tests {
 
     /// A new directory for `run`, which contains a file in a subdirectory.
     fn made(home: &Home, run: &Run) -> AttemptDir {
-        let dir = prepare::attempt_dir(home, run.attempt);
+        let dir = layout::attempt_dir(home, run.attempt);
         fs::create_dir_all(dir.join("work/data")).unwrap();
         fs::create_dir_all(dir.join("tmp")).unwrap();
-        fs::create_dir_all(prepare::checkpoint_dir(home, run)).unwrap();
+        fs::create_dir_all(layout::checkpoint_dir(home, run)).unwrap();
         fs::write(dir.join("work/data/x"), "input").unwrap();
         AttemptDir::remember(home, run).unwrap()
     }
@@ -309,19 +309,23 @@ mod tests {
         let base = tempfile::tempdir().unwrap();
         let (home, first, next) = (Home::new(base.path()), run(1), run(2));
         let dir = made(&home, &first);
-        fs::write(logs::log_path(&home, first.attempt), "what the first job printed").unwrap();
+        fs::write(layout::log_path(&home, first.attempt), "what the first job printed").unwrap();
         assert_eq!(fs::read(dir.dir.join("work/data/x")).unwrap(), b"input");
         assert!(dir.is_untouched(), "writing the log and reading files are no changes");
         let mut spare = SpareDirs::default();
         assert!(spare.keep(dir).is_none());
         let dir = spare.take(&home, &next).unwrap();
         assert!(spare.take(&home, &run(3)).is_none(), "there was only one directory");
-        assert_eq!(dir.dir, prepare::attempt_dir(&home, next.attempt));
-        assert!(!prepare::attempt_dir(&home, first.attempt).exists() && prepare::checkpoint_dir(&home, &next).is_dir());
-        assert_eq!(fs::read(logs::log_path(&home, next.attempt)).unwrap(), b"", "the new job starts with an empty log");
+        assert_eq!(dir.dir, layout::attempt_dir(&home, next.attempt));
+        assert!(!layout::attempt_dir(&home, first.attempt).exists() && layout::checkpoint_dir(&home, &next).is_dir());
+        assert_eq!(
+            fs::read(layout::log_path(&home, next.attempt)).unwrap(),
+            b"",
+            "the new job starts with an empty log"
+        );
         assert!(dir.is_untouched(), "renaming is no change");
         dir.remove();
-        assert!(!dir.dir.exists() && !prepare::checkpoint_dir(&home, &next).exists());
+        assert!(!dir.dir.exists() && !layout::checkpoint_dir(&home, &next).exists());
     }
 
     #[test]
@@ -357,7 +361,7 @@ mod tests {
         let (sweep, objective) = (trial.attempt.job.group, None);
         let role = proto::role::TrialRole { sweep, number: 0, seed: 0, objective, plan: None, until: None };
         trial.spec.role = proto::JobRole::Trial(Box::new(role));
-        fs::create_dir_all(prepare::work_dir(&home, &trial)).unwrap();
+        fs::create_dir_all(layout::work_dir(&home, &trial)).unwrap();
         let files = prepare::files_of_trial(&home, &trial);
         files.iter().for_each(|path| fs::write(path, "first").unwrap());
         let (dir, track) = (made(&home, &trial), &files[2]);
@@ -380,7 +384,7 @@ mod tests {
         let (home, again) = (Home::new(base.path()), run(2));
         let mut spare = SpareDirs::default();
         assert!(spare.keep(made(&home, &run(1))).is_none());
-        let checkpoints = prepare::checkpoint_dir(&home, &again);
+        let checkpoints = layout::checkpoint_dir(&home, &again);
         fs::create_dir(&checkpoints).unwrap();
         fs::write(checkpoints.join("epoch-3"), "").unwrap();
         assert!(
@@ -388,7 +392,7 @@ mod tests {
             "the directory must not be reused, because the job has checkpoints"
         );
         assert!(checkpoints.join("epoch-3").exists());
-        fs::create_dir_all(prepare::attempt_dir(&home, again.attempt)).unwrap();
+        fs::create_dir_all(layout::attempt_dir(&home, again.attempt)).unwrap();
         assert!(AttemptDir::remember(&home, &again).is_none(), "the next job must not get these checkpoints");
     }
 

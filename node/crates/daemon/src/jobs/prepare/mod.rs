@@ -15,15 +15,11 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use proto::capacity::{Requirement, Reservation};
-use proto::codec::Enveloped;
 use proto::core_io::Run;
-use proto::entry::Position;
 use proto::job::{ExternalProcess, StartFailure};
 use proto::job_options::secret_parts;
-use proto::record::{AttemptKey, Record, RecordKey, Submitted};
-use proto::{AttemptId, GroupId, GroupSpec, JobRole, Member, NodeId, codec};
-use serde::{Deserialize, Serialize};
+use proto::record::{Record, RecordKey};
+use proto::{GroupId, GroupSpec, NodeId};
 
 use crate::bundle::unpack_failure;
 use crate::error::NodeError;
@@ -31,11 +27,13 @@ use crate::error::system;
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::accounts::{self, User};
-use crate::jobs::attempt::trials;
+use crate::jobs::attempt::layout::{
+    NOTE_FILE, PARAMS_FILE, attempt_dir, checkpoint_dir, is_bare, is_plain, signed_note, work_dir,
+};
+use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
 use crate::jobs::rounds::meeting;
-use crate::jobs::tracks::tracking;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use crate::workspaces::Hosted;
@@ -43,73 +41,6 @@ use directories::AttemptDir;
 use exec::environment::{Environment, PROJECT_VARIABLE};
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 use variables::variables;
-
-/// The parameters file of Foundations, which existing projects read.
-pub(crate) const PARAMS_FILE: &str = proto::sweep::command::PARAMS_FILE;
-/// Name of the file that contains the [`Note`], in the attempt's directory.
-const NOTE_FILE: &str = "note";
-
-/// Describes an attempt for the next daemon, which must know what runs. A file without sync is enough: it can be lost
-/// only if the machine crashes, and then the attempt is lost, too.
-///
-/// The note decides as which user the job may act, and many jobs can write to their own directory. A signature of the
-/// node therefore follows the note in its file.
-#[derive(Debug, Serialize, Deserialize)]
-struct Note {
-    spec: GroupSpec,
-    reservation: Reservation,
-    position: Position,
-}
-
-impl Enveloped for Note {
-    const KIND: u16 = 40;
-}
-
-/// The directory of an attempt.
-pub(crate) fn attempt_dir(home: &Home, attempt: AttemptId) -> PathBuf {
-    home.jobs().join(attempt.file_name())
-}
-
-/// The working directory of the job's command.
-pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
-    let dir = attempt_dir(home, run.attempt);
-    if is_bare(&run.spec) { dir } else { dir.join("work") }
-}
-
-/// Whether nothing must be fetched, built or looked up for the job.
-pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
-    spec.bundle.is_none() && spec.params_json.is_empty() && is_plain(spec)
-}
-
-/// Whether nothing except the bundle must be fetched, built or looked up for the job.
-fn is_plain(spec: &GroupSpec) -> bool {
-    let needs_role = match &spec.role {
-        JobRole::Plain | JobRole::Trial(_) | JobRole::Replica { .. } => false,
-        JobRole::Step { plan, .. } => plan.is_some(),
-        // A round that has not become a trial has a definition that cannot be read.
-        JobRole::Sweep { .. } | JobRole::Workspace(_) => true,
-    };
-    !needs_role
-        && spec.environment.is_none()
-        && spec.options.checkpoint.is_none()
-        && spec.options.resume.is_none()
-        && !proto::feature::Feature::EarlierJobs.is_required(&spec.requirement)
-        && spec.options.nodes.is_none()
-        && spec.options.unknown.is_empty()
-        && spec.unreadable.is_empty()
-        && spec.secrets.is_empty()
-        && spec.image.is_none()
-        && spec.inputs.is_none()
-        && spec.requirement.data.is_empty()
-        && spec.requirement.python.is_empty()
-        && spec.requirement.gpus == 0
-}
-
-/// Whether the job is simple and leaves neither a log nor outputs. Such a job gets only one empty directory, because
-/// that can be created and removed quickly.
-pub(crate) fn is_bare(spec: &GroupSpec) -> bool {
-    is_simple(spec) && !spec.capture && !spec.keep_outputs && spec.options.warning.is_none()
-}
 
 /// A prepared attempt.
 pub(crate) struct Prepared {
@@ -147,12 +78,7 @@ pub(crate) fn prepare_in(jobs: &Jobs, run: &Run, dir: AttemptDir) -> Option<Prep
 /// The files in which the trials of a sweep differ: the note, the parameters and the track file.
 pub(crate) fn files_of_trial(home: &Home, run: &Run) -> [PathBuf; 3] {
     let note = attempt_dir(home, run.attempt).join(NOTE_FILE);
-    [note, work_dir(home, run).join(PARAMS_FILE), tracking::track_path(home, run.attempt)]
-}
-
-fn signed_note(jobs: &Jobs, run: &Run) -> Vec<u8> {
-    let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
-    jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note))
+    [note, work_dir(home, run).join(PARAMS_FILE), layout::track_path(home, run.attempt)]
 }
 
 /// Completes the preparation of an attempt whose new directory contains all files.
@@ -174,14 +100,14 @@ fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         if is_bare(&run.spec) {
             return accounts::give(&dir, &account);
         }
-        std::fs::create_dir_all(tracking::artifacts_dir(&jobs.context.home, run.attempt))?;
-        for name in [dir.join("work"), dir.join("tmp"), tracking::artifacts_dir(&jobs.context.home, run.attempt)] {
+        std::fs::create_dir_all(layout::artifacts_dir(&jobs.context.home, run.attempt))?;
+        for name in [dir.join("work"), dir.join("tmp"), layout::artifacts_dir(&jobs.context.home, run.attempt)] {
             accounts::give(&name, &account)?;
         }
         accounts::give(&checkpoint_dir(&jobs.context.home, run), &account)?;
         // Other users may list the directory of the attempt, but must not read its arguments and variables.
         std::fs::set_permissions(dir.join(NOTE_FILE), std::fs::Permissions::from_mode(LOG_MODE))?;
-        let track = tracking::track_path(&jobs.context.home, run.attempt);
+        let track = layout::track_path(&jobs.context.home, run.attempt);
         std::fs::OpenOptions::new().create(true).append(true).mode(LOG_MODE).open(&track)?;
         std::os::unix::fs::chown(track, Some(account.uid), Some(account.gid))
     };
@@ -432,22 +358,6 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
     make().map_err(|error| system(&error))
 }
 
-/// The checkpoint directory of an attempt that runs.
-pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
-    if let Some(workspace) = proto::workspace::WorkspaceOrigin::of(&run.spec) {
-        return home.checkpoints().join(workspace.directory(run.attempt));
-    }
-    if let Some(path) = &run.spec.options.checkpoint {
-        return work_dir(home, run).join(proto::blob::os_path(path));
-    }
-    let job = run.attempt.job;
-    let dir = home.checkpoints().join(job.group.to_string());
-    match job.member {
-        Member::Only => dir,
-        Member::Index(index) => dir.join(index.to_string()),
-    }
-}
-
 /// The order for an attempt whose directory is complete. `extra` are the variables of its secrets and its environment.
 pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let spec = &run.spec;
@@ -506,48 +416,4 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec
 
 fn is_on_path(program: &str, env: &BTreeMap<String, String>) -> bool {
     env.get("PATH").is_some_and(|path| std::env::split_paths(path).any(|dir| dir.join(program).exists()))
-}
-
-/// Whether the log already contains the end of this attempt.
-pub(crate) fn is_recorded(jobs: &Jobs, attempt: AttemptId) -> bool {
-    let key = AttemptKey::of(attempt, jobs.context.me);
-    match jobs.context.store.record(&RecordKey::Job(attempt.job)) {
-        Ok(Some(Record::Job(record))) => record.attempts.get(&key).is_some_and(|known| known.finished.is_some()),
-        _ => false,
-    }
-}
-
-/// Finds out what an attempt of an earlier daemon runs. This is in its note. Bare attempts have no note, so the
-/// submission is used. The same holds if the note was changed. `None` if neither exists.
-pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
-    let path = attempt_dir(&jobs.context.home, attempt).join(NOTE_FILE);
-    let signed = job_files::read(&path).unwrap_or_default();
-    let note = jobs.programs.tokens.verify_note(attempt.job.group, &signed);
-    if let Some(Note { spec, reservation, position }) = note.and_then(|note| codec::decode(note).ok()) {
-        return Some(Run { attempt, spec, reservation, position, providers: Vec::new(), checkpoint: None });
-    }
-    let Ok(Some(Record::Group(record))) = jobs.context.store.record(&RecordKey::Group(attempt.job.group)) else {
-        return None;
-    };
-    let Submitted { spec, position, .. } = record.submitted?;
-    let Requirement { cpu_milli, memory, .. } = spec.requirement;
-    let reservation = Reservation { cpu_milli, memory, ..Reservation::default() };
-    Some(Run { attempt, spec: (*spec).clone(), reservation, position, providers: Vec::new(), checkpoint: None })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use fixtures::attack::attack;
-    use fixtures::golden::{Sample, check};
-    use fixtures::samples;
-
-    #[test]
-    fn golden_note() {
-        let (spec, reservation, position) = (samples::spec(), samples::reservation(), samples::position());
-        let note = Note { spec, reservation, position };
-        let bytes = codec::encode(&note);
-        check("node.Note", &[Sample::new("beside an attempt", &note, bytes.clone())]);
-        attack("Note", &bytes, |bytes| codec::decode::<Note>(bytes).is_ok());
-    }
 }

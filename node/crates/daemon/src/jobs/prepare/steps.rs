@@ -16,7 +16,8 @@ use proto::version::Input;
 use proto::{ContentId, JobId, JobState, Manifest, Member, codec};
 
 use crate::error::{NodeError, blocking};
-use crate::jobs::{Jobs, collect};
+use crate::jobs::Jobs;
+use crate::jobs::attempt::layout;
 use crate::records::StoredSweeps;
 
 /// Maximum time to wait for the records of earlier steps. The offer of a job can arrive before them.
@@ -70,7 +71,7 @@ pub(super) async fn continuing(jobs: &Jobs, run: &Run) -> Result<Run, StartFailu
                 run.spec.options.resume = Some(Resume { job, checkpoints });
                 return Ok(run);
             }
-            collect::note_in_log(jobs, &run, &format!("a checkpoint of job {job} was removed, so it is not used"));
+            layout::note_in_log(jobs, &run, &format!("a checkpoint of job {job} was removed, so it is not used"));
         }
     }
     Ok(run)
@@ -111,7 +112,7 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
         return Ok(());
     }
     let reason = format!("it needs {text}, but the metric is {value}");
-    collect::note_in_log(jobs, run, &format!("the step is skipped: {reason}"));
+    layout::note_in_log(jobs, run, &format!("the step is skipped: {reason}"));
     let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&SKIP_REASON, &reason) };
     jobs.context.event_loop.write(event).await.map_err(|_| NOT_YET)?;
     Err(StartFailure::Dependency(JobId::only(group)))

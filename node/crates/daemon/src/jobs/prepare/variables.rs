@@ -11,9 +11,8 @@ use proto::sweep::command::{PARAMS_FILE, PARAMS_VARIABLE};
 
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
-use crate::jobs::attempt::{frameworks, homes};
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir, is_bare};
-use crate::jobs::tracks::tracking;
+use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, is_bare};
+use crate::jobs::attempt::{frameworks, homes, layout};
 
 /// All environment variables of the job, which runs in the directory `work`. Later values replace earlier ones.
 pub(crate) fn variables(
@@ -57,8 +56,8 @@ pub(crate) fn variables(
     if !is_bare {
         set("FNODE_JOB_DIR", text(work));
         set("FNODE_CHECKPOINT_DIR", text(checkpoint_dir(home, run)));
-        set("FNODE_TRACK", text(tracking::track_path(home, run.attempt)));
-        set("FNODE_ARTIFACTS_DIR", text(tracking::artifacts_dir(home, run.attempt)));
+        set("FNODE_TRACK", text(layout::track_path(home, run.attempt)));
+        set("FNODE_ARTIFACTS_DIR", text(layout::artifacts_dir(home, run.attempt)));
     }
     if !spec.params_json.is_empty() {
         set(PARAMS_VARIABLE, text(work.join(PARAMS_FILE)));

@@ -8,9 +8,9 @@ use proto::job::BundleRef;
 use proto::record::JobRecord;
 use proto::{AttemptId, GroupSpec, JobState, Manifest, codec};
 
+use crate::bundle;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
-use crate::jobs::results::reported;
 
 impl Jobs {
     /// The outputs of a job that has ended, with its last checkpoint among them. The worker of the last attempt puts
@@ -50,7 +50,7 @@ impl Jobs {
     pub(in crate::jobs) async fn log_in_checkpoint(&self, attempt: AttemptId, record: &JobRecord) -> Option<LogRef> {
         for checkpoint in record.checkpoints.values().rev() {
             if let Ok(files) = self.replication.fetch_manifest(checkpoint.bundle.manifest).await
-                && let Some((content, size)) = reported::file(&files, &log_path(attempt))
+                && let Some((content, size)) = bundle::file(&files, &log_path(attempt))
                 && self.replication.fetch_blob(content, size).await.is_ok()
             {
                 return Some(LogRef { content, size, times: None });

@@ -2,7 +2,7 @@
 //! node. The log of an ended attempt is in a log entry of the cluster if it is small, else in a blob.
 
 use std::io::{Read as _, Seek as _, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 use crate::error::NodeError;
-use crate::home::Home;
 use crate::jobs::Jobs;
-use crate::jobs::prepare;
+use crate::jobs::attempt::layout;
+use crate::jobs::attempt::layout::log_path;
 use crate::jobs::results::log_times;
 use crate::peer_messages::{LOG_CHUNK_MAX, read_message, write_message};
 use crate::spawn;
@@ -49,11 +49,6 @@ enum TailRequest {
     Part { attempt: AttemptId, offset: u64, max: u32, wait_ms: u32 },
     /// Requests the length of the log in bytes at a given time, in milliseconds since 1970.
     LengthAt { attempt: AttemptId, unix_ms: u64 },
-}
-
-/// The log file of an attempt on this node.
-pub(crate) fn log_path(home: &Home, attempt: AttemptId) -> PathBuf {
-    home.jobs().join(attempt.file_name()).join("log")
 }
 
 /// Where the log of an attempt is.
@@ -311,7 +306,7 @@ async fn local(jobs: &Jobs, attempt: AttemptId, offset: u64, max: usize, wait: D
     let mut look = LOOK_MIN;
     loop {
         // This check comes before the read, so that output from just before the end is not missed.
-        let ended = prepare::is_recorded(jobs, attempt);
+        let ended = layout::is_recorded(jobs, attempt);
         let bytes = read_file(&path, offset, max)?;
         if ended && bytes.is_empty() {
             return None;
@@ -328,12 +323,6 @@ async fn local(jobs: &Jobs, attempt: AttemptId, offset: u64, max: usize, wait: D
 pub(crate) fn read_file(path: &Path, offset: u64, max: usize) -> Option<Vec<u8>> {
     let mut file = job_files::open(path, OFlags::RDONLY, 0).ok()?;
     read_from(&mut file, offset, max).ok()
-}
-
-/// Length of the log at `path` in bytes, or 0 if it does not exist.
-pub(crate) fn log_len(path: &Path) -> u64 {
-    let log = job_files::open(path, OFlags::RDONLY, 0);
-    log.and_then(|log| log.metadata()).map_or(0, |meta| meta.len())
 }
 
 fn read_from(file: &mut std::fs::File, offset: u64, max: usize) -> std::io::Result<Vec<u8>> {

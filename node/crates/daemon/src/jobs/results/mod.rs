@@ -1,4 +1,4 @@
-//! What attempts leave: outputs, logs, metrics and runtime information. `collect.rs` stores them, and `logs.rs` and
+//! What attempts leave: outputs, logs, metrics and runtime information. `../collect.rs` stores them. `logs.rs` and
 //! `reported.rs` read them, also from other nodes.
 
 pub(crate) mod from_checkpoints;

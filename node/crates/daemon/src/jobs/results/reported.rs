@@ -8,8 +8,9 @@ use std::time::Duration;
 use proto::blob::FileKind;
 use proto::record::JobRecord;
 use proto::track::{Summary, Tracked};
-use proto::{AttemptId, ContentId, JobId, Manifest, NodeId};
+use proto::{AttemptId, ContentId, JobId, NodeId};
 
+use crate::bundle::file;
 use crate::error::NodeError;
 use crate::home::ARTIFACTS_DIR;
 use crate::jobs::Jobs;
@@ -18,7 +19,8 @@ use crate::jobs::tracks::tracking;
 use crate::jobs::tracks::tracking::SERIES_FILE;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
 use crate::spawn;
-use metrics::{Names, Page, PointRange, PointSelection, Reduction, Series, SeriesError};
+use crate::spawn::lock;
+use metrics::{Names, Page, PointRange, PointSelection, Reduction, Series, SeriesError, TrackReader};
 
 /// Maximum number of data points in one response.
 pub const POINTS_MAX: usize = 5_000;
@@ -67,7 +69,7 @@ impl Jobs {
         };
         if worker == self.context.me {
             let (jobs, metric) = (self.clone(), metric.to_owned());
-            let read = move || jobs.tracks.page(attempt, &metric, cut);
+            let read = move || jobs.local_page(attempt, &metric, cut);
             return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
         }
         let question = PeerRequest::Series { attempt, metric: metric.to_owned(), cut };
@@ -154,7 +156,7 @@ pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, N
     };
     if worker == jobs.context.me {
         let jobs = jobs.clone();
-        let read = move || jobs.tracks.names(attempt, &after);
+        let read = move || jobs.local_names(attempt, &after);
         return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
     }
     match ask(&jobs.context, worker, &PeerRequest::SeriesNames { attempt, after }).await {
@@ -200,7 +202,7 @@ pub(crate) async fn live_range(
     reduction: Reduction,
 ) -> Option<Page> {
     let (jobs, range) = (jobs.clone(), PointRange { points: range.points.min(POINTS_MAX as u32), ..range });
-    spawn::blocking(move || jobs.tracks.range(attempt, &metric, range, reduction)).await.unwrap_or_default()
+    spawn::blocking(move || jobs.local_range(attempt, &metric, range, reduction)).await.unwrap_or_default()
 }
 
 fn silent(job: JobId, worker: NodeId) -> NodeError {
@@ -262,7 +264,7 @@ pub async fn with_current(
     let attempt = key.id(job);
     let current = if key.worker == jobs.context.me {
         let jobs = jobs.clone();
-        let read = move || tracking::current(&jobs, attempt, files);
+        let read = move || jobs.local_summary(attempt, files);
         let read = spawn::blocking(read).await.map_err(|_| NodeError::Closing)?;
         read.map(|latest| Box::new(Tracked::clone(&latest)))
     } else {
@@ -305,9 +307,41 @@ async fn sealed<T: Send + 'static>(
     spawn::blocking(read).await.map_err(|_| NodeError::Closing)?
 }
 
-pub(crate) fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> {
-    manifest.files.iter().find_map(|file| match file.kind {
-        FileKind::File { content, size, .. } if file.path == path => Some((content, size)),
-        _ => None,
-    })
+impl Jobs {
+    /// Data points of one metric of a running attempt. `None` if the attempt does not run here or has no such metric.
+    /// Blocks.
+    pub(crate) fn local_page(&self, attempt: AttemptId, key: &str, cut: PointSelection) -> Option<Page> {
+        self.with_reader(attempt, |reader| reader.page(key, cut).ok()?)?
+    }
+
+    /// Like [`Self::local_page`], for a range of steps or times.
+    pub(crate) fn local_range(
+        &self,
+        attempt: AttemptId,
+        key: &str,
+        range: PointRange,
+        reduction: Reduction,
+    ) -> Option<Page> {
+        self.with_reader(attempt, |reader| reader.range(key, range, reduction).ok()?)?
+    }
+
+    /// Names of the metrics of a running attempt that come after `after` in the alphabet. Blocks.
+    pub(crate) fn local_names(&self, attempt: AttemptId, after: &str) -> Names {
+        self.with_reader(attempt, |reader| reader.names_after(after)).unwrap_or_default()
+    }
+
+    /// Like [`tracking::current`], also for what clients have sent.
+    pub(crate) fn local_summary(&self, attempt: AttemptId, files: bool) -> Option<Arc<Tracked>> {
+        if let Some(draft) = self.drafts.get(attempt).filter(|_| files) {
+            lock(&draft).store_artifacts(self);
+        }
+        tracking::current(self, attempt, files)
+    }
+
+    fn with_reader<T>(&self, attempt: AttemptId, read: impl FnOnce(&TrackReader) -> T) -> Option<T> {
+        if let Some(draft) = self.drafts.get(attempt) {
+            return Some(read(&lock(&draft).reader));
+        }
+        self.tracks.while_running(attempt, read)
+    }
 }

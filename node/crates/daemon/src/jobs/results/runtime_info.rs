@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 
 use crate::home::Home;
 use crate::jobs::Jobs;
-use crate::jobs::prepare::attempt_dir;
+use crate::jobs::attempt::layout::attempt_dir;
 use exec::environment::{Environment, packages};
 use exec::inventory::machine::memory_total;
 

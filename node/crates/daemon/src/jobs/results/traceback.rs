@@ -9,8 +9,7 @@ use proto::{AttemptId, Ending};
 use rustix::fs::OFlags;
 
 use crate::jobs::Jobs;
-use crate::jobs::results::logs;
-use crate::jobs::tracks::tracking;
+use crate::jobs::attempt::layout;
 
 /// Number of bytes at the end of the log that are searched.
 const TAIL_BYTES: u64 = 64 << 10;
@@ -35,14 +34,14 @@ pub(crate) fn note(jobs: &Jobs, attempt: AttemptId, ending: &Ending) {
 }
 
 fn copy_to_track(jobs: &Jobs, attempt: AttemptId) -> io::Result<()> {
-    let mut log = job_files::open(&logs::log_path(&jobs.context.home, attempt), OFlags::RDONLY, 0)?;
+    let mut log = job_files::open(&layout::log_path(&jobs.context.home, attempt), OFlags::RDONLY, 0)?;
     let start = log.metadata()?.len().saturating_sub(TAIL_BYTES);
     log.seek(SeekFrom::Start(start))?;
     let mut tail = Vec::new();
     log.take(TAIL_BYTES).read_to_end(&mut tail)?;
     let Some(ErrorNote { kind, message, traceback }) = find(&String::from_utf8_lossy(&tail)) else { return Ok(()) };
     let line = serde_json::json!(["e", { "type": kind, "exception": message, "traceback": traceback }]);
-    let mut track = job_files::append_to(&tracking::track_path(&jobs.context.home, attempt), LOG_MODE)?;
+    let mut track = job_files::append_to(&layout::track_path(&jobs.context.home, attempt), LOG_MODE)?;
     track.write_all(format!("{line}\n").as_bytes())
 }
 

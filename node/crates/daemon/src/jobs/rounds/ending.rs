@@ -18,10 +18,10 @@ use tokio::sync::oneshot;
 use super::watch::warn_if_alone;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
+use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
+use crate::jobs::attempt::ranks::finished;
 use crate::jobs::attempt::trials;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::results::logs::{log_len, log_path};
-use crate::jobs::tracks::tracking::lock;
+use crate::spawn::lock;
 
 /// The part of a log in which its exception is searched, in bytes, and the lines that rank 0 repeats in its own.
 const TAIL_BYTES: u64 = 64 << 10;
@@ -39,12 +39,6 @@ pub(crate) fn note_hang(jobs: &Jobs, ended: &mut Ended) -> Option<String> {
     let (ending, reason) = hung.filter(|_| ended.ending == Ending::Stopped)?;
     ended.ending = ending;
     Some(reason)
-}
-
-/// The end of another rank, if the log has it.
-pub(crate) fn finished(jobs: &Jobs, run: &Run, rank: usize) -> Option<AttemptFinished> {
-    let key = AttemptKey::of(run.attempt.of_rank(rank), *run.spec.round().get(rank)?);
-    Some(*jobs.context.job(run.attempt.job).ok()??.attempts.remove(&key)?.finished?)
 }
 
 /// Replaces the ending of rank 0 by that of its round, and fetches what the others have left. `None` if the node shuts

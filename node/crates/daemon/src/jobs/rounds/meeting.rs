@@ -15,12 +15,12 @@ use proto::round::ComputeEngine;
 use proto::{AttemptId, GroupSpec, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::ask;
 use crate::error::system;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::frameworks;
+use crate::jobs::attempt::layout::attempt_dir;
+use crate::jobs::attempt::ranks::ask;
 use crate::jobs::checkpoints::restore::restore;
-use crate::jobs::prepare::attempt_dir;
 use crate::peer_messages::payloads::RankQuestion;
 
 /// Pause before another node is asked again. The core ends the round if that node is gone.

@@ -13,13 +13,12 @@ use proto::job::LostReason;
 use proto::round::HANG_DEFAULT;
 use proto::{AttemptId, Ending};
 
-use super::ask;
 use crate::jobs::Jobs;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::results::logs::{log_len, log_path};
-use crate::jobs::tracks::tracking::lock;
+use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
+use crate::jobs::attempt::ranks::ask;
 use crate::peer_messages::payloads::RankQuestion;
 use crate::spawn;
+use crate::spawn::lock;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The CPU time is compared over this interval. A rank computes if it uses more than this part of one CPU.

@@ -19,8 +19,7 @@ use proto::{AttemptId, ByteSize, JobRole, Timestamp};
 
 use crate::home::Home;
 use crate::jobs::Jobs;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::prepare::attempt_dir;
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
 use crate::recent_ends::millis;
 use crate::spawn;
 

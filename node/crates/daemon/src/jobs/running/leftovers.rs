@@ -11,9 +11,8 @@ use proto::record::AttemptKey;
 use proto::workspace::WorkspaceOrigin;
 
 use crate::jobs::Jobs;
-use crate::jobs::prepare::{self, attempt_dir};
-use crate::jobs::results::logs::log_path;
-use crate::jobs::tracks::tracking::track_path;
+use crate::jobs::attempt::layout;
+use crate::jobs::attempt::layout::{attempt_dir, log_path, track_path};
 
 /// A file in the attempt's directory with the ending, as JSON.
 const ENDED_FILE: &str = "ended";
@@ -48,8 +47,8 @@ fn ended(jobs: &Jobs, attempt: AttemptId) -> Option<Ended> {
     let record = jobs.context.job(attempt.job).ok()??;
     let known = record.attempts.get(&AttemptKey::of(attempt, jobs.context.me)).filter(|it| it.finished.is_none())?;
     // A workspace saves its own directory, and that of an external process is not here.
-    let spec = prepare::recall(jobs, attempt)?.spec;
-    if WorkspaceOrigin::of(&spec).is_some() || spec.external_process.is_some() || prepare::is_bare(&spec) {
+    let spec = layout::recall(jobs, attempt)?.spec;
+    if WorkspaceOrigin::of(&spec).is_some() || spec.external_process.is_some() || layout::is_bare(&spec) {
         return None;
     }
     let remembered = job_files::read(&attempt_dir(home, attempt).join(ENDED_FILE)).unwrap_or_default();

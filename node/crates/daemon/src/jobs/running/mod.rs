@@ -1,4 +1,4 @@
-//! Attempts from their order to their end, and their processes. Start reading at `attempts/mod.rs`.
+//! Observes an attempt from the start of its process to its end. Start reading at `watch.rs`.
 
 pub mod external_process;
 pub(crate) mod gpus;

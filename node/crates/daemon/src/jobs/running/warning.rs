@@ -17,8 +17,7 @@ use rustix::process::Signal;
 use crate::context::unix_ms;
 use crate::home::Home;
 use crate::jobs::Jobs;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::prepare::attempt_dir;
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
 use crate::spawn;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.

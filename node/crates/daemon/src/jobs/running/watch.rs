@@ -6,15 +6,14 @@ use std::time::{Duration, Instant};
 
 use exec::client::RunnerHandle;
 use proto::core_io::Run;
-use tokio::sync::mpsc;
+use proto::record::Checkpoint;
 use tokio::time::MissedTickBehavior;
 
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
+use crate::jobs::attempt::layout::{log_len, log_path};
 use crate::jobs::checkpoints::store::keep_storing;
-use crate::jobs::lifecycle::AttemptUpdate;
 use crate::jobs::results::log_times;
-use crate::jobs::results::logs::{log_len, log_path};
 use crate::jobs::running::warning::warn_before_timeout;
 use crate::spawn;
 
@@ -26,11 +25,11 @@ pub(crate) async fn watch(
     jobs: Arc<Jobs>,
     run: Arc<Run>,
     began: Instant,
-    done: mpsc::UnboundedSender<AttemptUpdate>,
+    on_saved: impl Fn(Checkpoint) + Clone + Send + 'static,
     runner: RunnerHandle,
 ) {
     let _workspace = jobs.workspaces.on_running(&run);
-    let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), done));
+    let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), on_saved));
     let round = Box::pin(crate::jobs::rounds::watch::watch(jobs.clone(), run.clone(), runner));
     tokio::join!(checkpoints, round, warn_before_timeout(jobs.clone(), run.clone()), watch_log(jobs, run, began));
 }

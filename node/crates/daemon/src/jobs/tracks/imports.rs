@@ -19,11 +19,11 @@ use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::home::Home;
 use crate::jobs::Jobs;
-use crate::jobs::checkpoints::ended_dir;
-use crate::jobs::collect::note_in_log;
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir, work_dir};
-use crate::jobs::tracks::tracking::{artifacts_dir, lock, track_path};
+use crate::jobs::attempt::layout::{
+    artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, track_path, work_dir,
+};
 use crate::spawn;
+use crate::spawn::lock;
 
 /// Interval between two reads. It is shorter for a trial that a scheduler may stop.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

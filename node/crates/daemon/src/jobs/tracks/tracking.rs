@@ -6,15 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use proto::blob::FileKind;
 use proto::codec;
 use proto::core_io::Run;
 use proto::job::BundleRef;
-use proto::record::{AttemptKey, JobRecord, Record, RecordKey};
+use proto::record::{AttemptKey, AttemptRecord, JobRecord, Record, RecordKey};
 use proto::sweep::trial::is_trial;
 use proto::track::{Summary, Tracked, summary_pause};
 use proto::{AttemptId, ContentId, JobId, JobRole, Manifest, ManifestFile, NodeId};
@@ -24,16 +24,16 @@ use crate::bundle::contents;
 use crate::context::unix_ms;
 use crate::home::{ARTIFACTS_DIR, Home};
 use crate::jobs::Jobs;
-use crate::jobs::clients::drafts;
-use crate::jobs::clients::drafts::Drafts;
-use crate::jobs::prepare::attempt_dir;
+use crate::jobs::attempt::layout::attempt_dir;
+pub use crate::jobs::attempt::layout::{artifacts_dir, track_path};
 use crate::jobs::tracks::usage::Meter;
 use crate::jobs::tracks::{imports, usage};
 use crate::spawn;
+use crate::spawn::lock;
 use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore, PackError};
 use exec::process::ProcessTable;
-use metrics::{Names, Page, PointRange, PointSelection, Reduction, Sealed, Series, TagChange, TrackReader, Uploads};
+use metrics::{Sealed, Series, TagChange, TrackReader, Uploads};
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -53,7 +53,6 @@ pub(crate) struct Tracks {
     live: Mutex<BTreeMap<AttemptId, Arc<Mutex<Live>>>>,
     /// The current summaries. They are not in `live`, because its locks are held while files are read.
     latest: Mutex<BTreeMap<AttemptId, Latest>>,
-    pub(crate) drafts: Drafts,
     /// Signals that the files of the loggers of a trial with a milestone were read.
     pub(crate) trial_imported: Notify,
 }
@@ -87,24 +86,10 @@ impl Live {
     }
 }
 
-/// The path of the track file, into which a job writes its metrics, parameters and tags.
-pub fn track_path(home: &Home, attempt: AttemptId) -> PathBuf {
-    attempt_dir(home, attempt).join("track")
-}
-
-/// The directory into which a job puts its artifacts.
-pub fn artifacts_dir(home: &Home, attempt: AttemptId) -> PathBuf {
-    attempt_dir(home, attempt).join(ARTIFACTS_DIR)
-}
-
 /// Creates a reader that collects the data points in the file `points`. There is one such file for the running attempt
 /// and one for the sealed result, because both readers may be in use at the same time.
 fn reader(home: &Home, attempt: AttemptId, points: &str) -> TrackReader {
     TrackReader::new(&track_path(home, attempt), &attempt_dir(home, attempt).join(points))
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Tracks {
@@ -151,29 +136,6 @@ impl Tracks {
         })
     }
 
-    /// Data points of one metric of a running attempt. `None` if the attempt does not run here or has no such metric.
-    /// Blocks.
-    pub(crate) fn page(&self, attempt: AttemptId, key: &str, cut: PointSelection) -> Option<Page> {
-        self.with_reader(attempt, |reader| reader.page(key, cut).ok()?)?
-    }
-
-    /// Like [`Self::page`], for a range of steps or times.
-    pub(crate) fn range(&self, attempt: AttemptId, key: &str, range: PointRange, reduction: Reduction) -> Option<Page> {
-        self.with_reader(attempt, |reader| reader.range(key, range, reduction).ok()?)?
-    }
-
-    /// Names of the metrics of a running attempt that come after `after` in the alphabet. Blocks.
-    pub(crate) fn names(&self, attempt: AttemptId, after: &str) -> Names {
-        self.with_reader(attempt, |reader| reader.names_after(after)).unwrap_or_default()
-    }
-
-    fn with_reader<T>(&self, attempt: AttemptId, read: impl FnOnce(&TrackReader) -> T) -> Option<T> {
-        if let Some(draft) = self.drafts.get(attempt) {
-            return Some(read(&lock(&draft).reader));
-        }
-        self.while_running(attempt, read)
-    }
-
     /// Calls `work` with everything that a running attempt has written. The attempt is not sealed during the call.
     /// `None` if it does not run here. Blocks.
     pub(crate) fn while_running<T>(&self, attempt: AttemptId, work: impl FnOnce(&TrackReader) -> T) -> Option<T> {
@@ -198,7 +160,7 @@ impl Tracks {
     pub(crate) fn add_latest_summaries(&self, me: NodeId, job: JobId, record: &mut JobRecord) {
         for (key, attempt) in &mut record.attempts {
             let runs_here = key.worker == me && attempt.finished.is_none();
-            let is_newer = |latest: &Arc<Tracked>| runs_here || drafts::is_ahead(latest, attempt);
+            let is_newer = |latest: &Arc<Tracked>| runs_here || is_ahead(latest, attempt);
             if let Some(latest) = self.latest(key.id(job)).filter(is_newer) {
                 attempt.tracked = Some(Box::new(Tracked::clone(&latest)));
             }
@@ -317,9 +279,6 @@ fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every:
 /// The current summary of an attempt that runs here, including the latest lines. With `files`, the artifacts are stored
 /// first. `None` if the attempt has reported nothing or does not run here. Blocks.
 pub(crate) fn current(jobs: &Jobs, attempt: AttemptId, files: bool) -> Option<Arc<Tracked>> {
-    if let Some(draft) = jobs.tracks.drafts.get(attempt).filter(|_| files) {
-        lock(&draft).store_artifacts(jobs);
-    }
     let live = lock(&jobs.tracks.live).get(&attempt).cloned();
     if let Some(live) = live {
         let mut live = lock(&live);
@@ -443,6 +402,18 @@ pub(crate) fn store_bundle(
 fn is_part(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     name.starts_with('.') && name.ends_with(".part")
+}
+
+/// Revisions of drafts are greater than this. Those of processes never reach it.
+pub(crate) const REVISION_BASE: u32 = 1 << 24;
+
+pub(crate) fn revision(attempt: &AttemptRecord) -> u32 {
+    attempt.tracked.as_ref().map_or(0, |tracked| tracked.revision)
+}
+
+/// Whether `latest` is the summary of a draft that the log does not have yet.
+pub(crate) fn is_ahead(latest: &Tracked, attempt: &AttemptRecord) -> bool {
+    latest.revision > revision(attempt).max(REVISION_BASE)
 }
 
 #[cfg(test)]

@@ -1,0 +1,192 @@
+//! Where the files of an attempt are, and the notes that the node leaves among them.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use blobs::Outputs;
+use exec::protocol::LOG_MODE;
+use proto::capacity::{Requirement, Reservation};
+use proto::codec::Enveloped;
+use proto::core_io::Run;
+use proto::entry::Position;
+use proto::record::{AttemptKey, Record, RecordKey, Submitted};
+use proto::{AttemptId, GroupSpec, JobRole, Member, codec};
+use rustix::fs::OFlags;
+use serde::{Deserialize, Serialize};
+
+use crate::home::{ARTIFACTS_DIR, Home};
+use crate::jobs::Jobs;
+
+/// The parameters file of Foundations, which existing projects read.
+pub(crate) const PARAMS_FILE: &str = proto::sweep::command::PARAMS_FILE;
+
+/// Name of the file that contains the [`Note`], in the attempt's directory.
+pub(crate) const NOTE_FILE: &str = "note";
+
+/// Describes an attempt for the next daemon, which must know what runs. A file without sync is enough: it can be lost
+/// only if the machine crashes, and then the attempt is lost, too.
+///
+/// The note decides as which user the job may act, and many jobs can write to their own directory. A signature of the
+/// node therefore follows the note in its file.
+#[derive(Debug, Serialize, Deserialize)]
+struct Note {
+    spec: GroupSpec,
+    reservation: Reservation,
+    position: Position,
+}
+
+impl Enveloped for Note {
+    const KIND: u16 = 40;
+}
+
+/// The directory of an attempt.
+pub(crate) fn attempt_dir(home: &Home, attempt: AttemptId) -> PathBuf {
+    home.jobs().join(attempt.file_name())
+}
+
+/// The working directory of the job's command.
+pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
+    let dir = attempt_dir(home, run.attempt);
+    if is_bare(&run.spec) { dir } else { dir.join("work") }
+}
+
+/// The checkpoint directory of an attempt that runs.
+pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
+    if let Some(workspace) = proto::workspace::WorkspaceOrigin::of(&run.spec) {
+        return home.checkpoints().join(workspace.directory(run.attempt));
+    }
+    if let Some(path) = &run.spec.options.checkpoint {
+        return work_dir(home, run).join(proto::blob::os_path(path));
+    }
+    let job = run.attempt.job;
+    let dir = home.checkpoints().join(job.group.to_string());
+    match job.member {
+        Member::Only => dir,
+        Member::Index(index) => dir.join(index.to_string()),
+    }
+}
+
+/// Whether nothing must be fetched, built or looked up for the job.
+pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
+    spec.bundle.is_none() && spec.params_json.is_empty() && is_plain(spec)
+}
+
+/// Whether nothing except the bundle must be fetched, built or looked up for the job.
+pub(crate) fn is_plain(spec: &GroupSpec) -> bool {
+    let needs_role = match &spec.role {
+        JobRole::Plain | JobRole::Trial(_) | JobRole::Replica { .. } => false,
+        JobRole::Step { plan, .. } => plan.is_some(),
+        // A round that has not become a trial has a definition that cannot be read.
+        JobRole::Sweep { .. } | JobRole::Workspace(_) => true,
+    };
+    !needs_role
+        && spec.environment.is_none()
+        && spec.options.checkpoint.is_none()
+        && spec.options.resume.is_none()
+        && !proto::feature::Feature::EarlierJobs.is_required(&spec.requirement)
+        && spec.options.nodes.is_none()
+        && spec.options.unknown.is_empty()
+        && spec.unreadable.is_empty()
+        && spec.secrets.is_empty()
+        && spec.image.is_none()
+        && spec.inputs.is_none()
+        && spec.requirement.data.is_empty()
+        && spec.requirement.python.is_empty()
+        && spec.requirement.gpus == 0
+}
+
+/// Whether the job is simple and leaves neither a log nor outputs. Such a job gets only one empty directory, because
+/// that can be created and removed quickly.
+pub(crate) fn is_bare(spec: &GroupSpec) -> bool {
+    is_simple(spec) && !spec.capture && !spec.keep_outputs && spec.options.warning.is_none()
+}
+
+pub(crate) fn signed_note(jobs: &Jobs, run: &Run) -> Vec<u8> {
+    let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
+    jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note))
+}
+
+/// Finds out what an attempt of an earlier daemon runs. This is in its note. Bare attempts have no note, so the
+/// submission is used. The same holds if the note was changed. `None` if neither exists.
+pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
+    let path = attempt_dir(&jobs.context.home, attempt).join(NOTE_FILE);
+    let signed = job_files::read(&path).unwrap_or_default();
+    let note = jobs.programs.tokens.verify_note(attempt.job.group, &signed);
+    if let Some(Note { spec, reservation, position }) = note.and_then(|note| codec::decode(note).ok()) {
+        return Some(Run { attempt, spec, reservation, position, providers: Vec::new(), checkpoint: None });
+    }
+    let Ok(Some(Record::Group(record))) = jobs.context.store.record(&RecordKey::Group(attempt.job.group)) else {
+        return None;
+    };
+    let Submitted { spec, position, .. } = record.submitted?;
+    let Requirement { cpu_milli, memory, .. } = spec.requirement;
+    let reservation = Reservation { cpu_milli, memory, ..Reservation::default() };
+    Some(Run { attempt, spec: (*spec).clone(), reservation, position, providers: Vec::new(), checkpoint: None })
+}
+
+/// Whether the log already contains the end of this attempt.
+pub(crate) fn is_recorded(jobs: &Jobs, attempt: AttemptId) -> bool {
+    let key = AttemptKey::of(attempt, jobs.context.me);
+    match jobs.context.store.record(&RecordKey::Job(attempt.job)) {
+        Ok(Some(Record::Job(record))) => record.attempts.get(&key).is_some_and(|known| known.finished.is_some()),
+        _ => false,
+    }
+}
+
+/// Where the checkpoint directory is after the end of the attempt.
+pub(crate) fn ended_dir(home: &Home, run: &Run) -> PathBuf {
+    attempt_dir(home, run.attempt).join("checkpoint")
+}
+
+/// The log file of an attempt on this node.
+pub(crate) fn log_path(home: &Home, attempt: AttemptId) -> PathBuf {
+    home.jobs().join(attempt.file_name()).join("log")
+}
+
+/// Length of the log at `path` in bytes, or 0 if it does not exist.
+pub(crate) fn log_len(path: &Path) -> u64 {
+    let log = job_files::open(path, OFlags::RDONLY, 0);
+    log.and_then(|log| log.metadata()).map_or(0, |meta| meta.len())
+}
+
+/// The path of the track file, into which a job writes its metrics, parameters and tags.
+pub fn track_path(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join("track")
+}
+
+/// The directory into which a job puts its artifacts.
+pub fn artifacts_dir(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join(ARTIFACTS_DIR)
+}
+
+/// Writes a line into the job's log, because users look there first.
+pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
+    let path = log_path(&jobs.context.home, run.attempt);
+    if let Ok(mut file) = job_files::append_to(&path, LOG_MODE) {
+        let _ = writeln!(file, "fnode: {text}");
+    }
+}
+
+/// Names the files that have no content or belong to another user in the job's log.
+pub(crate) fn note_skipped(jobs: &Jobs, run: &Run, what: &str, outputs: &Outputs) {
+    for skipped in &outputs.skipped {
+        note_in_log(jobs, run, &format!("{what}: {} ({})", skipped.path, skipped.reason));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fixtures::attack::attack;
+    use fixtures::golden::{Sample, check};
+    use fixtures::samples;
+
+    #[test]
+    fn golden_note() {
+        let (spec, reservation, position) = (samples::spec(), samples::reservation(), samples::position());
+        let note = Note { spec, reservation, position };
+        let bytes = codec::encode(&note);
+        check("node.Note", &[Sample::new("beside an attempt", &note, bytes.clone())]);
+        attack("Note", &bytes, |bytes| codec::decode::<Note>(bytes).is_ok());
+    }
+}

@@ -1,0 +1,58 @@
+//! How an attempt learns about the other ranks of its round.
+
+use std::time::Duration;
+
+use net::BulkProtocol;
+use proto::core_io::Run;
+use proto::event::AttemptFinished;
+use proto::record::AttemptKey;
+use serde::de::DeserializeOwned;
+use tokio::io::AsyncReadExt as _;
+
+use crate::jobs::Jobs;
+use crate::peer_messages::payloads::RankQuestion;
+use crate::peer_messages::write_message;
+use crate::peer_requests::PeerRequest;
+
+const ANSWER_MAX: Duration = Duration::from_secs(20);
+
+/// A part of a checkpoint may have a hundred gigabytes.
+const STORING_MAX: Duration = Duration::from_secs(3_600);
+
+/// Maximum size of an answer. The largest is the listing of a directory.
+pub(crate) const ANSWER_BYTES_MAX: u64 = 256 << 20;
+
+/// Whether the attempt is rank 0 of a round.
+pub(crate) fn is_first(run: &Run) -> bool {
+    !run.spec.round().is_empty() && run.attempt.node_rank() == 0
+}
+
+/// Asks the node of another rank in the round of `run`. `None` if it has no answer. The answer is JSON, and ends with
+/// the stream.
+pub(crate) async fn ask<T: DeserializeOwned>(jobs: &Jobs, run: &Run, rank: usize, question: RankQuestion) -> Option<T> {
+    let asked = async {
+        let node = *run.spec.round().get(rank)?;
+        let mut stream = jobs.context.net.open_bulk(node, BulkProtocol::Ask).await.ok()?;
+        write_message(&mut stream, &PeerRequest::Rank { attempt: run.attempt.of_rank(rank), question }).await.ok()?;
+        let mut answer = Vec::new();
+        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.ok()?;
+        serde_json::from_slice(&answer).ok()
+    };
+    let limit = if question == RankQuestion::StorePart { STORING_MAX } else { ANSWER_MAX };
+    let is_connected = || run.spec.round().get(rank).is_some_and(|&node| jobs.context.net.remote_addr(node).is_some());
+    let gone = async {
+        while is_connected() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        answer = tokio::time::timeout(limit, asked) => answer.ok().flatten(),
+        () = gone => None,
+    }
+}
+
+/// The end of another rank, if the log has it.
+pub(crate) fn finished(jobs: &Jobs, run: &Run, rank: usize) -> Option<AttemptFinished> {
+    let key = AttemptKey::of(run.attempt.of_rank(rank), *run.spec.round().get(rank)?);
+    Some(*jobs.context.job(run.attempt.job).ok()??.attempts.remove(&key)?.finished?)
+}
