@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade, UpgradeInfo};
 use libp2p::futures::{AsyncRead, AsyncWrite};
@@ -25,8 +25,13 @@ use super::identity::node_id_of;
 /// of another cluster from other software, which is useful for a user who wants to join.
 const NO_COMMON_SECRET: &str = "/fnode/noise/none";
 
-/// Maximum number of rejected peers that are stored until they are informed of the reason.
-const UNADMITTED_MAX: usize = 1_024;
+/// Used in place of a multiplexer name. It means that the responding member has removed the dialling node from the
+/// cluster.
+pub(super) const REMOVED: &str = "/fnode/removed/1";
+
+/// Used in place of a multiplexer name. It means that the dialling node joined with an earlier secret after the secret
+/// was changed.
+pub(super) const TICKET_NEEDED: &str = "/fnode/ticket-needed/1";
 
 /// Rules about the peers that may connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,18 +66,6 @@ pub(super) enum GateError {
 pub(super) struct Gate {
     noise: noise::Config,
     rules: Arc<RwLock<GateRules>>,
-    /// Peers that completed the handshake with an earlier secret, which does not admit them. The next step informs
-    /// them.
-    unadmitted: Arc<Mutex<BTreeSet<PeerId>>>,
-}
-
-/// Reasons why a peer gets no connection after a successful handshake.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rejection {
-    /// The peer was removed from the cluster.
-    Removed,
-    /// The peer knows only an earlier secret, and joined after the secret was changed.
-    TicketNeeded,
 }
 
 /// A protocol name that the gate offers, and the secret behind it.
@@ -130,7 +123,7 @@ impl GateRules {
 
 impl Gate {
     pub(super) fn new(keys: &Keypair, rules: GateRules) -> Result<Self, noise::Error> {
-        Ok(Self { noise: noise::Config::new(keys)?, rules: Arc::new(RwLock::new(rules)), unadmitted: Arc::default() })
+        Ok(Self { noise: noise::Config::new(keys)?, rules: Arc::new(RwLock::new(rules)) })
     }
 
     /// Replaces the rules. Existing connections are not affected.
@@ -147,16 +140,6 @@ impl Gate {
 
     pub(super) fn is_removed_member(&self, node: NodeId) -> bool {
         self.rules.read().unwrap_or_else(PoisonError::into_inner).shut_out.contains(&node)
-    }
-
-    /// Returns the reason to send to a peer that completed the handshake but must not get a connection.
-    pub(super) fn refusal(&self, peer: &PeerId) -> Option<Rejection> {
-        let is_unadmitted = self.unadmitted.lock().unwrap_or_else(PoisonError::into_inner).remove(peer);
-        // A peer whose key cannot belong to a member is rejected like a removed one.
-        if node_id_of(peer).is_none_or(|node| self.is_removed_member(node)) {
-            return Some(Rejection::Removed);
-        }
-        is_unadmitted.then_some(Rejection::TicketNeeded)
     }
 
     fn check(&self, peer: PeerId, kind: &SecretKind) -> Result<(), GateError> {
@@ -224,21 +207,11 @@ where
         Box::pin(async move {
             let noise = self.noise_for(&offer.kind)?;
             let (peer, io) = noise.upgrade_inbound(socket, "").await.map_err(explain)?;
-            match self.check(peer, &offer.kind) {
-                // The next step rejects it and sends the reason (`transport.rs`).
-                Ok(()) | Err(GateError::ShutOut(_)) => Ok((peer, io)),
-                Err(GateError::EarlierSecret(_)) => {
-                    let mut unadmitted = self.unadmitted.lock().unwrap_or_else(PoisonError::into_inner);
-                    if unadmitted.len() >= UNADMITTED_MAX {
-                        // These peers disconnected before they were informed. A peer that is removed here only does not
-                        // learn the reason.
-                        unadmitted.clear();
-                    }
-                    unadmitted.insert(peer);
-                    Ok((peer, io))
-                }
-                Err(error) => Err(error),
-            }
+            let Err(error) = self.check(peer, &offer.kind) else { return Ok((peer, io)) };
+            // The peer now proposes a multiplexer, and then each reason. It learns the reason, and the connection ends here.
+            let reason = if matches!(error, GateError::ShutOut(_)) { REMOVED } else { TICKET_NEEDED };
+            let _ = multistream_select::listener_select_proto(io, [reason]).await;
+            Err(error)
         })
     }
 }
@@ -305,6 +278,28 @@ mod tests {
         rules.shut_out.insert(member.node_id());
         assert!(matches!(rules.check(peer(&member), &current), Err(GateError::ShutOut(_))));
         assert!(matches!(rules.check(peer(&member), &earlier), Err(GateError::ShutOut(_))));
+    }
+
+    #[tokio::test]
+    async fn each_of_several_handshakes_of_a_peer_gets_its_own_verdict() {
+        use tokio_util::compat::TokioAsyncReadCompatExt as _;
+        let rules = GateRules { earlier: vec![secret(1, 1)], ..GateRules::new(secret(2, 2)) };
+        let [member, peer] = [(); 2].map(|()| Gate::new(&Keypair::generate_ed25519(), rules.clone()).unwrap());
+        let handshake = async |which: usize| {
+            let ((near, far), offer) = (tokio::io::duplex(4_096), rules.offered_secrets().remove(which));
+            let dial = async {
+                let (_, io) = peer.noise_for(&offer.kind).unwrap().upgrade_outbound(far.compat(), "").await.unwrap();
+                let reason = multistream_select::dialer_select_proto(
+                    io,
+                    [REMOVED, TICKET_NEEDED],
+                    multistream_select::Version::V1,
+                );
+                reason.await.ok().map(|(reason, _)| reason)
+            };
+            tokio::join!(async { member.clone().upgrade_inbound(near.compat(), offer.clone()).await.is_ok() }, dial)
+        };
+        let refused = (false, Some(TICKET_NEEDED));
+        assert_eq!(tokio::join!(handshake(1), handshake(0), handshake(1)), (refused, (true, None), refused));
     }
 
     #[test]

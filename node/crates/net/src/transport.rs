@@ -21,7 +21,7 @@ use rustix::net::sockopt;
 use yamux::Mode;
 
 use super::addrs;
-use super::gate::{Gate, GateError, Rejection};
+use super::gate::{Gate, GateError, REMOVED, TICKET_NEEDED};
 use super::handshakes::Guarded;
 use super::identity::node_id_of;
 use super::relay::{self, Circuits};
@@ -39,13 +39,6 @@ const UNACKED_MAX_MS: u32 = 15_000;
 /// notice a lost connection.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Used in place of a multiplexer name. It means that the responding member has removed the dialling node from the
-/// cluster.
-const REMOVED: &str = "/fnode/removed/1";
-/// Used in place of a multiplexer name. It means that the dialling node joined with an earlier secret after the secret
-/// was changed.
-const TICKET_NEEDED: &str = "/fnode/ticket-needed/1";
 
 /// The reason why an address could not be reached, and the step that failed.
 #[derive(Debug, thiserror::Error)]
@@ -87,8 +80,6 @@ pub(super) fn build(
     gate: Gate,
     read_buffer: usize,
 ) -> Boxed<(PeerId, StreamMuxerBox)> {
-    let rules = gate.clone();
-    let muxer = move |peer: &PeerId, _: &ConnectedPoint| Muxer { refusal: rules.refusal(peer) };
     let handshakes = sockets.handshakes.clone();
     let begun = handshakes.clone();
     let reached = circuits
@@ -102,7 +93,7 @@ pub(super) fn build(
         .map(move |stream, _| BufReader::with_capacity(read_buffer, stream))
         .upgrade(Version::V1)
         .authenticate(gate)
-        .multiplex_ext(muxer)
+        .multiplex(Muxer)
         .map(move |(peer, muxer), point| {
             remote(&point).into_iter().for_each(|from| handshakes.finish(from));
             (peer, StreamMuxerBox::new(muxer))
@@ -179,13 +170,10 @@ fn after_gate(error: impl Error + Send + Sync + 'static) -> ReachError {
     ReachError { obstacle, source: error.into() }
 }
 
-/// Negotiates the multiplexer after the handshake. If one side rejects the other, they agree on the reason instead of
-/// yamux. The rejected node then knows the reason, and gets no connection.
+/// Negotiates the multiplexer after the handshake. If the gate of the other side rejects this node, they agree on the
+/// reason instead of yamux.
 #[derive(Clone)]
-struct Muxer {
-    /// The reason why this node rejects the other side. `None` if it does not.
-    refusal: Option<Rejection>,
-}
+struct Muxer;
 
 #[derive(Debug, thiserror::Error)]
 enum MuxerError {
@@ -195,36 +183,28 @@ enum MuxerError {
     /// The other side reports that this node needs a new ticket.
     #[error("the secret of the cluster was changed")]
     TicketNeeded,
-    /// This node rejects the other side.
-    #[error("the peer is not admitted")]
-    PeerRefused,
 }
 
 impl Muxer {
-    /// Returns the reason why there is no connection although both sides agreed on `info`. A rejection by this node is
-    /// checked first. Otherwise it could mistake its own message for one of the other side, and assume that it was
-    /// removed.
-    fn refusal(&self, info: &str) -> Option<MuxerError> {
-        match info {
-            _ if self.refusal.is_some() => Some(MuxerError::PeerRefused),
-            REMOVED => Some(MuxerError::Removed),
-            TICKET_NEEDED => Some(MuxerError::TicketNeeded),
-            _ => None,
+    fn open<C: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
+        socket: C,
+        agreed: &str,
+        mode: Mode,
+    ) -> Result<YamuxStreams<C>, MuxerError> {
+        match agreed {
+            REMOVED => Err(MuxerError::Removed),
+            TICKET_NEEDED => Err(MuxerError::TicketNeeded),
+            _ => Ok(YamuxStreams::new(socket, mode)),
         }
     }
 }
 
 impl UpgradeInfo for Muxer {
     type Info = &'static str;
-    type InfoIter = std::vec::IntoIter<&'static str>;
+    type InfoIter = [&'static str; 3];
 
     fn protocol_info(&self) -> Self::InfoIter {
-        match self.refusal {
-            None => vec![YAMUX, REMOVED, TICKET_NEEDED],
-            Some(Rejection::Removed) => vec![REMOVED],
-            Some(Rejection::TicketNeeded) => vec![TICKET_NEEDED],
-        }
-        .into_iter()
+        [YAMUX, REMOVED, TICKET_NEEDED]
     }
 }
 
@@ -234,10 +214,7 @@ impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrad
     type Future = Ready<Result<Self::Output, MuxerError>>;
 
     fn upgrade_inbound(self, socket: C, info: &'static str) -> Self::Future {
-        if let Some(error) = self.refusal(info) {
-            return ready(Err(error));
-        }
-        ready(Ok(YamuxStreams::new(socket, Mode::Server)))
+        ready(Self::open(socket, info, Mode::Server))
     }
 }
 
@@ -247,10 +224,7 @@ impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
     type Future = Ready<Result<Self::Output, MuxerError>>;
 
     fn upgrade_outbound(self, socket: C, info: &'static str) -> Self::Future {
-        if let Some(error) = self.refusal(info) {
-            return ready(Err(error));
-        }
-        ready(Ok(YamuxStreams::new(socket, Mode::Client)))
+        ready(Self::open(socket, info, Mode::Client))
     }
 }
 
@@ -266,18 +240,4 @@ fn watched(stream: tcp::tokio::TcpStream) -> tcp::tokio::TcpStream {
         tracing::debug!(%error, "cannot set a TCP option");
     }
     stream
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_does_not_mistake_its_own_rejection_for_its_removal() {
-        let muxer = |refusal| Muxer { refusal };
-        assert!(matches!(muxer(None).refusal(REMOVED), Some(MuxerError::Removed)));
-        assert!(matches!(muxer(None).refusal(TICKET_NEEDED), Some(MuxerError::TicketNeeded)));
-        assert!(matches!(muxer(Some(Rejection::Removed)).refusal(REMOVED), Some(MuxerError::PeerRefused)));
-        assert!(muxer(None).refusal("/yamux/1.0.0").is_none());
-    }
 }
