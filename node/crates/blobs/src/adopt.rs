@@ -52,7 +52,7 @@ impl BlobStore {
             }
             file.rewind().map_err(at("read", path))?;
             if id.is_none() && size > WHOLE_MAX {
-                id = self.take_in_large(&mut file, size, path)?.map(|(id, _)| id);
+                id = self.take_in_large(&mut file, size, path)?;
             } else if id.is_none() {
                 let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
                 (&file).take(size).read_to_end(&mut bytes).map_err(at("read", path))?;
@@ -87,11 +87,6 @@ impl BlobStore {
             writer.flush().and(syncing.join().unwrap_or(Ok(()))).map(|()| id)
         });
         let id = hashed.map_err(|error| self.full(at("store", path)(error), size))?;
-        if !self.renew(id, size) {
-            let outboard_path = self.outboard_path(id);
-            fs::rename(&outboard.path, &outboard_path).map_err(at("name", &outboard_path))?;
-            self.commit(&name.path, id)?;
-        }
-        Ok(Some(id))
+        self.commit_large(&name.path, &outboard.path, id, size).map(|()| Some(id))
     }
 }

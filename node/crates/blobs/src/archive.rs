@@ -7,6 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use super::error::PackError;
+use super::space::statvfs_free;
 use super::walk::{Rules, WalkedKind, walk};
 
 /// The result of [`archive()`].
@@ -28,7 +29,7 @@ pub struct Archived {
 pub fn archive(from: &Path, to: &Path, max: u64) -> Result<Archived, PackError> {
     let mut archived = Archived::default();
     let mut odd = 0;
-    let max = max.min(free_bytes(to) / 2);
+    let max = max.min(statvfs_free(to).unwrap_or(u64::MAX) / 2);
     let all = walk(from, Rules::Archive, |_| {
         odd += 1;
         Ok(())
@@ -51,11 +52,6 @@ pub fn archive(from: &Path, to: &Path, max: u64) -> Result<Archived, PackError> 
     }
     archived.left_out += odd;
     Ok(archived)
-}
-
-/// The free disk space for this user. If it is unknown, there is no limit.
-fn free_bytes(dir: &Path) -> u64 {
-    rustix::fs::statvfs(dir).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
 /// Copies a file of at most `left` bytes. Copies only the reported length, because some special files are endless.

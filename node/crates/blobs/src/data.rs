@@ -1,5 +1,5 @@
 //! Reads the file or directory of a dataset or a model. Unlike a bundle, it may be a single file, a part of a directory,
-//! or up to [`DATA_FILES_MAX`] files. [`BlobStore::import`] stores it. [`survey_data`] only calculates the same manifest.
+//! or up to [`DATA_FILES_MAX`] files. [`BlobStore::import`] stores it. `survey.rs` only calculates the same manifest.
 
 use std::collections::HashSet;
 use std::fs;
@@ -7,34 +7,33 @@ use std::path::{Path, PathBuf};
 
 use proto::blob::path_text;
 use proto::version::Pattern;
-use proto::{ByteSize, ContentId, Manifest, codec};
+use proto::{ContentId, Manifest, codec};
 
 use super::error::{BlobError, PackError};
 use super::links::{OutsideLinks, list};
 use super::pack::{FILES_PER_THREAD, PackProgress, encoded_len_max, set_content, skeleton, unreadable};
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::{BlobStore, in_parallel};
-use super::survey::{DirSurvey, hash};
 use super::walk::{WalkedEntry, WalkedKind, kind_of};
 
 /// Maximum number of entries in a version.
 pub const DATA_FILES_MAX: usize = 1_000_000;
 
 /// The listed files, and what is known about their contents.
-struct Listing {
+pub(super) struct Listing {
     /// The canonical path of the file or directory.
-    root: PathBuf,
-    is_file: bool,
+    pub(super) root: PathBuf,
+    pub(super) is_file: bool,
     found: Vec<WalkedEntry>,
-    manifest: Manifest,
+    pub(super) manifest: Manifest,
     taken_ns: i64,
-    cache: StatCache,
+    pub(super) cache: StatCache,
     /// Positions of the files whose hashes are not known yet.
-    unread: Vec<usize>,
+    pub(super) unread: Vec<usize>,
 }
 
 impl Listing {
-    fn new(path: &Path, pattern: &Pattern) -> Result<Self, PackError> {
+    pub(super) fn new(path: &Path, pattern: &Pattern) -> Result<Self, PackError> {
         let failed = |source: std::io::Error| match source.kind() {
             std::io::ErrorKind::NotFound => PackError::NotFound(path.to_owned()),
             _ => PackError::Unreadable { path: path.to_owned(), source },
@@ -49,26 +48,24 @@ impl Listing {
             vec![WalkedEntry::new(name, kind_of(path, &meta, || fs::read_link(&root))?)]
         };
         found.retain(|entry| pattern.matches(&entry.path));
+        let listing = Self { is_file: !meta.is_dir(), ..Self::of(root, found, taken_ns)? };
+        if !is_small_enough(&listing.manifest) {
+            return Err(PackError::TooManyFiles { path: listing.root, max: DATA_FILES_MAX });
+        }
+        Ok(listing)
+    }
+
+    /// `found` are entries of the directory `root`, whose stats were read at `taken_ns` or later.
+    pub(super) fn of(root: PathBuf, found: Vec<WalkedEntry>, taken_ns: i64) -> Result<Self, PackError> {
         if found.is_empty() {
             return Err(PackError::Empty(root));
         }
-        let manifest = skeleton(&found);
-        if !is_small_enough(&manifest) {
-            return Err(PackError::TooManyFiles { path: root, max: DATA_FILES_MAX });
-        }
-        Ok(Self {
-            root,
-            is_file: !meta.is_dir(),
-            found,
-            manifest,
-            taken_ns,
-            cache: StatCache::default(),
-            unread: vec![],
-        })
+        let (manifest, cache) = (skeleton(&found), StatCache::default());
+        Ok(Self { root, is_file: false, found, manifest, taken_ns, cache, unread: vec![] })
     }
 
     /// Takes the hashes of unchanged files from `known`. Returns the size of the other files.
-    fn recall(&mut self, known: &StatCache, mut is_usable: impl FnMut(ContentId, u64) -> bool) -> u64 {
+    pub(super) fn recall(&mut self, known: &StatCache, mut is_usable: impl FnMut(ContentId, u64) -> bool) -> u64 {
         for (index, entry) in self.found.iter().enumerate() {
             let WalkedKind::File { stamp, .. } = &entry.kind else { continue };
             match known.get(&entry.path, stamp).filter(|&id| is_usable(id, stamp.size)) {
@@ -83,7 +80,7 @@ impl Listing {
     }
 
     /// Reads the other files. After an error, the cache has those that were read, so the next call continues there.
-    fn read(
+    pub(super) fn read(
         &mut self,
         read: impl Fn(&Path) -> Result<(Stamp, ContentId), BlobError> + Sync,
         mut progress: impl FnMut(PackProgress),
@@ -121,30 +118,6 @@ pub fn is_small_enough(manifest: &Manifest) -> bool {
     manifest.files.len() <= DATA_FILES_MAX && (encoded_len_max(manifest) <= codec::BODY_MAX || fits())
 }
 
-/// Like [`survey`](crate::survey()), for a dataset or a model.
-///
-/// # Errors
-/// [`PackError`].
-pub fn survey_data(
-    path: &Path,
-    pattern: &Pattern,
-    cache: &Path,
-    free: u64,
-    progress: impl FnMut(PackProgress),
-) -> Result<DirSurvey, PackError> {
-    let mut listing = Listing::new(path, pattern)?;
-    let need = listing.recall(&StatCache::load_file(cache), |_, _| true);
-    if need > free {
-        return Err(PackError::NoRoom { dir: listing.root, need: ByteSize(need), free: ByteSize(free) });
-    }
-    let read = listing.read(hash, progress);
-    // Without the cache, the next call only reads all files again.
-    let _ = listing.cache.save_file(cache);
-    read?;
-    let dir = if listing.is_file { path.parent().unwrap_or(path).to_owned() } else { listing.root };
-    Ok(DirSurvey { dir, encoded: codec::encode(&listing.manifest), manifest: listing.manifest })
-}
-
 impl BlobStore {
     /// Stores a file or a directory durably, and returns the id of its manifest. Each changed file is read once. The
     /// caller guarantees that the blobs in `kept` were made durable and stay, so only their seals are looked at.
@@ -172,7 +145,7 @@ impl BlobStore {
         let mut listing = listing?;
         let need = listing.recall(&known, |id, size| kept.contains(&id) || self.renew(id, size));
         drop(self.inner.space.reserve(self.dir(), need)?);
-        let read = listing.read(|path| self.ingest(path).map(|file| (file.stamp, file.id)), progress);
+        let read = listing.read(|path| self.ingest(path), progress);
         if !listing.unread.is_empty() {
             let _ = listing.cache.save(self, &listing.root);
         }

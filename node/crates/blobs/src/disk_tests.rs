@@ -18,6 +18,25 @@ struct Bench {
     store: BlobStore,
 }
 
+#[derive(Debug)]
+pub(crate) struct Packed {
+    manifest: Manifest,
+    pub(crate) id: ContentId,
+}
+
+impl BlobStore {
+    /// Stores a bundle in the steps of `fnode submit`: the survey, the missing files, the manifest.
+    pub(crate) fn pack(&self, dir: &Path, progress: impl FnMut(super::PackProgress)) -> Result<Packed, PackError> {
+        let surveyed = super::survey(dir, &self.dir().join("survey"), u64::MAX, false, progress)?;
+        for file in &surveyed.manifest.files {
+            if matches!(file.kind, FileKind::File { content, .. } if self.has(content).is_none()) {
+                self.put_file(&dir.join(proto::blob::os_path(&file.path)).canonicalize().unwrap())?;
+            }
+        }
+        Ok(Packed { id: self.put_bytes(&surveyed.encoded)?, manifest: surveyed.manifest })
+    }
+}
+
 fn bench() -> Bench {
     let tmp = tempfile::tempdir().unwrap();
     let store = BlobStore::open(&tmp.path().join("store")).unwrap();
@@ -41,7 +60,7 @@ impl Bench {
         root
     }
 
-    fn pack(&self, dir: &Path) -> Result<super::Packed, PackError> {
+    fn pack(&self, dir: &Path) -> Result<Packed, PackError> {
         self.store.pack(dir, |_| ())
     }
 
@@ -149,7 +168,8 @@ fn a_full_disk_is_detected_before_anything_is_written() {
     fs::create_dir(&dir).unwrap();
     fs::write(dir.join("a"), [2; 60]).unwrap();
     fs::write(dir.join("b"), [3; 60]).unwrap();
-    assert!(matches!(store.pack(&dir, |_| ()), Err(PackError::Store(BlobError::DiskFull { need: 120, .. }))));
+    let imported = store.import(&dir, &proto::version::Pattern::parse("").unwrap(), Default::default, |_| ());
+    assert!(matches!(imported, Err(PackError::Store(BlobError::DiskFull { need: 120, .. }))));
     assert_eq!(store.usage().unwrap().blobs, 1, "the first file must not be stored either");
     fs::write(dir.join("c"), vec![4; 2 << 20]).unwrap();
     assert!(store.put_file(&dir.join("c")).unwrap_err().is_disk_full());
@@ -217,13 +237,12 @@ fn packing_excludes_ignored_files() {
     let encoded = bench.store.read_small(packed.id, 1 << 20).unwrap();
     assert_eq!(proto::codec::decode::<Manifest>(&encoded).unwrap(), packed.manifest);
     assert_eq!(packed.id, packed.manifest.id());
-    assert_eq!(packed.manifest_bytes, encoded.len() as u64);
 }
 
 #[test]
 fn errors_about_unsupported_files_contain_a_solution() {
     let bench = bench();
-    let message = |result: Result<super::Packed, PackError>| result.unwrap_err().to_string();
+    let message = |result: Result<Packed, PackError>| result.unwrap_err().to_string();
     let refuses = |error: String, parts: &[&str]| {
         assert!(parts.iter().all(|part| error.contains(part)), "{error}");
         assert_eq!(error.lines().count(), 1, "{error}");
@@ -263,7 +282,6 @@ fn an_unchanged_directory_is_not_read_again() {
         File::options().write(true).open(dir.join(path)).unwrap().set_modified(then).unwrap();
     }
     let first = bench.pack(&dir).unwrap();
-    assert_eq!(first.new_bytes, first.total_bytes);
     // Programs cannot set the change time of a file. The test therefore waits until the files are old enough for the
     // cache.
     let deadline = SystemTime::now() + Duration::from_secs(300);
@@ -271,16 +289,18 @@ fn an_unchanged_directory_is_not_read_again() {
         let mut read = None;
         let first_look = |p: super::PackProgress| read = read.or(Some(p.files_total - p.files_done));
         let again = bench.store.pack(&dir, first_look).unwrap();
-        assert_eq!((again.id, again.new_bytes), (first.id, 0));
+        assert_eq!(again.id, first.id);
         if read == Some(0) {
             break;
         }
         assert!(SystemTime::now() < deadline, "{read:?} of 1,000 unchanged files were read again");
     }
-    // A cached hash is ignored if its blob is missing.
+    // An import ignores a cached hash if its blob is missing.
+    let import = || bench.store.import(&dir, &proto::version::Pattern::parse("").unwrap(), Default::default, |_| ());
     let FileKind::File { content, .. } = first.manifest.files[0].kind else { panic!("a file") };
+    import().unwrap();
     bench.store.remove(content).unwrap();
-    assert_eq!(bench.pack(&dir).unwrap().id, first.id);
+    assert_eq!(import().unwrap(), first.id);
     assert!(bench.store.has(content).is_some());
 }
 

@@ -1,6 +1,6 @@
 //! Stores bundles, outputs and logs as files that are named by the BLAKE3 hash of their content.
 //!
-//! Read in this order: [`BlobStore`] in `store.rs` (the layout, and what is durable when), `pack.rs` and `unpack.rs`
+//! Read in this order: [`BlobStore`] in `store.rs` (the layout, and what is durable when), `data.rs` and `unpack.rs`
 //! (from a directory to a manifest and back), `fetch.rs` and `serve.rs` (verified transfer over any byte stream),
 //! `gc.rs`. The daemon calls all of them. It implements [`OpenStream`] with the network layer, and passes incoming
 //! streams to [`serve()`].
@@ -46,16 +46,16 @@ mod disk_tests;
 
 pub use archive::{Archived, archive};
 pub use checkpoints::NotedCheckpoint;
-pub use data::{DATA_FILES_MAX, is_small_enough, survey_data};
+pub use data::{DATA_FILES_MAX, is_small_enough};
 pub use error::{BlobError, PackError, UnpackError};
 pub use gc::{BlobUsage, Freed, YOUNG};
 pub use ignore_files::is_ignored;
 pub use outputs::{Collecting, Outputs, SkipReason, Skipped};
-pub use pack::{PackProgress, Packed};
+pub use pack::PackProgress;
 pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;
-pub use survey::{DirSurvey, survey};
+pub use survey::{DirSurvey, survey, survey_data};
 pub use transfer::fetch::{
     FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with,
 };

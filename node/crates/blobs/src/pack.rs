@@ -1,5 +1,4 @@
-//! [`BlobStore::pack`] stores a directory as a bundle. Everything that other nodes could not unpack is rejected before
-//! the first file is read. Unchanged files are not read at all.
+//! Stores files that may change meanwhile, and builds the manifests of listed files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -11,9 +10,8 @@ use proto::{ContentId, Manifest, ManifestFile, codec};
 use rustix::fs::OFlags;
 
 use super::error::{BlobError, PackError, at};
-use super::links::{OutsideLinks, list};
-use super::stat_cache::{Stamp, StatCache, now_ns};
-use super::store::{BlobStore, in_parallel};
+use super::stat_cache::Stamp;
+use super::store::BlobStore;
 use super::tree::{self, WHOLE_MAX};
 use super::walk::{WalkedEntry, WalkedKind};
 use super::writeback::WriteBehind;
@@ -27,38 +25,17 @@ pub(super) const READS_MAX: usize = 3;
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 pub(super) const FILES_PER_THREAD: usize = 16;
 
-/// A directory that was stored as a bundle.
-#[derive(Debug)]
-pub struct Packed {
-    pub manifest: Manifest,
-    /// The id of the bundle. It is the hash of the encoded manifest, which is stored as a blob.
-    pub id: ContentId,
-    /// Length of the encoded manifest in bytes.
-    pub manifest_bytes: u64,
-    /// Total size of all files in bytes.
-    pub total_bytes: u64,
-    /// The part of these bytes that was not in the store before.
-    pub new_bytes: u64,
-}
-
 /// The progress of packing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PackProgress {
-    /// Number of files that are stored or unchanged.
+    /// Number of files that were read.
     pub files_done: usize,
-    /// Number of files in the directory.
+    /// Number of files that must be read.
     pub files_total: usize,
     /// Size of the files in `files_done`, in bytes.
     pub bytes_done: u64,
-    /// Size of all files in bytes.
+    /// Size of these files in bytes.
     pub bytes_total: u64,
-}
-
-/// A file of the user that was stored as a blob.
-pub(super) struct Ingested {
-    pub(super) id: ContentId,
-    pub(super) stamp: Stamp,
-    pub(super) is_new: bool,
 }
 
 impl BlobStore {
@@ -68,7 +45,7 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Io`] if it is not a readable regular file, [`BlobError::Changing`], or [`BlobError::DiskFull`].
     pub fn put_file(&self, path: &Path) -> Result<(ContentId, u64), BlobError> {
-        self.ingest(path).map(|file| (file.id, file.stamp.size))
+        self.ingest(path).map(|(stamp, id)| (id, stamp.size))
     }
 
     /// Like [`Self::put_file`], for a file that a job can replace at any time.
@@ -77,90 +54,12 @@ impl BlobStore {
     /// The same as for [`Self::put_file`].
     pub fn put_file_of_job(&self, path: &Path) -> Result<(ContentId, u64), BlobError> {
         let open = || job_files::open(path, OFlags::RDONLY, 0);
-        self.ingest_opened(path, open).map(|file| (file.id, file.stamp.size))
-    }
-
-    /// Stores the directory `dir` as a bundle. Excludes the files that match `.fnodeignore` (in gitignore syntax) or
-    /// the default patterns. The bundle is complete in the store, but not durable until [`BlobStore::sync`] is called.
-    ///
-    /// # Errors
-    /// [`PackError`], whose message has one line. Blobs that were already stored stay until a sweep removes them.
-    pub fn pack(&self, dir: &Path, mut progress: impl FnMut(PackProgress)) -> Result<Packed, PackError> {
-        let dir = existing_directory(dir)?;
-        let taken_ns = now_ns();
-        let found = list(&dir, OutsideLinks::Kept)?;
-        if found.is_empty() {
-            return Err(PackError::Empty(dir));
-        }
-        let mut manifest = skeleton(&found);
-        check_names(&dir, &manifest)?;
-        let cache = StatCache::load(self, &dir);
-        let mut fresh = StatCache::default();
-        let mut to_read = Vec::new();
-        let mut so_far = PackProgress { files_total: found.len(), ..PackProgress::default() };
-        for (index, entry) in found.iter().enumerate() {
-            let WalkedKind::File { stamp, .. } = &entry.kind else {
-                so_far.files_done += 1;
-                continue;
-            };
-            so_far.bytes_total += stamp.size;
-            match cache.get(&entry.path, stamp).filter(|&id| self.renew(id, stamp.size)) {
-                Some(id) => {
-                    fresh.note(&entry.path, *stamp, id, taken_ns);
-                    set_content(&mut manifest.files[index], id, stamp.size);
-                    so_far.files_done += 1;
-                    so_far.bytes_done += stamp.size;
-                }
-                None => to_read.push(index),
-            }
-        }
-        progress(so_far);
-        let new_bytes = self.read_in(&dir, &found, &to_read, &mut manifest, |index, file| {
-            fresh.note(&found[index].path, file.stamp, file.id, taken_ns);
-            so_far.files_done += 1;
-            so_far.bytes_done += file.stamp.size;
-            progress(so_far);
-        })?;
-        if !to_read.is_empty() {
-            fresh.save(self, &dir)?;
-        }
-        let encoded = codec::encode(&manifest);
-        let id = self.put_bytes(&encoded)?;
-        let total_bytes = manifest.total_bytes();
-        Ok(Packed { manifest, id, manifest_bytes: encoded.len() as u64, total_bytes, new_bytes })
-    }
-
-    /// Stores the files that are not in the cache. Returns how many of their bytes are new.
-    fn read_in(
-        &self,
-        dir: &Path,
-        found: &[WalkedEntry],
-        to_read: &[usize],
-        manifest: &mut Manifest,
-        mut done: impl FnMut(usize, &Ingested),
-    ) -> Result<u64, PackError> {
-        let need: u64 = to_read.iter().map(|&index| found[index].size()).sum();
-        // The space for all files is checked first, so that a directory that is too large is rejected before the first
-        // copy. Each file then reserves its own bytes.
-        drop(self.inner.space.reserve(self.dir(), need)?);
-        let mut new_bytes = 0;
-        let ingest = |&index: &usize| (index, self.ingest(&found[index].file(dir)));
-        in_parallel(to_read, FILES_PER_THREAD, ingest, |_, (index, result)| {
-            let file = result.map_err(|error| unreadable(error, &found[index].file(dir)))?;
-            new_bytes += if file.is_new { file.stamp.size } else { 0 };
-            set_content(&mut manifest.files[index], file.id, file.stamp.size);
-            done(index, &file);
-            Ok::<_, PackError>(())
-        })?;
-        Ok(new_bytes)
+        self.ingest_opened(path, open).map(|(stamp, id)| (id, stamp.size))
     }
 
     /// Stores a file of another user, which may change meanwhile.
-    pub(super) fn ingest(&self, path: &Path) -> Result<Ingested, BlobError> {
-        // If the file was replaced by a link or a pipe since the directory was listed, the link is not followed, and
-        // opening the pipe does not block.
-        let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-        self.ingest_opened(path, || OpenOptions::new().read(true).custom_flags(flags).open(path))
+    pub(super) fn ingest(&self, path: &Path) -> Result<(Stamp, ContentId), BlobError> {
+        self.ingest_opened(path, || open_listed(path))
     }
 
     /// Like [`Self::ingest`], for a file that `open` returns. `path` is used in error messages.
@@ -168,25 +67,12 @@ impl BlobStore {
         &self,
         path: &Path,
         open: impl Fn() -> io::Result<File>,
-    ) -> Result<Ingested, BlobError> {
-        for _ in 0..READS_MAX {
-            let mut file = open().map_err(at("read", path))?;
-            let meta = file.metadata().map_err(at("read", path))?;
-            if !meta.is_file() {
-                return Err(at("read", path)(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
-            }
-            let stamp = Stamp::of(&meta);
-            let stored = self.take_in(&mut file, stamp.size, path)?;
-            let after = Stamp::of(&file.metadata().map_err(at("read", path))?);
-            if let Some((id, is_new)) = stored.filter(|_| after == stamp) {
-                return Ok(Ingested { id, stamp, is_new });
-            }
-        }
-        Err(BlobError::Changing(path.to_owned()))
+    ) -> Result<(Stamp, ContentId), BlobError> {
+        read_unchanged(path, open, |file, size| self.take_in(file, size, path))
     }
 
     /// Stores `size` bytes of `file`. Returns `None` if the file has another length.
-    fn take_in(&self, file: &mut File, size: u64, path: &Path) -> Result<Option<(ContentId, bool)>, BlobError> {
+    fn take_in(&self, file: &mut File, size: u64, path: &Path) -> Result<Option<ContentId>, BlobError> {
         if size > WHOLE_MAX {
             return self.take_in_large(file, size, path);
         }
@@ -195,8 +81,7 @@ impl BlobStore {
         if bytes.len() as u64 != size {
             return Ok(None);
         }
-        let id = ContentId::of(&bytes);
-        Ok(Some((id, self.put_hashed(id, &bytes)?)))
+        self.put_bytes(&bytes).map(Some)
     }
 
     /// Copies the file while calculating its hash. If the file system can share the disk blocks, only calculates the
@@ -206,7 +91,7 @@ impl BlobStore {
         file: &mut File,
         size: u64,
         path: &Path,
-    ) -> Result<Option<(ContentId, bool)>, BlobError> {
+    ) -> Result<Option<ContentId>, BlobError> {
         let temp = self.temp_file()?;
         let outboard = self.temp_file()?;
         let mut writer = BufWriter::with_capacity(1 << 16, &outboard.file);
@@ -227,14 +112,46 @@ impl BlobStore {
         drop(writer);
         // If the file has grown, only the first `size` bytes were hashed. The caller detects the change.
         temp.file.set_len(size).map_err(at("store", path))?;
-        if self.renew(id, size) {
-            return Ok(Some((id, false)));
-        }
-        let outboard_path = self.outboard_path(id);
-        fs::rename(&outboard.path, &outboard_path).map_err(at("name", &outboard_path))?;
-        self.commit(&temp.path, id)?;
-        Ok(Some((id, true)))
+        self.commit_large(&temp.path, &outboard.path, id, size).map(|()| Some(id))
     }
+
+    /// Gives a file and its hash tree their names in the store, unless the store has this blob already.
+    pub(super) fn commit_large(&self, file: &Path, tree: &Path, id: ContentId, size: u64) -> Result<(), BlobError> {
+        if !self.renew(id, size) {
+            let outboard = self.outboard_path(id);
+            fs::rename(tree, &outboard).map_err(at("name", &outboard))?;
+            self.commit(file, id)?;
+        }
+        Ok(())
+    }
+}
+
+/// If the file was replaced by a link or a pipe since the directory was listed, the link is not followed, and opening
+/// the pipe does not block.
+pub(super) fn open_listed(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed()).open(path)
+}
+
+/// Repeats `read` until the file has not changed meanwhile. `read` returns `None` if the file has another length.
+pub(super) fn read_unchanged(
+    path: &Path,
+    open: impl Fn() -> io::Result<File>,
+    read: impl Fn(&mut File, u64) -> Result<Option<ContentId>, BlobError>,
+) -> Result<(Stamp, ContentId), BlobError> {
+    for _ in 0..READS_MAX {
+        let mut file = open().map_err(at("read", path))?;
+        let meta = file.metadata().map_err(at("read", path))?;
+        if !meta.is_file() {
+            return Err(at("read", path)(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
+        }
+        let stamp = Stamp::of(&meta);
+        let id = read(&mut file, stamp.size)?;
+        let after = Stamp::of(&file.metadata().map_err(at("read", path))?);
+        if let Some(id) = id.filter(|_| after == stamp) {
+            return Ok((stamp, id));
+        }
+    }
+    Err(BlobError::Changing(path.to_owned()))
 }
 
 /// Adds a buffer for larger reads. It still fits in the cache of one core.

@@ -86,8 +86,7 @@ pub(super) fn now_ns() -> i64 {
 impl StatCache {
     /// Loads the cache of `dir`. It is empty if there is no valid one.
     pub(super) fn load(store: &BlobStore, dir: &Path) -> Self {
-        let entries = fs::read(cache_path(store, dir)).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default();
-        Self { entries }
+        Self::load_file(&cache_path(store, dir))
     }
 
     /// Loads the cache from a separate file, for a process without a store.

@@ -338,14 +338,14 @@ impl<'a> Saving<'a> {
         }
         self.has_read = true;
         let path = Path::new(&file.path);
-        let stored = match self.store.ingest_opened(path, || self.dir.read(path)) {
+        let (stamp, id) = match self.store.ingest_opened(path, || self.dir.read(path)) {
             Ok(stored) => stored,
             Err(error) if error.is_disk_full() => return Err(error),
             Err(BlobError::Changing(_)) => return Ok(Err(SkipReason::Changing)),
             Err(_) => return Ok(Err(SkipReason::Unreadable)),
         };
-        self.fresh.note(&file.path, stored.stamp, stored.id, self.taken_ns);
-        set_content(file, stored.id, stored.stamp.size);
+        self.fresh.note(&file.path, stamp, id, self.taken_ns);
+        set_content(file, id, stamp.size);
         Ok(Ok(()))
     }
 }
