@@ -343,7 +343,7 @@ fn the_event_loop_waits_only_for_its_next_event() {
     let files = sources.iter().filter(|source| source.path.starts_with("node/crates/daemon/src/actor/"));
     let waiting: Vec<&str> =
         files.flat_map(Source::code).filter_map(|(_, line)| words(line.split_once("async fn ")?.1).next()).collect();
-    assert_eq!(waiting, ["run", "sleep_until", "close"], "do slow work in a task that reports back to the loop");
+    assert_eq!(waiting, ["run", "close"], "do slow work in a task that reports back to the loop");
 }
 
 #[test]

@@ -289,6 +289,13 @@ impl FramedEvent {
 }
 
 impl AttemptFinished {
+    /// An end without usage and without files.
+    #[must_use]
+    pub fn bare(attempt: AttemptId, ending: Ending, started_unix_ms: u64, ended_unix_ms: u64) -> Self {
+        let usage = Usage::default();
+        Self { attempt, ending, usage, started_unix_ms, ended_unix_ms, outputs: None, log: None, runtime_info: None }
+    }
+
     /// Truncates texts that are too long for the log.
     pub fn shorten_texts(&mut self) {
         if let Ending::NotStarted(failure) = &mut self.ending {

@@ -157,7 +157,7 @@ pub fn encoded_len<W: Enveloped>(bytes: &[u8]) -> Result<Option<usize>, DecodeEr
 }
 
 /// Encodes a value without a header, in bincode's standard configuration.
-pub(crate) fn encode_body<T: Serialize>(value: &T) -> Vec<u8> {
+pub fn encode_body<T: Serialize>(value: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, bincode::config::standard())
         .expect("bincode supports all stored types, and a Vec can grow")
 }

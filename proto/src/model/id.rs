@@ -194,7 +194,8 @@ fn refuse(text: &str, kind: &'static str) -> ParseIdError {
 }
 
 /// Formats `bytes` as lowercase hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
     use fmt::Write as _;
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
         write!(text, "{byte:02x}").expect("writing to a String cannot fail");
@@ -204,16 +205,14 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 /// Parses exactly `2 * N` hexadecimal digits.
 pub(crate) fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    if text.len() != 2 * N || !text.is_ascii() {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        let digits = std::str::from_utf8(digits).ok()?;
-        // `from_str_radix` accepts a sign, which an id must not have.
-        *byte = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?;
-    }
-    Some(bytes)
+    hex_bytes(text)?.try_into().ok()
+}
+
+/// The reverse of [`hex`].
+#[must_use]
+pub fn hex_bytes(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    text.as_bytes().chunks(2).map(|pair| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok()).collect()
 }
 
 #[cfg(test)]

@@ -243,25 +243,9 @@ fn plain(value: Value) -> Value {
 /// A time as Python writes it, such as `2026-11-21T18:21:15.123000`, in UTC.
 #[must_use]
 pub fn iso(unix_ms: u64) -> String {
-    let (days, rest) = (unix_ms / 86_400_000, unix_ms % 86_400_000);
-    let (year, month, day) = civil(days);
-    let (seconds, ms) = (rest / 1_000, rest % 1_000);
-    let time = format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    let fraction = if ms == 0 { String::new() } else { format!(".{ms:03}000") };
-    format!("{year:04}-{month:02}-{day:02}T{time}{fraction}")
-}
-
-/// Year, month and day of the day `days` after 1970-01-01. (Hinnant, "chrono-Compatible Low-Level Date Algorithms",
-/// `civil_from_days`.)
-fn civil(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (year + era * 400 + u64::from(month <= 2), month, day)
+    // The format ends with the year 9999.
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(unix_ms.min(253_402_300_799_999));
+    humantime::format_rfc3339_micros(time).to_string().replace(".000000", "").replace('Z', "")
 }
 
 /// Parses a time of the form `mm_dd_YYYY_HH_MM` in UTC. Returns milliseconds since 1970.
@@ -344,7 +328,8 @@ mod tests {
             assert_eq!(parse_time(wrong), None, "{wrong}");
         }
         for day in (0..60_000).step_by(17) {
-            let (year, month, d) = civil(day);
+            let date = iso(day * 86_400_000);
+            let (year, month, d) = (&date[..4], &date[5..7], &date[8..10]);
             assert_eq!(parse_minute(&format!("{month}_{d}_{year}_0_0")), Some(day * 86_400_000));
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use proto::AttemptId;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open, pidfd_send_signal};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::protocol::{MARKER, ProcessId};
@@ -236,6 +236,13 @@ fn parse_stat(pid: u32, text: &[u8]) -> Option<ProcessRow> {
         cpu_ticks: (14..=17).filter_map(number).fold(0, u64::saturating_add),
         zombie: matches!(fields.first(), Some(&("Z" | "X" | "x"))),
     })
+}
+
+pub fn signal_group(leader: u32, signal: Signal) {
+    if let Some(group) = raw_pid(leader) {
+        // An error means that the group has no processes left, which is the goal.
+        let _ = kill_process_group(group, signal);
+    }
 }
 
 #[cfg(test)]

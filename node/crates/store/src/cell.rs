@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+pub(crate) use proto::codec::encode_body as encode;
 use proto::codec::{self, Enveloped};
 use proto::entry::Position;
 use proto::job::GroupSpec;
@@ -84,12 +85,6 @@ pub(crate) struct ProjectUse {
 
 /// A group record without its specification, which is long and never changes.
 type GroupCell = (Option<(Position, Hlc)>, Option<Claim>, Option<Hlc>, Marks, Tally);
-
-/// Encodes `value`.
-pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    bincode::serde::encode_to_vec(value, bincode::config::standard())
-        .expect("all values are types that bincode can encode")
-}
 
 /// Decodes a value. It must use all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TableError> {

@@ -57,7 +57,6 @@ pub use commits::CommitQueue;
 pub use damage::DamageFile;
 pub use error::{StoreError, TableError};
 pub use query::{GroupFilter, Parts, ProjectSummary};
-pub use sled_table::panic_is_contained;
 
 use frozen::LiveTable;
 use home::Home;

@@ -6,7 +6,6 @@
 //! `flush_async` is never used, because it can deadlock (sled issues 1241 and 1357). Transactions and compression are
 //! not used either.
 
-use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::ops::ControlFlow;
@@ -34,17 +33,6 @@ const CLEAN: &str = "sled.clean";
 const SUSPECT: &str = "sled.suspect";
 const NEXT: &str = "sled.next";
 const BROKEN_PREFIX: &str = "sled.broken-";
-
-thread_local! {
-    static CONTAINED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether the store catches panics on this thread and repairs the index. A panic hook that exits the process must
-/// ignore such panics.
-#[must_use]
-pub fn panic_is_contained() -> bool {
-    CONTAINED.get()
-}
 
 /// The sled directory inside the store's directory.
 #[derive(Debug)]
@@ -195,10 +183,7 @@ impl Table for SledTable {
 
 /// Calls sled, and converts a panic into [`TableError::Corrupt`].
 fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, TableError> {
-    let before = CONTAINED.replace(true);
-    let result = catch_unwind(AssertUnwindSafe(work));
-    CONTAINED.set(before);
-    match result {
+    match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => Err(classify(error)),
         Err(panic) => {

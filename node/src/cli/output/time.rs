@@ -1,12 +1,8 @@
 //! Formats times and durations for people.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
-/// The current time in milliseconds since 1970.
-pub(crate) fn now_unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
+pub(crate) use daemon::unix_ms as now_unix_ms;
 
 /// A date and time such as `2026-11-21 05:56:01 UTC`.
 pub(crate) fn date(unix_ms: u64) -> String {

@@ -17,7 +17,7 @@ use crate::event::{AttemptFinished, Event};
 use crate::holders::providers;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-use crate::job::{Ending, GroupSpec, LostReason, Usage};
+use crate::job::{Ending, GroupSpec, LostReason};
 use crate::message::Accepting;
 use crate::outbox::Out;
 use crate::pull::Pull;
@@ -551,16 +551,7 @@ fn of_job(job: JobId) -> RangeInclusive<AttemptId> {
 
 /// The result of an attempt that has no process.
 fn ended(attempt: AttemptId, ending: Ending, now: Now) -> AttemptFinished {
-    AttemptFinished {
-        attempt,
-        ending,
-        usage: Usage::default(),
-        started_unix_ms: 0,
-        ended_unix_ms: now.unix_ms,
-        outputs: None,
-        log: None,
-        runtime_info: None,
-    }
+    AttemptFinished::bare(attempt, ending, 0, now.unix_ms)
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ use crate::jobs::Jobs;
 use crate::jobs::lifecycle::{AttemptUpdate, LocalAttempts};
 use crate::machine::Machine;
 use crate::replication::Replication;
+use crate::spawn::sleep_until;
 use crate::task_report::TaskReport;
 use exec::client::RunnerEvents;
 use net::NetEvents;
@@ -211,12 +212,5 @@ impl LoopActor {
         self.attempts.forget_recorded(|attempt| !self.core.is_recording(attempt));
         self.replication.set_copies_pending(self.core.copies_pending());
         self.replication.on_entries_written(&self.core.take_new_durable());
-    }
-}
-
-async fn sleep_until(wake: Option<Instant>) {
-    match wake {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use proto::cache_entry::NAME_MAX;
 use proto::entry::Identity;
+use proto::id::{hex, hex_bytes};
 use proto::{CacheEntry, CacheKey, CacheRecord, ContentId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -65,14 +66,14 @@ impl KeyFile {
             expires_unix_ms: note.expires_unix_ms,
             parts: note.parts.to_string(),
             maker: signer.node().to_string(),
-            signature: signature.iter().map(|byte| format!("{byte:02x}")).collect(),
+            signature: hex(&signature),
         }
     }
 
     /// The cache entry, if the file belongs to `key` and its signature is valid.
     fn note(self, key: CacheKey) -> Option<CacheEntry> {
         let maker: NodeId = self.maker.parse().ok()?;
-        let signature = unhex(&self.signature)?;
+        let signature = hex_bytes(&self.signature)?;
         let is_short = [&self.function, &self.project, &self.user].iter().all(|name| name.len() <= NAME_MAX);
         let note = CacheEntry {
             content: self.value.parse().ok()?,
@@ -88,11 +89,6 @@ impl KeyFile {
         let is_sound = self.v == 1 && self.key == key.to_string() && is_short;
         (is_sound && note.is_signed_by(key, maker, &signature)).then_some(note)
     }
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let is_hex = text.len().is_multiple_of(2) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_hex.then(|| (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok()).collect())
 }
 
 fn key_name(key: CacheKey) -> String {
@@ -279,7 +275,7 @@ mod tests {
         let other = serde_json::to_string(&KeyFile::new(&Identity::from_seed([4; 32]), KEY, &note())).unwrap();
         let maker = |text: &str| text.split("\"maker\":\"").nth(1).unwrap()[..64].to_owned();
         assert_eq!(read(&written.replace(&maker(&written), &maker(&other)), KEY), None);
-        assert_eq!(unhex("0aF"), None);
-        assert_eq!(unhex("é"), None);
+        assert_eq!(hex_bytes("0aF"), None);
+        assert_eq!(hex_bytes("é"), None);
     }
 }

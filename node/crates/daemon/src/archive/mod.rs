@@ -27,6 +27,7 @@ use self::upload_queue::{Subject, UploadQueue, UploadTask};
 use crate::context::{CLUSTER_LOG_TARGET, Context, unix_ms};
 pub use crate::peer_messages::payloads::Archived;
 use crate::replication::Replication;
+use crate::spawn::sleep_until;
 use objects::{Objects, Place, StorageError, Why};
 
 /// Maximum number of uploads at the same time.
@@ -281,13 +282,6 @@ async fn run(archives: &Archives, task: &UploadTask) -> Ran {
         tracing::debug!(place = %task.place, "{line}");
     }
     ran
-}
-
-async fn sleep_until(due: Option<Instant>) {
-    match due {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Checks whether all configured places can be written and read now. Returns the name, the place and the result of

@@ -405,14 +405,6 @@ fn with_times(log: LogRef, mut inline: Vec<Vec<u8>>, path: &Path) -> (LogRef, Ve
 
 /// The end of an attempt that has left no files.
 pub(crate) fn finished(ended: Ended) -> AttemptFinished {
-    AttemptFinished {
-        attempt: ended.attempt,
-        ending: ended.ending,
-        usage: ended.usage,
-        started_unix_ms: ended.started_unix_ms,
-        ended_unix_ms: ended.ended_unix_ms,
-        outputs: None,
-        log: None,
-        runtime_info: None,
-    }
+    let Ended { attempt, ending, usage, started_unix_ms, ended_unix_ms } = ended;
+    AttemptFinished { usage, ..AttemptFinished::bare(attempt, ending, started_unix_ms, ended_unix_ms) }
 }

@@ -16,6 +16,8 @@ use super::Environment;
 use super::intact::{InstalledFiles, fingerprint};
 use super::origin::Origin;
 use crate::file_stats;
+use crate::inventory::write_json;
+use crate::process::boot_id;
 
 /// The directory of the virtual environment inside the directory of its key.
 pub(super) const VENV: &str = "venv";
@@ -135,11 +137,7 @@ impl EnvironmentStore {
     }
 
     fn write_files(&self, key: &str, files: &InstalledFiles) -> io::Result<()> {
-        let place = self.place(key);
-        let mut file = tempfile::NamedTempFile::new_in(&place)?;
-        file.write_all(&serde_json::to_vec(files)?)?;
-        file.persist(place.join(FILES_FILE))?;
-        Ok(())
+        write_json(&self.place(key).join(FILES_FILE), files)
     }
 
     fn note_files(&self, key: &str, files: &InstalledFiles) {
@@ -180,10 +178,7 @@ impl EnvironmentStore {
     }
 
     pub(super) fn write_origin(&self, key: &str, origin: &Origin) -> io::Result<()> {
-        let mut file = tempfile::NamedTempFile::new_in(self.place(key))?;
-        file.write_all(&serde_json::to_vec(origin)?)?;
-        file.persist(self.place(key).join(ORIGIN_FILE))?;
-        Ok(())
+        write_json(&self.place(key).join(ORIGIN_FILE), origin)
     }
 
     /// Creates an empty directory for a build. Removes the files of an earlier build.
@@ -196,7 +191,7 @@ impl EnvironmentStore {
 
     /// Records the process group that builds the environment `key`.
     pub(super) fn note_building(&self, key: &str, group: i32) -> io::Result<()> {
-        let building = Building { group, started: started(group).unwrap_or(0), boot: boot_id() };
+        let building = Building { group, started: started(group).unwrap_or(0), boot: boot_id().unwrap_or_default() };
         fs::write(self.place(key).join(BUILDING_FILE), serde_json::to_vec(&building)?)
     }
 
@@ -305,7 +300,7 @@ fn is_key(name: &str) -> bool {
 /// Stops the build of a killed daemon, if the process group still belongs to it.
 fn end_build(bytes: &[u8]) {
     let Ok(building) = serde_json::from_slice::<Building>(bytes) else { return };
-    let same = building.boot == boot_id() && started(building.group) == Some(building.started);
+    let same = building.boot == boot_id().unwrap_or_default() && started(building.group) == Some(building.started);
     if let (true, Some(group)) = (same && building.group > 1, Pid::from_raw(building.group)) {
         // The process kills everything that it has started, and then exits.
         let _ = kill_process_group(group, Signal::TERM);
@@ -317,10 +312,6 @@ fn end_build(bytes: &[u8]) {
 fn started(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
-}
-
-fn boot_id() -> String {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
 pub(super) fn unix_s(time: SystemTime) -> u64 {

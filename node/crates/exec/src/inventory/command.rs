@@ -14,7 +14,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{Access, access};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
+
+use crate::process::signal_group;
 
 /// Maximum number of bytes that are kept of each output. These programs print much less.
 pub const OUTPUT_MAX: u64 = 256 * 1024;
@@ -56,7 +58,7 @@ pub fn run(command: &mut Command, limit: Duration) -> io::Result<Finished> {
     let ended = stdout.is_some() && stderr.is_some();
     let status = if ended { wait_until(&mut child, deadline)? } else { None };
     if status.is_none() {
-        kill_group(&child);
+        signal_group(child.id(), Signal::KILL);
         reap(child);
     }
     Ok(Finished { status, stdout: stdout.unwrap_or_default(), stderr: stderr.unwrap_or_default() })
@@ -108,13 +110,6 @@ fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitSta
             return Ok(None);
         }
         thread::sleep(Duration::from_millis(2));
-    }
-}
-
-fn kill_group(child: &Child) {
-    if let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw) {
-        // An error means that all processes have already exited.
-        let _ = kill_process_group(pid, Signal::KILL);
     }
 }
 

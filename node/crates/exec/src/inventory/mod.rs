@@ -135,17 +135,16 @@ fn capped<T: Ord>(has: T, cap: Option<T>) -> T {
 
 /// Replaces a cache file atomically. Errors are only logged, because caches only save time.
 fn replace_file(path: &Path, value: &impl Serialize) {
-    let write = || -> std::io::Result<()> {
-        let dir = path.parent().unwrap_or(Path::new("."));
-        fs::create_dir_all(dir)?;
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        file.write_all(&serde_json::to_vec(value)?)?;
-        file.persist(path)?;
-        Ok(())
-    };
-    if let Err(error) = write() {
+    if let Err(error) = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| write_json(path, value)) {
         tracing::debug!(path = %path.display(), %error, "cannot write a cache file");
     }
+}
+
+/// Replaces a file at once, without waiting for the disk.
+pub(crate) fn write_json(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
+    file.write_all(&serde_json::to_vec(value)?)?;
+    Ok(file.persist(path).map(drop)?)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use proto::AttemptId;
 use proto::job::{Ending, LostReason, StartFailure, Usage};
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process, test_kill_process_group};
+use rustix::process::{Pid, Signal, test_kill_process, test_kill_process_group};
 
 use super::attempt::{Attempt, Cause, Phase};
 use super::cgroup::{Cgroup, Cgroups};
@@ -25,7 +25,7 @@ use super::sys;
 use super::tags::Tags;
 use super::waiting::WaitingOrders;
 use super::warm::{ReusableProcess, StartMode, WarmStarts};
-use crate::process::{ProcessRow, ProcessTable, raw_pid, signal};
+use crate::process::{ProcessRow, ProcessTable, raw_pid, signal, signal_group};
 use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started};
 
 #[path = "pauses.rs"]
@@ -576,13 +576,6 @@ fn never_started(attempt: AttemptId, ending: Ending) -> Ended {
 /// reused.
 fn kill_group(leader: u32) {
     signal_group(leader, Signal::KILL);
-}
-
-fn signal_group(leader: u32, signal: Signal) {
-    if let Some(group) = raw_pid(leader) {
-        // An error means that the group has no processes left, which is the goal.
-        let _ = kill_process_group(group, signal);
-    }
 }
 
 fn read_table() -> ProcessTable {

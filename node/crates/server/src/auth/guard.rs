@@ -10,6 +10,7 @@ use std::sync::Arc;
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, Uri};
 use ring::hmac;
+use serving::gateway::is_loopback;
 
 use crate::auth::sessions::{Person, Sessions};
 use api::error::{ErrorBody, ErrorCode};
@@ -61,7 +62,7 @@ pub(crate) struct Guard {
 pub(crate) fn proof(token: &str, addr: &str, challenge: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes());
     let tag = hmac::sign(&key, format!("fnode {addr} {challenge}").as_bytes());
-    tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    proto::id::hex(tag.as_ref())
 }
 
 /// Whether `proof_given` is the correct answer to `challenge`. The comparison takes the same time for all values.
@@ -143,12 +144,6 @@ impl Guard {
 pub(crate) fn not_admitted() -> ErrorBody {
     let hint = "ask its owner to add you to users in config.toml, or start a node of your own: fnode start";
     ErrorBody::new(ErrorCode::Forbidden, "this node is not open to your user", hint)
-}
-
-/// The port does not matter, because an SSH tunnel may use any.
-fn is_loopback(host: &str) -> bool {
-    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
-    matches!(name, "127.0.0.1" | "localhost" | "[::1]")
 }
 
 #[cfg(test)]

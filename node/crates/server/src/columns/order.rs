@@ -7,7 +7,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use proto::codec::decode_body;
+use proto::codec::{decode_body, encode_body};
+use proto::id::{hex, hex_bytes};
 use proto::track::{Scalar, Summary};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -139,9 +140,7 @@ impl SortOrder {
         if text.is_empty() {
             return Ok(None);
         }
-        let pair = |at: usize| text.get(at..at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
-        let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(pair).collect();
-        let cursor = bytes.and_then(|bytes| decode_body::<Cursor>(&bytes).ok());
+        let cursor = hex_bytes(text).and_then(|bytes| decode_body::<Cursor>(&bytes).ok());
         let fits = |cursor: &Cursor| cursor.position.cells.len() == self.0.len();
         let refuse = || {
             let message =
@@ -155,8 +154,7 @@ impl SortOrder {
 impl Cursor {
     /// The text that clients send as `after`.
     pub(crate) fn to_text(&self) -> String {
-        let bytes = bincode::serde::encode_to_vec(self, bincode::config::standard());
-        bytes.expect("bincode can encode every cursor").iter().map(|byte| format!("{byte:02x}")).collect()
+        hex(&encode_body(self))
     }
 }
 

@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::directory::Directory;
+pub use access::is_loopback;
 use error::GatewayError;
 use listener::{Client, Listener};
 pub use listener::{GATEWAY_PORT, GatewayConfig, IsUser, MayRead};

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use proto::event::{AttemptFinished, Event, JobOutcome};
-use proto::job::{Ending, ExternalProcess, OnLost, Usage};
+use proto::job::{Ending, ExternalProcess, OnLost};
 use proto::record::{GroupRecord, JobRecord, Tally};
 use proto::{AttemptId, GroupId, GroupSpec, JobId, JobState, Member, NodeId, Requirement};
 use store::{GroupFilter, Parts};
@@ -186,15 +186,6 @@ pub(crate) fn outcome(me: NodeId, attempt: AttemptId, record: &JobRecord, ending
 }
 
 fn finished(attempt: AttemptId, ending: Ending, started_unix_ms: u64, ended_unix_ms: u64) -> Event {
-    let finished = AttemptFinished {
-        attempt,
-        ending,
-        usage: Usage::default(),
-        started_unix_ms,
-        ended_unix_ms,
-        outputs: None,
-        log: None,
-        runtime_info: None,
-    };
+    let finished = AttemptFinished::bare(attempt, ending, started_unix_ms, ended_unix_ms);
     Event::AttemptFinished { finished: Box::new(finished), inline: Vec::new() }
 }

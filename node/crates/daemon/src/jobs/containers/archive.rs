@@ -68,8 +68,7 @@ fn digest_of(layer: impl Read) -> io::Result<Option<String>> {
     while let count @ 1.. = unpacked.read(&mut buffer)? {
         hash.update(&buffer[..count]);
     }
-    let digits: Vec<String> = hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(Some(format!("sha256:{}", digits.concat())))
+    Ok(Some(format!("sha256:{}", proto::id::hex(hash.finish().as_ref()))))
 }
 
 /// Converts the time of a build to the form of [`StoredImage::built`]. Empty if it is not a time since 1970.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use exec::process::raw_pid;
+use exec::process::signal_group;
 use exec::session::{CHUNK_MAX, SessionFrame};
-use rustix::process::{Signal, kill_process_group};
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
@@ -123,11 +123,6 @@ impl StepOutput {
             self.dropped += 1;
         }
     }
-}
-
-fn signal_group(group: u32, signal: Signal) {
-    // The group may have ended.
-    let _ = Some(group).filter(|&group| group != 0).and_then(raw_pid).map(|group| kill_process_group(group, signal));
 }
 
 fn spawn(order: &StepOrder, task: &TaskOrder, base: &VariableMap) -> Result<Child, String> {
