@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Longest file, without the tests at its end.
+/// Longest file, without its tests.
 const FILE_LINES_MAX: usize = 600;
 /// Most source files side by side.
 const FILES_PER_FOLDER_MAX: usize = 32;
@@ -111,9 +111,15 @@ struct Source {
 }
 
 impl Source {
-    /// The file without its tests: those begin with the first `#[cfg(test)]` in the first column.
-    fn body(&self) -> &str {
-        self.text.split("\n#[cfg(test)]").next().unwrap_or_default()
+    /// The numbered lines of the file, without the items that have `#[cfg(test)]` in the first column. Relies on rustfmt:
+    /// an item ends in a line that is not indented.
+    fn body(&self) -> impl Iterator<Item = (usize, &str)> {
+        let mut is_test = false;
+        (1..).zip(self.text.lines()).filter(move |&(_, line)| {
+            let belongs_to_test = is_test || line == "#[cfg(test)]";
+            is_test = belongs_to_test && (line.starts_with([' ', '/']) || !line.ends_with([';', '}']));
+            !belongs_to_test
+        })
     }
 
     /// The feature of the daemon that the file belongs to.
@@ -123,8 +129,7 @@ impl Source {
 
     /// Lines that are neither comments nor attributes.
     fn code(&self) -> impl Iterator<Item = (usize, &str)> {
-        let lines = self.body().lines().enumerate().map(|(at, line)| (at + 1, line));
-        lines.filter(|(_, line)| !line.trim_start().starts_with("//"))
+        self.body().filter(|(_, line)| !line.trim_start().starts_with("//"))
     }
 }
 
@@ -132,18 +137,23 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace has a root").to_owned()
 }
 
-fn sources() -> Vec<Source> {
+/// Our files and folders.
+fn files() -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for folder in ["proto", "node", "cluster-tests"] {
+    for folder in ["proto", "node", "cluster-tests", "scripts"] {
         collect(&root().join(folder), &mut files);
     }
     files.sort();
+    files
+}
+
+fn sources() -> Vec<Source> {
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let relative = path.strip_prefix(root()).expect("found below the root").to_string_lossy().replace('\\', "/");
         Source { path: relative, text }
     };
-    files.into_iter().map(read).collect()
+    files().into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "rs")).map(read).collect()
 }
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
@@ -152,9 +162,8 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
         let path = entry.expect("a folder that was just listed can be read").path();
         if path.is_dir() && path.file_name().is_none_or(|name| name != "target" && name != "node_modules") {
             collect(&path, files);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            files.push(path);
         }
+        files.push(path);
     }
 }
 
@@ -291,21 +300,63 @@ fn names_feature(line: &str, feature: &str) -> bool {
     line.split("crate::").skip(1).any(|rest| words(rest).next() == Some(feature))
 }
 
-/// A module is a folder or a file directly in `node/crates/server/src`.
 #[test]
 fn modules_of_the_server_form_no_cycle() {
-    let mut used = BTreeSet::new();
-    for source in &sources() {
-        let Some(path) = source.path.strip_prefix("node/crates/server/src/") else { continue };
-        let Some(module) = words(path).next().filter(|module| !SERVER_HUBS.contains(module)) else { continue };
-        let code: Vec<&str> = source.code().map(|(_, line)| line).collect();
-        let code = code.join("\n");
+    let mut used = imports(&sources(), "node/crates/server/src/");
+    used.retain(|(user, _)| !SERVER_HUBS.contains(&user.as_str()));
+    assert_no_cycle(used, &[("handlers", "lookup")]);
+}
+
+#[test]
+fn modules_of_proto_form_no_cycle_and_the_model_knows_no_rules() {
+    let used = imports(&sources(), "proto/src/");
+    let rules: Vec<_> = used.iter().filter(|(user, other)| user == "model" && other != "injected_bug").collect();
+    assert!(rules.is_empty(), "move the types that the model needs into it: {rules:?}");
+    assert_no_cycle(used, &[("history", "model"), ("cluster", "history"), ("core", "scheduling")]);
+}
+
+/// With these imports, one from an earlier phase to a later one would close a cycle.
+#[test]
+fn a_job_is_prepared_then_runs_and_is_then_collected() {
+    let mut used = imports(&sources(), "node/crates/daemon/src/jobs/");
+    used.insert(("running".to_owned(), "prepare".to_owned()));
+    assert_no_cycle(used, &[("collect", "running"), ("lifecycle", "collect")]);
+}
+
+/// Which module directly in `folder` imports which other one. A name that the root of the folder imports or exports
+/// counts as the module from which it comes.
+fn imports(sources: &[Source], folder: &str) -> BTreeSet<(String, String)> {
+    let (mut origins, mut used) = (BTreeMap::new(), Vec::new());
+    let prefix = format!("crate::{}", folder.split("/src/").nth(1).unwrap_or_default().replace('/', "::"));
+    for source in sources.iter().filter(|it| !it.path.ends_with("tests.rs") && !it.path.ends_with("test_support.rs")) {
+        let Some(path) = source.path.strip_prefix(folder) else { continue };
+        let code = Vec::from_iter(source.code().map(|(_, line)| line)).join("\n");
+        let after = |start: &str| Vec::from_iter(code.split(start).skip(1).flat_map(paths));
+        if ["lib.rs", "mod.rs"].contains(&path) {
+            for import in after("use ") {
+                let mut names =
+                    words(import.trim_start_matches(&prefix).trim_start_matches("self::")).map(str::to_owned);
+                let first = names.next();
+                origins.extend(names.last().zip(first).filter(|(name, origin)| name != origin));
+            }
+            continue;
+        }
         let to_root = "super::".repeat(path.trim_end_matches("/mod.rs").split('/').count());
-        let paths = code.split("crate::").skip(1).chain(code.split(&to_root).skip(1));
-        let others = paths.flat_map(first_segments).filter(|&other| other != module);
-        used.extend(others.map(|other| (module.to_owned(), other.to_owned())));
+        let first = |path: &str| words(path).next().unwrap_or_default().to_owned();
+        used.extend([after(&prefix), after(&to_root)].concat().iter().map(|other| (first(path), first(other))));
     }
-    assert!(used.contains(&("handlers".to_owned(), "lookup".to_owned())), "this check no longer finds the imports");
+    let resolve = |name: &String| std::iter::successors(Some(name), |&name| origins.get(name)).take(8).last().cloned();
+    used.into_iter()
+        .filter_map(|(user, name)| Some((user, resolve(&name)?)))
+        .filter(|(user, other)| user != other)
+        .collect()
+}
+
+/// `expected` are imports that show that the check still finds them.
+fn assert_no_cycle(mut used: BTreeSet<(String, String)>, expected: &[(&str, &str)]) {
+    for &(user, other) in expected {
+        assert!(used.contains(&(user.to_owned(), other.to_owned())), "the import of {other} by {user} was not found");
+    }
     // An import is not part of a cycle if nothing imports its source, or if its target imports nothing.
     loop {
         let (users, targets): (BTreeSet<String>, BTreeSet<String>) = used.iter().cloned().unzip();
@@ -318,22 +369,41 @@ fn modules_of_the_server_form_no_cycle() {
     assert!(used.is_empty(), "these imports form a cycle; move what both sides need to a module below them: {used:?}");
 }
 
-/// The first segment of the path at the start of `text`, or of each path in a list such as `{a::{b, c}, d}`.
-fn first_segments(text: &str) -> Vec<&str> {
-    if !text.starts_with('{') {
-        return words(text).take(1).collect();
-    }
-    let (mut found, mut depth) = (Vec::new(), 0);
-    for (at, character) in text.char_indices() {
-        depth += i32::from(character == '{') - i32::from(character == '}');
-        if depth == 0 {
-            break;
-        }
-        if depth == 1 && matches!(character, '{' | ',') && !text[at + 1..].trim_start().starts_with('}') {
-            found.extend(words(&text[at..]).next());
+/// The path at the start of `text`, or each path of a list such as `a::{b::{c, d}, e}`.
+fn paths(text: &str) -> Vec<String> {
+    let (mut found, mut open) = (Vec::new(), vec![String::new()]);
+    for character in text.chars().chain([';']) {
+        let depth = open.len() - 1;
+        match character {
+            '{' => open.push(String::new()),
+            _ if character.is_alphanumeric() || "_:".contains(character) => open[depth].push(character),
+            _ => {
+                found.extend((!open[depth].is_empty() && !open[depth].ends_with(':')).then(|| open.concat()));
+                if depth == 0 || character == ';' {
+                    break;
+                }
+                open[depth].clear();
+                open.truncate(depth + usize::from(character != '}'));
+            }
         }
     }
     found
+}
+
+/// Cargo keeps other crates from reading texts. The event and the key of a record must stay public for the store.
+#[test]
+fn documents_are_read_and_written_through_collections() {
+    let allowed = ["proto/src/history/", "proto/fixtures/", "node/crates/store/", "node/crates/daemon/src/records.rs"];
+    let mut found = Vec::new();
+    for source in sources()
+        .iter()
+        .filter(|it| !it.path.contains("tests") && !allowed.iter().any(|path| it.path.starts_with(path)))
+    {
+        let lines =
+            source.code().filter(|(_, line)| line.contains("DocumentWritten") || line.contains("DocumentKey::new"));
+        found.extend(lines.map(|(at, _)| format!("{}:{at}", source.path)));
+    }
+    assert_none("declare a `proto::Collection` instead", &found);
 }
 
 /// Other nodes declare this one dead if its heartbeats are late. An ordinary function cannot wait for another task.
@@ -350,7 +420,7 @@ fn the_event_loop_waits_only_for_its_next_event() {
 fn files_and_functions_fit() {
     let mut found = Vec::new();
     for source in &sources() {
-        let lines = source.body().lines().count();
+        let lines = source.body().count();
         let is_test = source.path.contains("/tests/") || source.path.ends_with("tests.rs");
         if lines > FILE_LINES_MAX && !is_test {
             found.push(format!("{}: {lines} lines, more than {FILE_LINES_MAX}", source.path));
@@ -477,14 +547,21 @@ fn every_file_has_a_header() {
 
 #[test]
 fn architecture_names_only_what_exists() {
-    let path = root().join("ARCHITECTURE.md");
-    let Ok(text) = fs::read_to_string(&path) else {
-        println!("skipped: {} is not there yet", path.display());
-        return;
-    };
+    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("the map of the project");
     let sources = sources();
     let known: BTreeSet<&str> = sources.iter().flat_map(|source| words(&source.text)).collect();
-    let missing: Vec<String> = quoted(&text).into_iter().filter(|name| !exists(name, &known)).collect();
+    let (files, mut missing, mut section) = (files(), Vec::new(), None);
+    for line in text.lines() {
+        let names = quoted(line);
+        let folder = names.first().map(|name| root().join(name)).filter(|path| path.is_dir());
+        if line.starts_with('#') {
+            section.clone_from(&folder);
+        }
+        // A short path is below the folder of its row, or else below that of its heading.
+        let base = folder.filter(|_| line.starts_with("| `")).or(section.clone()).unwrap_or_else(root);
+        let links = line.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()).map(str::to_owned);
+        missing.extend(names.into_iter().chain(links).filter(|name| !exists(name, &known, &base, &files)));
+    }
     assert_none("ARCHITECTURE.md names what is not there", &missing);
 }
 
@@ -517,11 +594,14 @@ fn quoted(text: &str) -> Vec<String> {
 }
 
 /// Paths must exist; names of types and functions must occur in the source. Commands, formats and values are prose.
-fn exists(name: &str, known: &BTreeSet<&str>) -> bool {
+fn exists(name: &str, known: &BTreeSet<&str>, base: &Path, files: &[PathBuf]) -> bool {
     let is_path =
-        ["proto/", "node/", "cluster-tests/", "scripts/", "docs/"].iter().any(|folder| name.starts_with(folder));
-    if is_path && !name.contains(['*', '<', '{', ' ']) {
-        return root().join(name).exists();
+        name.contains('/') || [".rs", ".py", ".js", ".md", ".toml", ".html"].iter().any(|end| name.ends_with(end));
+    // `SWEEP/best` and `/jobs` are no paths of files.
+    let is_prose = name.contains(['*', '<', '{', ' ', ':'])
+        || name.split_once('/').is_some_and(|(first, _)| !first.contains(char::is_lowercase));
+    if is_path && !is_prose {
+        return root().join(name).exists() || files.iter().any(|path| path.starts_with(base) && path.ends_with(name));
     }
     let symbol = name.trim_end_matches("()");
     let is_symbol = symbol.contains("::") && symbol.chars().all(|c| c.is_alphanumeric() || c == '_' || c == ':');
@@ -536,10 +616,16 @@ fn the_helpers_of_these_checks_work() {
     assert!(names_feature("use crate::cache::Cache;", "cache") && !names_feature("use blobs::cache;", "cache"));
     let lines = ["struct A;", "pub enum B {", "pub(in crate::a) type C<T> = T;", "    type D = u8;", "pub fn e() {"];
     assert_eq!(lines.map(defined_type), [Some("A"), Some("B"), Some("C"), None, None]);
-    assert_eq!(first_segments("a::{b, c}; d"), ["a"]);
-    assert_eq!(first_segments("{a::{b, c}, d,\n}; e"), ["a", "d"]);
+    assert_eq!(paths("a::b(c)"), ["a::b"]);
+    assert_eq!(paths("{a::{b, c}, d,\n}; e"), ["a::b", "a::c", "d"]);
+    let source = |path: &str, text: &str| Source { path: format!("x/src/{path}"), text: text.to_owned() };
+    let tested = "#[cfg(test)]\nmod tests;\nuse crate::Name;\n#[cfg(test)]\nmod more {\n    use crate::c;\n}\n";
+    let sources = [source("lib.rs", "pub use b::{inner};\npub use inner::Name;"), source("a/mod.rs", tested)];
+    assert_eq!(Vec::from_iter(imports(&sources, "x/src/")), [("a".to_owned(), "b".to_owned())]);
     assert_eq!(quoted("a `b::c` d\n```\n`no`\n```\n`proto/src`"), ["b::c", "proto/src"]);
     let known = BTreeSet::from(["Core", "step"]);
-    assert!(exists("Core::step", &known) && exists("fnode start", &known) && exists("proto/src", &known));
-    assert!(!exists("Core::leap", &known) && !exists("proto/src/nothing.rs", &known));
+    let files = files();
+    let exists = |name| exists(name, &known, &root().join("proto/src"), &files);
+    assert_eq!(["Core::step", "fnode start", "proto/src", "view.rs"].map(exists), [true; 4]);
+    assert_eq!(["Core::leap", "proto/src/nothing.rs", "worker.rs"].map(exists), [false; 3]);
 }
