@@ -37,6 +37,7 @@ impl DependencyStatus {
                 let status = Self::of_tally(submitted.spec.len(), group.tally);
                 match group.sweep_state {
                     Some(JobState::Completed) => Self { succeeded: status.total, failed: 0, ..status },
+                    Some(JobState::Running) => Self { succeeded: 0, failed: 0, ..status },
                     Some(_) => Self { succeeded: 0, failed: status.total, ..status },
                     // A failed trial does not decide how its sweep ends.
                     None if is_sweep(&submitted.spec) && !status.has_ended() => Self { failed: 0, ..status },

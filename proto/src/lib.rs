@@ -16,6 +16,7 @@ mod history;
 pub mod injected_bug;
 pub mod keeping;
 mod model;
+pub mod names;
 pub mod people;
 pub mod pipeline;
 pub mod pool;

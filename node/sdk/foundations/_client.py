@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from abc import ABC, abstractmethod
 
 from . import _home
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 API_PREFIX = "/api/fnode/v1"
 VERSION_HEADER = "fnode-version"
 ATTEMPT_HEADER = "fnode-attempt"
+CONTEXT_HEADER = "fnode-context"
+NOTE_HEADER = "fnode-note"
 
 # Maximum time in seconds for a response. The daemon itself waits less long, and then responds with the reason.
 TIMEOUT_S = 90.0
@@ -83,6 +86,7 @@ class SocketTransport(Transport):
         address = self._address or _home.find()
         token = _personal_token()
         connection, headers = self._connect(address, timeout_s)
+        headers[CONTEXT_HEADER] = name_context()
         if token:
             headers["Authorization"] = "Bearer " + token
         if body is not None:
@@ -177,6 +181,18 @@ class Client:
         except ValueError:
             raise DaemonError("the daemon's response to {} is not valid JSON".format(path)) from None
 
+    def resolve(self, name: str, **options: str) -> Dict[str, Any]:
+        """The kind, the id and the jobs of the work with a name. An unknown name is taken for a job."""
+        try:
+            return self.request("GET", "/names/{}?{}".format(segment(name), query(options)))
+        except NotFoundError:
+            return {"kind": "job", "id": name, "jobs": [name]}
+
+    def check_change(self, name: str, kind: str, found: str) -> None:
+        """Fails if the work with the id `found` must not be changed, because it came from an ambiguous `name`."""
+        if name != found:
+            self.resolve(name, kind=kind, change="true")
+
     def job(self, job_id: str, current: bool = False) -> Dict[str, Any]:
         """All information about a job.
 
@@ -261,6 +277,9 @@ class Client:
         response = self._transport.send(method, path, encoded, timeout_s, stream)
         if response.status >= 400:
             raise _refused_error(response)
+        if NOTE_HEADER in response.headers:
+            note = response.headers[NOTE_HEADER].encode("latin-1").decode("utf-8", "replace")
+            print("fnode: " + "".join(filter(str.isprintable, note)), file=sys.stderr)
         return response
 
 
@@ -303,6 +322,18 @@ def replace_transport(transport: Optional[Transport]) -> Optional[Transport]:
 def query(parameters: Dict[str, str]) -> str:
     """The query of a URL. Empty values are omitted."""
     return "&".join("{}={}".format(name, segment(value)) for name, value in parameters.items() if value)
+
+
+def name_context() -> str:
+    """Tells the node whose work a name means first."""
+    from . import _config, _context
+
+    project = _config.project_name() or _context.project_name() or os.environ.get("FOUNDATIONS_DEFAULT_PROJECT")
+    user = os.environ.get("FNODE_USER") or os.environ.get("FOUNDATIONS_USER") or ""
+    try:
+        return query({"user": user, "project": project or os.path.basename(os.getcwd())})
+    except (OSError, UnicodeError):
+        return query({"user": user})
 
 
 def _personal_token() -> str:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import sys
 import tempfile
 import time
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, Optional, Union
@@ -37,6 +38,7 @@ class Pipeline:
     def __init__(self, info: Dict[str, Any]) -> None:
         self.id: str = info["id"]
         self.name: str = info["name"]
+        self._named = self.id
         self._info = info
 
     def __repr__(self) -> str:
@@ -82,7 +84,7 @@ class Pipeline:
 
         :raises RefusedError: there are none.
         """
-        _client.default().request("POST", "/pipelines/{}/stop".format(self.id))
+        _client.default().request("POST", "/pipelines/{}/stop".format(self._id_to_change()))
         return self.refresh()
 
     def retry(
@@ -106,7 +108,7 @@ class Pipeline:
                 directory = directory or os.getcwd()
             source = fresh if isinstance(fresh, bool) else stack.enter_context(_as_file(fresh))
             flags += _program.options(fresh=source, param=_pairs(params), dir=directory)
-            self._info = _program.run("pipeline", "retry", self.id, *flags)
+            self._info = _program.run("pipeline", "retry", self._id_to_change(), *flags)
         return self
 
     def remove(self) -> None:
@@ -114,7 +116,11 @@ class Pipeline:
 
         :raises RefusedError: it has not ended.
         """
-        _client.default().request("DELETE", "/pipelines/" + self.id)
+        _client.default().request("DELETE", "/pipelines/" + self._id_to_change())
+
+    def _id_to_change(self) -> str:
+        _client.default().check_change(self._named, "pipeline", self.id)
+        return self.id
 
 
 def run(
@@ -140,16 +146,20 @@ def run(
 
 
 def get(pipeline: str) -> Pipeline:
-    """The pipeline with this id, or your newest one with this name, or else that of the only user who has one.
+    """The pipeline with this id, or your newest one with this name, or else that of a colleague.
 
     :raises NotFoundError: there is no such pipeline.
     """
-    return Pipeline(_client.default().request("GET", "/pipelines/" + _client.segment(pipeline)))
+    found = Pipeline(_client.default().request("GET", "/pipelines/" + _client.segment(pipeline)))
+    found._named = pipeline
+    for note in found._info.get("warnings", ()):
+        print("fnode: " + note, file=sys.stderr)
+    return found
 
 
-def list(project: Optional[str] = None, limit: int = 50) -> List[Pipeline]:
-    """The newest pipelines of the cluster or of a project. `limit` is at most 200."""
-    query = _client.query({"project": project or "", "limit": str(limit)})
+def list(project: Optional[str] = None, limit: int = 50, user: Optional[str] = None) -> List[Pipeline]:
+    """The newest pipelines of the cluster, a project or a user. `limit` is at most 200."""
+    query = _client.query({"project": project or "", "user": user or "", "limit": str(limit)})
     return [Pipeline(info) for info in _client.default().request("GET", "/pipelines?" + query)["pipelines"]]
 
 

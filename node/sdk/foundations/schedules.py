@@ -154,9 +154,10 @@ def get(name: str) -> Schedule:
     return Schedule(_client.default().request("GET", _route(name)))
 
 
-def list(project: Optional[str] = None) -> List[Schedule]:
-    """All schedules, or those of a project, sorted by name."""
-    found = _client.default().request("GET", "/schedules?" + _client.query({"project": project or ""}))
+def list(project: Optional[str] = None, user: Optional[str] = None) -> List[Schedule]:
+    """All schedules, or those of a project or a user, sorted by name."""
+    query = _client.query({"project": project or "", "user": user or ""})
+    found = _client.default().request("GET", "/schedules?" + query)
     return [Schedule(info) for info in found["schedules"]]
 
 

@@ -212,9 +212,10 @@ def get(name: str) -> Service:
     return Service(_client.default().request("GET", "/services/" + _client.segment(name))["service"])
 
 
-def list(project: Optional[str] = None) -> List[Service]:
-    """All services, or those of a project, sorted by name."""
-    found = _client.default().request("GET", "/services?" + _client.query({"project": project or ""}))
+def list(project: Optional[str] = None, user: Optional[str] = None) -> List[Service]:
+    """All services, or those of a project or a user, sorted by name."""
+    query = _client.query({"project": project or "", "user": user or ""})
+    found = _client.default().request("GET", "/services?" + query)
     return [Service(info) for info in found["services"]]
 
 

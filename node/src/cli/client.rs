@@ -21,6 +21,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 use super::error::CliError;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
+use api::job::names::{CONTEXT_HEADER, NOTE_HEADER};
 use server::is_proof;
 use server::{API_PREFIX, ApiFile, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
 
@@ -31,6 +32,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(90);
 const PROOF_TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum size of a response in memory. It is enough for 1000 jobs with long commands.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+thread_local! {
+    /// A command may send the same name several times.
+    static LAST_NOTE: std::cell::Cell<Option<HeaderValue>> = const { std::cell::Cell::new(None) };
+}
 
 pub(crate) type Body = BoxBody<Bytes, io::Error>;
 
@@ -46,6 +52,8 @@ pub(crate) struct Client {
     shared: Option<SharedSocket>,
     /// The protocol to which its requests switch the connection.
     upgrade: Option<&'static str>,
+    /// The value of [`CONTEXT_HEADER`].
+    context: Option<HeaderValue>,
 }
 
 /// The socket of a node that serves several users of this machine.
@@ -76,6 +84,7 @@ impl Client {
             any_version: false,
             shared: None,
             upgrade: None,
+            context: None,
         }
     }
 
@@ -94,9 +103,23 @@ impl Client {
         Self { personal_token: token.filter(|token| !token.is_empty()), ..self }
     }
 
+    /// Tells the node whose work a name means first, and whether the command changes that work.
+    pub(crate) fn with_names(self, change: bool) -> Self {
+        let project = super::project_or_default(None)
+            .ok()
+            .flatten()
+            .or_else(|| Some(std::env::current_dir().ok()?.file_name()?.to_str()?.to_owned()));
+        let context = query(&[
+            ("user", super::named_user()),
+            ("project", project.unwrap_or_default()),
+            ("change", change.to_string()),
+        ]);
+        Self { context: context[1..].parse().ok(), ..self }
+    }
+
     /// Creates another client for the same daemon, with its own connection.
     pub(crate) fn another(&self) -> Self {
-        let another = Self { any_version: self.any_version, ..Self::new(&self.home) };
+        let another = Self { any_version: self.any_version, context: self.context.clone(), ..Self::new(&self.home) };
         another.with_shared(self.shared.clone()).with_token(self.personal_token.clone())
     }
 
@@ -197,6 +220,9 @@ impl Client {
         if let Some(token) = self.authorization()? {
             headers.insert(AUTHORIZATION, token);
         }
+        if let Some(context) = &self.context {
+            headers.insert(CONTEXT_HEADER, context.clone());
+        }
         if let Some(protocol) = self.upgrade {
             headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(UPGRADE, HeaderValue::from_static(protocol));
@@ -212,6 +238,11 @@ impl Client {
         };
         self.sender = Some(sender);
         self.check_version(&response)?;
+        if let Some(note) = response.headers().get(NOTE_HEADER)
+            && LAST_NOTE.replace(Some(note.clone())).as_ref() != Some(note)
+        {
+            super::output::say(&format!("fnode: {}", String::from_utf8_lossy(note.as_bytes())));
+        }
         let is_accepted = response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if is_accepted { Ok(response) } else { Err(self.refused(response).await) }
     }

@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::args::Cli;
 
 /// Words that are no commands, and the command for the same purpose.
-const COMMANDS: [(&[&str], &str); 17] = [
+const COMMANDS: [(&[&str], &str); 16] = [
     (&["ui", "gui", "web", "dashboard"], "fnode page"),
     (&["venv", "conda", "python", "pip"], "fnode submit --active-env"),
     (&["cancel", "kill", "abort", "scancel", "terminate"], "fnode stop JOB"),
@@ -17,11 +17,10 @@ const COMMANDS: [(&[&str], &str); 17] = [
     (&["salloc", "qrsh", "interactive"], "fnode shell"),
     (&["ssh", "attach"], "fnode exec JOB"),
     (&["port-forward", "tunnel"], "fnode forward JOB PORT"),
-    (&["show", "describe", "inspect", "info"], "fnode job show JOB"),
+    (&["describe", "inspect", "info"], "fnode show NAME"),
     (&["explain", "why"], "fnode job explain JOB"),
     (&["rerun", "retry", "restart", "resubmit"], "fnode job rerun JOB"),
-    (&["wait"], "fnode job wait JOB"),
-    (&["rm", "delete"], "fnode job delete JOB"),
+    (&["rm", "delete", "remove"], "fnode job delete JOB"),
     (&["nodes", "members", "sinfo"], "fnode node list"),
     (&["join", "up"], "fnode start --join"),
 ];

@@ -33,6 +33,7 @@ mod text_file;
 mod values;
 mod versions;
 mod webhook;
+mod work;
 mod workspace;
 
 use std::ffi::OsString;
@@ -149,7 +150,7 @@ fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
         (SettingOrigin::Default, None) => Some(SharedSocket { path: SHARED_SOCKET.into(), when: When::NoDaemon }),
         (_, None) => None,
     };
-    Client::new(&home.value).with_shared(shared).with_token(variables("FNODE_TOKEN"))
+    Client::new(&home.value).with_shared(shared).with_token(variables("FNODE_TOKEN")).with_names(false)
 }
 
 /// The user for jobs and notes from the environment. Inside a job, this is the user of the job. Empty: the calling
@@ -177,13 +178,16 @@ fn project_or_default(given: Option<&str>) -> Result<Option<String>, CliError> {
 
 /// Executes the commands that need the daemon.
 async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
+    let client = if command.changes_work() { client.with_names(true) } else { client };
     match command {
         Command::Submit(args) => submit::sbatch::submit(client, *args, output).await,
         Command::Jobs(args) => jobs::list(client, &args, output).await,
         Command::Export(args) => jobs::export::export(client, &args, output).await,
         Command::Job(args) => jobs::job_command::job(client, args.command, output).await,
-        Command::Stop(args) => jobs::stop(client, &args, output).await,
-        Command::Logs(args) => jobs::follow::logs(client, &args, output).await,
+        Command::Show(args) => work::show(client, &args.job, output).await,
+        Command::Wait(args) => work::wait(client, &args, output).await,
+        Command::Stop(args) => work::stop(client, &args.jobs, output).await,
+        Command::Logs(args) => work::logs(client, args, output).await,
         Command::Shell(args) => session::shell::shell(client, *args).await,
         Command::Exec(args) => session::exec(client, args).await,
         Command::Forward(args) => session::forward::forward(client, &args, output).await,

@@ -70,6 +70,8 @@ pub struct RetryRequest {
 pub struct PipelineQuery {
     /// Empty: all projects.
     pub project: String,
+    /// Only those of this user. Empty: all.
+    pub user: String,
     /// Maximum number of pipelines. The default is 50, the maximum 200.
     pub limit: Option<u32>,
     /// Only pipelines that are older than the one with this id.

@@ -64,6 +64,8 @@ pub enum OverlapOption {
 pub struct ScheduleQuery {
     /// Only the schedules of this project. Empty: all.
     pub project: String,
+    /// Only those of this user. Empty: all.
+    pub user: String,
     /// Only the schedules whose names are sorted after this one.
     pub after: String,
     /// Maximum number of schedules. 0: all.

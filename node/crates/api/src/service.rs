@@ -121,6 +121,8 @@ pub struct RollbackRequest {
 pub struct ServiceQuery {
     /// Only services of this project. Empty: all.
     pub project: String,
+    /// Only those of this user. Empty: all.
+    pub user: String,
 }
 
 /// Services, sorted by name.

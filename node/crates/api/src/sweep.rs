@@ -57,6 +57,8 @@ pub struct TrialSample {
 pub struct SweepQuery {
     /// Only sweeps of this project. Empty: all.
     pub project: String,
+    /// Only those of this user. Empty: all.
+    pub user: String,
     /// Maximum number of sweeps. The default is 50, and the maximum is 500.
     pub limit: Option<u32>,
 }

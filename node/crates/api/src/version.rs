@@ -23,6 +23,8 @@ pub enum AssetKind {
 pub struct AssetQuery {
     /// Only those of this project. Empty: all.
     pub project: String,
+    /// Only those of this user. Empty: all.
+    pub user: String,
     /// Only those with this text in their name, description or tags. Empty: all.
     pub search: String,
     /// Only names that are sorted after this one.

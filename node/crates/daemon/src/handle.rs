@@ -57,17 +57,6 @@ pub struct NodeHandle {
     pub(crate) sweeps: Arc<Sweeps>,
 }
 
-/// The result of looking up an ID or a prefix of one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Resolved {
-    /// One job, or a whole array.
-    Job(JobId),
-    /// No job has this ID.
-    Unknown,
-    /// The prefix matches several groups. Contains them, up to the limit of the lookup.
-    Ambiguous(Vec<GroupId>),
-}
-
 impl Documents for NodeHandle {
     type Error = NodeError;
 
@@ -309,31 +298,12 @@ impl NodeHandle {
         Ok(self.context.store.nodes()?)
     }
 
-    /// Finds the job with the ID `text`. It may be a prefix of an ID, and may end with `/INDEX` for a member of an
-    /// array.
+    /// Up to `limit` groups whose ids begin with `prefix`.
     ///
     /// # Errors
     /// [`NodeError::Store`].
-    pub fn resolve(&self, text: &str, limit: usize) -> Result<Resolved, NodeError> {
-        let (prefix, index) = match text.split_once('/') {
-            Some((prefix, index)) => (prefix, Some(index)),
-            None => (text, None),
-        };
-        let member = match index.map(str::parse) {
-            None => Member::Only,
-            Some(Ok(index)) => Member::Index(index),
-            Some(Err(_)) => return Ok(Resolved::Unknown),
-        };
-        let groups = self.context.store.group_ids_with_prefix(prefix, limit)?;
-        Ok(match groups.as_slice() {
-            [] => Resolved::Unknown,
-            [group] => {
-                let known = self.group(*group)?.and_then(|record| record.submitted);
-                let sound = known.is_some_and(|submitted| member == Member::Only || submitted.spec.contains(member));
-                if sound { Resolved::Job(JobId { group: *group, member }) } else { Resolved::Unknown }
-            }
-            _ => Resolved::Ambiguous(groups),
-        })
+    pub fn groups_with_prefix(&self, prefix: &str, limit: usize) -> Result<Vec<GroupId>, NodeError> {
+        Ok(self.context.store.group_ids_with_prefix(prefix, limit)?)
     }
 
     /// A small blob that is stored in a log entry. `None` if no entry on this node contains it.

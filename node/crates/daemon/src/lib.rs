@@ -68,7 +68,7 @@ pub use context::{CLUSTER_LOG_TARGET, NodeNews, unix_ms};
 pub use desktop::WhenIdle;
 pub use error::NodeError;
 pub use event_loop::ViewSnapshot;
-pub use handle::{NodeHandle, Resolved};
+pub use handle::NodeHandle;
 pub use home::Home;
 pub use jobs::accounts::JobUsers;
 pub use jobs::prepare::inherited::is_credential;

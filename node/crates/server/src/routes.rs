@@ -250,7 +250,7 @@ pub fn described_routes() -> Vec<Route> {
         .chain(version_routes())
         .chain(workspace_routes())
         .chain(session_routes())
-        .chain(environment_routes())
+        .chain(environment_routes().into_iter().chain([crate::lookup::parts::route()]))
         .chain(image_routes().into_iter().chain(crate::handlers::storage::routes()))
         .chain(crate::laptops::routes().into_iter().chain(crate::pools::routes()))
         .chain(atlas_routes())
@@ -326,7 +326,7 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::PUT, "/blobs/{id}", AnyUser, "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>(),
         Route::new(M::GET, "/jobs", Reader, "List jobs, the newest first", jobs::list).asks::<JobQuery>().gives::<JobPage>(),
         Route::new(M::POST, "/jobs", AnyUser, "Submit a job or an array", submit::submit).takes::<SubmitRequest>().gives::<SubmitResponse>(),
-        Route::new(M::GET, "/jobs/{id}", Reader, "Get a job by id, unique prefix or name. The newest job with a name is meant", jobs::show).asks::<OneJobQuery>().gives::<JobDetails>(),
+        Route::new(M::GET, "/jobs/{id}", Reader, "Get a job by id, unique prefix or name. The caller's newest job with a name is meant", jobs::show).asks::<OneJobQuery>().gives::<JobDetails>(),
         Route::new(M::DELETE, "/jobs/{id}", JobUser, "Delete a job that has ended", jobs::change::delete).gives::<Done>(),
         Route::new(M::GET, "/jobs/{id}/members", Reader, "List the jobs of an array", members::list).asks::<MemberQuery>().gives::<JobPage>(),
         Route::new(M::GET, "/jobs/{id}/explanation", Reader, "Explain why a job waits", explain::show).gives::<JobExplanation>(),

@@ -57,7 +57,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         while "--sort" in words[:-1]:
             at = words.index("--sort")
             words[at : at + 2] = ["--sort=" + words[at + 1]]
-        options = _parser().parse_args(words, argparse.Namespace(json=False))
+        options = _parser().parse_args(words, argparse.Namespace(json=False, kind=""))
         return options.run(options) or 0
     except KeyboardInterrupt:
         return 130
@@ -95,6 +95,7 @@ def _parser() -> argparse.ArgumentParser:
     one.add_argument("--forget", action="store_true", help="Remove the token and the list of nodes from this machine")
     add(commands, "submit", "Run a command in a copy of a directory", None)
     job = commands.add_parser("job", help="Show a job, wait for it, or get its files", **style)
+    job.set_defaults(kind="job")
     verbs = job.add_subparsers(metavar="COMMAND", required=True)
     for group, name in (commands, "jobs"), (verbs, "list"):
         one = add(group, name, "List jobs, the newest first", _jobs)
@@ -121,9 +122,9 @@ def _parser() -> argparse.ArgumentParser:
             "--rank", type=_rank, default=0, metavar="N", help="For a job on several nodes: the node, counted from 0"
         )
         add(group, "stop", "Stop jobs", _stop, "+")
-    add(verbs, "show", "Show the details of a job", _show, None)
-    one = add(verbs, "wait", "Wait until jobs have ended. The exit code is 1 unless all have completed", _wait, "+")
-    one.add_argument("--propagate", action="store_true", help="Exit with the exit code of the job")
+        add(group, "show", "Show the details of a job", _show, None)
+        one = add(group, "wait", "Wait until jobs have ended. The exit code is 1 unless all have completed", _wait, "+")
+        one.add_argument("--propagate", action="store_true", help="Exit with the exit code of the job")
     one = add(verbs, "get", "Copy files of a job into a directory, while it runs or after its end", _get, None)
     one.add_argument(
         "paths", nargs="*", metavar="PATH", help="Files and directories [default: all that the job changed]"
@@ -353,8 +354,30 @@ def _date(unix_ms: int | None) -> str:
     return time.strftime("%Y-%m-%d %H:%M", time.localtime(unix_ms / 1000)) if unix_ms else ""
 
 
+def _route(work: dict[str, Any]) -> str:
+    return f"/{work['kind']}s/{_client.segment(work['id'])}"
+
+
+def _show_other(work: dict[str, Any], as_json: bool, waits: bool = False) -> int:
+    """Prints work that is not a job. Returns 0 if it has completed or is ready."""
+    passing = ("running", "paused") if work["kind"] in ("sweep", "pipeline") else ("starting", "updating")
+    while True:
+        details = _retry(lambda: _connect().request("GET", _route(work)))
+        state = details.get("service", details)["state"]
+        if not (waits and state in passing):
+            break
+        time.sleep(1)
+    fields = {work["kind"]: work["id"], "project": work["project"], "user": work["user"], "state": state}
+    print(json.dumps(details) if as_json else _fields(fields))
+    return int(state not in ("completed", "serving", "idle", "running"))
+
+
 def _show(options: argparse.Namespace) -> None:
-    job = _connect().job(options.job, current=True)
+    work = _connect().resolve(options.job, kind=options.kind)
+    if work["kind"] != "job" and not options.kind:
+        _show_other(work, options.json)
+        return
+    job = _connect().job(work["id"], current=True)
     fields = {"job": job["id"], **{name: job[name] for name in ("project", "name", "user")}}
     fields.update(state=_state(job), command=" ".join(job["command"]))
     fields.update({name: _date(job.get(name + "_unix_ms")) for name in ("submitted", "started", "ended")})
@@ -368,17 +391,28 @@ def _show(options: argparse.Namespace) -> None:
 
 
 def _wait(options: argparse.Namespace) -> int:
-    jobs = [_ended(_connect(), job) for job in options.job]
-    for job in jobs if options.json else ():
-        print(json.dumps(job, indent=None if len(jobs) > 1 else 2))
-    return max(_exit_code(job, options.propagate) for job in jobs)
+    codes = []
+    for work in [_connect().resolve(name, kind=options.kind, run="true") for name in options.job]:
+        if work["kind"] != "job" and not options.kind:
+            codes.append(_show_other(work, options.json, waits=True))
+            continue
+        job = _ended(_connect(), work["id"])
+        if options.json:
+            print(json.dumps(job, indent=None if len(options.job) > 1 else 2))
+        codes.append(_exit_code(job, options.propagate))
+    return max(codes)
 
 
 def _stop(options: argparse.Namespace) -> int:
     client, results = _connect(), []
     for job in options.job:
         try:
-            results.append(client.request("POST", f"/jobs/{_client.segment(job)}/stop"))
+            work = client.resolve(job, kind=options.kind, run="true", change="true")
+            if work["kind"] == "service":
+                answer = client.request("PATCH", _route(work), {"stopped": True})
+            else:
+                answer = client.request("POST", _route(work) + "/stop")
+            results.append({"done": f"{work['kind']} {job} will be stopped", **answer})
         except DaemonError as error:
             _say(str(error))
     if results:
@@ -388,7 +422,21 @@ def _stop(options: argparse.Namespace) -> int:
 
 def _logs(options: argparse.Namespace) -> None:
     client = _connect()
-    job = client.job(options.job)
+    work = client.resolve(options.job, kind=options.kind, run="true")
+    jobs = work["jobs"]
+    if work["kind"] == "sweep":
+        jobs = [work["id"] + ("/best" if client.request("GET", _route(work)).get("best") else "/0")]
+    elif work["kind"] == "service":
+        jobs = [replica["job"] for replica in client.request("GET", _route(work))["replicas"][:1]]
+    if not jobs:
+        raise CommandError(f"{work['kind']} {options.job} has no job; see fnode show {options.job}")
+    for job in map(client.job, jobs):
+        if work["kind"] != "job":
+            _say(f"this is job {job['id']} ({job['name']})")
+        _log_of(client, job, options)
+
+
+def _log_of(client: _client.Client, job: dict[str, Any], options: argparse.Namespace) -> None:
     if "array" in job:
         raise CommandError(f"each job of an array has its own log; name one, as in: fnode logs {job['id']}/INDEX")
     since = str(max(int((time.time() - options.since) * 1000), 1)) if options.since else ""

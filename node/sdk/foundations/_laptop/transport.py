@@ -93,6 +93,7 @@ class HttpsTransport(_client.Transport):
     ) -> _client.Response:
         connection, port = self._connect(timeout_s)
         headers = {"Authorization": "Bearer " + self.login.token, "Content-Type": "application/" + kind}
+        headers[_client.CONTEXT_HEADER] = _client.name_context()
         target = path if path.startswith("/api/") else _client.API_PREFIX + path
         try:
             channel = connection.sock

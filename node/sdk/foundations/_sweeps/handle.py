@@ -62,7 +62,7 @@ class Sweep:
     """
 
     def __init__(self, sweep_id: str) -> None:
-        self.id = sweep_id
+        self.id = self._named = sweep_id
 
     def __repr__(self) -> str:
         return "Sweep({!r})".format(self.id)
@@ -198,6 +198,7 @@ class Sweep:
     def _change(self, action: str, body: Any) -> None:
         # A job executes the script only for the definitions in it.
         if not driver_script.is_loading():
+            _client.default().check_change(self._named, "sweep", self.id)
             _client.default().request("POST", self._path("/" + action), body)
 
     def _driver(self) -> Optional[Dict[str, Any]]:
@@ -225,7 +226,7 @@ class Sweep:
 def get_sweep(name: str) -> Sweep:
     """Finds a sweep, whoever has started it.
 
-    :param name: its id, the beginning of its id, or its name. Of several sweeps with a name, the newest one is meant.
+    :param name: its id, the beginning of its id, or its name. A name means your own newest sweep first.
     :raises NotFoundError: there is no such sweep.
 
     Example::
@@ -233,7 +234,9 @@ def get_sweep(name: str) -> Sweep:
         import foundations
         print(foundations.get_sweep("mnist-rates").best)
     """
-    return Sweep(Sweep(name).details()["id"])
+    sweep = Sweep(name)
+    sweep.id = sweep.details()["id"]
+    return sweep
 
 
 def driver_id(sweep_id: str) -> str:

@@ -136,7 +136,7 @@ class Assets:
         _program.run(self._kind, "get", *_program.options(to=os.fspath(to), pattern=pattern or None), "--", reference)
         return self._file_or_directory(Path(to), details["version"], reference, pattern)
 
-    def list(self, project: Optional[str] = None, search: str = "") -> List[Asset]:
+    def list(self, project: Optional[str] = None, search: str = "", user: Optional[str] = None) -> List[Asset]:
         """All names, sorted.
 
         :param search: only those with this text in their name, description or tags.
@@ -144,7 +144,7 @@ class Assets:
         found: List[Asset] = []
         while True:
             filters = {"project": project or "", "search": search, "after": found[-1].name if found else ""}
-            query = _client.query(dict(filters, limit=str(_client.PAGE_SIZE)))
+            query = _client.query(dict(filters, user=user or "", limit=str(_client.PAGE_SIZE)))
             page = _client.default().request("GET", "/{}s?{}".format(self._kind, query))["assets"]
             found.extend(_asset(asset) for asset in page)
             if len(page) < _client.PAGE_SIZE:

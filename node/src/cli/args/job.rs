@@ -159,7 +159,7 @@ pub(crate) enum JobCommand {
     /// Protect the files of a job from fnode gc and --retention
     #[command(after_help = "EXAMPLES:\n  fnode job keep 0193c2\n  fnode job keep 0193c2 --undo")]
     Keep(MarkArgs),
-    /// Print the output of a job (same as: fnode logs)
+    /// Print the output of a job
     #[command(after_help = LOGS_EXAMPLES)]
     Logs(LogsArgs),
 }
@@ -229,9 +229,8 @@ pub(crate) struct CompareArgs {
 /// Options that select jobs.
 #[derive(Debug, Args)]
 pub(crate) struct FilterArgs {
-    /// Only jobs of this project
-    #[arg(long, value_name = "NAME")]
-    pub(crate) project: Option<String>,
+    #[command(flatten)]
+    pub(crate) of: super::ListFilter,
     /// Only jobs in this state: queued, preparing, running, completed, failed, stopped, skipped, unfinished, ended
     #[arg(long, value_name = "STATE", value_parser = parse_states)]
     pub(crate) state: Option<String>,
@@ -244,9 +243,6 @@ pub(crate) struct FilterArgs {
     /// Only jobs with this name
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// Only jobs of this user
-    #[arg(long, value_name = "USER")]
-    pub(crate) user: Option<String>,
     /// Include archived jobs
     #[arg(long, short)]
     pub(crate) all: bool,
@@ -295,7 +291,7 @@ pub(crate) struct DeleteArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
 }
@@ -303,7 +299,7 @@ pub(crate) struct ExplainArgs {
 #[derive(Debug, Args)]
 #[command(args = arguments(&entrances::RERUN))]
 pub(crate) struct RerunArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
     /// Use the files that are now in this directory, not those of the earlier job [default: the current directory]
@@ -330,7 +326,7 @@ pub(crate) struct RerunArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct StopArgs {
-    /// Ids, unique prefixes or names of the jobs. Add /INDEX for a job of an array
+    /// Ids, unique prefixes or names of the jobs. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB", required = true, num_args = 1..)]
     pub(crate) jobs: Vec<String>,
 }
@@ -338,7 +334,7 @@ pub(crate) struct StopArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
 pub(crate) struct EditArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
     /// Jobs with a higher priority run first. This only affects your jobs of the same project
@@ -368,7 +364,7 @@ pub(crate) struct WaitArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct FilesArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
     /// Files or directories to list [default: all]
@@ -381,7 +377,7 @@ pub(crate) struct FilesArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
     /// Files or directories to copy. They keep their paths [default: what the job created or changed]
@@ -432,9 +428,9 @@ pub(crate) struct NoteArgs {
     pub(crate) text: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct LogsArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
     /// Print new output until the job ends. Ctrl-C does not stop the job

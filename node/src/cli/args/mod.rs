@@ -21,6 +21,7 @@ mod submit;
 mod sweep;
 pub(crate) mod temporary;
 mod version;
+mod work;
 mod workspace;
 
 use std::path::PathBuf;
@@ -34,7 +35,7 @@ pub(crate) use hosts::{AddNodeArgs, InitNodeArgs, NewTicketArgs};
 pub(crate) use image::ImageCommand;
 pub(crate) use job::{
     CompareArgs, DeleteArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs,
-    GraphArgs, JobArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
+    GraphArgs, JobArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs, WaitArgs,
 };
 pub(crate) use node::{DrainArgs, LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
@@ -56,6 +57,7 @@ pub(crate) use sweep::{
     SweepResumeArgs, SweepStartArgs, SweepTrialsArgs,
 };
 pub(crate) use version::{AddArgs, GetVersionArgs, Notes, VersionCommand};
+pub(crate) use work::ListFilter;
 pub(crate) use workspace::{WorkspaceCommand, WorkspaceStartArgs};
 
 use super::values;
@@ -68,6 +70,7 @@ use super::values;
     propagate_version = false,
     subcommand_required = true,
     max_term_width = 110,
+    mut_subcommands = work::with_both_verbs,
     after_help = "\
         EXAMPLES:\n  \
         fnode start                          start a node and print how to invite other machines\n  \
@@ -153,10 +156,18 @@ pub(crate) enum Command {
     /// Show and change jobs
     #[command(subcommand_required = true)]
     Job(JobArgs),
-    /// Stop a job or all jobs of an array (same as: fnode job stop)
+    /// Show a job, a sweep, a pipeline, a schedule, a service or a workspace
+    #[command(
+        after_help = "EXAMPLES:\n  fnode show train\n  fnode show rates/best --json    the best trial of a sweep"
+    )]
+    Show(ExplainArgs),
+    /// Wait until jobs, sweeps or pipelines have ended, or until services or workspaces are ready
+    #[command(after_help = "EXAMPLES:\n  fnode wait train\n  fnode wait rates digits --timeout 1h")]
+    Wait(WaitArgs),
+    /// Stop jobs, sweeps, pipelines, services, workspaces, or the newest run of a schedule
     #[command(after_help = job::STOP_EXAMPLES)]
     Stop(StopArgs),
-    /// Print the standard output and standard error of a job
+    /// Print the standard output and standard error of a job, or of any other work
     #[command(after_help = job::LOGS_EXAMPLES)]
     Logs(LogsArgs),
     /// Get a terminal with resources on the node that fits best

@@ -37,9 +37,8 @@ pub(crate) enum PipelineCommand {
     /// List pipelines, the newest first
     #[command(after_help = "EXAMPLES:\n  fnode pipeline list\n  fnode pipeline list --project digits --limit 10")]
     List {
-        /// Only pipelines of this project
-        #[arg(long, value_name = "NAME")]
-        project: Option<String>,
+        #[command(flatten)]
+        of: super::ListFilter,
         /// Maximum number of pipelines
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=200))]
         limit: u32,

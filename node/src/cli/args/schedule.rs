@@ -36,9 +36,8 @@ pub(crate) enum ScheduleCommand {
     /// List schedules with their next and their last run
     #[command(after_help = "EXAMPLES:\n  fnode schedule list\n  fnode schedule list --project churn --json")]
     List {
-        /// Only the schedules of this project
-        #[arg(long, value_name = "NAME")]
-        project: Option<String>,
+        #[command(flatten)]
+        of: super::ListFilter,
     },
     /// Show a schedule, its next runs, and what happened the last times it was due
     #[command(after_help = "EXAMPLES:\n  fnode schedule show nightly\n  fnode schedule show nightly --all")]

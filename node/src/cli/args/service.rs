@@ -38,9 +38,8 @@ pub(crate) enum ServiceCommand {
     /// List services
     #[command(after_help = "EXAMPLES:\n  fnode service list\n  fnode service list --project mnist --json")]
     List {
-        /// Only services of this project
-        #[arg(long, value_name = "NAME", value_parser = values::project)]
-        project: Option<String>,
+        #[command(flatten)]
+        of: super::ListFilter,
     },
     /// Show the revisions, replicas and traffic of a service
     #[command(

@@ -75,6 +75,9 @@ pub(crate) enum SweepCommand {
             fnode sweep stop first\n  \
             fnode sweep resume first    runs the stopped trials after all")]
     Stop(SweepNameArgs),
+    /// Delete a sweep that has ended, with all its trials. This cannot be undone
+    #[command(after_help = "EXAMPLES:\n  fnode sweep delete first\n  fnode job archive first    hides it instead")]
+    Delete(super::DeleteArgs),
     /// Add trials to a sweep. The search continues with what it has learned
     #[command(after_help = "EXAMPLES:\n  fnode sweep extend first 50\n  fnode sweep extend first 50 --watch")]
     Extend(SweepExtendArgs),
@@ -147,9 +150,8 @@ pub(crate) struct SweepNameArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SweepListArgs {
-    /// Only sweeps of this project
-    #[arg(long, value_name = "NAME")]
-    pub(crate) project: Option<String>,
+    #[command(flatten)]
+    pub(crate) of: super::ListFilter,
     /// Maximum number of sweeps
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=500))]
     pub(crate) limit: u32,

@@ -65,9 +65,8 @@ pub(crate) enum VersionCommand {
     Add(Box<AddArgs>),
     /// List the names and their latest versions
     List {
-        /// Only those of this project
-        #[arg(long, value_name = "NAME", value_parser = values::project)]
-        project: Option<String>,
+        #[command(flatten)]
+        of: super::ListFilter,
         /// Only those with this text in their name, description or tags
         #[arg(long, value_name = "TEXT")]
         search: Option<String>,

@@ -28,12 +28,8 @@ pub(crate) enum WorkspaceCommand {
     /// List workspaces
     #[command(after_help = "EXAMPLES:\n  fnode workspace list\n  fnode workspace list --user ada --json")]
     List {
-        /// Only workspaces of this project
-        #[arg(long, value_name = "NAME", value_parser = values::project)]
-        project: Option<String>,
-        /// Only workspaces of this user
-        #[arg(long, value_name = "NAME")]
-        user: Option<String>,
+        #[command(flatten)]
+        of: super::ListFilter,
     },
     /// Show a workspace and its saves
     #[command(after_help = "EXAMPLES:\n  fnode workspace show notes\n  fnode workspace show notes --json")]

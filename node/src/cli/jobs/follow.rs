@@ -99,10 +99,7 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         rank: args.rank,
     };
     let id = find_job(&mut client, &args.job).await?;
-    let job: JobDetails = match client.get(&format!("/jobs/{}", segment(&id))).await {
-        Ok(job) => job,
-        Err(error) => return Err(crate::cli::pipeline::suggest_step(&mut client, &id, error).await),
-    };
+    let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     let awaits_restart = args.attempt.is_none() && is_lost_and_waits(&job);
     if awaits_restart || (args.attempt.is_none() && args.tail.is_none()) {
         print_earlier_logs(&mut client, &job, &start, output).await?;

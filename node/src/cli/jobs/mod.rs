@@ -33,7 +33,7 @@ use api::job::{
 };
 use api::submit::EditRequest;
 use api::track::ScriptError;
-use find_job::find_job;
+use find_job::{find_job, find_work};
 
 /// Number of jobs per request.
 const PAGE: u32 = 1_000;
@@ -47,17 +47,20 @@ const ID_SHOWN: usize = 18;
 pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -> Result<Exit, CliError> {
     let mut all = JobPage::default();
     let wanted = args.limit as usize;
-    let above = match args.array.as_ref().or(args.parent.as_ref()) {
-        Some(job) => find_job(&mut client, job).await?,
-        None => String::new(),
+    let mut rounds = match args.array.as_ref().or(args.parent.as_ref()) {
+        Some(job) => find_work(&mut client, job, "kind=job").await?.jobs,
+        None => vec![String::new()],
     };
-    loop {
+    if rounds.len() > 1 && args.sort.is_some() {
+        say("fnode: each round of the sweep is sorted by itself; fnode sweep trials sorts all trials");
+    }
+    while let Some(above) = rounds.first().filter(|_| all.jobs.len() < wanted) {
         let left = u32::try_from(wanted - all.jobs.len()).unwrap_or(PAGE).min(PAGE);
-        let page: JobPage = client.get(&page_path(args, &above, left, &all.next)).await?;
+        let page: JobPage = client.get(&page_path(args, above, left, &all.next)).await?;
         all.jobs.extend(page.jobs);
         all.next = page.next;
-        if all.next.is_empty() || all.jobs.len() >= wanted {
-            break;
+        if all.next.is_empty() {
+            rounds.remove(0);
         }
     }
     let mentions = |kind| args.sort.iter().chain(&args.condition).any(|text| text.contains(kind));
@@ -65,7 +68,7 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
         (false, false) => lines_table(&all.jobs, output),
         (params, metrics) => tracking_table(&all.jobs, params, metrics, output),
     })?;
-    if !all.next.is_empty() && !output.is_json() {
+    if !rounds.is_empty() && !output.is_json() {
         say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
     }
     Ok(Exit::Done)
@@ -102,10 +105,10 @@ pub(super) fn filter_pairs(filter: &FilterArgs) -> Vec<(&'static str, String)> {
     let text = |given: &Option<String>| given.clone().unwrap_or_default();
     vec![
         ("state", text(&filter.state)),
-        ("project", text(&filter.project)),
+        ("project", text(&filter.of.project)),
         ("node", text(&filter.node)),
         ("name", text(&filter.name)),
-        ("user", text(&filter.user)),
+        ("user", text(&filter.of.user)),
         ("within_s", filter.age.map_or_else(String::new, |age| age.as_secs().max(1).to_string())),
         ("all", if filter.all { "true".to_owned() } else { String::new() }),
     ]
@@ -465,43 +468,22 @@ async fn change_each(
     request: &impl serde::Serialize,
     output: Printer,
 ) -> Result<Exit, CliError> {
-    let mut failed = None;
-    for id in jobs {
-        let id = find_job(&mut client, id).await?;
-        match client.json(method.clone(), &format!("/jobs/{}/{route}", segment(&id)), Some(request)).await {
-            Ok(done) => print_result(&done, jobs.len(), output)?,
-            // A failure must not prevent the other jobs from being changed.
-            Err(error @ CliError::Refused(_)) if jobs.len() > 1 => {
-                say(&format!("fnode: {error}"));
-                failed = Some(Exit::Failed);
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(failed.unwrap_or(Exit::Done))
-}
-
-/// Prints one JSON value, or one per line if several jobs are changed.
-fn print_result(done: &Done, of: usize, output: Printer) -> Result<(), CliError> {
-    if of == 1 || !output.is_json() { print_done(done, output).map(drop) } else { output.print_json_line(done) }
+    super::work::each(jobs, output, async |job, output| {
+        print_done(
+            &client.json(method.clone(), &format!("/jobs/{}/{route}", segment(job)), Some(request)).await?,
+            output,
+        )
+    })
+    .await
 }
 
 pub(crate) async fn mark(
-    mut client: Client,
+    client: Client,
     args: &MarkArgs,
     request: impl Fn(bool) -> MarkRequest,
     output: Printer,
 ) -> Result<Exit, CliError> {
-    for id in &args.jobs {
-        let done = patch(&mut client, id, &request(!args.undo)).await?;
-        print_result(&done, args.jobs.len(), output)?;
-    }
-    Ok(Exit::Done)
-}
-
-async fn patch(client: &mut Client, id: &str, request: &MarkRequest) -> Result<Done, CliError> {
-    let id = find_job(client, id).await?;
-    client.json(Method::PATCH, &format!("/jobs/{}/marks", segment(&id)), Some(request)).await
+    change_each(client, &args.jobs, (Method::PATCH, "marks"), &request(!args.undo), output).await
 }
 
 pub(crate) async fn delete(
@@ -523,20 +505,18 @@ pub(crate) async fn delete(
     print_done(&done, output)
 }
 
-pub(crate) async fn tag(mut client: Client, args: TagArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn tag(client: Client, args: TagArgs, output: Printer) -> Result<Exit, CliError> {
     let request = MarkRequest {
         tags: args.tags.into_iter().collect(),
         untag: args.remove.into_iter().collect(),
         ..MarkRequest::default()
     };
-    let done = patch(&mut client, &args.job, &request).await?;
-    print_done(&done, output)
+    change_each(client, &[args.job], (Method::PATCH, "marks"), &request, output).await
 }
 
-pub(crate) async fn note(mut client: Client, args: NoteArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn note(client: Client, args: NoteArgs, output: Printer) -> Result<Exit, CliError> {
     let request = MarkRequest { note: Some(args.text), ..MarkRequest::default() };
-    let done = patch(&mut client, &args.job, &request).await?;
-    print_done(&done, output)
+    change_each(client, &[args.job], (Method::PATCH, "marks"), &request, output).await
 }
 
 #[cfg(test)]

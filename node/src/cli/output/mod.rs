@@ -25,6 +25,8 @@ use api::job::JobStatus;
 pub(crate) struct Printer {
     json: bool,
     colour: bool,
+    /// Whether the command prints several results.
+    is_in_lines: bool,
 }
 
 impl Printer {
@@ -32,7 +34,11 @@ impl Printer {
     pub(crate) fn new(json: bool) -> Self {
         let wanted = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
             && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
-        Self { json, colour: wanted && !json && io::stdout().is_terminal() }
+        Self { json, is_in_lines: false, colour: wanted && !json && io::stdout().is_terminal() }
+    }
+
+    pub(crate) fn in_lines(self, is_on: bool) -> Self {
+        Self { is_in_lines: self.is_in_lines || is_on, ..self }
     }
 
     pub(crate) fn is_json(self) -> bool {
@@ -51,7 +57,7 @@ impl Printer {
 
     /// Prints a JSON value. It is indented on a terminal, and otherwise on a single line.
     pub(crate) fn print_json<T: Serialize>(self, record: &T) -> Result<(), CliError> {
-        let text = if io::stdout().is_terminal() {
+        let text = if !self.is_in_lines && io::stdout().is_terminal() {
             serde_json::to_string_pretty(record)
         } else {
             serde_json::to_string(record)

@@ -8,14 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use api::Done;
-use api::error::ErrorCode;
 use api::pipeline::{PipelineDetails, PipelineRequest, Pipelines, RetryRequest};
 use api::submit::SubmitRequest;
 use hyper::Method;
 use proto::GroupId;
 
 use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
-use super::client::{Client, query, segment};
+use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
@@ -33,9 +32,9 @@ pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, outpu
     match command {
         PipelineCommand::Run(args) => run(client, &args, output).await,
         PipelineCommand::Retry(args) => retry(client, &args, output).await,
-        PipelineCommand::List { project, limit } => {
-            let pairs = [("project", project.unwrap_or_default()), ("limit", limit.to_string())];
-            let list: Pipelines = client.get(&format!("/pipelines{}", query(&pairs))).await?;
+        PipelineCommand::List { of, limit } => {
+            let query = of.query(&mut client, &[("limit", limit.to_string())]).await?;
+            let list: Pipelines = client.get(&format!("/pipelines{query}")).await?;
             output.print(&list, |list| show::list_text(list, output))?;
             if list.more && !output.is_json() {
                 say("fnode: there are more pipelines; show them with --limit, or choose a --project");
@@ -47,12 +46,10 @@ pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, outpu
             show::present(client, pipeline, then, output).await
         }
         PipelineCommand::Stop(name) => {
-            let id = find(&mut client, &name.pipeline).await?.line.id;
-            print_done(&client.post(&format!("{}/stop", path(&id)), &()).await?, output)
+            print_done(&client.post(&format!("{}/stop", path(&name.pipeline)), &()).await?, output)
         }
         PipelineCommand::Remove(name) => {
-            let id = find(&mut client, &name.pipeline).await?.line.id;
-            let done: Done = client.json(Method::DELETE, &path(&id), None::<&()>).await?;
+            let done: Done = client.json(Method::DELETE, &path(&name.pipeline), None::<&()>).await?;
             print_done(&done, output)
         }
     }
@@ -73,18 +70,6 @@ async fn find(client: &mut Client, given: &str) -> Result<PipelineDetails, CliEr
 pub(super) async fn watch(mut client: Client, id: &str, output: Printer) -> Result<Exit, CliError> {
     let pipeline = client.get(&path(id)).await?;
     show::present(client, pipeline, PipelineFollowArgs { watch: true, wait: false }, output).await
-}
-
-/// Improves the `error` that there is no job `name`, if a pipeline has that name.
-pub(super) async fn suggest_step(client: &mut Client, name: &str, error: CliError) -> CliError {
-    let CliError::Refused(mut body) = error else { return error };
-    if body.code == ErrorCode::NotFound
-        && let Ok(pipeline) = client.get::<PipelineDetails>(&path(name)).await
-        && let Some(job) = pipeline.steps.iter().find_map(|step| step.job.as_ref())
-    {
-        body.hint = format!("it is a pipeline, so name a step, such as {}; see fnode pipeline show {name}", job.name);
-    }
-    CliError::Refused(body)
 }
 
 /// The parameters of an earlier definition whose values did not come from its file.

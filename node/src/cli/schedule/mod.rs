@@ -30,8 +30,8 @@ pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, outpu
             let details = details(&mut client, &schedule.name).await?;
             return output.print(&details, |details| describe::overview(details, all, output)).map(|()| Exit::Done);
         }
-        ScheduleCommand::List { project } => {
-            let path = format!("/schedules{}", query(&[("project", project.unwrap_or_default())]));
+        ScheduleCommand::List { of } => {
+            let path = format!("/schedules{}", of.query(&mut client, &[]).await?);
             let all: Schedules = client.get(&path).await?;
             return output.print(&all, |all| describe::list(&all.schedules, output)).map(|()| Exit::Done);
         }

@@ -35,8 +35,9 @@ const CALL_BYTES_MAX: usize = 1 << 20;
 pub(super) async fn service(mut client: Client, command: ServiceCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         ServiceCommand::Start(args) => start(client, &args, output).await,
-        ServiceCommand::List { project } => {
-            let services = list(&mut client, project.unwrap_or_default()).await?;
+        ServiceCommand::List { of } => {
+            let query = of.query(&mut client, &[]).await?;
+            let services: Services = client.get(&format!("/services{query}")).await?;
             output.print(&services, |all| describe::list(&all.services, output)).map(|()| Exit::Done)
         }
         ServiceCommand::Show(args) => {
@@ -48,7 +49,9 @@ pub(super) async fn service(mut client: Client, command: ServiceCommand, output:
         ServiceCommand::Update(args) => update(client, &args, output).await,
         ServiceCommand::Promote(args) => promote(client, &args, output).await,
         ServiceCommand::Rollback(args) => rollback(client, &args, output).await,
-        ServiceCommand::Logs(args) => logs(client, &args, output).await,
+        ServiceCommand::Logs(ServiceLogsArgs { name, revision, follow, tail }) => {
+            logs(client, LogsArgs { job: name, follow, tail, ..LogsArgs::default() }, revision, output).await
+        }
         ServiceCommand::Open(args) => open(client, &args, output).await,
         ServiceCommand::Stop(args) => {
             let service = set_stopped(&mut client, &args.name, true).await?;
@@ -271,31 +274,28 @@ fn read_body(given: &str) -> Result<String, CliError> {
     }
 }
 
-async fn logs(mut client: Client, args: &ServiceLogsArgs, output: Printer) -> Result<Exit, CliError> {
-    let service = details(&mut client, &args.name).await?;
-    let is_wanted = |replica: &&ReplicaInfo| args.revision.is_none_or(|revision| revision == replica.revision);
+pub(super) async fn logs(
+    mut client: Client,
+    args: LogsArgs,
+    revision: Option<u32>,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    let service = details(&mut client, &args.job).await?;
+    let is_wanted = |replica: &&ReplicaInfo| revision.is_none_or(|revision| revision == replica.revision);
     let replicas: Vec<&ReplicaInfo> = service.replicas.iter().filter(is_wanted).collect();
     let Some(replica) = replicas.iter().find(|replica| replica.started_unix_ms.is_some()).or(replicas.first()) else {
-        let which = args.revision.map(|revision| format!(" of revision {revision}")).unwrap_or_default();
-        say(&format!("fnode: service {0} has no replica{which}; see why with: fnode service show {0}", args.name));
+        let which = revision.map(|revision| format!(" of revision {revision}")).unwrap_or_default();
+        say(&format!("fnode: service {0} has no replica{which}; see why with: fnode service show {0}", args.job));
         return Ok(Exit::Failed);
     };
     if replicas.len() > 1 && !output.is_json() {
-        let others = format!("for another one, use fnode logs with its id from: fnode service show {}", args.name);
+        let others = format!("for another one, use fnode logs with its id from: fnode service show {}", args.job);
         say(&format!("fnode: this is the newest replica, of revision {}; {others}", replica.revision));
     }
     if wait::is_preparing(replica) && !output.is_json() {
         say(&format!("fnode: the replica has no output yet: {}", wait::PREPARING));
     }
-    let logs = LogsArgs {
-        rank: 0,
-        job: replica.job.clone(),
-        follow: args.follow,
-        since: None,
-        tail: args.tail,
-        attempt: None,
-    };
-    follow::logs(client, &logs, output).await
+    follow::logs(client, &LogsArgs { job: replica.job.clone(), ..args }, output).await
 }
 
 async fn open(mut client: Client, args: &ServiceOpenArgs, output: Printer) -> Result<Exit, CliError> {

@@ -20,7 +20,7 @@ use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, fields, say};
-use crate::cli::jobs::find_job::find_job;
+use crate::cli::jobs::find_job::find_work;
 use crate::cli::jobs::follow;
 use crate::cli::jobs::follow::LogStart;
 use crate::cli::output::time::{counted, now_unix_ms};
@@ -102,7 +102,7 @@ pub(crate) async fn prepare_job(
     let mut request = request(args)?;
     request.check().map_err(CliError::Refused)?;
     for dependency in &mut request.after {
-        dependency.job = find_job(client, &dependency.job).await?;
+        dependency.job = find_work(client, &dependency.job, "run=true").await?.id;
     }
     if let Some(image) = &request.image {
         super::image::make_ready(client, image, &request.project, is_quiet).await?;

@@ -14,7 +14,7 @@ use comfy_table::Cell;
 use serde::Serialize;
 
 use super::args::{SweepCommand, SweepExtendArgs, SweepListArgs, SweepReportArgs, SweepResumeArgs};
-use super::client::{Client, query, segment};
+use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say, table};
@@ -46,6 +46,10 @@ pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Pri
         SweepCommand::Wait(args) => watch::wait(client, &args.name.sweep, args.timeout, output).await,
         SweepCommand::Pause(args) => print_done(&change(&mut client, &args.sweep, "pause", &()).await?, output),
         SweepCommand::Stop(args) => print_done(&change(&mut client, &args.sweep, "stop", &()).await?, output),
+        SweepCommand::Delete(mut args) => {
+            args.which.job = details(&mut client, &args.which.job).await?.line.id;
+            super::jobs::delete(client, &args, output).await
+        }
         SweepCommand::Resume(args) => resume(client, &args, output).await,
         SweepCommand::Extend(args) => extend(client, &args, output).await,
         SweepCommand::Export(args) => trials::export(client, &args, output).await,
@@ -74,8 +78,8 @@ fn last_round(sweep: &SweepDetails) -> &str {
 }
 
 async fn list(mut client: Client, args: &SweepListArgs, output: Printer) -> Result<Exit, CliError> {
-    let pairs = [("project", args.project.clone().unwrap_or_default()), ("limit", args.limit.to_string())];
-    let sweeps: Sweeps = client.get(&format!("/sweeps{}", query(&pairs))).await?;
+    let query = args.of.query(&mut client, &[("limit", args.limit.to_string())]).await?;
+    let sweeps: Sweeps = client.get(&format!("/sweeps{query}")).await?;
     let row = |sweep: &SweepLine| {
         vec![
             Cell::new(&sweep.id),

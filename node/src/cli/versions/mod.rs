@@ -27,8 +27,8 @@ pub(crate) async fn run(
     match command {
         VersionCommand::Add(args) => add::add(&mut client, kind, *args, output).await?,
         VersionCommand::Get(args) => get::get(&mut client, kind, &args, output).await?,
-        VersionCommand::List { project, search } => {
-            let assets = list(&mut client, kind, project.unwrap_or_default(), search.unwrap_or_default()).await?;
+        VersionCommand::List { of, search } => {
+            let assets = list(&mut client, kind, &of, search.unwrap_or_default()).await?;
             output.print(&assets, |assets| show::list_text(kind, &assets.assets))?;
         }
         VersionCommand::Show { reference, files, pattern } => {
@@ -100,13 +100,18 @@ fn advance(bar: &ProgressBar, progress: TransferProgress) -> bool {
     progress.is_ready
 }
 
-async fn list(client: &mut Client, kind: AssetKind, project: String, search: String) -> Result<Assets, CliError> {
+async fn list(
+    client: &mut Client,
+    kind: AssetKind,
+    of: &super::args::ListFilter,
+    search: String,
+) -> Result<Assets, CliError> {
     let mut all = Assets::default();
     loop {
         let after = all.assets.last().map(|last| last.name.clone()).unwrap_or_default();
-        let pairs =
-            [("project", project.clone()), ("search", search.clone()), ("after", after), ("limit", "1000".to_owned())];
-        let page: Assets = client.get(&format!("/{}{}", kind.plural(), query(&pairs))).await?;
+        let query =
+            of.query(client, &[("search", search.clone()), ("after", after), ("limit", "1000".to_owned())]).await?;
+        let page: Assets = client.get(&format!("/{}{query}", kind.plural())).await?;
         let is_empty = page.assets.is_empty();
         all.total = page.total;
         all.assets.extend(page.assets);

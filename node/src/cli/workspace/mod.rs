@@ -38,8 +38,8 @@ pub(super) async fn workspace(
 ) -> Result<Exit, CliError> {
     match command {
         WorkspaceCommand::Start(args) => start::start(client, &args, output).await,
-        WorkspaceCommand::List { project, user } => {
-            let filter = query(&[("project", project.unwrap_or_default()), ("user", user.unwrap_or_default())]);
+        WorkspaceCommand::List { of } => {
+            let filter = of.query(&mut client, &[]).await?;
             let all: Workspaces = client.get(&format!("/workspaces{filter}")).await?;
             output.print(&all, |all| describe::list(&all.workspaces, output)).map(|()| Exit::Done)
         }

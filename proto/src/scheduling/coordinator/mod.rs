@@ -350,6 +350,13 @@ impl Coordinator {
             let Some(state) = self.groups.get_mut(follower) else { continue };
             for wait in state.waits_for.iter_mut().filter(|wait| wait.dependency.on == job) {
                 wait.status = status.unwrap_or(wait.status);
+                // The id of a sweep means all its rounds, but a later round waits only for the first one.
+                let round = u32::try_from(follower.unix_ms().wrapping_sub(job.group.unix_ms())).unwrap_or(0);
+                if group.is_some_and(|it| it.sweep_state.is_some())
+                    && *follower == crate::sweep::round_group(job.group, round)
+                {
+                    wait.status.succeeded = wait.status.total - wait.status.failed;
+                }
             }
             if let Some(parent) = state.parent.as_mut().filter(|parent| parent.job == job) {
                 parent.has_ended |= status.is_some_and(DependencyStatus::has_ended);

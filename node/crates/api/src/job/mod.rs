@@ -1,6 +1,7 @@
 //! Jobs in the API: a row of a list, all details of one job, and the queries and requests about jobs.
 
 mod log;
+pub mod names;
 pub mod session;
 
 pub use log::{LogEvent, LogQuery};

@@ -14,7 +14,7 @@ mod saving;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::job::{BundleRef, Dependency, EnvironmentRule, EnvironmentSpec, GroupSpec, OnLost, Trigger};
-use proto::{ByteSize, ContentId, JobId, Requirement};
+use proto::{ByteSize, ContentId, Requirement};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -266,8 +266,8 @@ pub struct SubmitResponse {
 #[derive(Clone, Debug, Default)]
 pub struct Resolved {
     pub bundle: Option<BundleRef>,
-    /// Ids of the jobs in [`SubmitRequest::after`], in the same order.
-    pub after: Vec<JobId>,
+    /// What [`SubmitRequest::after`] means.
+    pub after: Vec<Dependency>,
     pub user: String,
 }
 
@@ -329,7 +329,6 @@ impl SubmitRequest {
     /// The errors of [`SubmitRequest::check`], and fields that cannot be parsed.
     pub fn to_spec(&self, resolved: Resolved) -> Result<GroupSpec, ErrorBody> {
         self.check()?;
-        let after = self.after.iter().zip(resolved.after);
         let mut spec = GroupSpec {
             user: resolved.user,
             project: self.project.clone(),
@@ -344,7 +343,7 @@ impl SubmitRequest {
             retries: self.retries,
             on_lost: self.on_lost.into(),
             priority: self.priority,
-            after: after.map(|(dependency, on)| Dependency { on, trigger: dependency.trigger.into() }).collect(),
+            after: resolved.after,
             capture: self.capture,
             keep_outputs: self.keep_outputs,
             params_json: self.params.clone(),
@@ -513,8 +512,14 @@ mod tests {
     fn the_json_that_clients_write_does_not_change_unnoticed() {
         let text = r#"{"project":"p","command":["true"],"cpu_milli":500,"after":[{"job":"0193"}],"array":"1-3"}"#;
         let request: SubmitRequest = serde_json::from_str(text).unwrap();
-        let on = JobId::only(GroupId([7; 16]));
-        let spec = request.to_spec(Resolved { after: vec![on], user: "ada".to_owned(), bundle: None }).unwrap();
+        let on = proto::JobId::only(GroupId([7; 16]));
+        let spec = request
+            .to_spec(Resolved {
+                after: vec![Dependency { on, trigger: request.after[0].trigger.into() }],
+                user: "ada".to_owned(),
+                bundle: None,
+            })
+            .unwrap();
         assert_eq!(spec.after, [Dependency { on, trigger: Trigger::AllSucceeded }]);
         assert_eq!((spec.len(), spec.requirement.cpu_milli, spec.user.as_str()), (3, 500, "ada"));
         assert!(spec.capture && spec.keep_outputs);

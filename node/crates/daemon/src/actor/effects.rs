@@ -4,11 +4,13 @@ use proto::job::BundleRef;
 use proto::log::EntryRange;
 use proto::message::{BUNDLES_MAX, MESSAGE_MAX, Message};
 use proto::output_replication::JobArtifacts;
-use proto::record::{Record, RecordKey};
-use proto::{Effect, Input, NodeId};
+use proto::record::{GroupRecord, Record, RecordKey};
+use proto::sweep::{ROUNDS_MAX, generator_id, round_group};
+use proto::{Effect, GroupId, Input, JobState, NodeId};
 
 use super::LoopActor;
 use crate::context::Context;
+use crate::error::NodeError;
 use crate::spawn;
 use crate::task_report::TaskReport;
 
@@ -129,10 +131,25 @@ impl LoopActor {
         });
     }
 
+    /// For a dependency, a sweep runs until its last round and its generator have ended.
+    fn add_state_of_all_rounds(&self, id: GroupId, first: &mut GroupRecord) -> Result<(), NodeError> {
+        self.context.add_sweep_state(id, first)?;
+        let Some(state) = &mut first.sweep_state else { return Ok(()) };
+        let read = |group| self.context.group(group).transpose();
+        for part in
+            read(generator_id(id)).into_iter().chain((1..ROUNDS_MAX).map_while(|round| read(round_group(id, round))))
+        {
+            if !part?.is_finished() {
+                *state = JobState::Running;
+            }
+        }
+        Ok(())
+    }
+
     fn look_up(&mut self, job: proto::JobId) {
         let group = match self.context.store.record(&RecordKey::Group(job.group)) {
             Ok(Some(Record::Group(mut record))) => {
-                self.context.add_sweep_state(job.group, &mut record).ok().map(|()| Box::new(record))
+                self.add_state_of_all_rounds(job.group, &mut record).ok().map(|()| Box::new(record))
             }
             _ => None,
         };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::error::{ErrorBody, ErrorCode};
+use api::job::names::{CONTEXT_HEADER, NOTE_HEADER, NameContext};
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::http::request::Parts;
@@ -47,6 +48,8 @@ const HEAD_MAX: Duration = Duration::from_secs(30);
 pub(crate) const STRANGER_HEAD_MAX: Duration = Duration::from_secs(5);
 /// Size of the buffer for unread data of a connection, in bytes. Larger request headers are refused.
 const BUFFER_MAX: usize = 64 << 10;
+/// Maximum number of names that a response explains.
+const NOTES_MAX: usize = 5;
 
 /// The other end of a connection on loopback, on systems where the kernel reports it.
 #[derive(Clone)]
@@ -76,6 +79,11 @@ fn run_upgrade(response: Response) -> Response {
         daemon::spawn::task(body.into_data_stream().count());
         Body::empty()
     })
+}
+
+fn name_context(headers: &HeaderMap) -> Option<NameContext> {
+    let uri = format!("/?{}", headers.get(CONTEXT_HEADER)?.to_str().ok()?).parse().ok()?;
+    Some(axum::extract::Query::try_from_uri(&uri).ok()?.0)
 }
 
 impl Responder {
@@ -312,7 +320,8 @@ impl Responder {
         let (mut head, body) = request.into_parts();
         let (caller, person) = self.authenticate(caller, &head.uri, &head.headers).await?;
         let ended = person.as_ref().map(|person| self.guard.sessions.ended(person.user.clone()));
-        let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?);
+        let names = name_context(&head.headers).unwrap_or_default();
+        let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?.with_names(names));
         let found = self.authorize((&caller, &rights), &mut head, visit).await?;
         let is_anonymous = matches!(caller, Caller::Anonymous { .. });
         let mut request = Request::from_parts(head, body);
@@ -323,10 +332,17 @@ impl Responder {
         }
         let response = rights::with_rights(rights.clone(), TowerToHyperService::new(self.router.clone()).call(request));
         // A stranger must not occupy a connection with a body that never ends.
-        let Ok(response) = match is_anonymous {
+        let Ok(mut response) = match is_anonymous {
             true => tokio::time::timeout(HEAD_MAX, response).await.map_err(|_| daemon::NodeError::Timeout)?,
             false => response.await,
         };
+        let notes: Vec<String> = rights.noted().names.iter().take(NOTES_MAX).cloned().collect();
+        if !notes.is_empty()
+            && response.status().is_success()
+            && let Ok(note) = HeaderValue::try_from(notes.join("; "))
+        {
+            response.headers_mut().insert(NOTE_HEADER, note);
+        }
         if response.body().size_hint().exact().is_some() {
             return Ok(response);
         }

@@ -40,9 +40,8 @@ pub(crate) async fn list(
     let (node, visible) = (api.node, rights::visible());
     let list = move || {
         let mut found = all(&node)?.into_iter().rev().filter(|(id, pipeline)| {
-            (query.project.is_empty() || pipeline.project == query.project)
-                && (query.before.is_empty() || id.to_string() < query.before)
-                && visible.allows(&pipeline.project)
+            (query.before.is_empty() || id.to_string() < query.before)
+                && visible.lists([&query.project, &query.user], &pipeline.project, &pipeline.user)
         });
         let mut pipelines = Vec::new();
         for (id, pipeline) in found.by_ref().take(limit as usize) {
@@ -59,14 +58,8 @@ pub(crate) async fn show(
     Path(id): Path<String>,
 ) -> ApiResult<PipelineDetails> {
     let stored = StoredPipeline::find(&api.node, &id).await?;
-    let (node, meant, visible) = (api.node.clone(), stored.pipeline.clone(), rights::visible());
-    let named = if id == meant.name { blocking(move || all(&node)).await? } else { Vec::new() };
     let mut details = details(&api.node, stored).await?;
-    if named.iter().any(|(_, other)| other.name == id && *other != meant && visible.allows(&other.project)) {
-        let PipelineLine { id, name, user, project, .. } = &details.line;
-        let which = format!("this is {id}, of {user} in project {project}");
-        details.warnings.push(format!("several users or projects have a pipeline {name:?}; {which}"));
-    }
+    details.warnings.extend(rights::current().into_iter().flat_map(|rights| std::mem::take(&mut rights.noted().names)));
     Ok(Json(details))
 }
 

@@ -20,7 +20,7 @@ use proto::{DOCUMENT_MAX, GroupId, GroupSpec, JobOrigin};
 use serde::{Deserialize, Serialize};
 
 use super::describe::{details, steps};
-use super::{StoredPipeline, all, find, search, stops};
+use super::{StoredPipeline, all, stops};
 use crate::auth::acting_user::user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
@@ -76,7 +76,7 @@ async fn turn(id: GroupId) -> Turn {
 /// Finds a pipeline that the caller may change, and waits until no request to any connected node changes it.
 pub(super) async fn take_turn(node: &NodeHandle, text: &str) -> Result<(Turn, StoredPipeline), ApiError> {
     node.catch_up().await?;
-    let (id, _) = find(node, text).await?;
+    let id = StoredPipeline::find(node, text).await?.id;
     let turn = turns::take(node, &format!("pipeline {id}")).await?;
     let stored = StoredPipeline::find(node, &id.to_string()).await?;
     stored.require_owner()?;
@@ -100,7 +100,7 @@ async fn start(node: &NodeHandle, caller: &Caller, request: PipelineRequest) -> 
         }
     };
     let turn = turn(id).await;
-    if search(node, &id.to_string(), |_| true)?.is_none() {
+    if PIPELINES.get(node, id)?.is_none() {
         let mut launch = Launch::first(node, caller, id, &request).await?;
         crate::auth::rights::note_target(id);
         let handle = node.clone();

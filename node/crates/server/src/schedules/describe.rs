@@ -46,9 +46,7 @@ pub(crate) async fn list(
             if query.limit > 0 && schedules.len() == query.limit {
                 break;
             }
-            let is_wanted = query.project.is_empty() || schedule.project == query.project;
-            if is_wanted
-                && visible.allows(&schedule.project)
+            if visible.lists([&query.project, &query.user], &schedule.project, &schedule.user)
                 && let Some(stored) = StoredSchedule::read(&api.node, &name)?
             {
                 schedules.push(info(&api.node, &stored, Work::load(&api.node, &schedule)?.as_ref())?);

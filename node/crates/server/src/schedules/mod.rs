@@ -87,7 +87,3 @@ pub(crate) fn made_with(node: &NodeHandle, token: &str) -> Result<Vec<String>, N
     }
     Ok(names)
 }
-
-pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
-    Ok(StoredSchedule::find(node, name).await?.schedule.project)
-}

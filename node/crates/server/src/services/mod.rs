@@ -44,10 +44,6 @@ pub async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiErr
     rights::require(&found.service.project, Level::Read).map(|()| found)
 }
 
-pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
-    Ok(find(node, name).await?.service.project)
-}
-
 pub(crate) async fn list(
     State(shared): State<RouterState>,
     ValidQuery(query): ValidQuery<ServiceQuery>,
@@ -57,8 +53,7 @@ pub(crate) async fn list(
     let all = blocking(move || StoredService::all(&node));
     let mut services = Vec::new();
     for stored in all.await? {
-        let project = &stored.service.project;
-        if (query.project.is_empty() || *project == query.project) && rights::visible().allows(project) {
+        if rights::visible().lists([&query.project, &query.user], &stored.service.project, &stored.service.user) {
             services.push(describe::info(&shared, &stored, &names).await?);
         }
     }

@@ -30,7 +30,7 @@ use crate::auth::rights;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult};
 use crate::explain;
-use crate::lookup::{job_id, node_id, view};
+use crate::lookup::{node_id, view};
 use crate::versions;
 
 /// Maximum time to wait until the nodes report whether they have the required data, and the interval for checking
@@ -94,7 +94,7 @@ async fn derive(
             let message = "the job would wait for itself";
             return Err(ErrorBody::bad_input(message, "use another job with --after").into());
         }
-        after.push(job_id(node, &dependency.job).await?);
+        after.extend(crate::lookup::parts::dependencies(node, &dependency.job, dependency.trigger.into()).await?);
     }
     let bundle = match request.bundle.as_str() {
         "" => None,

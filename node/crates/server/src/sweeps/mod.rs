@@ -38,7 +38,7 @@ pub(crate) async fn list(
     let (_, names) = view(&shared.api.node).await?;
     blocking(move || {
         let line = |sweep: Sweep| Ok(Described::read(&shared, &sweep, &names)?.line());
-        let sweeps = Sweep::newest(&shared.api.node, &query.project, limit)?.into_iter().map(line);
+        let sweeps = Sweep::newest(&shared.api.node, &query.project, &query.user, limit)?.into_iter().map(line);
         Ok::<_, ApiError>(Json(Sweeps { sweeps: sweeps.collect::<Result<_, ApiError>>()? }))
     })
     .await

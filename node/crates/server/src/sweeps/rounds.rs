@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proto::names::WorkKind;
 use proto::record::GroupRecord;
 use proto::sweep::history::TrialSource as _;
 use proto::sweep::{Definition, ROUNDS_MAX, SweepRecord, generator_id, round_group};
@@ -9,14 +10,12 @@ use proto::{Collection, GroupId, GroupSpec, JobId, Member};
 
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
-use crate::lookup::job_id;
+use crate::lookup;
 use api::error::{ErrorBody, ErrorCode};
 use daemon::{NodeError, NodeHandle};
 
 /// The collection of documents that lists all sweeps. The name of a document is the id, and its text is the project.
 pub(super) const SWEEP_DOCUMENTS: Collection<String> = Collection::plain("sweep");
-/// Maximum number of sweeps that are compared with a name.
-const NAMED_MAX: usize = 1_000;
 
 #[derive(Clone)]
 pub(super) struct Sweep {
@@ -68,20 +67,10 @@ pub(crate) fn deleted_with(node: &NodeHandle, job: JobId) -> Result<Vec<JobId>, 
 }
 
 impl Sweep {
-    /// Finds a sweep by the id, the prefix or the name of one of its rounds.
     pub(super) async fn find(node: &NodeHandle, text: &str) -> Result<Self, ApiError> {
-        let missing = || ErrorBody::not_found(format!("there is no sweep {text:?}"), "see fnode sweep list");
-        let group = match job_id(node, text).await {
-            Err(ApiError(error)) if error.code == ErrorCode::NotFound => return Err(missing().into()),
-            found => found?.group,
-        };
-        let (node, name) = (node.clone(), text.to_owned());
-        let read = move || match Round::read(&node, group)? {
-            Some(round) => Self::read(&node, round.definition.sweep(group)),
-            // A newer job has the same name, for example a trial that was run again.
-            None => Ok(Self::newest(&node, "", NAMED_MAX)?.into_iter().find(|sweep| sweep.first().spec.name == name)),
-        };
-        Ok(blocking(read).await?.ok_or_else(missing)?)
+        let (id, node) = (lookup::find(node, text, WorkKind::Sweep).await?.id.group, node.clone());
+        let read = move || Self::read(&node, Round::read(&node, id)?.map_or(id, |round| round.definition.sweep(id)));
+        blocking(read).await?.ok_or_else(|| lookup::missing(text, Some(WorkKind::Sweep)))
     }
 
     fn read(node: &NodeHandle, id: GroupId) -> Result<Option<Self>, NodeError> {
@@ -93,14 +82,15 @@ impl Sweep {
         Ok(exists.then_some(Self { id, rounds, failed_generator }))
     }
 
-    /// The newest sweeps of a project, or of all if `project` is empty. Archived ones are left out.
-    pub(super) fn newest(node: &NodeHandle, project: &str, limit: usize) -> Result<Vec<Self>, NodeError> {
+    /// The newest sweeps of a project and a user. An empty text means all. Archived ones are left out.
+    pub(super) fn newest(node: &NodeHandle, project: &str, user: &str, limit: usize) -> Result<Vec<Self>, NodeError> {
         let visible = crate::auth::rights::visible();
         let listed = SWEEP_DOCUMENTS.all(node)?.into_iter().rev().filter(|(_, of)| visible.allows(of));
         let ids = listed.filter(|(_, of)| project.is_empty() || of == project).filter_map(|(id, _)| id.parse().ok());
         let sweeps = ids.filter_map(|id| Self::read(node, id).transpose());
         sweeps
             .filter(|sweep| !sweep.as_ref().is_ok_and(|sweep| sweep.first().group.marks.is_hidden()))
+            .filter(|sweep| user.is_empty() || !sweep.as_ref().is_ok_and(|sweep| sweep.first().spec.user != user))
             .take(limit)
             .collect()
     }

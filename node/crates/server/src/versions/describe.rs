@@ -71,15 +71,19 @@ pub(crate) async fn list(
     let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
     blocking(move || {
         let (mut page, visible) = (Assets::default(), crate::auth::rights::visible());
-        let is_wanted = |name: &String, description: &String, tags: &BTreeSet<String>, project: &String| {
+        let is_wanted = |name: &String, description: &String, tags: &BTreeSet<String>, project: &str, user: &str| {
             [name, description].into_iter().chain(tags).any(|text| text.to_lowercase().contains(&search))
-                && (query.project.is_empty() || query.project == *project)
+                && [(&query.project, project), (&query.user, user)]
+                    .iter()
+                    .all(|(wanted, it)| wanted.is_empty() || wanted == it)
         };
         let mut all = api.node.versions().assets(kind)?;
         all.sort_by(|(one, _), (other, _)| compare_names(one, other));
         let is_later = |name: &str| compare_names(name, &query.after).is_gt();
         for (name, asset) in all {
-            if !is_wanted(&name, &asset.description, &asset.tags, &asset.project) || !visible.allows(&asset.project) {
+            if !is_wanted(&name, &asset.description, &asset.tags, &asset.project, &asset.owner)
+                || !visible.allows(&asset.project)
+            {
                 continue;
             }
             let history = api.node.versions().history(kind, &name)?;
@@ -92,7 +96,8 @@ pub(crate) async fn list(
             }
         }
         let mut registered = if kind == AssetKind::Model { registered::list(&api.node)? } else { Vec::new() };
-        registered.retain(|model| is_wanted(&model.name, &model.description, &model.tags, &model.project));
+        registered
+            .retain(|model| is_wanted(&model.name, &model.description, &model.tags, &model.project, &model.owner));
         page.total += registered.len() as u32;
         page.assets.extend(registered.into_iter().filter(|model| is_later(&model.name)));
         page.assets.sort_by(|one, other| compare_names(&one.name, &other.name));

@@ -72,10 +72,6 @@ fn require_rights(node: &NodeHandle, stored: &StoredWorkspace) -> Result<(), Api
     submission::work::require_rights_of(node, &format!("workspace {}", stored.name), &spec)
 }
 
-pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
-    Ok(find(node, name).await?.workspace.project)
-}
-
 /// The number of workspaces of a project. Blocks.
 pub(crate) fn count(node: &NodeHandle, project: &str) -> Result<usize, NodeError> {
     Ok(node.versions().workspaces()?.iter().filter(|stored| stored.workspace.project == project).count())
@@ -107,11 +103,9 @@ pub(crate) async fn list(
     ValidQuery(query): ValidQuery<WorkspaceQuery>,
 ) -> ApiResult<Workspaces> {
     let (node, visible, around) = (api.node.clone(), rights::visible(), Surroundings::read(&api.node).await?);
-    let matches = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
     let mut workspaces = Vec::new();
     for stored in blocking(move || node.versions().workspaces()).await? {
-        let (project, user) = (&stored.workspace.project, &stored.workspace.user);
-        if matches(&query.project, project) && matches(&query.user, user) && visible.allows(project) {
+        if visible.lists([&query.project, &query.user], &stored.workspace.project, &stored.workspace.user) {
             workspaces.push(describe::info(&api.node, &stored, &around).await?);
         }
     }

@@ -141,6 +141,12 @@ impl Visible {
         }
     }
 
+    /// Whether a list with the `filter` of a project and a user has what belongs to these. An empty filter means all.
+    pub(crate) fn lists(&self, filter: [&str; 2], project: &str, user: &str) -> bool {
+        filter.iter().zip([project, user]).all(|(wanted, value)| wanted.is_empty() || *wanted == value)
+            && self.allows(project)
+    }
+
     pub(crate) fn is_everything(&self) -> bool {
         matches!(self, Self::Everything)
     }

@@ -1,7 +1,9 @@
 //! The rights of one request: who has sent it, in the terms of `proto::people`, and the policy at that moment.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use api::job::names::NameContext;
 use daemon::{NodeHandle, unix_ms};
 use proto::people::{Actor, Level, Policy, Token};
 
@@ -21,6 +23,7 @@ pub(crate) struct Rights {
     /// The id of that token, or of the one from which the calling job comes.
     pub(crate) from_token: Option<String>,
     pub(crate) caller: Caller,
+    pub(crate) names: NameContext,
     noted: Mutex<Noted>,
 }
 
@@ -35,13 +38,15 @@ pub(crate) struct Noted {
     pub(crate) change: Option<String>,
     /// Whether the request enters a job. That is recorded even while the audit is off.
     pub(crate) is_session: bool,
+    /// For the caller: what the names in the request meant.
+    pub(crate) names: BTreeSet<String>,
 }
 
 impl Rights {
     pub(crate) fn new(node: &NodeHandle, caller: &Caller, person: Option<&Person>) -> Result<Self, ApiError> {
         let (policy, account) = (node.policy()?, own_name());
         let owner = |user: &str| Actor { node_account: Some(account.to_owned()), ..Actor::user(user) };
-        let mut from_token = None;
+        let (mut from_token, mut home) = (None, None);
         let (mut actor, mut via) = match caller {
             Caller::Owner { uid: 0 } if !rustix::process::getuid().is_root() => (owner("root"), "account".to_owned()),
             Caller::Owner { .. } => (owner(account), "account".to_owned()),
@@ -52,6 +57,7 @@ impl Rights {
                 // The limit also holds after the last token was revoked, when the policy is empty again.
                 let spec = node.group(job.id.group)?.and_then(|group| group.submitted).map(|it| it.spec);
                 from_token = spec.as_deref().and_then(token_of).map(str::to_owned);
+                home = spec.as_ref().map(|spec| spec.project.clone());
                 let project = spec.and_then(|spec| spec.origin.only_project.clone());
                 (Actor { project, scope: Level::Write, ..Actor::user(&job.user) }, format!("job {}", job.id))
             }
@@ -69,14 +75,29 @@ impl Rights {
         } else if person.is_some() {
             "page".clone_into(&mut via);
         }
-        Ok(Self { policy, actor, via, token, from_token, caller: caller.clone(), noted: Mutex::default() })
+        let project = home.or_else(|| actor.project.clone()).unwrap_or_default();
+        let names = NameContext { user: actor.user.clone(), project, change: false };
+        Ok(Self { policy, actor, via, token, from_token, caller: caller.clone(), names, noted: Mutex::default() })
+    }
+
+    /// Adds what the client says about its names. Only a caller who may submit for others can be another user.
+    pub(crate) fn with_names(mut self, NameContext { user, project, change }: NameContext) -> Self {
+        if !user.is_empty() && self.policy.acts_for_all(&self.actor) {
+            self.names.user = user;
+        }
+        if self.names.project.is_empty() {
+            self.names.project = project;
+        }
+        self.names.change = change;
+        self
     }
 
     /// The rights of the same caller now. Fails if its token is no longer valid.
     pub(crate) fn renewed(&self, node: &NodeHandle) -> Result<Self, ApiError> {
         let (actor, via, token) = (self.actor.clone(), self.via.clone(), self.token.clone());
-        let (from_token, caller) = (self.from_token.clone(), self.caller.clone());
-        let renewed = Self { policy: node.policy()?, actor, via, token, from_token, caller, noted: Mutex::default() };
+        let (from_token, caller, names) = (self.from_token.clone(), self.caller.clone(), self.names.clone());
+        let renewed =
+            Self { policy: node.policy()?, actor, via, token, from_token, caller, names, noted: Mutex::default() };
         if renewed.token.is_some() && renewed.token().is_none() { Err(invalid_token()) } else { Ok(renewed) }
     }
 

@@ -6,6 +6,7 @@ use crate::auth::blocking::blocking;
 use crate::describe::{self, Names};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::lookup::parts::{later_rounds, rounds};
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::mlflow::check_unregistered;
 use crate::state::RouterState;
@@ -36,7 +37,8 @@ pub(crate) async fn stop(
 ) -> ApiResult<Done> {
     let id = job_id(&api.node, &id).await?;
     let (group, job) = job_records(&api.node, id).await?;
-    if has_ended(id, &group, job.as_ref()) {
+    let (later, has_ended) = (later_rounds(&api.node, id)?, has_ended(id, &group, job.as_ref()));
+    if has_ended && later.is_empty() {
         let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
         let message = format!("job {id} has already ended: {}", line.state.as_str());
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see fnode job show {id}")).into());
@@ -45,7 +47,9 @@ pub(crate) async fn stop(
         api.node.jobs().add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
         return Ok(done("stop", To::Job(id), format!("run {id} is marked as stopped; its program may still run")));
     }
-    api.node.write(Event::StopRequested { job: id }).await?;
+    // A later round would start as soon as the one before it has ended, so it is stopped first.
+    let jobs = later.into_iter().rev().chain((!has_ended).then_some(id));
+    api.node.write_all(jobs.map(|job| Event::StopRequested { job }).collect()).await?;
     Ok(done("stop", To::Job(id), format!("job {id} will be stopped")))
 }
 
@@ -102,7 +106,9 @@ pub(crate) async fn mark(
     let (group, job) = job_records(&api.node, id).await?;
     let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
     let marks = marks(request, &line)?;
-    if marks.contains(&Mark::Archived(true)) && !has_ended(id, &group, job.as_ref()) {
+    if marks.contains(&Mark::Archived(true))
+        && !(has_ended(id, &group, job.as_ref()) && later_rounds(&api.node, id)?.is_empty())
+    {
         // An archived job is in no list, so users would not notice that it still runs.
         let message = format!("job {id} has not ended, and archived jobs are hidden from lists");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
@@ -116,8 +122,8 @@ pub(crate) async fn mark(
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "a backup may have them: fnode restore --job").into());
     }
     let texts: Vec<String> = marks.iter().map(mark_text).collect();
-    for mark in marks {
-        api.node.write(Event::Marked { job: id, mark }).await?;
+    for (job, _) in rounds(&api.node, id)? {
+        api.node.write_all(marks.iter().map(|mark| Event::Marked { job, mark: mark.clone() }).collect()).await?;
     }
     Ok(done("mark", To::Job(id), format!("job {id} is {}", texts.join(", "))))
 }

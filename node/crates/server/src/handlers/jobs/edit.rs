@@ -14,6 +14,7 @@ use proto::{GroupSpec, JobId, JobRole, JobState, Member};
 
 use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson};
+use crate::lookup::parts::later_rounds;
 use crate::lookup::{has_ended, job_id, job_records, no_job, view};
 use crate::state::RouterState;
 
@@ -39,9 +40,14 @@ pub(crate) async fn edit(
     let state = api.node.explain(id).await?.filter(|_| spec.contains(id.member)).map(|it| it.state);
     let has_started = state.is_some_and(|state| state != JobState::Queued);
     let job = EditedJob { id, spec, group: &group, record: record.as_ref(), has_started };
-    job.check_kind()?;
+    let later = later_rounds(&api.node, id)?;
+    if later.is_empty() {
+        job.check_kind()?;
+    }
     edits.iter().try_for_each(|&edit| job.check(edit))?;
-    api.node.write_all(edits.iter().flat_map(|edit| edit.events(id)).collect()).await?;
+    for round in [id].into_iter().chain(later) {
+        api.node.write_all(edits.iter().flat_map(|edit| edit.events(round)).collect()).await?;
+    }
     let mut text = format!("job {id} {}", edits.iter().map(|&edit| job.describe(edit)).collect::<Vec<_>>().join(", "));
     let (view, names) = view(&api.node).await?;
     let is_older = |node: &proto::NodeId| view.nodes.get(node).is_some_and(|seen| !seen.has(Feature::JobEdits));

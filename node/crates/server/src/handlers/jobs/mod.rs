@@ -35,6 +35,7 @@ use crate::auth::blocking::blocking;
 use crate::columns::order::{Cursor, SortOrder};
 use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::lookup::parts::later_rounds;
 use crate::lookup::{has_ended, job_id, job_records, node_id, view};
 use crate::mlflow::linked_jobs;
 use crate::page_size::{LIMIT_MAX, limit};
@@ -396,6 +397,9 @@ async fn details(
             crate::sweeps::mark_pauses(&mut details);
         }
     }
+    if group.sweep_state.is_some() && !later_rounds(node, id)?.is_empty() {
+        details.line.state = JobStatus::Running;
+    }
     details.line.provisional = match job {
         Some(job) => describe::is_provisional(job, &view),
         None if details.line.array.is_some() => {
@@ -438,7 +442,7 @@ pub(crate) async fn wait(
         let (group, job) = job_records(&api.node, id).await?;
         let (looked_at, mut every) = (Instant::now(), LOOK_EVERY);
         let is_array = id.member == Member::Only && group.submitted.iter().any(|it| !it.spec.array.is_empty());
-        if has_ended(id, &group, job.as_ref()) {
+        if has_ended(id, &group, job.as_ref()) && (!is_array || later_rounds(&api.node, id)?.is_empty()) {
             let view = api.node.view().await?;
             let ended = ended.get_or_insert_with(|| EndedJob::new(job.as_ref(), &view));
             if ended.is_settled(&view) {

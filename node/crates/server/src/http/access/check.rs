@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::error::{ErrorBody, ErrorCode};
+use api::job::names::NameQuery;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::RawPathParams;
@@ -15,6 +16,7 @@ use daemon::{NodeHandle, unix_ms};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use proto::JobId;
+use proto::names::WorkKind;
 use proto::people::AccessError;
 
 use super::{Area, area};
@@ -23,7 +25,7 @@ use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::{Level, Rights};
 use crate::error::ApiError;
-use crate::lookup::{job_id, job_records};
+use crate::lookup::{self, job_id, job_records};
 use crate::routes::{Right, Route, described_routes};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
@@ -113,6 +115,7 @@ impl Access {
         uri: &mut Uri,
     ) -> Result<(), ApiError> {
         check_route(caller, rights, found.right)?;
+        let found = &self.pin(found.clone(), uri).await?;
         let acts_for_all = rights.policy.acts_for_all(&rights.actor);
         if found.right == Right::JobUser && !acts_for_all {
             let id = self.check_job_user(caller, rights, found.values.first().map_or("", String::as_str)).await?;
@@ -131,6 +134,27 @@ impl Access {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Resolves the name of the work that a request changes, so that an ambiguous one reaches no handler.
+    async fn pin(&self, mut found: Found, uri: &mut Uri) -> Result<Found, ApiError> {
+        let (kind, name) = match (found.area, found.right, found.level(), found.values.as_mut_slice()) {
+            (Area::Work(WorkKind::Job), Right::AnyUser, ..) => return Ok(found),
+            (Area::Work(kind), _, Level::Write, [name, ..]) if name.parse::<JobId>().is_err() => (kind, name),
+            (Area::Project, Right::Owner, Level::Write, [_, job, ..]) => (WorkKind::Job, job),
+            _ => return Ok(found),
+        };
+        match lookup::resolve(&self.node, name, &NameQuery { kind: Some(kind), run: false, change: true }).await {
+            Ok(work) => {
+                if let Some(pinned) = with_id(uri, &found.path, work.id) {
+                    (*uri, *name) = (pinned, work.id.to_string());
+                }
+            }
+            // The handler explains this.
+            Err(error) if error.0.code == ErrorCode::NotFound && !found.path.contains("{id}") => {}
+            Err(error) => return Err(error),
+        }
+        Ok(found)
     }
 
     async fn check_job_user(&self, caller: &Caller, rights: &Rights, text: &str) -> Result<JobId, ApiError> {
@@ -169,15 +193,8 @@ impl Access {
         Ok(match area {
             Area::Shared => None,
             Area::Project => Some(name.to_owned()),
-            Area::Job => {
-                let (group, _) = job_records(node, job_id(node, name).await?).await?;
-                group.submitted.map(|submitted| submitted.spec.project.clone())
-            }
+            Area::Work(kind) => Some(lookup::find(node, name, kind).await?.project),
             Area::Asset(kind) => crate::versions::project_of(node, kind, name)?,
-            Area::Service => Some(crate::services::project_of(node, name).await?),
-            Area::Schedule => Some(crate::schedules::project_of(node, name).await?),
-            Area::Pipeline => Some(crate::pipelines::project_of(node, name).await?),
-            Area::Workspace => Some(crate::workspaces::project_of(node, name).await?),
         })
     }
 

@@ -7,6 +7,7 @@
 
 mod check;
 
+use proto::names::WorkKind;
 use proto::version::AssetKind;
 
 pub(crate) use check::{Access, Found};
@@ -15,12 +16,8 @@ pub(crate) use check::{Access, Found};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Area {
     Project,
-    Job,
+    Work(WorkKind),
     Asset(AssetKind),
-    Service,
-    Schedule,
-    Pipeline,
-    Workspace,
     /// Something that belongs to no project.
     Shared,
 }
@@ -29,17 +26,18 @@ enum Area {
 fn area(path: &str) -> Option<Area> {
     Some(match path.split('/').nth(1)? {
         "projects" => Area::Project,
-        "jobs" | "sweeps" => Area::Job,
+        "jobs" => Area::Work(WorkKind::Job),
+        "sweeps" => Area::Work(WorkKind::Sweep),
         "datasets" => Area::Asset(AssetKind::Dataset),
         "models" => Area::Asset(AssetKind::Model),
-        "services" => Area::Service,
-        "schedules" => Area::Schedule,
-        "pipelines" => Area::Pipeline,
-        "workspaces" => Area::Workspace,
+        "services" => Area::Work(WorkKind::Service),
+        "schedules" => Area::Work(WorkKind::Schedule),
+        "pipelines" => Area::Work(WorkKind::Pipeline),
+        "workspaces" => Area::Work(WorkKind::Workspace),
         // The hash of a blob is its secret. The other handlers check the project of each entry.
         "blobs" | "cache" | "images" | "storage" => Area::Shared,
         "nodes" | "secrets" | "views" | "webhooks" | "journals" | "users" | "tokens" => Area::Shared,
-        "environments" | "pools" => Area::Shared,
+        "environments" | "names" | "pools" => Area::Shared,
         _ if !path.contains('{') => Area::Shared,
         _ => return None,
     })
