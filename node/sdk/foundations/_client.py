@@ -273,7 +273,7 @@ class Client:
                 return
 
     def _send(self, method: str, path: str, body: Any, timeout_s: float, stream: bool = False) -> Response:
-        encoded = None if body is None else json.dumps(body).encode("utf-8")
+        encoded = body if body is None or isinstance(body, bytes) else json.dumps(body).encode("utf-8")
         response = self._transport.send(method, path, encoded, timeout_s, stream)
         if response.status >= 400:
             raise _refused_error(response)

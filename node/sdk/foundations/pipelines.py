@@ -20,6 +20,7 @@ import time
 from typing import Any, Dict, Iterable, Iterator, List, Mapping, Optional, Union
 
 from . import _client, _program
+from ._jobs import submit_options
 
 __all__ = ["Pipeline", "get", "list", "run"]
 
@@ -94,15 +95,20 @@ class Pipeline:
         fresh: Union[bool, _Definition] = False,
         params: Optional[Mapping[str, Any]] = None,
         directory: Optional[_Path] = None,
+        restart: bool = False,
+        **options: Any,
     ) -> Pipeline:
-        """Runs the failed steps again, and all steps after them. The others are kept with their outputs.
+        """Continues the failed steps, and runs all steps after them. The others are kept with their outputs.
 
         :param start_at: steps that run again even if they have succeeded.
         :param fresh: True reads the file again and sends the current code. It may also be a new definition.
         :param params: new values of parameters. They need `fresh`, and so does `directory`.
+        :param restart: whether the steps start from the beginning, and not from their checkpoints.
+        :param options: options of ``fnode submit`` that change for these steps, such as ``memory="32GiB"``.
         :raises CommandError: no step has failed or changed.
         """
         flags = _program.options(**{"from": [start_at] if isinstance(start_at, str) else [*start_at]})
+        flags += _program.options(restart=restart) + submit_options.words(submit_options.check("retry", options), True)
         with contextlib.ExitStack() as stack:
             if isinstance(fresh, Mapping):
                 directory = directory or os.getcwd()

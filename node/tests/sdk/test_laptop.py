@@ -157,6 +157,19 @@ class Lab(cases.Nodes):
 @tiers.slow
 class Commands(Lab):
     @tiers.gate
+    def test_a_token_with_the_right_sets_and_uses_secrets(self):
+        self.log_in()
+        self.assertIn("--secrets", self.laptop("secret", "set", "KEY", stdin="x", code=1).stderr)
+        self.token = self.lab.json("one", "token", "create", "more", "--user", "ada", "--secrets")["token"]
+        self.log_in()
+        self.laptop("secret", "set", "KEY", stdin="sésame\r\n")
+        self.assertEqual(self.json("secret", "list")["names"], ["KEY@ada"])
+        words = ("submit", "--no-bundle", "--follow", "--secret", "KEY", "--", "printenv", "KEY")
+        self.assertEqual(self.laptop(*words).stdout, "sésame\n")
+        self.laptop("secret", "remove", "KEY")
+        self.assertIn("ada has no secret", self.laptop(*words, code=1).stderr)
+
+    @tiers.gate
     def test_a_project_of_windows_is_submitted_followed_and_fetched(self):
         self.assertRegex(self.log_in().stdout, "user +ada")
         script = "import os\nprint(sorted(os.listdir()), os.environ['SEED'])\nopen('a:b.txt', 'w').write('ä\\n')\n"

@@ -21,7 +21,7 @@ SETS = [
     --model=net@v1 --env=WORD=it's=-so --secret=KEY --params={"a":1} --packages=gpu.txt --environment=lenient --no-capture
     --no-outputs --warm --archive=file:///archive --cache-store=file:///cache --array=1-3%2 --timeout=2h --retries=2
     --on-lost=fail --priority=-5 --after=EARLIER:all_done --checkpoint=out --grace=1m --signal=USR1@10m""",
-    "--nodes=2:3 --processes=2 --hang-timeout=5m --outside --no-env --preemptible --priority=0",
+    "--nodes=2:3 --processes=2 --hang-timeout=5m --outside --no-env --preemptible --priority=0 --input=old=ENDED:*.txt",
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
 ]
@@ -69,7 +69,10 @@ class Options(unittest.TestCase):
         lab.start("t", "--temporary", "--pool", "spare", "--cpus", "0.1", config='containers = "off"\n')
         lab.meet()
         earlier = ada.json("submit", "--no-bundle", "--", "true")["id"]
-        cls.sets = [text.replace("EARLIER", earlier).split() for text in SETS]
+        ended = ada.json("submit", "--no-bundle", "--", "true")["id"]
+        ada.run("stop", ended)
+        until(lambda: ada.json("job", "show", ended)["state"] == "stopped")
+        cls.sets = [text.replace("EARLIER", earlier).replace("ENDED", ended).split() for text in SETS]
         for name in sorted(KINDS.keys() - keywords(sum(cls.sets, []))):
             cls.sets.append(["--" + name.replace("_", "-") + {"flag": "", "duration": "=7m"}.get(KINDS[name], "=2")])
         cls.numbers, cls.oracles = itertools.count(), {}
@@ -204,6 +207,14 @@ class Options(unittest.TestCase):
             self.check(job, words)
             self.check(self.json(*shlex.split(self.show(job)["submit_command"])[1:])["id"], words)
 
+    def test_retries_of_pipelines(self):
+        def retry(pipeline, *words):
+            words = [word for word in words if word != "."]
+            return pipeline, self.json("pipeline", "retry", pipeline, "--from=only", *words)["steps"][0]["job"]["id"]
+
+        sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env")
+        self.check_changes(sets, lambda words: self.pipeline(words)["id"], retry, "after", ["--fresh"])
+
     def test_schedules(self):
         def add(words):
             return self.json("schedule", "add", "@yearly", "--name", self.new_name(), *words, "--", *COMMAND)["name"]
@@ -212,14 +223,14 @@ class Options(unittest.TestCase):
             self.json("schedule", "edit", name, *words)
             return name, self.json("schedule", "run", name)["job"]
 
-        self.check_changes(self.taken("schedule", "edit", "x", refuses="after"), add, edit)
-        for words in self.without("after name"):
+        self.check_changes(self.taken("schedule", "edit", "x", refuses="after input"), add, edit)
+        for words in self.without("after input name"):
             self.check(self.json("schedule", "run", add(words))["job"], words)
             code = f"foundations.schedules.add('@yearly', command, name={self.new_name()!r}, **options).run()"
             self.check(self.python(code, words), words)
 
     LASTING = """name nodes processes engine hang-timeout preemptible outside interruptible pool array after timeout signal
-        retries on-lost checkpoint no-outputs no-capture archive warm"""
+        retries on-lost checkpoint no-outputs no-capture archive warm input"""
 
     def test_services(self):
         def start(words):

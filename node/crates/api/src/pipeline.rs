@@ -53,6 +53,10 @@ pub struct StepRequest {
     pub condition: String,
     /// The job. Its `id`, `user` and `project` are ignored. Its default name is `PIPELINE.STEP`.
     pub job: SubmitRequest,
+    /// The definition of a sweep, as in `POST /sweeps`. With it, `job` describes the trials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub sweep: Option<serde_json::Value>,
 }
 
 /// Runs the steps again that have not succeeded, and all steps after them.
@@ -63,6 +67,12 @@ pub struct RetryRequest {
     pub from: Vec<String>,
     /// A new definition. A step runs again if anything but its files has changed.
     pub definition: Option<PipelineDefinition>,
+    /// Options of `fnode submit` that change for the steps that run again, such as `--gpus=2`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
+    /// Start steps and trials from the beginning, and not from their checkpoints.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restart: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -165,12 +175,18 @@ pub struct StepInfo {
     /// Empty: none.
     pub condition: String,
     pub state: StepStatus,
-    /// Why it waits, was skipped or has failed, for people. May be empty.
+    /// Why it waits, was skipped or has failed, or the best trial of its sweep, for people. May be empty.
     pub reason: String,
     /// Absent if the step is missing, or was skipped at the submission.
     pub job: Option<JobLine>,
     /// Whether the last retry kept the job of an earlier try.
     pub is_reused: bool,
+    /// Whether its job continues from the checkpoints of an earlier try.
+    #[serde(default)]
+    pub is_continued: bool,
+    /// The id of its sweep, if the step is one. `job` is then the last round of that sweep.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sweep: Option<String>,
     /// Ids of the jobs that retries have replaced, the oldest first.
     pub earlier_jobs: Vec<String>,
 }
@@ -221,6 +237,7 @@ impl StepRequest {
             when: self.when.into(),
             inputs: inputs.map_err(|text| StepError::new(&self.name, "inputs", text))?,
             condition: self.condition.trim().to_owned(),
+            is_sweep: self.sweep.is_some(),
             ..Step::default()
         })
     }

@@ -266,6 +266,9 @@ pub enum TrialStatus {
 pub struct ResumeRequest {
     /// Also run the failed trials again, with the same parameters.
     pub failed: bool,
+    /// Start the trials from the beginning, and not from their checkpoints.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restart: bool,
     /// New files for these trials: the content id of a manifest that the node has. Empty: the same files.
     pub bundle: String,
     /// Python environment that belongs to `bundle`.

@@ -51,7 +51,16 @@ impl Context {
             _ => None,
         };
         let has_generator_failed = self.group(sweep::generator_id(id))?.is_some_and(|it| it.tally.failed > 0);
-        let rounds: Vec<&GroupRecord> = std::iter::once(&*group).chain(&later).collect();
+        // The steps after a retried sweep wait for its new round, but the results of all rounds count.
+        let of_step = group
+            .submitted
+            .iter()
+            .filter(|it| it.spec.options.step.is_some())
+            .find_map(|it| sweep::Definition::of(&it.spec));
+        let earlier =
+            of_step.iter().flat_map(sweep::Definition::earlier_rounds).filter_map(|id| self.group(id).transpose());
+        let earlier: Vec<GroupRecord> = earlier.collect::<Result<_, _>>()?;
+        let rounds: Vec<&GroupRecord> = earlier.iter().chain([&*group]).chain(&later).collect();
         group.sweep_state = Some(sweep::outcome(&rounds, end, has_generator_failed).0);
         Ok(())
     }

@@ -346,9 +346,9 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/artifacts", Reader, "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
         Route::new(M::GET, "/jobs/{id}/artifacts/{file}", Reader, "Get the content of an artifact", track::artifact),
         Route::new(M::POST, "/runs", Owner, "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>(),
-        Route::new(M::GET, "/secrets", Owner, "List the names of this node's secrets", secrets::list).gives::<SecretNames>(),
-        Route::new(M::PUT, "/secrets/{name}", Owner, "Store a secret on this node", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
-        Route::new(M::DELETE, "/secrets/{name}", Owner, "Delete a secret from this node", secrets::remove).gives::<Done>(),
+        Route::new(M::GET, "/secrets", AnyUser, "List the names of the caller's secrets", secrets::list).gives::<SecretNames>(),
+        Route::new(M::PUT, "/secrets/{name}", AnyUser, "Store a secret of the caller", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
+        Route::new(M::DELETE, "/secrets/{name}", AnyUser, "Delete a secret of the caller", secrets::remove).gives::<Done>(),
     ]
 }
 

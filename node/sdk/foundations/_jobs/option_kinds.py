@@ -25,6 +25,7 @@ KINDS = {
     "no_entrypoint": "flag",
     "dataset": "repeated",
     "model": "repeated",
+    "input": "repeated",
     "env": "repeated",
     "secret": "repeated",
     "params": "single",

@@ -29,6 +29,7 @@ _EXAMPLES = """EXAMPLES:
   fnode jobs --state running
   fnode logs 0193c2 --tail 20 -f
   fnode job get 0193c2 --to results
+  fnode secret set HF_TOKEN < token.txt
 
 This machine has no node. All other commands of fnode work on the machines of the lab."""
 _SUBMIT_HELP = """Usage: fnode submit [OPTIONS] [DIR] -- COMMAND...
@@ -132,6 +133,13 @@ def _parser() -> argparse.ArgumentParser:
     one.add_argument("--to", metavar="DIR", help="Directory for the files [default: the id of the job]")
     one.add_argument("--whole", action="store_true", help="Also copy the submitted files")
     add(verbs, "files", "List the files of a job", _files, None)
+    secret = commands.add_parser("secret", help="Manage your secrets. The token needs --secrets", **style)
+    verbs = secret.add_subparsers(metavar="COMMAND", required=True)
+    for name, method, summary in ("set", "PUT", "Store a secret from standard input"), ("remove", "DELETE", "Delete a secret"):
+        one = add(verbs, name, summary, _change_secret)
+        one.add_argument("name", metavar="NAME", help="The variable in which jobs get it with --secret NAME")
+        one.set_defaults(method=method)
+    add(verbs, "list", "List the names of your secrets", _secrets)
     return top
 
 
@@ -241,6 +249,20 @@ def _read_token() -> str:
         )
     except (ValueError, EOFError):
         return login.token("")
+
+
+def _change_secret(options: argparse.Namespace) -> None:
+    value = None
+    if options.method == "PUT":
+        given = getpass.getpass("value: ") if sys.stdin.isatty() else text.decode(sys.stdin.buffer.read())
+        value = re.sub(r"\r?\n\Z", "", given).encode()
+    done = _connect().request(options.method, "/secrets/" + _client.segment(options.name), value)
+    _print(options.json, done, done["done"])
+
+
+def _secrets(options: argparse.Namespace) -> None:
+    found = _connect().request("GET", "/secrets")
+    _print(options.json, found, "\n".join(found["names"]))
 
 
 def _submit(arguments: list[str]) -> int:

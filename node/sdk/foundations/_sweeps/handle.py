@@ -158,13 +158,14 @@ class Sweep:
         """Starts no further trial until `resume`. Running trials continue."""
         self._change("pause", None)
 
-    def resume(self, failed: bool = False, **options: Any) -> None:
+    def resume(self, failed: bool = False, *, restart: bool = False, **options: Any) -> None:
         """Continues a paused sweep, or runs the stopped trials of an ended one.
 
         :param failed: whether to run the failed trials again, too.
+        :param restart: whether the trials start from the beginning, and not from their checkpoints.
         :param options: options of ``fnode submit`` that change for these trials, such as ``memory="32GiB"``.
         """
-        self._change("resume", {"failed": failed, **_changes(options)})
+        self._change("resume", {"failed": failed, **({"restart": True} if restart else {}), **_changes(options)})
 
     def stop(self) -> None:
         """Stops all trials, and the generator of the search. Does nothing if the sweep has ended."""

@@ -54,7 +54,7 @@ pub(crate) enum PipelineCommand {
     /// Stop all steps that run or wait
     #[command(after_help = "EXAMPLES:\n  fnode pipeline stop digits\n  fnode pipeline retry digits   continues it")]
     Stop(PipelineName),
-    /// Run the failed steps again, and those after them
+    /// Continue the failed steps from their checkpoints, and run those after them
     #[command(after_help = RETRY_EXAMPLES)]
     Retry(PipelineRetryArgs),
     /// Remove a pipeline that has ended. Its jobs stay
@@ -104,10 +104,11 @@ pub(crate) struct PipelineRunArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(args = crate::cli::options::arguments(&api::options::entrances::PIPELINE_RETRY))]
 pub(crate) struct PipelineRetryArgs {
     #[command(flatten)]
     pub(crate) name: PipelineName,
-    /// Run this step again even if it has succeeded; repeatable
+    /// Run this step again from the beginning, even if it has succeeded; repeatable
     #[arg(long, value_name = "STEP")]
     pub(crate) from: Vec<String>,
     /// Read the file and send the code again. Steps whose keys have changed run again [default: the same file]
@@ -119,6 +120,11 @@ pub(crate) struct PipelineRetryArgs {
     /// Directory that the paths in the file are relative to [default: the file's directory]
     #[arg(long, value_name = "DIR", requires = "fresh")]
     pub(crate) dir: Option<PathBuf>,
+    /// Start steps and trials from the beginning, and not from their checkpoints
+    #[arg(long)]
+    pub(crate) restart: bool,
+    #[command(flatten)]
+    pub(crate) options: api::options::Options,
     #[command(flatten)]
     pub(crate) then: PipelineFollowArgs,
 }

@@ -208,6 +208,9 @@ pub(crate) struct SweepResumeArgs {
     /// Also run the failed trials again
     #[arg(long)]
     pub(crate) failed: bool,
+    /// Start the trials from the beginning, and not from their checkpoints
+    #[arg(long)]
+    pub(crate) restart: bool,
     /// Run these trials with the present files of this directory
     #[arg(long, value_name = "DIR", conflicts_with = "--no-bundle")]
     pub(crate) fresh: Option<PathBuf>,

@@ -264,6 +264,7 @@ fn job_text(job: &JobDetails) -> String {
         ("data", job.data.iter().cloned().collect::<Vec<_>>().join("\n")),
         ("read", super::versions::links_text(&job.read)),
         ("made", super::versions::links_text(&job.made)),
+        ("inputs", job.options.iter().filter_map(|word| word.strip_prefix("--input=")).collect::<Vec<_>>().join(" ")),
         ("after", after.join("\n")),
         ("env", pairs(&job.env)),
         ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),

@@ -21,7 +21,7 @@ const TEXT_MAX: usize = 64 << 10;
 const INSERTED_MAX: usize = 4 << 20;
 const RULES: Rules = Rules { plain, ..Rules::TYPED };
 /// Keys of a step that are not options of its job.
-pub(super) const GRAPH_KEYS: [&str; 4] = ["needs", "inputs", "when", "if"];
+pub(super) const GRAPH_KEYS: [&str; 5] = ["needs", "inputs", "when", "if", "sweep"];
 
 /// What the command line adds to the file.
 #[derive(Default)]
@@ -77,9 +77,9 @@ impl PipelineFile {
             .map_err(|error| Mistake::anywhere(&error.to_string()))?;
         let mut jobs = Vec::new();
         for entry in entries(steps)? {
-            let mut args = options::job(entry, defaults, &dir)?;
+            let (mut args, sweep) = options::job(entry, defaults, &dir)?;
             args.options = args.options.then(&of_project);
-            definition.steps.push(step(entry, &args)?);
+            definition.steps.push(StepRequest { sweep, ..step(entry, &args)? });
             jobs.push(args);
         }
         let graph = definition.graph().map_err(|error| locate(steps, error))?;

@@ -133,7 +133,10 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
 
 async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) -> Result<Exit, CliError> {
     let earlier = find(&mut client, &args.name.pipeline).await?;
-    let mut request = RetryRequest { from: args.from.clone(), definition: None };
+    let mut job = SubmitRequest { project: earlier.line.project.clone(), ..SubmitRequest::default() };
+    let options =
+        super::submit::files::change(&mut client, &mut job, &args.options, None, output.is_json()).await?.words();
+    let mut request = RetryRequest { from: args.from.clone(), definition: None, options, restart: args.restart };
     if let Some(fresh) = &args.fresh {
         if fresh.is_none() && !Path::new(&earlier.file).is_file() {
             return Err(CliError::usage("the file of the pipeline is not on this machine", "name one: --fresh FILE"));

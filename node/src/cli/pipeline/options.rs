@@ -8,12 +8,27 @@ use yaml::YamlEntry;
 
 use super::file::GRAPH_KEYS;
 use crate::cli::args::SubmitArgs;
+use crate::cli::error::CliError;
 use crate::cli::options::file::{Mistake, add, command, entries, text};
+use crate::cli::sweep::file::SweepFile;
+use crate::cli::sweep::start::checked;
 
 /// The job of a step. Its keys replace the `defaults`, except that keys with values, such as `env`, are combined.
-pub(super) fn job(step: &YamlEntry, defaults: &[YamlEntry], directory: &Path) -> Result<SubmitArgs, Mistake> {
+/// The options in the file of a sweep come between the two. Also returns the definition of that sweep.
+pub(super) fn job(
+    step: &YamlEntry,
+    defaults: &[YamlEntry],
+    directory: &Path,
+) -> Result<(SubmitArgs, Option<serde_json::Value>), Mistake> {
+    let key = entries(step)?.iter().find(|entry| entry.key == "sweep");
+    let in_sweep = |error: CliError| Mistake::new(key.unwrap_or(step), &error.to_string());
+    let sweep = key.map(|key| SweepFile::read(&directory.join(text(key)?)).map_err(in_sweep)).transpose()?;
     let mut args = SubmitArgs { dir: Some(directory.to_owned()), ..SubmitArgs::default() };
-    for layer in [defaults, entries(step)?] {
+    for (sweep, layer) in [(None, defaults), (sweep.as_ref(), entries(step)?)] {
+        if let Some(sweep) = sweep {
+            (args.command, args.options) =
+                (Vec::new(), args.options.then(&sweep.options.clone().without("name project")));
+        }
         let mut options = Options::default();
         for entry in flattened(layer)? {
             match entry.key.as_str() {
@@ -35,10 +50,11 @@ pub(super) fn job(step: &YamlEntry, defaults: &[YamlEntry], directory: &Path) ->
         args.options = args.options.then(&options);
     }
     crate::cli::submit::sbatch::expand(&mut args).map_err(|error| Mistake::new(step, &error.to_string()))?;
+    let sweep = sweep.map(|file| checked(&file, &mut args, 1).map_err(in_sweep)).transpose()?;
     if args.command.is_empty() && args.options.value("image").is_none() {
         return Err(Mistake::new(step, "the step has no command; add `command: python train.py`"));
     }
-    Ok(args)
+    Ok((args, sweep.map(|(definition, _)| definition)))
 }
 
 fn unknown(entry: &YamlEntry) -> Mistake {

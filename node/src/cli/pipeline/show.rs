@@ -119,10 +119,14 @@ fn row(step: &StepInfo, output: Printer) -> Vec<Cell> {
         Cell::new(&step.name),
         output.cell(step.state.as_str(), colour),
         Cell::new(step.needs.join(", ")),
-        Cell::new(&job.id),
+        Cell::new(step.sweep.as_ref().map_or(job.id.clone(), |sweep| format!("sweep {sweep}"))),
         Cell::new(job.node.as_ref().map_or("", |node| &node.name)),
         Cell::new(job.started_unix_ms.map(took).unwrap_or_default()),
-        Cell::new(if step.is_reused && step.reason.is_empty() { "kept from an earlier try" } else { &step.reason }),
+        Cell::new(match step.reason.as_str() {
+            "" if step.is_reused => "kept from an earlier try",
+            "" if step.is_continued => "continued from its checkpoint",
+            reason => reason,
+        }),
     ]
 }
 

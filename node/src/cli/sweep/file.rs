@@ -20,17 +20,17 @@ const DEFAULT_COMMAND: [&str; 3] = ["${interpreter}", "${program}", "${args}"];
 const RULES: Rules = Rules { plain, warn: Some(|text| say(&format!("fnode: warning: {text}"))), ..Rules::TYPED };
 
 #[derive(Debug, Default)]
-pub(super) struct SweepFile {
+pub(crate) struct SweepFile {
     path: PathBuf,
     content: Map,
-    pub(super) options: Options,
+    pub(crate) options: Options,
     pub(super) definition: serde_json::Map<String, Json>,
     program: Option<String>,
     command: Vec<String>,
 }
 
 impl SweepFile {
-    pub(super) fn read(path: &Path) -> Result<Self, CliError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
         let content = yaml::read_map_with(path, RULES).map_err(|error| CliError::Wrong(error.0))?;
         Self::of(path, content)
     }

@@ -4,9 +4,9 @@
 //! `watch.rs` follows it to its end, and `trials.rs` lists and exports its trials.
 
 mod chart;
-mod file;
+pub(super) mod file;
 mod overview;
-mod start;
+pub(super) mod start;
 mod trials;
 mod watch;
 
@@ -107,7 +107,7 @@ async fn list(mut client: Client, args: &SweepListArgs, output: Printer) -> Resu
 async fn resume(mut client: Client, args: &SweepResumeArgs, output: Printer) -> Result<Exit, CliError> {
     let sweep = details(&mut client, &args.name.sweep).await?;
     let (options, job) = changed_trials(&mut client, &sweep, &args.options, args.fresh.as_deref(), output).await?;
-    let mut request = ResumeRequest { failed: args.failed, options, ..ResumeRequest::default() };
+    let mut request = ResumeRequest { failed: args.failed, restart: args.restart, options, ..ResumeRequest::default() };
     if args.fresh.is_some() {
         (request.bundle, request.environment, request.checkout) = (job.bundle, job.environment, job.checkout);
     }

@@ -26,30 +26,15 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     file.replace("max_trials", args.max_trials.map(u64::from));
     file.replace("max_concurrent", args.max_concurrent.map(u64::from));
     file.replace("seed", args.seed);
-    let command = file.command(&args.command, &|name| std::env::var(name).ok())?;
-    let command = connect_wandb(command, &args.dir);
-    let definition = Value::Object(file.definition.clone());
-    let samples = Some(if args.dry_run { SAMPLES } else { 1 });
-    let checked = PreviewRequest { definition, command, samples };
-    let preview = sweep_definition::preview(&checked).map_err(|error| file.locate(&error))?;
-    preview.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
-    let options = file.options.clone().then(&args.options);
-    if options.value("no-bundle").is_none() {
-        file.check_program(&args.dir)?;
-    }
-    if let Some(name) = preview.samples.first().and_then(|sample| unknown_macro(&sample.command)) {
-        say(&format!(
-            "fnode: warning: ${{{name}}} is not a parameter of the sweep, so it stays in the command as it is"
-        ));
-    }
-    let submission =
-        SubmitArgs { dir: Some(args.dir.clone()), command: checked.command, options, ..SubmitArgs::default() };
+    let (command, options) = (args.command.clone(), file.options.clone().then(&args.options));
+    let mut submission = SubmitArgs { dir: Some(args.dir.clone()), command, options, ..SubmitArgs::default() };
+    let (definition, preview) = checked(&file, &mut submission, if args.dry_run { SAMPLES } else { 1 })?;
     if args.dry_run {
         submit::request(&submission)?.check().map_err(CliError::Refused)?;
         return output.print(&preview, preview_text).map(|()| Exit::Done);
     }
     let (job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
-    let request = SweepRequest { job, definition: checked.definition };
+    let request = SweepRequest { job, definition };
     let response = submit::post(&mut client, "/sweeps", &request, &request.job.id).await?;
     let submitted = submit::submitted(response, sent.as_ref());
     if !submitted.answer.warning.is_empty() {
@@ -57,6 +42,31 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     }
     let text = started_text(&submitted, !args.then.watch && !args.then.wait);
     watch::announce(client, &submitted.answer.id, (&submitted, &text), args.then, output).await
+}
+
+/// Gives `args` the command of the trials. Returns the definition of the sweep, and its first trials.
+pub(crate) fn checked(
+    file: &SweepFile,
+    args: &mut SubmitArgs,
+    samples: u32,
+) -> Result<(Value, SweepPreview), CliError> {
+    let dir = args.dir.as_deref().unwrap_or(Path::new("."));
+    let command = file.command(&args.command, &|name| std::env::var(name).ok())?;
+    let command = connect_wandb(command, dir);
+    let definition = Value::Object(file.definition.clone());
+    let checked = PreviewRequest { definition, command, samples: Some(samples) };
+    let preview = sweep_definition::preview(&checked).map_err(|error| file.locate(&error))?;
+    preview.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
+    if args.options.value("no-bundle").is_none() {
+        file.check_program(dir)?;
+    }
+    if let Some(name) = preview.samples.first().and_then(|sample| unknown_macro(&sample.command)) {
+        say(&format!(
+            "fnode: warning: ${{{name}}} is not a parameter of the sweep, so it stays in the command as it is"
+        ));
+    }
+    args.command = checked.command;
+    Ok((checked.definition, preview))
 }
 
 /// Runs a Python script that mentions Weights & Biases through the module that connects its calls to the trial.

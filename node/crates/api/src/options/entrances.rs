@@ -51,6 +51,7 @@ const NO_END: Refused = (
 );
 const NO_RESULTS: Refused =
     ("checkpoint no-outputs no-capture archive warm", "it is for jobs that compute a result; leave it out");
+const LASTING: Refused = ("input", "this work outlasts the outputs of a job; add them as a dataset or a model");
 const NAMED: Refused = ("name", "the name is the first argument; leave out the option");
 
 pub const SUBMIT: Entrance = Entrance { refuses: &[], of: None, is_change: false, own: "", replaces: "" };
@@ -76,11 +77,23 @@ pub const SWEEP: Entrance = Entrance {
 pub const SWEEP_ROUND: Entrance = Entrance { refuses: &[SAME_WORK], of: Some(&SWEEP), ..RERUN };
 pub const STEP: Entrance =
     Entrance { refuses: &[("project", "all steps are in one project; write it at the top of the file")], ..SUBMIT };
-pub const SCHEDULE: Entrance =
-    Entrance { refuses: &[("after", "the job of a schedule cannot wait for other jobs; use a pipeline")], ..SUBMIT };
+pub const PIPELINE_RETRY: Entrance = Entrance {
+    refuses: &[
+        SAME_WORK,
+        (
+            "array no-outputs active-env",
+            "it changes the files of the steps; write it into the pipeline, and use --fresh",
+        ),
+    ],
+    ..RERUN
+};
+pub const SCHEDULE: Entrance = Entrance {
+    refuses: &[("after input", "the job of a schedule cannot wait for other jobs; use a pipeline")],
+    ..SUBMIT
+};
 pub const SCHEDULE_EDIT: Entrance = Entrance { of: Some(&SCHEDULE), replaces: "data dataset model secret", ..RERUN };
 pub const SERVICE: Entrance =
-    Entrance { refuses: &[NAMED, ONE_NODE, IN_THE_LAB, NO_END, NO_RESULTS], own: "model", ..SUBMIT };
+    Entrance { refuses: &[NAMED, ONE_NODE, IN_THE_LAB, NO_END, NO_RESULTS, LASTING], own: "model", ..SUBMIT };
 pub const SERVICE_UPDATE: Entrance = Entrance {
     refuses: &[SAME_WORK],
     of: Some(&SERVICE),
@@ -95,6 +108,7 @@ pub const WORKSPACE: Entrance = Entrance {
         IN_THE_LAB,
         NO_END,
         NO_RESULTS,
+        LASTING,
         ("no-bundle no-entrypoint params", "a workspace has its own files and tools, and no command; leave that out"),
     ],
     own: "node",

@@ -127,6 +127,12 @@ impl Options {
             if value.is_some() && (excludes(option.name, other.name) || excludes(other.name, option.name)) {
                 return Err(format!("it cannot be used with --{}; leave out one of them", other.name));
             }
+            if other == option
+                && option.name == "input"
+                && values::job_input_path(given) == values::job_input_path(text)
+            {
+                return Err("two inputs have the same path; choose another one with PATH=JOB".to_owned());
+            }
             if other == option && has("dataset model", option.name) {
                 values::check_apart(option.name, given, text)?;
             }

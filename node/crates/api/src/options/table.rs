@@ -180,6 +180,16 @@ options! {
         "dataset" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Dataset),
         /// Model that the job finds in models/NAME or at PATH, for example digits@champion; repeatable
         "model" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Model),
+        /// Job whose outputs this one finds in inputs/JOB or at PATH. It waits for that job. A sweep gives the outputs of its
+        /// best trial; repeatable
+        "input" "[PATH=]JOB[:PATTERN]" => repeatable!(
+            |job, given| {
+                let path = given.map(values::job_input_path).transpose()?;
+                job.job_inputs.retain(|old| path.is_some() && values::job_input_path(old).ok() != path);
+                job.job_inputs.extend(given.map(str::to_owned))
+            },
+            job.job_inputs.clone()
+        ),
         /// Environment variable for the job; KEY alone passes your own value; repeatable
         "env" "KEY[=VALUE]" => repeatable!(
             |job, given| match given {

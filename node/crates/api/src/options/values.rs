@@ -223,8 +223,18 @@ pub fn fraction(text: &str) -> Result<f64, String> {
 
 /// Parses the name of a secret. It must be a valid name of an environment variable.
 pub fn secret_name(text: &str) -> Result<String, String> {
-    check_variable(text).map_err(line)?;
+    crate::submit::check_secret(text).map_err(line)?;
     Ok(text.to_owned())
+}
+
+/// The path at which a value of `--input` appears.
+pub fn job_input_path(text: &str) -> Result<String, String> {
+    let input = proto::pipeline::StepInput::parse(text)?;
+    if input.step.is_empty() {
+        return Err("the job is missing; write for example prepare or data=prepare".to_owned());
+    }
+    proto::version::check_paths(&[input.with_files(proto::ContentId([0; 32]))]).map_err(|error| error.to_string())?;
+    Ok(input.path)
 }
 
 /// Parses a label `KEY=VALUE` of a node.

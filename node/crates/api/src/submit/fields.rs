@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use objects::{EndPoint, VARIABLES};
 use proto::ByteSize;
 use proto::job::IndexRanges;
+use proto::job_options::secret_parts;
 
 use super::{
     AFTER_MAX, CPU_MILLI_MAX, GPU_MEMORY_MAX, GPUS_MAX, MEMORY_MAX, NAME_MAX, PRIORITY_MAX, RETRIES_MAX,
@@ -33,10 +34,9 @@ impl SubmitRequest {
         }
         check_places(&self.env)?;
         let variables = self.env.keys().filter(|name| !VARIABLES.contains(&name.as_str()));
-        for key in variables.chain(&self.secrets) {
-            check_variable(key)?;
-        }
-        if let Some(both) = self.secrets.iter().find(|name| self.env.contains_key(*name)) {
+        variables.map(String::as_str).try_for_each(check_variable)?;
+        self.secrets.iter().try_for_each(|name| check_secret(name))?;
+        if let Some(both) = self.secrets.iter().find(|name| self.env.contains_key(secret_parts(name).0)) {
             let message = format!("{both} is given both as a variable and as a secret");
             return Err(ErrorBody::bad_input(message, "leave out one of --env and --secret"));
         }
@@ -100,6 +100,9 @@ impl SubmitRequest {
         if self.priority.unsigned_abs() > PRIORITY_MAX.unsigned_abs() {
             return refuse("priority", self.priority.to_string(), format!("-{PRIORITY_MAX} to {PRIORITY_MAX}"));
         }
+        if self.job_inputs.len() > AFTER_MAX {
+            return refuse("input", format!("{} jobs", self.job_inputs.len()), format!("at most {AFTER_MAX} jobs"));
+        }
         if self.after.len() > AFTER_MAX {
             return refuse("after", format!("{} jobs", self.after.len()), format!("at most {AFTER_MAX} jobs"));
         }
@@ -129,6 +132,14 @@ impl SubmitRequest {
         );
         Err(ErrorBody::bad_input(message, "put large values into a file of the bundle"))
     }
+}
+
+/// Checks `VARIABLE` or `VARIABLE@USER`.
+///
+/// # Errors
+/// Those of [`check_variable`].
+pub fn check_secret(name: &str) -> Result<(), ErrorBody> {
+    check_variable(secret_parts(name).0)
 }
 
 /// Parses the indices of an array, and the number after `%` that limits how many of its jobs run at a time. There are

@@ -27,7 +27,9 @@ use super::version::InputRequest;
 pub use choices::{ACTIVE_PACKAGES, CHOICES, Choices, Packages};
 pub use editing::EditRequest;
 use fields::check_python;
-pub use fields::{CACHE_MODE, WARM_START, check_label, check_places, check_project, check_variable, parse_array};
+pub use fields::{
+    CACHE_MODE, WARM_START, check_label, check_places, check_project, check_secret, check_variable, parse_array,
+};
 pub(crate) use fields::{check_command, check_text};
 pub use gpus::{check_gpu_model, check_gpu_vendor};
 pub use nodes::{EngineOption, NodeCountInfo, RankInfo};
@@ -101,6 +103,9 @@ pub struct SubmitRequest {
     /// Datasets and models that the job finds in its directory.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<InputRequest>,
+    /// Outputs of other jobs, each as `[PATH=]JOB[:PATTERN]`. The default path is `inputs/JOB`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub job_inputs: Vec<String>,
     /// Environment variables.
     pub env: BTreeMap<String, String>,
     /// Names of secrets. The node that runs the job adds them to its environment variables.
@@ -292,6 +297,7 @@ impl Default for SubmitRequest {
             nodes: BTreeSet::new(),
             data: BTreeSet::new(),
             inputs: Vec::new(),
+            job_inputs: Vec::new(),
             env: BTreeMap::new(),
             secrets: BTreeSet::new(),
             array: String::new(),
@@ -366,6 +372,9 @@ impl SubmitRequest {
         let has_time = required.outside_time().is_some();
         let (outside, interruptible) =
             Choices::of(&spec.env).outside.unwrap_or((has_time, required.allows_outside() && !has_time));
+        let job_input = |(job, it): &(proto::JobId, proto::pipeline::StepInput)| {
+            format!("{}={job}{}{}", it.path, if it.pattern.is_empty() { "" } else { ":" }, it.pattern)
+        };
         let implies_one_node = options.processes.is_some() || options.engine.is_some();
         let dependency = |it: &Dependency| DependencyInfo { job: it.on.to_string(), trigger: it.trigger.into() };
         Self {
@@ -387,6 +396,7 @@ impl SubmitRequest {
             nodes: required.nodes.clone(),
             data: required.data.clone(),
             inputs: proto::version::inputs(spec).iter().map(Into::into).collect(),
+            job_inputs: options.job_inputs.iter().flatten().map(job_input).collect(),
             env: spec.env.clone(),
             secrets: spec.secrets.clone(),
             array: options

@@ -66,7 +66,10 @@ pub(crate) async fn show(
 pub(super) async fn details(node: &NodeHandle, stored: StoredPipeline) -> Result<PipelineDetails, ApiError> {
     let (view, names) = view(node).await?;
     let (handle, known, read) = (node.clone(), names.clone(), stored.clone());
-    let mut steps = blocking(move || steps(&handle, &read, &known)).await?;
+    let mut steps = blocking(move || {
+        steps(&handle, &read, &known)?.into_iter().map(|step| in_detail(&handle, step)).collect::<Result<Vec<_>, _>>()
+    })
+    .await?;
     for step in steps.iter_mut().filter(|step| matches!(step.state, StepStatus::Queued | StepStatus::Running)) {
         add_reasons(node, step.job.as_mut_slice(), &view, &names).await?;
         step.reason = step.job.as_ref().map(|job| job.reason.clone()).unwrap_or_default();
@@ -74,6 +77,20 @@ pub(super) async fn details(node: &NodeHandle, stored: StoredPipeline) -> Result
     let line = line(&stored, &steps);
     let Round { file, params, chosen, .. } = stored.round;
     Ok(PipelineDetails { line, file, params, chosen, steps, warnings: Vec::new() })
+}
+
+/// Adds what lists do not need. Blocks.
+fn in_detail(node: &NodeHandle, mut step: StepInfo) -> Result<StepInfo, NodeError> {
+    let Some(id) = step.job.as_ref().and_then(|job| job.id.parse().ok()) else { return Ok(step) };
+    let Some(spec) = node.group(id)?.and_then(|group| group.submitted).map(|it| it.spec) else { return Ok(step) };
+    step.is_continued = spec.options.continues.is_some();
+    if let Some(sweep) = proto::sweep::Definition::of(&spec).filter(|_| step.state == StepStatus::Completed)
+        && let Some((JobId { member: proto::Member::Index(number), .. }, params)) =
+            proto::sweep::history::best_trial(&node.sweeps().stored(), id, &sweep)?
+    {
+        step.reason = format!("trial {number} is the best: {params:.80}");
+    }
+    Ok(step)
 }
 
 /// `None` if there is no such pipeline. Blocks.
@@ -123,8 +140,9 @@ fn status(states: &[StepStatus], is_new: bool) -> PipelineStatus {
 pub(super) fn steps(node: &NodeHandle, stored: &StoredPipeline, names: &Names) -> Result<Vec<StepInfo>, NodeError> {
     let mut infos: Vec<StepInfo> = Vec::new();
     for step in &stored.round.steps {
-        let (job, blocker) = match step.job {
-            Some(job) => read_job(node, job, names)?,
+        let groups = super::groups_of(node, step)?;
+        let (job, blocker) = match groups.last() {
+            Some(&job) => read_job(node, job, names)?,
             None => (None, None),
         };
         let blocker = stored.round.steps.iter().find(|other| other.job.is_some() && other.job == blocker);
@@ -142,6 +160,8 @@ pub(super) fn steps(node: &NodeHandle, stored: &StoredPipeline, names: &Names) -
             state,
             reason,
             job,
+            is_continued: false,
+            sweep: groups.first().filter(|_| step.is_sweep).map(GroupId::to_string),
             is_reused: step.job.is_some_and(|job| earlier_jobs.contains(&job)),
             earlier_jobs: earlier_jobs.iter().filter(|job| Some(**job) != step.job).map(GroupId::to_string).collect(),
         });
@@ -184,7 +204,13 @@ fn state(step: &Step, job: Option<&JobLine>, blocker: Option<&Step>, earlier: &[
             (None, None) => (StepStatus::Skipped, is_false()),
         };
     };
+    let has_recovered = step.condition.is_empty()
+        && needs.iter().any(|need| need.sweep.is_some())
+        && gate_now(step, &needs) == Gate::Open;
     match (job.state, blocker) {
+        (_, Some(blocker)) if has_recovered => {
+            (StepStatus::Stopped, format!("{} was resumed later; retry the pipeline", blocker.name))
+        }
         (JobStatus::Failed | JobStatus::Skipped, Some(blocker)) => (StepStatus::Skipped, because(&blocker.name)),
         (JobStatus::Skipped, None) => (StepStatus::Skipped, String::new()),
         (JobStatus::Failed, None) => {

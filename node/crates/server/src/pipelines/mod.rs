@@ -2,6 +2,7 @@
 //! `describe.rs` derives their state from their jobs. `proto::pipeline` has the rules.
 
 pub(crate) mod describe;
+mod saved;
 pub(crate) mod submit;
 
 use api::Done;
@@ -52,7 +53,8 @@ impl StoredPipeline {
     fn unfinished(&self, node: &NodeHandle) -> Result<Vec<GroupId>, NodeError> {
         let mut jobs = Vec::new();
         let steps = self.earlier.iter().chain([&self.round]).flat_map(|round| &round.steps);
-        for job in steps.rev().filter_map(|step| step.job) {
+        let groups = steps.map(|step| groups_of(node, step)).collect::<Result<Vec<_>, _>>()?;
+        for job in groups.into_iter().flatten().rev() {
             if !jobs.contains(&job) && node.group(job)?.is_some_and(|it| it.submitted.is_some() && !it.is_finished()) {
                 jobs.push(job);
             }
@@ -65,6 +67,24 @@ impl StoredPipeline {
         let parts = self.documents.iter().map(|(name, _)| collection(self.id).delete(name));
         [PIPELINES.delete(self.id)].into_iter().chain(parts).collect()
     }
+}
+
+/// The job of a step, or all rounds of its sweep. Blocks.
+fn groups_of(node: &NodeHandle, step: &proto::pipeline::Step) -> Result<Vec<GroupId>, NodeError> {
+    let submitted = step
+        .job
+        .filter(|_| step.is_sweep)
+        .map(|job| node.group(job))
+        .transpose()?
+        .flatten()
+        .and_then(|it| it.submitted);
+    let Some((sweep, job)) = submitted.and_then(|it| proto::sweep::Definition::of(&it.spec)).zip(step.job) else {
+        return Ok(Vec::from_iter(step.job));
+    };
+    Ok(crate::lookup::parts::rounds(node, JobId::only(sweep.sweep(job)))?
+        .iter()
+        .map(|(round, _)| round.group)
+        .collect())
 }
 
 /// All pipelines, the oldest first. Blocks.

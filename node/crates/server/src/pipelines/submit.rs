@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::{ErrorBody, ErrorCode};
+use api::options::{Options, entrances};
 use api::pipeline::{PipelineDefinition, PipelineDetails, PipelineRequest, RetryRequest, StepStatus};
 use api::submit::SubmitRequest;
 use api::version::{InputRequest, is_mlflow_reference};
@@ -13,13 +14,14 @@ use axum::{Extension, Json};
 use daemon::spawn;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
-use proto::job::IndexRanges;
+use proto::job::{Dependency, IndexRanges, Trigger};
 use proto::pipeline::{PIPELINES, Pipeline, Round, Step, StepError, collection, request_document};
+use proto::sweep::Definition;
 use proto::version::{from_text, inputs, to_text};
-use proto::{DOCUMENT_MAX, GroupId, GroupSpec, JobOrigin};
-use serde::{Deserialize, Serialize};
+use proto::{DOCUMENT_MAX, GroupId, GroupSpec, JobId, JobOrigin, Member};
 
 use super::describe::{details, steps};
+use super::saved::SavedRequest;
 use super::{StoredPipeline, all, stops};
 use crate::auth::acting_user::user;
 use crate::auth::blocking::blocking;
@@ -28,7 +30,9 @@ use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::view;
 use crate::state::RouterState;
-use crate::submission::{accept, checked_spec};
+use crate::submission::earlier::{check_source, continue_from};
+use crate::submission::{accept, checked_spec, name_secrets};
+use crate::sweeps::control::{make_sweep, repetition};
 use crate::turns::{self, Turn};
 
 /// Maximum number of pipelines. A new one replaces the oldest that has ended.
@@ -39,15 +43,6 @@ const RETRIES_MAX: u32 = 100;
 /// The name of the document with the variables of [`Launch::origin`].
 const VARIABLES: &str = "variables";
 
-/// The document from which the job of a step can be submitted again.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-struct SavedRequest {
-    job: SubmitRequest,
-    /// The datasets and models of `job` by their hashes. A retry must see the same versions as the steps that it keeps.
-    versions: Vec<InputRequest>,
-}
-
 /// A round that was checked, and everything that must be written for it.
 struct Launch {
     stored: StoredPipeline,
@@ -56,6 +51,8 @@ struct Launch {
     origin: JobOrigin,
     /// The jobs to submit, each with its step.
     jobs: Vec<(Step, GroupSpec)>,
+    /// The trials and the definition of each round that would continue a sweep.
+    rounds: BTreeMap<GroupId, (IndexRanges, Definition)>,
     /// Events that follow the documents.
     events: Vec<Event>,
 }
@@ -104,7 +101,7 @@ async fn start(node: &NodeHandle, caller: &Caller, request: PipelineRequest) -> 
         let mut launch = Launch::first(node, caller, id, &request).await?;
         crate::auth::rights::note_target(id);
         let handle = node.clone();
-        launch.events = blocking(move || make_room(&handle)).await?;
+        launch.events.extend(blocking(move || make_room(&handle)).await?);
         return launch.finish(node, turn).await;
     }
     let stored = StoredPipeline::find(node, &id.to_string()).await?;
@@ -146,17 +143,17 @@ pub(crate) async fn start_scheduled(
     // The jobs of a retry come from the node that retries.
     launch.origin = JobOrigin { submitted_on: Vec::new(), ..origin.clone() };
     let handle = node.clone();
-    launch.events = blocking(move || make_room(&handle)).await?;
+    launch.events.extend(blocking(move || make_room(&handle)).await?);
     launch.finish(node, turn).await.map(drop)
 }
 
 pub(crate) async fn retry(
-    State(RouterState { api, .. }): State<RouterState>,
+    State(shared): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<RetryRequest>,
 ) -> ApiResult<PipelineDetails> {
-    let node = &api.node;
+    let (node, options) = (&shared.api.node, Options::parse(&entrances::PIPELINE_RETRY, &request.options)?);
     let (turn, stored) = take_turn(node, &id).await?;
     let conflict =
         |what: &str, hint| Err(ErrorBody::new(ErrorCode::Conflict, format!("the pipeline {what}"), hint).into());
@@ -164,13 +161,19 @@ pub(crate) async fn retry(
         return conflict(&format!("was retried {RETRIES_MAX} times"), "start a new one with: fnode pipeline run");
     }
     let (handle, read) = (node.clone(), stored.clone());
-    let (mut reusable, unfinished) =
-        blocking(move || Ok::<_, NodeError>((reusable(&handle, &read)?, read.unfinished(&handle)?))).await?;
+    let ((mut reusable, mut interrupted), unfinished) =
+        blocking(move || Ok::<_, NodeError>((earlier_jobs(&handle, &read)?, read.unfinished(&handle)?))).await?;
     let (earlier, mut launch) = (stored.round.clone(), Launch::new(stored));
-    if let Some(definition) = &request.definition {
+    if request.definition.is_some() || !options.is_empty() {
         // The next retry of its user would run these steps.
         crate::submission::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
-        reusable = &reusable & &launch.define(definition)?;
+    }
+    if let Some(definition) = &request.definition {
+        let (old, unchanged) = (launch.requests.clone(), launch.define(node, definition)?);
+        reusable.retain(|name, _| unchanged.contains(name));
+        interrupted.retain(|name, _| {
+            old.get(name).map(SavedRequest::work) == launch.requests.get(name).map(SavedRequest::work)
+        });
     }
     let StoredPipeline { id, round, earlier: rounds, .. } = &mut launch.stored;
     for name in &request.from {
@@ -178,33 +181,71 @@ pub(crate) async fn retry(
             return Err(StepError::new(name, "", "the pipeline has no such step; see fnode pipeline show").into());
         }
         reusable.remove(name);
+        interrupted.remove(name);
+    }
+    for step in round.steps.iter().filter(|step| step.is_sweep) {
+        if let Some(job) = interrupted.remove(&step.name)
+            && let Some((next, trials, definition)) = repetition(shared.clone(), job).await?
+        {
+            reusable.insert(step.name.clone(), next);
+            launch.rounds.insert(next, (trials, definition));
+        }
     }
     (round.number, round.unix_ms) = (earlier.number + 1, unix_ms());
-    round.assign(
-        *id,
-        &earlier,
-        &reusable.into_iter().filter_map(|name| Some((name.clone(), earlier.job_of(&name)?))).collect(),
-    );
+    round.assign(*id, &earlier, &reusable);
     if round.steps == earlier.steps {
         return conflict("has no step that has failed or changed", "name the first step to repeat with --from STEP");
     }
-    rounds.push(earlier);
-    let is_replaced = |job: &GroupId| round.steps.iter().all(|step| step.job != Some(*job));
-    launch.events = stops(unfinished.into_iter().filter(is_replaced)).collect();
-    Ok(Json(launch.checked(node, &caller).await?.finish(node, turn).await?))
-}
-
-/// The steps whose jobs have done their work or may still do it. Blocks.
-fn reusable(node: &NodeHandle, stored: &StoredPipeline) -> Result<BTreeSet<String>, NodeError> {
-    let mut names = BTreeSet::new();
-    for (info, step) in steps(node, stored, &Names::default())?.into_iter().zip(&stored.round.steps) {
-        let Some(group) = step.job.map(|job| node.group(job)).transpose()?.flatten() else { continue };
-        let goes_on = info.state.is_active() && group.stop.is_none();
-        if !group.marks.deleted && (goes_on || matches!(info.state, StepStatus::Completed | StepStatus::Skipped)) {
-            names.insert(info.name);
+    for step in &round.steps {
+        if !round.repeats(step, &earlier) {
+            interrupted.remove(&step.name);
+        }
+        if !options.is_empty()
+            && let Some(job) = step.job
+            && node.group(job)?.is_none()
+        {
+            launch.requests.entry(step.name.clone()).or_default().change(node, &options);
         }
     }
-    Ok(names)
+    rounds.push(earlier);
+    let kept = round.steps.iter().map(|step| super::groups_of(node, step)).collect::<Result<Vec<_>, _>>()?.concat();
+    launch.events = stops(unfinished.into_iter().filter(|job| !kept.contains(job))).collect();
+    let mut launch = launch.checked(node, &caller).await?;
+    for (step, spec) in launch.jobs.iter_mut().filter(|_| !request.restart) {
+        continue_step(node, spec, interrupted.get(&step.name).copied()).await?;
+    }
+    Ok(Json(launch.finish(node, turn).await?))
+}
+
+/// Lets a step continue from the checkpoints of its `interrupted` job, or of the earlier rounds of its sweep.
+async fn continue_step(node: &NodeHandle, spec: &mut GroupSpec, interrupted: Option<GroupId>) -> Result<(), ApiError> {
+    let mut earlier: Vec<GroupId> = Definition::of(spec).iter().flat_map(Definition::earlier_rounds).collect();
+    earlier.reverse();
+    if let Some(job) = interrupted
+        && let Some(group) = node.group(job)?
+    {
+        // A job that is being stopped may still save.
+        spec.after
+            .extend((!group.is_finished()).then_some(Dependency { on: JobId::only(job), trigger: Trigger::AllDone }));
+        earlier.push(job);
+        earlier.extend(group.submitted.and_then(|it| it.spec.options.continues.clone()).unwrap_or_default());
+    }
+    continue_from(node, spec, earlier).await
+}
+
+type JobsOfSteps = BTreeMap<String, GroupId>;
+
+/// The jobs that have done their work or may still do it, and those that have failed or were stopped. Blocks.
+fn earlier_jobs(node: &NodeHandle, stored: &StoredPipeline) -> Result<(JobsOfSteps, JobsOfSteps), NodeError> {
+    let (mut reusable, mut interrupted) = (BTreeMap::new(), BTreeMap::new());
+    for info in steps(node, stored, &Names::default())? {
+        let Some(job) = info.job.and_then(|job| job.id.parse().ok()) else { continue };
+        let Some(group) = node.group(job)?.filter(|group| !group.marks.deleted) else { continue };
+        let goes_on = info.state.is_active() && group.stop.is_none();
+        let is_good = goes_on || matches!(info.state, StepStatus::Completed | StepStatus::Skipped);
+        if is_good { &mut reusable } else { &mut interrupted }.insert(info.name, job);
+    }
+    Ok((reusable, interrupted))
 }
 
 /// The events that remove the oldest pipeline, if there are too many. Blocks.
@@ -233,7 +274,7 @@ impl Launch {
         let requests = stored.round.steps.iter().filter_map(saved).collect();
         let variables = stored.documents.iter().find(|(name, _)| name == VARIABLES);
         let origin = JobOrigin::take_from(&mut variables.and_then(|(_, text)| from_text(text)).unwrap_or_default());
-        Self { stored, requests, origin, jobs: Vec::new(), events: Vec::new() }
+        Self { stored, requests, origin, jobs: Vec::new(), rounds: BTreeMap::new(), events: Vec::new() }
     }
 
     async fn first(
@@ -248,24 +289,18 @@ impl Launch {
         let pipeline = Pipeline { name: request.name.clone(), project: request.project.clone(), user };
         let round = Round { unix_ms: id.unix_ms(), ..Round::default() };
         let mut launch = Self::new(StoredPipeline { id, pipeline, round, earlier: Vec::new(), documents: Vec::new() });
-        launch.define(&request.definition)?;
+        launch.define(node, &request.definition)?;
         launch.stored.round.assign(id, &Round::default(), &BTreeMap::new());
         launch.checked(node, caller).await
     }
 
     /// Replaces the steps. Returns those whose jobs differ from the earlier ones at most in their files.
-    fn define(&mut self, definition: &PipelineDefinition) -> Result<BTreeSet<String>, ApiError> {
+    fn define(&mut self, node: &NodeHandle, definition: &PipelineDefinition) -> Result<BTreeSet<String>, ApiError> {
         let StoredPipeline { pipeline, round, .. } = &mut self.stored;
         round.steps = definition.graph()?;
         round.file.clone_from(&definition.file);
         round.params.clone_from(&definition.params);
         round.chosen.clone_from(&definition.chosen);
-        let without_files = |job: &SubmitRequest| SubmitRequest {
-            bundle: String::new(),
-            checkout: None,
-            environment: None,
-            ..job.clone()
-        };
         let (earlier, mut unchanged) = (std::mem::take(&mut self.requests), BTreeSet::new());
         for step in &definition.steps {
             let (id, user, project) = (String::new(), String::new(), pipeline.project.clone());
@@ -274,12 +309,11 @@ impl Launch {
                 job.name = format!("{}.{}", pipeline.name, step.name);
             }
             job.check().map_err(|error| in_step(&step.name, error.into()))?;
-            let old = earlier.get(&step.name);
-            if old.is_some_and(|old| without_files(&old.job) == without_files(&job)) {
-                unchanged.insert(step.name.clone());
-            }
-            let versions = old.filter(|old| old.job.inputs == job.inputs).map(|old| old.versions.clone());
-            self.requests.insert(step.name.clone(), SavedRequest { job, versions: versions.unwrap_or_default() });
+            name_secrets(node, &mut job);
+            let (saved, is_unchanged) =
+                earlier.get(&step.name).cloned().unwrap_or_default().redefined(job, step.sweep.clone());
+            unchanged.extend(is_unchanged.then(|| step.name.clone()));
+            self.requests.insert(step.name.clone(), saved);
         }
         Ok(unchanged)
     }
@@ -304,6 +338,25 @@ impl Launch {
             let checked = checked_spec(node, caller, &request, &view, &names).await;
             let (_, mut spec) = checked.map_err(|error| in_step(&step.name, error))?;
             saved.versions = by_hash(request.inputs, &spec);
+            if !request.job_inputs.is_empty() {
+                saved.defined.get_or_insert_with(|| saved.job.clone());
+                saved.job.job_inputs = SubmitRequest::of_spec(&spec).job_inputs;
+            }
+            if let Some(definition) = saved.sweep.clone() {
+                let listing = make_sweep(node, (job, &saved.job), &mut spec, definition)
+                    .await
+                    .map_err(|error| in_step(&step.name, error))?;
+                match self.rounds.remove(&job) {
+                    Some((trials, definition)) => {
+                        spec.array = trials;
+                        definition.write_to(&mut spec);
+                    }
+                    None => self.events.push(listing),
+                }
+                if round.steps.iter().flat_map(|other| &other.inputs).any(|input| input.step == step.name) {
+                    check_source(&step.name, &spec, Member::Only)?;
+                }
+            }
             round.connect(*id, step, &mut spec);
             crate::versions::check_inputs(node, &spec).await.map_err(|error| in_step(&step.name, error))?;
             spec.origin.adopt(&self.origin);
@@ -316,13 +369,17 @@ impl Launch {
     /// The events that write the documents that have changed. The one by which a pipeline is found comes last.
     fn documents(&self) -> Result<Vec<Event>, ApiError> {
         let StoredPipeline { id, pipeline, round, documents: known, .. } = &self.stored;
-        let requests = self.requests.iter().map(|(step, saved)| (request_document(step, false), to_text(saved)));
+        let requests =
+            self.requests.iter().map(|(step, saved)| (request_document(step, saved.sweep.is_some()), to_text(saved)));
         let variables =
             (self.origin != JobOrigin::default()).then(|| (VARIABLES.to_owned(), to_text(&self.origin.variables())));
         let mut events = Vec::new();
         for (name, text) in requests.chain(variables).chain([round.document()]).filter(|it| !known.contains(it)) {
             if text.len() > DOCUMENT_MAX {
-                let what = name.strip_prefix("request/").map_or("the graph".to_owned(), |step| format!("step {step}"));
+                let what = name
+                    .strip_prefix("request/")
+                    .or(name.strip_prefix("sweep/"))
+                    .map_or("the graph".to_owned(), |step| format!("step {step}"));
                 let message = format!("{what} needs more than 64 KiB");
                 return Err(ErrorBody::bad_input(message, "put large values into files, and use fewer needs").into());
             }

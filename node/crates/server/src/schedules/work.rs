@@ -55,11 +55,13 @@ impl Work {
         };
         let mut work = match (settings.job.clone(), settings.pipeline.clone()) {
             (None, None) => return Ok(None),
-            (Some(job), None) => {
+            (Some(mut job), None) => {
+                submission::name_secrets(node, &mut job);
                 let job = SubmitRequest { id: String::new(), user: owner.unwrap_or(job.user), ..job };
                 Self { spec: check_job(node, caller, &job).await?, request: WorkRequest::Job(Box::new(job)) }
             }
-            (None, Some(pipeline)) => {
+            (None, Some(mut pipeline)) => {
+                pipeline.definition.steps.iter_mut().for_each(|step| submission::name_secrets(node, &mut step.job));
                 let pipeline = PipelineRequest { id: String::new(), user: owner.unwrap_or(pipeline.user), ..pipeline };
                 let spec = pipelines::submit::check_scheduled(node, caller, &pipeline).await?;
                 Self { spec, request: WorkRequest::Pipeline(Box::new(pipeline)) }

@@ -45,6 +45,7 @@ impl RevisionDraft {
         before: Option<&Revision>,
     ) -> Result<Self, ApiError> {
         check_revision(&request)?;
+        request.job.iter_mut().for_each(|job| crate::submission::name_secrets(node, job));
         let job = request.job.clone().unwrap_or_default();
         let mut spec = base_spec(node, caller, user, &job).await?;
         let (mut project, mut made_by) = (String::new(), None);

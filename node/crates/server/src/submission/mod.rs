@@ -1,7 +1,9 @@
 //! Checks a request for a job, converts it to a specification, and lets the node accept it. Every feature that starts
 //! jobs uses it. `work.rs` limits the rights of jobs that are made from stored ones.
 
+pub(crate) mod earlier;
 pub(crate) mod package_files;
+pub(crate) mod secrets;
 pub(crate) mod work;
 
 use std::collections::BTreeSet;
@@ -32,6 +34,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::explain;
 use crate::lookup::{node_id, view};
 use crate::versions;
+pub(crate) use secrets::{check_secrets, name_secrets};
 
 /// Maximum time to wait until the nodes report whether they have the required data, and the interval for checking
 /// this.
@@ -43,7 +46,9 @@ const NAMED_MAX: usize = 8;
 /// Checks a request and submits its job.
 pub(crate) async fn submit(node: &NodeHandle, caller: &Caller, request: &SubmitRequest) -> ApiResult<SubmitResponse> {
     let (view, names) = view(node).await?;
-    let (group, spec) = checked_spec(node, caller, request, &view, &names).await?;
+    let mut request = request.clone();
+    name_secrets(node, &mut request);
+    let (group, spec) = checked_spec(node, caller, &request, &view, &names).await?;
     accept(node, group, spec, &view, &names).await
 }
 
@@ -120,6 +125,7 @@ async fn derive(
         }
         None => crate::images::add_requested(node, &mut spec, request).await?,
     }
+    earlier::add_inputs(node, &mut spec, &request.job_inputs).await?;
     fit_to_environment(node, &mut spec).await?;
     Ok(spec)
 }
@@ -181,6 +187,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: Rer
     // A repeated trial has variables that no user may set.
     let is_of_node = |name: &String, _: &mut String| api::submit::check_variable(name).is_err();
     options.apply(&mut request);
+    name_secrets(node, &mut request);
     let of_node: Vec<_> = request.env.extract_if(.., is_of_node).collect();
     request.command = [changes.command.unwrap_or(request.command), changes.arguments].concat();
     if let Some(bundle) = changes.bundle.filter(|bundle| !bundle.is_empty()) {
@@ -190,7 +197,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: Rer
     let mut new = derive(node, &request, (None, spec.user.clone()), Some(spec)).await?;
     new.env.extend(of_node);
     new.near.append(&mut spec.near);
-    new.edit_options(|options| options.resume = spec.options.resume.take());
+    new.edit_options(|options| (options.resume, options.step) = (spec.options.resume.take(), spec.options.step.take()));
     for feature in [Feature::ExactValues, Feature::Retraining] {
         feature.require(&mut new.requirement, feature.is_required(&spec.requirement));
     }
@@ -342,39 +349,6 @@ fn check_places(request: &SubmitRequest, view: &ViewSnapshot, names: &Names) -> 
         return Err(ErrorBody::not_found(message, hint).into());
     }
     Ok(())
-}
-
-/// Checks whether the caller may use the secrets. Whoever submits a job with a secret can read it. A job may
-/// therefore only pass on the secrets that it received itself.
-pub(crate) fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Result<(), ApiError> {
-    let (forbidden, why, hint) = match caller {
-        Caller::User { .. } => {
-            let why = "belongs to the owner of this node, and its jobs could read it";
-            (secrets.first(), why, "submit the job to your own node")
-        }
-        Caller::Job(job) => {
-            let hint = "submit this job with --secret as well";
-            (secrets.difference(&job.secrets).next(), "was not given to this job", hint)
-        }
-        _ => return Ok(()),
-    };
-    let Some(name) = forbidden else { return Ok(()) };
-    let message = format!("secret {name:?} {why}");
-    Err(ErrorBody::new(ErrorCode::Forbidden, message, format!("pass the value as a variable, or {hint}")).into())
-}
-
-/// Checks that this node has the secrets. The node that runs the job fetches them from here, so a missing one would
-/// make the job fail later.
-pub(crate) fn check_secrets(secrets: &BTreeSet<String>, node: &NodeHandle, caller: &Caller) -> Result<(), ApiError> {
-    may_use_secrets(secrets, caller)?;
-    let known = if secrets.is_empty() { BTreeSet::new() } else { node.replication().secret_names()? };
-    match secrets.iter().find(|name| !known.contains(*name)) {
-        None => Ok(()),
-        Some(missing) => {
-            let message = format!("{} has no secret {missing:?}", node.name());
-            Err(ErrorBody::not_found(message, format!("set it first with: fnode secret set {missing}")).into())
-        }
-    }
 }
 
 /// The id that the client chose for the job. It makes repeated requests safe.

@@ -10,7 +10,8 @@ use api::error::{ErrorBody, ErrorCode};
 use daemon::NodeHandle;
 use proto::{GroupSpec, JobOrigin};
 
-use super::{may_use_secrets, set_lineage};
+use super::secrets::may_use_secrets;
+use super::set_lineage;
 use crate::auth::acting_user::user;
 use crate::auth::guard::Caller;
 use crate::auth::rights::tokens::token_of;

@@ -37,24 +37,50 @@ const OTHER_ROUND_CHECK_EVERY: Duration = Duration::from_millis(20);
 pub(crate) async fn start(
     State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
-    ValidJson(SweepRequest { job, definition }): ValidJson<SweepRequest>,
+    ValidJson(SweepRequest { mut job, definition }): ValidJson<SweepRequest>,
 ) -> ApiResult<SubmitResponse> {
     let node = &api.node;
-    SWEEP.check_request(&job, "")?;
+    submission::name_secrets(node, &mut job);
+    let (view, names) = view(node).await?;
+    let (group, mut spec) = checked_spec(node, &caller, &job, &view, &names).await?;
+    let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
+    node.write_all(vec![make_sweep(node, (group, &job), &mut spec, definition).await?]).await?;
+    accept(node, Some(group), spec, &view, &names).await
+}
+
+/// Makes `spec` the first round of a sweep. Returns the event that lists the sweep. The list ignores an id without a
+/// submission, so a failure after that event does no harm.
+pub(crate) async fn make_sweep(
+    node: &NodeHandle,
+    (group, job): (GroupId, &api::submit::SubmitRequest),
+    spec: &mut GroupSpec,
+    definition: serde_json::Value,
+) -> Result<Event, ApiError> {
+    SWEEP.check_request(job, "")?;
     let parsed = blocking(move || sweep_definition::parse(&definition).map_err(ErrorBody::from)).await?;
     let ParsedDefinition { mut definition, trials, warm_start } = parsed;
     for name in &warm_start {
         definition.warm_start.push(Sweep::find(node, name).await?.id);
     }
-    let (view, names) = view(node).await?;
-    let (group, mut spec) = checked_spec(node, &caller, &job, &view, &names).await?;
-    let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
     spec.array = IndexRanges::from_range(0, trials.saturating_sub(1));
     Feature::ExactValues.require(&mut spec.requirement, needs_exact_values(&spec.command, &definition));
-    definition.write_to(&mut spec);
-    // The list ignores an id without a submission, so a failure after this write does no harm.
-    node.write(SWEEP_DOCUMENTS.put(group, &spec.project)).await?;
-    accept(node, Some(group), spec, &view, &names).await
+    definition.write_to(spec);
+    Ok(SWEEP_DOCUMENTS.put(group, &spec.project))
+}
+
+/// The id, the trials and the definition of the round that would repeat the stopped and failed trials of a sweep.
+pub(crate) async fn repetition(
+    shared: RouterState,
+    id: GroupId,
+) -> Result<Option<(GroupId, IndexRanges, Definition)>, ApiError> {
+    let sweep = Sweep::find(&shared.api.node, &id.to_string()).await?;
+    let numbers = to_repeat(shared, &sweep, true).await?;
+    let round = u32::try_from(sweep.rounds.len()).unwrap_or(u32::MAX);
+    // Later rounds run the code of this one, so another user gets a new sweep.
+    let may_add = round < ROUNDS_MAX && !numbers.is_empty() && rights::may_name(&sweep.first().spec.user);
+    let definition =
+        Definition { continues: Some(Continuation { sweep: sweep.id, round }), ..with_all_pinned(&sweep, &numbers) };
+    Ok(may_add.then(|| (round_group(sweep.id, round), numbers, definition)))
 }
 
 pub(crate) async fn pause(
@@ -95,16 +121,22 @@ pub(crate) async fn resume(
             if request.failed { "add trials with: fnode sweep extend" } else { "repeat failed trials with --failed" };
         return Err(conflict(format!("sweep {} has no {what} trials to run again", sweep.label()), hint));
     }
+    let mut from = "the beginning";
     if !numbers.is_empty() {
         let ResumeRequest { bundle, environment, checkout, options, .. } = request;
         let changes = RerunRequest { bundle: Some(bundle), environment, checkout, options, ..RerunRequest::default() };
-        let spec = next_spec(&node, &sweep, numbers.clone(), changes).await?;
+        let mut spec = next_spec(&node, &sweep, numbers.clone(), changes).await?;
+        let earlier = sweep.rounds.iter().rev().map(|round| round.id).filter(|_| !request.restart).collect();
+        submission::earlier::continue_from(&node, &mut spec, earlier).await?;
+        if spec.options.continues.is_some() {
+            from = "saved checkpoints";
+        }
         add_round(&node, &caller, &sweep, spec, with_all_pinned(&sweep, &numbers)).await?;
     }
     node.write_all(set_paused(&sweep, false)).await?;
     Ok(match numbers.len() {
         0 => changed("resume", &sweep, "continues"),
-        count => changed("resume", &sweep, &format!("runs {} again, from the beginning", trials(count))),
+        count => changed("resume", &sweep, &format!("runs {} again, from {from}", trials(count))),
     })
 }
 

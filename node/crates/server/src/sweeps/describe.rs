@@ -75,16 +75,11 @@ impl<'a> Described<'a> {
         u32::try_from(self.round_of.len()).unwrap_or(u32::MAX)
     }
 
-    /// A key by which better trials come first: completed ones, then those that came furthest. `None` without a value.
+    /// A key by which better trials come first. `None` without a value.
     fn rank(&self, number: u32, trial: &Trial) -> Option<(u8, std::cmp::Reverse<u64>, Float, u32)> {
-        let (value, _) = trial.value().filter(|(value, _)| value.is_finite())?;
-        let reached = trial.record().last_report().map_or(0, |(step, _)| step);
-        let (class, reached) = match trial.status() {
-            TrialStatus::Completed => (0, 0),
-            TrialStatus::Failed => (2, reached),
-            _ => (1, reached),
-        };
-        Some((class, std::cmp::Reverse(reached), self.definition().loss(value).into(), number))
+        let state = trial.job_state.unwrap_or(JobState::Queued);
+        let (class, reached, loss) = self.definition().rank(state, trial.record(), trial.value()?.0)?;
+        Some((class, reached, loss, number))
     }
 
     fn counts(&self) -> TrialCounts {

@@ -289,7 +289,10 @@ pub(crate) async fn add_requested(
 
 /// Checks that the caller can read the datasets and models of a job, except those of MLflow.
 pub(crate) fn check_inputs_readable(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
-    spec.options.job_inputs.iter().flatten().try_for_each(|(job, _)| crate::lookup::check_readable(node, job.group))?;
+    for (job, _) in proto::pipeline::job_inputs(spec) {
+        // The earlier steps of a new pipeline do not exist yet.
+        node.group(job.group)?.map(|_| crate::lookup::check_readable(node, job.group)).transpose()?;
+    }
     let mut named = inputs(spec).into_iter().filter(|input| !input.label.starts_with("mlflow"));
     named.try_for_each(|input| check_readable(node, input.kind, &input.name))
 }

@@ -40,8 +40,9 @@ const DATASETS_MAX_BYTES: u64 = 4 << 30;
 pub(crate) async fn start(
     State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
-    ValidJson(request): ValidJson<StartWorkspaceRequest>,
+    ValidJson(mut request): ValidJson<StartWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
+    request.job.iter_mut().for_each(|job| submission::name_secrets(&api.node, job));
     let (node, name) = (&api.node, &request.name);
     check(&request)?;
     let _turn = turns::here(WORKSPACES.name()).await;

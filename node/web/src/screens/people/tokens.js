@@ -12,6 +12,7 @@ import { ask, closeDialog, Command, Field, openDialog } from '../../ui/overlays.
 
 const DAY_S = 86_400;
 const LIFETIMES = Object.entries({ 1: '1 day', 7: '7 days', 30: '30 days', 90: '90 days', 365: '1 year' });
+const SECRETS = Object.entries({ no: 'None', yes: 'It may set and use those of its user' });
 export const LEVELS = Object.entries({
   read: 'Read: see everything, call services',
   write: 'Write: also create, and change own things',
@@ -30,7 +31,7 @@ const COLUMNS = [
   ['Token', name, 'grow'],
   ['User', (token) => token.user],
   ['Project', project, 'from-job wide'],
-  ['Scope', (token) => token.scope, 'wide'],
+  ['Scope', (token) => token.scope + (token.secrets ? ', secrets' : ''), 'wide'],
   ['Created', (token) => html`<${Time} at=${token.created_unix_ms} /> by ${token.created_by}`, 'muted wide'],
   ['Expires', expiry, 'number'],
   ['', revoke, 'number'],
@@ -67,11 +68,12 @@ export function askForToken({ user = session.value.user, project = '' } = {}) {
       initial="write"
       hint="It never has more rights than its user."
     />
+    <${Choice} label="Secrets" name="secrets" options=${SECRETS} initial="no" />
     <${Choice} label="Expires after" name="days" options=${LIFETIMES} initial="90" />
   `;
-  async function run({ name, user, project, scope, days }) {
+  async function run({ name, user, project, scope, secrets, days }) {
     const request = { name: name.trim(), user: user.trim(), project: project.trim(), scope, ttl_s: days * DAY_S };
-    const created = await send('POST', '/tokens', request);
+    const created = await send('POST', '/tokens', { ...request, secrets: secrets === 'yes' });
     openDialog('Copy the token now', html`<${NewToken} ...${created} />`);
   }
   ask({ title: 'Create a token', fields, confirm: 'Create the token', run });

@@ -5,7 +5,7 @@ import { mayChange, path, send } from '../../core/api.js';
 import { plural, sentence } from '../../core/format.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
-import { go, jobHref, projectHref, useTitle } from '../../core/route.js';
+import { go, jobHref, projectHref, sweepHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Time } from '../../ui/basics.js';
 import { Graph } from '../../ui/graph.js';
 import { Icon } from '../../ui/icons.js';
@@ -18,6 +18,8 @@ import { caption, countsText, elapsed, LOOKS, needsText, stepState } from './mod
 const FAILURES_MAX = 3;
 
 const lookOf = (step) => LOOKS[step.state] ?? stepState(step);
+const stepHref = ({ sweep, job }) => (job ? (sweep ? sweepHref(sweep) : jobHref(job.id)) : undefined);
+const trialsLink = (sweep) => html`<a class="link" href=${sweepHref(sweep)}>Trials</a>`;
 const logLink = (id, text) => html`<a class="link" href=${jobHref(id, { tab: 'log' })}>${text}</a>`;
 
 export function Pipeline({ id }) {
@@ -61,7 +63,7 @@ function describe(step) {
   return {
     icon: html`<span class="state" role="img" aria-label=${stepState(step)}><${Icon} name=${lookOf(step)} /></span>`,
     kind: lookOf(step),
-    href: step.job ? jobHref(step.job.id) : undefined,
+    href: stepHref(step),
     title: step.name,
     caption: caption(step),
   };
@@ -80,29 +82,30 @@ function Summary({ pipeline }) {
   `;
 }
 
-function Failure({ name, reason, job }) {
+function Failure({ name, reason, job, sweep }) {
+  const link = sweep ? trialsLink(sweep) : job && logLink(job.id, 'Show the log');
   return html`
     <${Notice} kind="failed">
-      <b>The step ${name} has failed.</b> ${sentence(reason)} ${job && logLink(job.id, 'Show the log')}
+      <b>The step ${name} has failed.</b> ${sentence(reason)} ${link}
     <//>
   `;
 }
 
 function Jobs({ pipeline }) {
-  const name = ({ name, job, reason, is_reused: isReused }) => {
+  const name = ({ name, job, sweep, reason, is_reused: isReused }) => {
     const note = job?.paused || reason || (isReused ? 'kept from an earlier try' : '');
     return html`
       <span class="job-link">
-        <a class="cut" href=${job ? jobHref(job.id) : undefined}>${name}</a>
+        <a class="cut" href=${stepHref({ sweep, job })}>${name}</a>
         <span class="faint cut wide" title=${note}>${note}</span>
       </span>
     `;
   };
   const mayRetry = mayChange(pipeline) && pipeline.state !== 'running';
-  const links = ({ name, job, earlier_jobs: earlier }) => html`
+  const links = ({ name, job, sweep, earlier_jobs: earlier }) => html`
     <span class="row end">
-      ${earlier.length > 0 && html`<span class="wide">${logLink(earlier.at(-1), 'Earlier log')}</span>`}
-      ${job?.started_unix_ms && logLink(job.id, 'Log')}
+      ${!sweep && earlier.length > 0 && html`<span class="wide">${logLink(earlier.at(-1), 'Earlier log')}</span>`}
+      ${sweep ? trialsLink(sweep) : job?.started_unix_ms && logLink(job.id, 'Log')}
       ${
         mayRetry &&
         html`<${Button}

@@ -66,7 +66,8 @@ pub(crate) async fn rerun(
     if options.has("array") && (request.failed || request.resume) {
         return Err(ErrorBody::bad_input("--failed and --resume choose the jobs", "leave out --array").into());
     }
-    let waited = !spec.after.is_empty() && !options.has("after");
+    let inputs = spec.options.job_inputs.as_deref().unwrap_or_default();
+    let waited = spec.after.iter().any(|it| inputs.iter().all(|(job, _)| *job != it.on)) && !options.has("after");
     let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
     change(&api.node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;

@@ -1,0 +1,67 @@
+//! Connects a new job with the earlier ones whose outputs or checkpoints it gets.
+
+use api::error::ErrorBody;
+use daemon::{NodeError, NodeHandle};
+use proto::job::{Dependency, Trigger};
+use proto::pipeline::{INPUT_JOBS_MAX, StepInput};
+use proto::sweep::Definition;
+use proto::sweep::history::TrialSource as _;
+use proto::{GroupId, GroupSpec, Member};
+
+use crate::auth::blocking::blocking;
+use crate::error::ApiError;
+use crate::lookup::parts::rounds;
+use crate::lookup::{has_ended, job_id, job_records};
+
+/// Adds the values of `--input`. The job waits for the success of those that have not ended.
+pub(super) async fn add_inputs(node: &NodeHandle, spec: &mut GroupSpec, texts: &[String]) -> Result<(), ApiError> {
+    for text in texts {
+        let input = StepInput::parse(text).map_err(|why| ErrorBody::bad_input(why, ""))?;
+        let named = job_id(node, &input.step).await?;
+        let on = rounds(node, named)?.pop().map_or(named, |(last, _)| last);
+        let (group, job) = job_records(node, on).await?;
+        group.submitted.iter().try_for_each(|it| check_source(&input.step, &it.spec, on.member))?;
+        if !has_ended(on, &group, job.as_ref()) && spec.after.iter().all(|it| it.on != named) {
+            spec.after.push(Dependency { on, trigger: Trigger::AllSucceeded });
+        }
+        spec.edit_options(|options| options.job_inputs.get_or_insert_default().push((on, input)));
+    }
+    if texts.is_empty() { Ok(()) } else { crate::versions::check_inputs(node, spec).await }
+}
+
+/// Checks that the outputs of the job `name` can be an input.
+pub(crate) fn check_source(name: &str, spec: &GroupSpec, member: Member) -> Result<(), ErrorBody> {
+    let (why, hint) = match Definition::of(spec) {
+        _ if !spec.keep_outputs => ("does not store its outputs".to_owned(), "run it without --no-outputs"),
+        _ if member != Member::Only => return Ok(()),
+        Some(sweep) if sweep.objective.is_none() => ("has no best trial".to_owned(), "give the sweep an objective"),
+        None if spec.len() > INPUT_JOBS_MAX as u64 => {
+            (format!("has more than {INPUT_JOBS_MAX} jobs"), "name single ones")
+        }
+        _ => return Ok(()),
+    };
+    Err(ErrorBody::bad_input(format!("the input {name} {why}"), hint))
+}
+
+/// Lets the jobs of `spec` continue those of the `earlier` groups, the newest first. If these have saved nothing, the
+/// jobs stay as they are, so that older nodes can run them.
+pub(crate) async fn continue_from(
+    node: &NodeHandle,
+    spec: &mut GroupSpec,
+    earlier: Vec<GroupId>,
+) -> Result<(), ApiError> {
+    let (source, new) = (node.sweeps().stored(), spec.clone());
+    let read = move || {
+        let mut has_saved = false;
+        for &group in &earlier {
+            source.visit_jobs(group, &mut |member, job| {
+                has_saved |=
+                    new.contains(member) && (!job.checkpoints.is_empty() || job.state() == proto::JobState::Running);
+            })?;
+        }
+        Ok::<_, NodeError>(has_saved.then_some(earlier))
+    };
+    let continues = blocking(read).await?;
+    spec.edit_options(|options| options.continues = continues);
+    Ok(())
+}
