@@ -60,14 +60,14 @@ class Faults(Case):
 
     def test_a_job_goes_on_logging_after_a_crash_of_the_daemon(self):
         def crash():
-            until((self.directory / "logged").exists, "the job logs")
+            until((self.lab.shared / "logged").exists, "the job logs")
             api = self.lab.api("a")
             os.kill(api["pid"], signal.SIGKILL)
             until(lambda: api["pid"] not in self.lab.processes("a"), "the daemon ends")
             self.lab.restart("a", "--api", api["addr"])
-            (self.directory / "restarted").touch()
+            (self.lab.shared / "restarted").touch()
 
-        run = self.submit(ACROSS_A_RESTART.format(directory=self.directory), "--node", "a", meanwhile=crash)
+        run = self.submit(ACROSS_A_RESTART.format(directory=self.lab.shared), "--node", "a", meanwhile=crash)
         self.assertEqual(values(self.b, run, "loss"), [1, 2])
         self.assertEqual(requests.get(self.file(run, "b", "a.txt")).text, "hello")
 

@@ -4,6 +4,7 @@ import io
 import json
 import os
 import pathlib
+import shutil
 import sys
 
 # It limits the threads of the packages.
@@ -262,9 +263,9 @@ class Pretrained(Differential):
         lab.start("a")
         kind, request = self.all["classifier"], self.directory / "request.json"
         request.write_text('{"inputs": "good film"}', "utf-8-sig")
-        script = (
-            f"mkdir out; cp -r {self.all['pairs'].path} out/checkpoint-5; cp -r {kind.path} out/final; touch labels.pkl"
-        )
+        for name, made in ("checkpoint-5", self.all["pairs"]), ("final", kind):
+            shutil.copytree(made.path, lab.shared / name)
+        script = f"cp -r {lab.shared} out; touch labels.pkl"
         write(self.directory / "job", {"train.sh": script})
         job = lab.json("a", "submit", self.directory / "job", "--cpus", "0.1", "--", "sh", "train.sh")["id"]
         lab.run("a", "job", "wait", job)

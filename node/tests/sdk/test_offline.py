@@ -7,7 +7,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 import unittest
 import zipfile
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -15,6 +14,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 import cases
 import support
 from support import tiers
+from lab import until
 
 UV = shutil.which("uv") or shutil.which(os.path.join(support.REPOSITORY, "target", "uv", "bin", "uv"))
 PASSWORD = "open-sesame"
@@ -154,11 +154,7 @@ class OfflineLab(cases.Nodes):
 
     def removed(self, node, *command):
         """Repeats a command until the environment is old enough for it."""
-        deadline = time.monotonic() + support.TIMEOUT_S
-        while not (found := self.lab.json(node, *command)["environments"]):
-            self.assertLess(time.monotonic(), deadline, self.lab.run(node, "env", "list"))
-            time.sleep(0.2)
-        return found[0]
+        return until(lambda: self.lab.json(node, *command)["environments"], every=0.2)[0]
 
 
 if __name__ == "__main__":
