@@ -39,7 +39,7 @@ class Backup(DataCase):
 
     def test_a_cluster_is_restored_after_all_nodes_are_destroyed(self):
         self.start("a", "b", "c")
-        place = self.lab.base / "backup"
+        place = self.lab.shared / "backup"
         self.write("code.py", "# code\n" * 5000)
         jobs = [self.run_job(TRAINING, "--node", node) for node in "bc"]
         self.ok("job", "note", jobs[0], "the best")
@@ -49,7 +49,7 @@ class Backup(DataCase):
         self.lab.run("b", "secret", "set", "TOKEN", input="made-up")
         first = self.lab.json("a", "backup", place)
         self.assertEqual((first["backup"]["jobs"], first["backup"]["missing"], first["backup"]["secrets"]), (2, 0, 0))
-        self.assertEqual(self.found("made-up", "backup"), [])
+        self.assertEqual([path for path in place.rglob("*") if path.is_file() and b"made-up" in path.read_bytes()], [])
 
         self.add("dataset", "rows", "3,4\n" * 10_000)
         script = "if [ -e $C/step ]; then cat $C/step; else echo 7 > $C/step; touch $C/.fnode-complete; gate never; fi"
@@ -76,7 +76,7 @@ class Backup(DataCase):
     def test_a_damaged_or_incomplete_backup_is_refused_and_changes_nothing(self):
         self.start("a")
         self.run_job(TRAINING)
-        place, home = self.lab.base / "backup", self.lab.home("restored")
+        place, home = self.lab.shared / "backup", self.lab.home("restored")
         self.ok("backup", place)
         for path in [path for path in place.rglob("*") if path.is_file()]:
             intact = path.read_bytes()
@@ -89,13 +89,14 @@ class Backup(DataCase):
         self.lab.run("restored", "restore", place)
 
     def test_a_place_keeps_what_is_not_a_backup_of_this_cluster(self):
-        self.start("a")
+        self.start()
+        self.lab.start("a", desk=True)
         self.write("place/backups/2019-notes.json", "{}")
         self.ok("backup", "place", "--keep", "1")
         for slip in ("host:/backup", "s3:/bucket", "~/backup", "README"):
             self.assertRegex(self.refused("backup", slip), "neither a directory|is a file")
         self.destroy()
-        self.lab.start("a")
+        self.lab.restart("a")
         self.assertIn("backups of another cluster", self.refused("backup", "place", "--keep", "1"))
         self.assertEqual(len(list((self.project / "place" / "backups").iterdir())), 2)
 
@@ -109,7 +110,7 @@ class Backup(DataCase):
         subprocess.run(["chmod", "-R", "u+w", self.lab.home("b")], check=True)
         shutil.rmtree(self.lab.home("b") / "blobs")
         self.lab.restart("b")
-        place = self.lab.base / "backup"
+        place = self.lab.shared / "backup"
         with self.assertRaisesRegex(Exception, "no backup was made: a cannot be reached"):
             self.lab.run("b", "backup", place)
         self.assertFalse((place / "backups").exists())

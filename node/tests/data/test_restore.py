@@ -23,7 +23,7 @@ def tree(root):
 class Restore(DataCase):
     def setUp(self):
         self.start("a")
-        self.place, self.count = self.lab.base / "backup", 0
+        self.place, self.count = self.lab.shared / "backup", 0
 
     def take(self, *argv):
         self.count += 1

@@ -127,10 +127,10 @@ class Copies(StorageCase):
         self.assertIn("no other node has room", self.refused("node", "remove", "b", "--yes"))
         self.assertIn(job, self.ok("node", "remove", "b", "--yes", "--force"))
         self.assertEqual(self.risks(), ["no_copy"])
-        self.assertEqual(self.fnode("backup", self.lab.base / "place").returncode, 3)
+        self.assertEqual(self.fnode("backup", self.lab.shared / "place").returncode, 3)
         self.assertIn("--yes", self.refused("storage", "accept-loss"))
         self.ok("storage", "accept-loss", "--yes")
-        self.ok("backup", self.lab.base / "place")
+        self.ok("backup", self.lab.shared / "place")
         self.assertEqual(self.risks(), [])
 
     def test_a_risk_reaches_the_doctor_prometheus_and_webhooks(self):
@@ -210,7 +210,7 @@ class Space(StorageCase):
         self.lab.meet()
         until(lambda: self.gc("b") and not self.holders(100_001), "it is gone")
         self.assertEqual((self.safe()["expired"]["items"], self.holders(100_002)), (1, ["a", "b"]))
-        self.ok("backup", self.lab.base / "place")
+        self.ok("backup", self.lab.shared / "place")
         self.assertIn("expired", self.ok("job", "show", old))
         self.assertIn("have expired", self.refused("job", "keep", old))
 
