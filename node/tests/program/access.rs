@@ -292,7 +292,8 @@ fn users_who_are_let_in_do_not_administer_the_node() {
         &["secret", "list"],
         &["secret", "remove", "HF_TOKEN"],
     ] {
-        machine.refused(ADA, command, "only the owner of this node may do that; ask the owner, or root");
+        let hint = if command[0] == "secret" { "for secrets of your own" } else { "ask the owner, or root" };
+        machine.refused(ADA, command, &format!("only the owner of this node may do that; {hint}"));
     }
     let with_secret = ["submit", "--no-bundle", "--project", "p", "--secret", "HF_TOKEN", "--", "true"];
     machine.refused(ADA, &with_secret, "secret \"HF_TOKEN\" belongs to the owner of this node");
