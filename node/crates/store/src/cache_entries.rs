@@ -5,7 +5,6 @@
 //! entries (`inline.rs`).
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use proto::record::{Record, RecordKey};
 use proto::{CacheKey, CacheRecord};
@@ -59,20 +58,9 @@ pub(crate) fn page(
     limit: usize,
 ) -> Result<Vec<(CacheKey, CacheRecord)>, TableError> {
     let from = after.map_or(keys::VALUES.to_vec(), |key| [&keys::value(key)[..], &[0]].concat());
-    let mut found = Vec::new();
-    let mut failure = None;
-    table.scan(&from, &keys::after(keys::VALUES), ScanOrder::Ascending, &mut |key, cell| {
-        if found.len() >= limit {
-            return ControlFlow::Break(());
-        }
-        let read = open(table, key, cell);
-        match read {
-            Ok(pair) => found.push(pair),
-            Err(error) => failure = Some(error),
-        }
-        if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    failure.map_or(Ok(found), Err)
+    table.select(&from, &keys::after(keys::VALUES), ScanOrder::Ascending, limit, |key, cell| {
+        open(table, key, cell).map(Some)
+    })
 }
 
 /// Decodes a record and its key from a cell.
@@ -90,16 +78,9 @@ pub(crate) fn of_function(
 ) -> Result<Vec<CacheEntryRow>, TableError> {
     let prefix = keys::values_of_function(function);
     let to = [&prefix[..], &before_unix_ms.to_be_bytes()].concat();
-    let mut found = Vec::new();
-    let mut failure = None;
-    table.scan(&prefix, &to, ScanOrder::Descending, &mut |key, cell| {
-        match (keys::value_row_in(key), cell::decode(cell)) {
-            _ if found.len() >= limit => {}
-            (Some((made_unix_ms, key)), Ok(took_ms)) => found.push(CacheEntryRow { key, made_unix_ms, took_ms }),
-            (None, _) => failure = Some(TableError::Corrupt("a row of a value is malformed".to_owned())),
-            (_, Err(error)) => failure = Some(error),
-        }
-        if failure.is_some() || found.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    failure.map_or(Ok(found), Err)
+    table.select(&prefix, &to, ScanOrder::Descending, limit, |key, cell| {
+        let (made_unix_ms, key) =
+            keys::value_row_in(key).ok_or_else(|| TableError::Corrupt("a row of a value is malformed".to_owned()))?;
+        Ok(Some(CacheEntryRow { key, made_unix_ms, took_ms: cell::decode(cell)? }))
+    })
 }

@@ -4,7 +4,6 @@
 //! disk, so async code must run long ones on a blocking thread.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use proto::entry::SignedEntry;
 use proto::erasure::{erase_notes, note_removals};
@@ -71,14 +70,7 @@ pub(crate) fn pairs(table: &dyn Table, prefix: &[u8]) -> Result<Vec<(TableKey, V
 }
 
 fn collect(table: &dyn Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(TableKey, Vec<u8>)>, TableError> {
-    let mut found = Vec::new();
-    table.scan(from, to, ScanOrder::Ascending, &mut |key, value| {
-        if found.len() < limit {
-            found.push((key.to_vec(), value.to_vec()));
-        }
-        if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(found)
+    table.select(from, to, ScanOrder::Ascending, limit, |key, value| Ok(Some((key.to_vec(), value.to_vec()))))
 }
 
 /// Number of job records that are read at a time. A group can have a million jobs.
@@ -171,27 +163,14 @@ pub(crate) fn groups(
         None => keys::GROUPS.to_vec(),
     };
     let to = filter.before.map_or_else(|| keys::after(&prefix), |group| [&prefix[..], &group.0].concat());
-    let mut found = Vec::new();
-    let mut failure = None;
-    table.scan(&prefix, &to, ScanOrder::Descending, &mut |key, cell| {
-        let opened = keys::group_of(key).map_or(Ok(None), |group| {
-            let key = RecordKey::Group(group);
-            let record = if prefix == keys::GROUPS {
-                cell::open_record(table, &key, cell).map(|(record, _)| Some(record))
-            } else {
-                record(table, &key)
-            };
-            record.map(|record| record.map(|record| (group, record)))
-        });
-        match opened {
-            Ok(Some((group, Record::Group(record)))) if wanted(filter, &record) => found.push((group, record)),
-            Ok(_) => {}
-            Err(error) => failure = Some(error),
-        }
-        if failure.is_some() || found.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    found.truncate(limit);
-    failure.map_or(Ok(found), Err)
+    table.select(&prefix, &to, ScanOrder::Descending, limit, |key, cell| {
+        let Some(group) = keys::group_of(key) else { return Ok(None) };
+        let key = RecordKey::Group(group);
+        let record =
+            if prefix == keys::GROUPS { Some(cell::open_record(table, &key, cell)?.0) } else { record(table, &key)? };
+        let Some(Record::Group(record)) = record else { return Ok(None) };
+        Ok(wanted(filter, &record).then_some((group, record)))
+    })
 }
 
 fn wanted(filter: &GroupFilter, record: &GroupRecord) -> bool {
@@ -232,20 +211,11 @@ pub(crate) fn members_of<T: serde::de::DeserializeOwned>(
         Some(member) => [&keys::member_key(kind, JobId { group, member })[..], &[0]].concat(),
         None => prefix.clone(),
     };
-    let mut found = Vec::new();
-    let mut failure = None;
-    table.scan(&from, &keys::after(&prefix), ScanOrder::Ascending, &mut |key, cell| {
-        if found.len() >= limit {
-            return ControlFlow::Break(());
-        }
-        match (keys::member_of(key), cell::open(table, key, cell).and_then(|(bytes, _)| cell::decode(&bytes))) {
-            (Some(member), Ok(job)) => found.push((member, job)),
-            (None, _) => failure = Some(TableError::Corrupt("a key of a job is malformed".to_owned())),
-            (_, Err(error)) => failure = Some(error),
-        }
-        if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    failure.map_or(Ok(found), Err)
+    table.select(&from, &keys::after(&prefix), ScanOrder::Ascending, limit, |key, cell| {
+        let member =
+            keys::member_of(key).ok_or_else(|| TableError::Corrupt("a key of a job is malformed".to_owned()))?;
+        Ok(Some((member, cell::decode(&cell::open(table, key, cell)?.0)?)))
+    })
 }
 
 /// Returns up to `limit` groups whose hexadecimal id starts with `prefix`, oldest first. Ignores dashes and case.
@@ -311,12 +281,7 @@ fn open_project(table: &dyn Table, key: &[u8], cell: &[u8]) -> Result<(String, P
 
 fn last_group(table: &dyn Table, project: &str) -> Result<Option<GroupId>, TableError> {
     let prefix = keys::project_groups(project);
-    let mut last = None;
-    table.scan(&prefix, &keys::after(&prefix), ScanOrder::Descending, &mut |key, _| {
-        last = keys::group_of(key);
-        ControlFlow::Break(())
-    })?;
-    Ok(last)
+    Ok(table.select(&prefix, &keys::after(&prefix), ScanOrder::Descending, 1, |key, _| Ok(keys::group_of(key)))?.pop())
 }
 
 /// Returns the record of the cluster as a whole.

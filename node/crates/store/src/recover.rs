@@ -5,7 +5,6 @@
 //! verified before use. Damage never stops the process: it is recorded in the [`DamageFile`], and mended later.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use proto::GroupId;
@@ -140,11 +139,7 @@ impl IndexMetadata {
 fn read_metadata(table: &dyn Table) -> Result<Option<IndexMetadata>, StoreError> {
     let unusable = |reason: &str| Err(TableError::Corrupt(reason.to_owned()).into());
     let Some(bytes) = table.get(keys::INDEX_METADATA)? else {
-        let mut empty = true;
-        table.scan(&[], &[u8::MAX], ScanOrder::Ascending, &mut |_, _| {
-            empty = false;
-            ControlFlow::Break(())
-        })?;
+        let empty = table.select(&[], &[u8::MAX], ScanOrder::Ascending, 1, |_, _| Ok(Some(())))?.is_empty();
         return if empty { Ok(None) } else { unusable("its position in the journal is missing") };
     };
     let metadata: IndexMetadata = cell::decode(&bytes)?;

@@ -33,6 +33,26 @@ pub(crate) trait Table: Send + Sync {
     fn flush(&self) -> Result<(), TableError>;
 }
 
+impl dyn Table + '_ {
+    /// The first `limit` values that `read` makes of the keys in a range. The first error ends the scan.
+    pub(crate) fn select<T>(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        order: ScanOrder,
+        limit: usize,
+        mut read: impl FnMut(&[u8], &[u8]) -> Result<Option<T>, TableError>,
+    ) -> Result<Vec<T>, TableError> {
+        let (mut found, mut result) = (Vec::new(), Ok(()));
+        self.scan(from, to, order, &mut |key, value| {
+            result = read(key, value).map(|value| found.extend(value));
+            if result.is_ok() && found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        found.truncate(limit);
+        result.map(|()| found)
+    }
+}
+
 /// Opens a table, and moves a damaged one away.
 pub(crate) trait TableSource: Send + 'static {
     /// Opens the table. It is empty if it did not exist. All earlier tables of this source must be dropped first.
