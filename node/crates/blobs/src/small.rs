@@ -1,10 +1,9 @@
 //! A cache of small bundles in memory. The jobs of an array share one directory, which is often a script of a few
 //! hundred bytes. Reading and verifying it again for each of thousands of jobs would take longer than the jobs.
 
-use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions, Permissions};
+use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +14,7 @@ use proto::{ContentId, Manifest};
 use super::error::{UnpackError, at};
 use super::store::BlobStore;
 use super::transfer::fetch::lock;
-use super::unpack::unpacked_time;
+use super::unpack::{create_file, make_directories, unpacked_time};
 
 /// Maximum number of files in a cached bundle.
 const FILES_MAX: usize = 64;
@@ -85,29 +84,17 @@ impl SmallBundle {
     /// [`UnpackError::Store`].
     pub fn unpack(&self, dest: &Path) -> Result<(), UnpackError> {
         fs::create_dir(dest).map_err(at("create", dest))?;
-        let mut made = BTreeSet::new();
+        make_directories(&self.manifest, dest)?;
         for (file, bytes) in self.manifest.files.iter().zip(&self.contents) {
             let path = dest.join(os_path(&file.path));
-            let directory = match &file.kind {
-                FileKind::EmptyDirectory => Some(file.path.as_str()),
-                _ => file.path.rsplit_once('/').map(|(directory, _)| directory),
-            };
-            if let Some(directory) = directory.filter(|&directory| made.insert(directory)) {
-                let path = dest.join(os_path(directory));
-                fs::create_dir_all(&path).map_err(at("create", &path))?;
-            }
+
             match &file.kind {
                 FileKind::EmptyDirectory => {}
                 FileKind::Link(target) => symlink(os_path(target), &path).map_err(at("create", &path))?,
                 FileKind::File { executable, .. } => {
-                    let mode = if *executable { 0o755 } else { 0o644 };
-                    let mut open = OpenOptions::new();
-                    let file = open.write(true).create_new(true).mode(mode).open(&path);
-                    let mut file = file.map_err(at("create", &path))?;
-                    file.write_all(bytes).map_err(at("write", &path))?;
-                    // The umask may have removed permissions.
-                    file.set_permissions(Permissions::from_mode(mode)).map_err(at("set mode of", &path))?;
-                    file.set_modified(unpacked_time()).map_err(at("date", &path))?;
+                    create_file(&path, *executable, unpacked_time(), |mut file| {
+                        Ok(file.write_all(bytes).map_err(at("write", &path))?)
+                    })?;
                 }
             }
         }
@@ -118,6 +105,8 @@ impl SmallBundle {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
 
     fn packed(files: &[(&str, &str)]) -> (tempfile::TempDir, BlobStore, ContentId) {
         let tmp = tempfile::tempdir().unwrap();

@@ -83,17 +83,7 @@ impl BlobStore {
     }
 
     fn write_tree(&self, manifest: &Manifest, root: &Path) -> Result<StatCache, UnpackError> {
-        let mut made = BTreeSet::new();
-        for file in &manifest.files {
-            let directory = match &file.kind {
-                FileKind::EmptyDirectory => Some(file.path.as_str()),
-                _ => file.path.rsplit_once('/').map(|(directory, _)| directory),
-            };
-            if let Some(directory) = directory.filter(|&directory| made.insert(directory)) {
-                let path = root.join(os_path(directory));
-                fs::create_dir_all(&path).map_err(at("create", &path))?;
-            }
-        }
+        make_directories(manifest, root)?;
         let writer = Writer { store: self, root, dated: unpacked_time(), can_share: AtomicBool::new(true) };
         let mut cache = StatCache::default();
         in_parallel(
@@ -131,18 +121,7 @@ impl Writer<'_> {
                 Ok(None)
             }
             &FileKind::File { content, size, executable } => {
-                let mode = if executable { 0o755 } else { 0o644 };
-                let file = OpenOptions::new()
-                    .read(true)
-                    .write(true)
-                    .create_new(true)
-                    .mode(mode)
-                    .open(&path)
-                    .map_err(at("create", &path))?;
-                self.fill(&file, &path, content, size)?;
-                // The umask may have removed permissions.
-                file.set_permissions(Permissions::from_mode(mode)).map_err(at("set mode of", &path))?;
-                file.set_modified(self.dated).map_err(at("date", &path))?;
+                let file = create_file(&path, executable, self.dated, |file| self.fill(file, &path, content, size))?;
                 let meta = file.metadata().map_err(at("read", &path))?;
                 Ok(Some((Stamp::of(&meta), content)))
             }
@@ -194,4 +173,35 @@ impl Drop for Aside {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
+}
+
+pub(super) fn make_directories(manifest: &Manifest, root: &Path) -> Result<(), UnpackError> {
+    let mut made = BTreeSet::new();
+    for file in &manifest.files {
+        let directory = match &file.kind {
+            FileKind::EmptyDirectory => Some(file.path.as_str()),
+            _ => file.path.rsplit_once('/').map(|(directory, _)| directory),
+        };
+        if let Some(directory) = directory.filter(|&directory| made.insert(directory)) {
+            let path = root.join(os_path(directory));
+            fs::create_dir_all(&path).map_err(at("create", &path))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn create_file(
+    path: &Path,
+    is_executable: bool,
+    dated: SystemTime,
+    fill: impl FnOnce(&File) -> Result<(), UnpackError>,
+) -> Result<File, UnpackError> {
+    let mode = if is_executable { 0o755 } else { 0o644 };
+    let file =
+        OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path).map_err(at("create", path))?;
+    fill(&file)?;
+    // The umask may have removed permissions.
+    file.set_permissions(Permissions::from_mode(mode)).map_err(at("set mode of", path))?;
+    file.set_modified(dated).map_err(at("date", path))?;
+    Ok(file)
 }
