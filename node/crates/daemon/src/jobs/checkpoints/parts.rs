@@ -19,14 +19,15 @@ use proto::{ContentId, Manifest, ManifestFile};
 
 use super::store::make_links_relative;
 use super::{list, open};
+use crate::bundle;
 use crate::bundle::store_manifest;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, note_in_log};
 use crate::jobs::attempt::ranks;
 use crate::jobs::attempt::ranks::{ANSWER_BYTES_MAX, ask};
 use crate::peer_messages::payloads::RankQuestion;
+use crate::spawn;
 use crate::spawn::lock;
-use crate::{bundle, spawn};
 
 /// A file in the attempt's directory with the listing at its start. It survives a restart of the daemon.
 const RESTORED_FILE: &str = "restored";

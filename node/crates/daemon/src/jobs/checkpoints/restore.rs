@@ -16,14 +16,15 @@ use proto::record::Checkpoint;
 use proto::{ByteSize, Manifest, NodeId, codec};
 
 use super::{has_checkpoints, list, open, times};
+use crate::bundle;
 use crate::bundle::unpack_failure;
 use crate::error::NodeError;
 use crate::error::system;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, track_path, work_dir};
 use crate::jobs::attempt::trials;
+use crate::spawn;
 use crate::spawn::lock;
-use crate::{bundle, spawn};
 
 /// Fills the checkpoint directory with the newest checkpoint that is available. The bundle must be unpacked.
 /// Returns the checkpoint. A higher rank takes the one that rank 0 has restored, which is `of_first`.

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use proto::core_io::Run;
 use proto::job::{ExternalProcess, StartFailure};
 use proto::job_options::secret_parts;
-use proto::record::{Record, RecordKey};
 use proto::{GroupId, GroupSpec, NodeId};
 
 use crate::bundle::unpack_failure;
@@ -275,10 +274,7 @@ async fn add_copied(jobs: &Jobs, node: NodeId, wanted: &BTreeSet<String>, values
 }
 
 fn submitter_of(jobs: &Jobs, group: GroupId) -> Option<NodeId> {
-    match jobs.context.store.record(&RecordKey::Group(group)) {
-        Ok(Some(Record::Group(record))) => record.submitted.map(|submitted| submitted.position.log.author),
-        _ => None,
-    }
+    Some(jobs.context.group(group).ok()??.submitted?.position.log.author)
 }
 
 /// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
