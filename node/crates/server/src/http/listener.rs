@@ -274,7 +274,7 @@ impl ApiListener {
         // These tasks end when the set is dropped.
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(as_node(index.clone().drop_when_idle()));
-        tasks.spawn(as_node(crate::laptops::ports::announce(node.clone(), page.lab.clone())));
+        tasks.spawn(as_node(crate::page::tls::announce(node.clone(), page.lab.clone())));
         let users = Arc::new(self.sharing.users);
         let (trials, audit) = (Default::default(), Audit::new(node.clone()));
         let access = GatewayAccess { node: node.clone(), users: users.clone(), audit: audit.clone() };

@@ -7,6 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use api::submit::laptop::LabPort;
+use daemon::NodeHandle;
+use proto::Collection;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
@@ -125,6 +128,20 @@ fn self_signed(own: &Path, names: Vec<String>) -> io::Result<(PathBuf, PathBuf)>
         daemon::write_private(&certificate, new.cert.pem().as_bytes())?;
     }
     Ok((certificate, key))
+}
+
+/// The collection of documents. Each node writes the one with its id.
+pub(crate) const PORTS: Collection<LabPort> = Collection::json("lab-port");
+
+/// Tells the cluster about the port of this node, if that has changed since the last start.
+pub(crate) async fn announce(node: NodeHandle, address: Option<LabAddress>) {
+    let me = node.me().to_string();
+    let port = address.map(|LabAddress { url, fingerprint, .. }| LabPort { node: me.clone(), url, fingerprint });
+    if PORTS.get(&node, &me).is_ok_and(|known| known != port)
+        && let Err(error) = node.write(PORTS.set(&me, port.as_ref())).await
+    {
+        tracing::warn!(%error, "cannot tell the cluster about the TLS port; laptops will not find it by themselves");
+    }
 }
 
 #[cfg(test)]
