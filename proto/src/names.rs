@@ -38,7 +38,7 @@ impl WorkKind {
 
 /// Anything that a user can name and stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Work {
+pub struct NamedWork {
     pub kind: WorkKind,
     /// For a workspace, the id of its newest job.
     pub id: JobId,
@@ -55,7 +55,7 @@ pub struct Clocks {
     pub ahead_ms: BTreeMap<NodeId, i64>,
 }
 
-impl Work {
+impl NamedWork {
     /// The node that accepted it.
     #[must_use]
     pub fn author(&self) -> Option<NodeId> {
@@ -81,10 +81,10 @@ impl Work {
 /// The work that `user` means in `project`. Their own comes first, then that of the project, then what ends by itself,
 /// and then the newest. The log orders the work of one node, so clocks only compare the last work of different nodes.
 #[must_use]
-pub fn choose<'a>(named: &'a [Work], user: &str, project: &str, clocks: &Clocks) -> Option<&'a Work> {
-    let nearness = |work: &Work| (work.user == user, work.project == project, !work.kind.has_unique_name());
+pub fn choose<'a>(named: &'a [NamedWork], user: &str, project: &str, clocks: &Clocks) -> Option<&'a NamedWork> {
+    let nearness = |work: &NamedWork| (work.user == user, work.project == project, !work.kind.has_unique_name());
     let best = named.iter().map(nearness).max()?;
-    let mut nearest: Vec<&Work> = named.iter().filter(|work| nearness(work) == best).collect();
+    let mut nearest: Vec<&NamedWork> = named.iter().filter(|work| nearness(work) == best).collect();
     nearest.sort_by_key(|work| (work.submitted, work.began(clocks), work.id));
     let last_of_node: BTreeMap<_, _> = nearest.into_iter().map(|work| (work.author(), work)).collect();
 
@@ -123,10 +123,10 @@ mod tests {
     const DAY: i64 = 86_400_000;
 
     /// The `seq`th job, one second after the one before it, on a node whose clock is `ahead`.
-    fn job(seq: u64, node: u8, ahead: i64) -> Work {
+    fn job(seq: u64, node: u8, ahead: i64) -> NamedWork {
         let unix_ms = (NOW - 60_000 + seq * 1_000).saturating_add_signed(ahead);
         let position = Position { log: LogId { author: NodeId([node; 32]), incarnation: 1 }, seq };
-        Work {
+        NamedWork {
             kind: WorkKind::Job,
             id: JobId::only(GroupId::v7(unix_ms, [node; 10])),
             user: "ada".to_owned(),
@@ -135,15 +135,16 @@ mod tests {
         }
     }
 
-    fn chosen(named: &[Work], ahead: &[i64]) -> Option<Work> {
+    fn chosen(named: &[NamedWork], ahead: &[i64]) -> Option<NamedWork> {
         let ahead_ms = (0..).map(|node| NodeId([node; 32])).zip(ahead.iter().copied()).collect();
         choose(named, "ada", "p", &Clocks { now_unix_ms: NOW, ahead_ms }).cloned()
     }
 
     #[test]
     fn nearer_work_comes_before_newer_work() {
-        let of = |seq, user: &str, project: &str| Work { user: user.into(), project: project.into(), ..job(seq, 0, 0) };
-        let service = Work { kind: WorkKind::Service, ..job(3, 0, 0) };
+        let of =
+            |seq, user: &str, project: &str| NamedWork { user: user.into(), project: project.into(), ..job(seq, 0, 0) };
+        let service = NamedWork { kind: WorkKind::Service, ..job(3, 0, 0) };
         let all = [job(2, 0, 0), job(1, 0, 0), service, of(4, "ada", "q"), of(5, "bob", "p"), of(6, "bob", "q")];
         for first in 0..=all.len() {
             assert_eq!(chosen(&all[first..], &[]).as_ref(), all.get(first));
@@ -163,13 +164,13 @@ mod tests {
     #[test]
     fn a_clock_that_was_set_back_hides_no_job() {
         assert_eq!(chosen(&[job(1, 0, DAY), job(2, 1, 0)], &[]), Some(job(2, 1, 0)));
-        let after_it = Work { id: job(3, 0, 0).id, ..job(3, 0, DAY) };
+        let after_it = NamedWork { id: job(3, 0, 0).id, ..job(3, 0, DAY) };
         assert_eq!(chosen(&[job(2, 1, 0), after_it.clone()], &[]), Some(after_it));
     }
 
     #[test]
     fn a_hybrid_clock_that_a_wrong_one_has_moved_does_not_count() {
-        let dragged = Work { id: job(1, 0, 0).id, ..job(1, 0, 5_000) };
+        let dragged = NamedWork { id: job(1, 0, 0).id, ..job(1, 0, 5_000) };
         assert_eq!(chosen(&[dragged, job(2, 1, DAY)], &[0, DAY]), Some(job(2, 1, DAY)));
     }
 }

@@ -15,7 +15,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::say;
 use crate::cli::text_file;
 
-type Parsed<T> = Result<T, String>;
+type ParsedSetting<T> = Result<T, String>;
 
 pub(super) struct SettingSources<'a> {
     args: &'a StartArgs,
@@ -67,7 +67,7 @@ impl<'a> SettingSources<'a> {
     pub(super) fn value<T: Display>(
         &mut self,
         key: &'static str,
-        parse: impl Fn(&str) -> Parsed<T>,
+        parse: impl Fn(&str) -> ParsedSetting<T>,
         default: T,
     ) -> Result<T, CliError> {
         self.shown_as(key, parse, default, T::to_string)
@@ -76,7 +76,7 @@ impl<'a> SettingSources<'a> {
     pub(super) fn shown_as<T>(
         &mut self,
         key: &'static str,
-        parse: impl Fn(&str) -> Parsed<T>,
+        parse: impl Fn(&str) -> ParsedSetting<T>,
         default: T,
         show: impl Fn(&T) -> String,
     ) -> Result<T, CliError> {
@@ -87,7 +87,7 @@ impl<'a> SettingSources<'a> {
     pub(super) fn optional<T>(
         &mut self,
         key: &'static str,
-        parse: impl Fn(&str) -> Parsed<T>,
+        parse: impl Fn(&str) -> ParsedSetting<T>,
         show: impl Fn(&T) -> String,
         absent: &str,
     ) -> Result<Option<T>, CliError> {
@@ -97,7 +97,7 @@ impl<'a> SettingSources<'a> {
     pub(super) fn list<T>(
         &mut self,
         key: &'static str,
-        parse: impl Fn(&str) -> Parsed<T>,
+        parse: impl Fn(&str) -> ParsedSetting<T>,
         default: Vec<T>,
         show: impl Fn(&T) -> String,
     ) -> Result<Vec<T>, CliError> {
@@ -135,7 +135,7 @@ impl<'a> SettingSources<'a> {
     fn pick<T>(
         &mut self,
         key: &'static str,
-        parse: &dyn Fn(&[String]) -> Parsed<T>,
+        parse: &dyn Fn(&[String]) -> ParsedSetting<T>,
         default: T,
         show: &dyn Fn(&T) -> String,
     ) -> Result<T, CliError> {

@@ -7,7 +7,7 @@ pub(crate) mod parts;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::names::NameQuery;
 use daemon::{NodeHandle, ViewSnapshot};
-use proto::names::{Work, WorkKind};
+use proto::names::{NamedWork, WorkKind};
 use proto::pool::{Pool, PoolState};
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member, NodeId};
@@ -34,7 +34,7 @@ pub fn pools(node: &NodeHandle) -> Result<Vec<(Pool, PoolState)>, daemon::NodeEr
 }
 
 /// See [`resolve`].
-pub(crate) async fn find(node: &NodeHandle, text: &str, kind: WorkKind) -> Result<Work, ApiError> {
+pub(crate) async fn find(node: &NodeHandle, text: &str, kind: WorkKind) -> Result<NamedWork, ApiError> {
     resolve(node, text, &NameQuery { kind: Some(kind), ..NameQuery::default() }).await
 }
 

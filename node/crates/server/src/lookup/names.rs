@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::error::{ErrorBody, ErrorCode};
 use api::job::names::NameQuery;
 use daemon::{NodeError, NodeHandle, unix_ms};
-use proto::names::{Clocks, Work, WorkKind, choose};
+use proto::names::{Clocks, NamedWork, WorkKind, choose};
 use proto::pipeline::{PIPELINES, Pipeline};
 use proto::record::Submitted;
 use proto::schedule::{SCHEDULES, TickHistory};
@@ -36,7 +36,7 @@ const SHOWN: usize = 5;
 const DESCRIBED_MAX: usize = 40;
 
 /// Finds work by its id, a unique prefix or its name. `/INDEX` and `/best` select a job of an array or a sweep.
-pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) -> Result<Work, ApiError> {
+pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) -> Result<NamedWork, ApiError> {
     let search = Search { node: node.clone(), text: text.to_owned(), kind: query.kind };
     let (mut found, caller) = (search.clone().run().await?, rights::current());
     let context = caller.as_ref().map(|rights| rights.names.clone()).unwrap_or_default();
@@ -48,7 +48,7 @@ pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) ->
         found = search.clone().run().await?;
     }
     let (all, is_name, is_best) = found;
-    let authors: BTreeSet<_> = all.iter().filter_map(Work::author).collect();
+    let authors: BTreeSet<_> = all.iter().filter_map(NamedWork::author).collect();
     let ahead_ms = if authors.len() > 1 { node.keeper().clocks_ahead_ms(&authors).await? } else { BTreeMap::new() };
     let chosen = choose(&all, &context.user, &context.project, &Clocks { now_unix_ms: unix_ms(), ahead_ms });
     let work = chosen.ok_or_else(|| missing(text, query.kind))?.clone();
@@ -75,8 +75,8 @@ pub(crate) fn missing(text: &str, kind: Option<WorkKind>) -> ApiError {
     ErrorBody::not_found(format!("there is no {} {text:?}", kind.unwrap_or_default().as_str()), hint).into()
 }
 
-fn of_document(kind: WorkKind, id: GroupId, user: String, project: String) -> Work {
-    Work { kind, id: JobId::only(id), user, project, submitted: None }
+fn of_document(kind: WorkKind, id: GroupId, user: String, project: String) -> NamedWork {
+    NamedWork { kind, id: JobId::only(id), user, project, submitted: None }
 }
 
 /// All its methods but `run` block.
@@ -89,7 +89,7 @@ struct Search {
 
 impl Search {
     /// The candidates, whether the text is their name, and whether it asks for their best trial.
-    async fn run(self) -> Result<(Vec<Work>, bool, bool), ApiError> {
+    async fn run(self) -> Result<(Vec<NamedWork>, bool, bool), ApiError> {
         blocking(move || {
             let (head, tail) = self.text.rsplit_once('/').unwrap_or((&self.text, ""));
             let (index, is_best) = (tail.parse().ok().map(Member::Index), tail == "best");
@@ -122,15 +122,15 @@ impl Search {
     }
 
     /// The work of a submission, and whether that is a later round of a sweep.
-    fn of_group(&self, id: GroupId, Submitted { position, hlc, spec }: &Submitted) -> (Work, bool) {
+    fn of_group(&self, id: GroupId, Submitted { position, hlc, spec }: &Submitted) -> (NamedWork, bool) {
         let sweep = Definition::of(spec).map(|definition| definition.sweep(id));
         let whole = sweep.filter(|&sweep| sweep == id || self.kind == Some(WorkKind::Sweep));
         let (kind, group) = whole.map_or((WorkKind::Job, id), |sweep| (WorkKind::Sweep, sweep));
         let work = of_document(kind, group, spec.user.clone(), spec.project.clone());
-        (Work { submitted: Some((*position, *hlc)), ..work }, sweep.is_some_and(|sweep| sweep != id))
+        (NamedWork { submitted: Some((*position, *hlc)), ..work }, sweep.is_some_and(|sweep| sweep != id))
     }
 
-    fn pipelines(&self, fits: impl Fn(&str, &Pipeline) -> bool) -> Result<Vec<Work>, NodeError> {
+    fn pipelines(&self, fits: impl Fn(&str, &Pipeline) -> bool) -> Result<Vec<NamedWork>, NodeError> {
         let all: Vec<(GroupId, Pipeline)> = match self.text.parse() {
             _ if !self.wants(WorkKind::Pipeline) => Vec::new(),
             Ok(id) => PIPELINES.get(&self.node, id)?.map(|it| (id, it)).into_iter().collect(),
@@ -141,17 +141,17 @@ impl Search {
     }
 
     /// At most one. Work that the caller cannot read is left out, or an outsider could find its id digit by digit.
-    fn by_id(&self, start: &str) -> Result<Vec<Work>, ApiError> {
+    fn by_id(&self, start: &str) -> Result<Vec<NamedWork>, ApiError> {
         let (visible, is_known) =
             (rights::visible(), start.chars().filter(char::is_ascii_hexdigit).count() >= KNOWN_DIGITS);
-        let fits = |work: &Work| self.wants(work.kind) && (is_known || visible.allows(&work.project));
+        let fits = |work: &NamedWork| self.wants(work.kind) && (is_known || visible.allows(&work.project));
         let groups = if self.wants(WorkKind::Sweep) { self.node.groups_with_prefix(start, BATCH)? } else { Vec::new() };
         let mut found = BTreeMap::new();
         for &id in &groups {
             let work = self.node.group(id)?.and_then(|group| group.submitted).map(|it| self.of_group(id, &it).0);
             found.extend(work.filter(fits).map(|work| (work.id, work)));
         }
-        let mut found: Vec<Work> = found.into_values().collect();
+        let mut found: Vec<NamedWork> = found.into_values().collect();
         if found.is_empty() && start.len() >= PREFIX_MIN {
             let digits = start.replace('-', "").to_lowercase();
             found = self.pipelines(|id, _| !digits.is_empty() && id.replace('-', "").starts_with(&digits))?;
@@ -165,7 +165,7 @@ impl Search {
         Ok(found)
     }
 
-    fn by_name(&self, name: &str) -> Result<Vec<Work>, NodeError> {
+    fn by_name(&self, name: &str) -> Result<Vec<NamedWork>, NodeError> {
         let (node, visible, mut found) = (&self.node, rights::visible(), Vec::new());
         if name.len() > api::submit::NAME_MAX {
             return Ok(found);
@@ -180,12 +180,13 @@ impl Search {
         found.extend(
             workspace.map(|it| it.workspace).map(|it| of_document(WorkKind::Workspace, it.job, it.user, it.project)),
         );
-        let fits = |work: &Work| self.wants(work.kind) && (is_unique || visible.allows(&work.project));
+        let fits = |work: &NamedWork| self.wants(work.kind) && (is_unique || visible.allows(&work.project));
         found.retain(fits);
         // The runs of a schedule have its name, and are no further meanings of it.
         let has_schedule = found.iter().any(|work| work.kind == WorkKind::Schedule);
         let pipelines = self.pipelines(|_, pipeline| pipeline.name == name)?;
-        let mut pipelines: BTreeMap<GroupId, Work> = pipelines.into_iter().map(|work| (work.id.group, work)).collect();
+        let mut pipelines: BTreeMap<GroupId, NamedWork> =
+            pipelines.into_iter().map(|work| (work.id.group, work)).collect();
         let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
         for _ in (0..NAMED_MAX / BATCH).filter(|_| !is_unique) {
             let groups = node.groups(&filter, BATCH)?;
@@ -195,7 +196,8 @@ impl Search {
                 if let JobRole::Step { pipeline, .. } = spec.role
                     && let Some(work) = pipelines.remove(&pipeline).filter(|_| !is_run)
                 {
-                    pipelines.insert(pipeline, Work { submitted: Some((submitted.position, submitted.hlc)), ..work });
+                    pipelines
+                        .insert(pipeline, NamedWork { submitted: Some((submitted.position, submitted.hlc)), ..work });
                 }
                 let renamed = group.marks.tags.get("mlflow.runName").and_then(|(_, name)| name.as_deref());
                 if (spec.name == name || renamed == Some(name)) && !group.marks.deleted && !is_run {
@@ -210,15 +212,15 @@ impl Search {
     }
 
     /// A trial that was run again is in several rounds. A name means its last run, and an id its run in that round.
-    fn member(&self, work: Work, member: Member, is_name: bool) -> Result<Option<Work>, NodeError> {
+    fn member(&self, work: NamedWork, member: Member, is_name: bool) -> Result<Option<NamedWork>, NodeError> {
         let rounds = rounds(&self.node, work.id)?.into_iter();
         let mut with_it = rounds.filter(|(_, round)| round.submitted.iter().any(|it| it.spec.contains(member)));
         let first = with_it.next().map(|(id, _)| id);
         let round = first.filter(|&id| id == work.id && !is_name).or(with_it.next_back().map(|(id, _)| id)).or(first);
-        Ok(round.map(|round| Work { kind: WorkKind::Job, id: JobId { member, ..round }, ..work }))
+        Ok(round.map(|round| NamedWork { kind: WorkKind::Job, id: JobId { member, ..round }, ..work }))
     }
 
-    fn best_trial(&self, sweep: Work) -> Result<Work, ApiError> {
+    fn best_trial(&self, sweep: NamedWork) -> Result<NamedWork, ApiError> {
         let message = format!("no trial of sweep {} has a value of its objective, so none is the best", sweep.id);
         let none = || ErrorBody::new(ErrorCode::Conflict, message, format!("see fnode sweep show {}", sweep.id));
         let last = rounds(&self.node, sweep.id)?
@@ -227,10 +229,10 @@ impl Search {
             .find_map(|(id, it)| Some((id, Definition::of(&it.submitted?.spec)?)));
         let best = last.map(|(id, definition)| best_trial(&self.node.sweeps().stored(), id.group, &definition));
         let (id, _) = best.transpose().map_err(NodeError::from)?.flatten().ok_or_else(none)?;
-        Ok(Work { kind: WorkKind::Job, id, ..sweep })
+        Ok(NamedWork { kind: WorkKind::Job, id, ..sweep })
     }
 
-    fn newest_run(&self) -> Result<Work, ApiError> {
+    fn newest_run(&self) -> Result<NamedWork, ApiError> {
         let (name, mut runs) = (&self.text, Vec::new());
         let schedule = SCHEDULES.get(&self.node, name)?.ok_or_else(|| missing(name, self.kind))?;
         for row in TickHistory::read(&self.node, schedule.id)?.rows() {
@@ -243,7 +245,7 @@ impl Search {
             .ok_or_else(|| ErrorBody::new(ErrorCode::Conflict, format!("schedule {name} has not run yet"), hint))?)
     }
 
-    fn note(&self, work: &Work, all: &[Work], caller: &str) -> String {
+    fn note(&self, work: &NamedWork, all: &[NamedWork], caller: &str) -> String {
         let (name, kind, which) = (&self.text, work.kind.as_str(), self.describe(work));
         if all.iter().any(|other| (&other.user, &other.project) != (&work.user, &work.project)) {
             format!("several users or projects have the name {name:?}; this is {kind} {which}")
@@ -257,7 +259,7 @@ impl Search {
     }
 
     /// What lets a user recognize it.
-    fn describe(&self, Work { kind, id, user, project, .. }: &Work) -> String {
+    fn describe(&self, NamedWork { kind, id, user, project, .. }: &NamedWork) -> String {
         let line = || {
             job_line(*id, &self.node.group(id.group).ok()??, self.node.job(*id).ok()?.as_ref(), 0, &Names::default())
         };
@@ -273,7 +275,7 @@ impl Search {
         format!("{which} of {user} in project {project}")
     }
 
-    fn ambiguous(&self, message: &str, all: &[Work], hint: &str) -> ApiError {
+    fn ambiguous(&self, message: &str, all: &[NamedWork], hint: &str) -> ApiError {
         let readable = all.iter().filter(|work| rights::visible().allows(&work.project));
         let some: Vec<String> = readable.take(SHOWN).map(|work| self.describe(work)).collect();
         let message = format!("{message}: {}", some.join(", "));
