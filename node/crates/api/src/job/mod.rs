@@ -1,9 +1,11 @@
 //! Jobs in the API: a row of a list, all details of one job, and the queries and requests about jobs.
 
+mod attempt;
 mod log;
 pub mod names;
 pub mod session;
 
+pub use attempt::{AttemptInfo, CheckpointInfo};
 pub use log::{LogEvent, LogQuery};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +20,6 @@ use super::node::NodeRef;
 use super::record::{CheckoutInfo, RecordInfo};
 use super::submit::{DependencyInfo, EnvironmentInfo, OnLostOption};
 use super::track::{ArtifactInfo, TrackingInfo};
-use crate::runtime_info::RuntimeInfo;
 
 /// State of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -427,55 +428,6 @@ pub struct ArchiveInfo {
     /// Why the files are not archived yet, or why the archive cannot be read. Empty if there was no error.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
-}
-
-/// One execution of a job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
-pub struct AttemptInfo {
-    /// Id of the attempt, `EPOCH.NUMBER`.
-    pub id: String,
-    /// Node of the attempt.
-    pub node: NodeRef,
-    /// Start, in milliseconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub started_unix_ms: Option<u64>,
-    /// End, in milliseconds since 1970. Absent if the attempt was lost, because nobody saw its end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ended_unix_ms: Option<u64>,
-    /// How the attempt ended, or that it was lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ending: Option<EndingInfo>,
-    /// Whether this attempt decided the result of the job.
-    pub counts: bool,
-    /// Used CPU time, in milliseconds.
-    pub cpu_ms: u64,
-    /// Largest resident set size, in bytes.
-    pub memory_max_bytes: u64,
-    /// Length of the complete log. Absent until the attempt has ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log_bytes: Option<u64>,
-    /// Machine, GPUs and packages of the attempt. While it runs, this is the current state of its node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub runtime_info: Option<RuntimeInfo>,
-    /// The other nodes of a job on several nodes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ranks: Vec<super::submit::RankInfo>,
-}
-
-/// A saved checkpoint directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CheckpointInfo {
-    /// Id of the attempt that wrote it, `EPOCH.NUMBER`.
-    pub attempt: String,
-    /// Node of that attempt.
-    pub node: NodeRef,
-    /// Time at which it was saved, in milliseconds since 1970.
-    pub saved_unix_ms: u64,
-    /// Sum of the file sizes.
-    pub total_bytes: u64,
-    /// Number of files, links and empty directories.
-    pub files: u32,
 }
 
 /// `PATCH /jobs/{id}/marks`. Fields that are absent do not change.
