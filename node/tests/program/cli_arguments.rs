@@ -39,7 +39,7 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     run(&["node", "ls"], "there is no command \"ls\"; use: fnode node list");
     run(&["secret", "rm", "x"], "there is no command \"rm\"; use: fnode secret remove");
     run(&["cache", "delete"], "there is no command \"delete\"; use: fnode cache purge");
-    run(&["project", "rm"], "unrecognized subcommand 'rm'");
+    run(&["project", "rm"], "use: fnode project remove");
     run(&["job", "rerun", "x", "--active-env"], "job rerun has no option --active-env; use: fnode submit --active-env");
     run(&["limit", "--cpus", "0"], "invalid value '0' for '--cpus <N>': a node offers more than 0 CPUs; to accept no");
     run(&["submit", "train.py"], "the following required arguments were not provided: <COMMAND>...; write -- before");

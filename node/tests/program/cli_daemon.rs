@@ -463,7 +463,7 @@ fn unknown_and_ambiguous_ids_are_refused() {
     let result = node.run(&["job", "show", &shared]);
     let line = format!("fnode: {shared:?} is the beginning of several job ids: {a} (first, completed, submitted ");
     assert!(result.code == Some(1) && result.err.starts_with(&line), "{}", result.err);
-    assert!(result.err.contains(&format!(" UTC), {b} (true, completed, submitted ")), "{}", result.err);
+    assert!(result.err.contains(&format!(" in project test, {b} (true, completed, submitted ")), "{}", result.err);
     assert!(result.err.ends_with("; write more characters of the id\n"), "{}", result.err);
     for args in
         [&["job", "show", "zz"][..], &["stop", "zz"], &["logs", "zz"], &["job", "wait", "zz"], &["job", "get", "zz"]]

@@ -46,7 +46,7 @@ def reach(person, work, *states):
 class Names(unittest.TestCase):
     def setUp(self):
         self.lab = Lab.of(self)
-        self.lab.start("a", "--cpus", "8")
+        self.lab.start("a", "--cpus", "8", config='page = "127.0.0.1:0"\n')
         self.ada, self.bob, self.eve = (self.lab.colleague(name, "a") for name in ("ada", "bob", "eve"))
 
     def after(self, work):
@@ -147,6 +147,25 @@ class Names(unittest.TestCase):
             self.ada.run("pipeline", "run", "etl.yaml", cwd="p")
             followers = [self.after("etl"), self.after("etl:all_failed")]
             self.assertEqual([self.ada.call("wait", job).returncode for job in followers], expected)
+
+    def test_the_verbs_of_a_laptop_take_every_kind(self):
+        self.lab.run("a", "user", "add", "ada")
+        made = self.lab.call("a", "token", "create", "laptop", "--user", "ada")
+        *_, url, _, fingerprint = made.stderr.split()
+        login = {"FNODE_URL": url, "FNODE_FINGERPRINT": fingerprint, "FNODE_TOKEN": made.stdout.strip()}
+
+        def laptop(*words):
+            return self.ada.python(f"from foundations._laptop.cli import main; print('exit', main({words}))", login)
+
+        for kind in KINDS:
+            with self.subTest(kind):
+                own = start(self.ada, kind, kind)
+                reach(self.ada, own, "running", "serving")
+                self.assertRegex(laptop("show", kind), f"^{kind} ")
+                until(lambda it=kind: ("exit 0" if it == "workspace" else "output of ada") in laptop("logs", it))
+                self.assertIn("exit 0", laptop("stop", kind))
+                self.assertIn("exit 1", laptop("wait", kind))
+                reach(self.ada, own, "stopped")
 
     def test_a_wrong_clock_does_not_decide_what_is_newest(self):
         self.lab.start("b", clock="-2d")
