@@ -169,6 +169,11 @@ class Options(unittest.TestCase):
         ]:
             self.check(self.json("job", "rerun", self.submit(first.split()), *change.split())["id"], result.split())
 
+    def test_a_job_inherits_the_cache_mode_unless_it_has_its_own(self):
+        for word, mode in (("--env=none", "off"), ("--env=FNODE_CACHE=verify:0.1", "verify:0.1")):
+            job = self.ada.json("submit", "--no-bundle", word, "--", "true", variables={"FNODE_CACHE": "off"})["id"]
+            self.assertEqual(self.show(job)["env"], {"FNODE_CACHE": mode})
+
     def test_a_batch_script(self):
         self.ada.write("p/batch.sh", "#!/bin/sh\n#SBATCH --comment=none\n")
         for words in self.without("processes engine no-bundle"):

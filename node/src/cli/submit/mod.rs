@@ -221,15 +221,13 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         user: super::named_user(),
         project: project(args)?,
         command: args.command.clone(),
-        // The cache mode of this process is inherited, unless `--env` sets another one.
-        env: std::env::var(CACHE_MODE)
-            .into_iter()
-            .filter(|mode| !mode.is_empty())
-            .map(|mode| (CACHE_MODE.to_owned(), mode))
-            .collect(),
         ..SubmitRequest::default()
     };
     super::options::with_params(&args.options)?.apply(&mut request);
+    // The cache mode of this process is inherited, unless `--env` sets another one.
+    if let Some(mode) = std::env::var(CACHE_MODE).ok().filter(|mode| !mode.is_empty()) {
+        request.env.entry(CACHE_MODE.to_owned()).or_insert(mode);
+    }
     Ok(request)
 }
 
