@@ -40,7 +40,10 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     run(&["secret", "rm", "x"], "there is no command \"rm\"; use: fnode secret remove");
     run(&["cache", "delete"], "there is no command \"delete\"; use: fnode cache purge");
     run(&["project", "rm"], "use: fnode project remove");
-    run(&["job", "rerun", "x", "--active-env"], "job rerun has no option --active-env; use: fnode submit --active-env");
+    run(
+        &["job", "edit", "x", "--gpus"],
+        "a submitted job keeps its --gpus; stop it, and use: fnode job rerun JOB --gpus",
+    );
     run(&["limit", "--cpus", "0"], "invalid value '0' for '--cpus <N>': a node offers more than 0 CPUs; to accept no");
     run(&["submit", "train.py"], "the following required arguments were not provided: <COMMAND>...; write -- before");
     run(&["submit", "--cpsu", "1", "--", "true"], "unexpected argument '--cpsu' found");
@@ -77,7 +80,7 @@ fn invalid_values_are_reported_before_anything_is_sent() {
         ("--env", "FNODE_NODE=x", "FNODE_NODE is set by the node"),
         ("--after", "0193:sometimes", "\"sometimes\" is not a trigger"),
         ("--python", "three", "not a Python version"),
-        ("--retries", "-1", "-1 is not in 0..=1000"),
+        ("--retries", "-1", "write a number from 0 to 1000"),
         ("--on-lost", "cry", "write rerun or fail"),
         ("--project", "a/b", "\"a/b\" cannot name a project"),
         ("--label", "=x", "\"\" is not a label's key"),

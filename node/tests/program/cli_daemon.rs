@@ -419,7 +419,7 @@ fn a_job_runs_again_with_its_old_files_or_with_new_ones() {
     let same = node.run(&["logs", &same]);
     assert_eq!((same.out.as_str(), same.err.as_str()), ("old\n", ""));
     let (fresh, printed) = rerun(&["--fresh", dir.to_str().unwrap(), "--cpus", "0.5", "--memory", "64MiB"]);
-    assert!(printed.starts_with("fnode: the job runs with 1 file of /"), "{printed}");
+    assert!(printed.starts_with("fnode: the job runs with the files of /"), "{printed}");
     let log = node.run(&["logs", &fresh]);
     assert_eq!(log.out, "new\n");
     assert!(log.err.starts_with(&format!("fnode: job {fresh} failed: exit code 3")), "{}", log.err);

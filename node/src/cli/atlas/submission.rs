@@ -634,15 +634,15 @@ mod tests {
         };
         let with_options = JobRequest { options: strings(&["--memory=1KiB", "--cpus=2"]), ..request("p") };
         let args = arguments(&with_options).unwrap();
-        assert_eq!((args.resources.memory.unwrap().0, args.resources.cpus), (1024, Some(2000)));
+        assert_eq!((args.options.request().memory_bytes, args.options.request().cpu_milli), (1024, 2000));
         let options = strings(&["--archive=s3://lab/y", "--environment=exact", "--no-bundle"]);
         let args = arguments(&JobRequest { options, ..request("p") }).unwrap();
-        assert_eq!((args.archive.as_deref(), args.no_bundle), (Some("s3://lab/y"), true));
+        assert_eq!((args.options.value("archive"), args.files().is_none()), (Some("s3://lab/y"), true));
         let args = arguments(&request("p")).unwrap();
-        assert_eq!(args.archive.as_deref(), Some("s3://lab/x"));
+        assert_eq!(args.options.value("archive"), Some("s3://lab/x"));
         assert_eq!(
-            (args.command, args.resources.gpus, args.resources.memory.unwrap().0),
-            (strings(&["python", "main.py", "--json"]), Some(1), 5)
+            (args.command, args.options.request().gpus, args.options.request().memory_bytes),
+            (strings(&["python", "main.py", "--json"]), 1, 5)
         );
         let refused = arguments(&request("a/b")).unwrap_err().to_string();
         assert!(refused.contains("\"a/b\" cannot name a project") && !refused.contains('\n'), "{refused}");
