@@ -69,7 +69,7 @@ impl Follower {
             Change::Document(key) if SERVICES.covers(&key) || STATES.covers(&key) || WAKES.covers(&key) => {
                 vec![key.name]
             }
-            Change::Document(ref key) if let Some(name) = REVISIONS.owner(&key) => vec![name.to_owned()],
+            Change::Document(ref key) if let Some(name) = REVISIONS.owner(key) => vec![name.to_owned()],
             Change::Document(_) => return Ok(()),
             Change::Replica(name, job) => {
                 let unfinished = self.node.group(job)?.filter(|group| !group.is_finished());

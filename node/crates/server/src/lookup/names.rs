@@ -228,7 +228,7 @@ impl Search {
             .rev()
             .find_map(|(id, it)| Some((id, Definition::of(&it.submitted?.spec)?)));
         let best = last.map(|(id, definition)| best_trial(&self.node.sweeps().stored(), id.group, &definition));
-        let (id, _) = best.transpose().map_err(NodeError::from)?.flatten().ok_or_else(none)?;
+        let (id, _) = best.transpose()?.flatten().ok_or_else(none)?;
         Ok(NamedWork { kind: WorkKind::Job, id, ..sweep })
     }
 

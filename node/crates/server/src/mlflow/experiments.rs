@@ -47,7 +47,7 @@ impl Experiment {
     }
 
     pub(super) fn of_project(node: &NodeHandle, project: &str) -> Result<Self, NodeError> {
-        Ok(COLLECTION.get(node, &id_of_project(project))?.unwrap_or_else(|| Self::new(project)))
+        Ok(COLLECTION.get(node, id_of_project(project))?.unwrap_or_else(|| Self::new(project)))
     }
 
     pub(super) fn check_active(&self) -> Result<()> {

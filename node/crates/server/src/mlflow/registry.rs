@@ -84,7 +84,7 @@ pub(super) fn all(node: &impl Documents) -> Result<Vec<Model>, NodeError> {
 }
 
 pub(super) fn find(node: &impl Documents, name: &str) -> Result<Model> {
-    let model = match COLLECTION.get(node, &id_of(name))? {
+    let model = match COLLECTION.get(node, id_of(name))? {
         Some(model) if model.name == name && !model.is_deleted => Some(model),
         _ => all(node)?.into_iter().find(|model| model.name == name),
     };

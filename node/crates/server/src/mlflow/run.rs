@@ -114,7 +114,7 @@ impl Records {
         let Some((spec, line)) = spec.zip(describe::bare_line(id, &group, Some(&job), 0, &Names::default())) else {
             return Ok(None);
         };
-        let details = DETAILS.get(node, &id.to_string())?.unwrap_or_default();
+        let details = DETAILS.get(node, id)?.unwrap_or_default();
         Ok(Some(Self { id, spec, group, job, line, details }))
     }
 
