@@ -187,6 +187,7 @@ scenario('a job is stopped, edited, run again, and submitted by its copied comma
   await field('Memory').fill('plenty');
   await press('Run');
   await see('is not a size');
+  await field('Other options').fill('--retries 2 --no-outputs');
   await confirm({ Name: 'talker', Command: `sh -c 'echo "$WORD me"'`, Memory: '64MiB', Parameters: '{"depth": 3}' });
   await texts('.log div', ["it's me"]);
   const id = page.url().split('/').at(-1);
@@ -194,8 +195,9 @@ scenario('a job is stopped, edited, run again, and submitted by its copied comma
   await see('Copied');
   const copy = await node.json(...splitWords(await suite.clipboard()).slice(1));
   const [one, other] = [await node.job(id), await node.job(copy.id)];
-  for (const key of ['name', 'command', 'env', 'memory_bytes', 'cpu_milli', 'timeout_s', 'params_json'])
+  for (const key of ['name', 'command', 'env', 'memory_bytes', 'cpu_milli', 'timeout_s', 'params_json', 'options'])
     assert.deepEqual(other[key], one[key]);
+  assert.ok(one.retries === 2 && one.options.includes('--no-outputs'));
   await press('Run again');
   await page.waitForURL((url) => !url.hash.includes(id));
   await texts('.log div', ["it's me"]);
