@@ -267,7 +267,7 @@ def client_tests(is_thorough):
         step.wants = ("install sshd",) * step.name.endswith("ssh")
         yield step
     needs = (*BUILT, "install science")
-    yield sdk_tests("the MNIST package", SCIENCE, ["test_services.ModelPackage"], needs=needs, strict=False)
+    yield sdk_tests("the MNIST package", SCIENCE, ["test_services.ModelPackage"], needs=needs, strict=False, tier=THOROUGH)
     yield sdk_tests("data contracts", SCIENCE, ["test_orbit"], needs=needs, strict=False)
     modules = ["test_model_packages.Libraries"]
     yield sdk_tests("a model package of scikit-learn", SCIENCE, modules, needs=needs, strict=False, tier=THOROUGH)
