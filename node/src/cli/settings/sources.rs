@@ -33,6 +33,10 @@ impl<'a> SettingSources<'a> {
         let text = read_file(&path)?;
         let file: BTreeMap<Spanned<String>, Value> = toml::from_str(&text)
             .map_err(|error| mistake(&path, &text, error.span().map_or(0, |span| span.start), error.message()))?;
+        let mut switches = ["mdns", "dial_only", "gateway_tls"].into_iter().filter_map(|key| file.get_key_value(key));
+        if let Some((key, _)) = switches.find(|(_, value)| !value.is_bool()) {
+            return Err(mistake(&path, &text, key.span().start, "write true or false, without quotes"));
+        }
         // A setting that was added at the end of the file must not become a label.
         let labels = file.get("labels").and_then(Value::as_table);
         if let Some((key, _)) = labels.into_iter().flatten().find(|(_, value)| !value.is_str()) {
@@ -141,6 +145,7 @@ impl<'a> SettingSources<'a> {
     ) -> Result<T, CliError> {
         let (variable, path) = (format!("FNODE_{}", key.to_uppercase()), self.path.display().to_string());
         let text = (self.variables)(&variable).filter(|text| !text.is_empty());
+        let line = self.file.get_key_value(key).map(|(key, _)| self.text[..key.span().start].split('\n').count());
         let sources = [
             option(self.args, key).map(|(texts, flag)| (texts, flag.clone(), flag)),
             text.map(|text| (text.split(',').map(str::to_owned).collect(), format!("{variable}={text}"), variable)),
@@ -155,7 +160,11 @@ impl<'a> SettingSources<'a> {
                 Err(why) if why.starts_with(UNCLEAR_UNIT) || (is_limit && origin == path) => {
                     say(&format!("fnode: warning: {whose} is ignored: {why}"))
                 }
-                Err(why) => return Err(CliError::usage(format!("{whose} cannot be used"), why)),
+                Err(why) => {
+                    let place =
+                        line.filter(|_| origin == path).map(|line| format!(" (line {line})")).unwrap_or_default();
+                    return Err(CliError::usage(format!("{whose} cannot be used"), why + &place));
+                }
             }
         }
         self.note(key, show(&found.0), found.1);
