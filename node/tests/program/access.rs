@@ -260,7 +260,8 @@ fn users_who_are_let_in_have_jobs_of_their_own() {
     assert_eq!(machine.json(BOB, &["job", "show", &job])["user"], ADA.0, "everybody can read");
     let belongs = format!("job {job} belongs to {}, and you are {}; ask that user", ADA.0, BOB.0);
     machine.refused(BOB, &["stop", &job], &belongs);
-    machine.refused(BOB, &["stop", "training"], &belongs);
+    let by_name = machine.run(BOB, &["stop", "training"]);
+    assert!(by_name.code == Some(1) && by_name.err.contains(&belongs), "{}", by_name.err);
     machine.refused(BOB, &["job", "tag", &job, "x=y"], &belongs);
     let result = machine.run(ADA, &["stop", "training"]);
     assert_eq!(result.code, Some(0), "{}", result.err);

@@ -39,7 +39,7 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     run(&["node", "ls"], "there is no command \"ls\"; use: fnode node list");
     run(&["secret", "rm", "x"], "there is no command \"rm\"; use: fnode secret remove");
     run(&["cache", "delete"], "there is no command \"delete\"; use: fnode cache purge");
-    run(&["project", "rm"], "use: fnode project remove");
+    run(&["project", "rm"], "there is no command \"rm\"; use: fnode project remove");
     run(
         &["job", "edit", "x", "--gpus"],
         "a submitted job keeps its --gpus; stop it, and use: fnode job rerun JOB --gpus",
