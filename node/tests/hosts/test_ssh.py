@@ -1,9 +1,13 @@
 """Adds machines through real OpenSSH servers. The machines have names of their own, and share a home."""
 
+import os
 import shlex
+import shutil
 
-from network import PROGRAM, SETTINGS, NetworkTest
+from network import PROGRAM, ROOT, SETTINGS, NetworkTest
 
+TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "sshd"
+SSHD = shutil.which("sshd", path=f"/usr/sbin:{TOOLS}/bin:{TOOLS}/sbin")
 HOSTS = {"beta": "127.0.0.2", "gamma": "127.0.0.3"}
 
 
@@ -15,6 +19,10 @@ class SshHosts(NetworkTest):
         self.call("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "key")
         (self.dir / "known").write_text("* " + (self.dir / "key.pub").read_text())
         config = f"IdentityFile {self.dir}/key\nUserKnownHostsFile {self.dir}/known\nBatchMode yes\nIdentityAgent none\n"
+        # A server that the system has not installed lacks its account and its empty directory.
+        account = "(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) > passwd"
+        self.call("sh", "-ec", f"{account}; mount --bind passwd /etc/passwd")
+        os.makedirs("/var/empty", 0o755, exist_ok=True)
         for name, address in HOSTS.items():
             config += f"Host {name}\nHostName {address}\n"
             variables = {**SETTINGS, "HOME": self.home, "FNODE_LISTEN": f"{address}:4680"}
@@ -24,7 +32,7 @@ class SshHosts(NetworkTest):
                 + " ".join(f'"{key}={value}"' for key, value in variables.items())
             )
             (self.dir / f"{name}.id").write_text(name[0] * 32)
-            become = f"hostname {name}; mount --bind {name}.id /etc/machine-id; /usr/sbin/sshd -f {self.dir / name}"
+            become = f"hostname {name}; mount --bind {name}.id /etc/machine-id; {SSHD} -f {self.dir / name}"
             self.call("unshare", "--uts", "--mount", "sh", "-ec", become)
         (self.dir / "ssh").write_text(config)
         self.fnode("start", "--detach", "--name", "alpha", "--listen", "127.0.0.1:4680")
