@@ -75,6 +75,16 @@ class StorageCase(DataCase):
 
 
 class Copies(StorageCase):
+    def test_a_job_counts_its_copies_although_its_log_and_outputs_are_on_different_nodes(self):
+        self.start("a")
+        self.join("b")
+        job = self.run_job("head -c 70001 /dev/urandom > model.bin; seq 100000", "--node", "a")
+        until(lambda: self.lab.json("a", "job", "show", job).get("held_by") == ["a", "b"])
+        self.join("c")
+        log = max(self.blobs("b"), key=lambda blob: blob.stat().st_size)
+        os.renames(log, self.lab.home("c") / log.relative_to(self.lab.home("b")))
+        self.assertEqual((self.holders(70001), len(self.lab.json("a", "job", "show", job)["held_by"])), (["a", "b"], 2))
+
     def test_every_kind_of_file_outlasts_the_machines_that_had_it(self):
         self.start()
         self.lab.start("first", "--cpus", "4", "--gpus", "0")

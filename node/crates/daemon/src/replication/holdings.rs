@@ -185,14 +185,19 @@ impl Replication {
         Ok(join_all(asked).await.into_iter().flatten().collect())
     }
 
-    /// The permanent nodes that confirm within a second that they have all these items. This node comes first.
+    /// The permanent nodes that confirm within a second that they have the rarest of these items. This node comes first.
+    /// Each item gets its own copies, so all can be safe although no node has them all.
     ///
     /// # Errors
     /// [`NodeError::Closing`].
     pub async fn holders(self: &Arc<Self>, roots: &[Root]) -> Result<Vec<NodeId>, NodeError> {
         let (mut all, view) = (self.all_holdings(roots, PROMPT).await?, self.context.event_loop.view().await?);
         all.retain(|(node, _)| view.nodes.get(node).is_some_and(|seen| !seen.is_temporary()));
-        Ok(all.into_iter().filter(|(_, held)| held.iter().all(|it| it.is_complete())).map(|(node, _)| node).collect())
+        let of_item = |at: usize| -> Vec<NodeId> {
+            let whole = all.iter().filter(|(_, held)| held.get(at).is_some_and(|it| it.is_complete()));
+            whole.map(|(node, _)| *node).collect()
+        };
+        Ok((0..roots.len()).map(of_item).min_by_key(Vec::len).unwrap_or_default())
     }
 
     /// Whether every member says that it lacks files of the manifest. A member that is away may still have them.
