@@ -123,7 +123,7 @@ class OneNode(cases.LargeNode):
         flow.edit(directory="flow", param=["code=1"]).edit(project="other")
         program = support.PROGRAM
         self.assertEqual(subprocess.getstatusoutput(program + " schedule run flow --follow")[0], 1)
-        self.assertIn("such as flow.a", subprocess.getoutput(program + " logs flow"))
+        self.assertIn("step flow.a", subprocess.getoutput(program + " logs flow"))
         first = self.fnode("logs", "flow.a")
         self.assertRegex(first, r"^1\.10 2\d+-")
         self.assertIn("sent earlier", subprocess.getoutput(program + " pipeline retry flow --wait"))
