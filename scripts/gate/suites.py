@@ -291,7 +291,7 @@ def client_tests(is_thorough):
 
 def logger_tests():
     """Programs that log to TensorBoard, W&B or a CSV file."""
-    yield from modules_of("node/tests/loggers", "loggers", ["tables"])
+    yield from modules_of("node/tests/loggers", "loggers", ["tables", "best"])
     yield tool("loggers", tier=THOROUGH, needs=("install training",))
     yield tool("keras", tier=THOROUGH)
     environments = {"tensorboard": "science", "wandb": "training", "torch": "training", "keras": "keras"}

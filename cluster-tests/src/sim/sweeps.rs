@@ -73,6 +73,7 @@ pub(crate) fn make_sweep(spec: &mut GroupSpec, rng: &mut StdRng) {
         space: Space { parameters, constraints: Vec::new() },
         search: if rng.random() { Search::Tpe { startup_trials: 3 } } else { Search::Random },
         objective: Some(Objective {
+            summary: None,
             metric: "loss".to_owned(),
             goal: Goal::Minimize,
             target: rng.random_bool(0.1).then_some(0.2),

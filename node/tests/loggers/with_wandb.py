@@ -161,6 +161,24 @@ class Sweeps(LoggerCase):
         """.replace("ENV", repr(dict(variable.split("=", 2)[1:] for variable in self.variables))))
         self.assertEqual(self.curves(self.lines(job)[-1]), {"loss": [(0, 0.1), (1, 0.05)]})
 
+    def test_the_summary_decides_a_sweep_whose_winner_evaluates_and_saves(self):
+        self.script("""
+            import wandb
+            with wandb.init() as run:
+                run.define_metric("val/*", summary="max")
+                run.define_metric("loss", summary="best", goal="minimize")
+                for top in ([50, 62, 62, 61], [70, 55, 60, 59])[run.config.x]:
+                    run.log({"val/top": top, "loss": -top})
+            open("model", "w").write("weights")
+        """)
+        definition = {"command": ["python3", "train.py"], "method": "grid", "parameters": {"x": [0, 1]}, "max_concurrent": 1}
+        scheduler = {"type": "hyperband", "min_iter": 2, "max_iter": 3}
+        trials = self.sweep({**definition, "metric": {"name": "val/top", "goal": "maximize"}, "early_terminate": scheduler})
+        found = {trial["number"]: (trial["state"], trial["step"], trial["value"]) for trial in trials}
+        self.assertEqual(found, {0: ("completed", 1, 62), 1: ("completed", 0, 70)})
+        self.assertTrue((self.get(trials[0]["job"]) / "model").exists())
+        self.assertEqual(self.job(trials[0]["job"])["metrics"]["loss"]["summary"], "min")
+
     def test_a_bad_trial_ends_after_its_milestone(self):
         self.script("""
             import wandb

@@ -215,9 +215,9 @@ fn jobs_and_points_are_exported() {
     let text = node.ok(&["export"]);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 5, "a line of titles, one job, three of the array: {text}");
-    assert!(lines[0].starts_with("job,project,name,") && lines[0].ends_with("metrics.bad,metrics.loss,params.lr"));
+    assert!(lines[0].starts_with("job,project,name,") && lines[0].contains("metrics.bad,metrics.loss,min."));
     assert!(lines[1].starts_with(&format!("{array}/1,test,\"a,b\",tester,completed,0,")), "{text}");
-    assert!(lines[4].starts_with(&id) && lines[4].ends_with("NaN,5999.5,0.5"), "{text}");
+    assert!(lines[4].starts_with(&id) && lines[4].contains("NaN,5999.5,"), "{text}");
     let out = node.file("jobs.jsonl");
     let done = node.ok(&["export", "--format", "json", "--name", "n", "--out", out.to_str().unwrap()]);
     assert_eq!(done, format!("exported 1 row of jobs to {}\n", out.display()));

@@ -51,6 +51,10 @@ features! {
     SaveOptions: "save-options", "--checkpoint, --grace, --signal and --resume",
     /// Sweeps for which [`crate::sweep::command::needs_exact_values`] holds.
     ExactValues: "exact-values", "the values of this sweep",
+    /// Objectives and conditions that name a [`crate::statistic::Statistic`].
+    Statistics: "statistics", "min:, max: and last: before a metric",
+    /// Its Python package reads what `foundations._functions` sends.
+    Functions: "functions", "the Python function of this job",
     LiveFiles: "live-files", "the files of running jobs",
     /// Its snapshots leave out what was deleted, and it erases that from its disk.
     Erasure: "erasure", "the erasure of deleted jobs",
@@ -99,7 +103,8 @@ impl Feature {
             JobRole::Workspace(_) => Some(Self::Workspaces),
         };
         let personal = spec.secrets.iter().find_map(|name| secret_parts(name).1).map(|_| Self::PersonalSecrets);
-        of_role.into_iter().chain(spec.inputs.is_some().then_some(Self::Inputs)).chain(personal)
+        let function = spec.env.contains_key("FOUNDATIONS_CALL_FORMAT").then_some(Self::Functions);
+        of_role.into_iter().chain(spec.inputs.is_some().then_some(Self::Inputs)).chain(personal).chain(function)
     }
 
     /// Adds this feature to the requirements of a job, or removes it.

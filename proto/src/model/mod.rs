@@ -16,6 +16,7 @@ pub mod ranking;
 pub mod role;
 pub mod round;
 pub mod size;
+pub mod statistic;
 pub mod stored_spec;
 pub(crate) mod sweep;
 pub(crate) mod temporary_labels;

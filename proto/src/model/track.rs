@@ -104,7 +104,7 @@ pub struct Summary {
     pub artifacts: BTreeMap<String, ArtifactNote>,
     /// The exception that ended the job, if any.
     pub error: Option<ErrorNote>,
-    /// The interpreter and the packages of the job, as JSON text; empty if not reported.
+    /// The interpreter and the packages of the job, and [`crate::statistic::MetricNotes`], as JSON text. May be empty.
     pub record: String,
     /// Number of metrics that did not fit into this summary. Their values are stored with the others.
     pub more_metrics: u32,

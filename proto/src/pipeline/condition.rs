@@ -1,9 +1,10 @@
 //! The condition of a step: `true`, `false`, or a comparison of two values. The left one may be a metric of another
-//! step, as in `evaluate.accuracy >= 0.9`.
+//! step, as in `evaluate.accuracy >= 0.9` or `train.min:loss < 1`.
 
 use std::cmp::Ordering;
 
 use super::graph::is_step_name;
+use crate::statistic::Statistic;
 use crate::track::Scalar;
 
 /// Each operator with the results that make it true. Longer operators come first.
@@ -21,7 +22,7 @@ const CONDITION_MAX: usize = 256;
 pub enum Condition {
     /// The result is known at the submission.
     Constant(bool),
-    /// The result depends on the last value of a metric.
+    /// The result depends on a metric, which may have a prefix such as `min:`.
     Metric { step: String, metric: String, comparison: Comparison },
 }
 
@@ -52,16 +53,25 @@ impl Condition {
             return Err(usage());
         }
         let comparison = Comparison { accepted, right: unquoted(right).to_owned() };
-        let measured = left.split_once('.').filter(|(step, metric)| is_step_name(step) && !metric.is_empty());
+        // The prefix may also stand before the step.
+        let (statistic, path) = Statistic::split(left);
+        let prefix = statistic.map(|it| format!("{}:", it.name())).unwrap_or_default();
+        let measured = path.split_once('.').filter(|(step, metric)| is_step_name(step) && !metric.is_empty());
         let is_ordered = accepted.contains(&Ordering::Less) != accepted.contains(&Ordering::Greater);
         let mut values = measured.is_none().then_some(left).into_iter().chain([right]);
         if let Some(value) = values.find(|value| is_ordered && unquoted(value).parse::<f64>().is_err()) {
             return Err(format!("{value} is not a number; write a number, or STEP.METRIC on the left side"));
         }
         Ok(match measured {
-            Some((step, metric)) => Self::Metric { step: step.to_owned(), metric: metric.to_owned(), comparison },
+            Some((step, metric)) => Self::Metric { step: step.to_owned(), metric: prefix + metric, comparison },
             None => Self::Constant(comparison.holds(unquoted(left))),
         })
+    }
+
+    /// Whether it needs [`crate::feature::Feature::Statistics`].
+    #[must_use]
+    pub fn names_statistic(&self) -> bool {
+        matches!(self, Self::Metric { metric, .. } if Statistic::split(metric).0.is_some())
     }
 
     /// The step whose metric is compared.

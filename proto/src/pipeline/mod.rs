@@ -139,6 +139,9 @@ impl Round {
             condition: measured.map(|job| (job, step.condition.clone())),
             follows_all: follows_all(step.when),
         };
+        if Condition::parse(&step.condition).is_ok_and(|it| it.names_statistic()) {
+            crate::feature::Feature::Statistics.require(&mut spec.requirement, true);
+        }
         let reads_sweep = plan.jobs().any(|job| self.steps.iter().any(|it| it.is_sweep && it.job == Some(job)));
         if !step.is_sweep {
             let plan = (!reads_sweep && plan.jobs().next().is_some()).then(|| JsonText::new(&plan));

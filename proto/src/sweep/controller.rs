@@ -311,7 +311,8 @@ impl Controller {
             Some(TrialOrder::Run { .. }) if injected_bug::is_injected(InjectedBug::LoseTrial) && last_attempt > 1 => {
                 Next::Complete
             }
-            Some(TrialOrder::Run { .. }) => Next::Queue,
+            // A trial that was interrupted after its last step may not have saved its model yet.
+            Some(TrialOrder::Run { .. } | TrialOrder::Finish) => Next::Queue,
             Some(TrialOrder::Pause) if !self.is_exhausted => {
                 self.active.remove(&number);
                 self.set_paused(number, true);

@@ -11,7 +11,7 @@ const STEPS: u64 = 27;
 fn definition(search: Search, scheduler: Option<Scheduler>) -> Definition {
     let distribution = Distribution::Uniform { min: 0.0, max: 1.0, log: false, step: None };
     let parameters = vec![Parameter { path: vec!["x".to_owned()], distribution, when: None }];
-    let objective = Some(Objective { metric: "loss".to_owned(), goal: Goal::Minimize, target: None });
+    let objective = Some(Objective { summary: None, metric: "loss".to_owned(), goal: Goal::Minimize, target: None });
     Definition {
         space: Space { parameters, constraints: Vec::new() },
         search,
@@ -36,7 +36,14 @@ fn loaded(definition: Definition, trials: u32) -> Controller {
 }
 
 fn result(state: JobState, value: f64, params: Params) -> TrialResult {
-    TrialResult { state, objective: Some((value, 0)), params: Some(params), checkpoint: None, last_attempt: 1 }
+    TrialResult {
+        state,
+        objective: Some((value, 0)),
+        statistic: Default::default(),
+        params: Some(params),
+        checkpoint: None,
+        last_attempt: 1,
+    }
 }
 
 /// Runs a sweep on two places. The loss of a trial is its parameter `x`.
@@ -71,6 +78,7 @@ impl Lab {
 
     fn judge(&mut self, number: u32) {
         match self.controller.on_idle(number, None, 1) {
+            Next::Queue if self.controller.plan(number).unwrap().order == TrialOrder::Finish => self.complete(number),
             Next::Queue => self.running.push_back(number),
             Next::Wait => {}
             Next::Complete => self.complete(number),
@@ -220,7 +228,8 @@ fn a_sweep_ends_at_its_target_its_time_or_its_failures() {
     assert_eq!(end(&strict, Circumstances { age_ms: 4_999, ..room(0, 0) }), None);
     assert_eq!(end(&strict, Circumstances { age_ms: 5_000, ..room(0, 0) }), Some(Action::End(EndReason::TimeOver)));
 
-    let objective = Some(Objective { metric: "accuracy".to_owned(), goal: Goal::Maximize, target: Some(0.9) });
+    let objective =
+        Some(Objective { summary: None, metric: "accuracy".to_owned(), goal: Goal::Maximize, target: Some(0.9) });
     let mut controller = loaded(Definition { objective, ..plain }, 99);
     controller.on_ended(0, result(JobState::Completed, 0.8, Params::new()));
     controller.on_ended(1, result(JobState::Failed, 1.0, Params::new()));

@@ -12,15 +12,23 @@ use crate::job::{BundleRef, GroupSpec, JobState};
 use crate::model::sweep::plan::{TrialOrder, TrialPlan};
 use crate::record::{AttemptRecord, JobRecord};
 use crate::role::{JobRole, JsonText, TrialRole};
+use crate::statistic::Statistic;
 use crate::sweep_record::TrialRecord;
-use crate::track::{Float, Scalar, Summary};
+use crate::track::{Float, Summary};
+
+/// The tag of a trial that has lost its progress, because it had no checkpoint.
+pub const FROM_ZERO_TAG: &str = "restarted_from_zero";
+pub const FROM_ZERO_HINT: &str =
+    "save and load a checkpoint in $FNODE_CHECKPOINT_DIR, or name its path with the option checkpoint";
 
 /// What the record of its job says about a trial.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TrialResult {
     pub state: JobState,
-    /// The last value of the objective, and its step.
+    /// The value of the objective, and its step. A mean has the last step.
     pub objective: Option<(f64, i64)>,
+    /// Which value of its curve that is.
+    pub statistic: Statistic,
     /// The parameters with which it ran. `None` until an attempt has recorded them.
     pub params: Option<Params>,
     /// Its newest checkpoint, and the node that saved it.
@@ -37,14 +45,18 @@ impl TrialResult {
         let summaries =
             || counted.into_iter().chain(record.rounds().rev().map(|(_, attempt)| attempt)).filter_map(summary_of);
         let objective = |summary: &Summary| {
-            let metric = summary.metrics.get(&definition.objective.as_ref()?.metric)?;
-            if let Scalar::Number(value) = metric.last { Some((value.get(), metric.step)) } else { None }
+            let objective = definition.objective.as_ref()?;
+            let metric = summary.view(&objective.metric)?;
+            let found = metric.get(objective.summary);
+            Some(((found.number()?, found.step.unwrap_or(metric.summary.step)), found.statistic))
         };
+        let (objective, statistic) = summaries().find_map(objective).unzip();
         let params = |summary: &Summary| serde_json::from_str(&summary.input_params).ok();
         let checkpoint = record.checkpoints.last_key_value();
         Self {
             state: record.state(),
-            objective: summaries().find_map(objective),
+            objective,
+            statistic: statistic.unwrap_or_default(),
             params: summaries().find_map(params).map(|nested| definition.space.flatten(&nested)),
             checkpoint: checkpoint.map(|((attempt, _), checkpoint)| (attempt.worker, checkpoint.bundle)),
             last_attempt: record.last_number(),
@@ -111,7 +123,11 @@ impl Definition {
         let seed =
             blake3::Hasher::new().update(&self.seed.to_le_bytes()).update(spec.params_json.as_bytes()).finalize();
         let seed = u32::from_le_bytes(*seed.as_bytes().first_chunk().expect("a hash has 32 bytes"));
-        let until = plan.and_then(|plan| if let TrialOrder::Run { until } = plan.order { until } else { None });
+        let until = plan.and_then(|plan| match plan.order {
+            TrialOrder::Run { until } => until,
+            TrialOrder::Finish => self.max_step(),
+            TrialOrder::Pause | TrialOrder::Stop => None,
+        });
         let objective = self.objective.as_ref().map(|objective| (objective.metric.clone(), objective.goal));
         let (sweep, plan) = (self.sweep(group), plan_text(spec).cloned());
         spec.role = JobRole::Trial(Box::new(TrialRole { sweep, number: trial, seed, objective, plan, until }));

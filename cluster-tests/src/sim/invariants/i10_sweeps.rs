@@ -2,7 +2,7 @@
 //!
 //! - Only trials of the sweep's array are planned or run. Without faults, at most `max_concurrent` run at a time.
 //! - A trial whose parameters follow from its number runs with exactly these, whatever has happened before.
-//! - A trial completes only if its process has finished, or if the scheduler has ended it.
+//! - A trial completes only if its process has finished, or if the scheduler has pruned it.
 //! - A trial goes on only to the milestone after the last one that it has reported.
 //!
 //! That every trial ends is I5, and that none ends twice is I2. Injected bugs: `one-trial-too-many`, `lose-trial`,
@@ -100,7 +100,7 @@ impl Sweeps {
         for outcome in jobs.iter().filter(|outcome| outcome.ending.state() == JobState::Completed) {
             let job = JobId { group, member: outcome.member };
             let order = coordinator.disk.trial(job).plan.map(|plan| plan.order);
-            if matches!(order, Some(TrialOrder::Run { .. })) && !self.finished.contains(&job) {
+            if matches!(order, Some(TrialOrder::Run { .. } | TrialOrder::Finish)) && !self.finished.contains(&job) {
                 return violated(format!("{job} is lost: it is completed, but has neither finished nor been pruned"));
             }
         }

@@ -11,9 +11,10 @@ use crate::job::Counts;
 /// `POST /search`. Each job of an array has its own row as soon as it has started. Those that wait share one row.
 ///
 /// The columns are `id`, `name`, `project`, `user`, `node`, `state`, `command`, `note`, `submitted`, `started` and
-/// `ended` (milliseconds since 1970), `duration` (milliseconds), `param:NAME`, `tag:NAME`, and `metric:NAME`, `min:NAME`
-/// and `max:NAME` for the last, smallest and largest value of a metric. A failed job also has `error`: its exception,
-/// or else how it ended.
+/// `ended` (milliseconds since 1970), `duration` (milliseconds), `param:NAME`, `tag:NAME`, and `last:NAME`, `min:NAME`
+/// and `max:NAME` for the values of a metric, with `last_step:NAME`, `min_step:NAME` and `max_step:NAME`. `metric:NAME` is
+/// the last value, unless the job has chosen another, which its row names in `summary:NAME`. A failed job also has
+/// `error`: its exception, or else how it ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SearchRequest {
@@ -36,7 +37,7 @@ pub struct SearchRequest {
     pub group_by: Vec<String>,
     /// Up to 200 columns for which each group gets `summaries`.
     pub summarize: Vec<String>,
-    /// Metrics, parameters and tags that each row contains. `null`: all parameters, tags and last values of metrics.
+    /// Metrics, parameters and tags that each row contains. `null`: all parameters, tags and `metric:` columns.
     pub columns: Option<Vec<String>>,
     /// Whether to describe the columns of all matching jobs.
     pub describe: bool,
@@ -93,6 +94,9 @@ pub struct ColumnInfo {
     pub jobs: u64,
     /// Whether these jobs have different values.
     pub varies: bool,
+    /// For a metric with several points, which value the jobs show: `last`, `min`, `max`, `mean`, `first` or `mixed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
     /// The smallest number. `null` if no value is a finite number.
     pub min: Option<f64>,
     /// The largest number.

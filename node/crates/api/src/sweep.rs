@@ -111,6 +111,9 @@ pub struct ObjectiveInfo {
     /// `minimize` or `maximize`.
     pub goal: String,
     pub target: Option<f64>,
+    /// Which value of each trial is compared: `last`, `min`, `max`, `mean` or `first`.
+    #[serde(default)]
+    pub summary: String,
 }
 
 /// Number of trials in each state. `total` is their sum and the budget of the sweep.
@@ -221,7 +224,7 @@ pub struct TrialInfo {
     /// The names of nested parameters are joined with dots. Empty if the parameters are not chosen yet.
     #[schema(value_type = Object)]
     pub params: BTreeMap<String, Value>,
-    /// The last value of the objective. Absent if there is none, or if it is not finite.
+    /// The value of the objective that its `summary` names. Absent if there is none, or if it is not finite.
     pub value: Option<f64>,
     /// The step of that value.
     pub step: Option<i64>,
@@ -320,6 +323,9 @@ pub struct ReportResponse {
     pub decision: Decision,
     /// The trial need not ask again before this step. Absent: never again.
     pub next_step: Option<u64>,
+    /// Whether the decision is `stop` because the trial has had all its steps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_complete: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

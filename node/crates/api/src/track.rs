@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use proto::track::{Float, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
+use proto::statistic::{MetricView, NOTES_KEY, Statistic};
+use proto::track::{Float, SYSTEM_PREFIX, Scalar, Summary};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -55,6 +56,16 @@ pub struct MetricInfo {
     /// Largest number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<Value>,
+    /// First step with the smallest number. Absent for curves that nodes up to release 0.2.1 have recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_step: Option<i64>,
+    /// First step with the largest number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_step: Option<i64>,
+    /// The field that the job has chosen to stand for the metric: `min`, `max`, `mean` or `first`. Absent: `last`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub summary: Option<Statistic>,
     /// Mean of the numbers. Absent if the metric has other values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mean: Option<Value>,
@@ -278,7 +289,7 @@ pub fn scalar(value: &Scalar) -> Value {
 
 /// The metrics that the job logged, or those that the node measured.
 fn metrics(summary: &Summary, is_system: bool) -> BTreeMap<String, MetricInfo> {
-    let wanted = summary.metrics.iter().filter(|(name, _)| name.starts_with(SYSTEM_PREFIX) == is_system);
+    let wanted = summary.views().filter(|(name, _)| name.starts_with(SYSTEM_PREFIX) == is_system);
     wanted.map(|(name, metric)| (name.clone(), metric.into())).collect()
 }
 
@@ -287,14 +298,45 @@ fn json(text: &str) -> Option<Value> {
     serde_json::from_str(text).ok()
 }
 
-impl From<&MetricSummary> for MetricInfo {
-    fn from(metric: &MetricSummary) -> Self {
+/// The record without what the node has added to it.
+fn record(text: &str) -> Option<Value> {
+    let mut record = json(text)?;
+    let is_only_notes = record.as_object_mut().is_some_and(|all| all.remove(NOTES_KEY).is_some() && all.is_empty());
+    (!is_only_notes).then_some(record)
+}
+
+impl MetricInfo {
+    /// A value and its step. The value is `null` if the metric has no number.
+    #[must_use]
+    pub fn get(&self, statistic: Statistic) -> (Value, Option<i64>) {
+        match statistic {
+            Statistic::Last => (self.last.clone(), Some(self.step)),
+            Statistic::Min => (self.min.clone().into(), self.min_step),
+            Statistic::Max => (self.max.clone().into(), self.max_step),
+            Statistic::Mean => (self.mean.clone().into(), None),
+            Statistic::First => (self.first.clone(), None),
+        }
+    }
+
+    /// The value that stands for the metric.
+    #[must_use]
+    pub fn value(&self) -> Value {
+        self.get(self.summary.unwrap_or_default()).0
+    }
+}
+
+impl From<MetricView<'_>> for MetricInfo {
+    fn from(view: MetricView<'_>) -> Self {
+        let metric = view.summary;
         let bound = |pick: fn((Float, Float)) -> Float| metric.range.map(|range| number(pick(range).get()));
         Self {
             last: scalar(&metric.last),
             first: scalar(&metric.first),
             min: bound(|(low, _)| low),
             max: bound(|(_, high)| high),
+            min_step: view.get(Some(Statistic::Min)).step,
+            max_step: view.get(Some(Statistic::Max)).step,
+            summary: Some(view.get(None).statistic).filter(|it| *it != Statistic::Last),
             mean: matches!((&metric.first, &metric.last), (Scalar::Number(_), Scalar::Number(_)))
                 .then(|| number(metric.sum.get() / metric.count as f64)),
             count: metric.count,
@@ -328,7 +370,7 @@ impl From<&Summary> for TrackingInfo {
                 exception: error.message.clone(),
                 traceback: error.traceback.clone(),
             }),
-            record: json(&summary.record),
+            record: record(&summary.record),
             more_metrics: summary.more_metrics,
             reserved: summary.reserved,
             left_out: summary.left_out,

@@ -114,9 +114,12 @@ pub struct LineageJob {
     pub commit: String,
     #[schema(value_type = Object)]
     pub params: BTreeMap<String, Value>,
-    /// The last value of each metric.
+    /// The last value of each metric, or the one that the job has chosen.
     #[schema(value_type = Object)]
     pub metrics: BTreeMap<String, Value>,
+    /// The last, smallest and largest value of each metric, with their steps.
+    #[serde(default)]
+    pub metric_summaries: BTreeMap<String, crate::track::MetricInfo>,
     pub read: Vec<VersionLink>,
     pub made: Vec<VersionLink>,
 }

@@ -31,9 +31,13 @@ pub fn continue_track(earlier: impl BufRead, saved_unix_ms: u64, track: &mut imp
                 after == 0 || (after < AFTER_SAVE_MS && after * 10 < before)
             }
             Some(TrackLine::Reading { key, .. }) => key != PROGRESS_METRIC,
-            Some(TrackLine::Metric { .. } | TrackLine::Received(..) | TrackLine::Source(..) | TrackLine::Resumed) => {
-                true
-            }
+            Some(
+                TrackLine::Metric { .. }
+                | TrackLine::Received(..)
+                | TrackLine::Source(..)
+                | TrackLine::Choice(..)
+                | TrackLine::Resumed,
+            ) => true,
             _ => false,
         };
         if is_kept {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use proto::ContentId;
+use proto::statistic::Statistic;
 use proto::track::{ErrorNote, NAME_MAX, SYSTEM_PREFIX, Scalar, TEXT_MAX};
 use serde::Deserialize;
 use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -67,6 +68,8 @@ pub enum TrackLine {
     },
     /// `["L", number, logger, directory]`: a source of data points, such as an event file of TensorBoard.
     Source(u64, Logger, String),
+    /// `["d", key, statistic]`: which value stands for a metric, such as `"min"`. The key may end with `*`.
+    Choice(String, Statistic),
     /// `["h", key, value]`: a parameter from the file of a logger. It replaces no other, because it may be less exact.
     Hyperparameter(String, String),
     /// `["i", file, position]`: how far the node has copied the file of a logger.
@@ -148,6 +151,7 @@ impl<'de> Visitor<'de> for KnownLineVisitor {
             }
             "L" => source(&mut seq)?,
             "h" => Some(TrackLine::Hyperparameter(name(&mut seq)?, need::<Value, _>(&mut seq)?.to_string())),
+            "d" => Some(TrackLine::Choice(name(&mut seq)?, need(&mut seq)?)),
             "i" => Some(TrackLine::Imported),
             "M" => {
                 let (key, value) = (name(&mut seq)?, f64::from_bits(need(&mut seq)?));

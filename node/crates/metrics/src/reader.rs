@@ -4,6 +4,7 @@
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use proto::statistic::MetricNotes;
 use proto::track::{ArtifactNote, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
 use rustix::fs::OFlags;
 
@@ -65,7 +66,7 @@ pub fn summarize(track: &Path) -> Option<(Summary, Vec<TagChange>)> {
     let mut reader = TrackReader { stores_points: false, ..TrackReader::new(track, Path::new("")) };
     reader.feed(&bytes).ok()?;
     reader.curves.finish();
-    let summary = reader.summary.bounded();
+    let summary = reader.bounded_summary();
     (!reader.artifacts_changed && !reader.must_read_again() && Series::is_complete_in(&summary))
         .then_some((summary, reader.tags))
 }
@@ -84,6 +85,7 @@ pub struct TrackReader {
     /// Whether this line is too long, so that everything up to its end is skipped.
     is_skipping: bool,
     summary: Summary,
+    notes: MetricNotes,
     tags: Vec<TagChange>,
     uploads: Uploads,
     artifacts_changed: bool,
@@ -97,6 +99,7 @@ pub struct TrackReader {
 pub struct Sealed {
     /// The summary for the log.
     pub summary: Summary,
+    pub notes: MetricNotes,
     /// The tags that changed since they were last taken.
     pub tags: Vec<TagChange>,
     /// The path of the sealed file with the data points. `None` if there are none.
@@ -118,6 +121,7 @@ impl TrackReader {
             rest: Vec::new(),
             is_skipping: false,
             summary: Summary::default(),
+            notes: MetricNotes::default(),
             tags: Vec::new(),
             uploads: Uploads::default(),
             artifacts_changed: false,
@@ -191,6 +195,7 @@ impl TrackReader {
                 self.on_metric(key.to_owned(), value, Some(point.step), point.at_unix_ms)
             })?;
         }
+        self.notes.choose_as(&summary);
         let mut metrics = std::mem::take(&mut self.summary.metrics);
         metrics.extend(summary.metrics);
         self.summary = Summary { metrics, more_metrics: 0, ..summary };
@@ -287,6 +292,9 @@ impl TrackReader {
                     summary.params.entry(key).or_insert(value);
                 }
             }
+            Some(TrackLine::Choice(key, statistic)) => {
+                summary.left_out = summary.left_out.saturating_add((!self.notes.choose(key, statistic)).into());
+            }
             Some(TrackLine::InputParams(value)) => summary.input_params = value,
             Some(TrackLine::Tag(key, value)) => self.tags.push(TagChange { key, value: Some(value) }),
             Some(TrackLine::Untag(key)) => self.tags.push(TagChange { key, value: None }),
@@ -314,7 +322,7 @@ impl TrackReader {
             return Ok(());
         }
         match known {
-            Some(known) => known.push(value, step, at_unix_ms),
+            Some(known) => self.notes.push(key, known, value, step, at_unix_ms),
             None => drop(self.summary.metrics.insert(key, MetricSummary::of(value, step, at_unix_ms))),
         }
         Ok(())
@@ -349,6 +357,17 @@ impl TrackReader {
     #[must_use]
     pub fn summary(&self) -> &Summary {
         &self.summary
+    }
+
+    /// The summary as it goes into the log.
+    #[must_use]
+    pub fn bounded_summary(&self) -> Summary {
+        self.notes.added_to(self.summary.bounded())
+    }
+
+    #[must_use]
+    pub fn notes(&self) -> &MetricNotes {
+        &self.notes
     }
 
     /// Returns the tags that changed since the last call, in order.
@@ -410,7 +429,7 @@ impl TrackReader {
             }
             None => None,
         };
-        Ok(Sealed { summary: self.summary, tags: self.tags, series, uploads: self.uploads })
+        Ok(Sealed { summary: self.summary, notes: self.notes, tags: self.tags, series, uploads: self.uploads })
     }
 }
 

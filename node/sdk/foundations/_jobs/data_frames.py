@@ -6,6 +6,7 @@ from .. import _client
 from .._errors import MissingPackageError, NotFoundError, UnknownProjectError
 from .._json_values import restored
 from .deployment import parameters_of
+from .metric_values import shown_values, statistics
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -30,14 +31,19 @@ _FIRST_COLUMNS = [
 ]
 
 
-def get_metrics_for_all_jobs(project_name: str, include_input_params: bool = False) -> pandas.DataFrame:
+def get_metrics_for_all_jobs(
+    project_name: str, include_input_params: bool = False, *, include_statistics: bool = False
+) -> pandas.DataFrame:
     """Returns a data frame with one row for each job of a project, the newest first. It includes unfinished jobs.
 
     :param project_name: name of the project.
     :param include_input_params: whether to add a column ``input_param_<key>`` for each value of the parameters file.
+    :param include_statistics: whether each metric also gets the columns ``min:<key>``, ``max:<key>``, ``last:<key>``,
+        ``min_step:<key>``, ``max_step:<key>`` and ``last_step:<key>``.
     :returns: the columns ``project_name``, ``job_id``, ``user``, ``status``, ``start_time`` and ``completed_time`` (ISO
         8601 in local time, or ``No time available``), ``creation_time`` (seconds since 1970), ``tags`` (a dict), one
-        column for each parameter and each metric (its last value), and ``tag_<key>`` for each tag. A metric hides a
+        column for each parameter and each metric (its last value, or the one that the job has chosen),
+        and ``tag_<key>`` for each tag. A metric hides a
         parameter of the same name. The data frame is empty if the project has no jobs.
     :raises UnknownProjectError: the project does not exist. This is also a `ValueError`.
     :raises MissingPackageError: pandas is not installed.
@@ -50,11 +56,13 @@ def get_metrics_for_all_jobs(project_name: str, include_input_params: bool = Fal
         print(frame.sort_values("accuracy").tail(1)["job_id"])
     """
     pandas = import_pandas("get_metrics_for_all_jobs")
-    rows, columns = metrics_table(project_name, include_input_params)
+    rows, columns = metrics_table(project_name, include_input_params, include_statistics)
     return pandas.DataFrame(rows, columns=columns) if rows else pandas.DataFrame()
 
 
-def metrics_table(project_name: str, include_input_params: bool) -> Tuple[List[Dict[str, Any]], List[str]]:
+def metrics_table(
+    project_name: str, include_input_params: bool, include_statistics: bool = False
+) -> Tuple[List[Dict[str, Any]], List[str]]:
     """The rows and columns of `get_metrics_for_all_jobs`."""
     rows: List[Dict[str, Any]] = []
     # Dicts keep the order in which the names were found.
@@ -67,7 +75,9 @@ def metrics_table(project_name: str, include_input_params: bool) -> Tuple[List[D
         if include_input_params:
             for name, value in (job.get("input_params") or {}).items():
                 parameters["input_param_" + name] = restored(value)
-        metrics = {name: restored(metric["last"]) for name, metric in (job.get("metrics") or {}).items()}
+        metrics = shown_values(job.get("metrics") or {})
+        if include_statistics:
+            metrics = {**statistics(job.get("metrics") or {}), **metrics}
         tags = {"tag_" + name: value for name, value in row["tags"].items()}
         for values, columns in (
             (parameters, parameter_columns),

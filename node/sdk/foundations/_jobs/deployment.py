@@ -8,6 +8,7 @@ from time import monotonic, sleep, time
 from .. import _client, _console
 from .._errors import DaemonError, NotFoundError, RefusedError
 from .._json_values import restored
+from .metric_values import shown_values, statistics
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -156,19 +157,22 @@ class Deployment:
     def get_metric(self, metric_name: str, wait_seconds: float = 5) -> Any:
         """Waits until the job has ended, and returns the first value of one of its metrics.
 
+        :param metric_name: its name. With ``min:``, ``max:`` or ``last:`` before it, that value is returned instead,
+            and with ``min_step:``, ``max_step:`` or ``last_step:`` its step.
         :raises KeyError: the job has no such metric.
         """
         metrics = self._wait(wait_seconds).get("metrics", {})
-        if metric_name not in metrics:
+        values = {**statistics(metrics), **{name: restored(metric["first"]) for name, metric in metrics.items()}}
+        if metric_name not in values:
             raise KeyError("Metric '{}' does not exist.".format(metric_name))
-        return restored(metrics[metric_name]["first"])
+        return values[metric_name]
 
     def get_job_details(self, wait_seconds: float = 5) -> Dict[str, Any]:
         """Waits until the job has ended, and returns its record.
 
         :returns: a dict with ``project_name``, ``job_id``, ``user``, ``status``, ``start_time`` and ``completed_time``
             (`datetime` in UTC without a time zone, None if the job never started), ``creation_time`` (seconds since
-            1970), ``tags`` (a list of keys), ``metrics`` (the last values) and ``parameters``.
+            1970), ``tags`` (a list of keys), ``metrics`` (the last or the chosen values) and ``parameters``.
         """
         job = self._wait(wait_seconds)
         return {
@@ -180,7 +184,7 @@ class Deployment:
             "completed_time": _utc(job.get("ended_unix_ms")),
             "creation_time": job["submitted_unix_ms"] / 1000.0,
             "tags": list(job.get("tags", {})),
-            "metrics": {name: restored(metric["last"]) for name, metric in job.get("metrics", {}).items()},
+            "metrics": shown_values(job.get("metrics", {})),
             "parameters": parameters_of(job),
         }
 

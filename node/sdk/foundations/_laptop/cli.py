@@ -18,6 +18,7 @@ from typing import Any, NoReturn, Sequence
 from .. import __version__, _client, _home, _system
 from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError
 from .._jobs.deployment import _LogReader, _retry
+from .._jobs.metric_values import statistics
 from . import download, login, submit, text, tracking, transport
 from .text import counted, printable, size_text
 
@@ -108,7 +109,7 @@ def _parser() -> argparse.ArgumentParser:
         one.add_argument(
             "--age", type=_seconds, metavar="DURATION", help="Only jobs that were submitted within this time"
         )
-        one.add_argument("--sort", default="", metavar="KEY", help="Column to sort by, such as metric:loss")
+        one.add_argument("--sort", default="", metavar="KEY", help="Column to sort by, such as min:loss")
         one.add_argument("--all", "-a", action="store_true", help="Include archived jobs")
         one.add_argument("--params", action="store_true", help="Show the parameters")
         one.add_argument("--metrics", action="store_true", help="Show the last values of the metrics")
@@ -349,24 +350,30 @@ def _jobs(options: argparse.Namespace) -> None:
         jobs, after = jobs + page["jobs"], page.get("next", "")
         if not after:
             break
-    columns = [
-        ("params", key) for key in sorted({key for job in jobs for key in job.get("params", {})}) if options.params
-    ]
-    columns += [
-        ("metrics", key) for key in sorted({key for job in jobs for key in job.get("metrics", {})}) if options.metrics
-    ]
+    cells = [_logged(job, options) for job in jobs]
+    columns = sorted({column for row in cells for column in row})
     rows = [["ID", "PROJECT", "NAME", "USER", "STATE", "NODE", "SUBMITTED", *(key for _, key in columns), "COMMAND"]]
-    for job in jobs:
-        values = [_value(job, kind, key) for kind, key in columns]
+    for job, logged in zip(jobs, cells):
+        values = [_value(logged.get(column, "")) for column in columns]
         row = [job[name] for name in ("id", "project", "name", "user", "state")] + [job.get("node", {}).get("name", "")]
         rows.append([*row, _date(job["submitted_unix_ms"]), *values, " ".join(job["command"])[:60]])
     empty = "there are no such jobs; submit one with: fnode submit -- COMMAND"
     _print(options.json, {"jobs": jobs, "next": after}, _table(rows) if jobs else empty)
 
 
-def _value(job: dict[str, Any], kind: str, key: str) -> str:
-    value = job.get(kind, {}).get(key, "")
-    value = value["last"] if value and kind == "metrics" else value
+def _logged(job: dict[str, Any], options: argparse.Namespace) -> dict[tuple[int, str], Any]:
+    """The wanted parameters and metrics of a job. The keys have the order and the title of their columns."""
+    cells = {(0, name): value for name, value in job.get("params", {}).items() if options.params}
+    for name, metric in job.get("metrics", {}).items() if options.metrics else ():
+        chosen = metric.get("summary", "last")
+        cells[1, f"{chosen}:{name}" if metric["count"] > 1 else name] = metric.get(chosen, "")
+    for name, value in statistics(job.get("metrics", {})).items():
+        if value is not None and any(it in options.sort + options.where for it in (name, name.replace("_step:", ":"))):
+            cells[1, name] = value
+    return cells
+
+
+def _value(value: Any) -> str:
     return (
         f"{value:.6g}" if isinstance(value, float) else str(value.get("f", value) if isinstance(value, dict) else value)
     )
@@ -407,8 +414,11 @@ def _show(options: argparse.Namespace) -> None:
         for part in [last, *last["ranks"]] if last.get("ranks") else []:
             how = part.get("ending", {}).get("text", "running")
             fields[f"rank {part.get('rank', 0)}"] = f"on {part['node']['name']}: {how}"
-    for kind in "params", "metrics", "tags":
-        fields[kind] = ", ".join(f"{key}={_value(job, kind, key)}" for key in job.get(kind, {}))
+    metrics: dict[str, Any] = {}
+    for name, metric in job.get("metrics", {}).items():
+        metrics.update(statistics({name: metric}) if metric["count"] > 1 else {name: metric["last"]})
+    for kind, values in ("params", job.get("params", {})), ("metrics", metrics), ("tags", job.get("tags", {})):
+        fields[kind] = ", ".join(f"{key}={_value(value)}" for key, value in values.items() if value is not None)
     _print(options.json, job, _fields(fields))
 
 

@@ -203,6 +203,9 @@ class _ConnectedRun:
             metric._name = name
         if step_metric is not None:
             self.values.define_axis(name, str(getattr(step_metric, "name", step_metric)))
+        options = {**dict(zip(("step_sync", "hidden", "summary", "goal"), args)), **kwargs}
+        if options.get("summary"):
+            guarded(self.values.define_summary, name, options["summary"], options.get("goal"))
         return metric
 
     def _save(self, original: Any, glob_str: Any = None, base_path: Any = None, policy: str = "live", **more: Any) -> Any:

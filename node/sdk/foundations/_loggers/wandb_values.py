@@ -56,6 +56,17 @@ class RunValues:
         self._axes[pattern] = axis
         self._axis_of.clear()
 
+    def define_summary(self, pattern: str, summary: str, goal: str | None) -> None:
+        """Implements the argument ``summary`` of ``define_metric``. Of several values, the goal chooses one."""
+        if goal is None and fnmatchcase(reports.objective_name(), pattern):
+            goal = os.environ.get("FNODE_GOAL")
+        best = (goal or "minimize")[:3].lower()
+        words = [best if word == "best" else word for word in summary.lower().replace(" ", "").split(",")]
+        if "min" in words and "max" in words:
+            words = [best] if goal else []
+        chosen = next((word for word in words if word in ("min", "max", "mean", "first", "last")), "last")
+        _write(track_file.encode_line('"d"', quote(pattern), quote(chosen)))
+
     def log(self, data: Mapping[str, Any], step: Any = None, commit: bool | None = None) -> None:
         """Implements ``run.log``. In a trial that its sweep has ended, the next objective raises ``SystemExit(0)``."""
         values = dict(_flattened(data, ""))

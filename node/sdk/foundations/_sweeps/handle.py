@@ -8,7 +8,7 @@ from time import monotonic, sleep
 from .. import _client, _console
 from .._errors import DaemonError, NotFoundError, RefusedError, RemoteException
 from .._jobs.deployment import _ENDED, Deployment, _retry
-from .._json_values import restored
+from .._jobs.metric_values import shown_values
 from .._stages import driver_script
 from .space import SpaceEncoder, flatten, nest
 
@@ -33,7 +33,7 @@ class Trial:
     - `number`: its position in the sweep. The first trial has the number 0.
     - `state`: ``waiting``, ``running``, ``paused``, ``completed``, ``pruned``, ``failed`` or ``stopped``.
     - `params`: its parameters. Classes and other objects appear with their names, and tuples as lists.
-    - `value` and `step`: the last value of the objective and its step. A missing or infinite value is None.
+    - `value` and `step`: the compared value of the objective and its step. A missing or infinite value is None.
     - `job`: its job, with logs and all other results.
     """
 
@@ -268,7 +268,7 @@ def _names(details: Dict[str, Any]) -> Any:
 
 def _last_values(job: Dict[str, Any]) -> Dict[str, Any]:
     metrics = job.get("metrics") or {}
-    return {name: restored(metric["last"]) for name, metric in metrics.items() if not name.startswith("system/")}
+    return {name: value for name, value in shown_values(metrics).items() if not name.startswith("system/")}
 
 
 def _failure(job_id: str) -> str:

@@ -14,7 +14,7 @@ import sys
 from .. import _console, _context
 from .._json_values import is_single, scalar
 from .._process.end import before_end
-from .._tracking.metrics import log_metrics
+from .._tracking.metrics import log_metrics, set_tag
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -48,6 +48,7 @@ def report(step: int, value: Union[float, Mapping[str, Any]]) -> Decision:
 
     After ``"pause"``, the trial must save a checkpoint in `checkpoint_dir` and end. It may be started again, on any
     node. After ``"stop"``, it must end. If it goes on instead, its next report raises ``SystemExit(0)``.
+    A trial that has had all its steps may still report a final evaluation, at the same step or the next one.
 
     The node is asked only at the milestones of the scheduler. Outside of a sweep, the function only logs.
 
@@ -132,9 +133,11 @@ class Reporter:
         until = os.environ.get("FNODE_TRIAL_UNTIL")
         self._next_step = int(until) if until else None
         self._decision = _CONTINUE
+        # The step at which the trial has had all its steps.
+        self._completed_step: Optional[int] = None
         self._directory = os.environ.get("FNODE_CHECKPOINT_DIR", "")
         self._path = os.path.join(self._directory, HISTORY_FILE)
-        # The reports of earlier attempts, until they are logged again.
+        # The reports of earlier attempts, until they are logged again. A final evaluation also waits here.
         self._earlier: List[Entry] = _untraced(self._read)
         self._history: List[Entry] = []
         # Whether the file contains exactly `_history`.
@@ -145,10 +148,17 @@ class Reporter:
         if self._objective not in metrics and "FNODE_OBJECTIVE" in os.environ:
             text = "the report has no value for the objective `{}`; it has {}"
             raise ValueError(text.format(self._objective, ", ".join(map(repr, metrics)) or "no metrics"))
+        if self._completed_step is not None and step <= self._completed_step + 1:
+            self._earlier.append([step, metrics])
+            return self._decision
         if not self._decision:
+            self._earlier = []
             # The value at the milestone stays the result. But the checkpoint may already contain this step.
             _untraced(self._remember, step, metrics)
             self._end()
+        if self._earlier and step <= self._earlier[0][0]:
+            _console.warning("This trial starts again from zero. Load a checkpoint from foundations.checkpoint_dir().")
+            set_tag("restarted_from_zero", "true")
         self.log_earlier(step)
         log_metrics(metrics, step=step)
         _untraced(self._remember, step, metrics)
@@ -160,7 +170,7 @@ class Reporter:
 
     def end_if_decided(self) -> None:
         """Call this before another logger logs the objective. A trial that calls `report` ends there instead."""
-        if not self._decision and not self._history:
+        if not self._decision and not self._history and self._completed_step is None:
             self._end()
 
     def ask_after(self, points: List[Tuple[int, float]]) -> None:
@@ -231,6 +241,7 @@ class Reporter:
             _console.warning_once("The trial goes on without an answer to its report: {}".format(error))
             return
         self._decision, self._next_step = (Decision(response["decision"]), response.get("next_step"))
+        self._completed_step = step if response.get("is_complete") else None
 
     def _read(self) -> List[Entry]:
         entries: List[Entry] = []

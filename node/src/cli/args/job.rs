@@ -15,12 +15,14 @@ EXAMPLES:
   fnode jobs
   fnode jobs --project mnist --state failed --age 2d
   fnode jobs --state unfinished --node alpha --json
-  fnode jobs --metrics --sort metric:loss   the smallest loss first
+  fnode jobs --metrics --sort metric:loss   the smallest last loss first
+  fnode jobs --sort min:eval/loss           by the best value of each job, with its step
   fnode jobs --sort -duration,user -n 10
 
   fnode jobs --parent 0193c2         the jobs of its parallel stages";
 pub(crate) const EXPORT_EXAMPLES: &str = "\
-The table has a row for each job, and columns for its details, parameters, tags and the last values of its metrics.
+The table has a row for each job, and columns for its details, parameters, tags and metrics.
+A metric has its last, smallest and largest value, with their steps.
 
 EXAMPLES:
   fnode export --project mnist --out jobs.csv
@@ -258,7 +260,7 @@ pub(crate) struct ListArgs {
     /// Show the parameters of the jobs, one per column
     #[arg(long)]
     pub(crate) params: bool,
-    /// Show the last values of the metrics, one per column
+    /// Show the metrics, one per column: the last value, or the one that the job has chosen
     #[arg(long)]
     pub(crate) metrics: bool,
     /// Include jobs that are parts of other jobs, such as the parallel stages of a graph
@@ -268,7 +270,8 @@ pub(crate) struct ListArgs {
     #[arg(long, value_name = "JOB", conflicts_with_all = ["array", "parts"])]
     pub(crate) parent: Option<String>,
     /// Columns to sort by, separated by commas; - before a column sorts in descending order: submitted, started,
-    /// ended, duration, state, user, project, name, node, tags, id, command, metric:NAME, param:NAME, tag:NAME
+    /// ended, duration, state, user, project, name, node, tags, id, command, metric:NAME, min:NAME, max:NAME,
+    /// last:NAME, min_step:NAME, max_step:NAME, last_step:NAME, param:NAME, tag:NAME
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     pub(crate) sort: Option<String>,
     /// Maximum number of jobs

@@ -1,9 +1,11 @@
 //! Converts a job to a row of named values. `fnode export` writes these rows, and `fnode job compare` compares them.
 
+use proto::statistic::Statistic;
 use serde_json::Value;
 
 use api::job::JobLine;
 use api::record::RecordInfo;
+use api::track::MetricInfo;
 
 /// Columns of every row, in this order. Parameters, metrics and tags follow, sorted by name.
 pub(crate) const FIXED: [&str; 31] = [
@@ -58,13 +60,25 @@ pub(crate) fn row(job: &JobLine, recorded: &RecordInfo) -> Vec<(String, Value)> 
     for (name, value) in job.tracking.all_params(&recorded.params_json) {
         row.push((format!("params.{name}"), value));
     }
-    row.extend(job.tracking.metrics.iter().map(|(name, metric)| (format!("metrics.{name}"), metric.last.clone())));
+    for (name, metric) in &job.tracking.metrics {
+        row.push((format!("metrics.{name}"), metric.value()));
+        row.extend(metric.summary.map(|chosen| (format!("summary.{name}"), chosen.name().into())));
+    }
     for (name, metric) in &job.tracking.system {
         row.extend(metric.mean.iter().map(|mean| (format!("{name}.mean"), mean.clone())));
         row.extend(metric.max.iter().map(|max| (format!("{name}.max"), max.clone())));
     }
     row.extend(job.tags.iter().map(|(key, value)| (format!("tags.{key}"), Value::from(value.as_str()))));
     row
+}
+
+/// The last, smallest and largest value of a metric, and their steps.
+pub(crate) fn statistics((name, metric): (&String, &MetricInfo)) -> Vec<(String, Value)> {
+    let cells = |statistic: Statistic| {
+        let (kind, (value, step)) = (statistic.name(), metric.get(statistic));
+        [(format!("{kind}.{name}"), value), (format!("{kind}_step.{name}"), step.into())]
+    };
+    Statistic::PREFIXES.into_iter().flat_map(cells).filter(|(_, value)| !value.is_null()).collect()
 }
 
 fn fixed(job: &JobLine, recorded: &RecordInfo) -> Vec<(String, Value)> {

@@ -83,7 +83,8 @@ fn values(job: &JobDetails) -> Values {
         bundle: job.bundle.as_ref().map(|bundle| bundle.manifest.clone()).unwrap_or_default(),
         note: job.note.clone(),
     };
-    let row = columns::row(&job.line, &recorded);
+    let mut row = columns::row(&job.line, &recorded);
+    row.extend(job.line.tracking.metrics.iter().filter(|(_, metric)| metric.count > 1).flat_map(columns::statistics));
     let mut values: Values = row.into_iter().filter(|(name, _)| !OWN.contains(&name.as_str())).collect();
     let logged = job.line.tracking.record.as_ref().and_then(|record| record.get("packages")).and_then(Value::as_array);
     let logged = logged.into_iter().flatten().filter_map(Value::as_str);

@@ -148,7 +148,9 @@ async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>
             break;
         }
         for job in page {
-            spool.push(columns::row(&job, job.recorded.as_ref().unwrap_or(&Default::default())))?;
+            let mut row = columns::row(&job, job.recorded.as_ref().unwrap_or(&Default::default()));
+            row.extend(job.tracking.metrics.iter().flat_map(columns::statistics));
+            spool.push(row)?;
         }
     }
     spool.write(args.format(), out)

@@ -63,11 +63,7 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
             rounds.remove(0);
         }
     }
-    let mentions = |kind| args.sort.iter().chain(&args.condition).any(|text| text.contains(kind));
-    output.print(&all, |all| match (args.params || mentions("param:"), args.metrics || mentions("metric:")) {
-        (false, false) => lines_table(&all.jobs, output),
-        (params, metrics) => tracking_table(&all.jobs, params, metrics, output),
-    })?;
+    output.print(&all, |all| list_table(&all.jobs, args, output))?;
     if !rounds.is_empty() && !output.is_json() {
         say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
     }
@@ -137,14 +133,22 @@ pub(crate) fn lines_table(jobs: &[JobLine], output: Printer) -> String {
 }
 
 /// A table of jobs with their parameters or metrics.
-fn tracking_table(jobs: &[JobLine], params: bool, metrics: bool, output: Printer) -> String {
-    let (names, cells) = track::columns(jobs, params, metrics);
-    let rows = jobs.iter().zip(shown_ids(jobs)).zip(cells).map(|((job, id), cells)| {
+fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
+    let query = [&args.sort, &args.condition].map(|text| text.as_deref().unwrap_or_default()).join(" ");
+    let (params, metrics) = (args.params || query.contains("param:"), args.metrics || query.contains("metric:"));
+    let mut columns = if params { track::param_columns(jobs) } else { Vec::new() };
+    columns.extend(track::metric_columns(jobs, metrics, &query));
+    if !params && !metrics && columns.is_empty() {
+        return lines_table(jobs, output);
+    }
+    let rows = jobs.iter().zip(shown_ids(jobs)).enumerate().map(|(at, (job, id))| {
         let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
-        first.into_iter().chain(cells).collect::<Vec<_>>()
+        first.into_iter().chain(columns.iter().map(|(_, cells)| Cell::new(&cells[at]))).collect::<Vec<_>>()
     });
-    let titles: Vec<&str> =
-        ["job", "project", "name", "state"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    let titles: Vec<&str> = ["job", "project", "name", "state"]
+        .into_iter()
+        .chain(columns.iter().map(|(title, _)| title.as_str()))
+        .collect();
     table(&titles, rows)
 }
 
@@ -270,7 +274,7 @@ fn job_text(job: &JobDetails) -> String {
         ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),
         ("params given", job.params_json.clone()),
         ("params", track::params(job)),
-        ("metrics", track::metrics(job)),
+        ("metrics", track::metrics(&job.line.tracking.metrics)),
         ("left out", track::left_out(job)),
         ("used", track::system(job)),
         ("artifacts", track::artifacts(job)),

@@ -1,8 +1,8 @@
 //! Formats what jobs logged: columns for `fnode jobs --params --metrics`, and lines for `fnode job show`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use comfy_table::Cell;
+use proto::statistic::Statistic;
 use proto::track::SYSTEM_PREFIX;
 use serde_json::Value;
 
@@ -13,22 +13,49 @@ use api::track::MetricInfo;
 /// Maximum length of a value in tables. `--json` prints complete values.
 const VALUE_MAX: usize = 24;
 
-/// Columns with parameters and metrics: the titles, and the cells of each job.
-pub(crate) fn columns(jobs: &[JobLine], params: bool, metrics: bool) -> (Vec<String>, Vec<Vec<Cell>>) {
-    let mut names = BTreeSet::new();
-    for job in jobs {
-        names.extend(job.tracking.params.keys().filter(|_| params).map(|name| (0, name)));
-        names.extend(job.tracking.metrics.keys().filter(|_| metrics).map(|name| (1, name)));
-    }
-    let cell = |job: &JobLine, (kind, name): &(i32, &String)| {
-        let value = match kind {
-            0 => job.tracking.params.get(*name),
-            _ => job.tracking.metrics.get(*name).map(|metric| &metric.last),
+/// The title and the cells of a column for each parameter.
+pub(crate) fn param_columns(jobs: &[JobLine]) -> Vec<(String, Vec<String>)> {
+    let names: BTreeSet<&String> = jobs.iter().flat_map(|job| job.tracking.params.keys()).collect();
+    let cells = |name| jobs.iter().map(|job| job.tracking.params.get(name).map(shown).unwrap_or_default()).collect();
+    names.into_iter().map(|name| (name.clone(), cells(name))).collect()
+}
+
+/// The same for the statistics that the order or the filter in `query` names. With `all`, each metric has a column.
+pub(crate) fn metric_columns(jobs: &[JobLine], all: bool, query: &str) -> Vec<(String, Vec<String>)> {
+    let query = query.replace(['"', '\'', '`'], "").replace("_step:", ":");
+    let mut columns = Vec::new();
+    for name in jobs.iter().flat_map(|job| job.tracking.metrics.keys()).collect::<BTreeSet<_>>() {
+        let metrics = || jobs.iter().map(|job| job.tracking.metrics.get(name));
+        let column = |title, cell: &dyn Fn(&MetricInfo) -> String| {
+            (title, metrics().map(|metric| metric.map(cell).unwrap_or_default()).collect())
         };
-        Cell::new(value.map(shown).unwrap_or_default())
-    };
-    let cells = jobs.iter().map(|job| names.iter().map(|name| cell(job, name)).collect()).collect();
-    (names.iter().map(|(_, name)| (*name).clone()).collect(), cells)
+        let title = |statistic: Statistic| format!("{}:{name}", statistic.name());
+        let named: Vec<_> = Statistic::PREFIXES.into_iter().filter(|it| query.contains(&title(*it))).collect();
+        columns.extend(named.iter().map(|&it| column(title(it), &|metric| with_step(metric, it))));
+        let mut chosen: Vec<_> =
+            metrics().flatten().filter(|it| it.count > 1).map(|it| it.summary.unwrap_or_default()).collect();
+        chosen.dedup();
+        columns.extend(match chosen[..] {
+            _ if !all => None,
+            [] => Some(column(name.clone(), &|metric| shown(&metric.last))),
+            [only] => (!named.contains(&only)).then(|| column(title(only), &|metric| shown(&metric.value()))),
+            _ => Some(column(name.clone(), &|it| {
+                format!("{} ({})", shown(&it.value()), it.summary.unwrap_or_default().name())
+            })),
+        });
+    }
+    columns
+}
+
+fn with_step(metric: &MetricInfo, statistic: Statistic) -> String {
+    match metric.get(statistic) {
+        (Value::Null, _) => String::new(),
+        (value, step) => shown(&value) + &at_step(step),
+    }
+}
+
+fn at_step(step: Option<i64>) -> String {
+    step.map(|step| format!(" at step {step}")).unwrap_or_default()
 }
 
 /// The parameters of a job, one per line.
@@ -38,16 +65,19 @@ pub(crate) fn params(job: &JobDetails) -> String {
 }
 
 /// The metrics of a job, one per line.
-pub(crate) fn metrics(job: &JobDetails) -> String {
+pub(crate) fn metrics(metrics: &BTreeMap<String, MetricInfo>) -> String {
     let line = |(name, metric): (&String, &MetricInfo)| {
-        let range = match (&metric.min, &metric.max) {
-            (Some(min), Some(max)) if metric.count > 1 => format!(", {} to {}", shown(min), shown(max)),
-            _ => String::new(),
-        };
-        let points = if metric.count == 1 { String::new() } else { format!("  ({} points{range})", metric.count) };
-        format!("{name} = {}{points}", shown(&metric.last))
+        let chosen = metric.summary.unwrap_or_default();
+        let (value, step) = metric.get(chosen);
+        if metric.count == 1 {
+            return format!("{name} = {}", shown(&value));
+        }
+        let others = Statistic::PREFIXES.into_iter().filter(|it| *it != chosen && metric.min.is_some());
+        let mut parts = vec![format!("{} of {} points{}", chosen.name(), metric.count, at_step(step))];
+        parts.extend(others.map(|it| format!("{} {}", it.name(), with_step(metric, it))));
+        format!("{name} = {}  ({})", shown(&value), parts.join("; "))
     };
-    job.line.tracking.metrics.iter().map(line).collect::<Vec<_>>().join("\n")
+    metrics.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// What is missing in the record of a job because it was too much or invalid.

@@ -141,7 +141,7 @@ async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> 
     let response = match std::env::var("FNODE_JOB_ID").ok().filter(|job| !job.is_empty()) {
         Some(job) => send_report(&mut client, &job, &request).await?,
         // The user tries the script by hand.
-        None => ReportResponse { decision: Decision::Continue, next_step: None },
+        None => ReportResponse { decision: Decision::Continue, next_step: None, is_complete: false },
     };
     output.print(&response, |response| word(response.decision))?;
     Ok(Exit::Done)

@@ -66,7 +66,7 @@ impl Overview {
         ];
         if let Some(best) = &line.best {
             let result = output.paint(&clean(&result(line, best), &[]), Color::Green);
-            let step = best.step.filter(|_| !line.scheduler.is_empty()).map(|step| format!(" at step {step}"));
+            let step = best.step.filter(|_| has_steps(line)).map(|step| format!(" at step {step}"));
             rows.push(("best", format!("{result} in trial {}{}", best.number, step.unwrap_or_default())));
             rows.extend(wrapped(trials::assignments(best)).into_iter().map(|text| ("", clean(&text, &[]))));
         }
@@ -88,7 +88,7 @@ impl Overview {
             return curve;
         }
         let lines: Vec<String> = curve.lines().map(|line| output.paint(line, Color::Cyan)).collect();
-        format!("BEST {} SO FAR\n{}", clean(metric(line), &[]), lines.join("\n"))
+        format!("BEST {} SO FAR\n{}", clean(&metric(line), &[]), lines.join("\n"))
     }
 }
 
@@ -107,8 +107,22 @@ pub(super) fn number(value: f64) -> String {
     shown(&value.into())
 }
 
-pub(super) fn metric(sweep: &SweepLine) -> &str {
-    sweep.objective.as_ref().map_or("value", |objective| &objective.metric)
+/// The objective, such as `loss` for the last value, or `min:loss`.
+pub(super) fn metric(sweep: &SweepLine) -> String {
+    match &sweep.objective {
+        Some(objective) if is_summarized(sweep) => format!("{}:{}", objective.summary, objective.metric),
+        Some(objective) => objective.metric.clone(),
+        None => "value".to_owned(),
+    }
+}
+
+fn is_summarized(sweep: &SweepLine) -> bool {
+    sweep.objective.as_ref().is_some_and(|objective| !["", "last"].contains(&objective.summary.as_str()))
+}
+
+/// Whether the values of its trials are from different steps.
+pub(super) fn has_steps(sweep: &SweepLine) -> bool {
+    !sweep.scheduler.is_empty() || is_summarized(sweep)
 }
 
 /// The objective of a trial, such as `loss 0.25`.
@@ -125,7 +139,7 @@ fn search(sweep: &SweepDetails) -> String {
     let mut parts = vec![method(&sweep.line)];
     if let Some(objective) = &sweep.line.objective {
         let target = objective.target.map(|target| format!(" to {}", number(target))).unwrap_or_default();
-        parts.push(format!("{} {}{target}", objective.goal, objective.metric));
+        parts.push(format!("{} {}{target} ({} value)", objective.goal, objective.metric, objective.summary));
     }
     parts.extend(sweep.max_concurrent.map(|max| format!("at most {} at a time", counted(max, "trial"))));
     parts.join("; ")

@@ -169,8 +169,8 @@ type Columns<'a> = (&'a [&'a str], &'a dyn Fn(&TrialInfo) -> Vec<Cell>);
 /// A table that has the objective and the parameters between other columns. Their names keep their case.
 fn table_with_results(sweep: &SweepLine, trials: &[TrialInfo], before: Columns<'_>, after: Columns<'_>) -> String {
     let names = parameter_names(trials.iter().map(|trial| &trial.params));
-    let has_steps = !sweep.scheduler.is_empty();
-    let titles = before.0.iter().copied().chain(sweep.objective.as_ref().map(|_| metric(sweep)));
+    let (has_steps, metric) = (super::overview::has_steps(sweep), metric(sweep));
+    let titles = before.0.iter().copied().chain(sweep.objective.as_ref().map(|_| metric.as_str()));
     let titles = titles.chain(has_steps.then_some("STEP")).chain(names.iter().map(String::as_str));
     let titles: Vec<String> = titles.chain(after.0.iter().copied()).map(str::to_owned).collect();
     let row = |trial: &TrialInfo| {

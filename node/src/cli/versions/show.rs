@@ -108,7 +108,7 @@ pub(super) fn details_text(details: &AssetDetails) -> String {
         ("code", maker.commit.clone()),
         ("made from", links_text(&maker.read)),
         ("params", pairs(&maker.params)),
-        ("metrics", pairs(&maker.metrics)),
+        ("metrics", crate::cli::jobs::track::metrics(&maker.metric_summaries)),
         ("used by", used.join("\n")),
         ("services", details.services.join(", ")),
     ]);

@@ -9,6 +9,7 @@ use super::space::{Params, Space};
 use crate::id::GroupId;
 use crate::job::{GroupSpec, IndexRanges};
 use crate::role::{JobRole, JsonText};
+use crate::statistic::Statistic;
 
 /// Maximum number of rounds of one sweep.
 pub const ROUNDS_MAX: u32 = 1_000;
@@ -65,6 +66,9 @@ pub struct Objective {
     pub goal: Goal,
     /// The sweep ends when a trial reaches this value.
     pub target: Option<f64>,
+    /// Which value of the metric counts. `None`: the one that the trial has chosen, or else the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Statistic>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +153,16 @@ impl Definition {
     #[must_use]
     pub fn needs_plans(&self) -> bool {
         self.scheduler.is_some() || matches!(self.search, Search::Tpe { .. })
+    }
+
+    /// The step at which a trial has had all its steps.
+    #[must_use]
+    pub fn max_step(&self) -> Option<u64> {
+        match self.scheduler? {
+            Scheduler::Halving { max_step, .. } => max_step,
+            Scheduler::Population { max_step, .. } => Some(max_step),
+            Scheduler::Median { .. } => None,
+        }
     }
 
     /// Converts a value of the objective so that smaller is better. NaN is worse than every number.

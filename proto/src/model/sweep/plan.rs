@@ -24,7 +24,7 @@ pub enum TrialOrder {
     Pause,
     /// Exit, because other trials are better.
     Stop,
-    /// Exit, because the trial has had all its steps.
+    /// The trial has had all its steps. It may still evaluate and save, and ends by itself.
     Finish,
 }
 

@@ -13,6 +13,7 @@ mod tests;
 use std::fmt;
 
 use proto::job::ARRAY_MAX;
+use proto::statistic::Statistic;
 use proto::sweep::{Definition, Goal, Objective, Params, Scheduler, Search, command};
 
 use self::field::Field;
@@ -198,14 +199,19 @@ fn trials(root: &Field, limit: Option<&Field>, definition: &Definition) -> Resul
 
 fn objective(field: &Field) -> Result<Objective> {
     let name = if field.value.is_object() {
-        field.allow_keys(&["name", "goal", "target"], &["impute", "impute_while_running"])?;
+        field.allow_keys(&["name", "goal", "target", "summary"], &["impute", "impute_while_running"])?;
         field.require("name", METRIC_HINT)?
     } else {
         field.clone()
     };
     let goal = field.read("goal", |goal| goal.one_of(&["minimize", "maximize"]))?;
-    let goal = if goal == Some("maximize") { Goal::Maximize } else { Goal::Minimize };
-    Ok(Objective { metric: name.name()?.to_owned(), goal, target: field.read("target", Field::number)? })
+    let (summary, metric) = match field.read("summary", |summary| summary.one_of(&["last", "min", "max"]))? {
+        Some(summary) => (Statistic::of_prefix(summary), name.name()?),
+        None => Statistic::split(name.name()?),
+    };
+    let maximizes = goal.map_or(summary == Some(Statistic::Max), |goal| goal == "maximize");
+    let goal = if maximizes { Goal::Maximize } else { Goal::Minimize };
+    Ok(Objective { metric: metric.to_owned(), goal, summary, target: field.read("target", Field::number)? })
 }
 
 fn warm_start(field: &Field) -> Result<Vec<String>> {

@@ -8,13 +8,15 @@ use exec::client::RunnerHandle;
 use futures::future::join_all;
 use metrics::PointSelection;
 use proto::core_io::Run;
-use proto::sweep::{Goal, Report};
+use proto::sweep::{Goal, Objective, Report};
+use proto::track::{MetricSummary, Scalar};
 use proto::{AttemptId, JobRole};
 
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::note_in_log;
 use crate::jobs::tracks::imports::note_pruned;
 use crate::spawn;
+use crate::sweeps::reports::compared;
 use crate::sweeps::{ReportDecision, Sweeps, TrialReport};
 
 /// What a running trial waits for.
@@ -34,7 +36,10 @@ pub(crate) async fn watch(sweeps: Arc<Sweeps>, runner: RunnerHandle) {
         let mut turns = Vec::new();
         for run in sweeps.jobs.running() {
             let JobRole::Trial(trial) = &run.spec.role else { continue };
-            let (Some(until), Some(objective)) = (trial.until, trial.objective.clone()) else { continue };
+            let Some(until) = trial.until else { continue };
+            let Some(objective) = sweeps.definition(run.attempt.job).ok().flatten().and_then(|it| it.objective) else {
+                continue;
+            };
             let stage = stages.get(&run.attempt).copied().unwrap_or(PruningStage::Milestone(until));
             let (sweeps, runner) = (&sweeps, &runner);
             turns.push(async move { (run.attempt, advance(sweeps, runner, &run, &objective, stage).await) });
@@ -48,7 +53,7 @@ async fn advance(
     sweeps: &Sweeps,
     runner: &RunnerHandle,
     run: &Arc<Run>,
-    objective: &(String, Goal),
+    objective: &Objective,
     mut stage: PruningStage,
 ) -> PruningStage {
     loop {
@@ -65,14 +70,18 @@ async fn advance(
                 return stage;
             }
             let verb = if decision == ReportDecision::Stop { "stops" } else { "pauses" };
-            note_in_log(&sweeps.jobs, run, &format!("the sweep {verb} this trial for value {step} of {}", objective.0));
+            note_in_log(
+                &sweeps.jobs,
+                run,
+                &format!("the sweep {verb} this trial for value {step} of {}", objective.metric),
+            );
             sweeps.jobs.stop_processes(runner, run);
             return PruningStage::Nothing;
         }
-        stage = match sweeps.report(run.attempt.job, TrialReport { step, values, log: false }).await {
+        stage = match sweeps.decide(run, TrialReport { step, values, log: false }).await {
             // Without an answer of the coordinator, this is the next step. Other trials must not wait for all of them.
             Ok(ReportDecision::Continue(Some(next))) => return PruningStage::Milestone(next),
-            Ok(ReportDecision::Continue(None)) => PruningStage::Nothing,
+            Ok(ReportDecision::Continue(None) | ReportDecision::Finish) => PruningStage::Nothing,
             Ok(decision) => PruningStage::Decided(step, decision),
             Err(_) => return stage,
         };
@@ -81,14 +90,17 @@ async fn advance(
 
 /// The report for the first `step` values of the objective. `None` if there are fewer, or if the trial reports by
 /// itself. Blocks.
-fn report_at(jobs: &Jobs, run: &Run, (metric, goal): &(String, Goal), step: u64) -> Option<Report> {
+fn report_at(jobs: &Jobs, run: &Run, objective: &Objective, step: u64) -> Option<Report> {
+    let Objective { metric, goal, .. } = objective;
     let first = PointSelection { after: 0, points: u32::try_from(step).ok()?, every: true };
-    let page = jobs.tracks().while_running(run.attempt, |reader| {
-        (reader.imported_points(metric) >= step).then(|| reader.page(metric, first).ok()?)?
-    })??;
-    let finite: Vec<f64> = page.points.iter().map(|point| point.value).filter(|value| value.is_finite()).collect();
-    let best = finite.iter().copied().reduce(if *goal == Goal::Maximize { f64::max } else { f64::min });
-    let last = Some(page.points.last()?.value).filter(|value| value.is_finite());
-    let mean = finite.iter().sum::<f64>() / finite.len() as f64;
-    Some(Report { value: last.unwrap_or(f64::NAN).into(), best: best.unwrap_or(f64::NAN).into(), mean: mean.into() })
+    jobs.tracks().while_running(run.attempt, |reader| {
+        let page = (reader.imported_points(metric) >= step).then(|| reader.page(metric, first).ok()?)??;
+        let mut finite = page.points.iter().filter(|it| it.value.is_finite()).map(|it| Scalar::Number(it.value.into()));
+        let mut summary = MetricSummary::of(finite.next().unwrap_or(Scalar::Number(f64::NAN.into())), 0, 0);
+        finite.for_each(|value| summary.push(value, 0, 0));
+        let best = summary.range.map_or(f64::NAN.into(), |(min, max)| if *goal == Goal::Maximize { max } else { min });
+        let last = Some(page.points.last()?.value).filter(|value| value.is_finite()).unwrap_or(f64::NAN);
+        let mean = summary.sum.get() / summary.count as f64;
+        Some(Report { value: compared(reader, objective, &summary, last).into(), best, mean: mean.into() })
+    })?
 }

@@ -7,13 +7,17 @@ use std::time::Duration;
 use proto::JobId;
 use proto::core_io::Run;
 use proto::event::Event;
+use proto::statistic::{MetricView, Statistic};
 use proto::sweep::trial::is_trial;
-use proto::sweep::{Definition, Report, Scheduler, TrialOrder, TrialPlan};
+use proto::sweep::{Definition, Objective, Report, Scheduler, TrialOrder, TrialPlan};
+use proto::track::MetricSummary;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::NodeError;
 use crate::jobs::attempt::trials;
+use crate::spawn;
 use crate::sweeps::Sweeps;
+use metrics::TrackReader;
 
 /// Maximum time to wait for the coordinator. A trial must not idle on a GPU while another node takes the sweep over.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +40,8 @@ pub enum ReportDecision {
     Continue(Option<u64>),
     Pause,
     Stop,
+    /// The trial has had all its steps. Nobody ends it, because it may still evaluate and save.
+    Finish,
 }
 
 impl Sweeps {
@@ -44,7 +50,7 @@ impl Sweeps {
     ///
     /// # Errors
     /// [`NodeError::Invalid`] if the job does not run on this node.
-    pub async fn report(&self, job: JobId, report: TrialReport) -> Result<ReportDecision, NodeError> {
+    pub async fn report(&self, job: JobId, mut report: TrialReport) -> Result<ReportDecision, NodeError> {
         let run = self.running_trial(job).await?;
         if report.log {
             trials::log_objective(&self.context.home, &run, report.step, report.values.value.get())?;
@@ -52,10 +58,32 @@ impl Sweeps {
         if !is_trial(&run.spec) {
             return Ok(ReportDecision::Continue(None));
         }
-        let decision = match self.wait_for_order(&run, report).await? {
+        if let Some(objective) = self.definition(job)?.and_then(|it| it.objective) {
+            let (jobs, attempt, last) = (self.jobs.clone(), run.attempt, report.values.value.get());
+            let read = move |reader: &TrackReader| {
+                Some(compared(reader, &objective, reader.summary().metrics.get(&objective.metric)?, last))
+            };
+            let value = spawn::blocking(move || jobs.tracks().while_running(attempt, read)?).await;
+            report.values.value = value.ok().flatten().unwrap_or(last).into();
+        }
+        let decision = self.decide(&run, report).await?;
+        // Rank 0 may leave its loop now, without the others.
+        if decision == ReportDecision::Finish && run.attempt.node_rank() == 0 && !run.spec.round().is_empty() {
+            trials::note_pruned(&self.context.home, run.attempt)?;
+        }
+        Ok(decision)
+    }
+
+    pub(super) async fn decide(&self, run: &Run, report: TrialReport) -> Result<ReportDecision, NodeError> {
+        let job = run.attempt.job;
+        let decision = match self.wait_for_order(run, report).await? {
             Some(TrialOrder::Run { until }) => ReportDecision::Continue(until),
             Some(TrialOrder::Pause) => ReportDecision::Pause,
-            Some(TrialOrder::Stop | TrialOrder::Finish) => ReportDecision::Stop,
+            Some(TrialOrder::Stop) => ReportDecision::Stop,
+            Some(TrialOrder::Finish) => ReportDecision::Finish,
+            None if self.definition(job)?.and_then(|it| it.max_step()).is_some_and(|max| report.step >= max) => {
+                ReportDecision::Finish
+            }
             None if self.can_resume(job)? => ReportDecision::Pause,
             None => ReportDecision::Continue(Some(report.step.saturating_add(1))),
         };
@@ -121,8 +149,15 @@ impl Sweeps {
         Ok(matches!(scheduler, Some(Scheduler::Halving { resumes: true, .. } | Scheduler::Population { .. })))
     }
 
-    fn definition(&self, job: JobId) -> Result<Option<Definition>, NodeError> {
+    pub(super) fn definition(&self, job: JobId) -> Result<Option<Definition>, NodeError> {
         let submitted = self.context.group(job.group)?.and_then(|group| group.submitted);
         Ok(submitted.and_then(|submitted| Definition::of(&submitted.spec)))
     }
+}
+
+/// The value that the scheduler compares. A trial that has diverged gets no more steps for its earlier values.
+pub(super) fn compared(reader: &TrackReader, objective: &Objective, summary: &MetricSummary, last: f64) -> f64 {
+    let found =
+        MetricView { summary, chosen: reader.notes().chosen(&objective.metric), steps: None }.get(objective.summary);
+    found.number().filter(|_| found.statistic != Statistic::Last && last.is_finite()).unwrap_or(last)
 }

@@ -2,5 +2,6 @@
 
 pub(crate) mod cell;
 pub(crate) mod listing;
+pub(crate) mod metric;
 pub(crate) mod names;
 pub(crate) mod order;

@@ -13,6 +13,7 @@ use proto::track::{Scalar, Summary};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::metric::{METRIC_KINDS, metric_cell};
 use crate::near::nearest;
 use api::error::ErrorBody;
 use api::job::JobLine;
@@ -41,7 +42,7 @@ const COLUMNS: [&str; 14] = [
     "command",
 ];
 /// Columns that need a name after a colon, such as `metric:loss`.
-const KINDS: [&str; 3] = ["metric", "param", "tag"];
+const KINDS: [&str; 6] = ["metric", "param", "tag", "last", "min", "max"];
 
 /// The columns to sort by, each with whether the order is descending. Empty: the newest job first.
 #[derive(Debug, Default, PartialEq)]
@@ -50,7 +51,8 @@ pub(crate) struct SortOrder(Vec<(SortColumn, bool)>);
 #[derive(Debug, PartialEq)]
 enum SortColumn {
     Field(&'static str),
-    Metric(String),
+    /// The kind of the column, and the name of the metric.
+    Metric(&'static str, String),
     Param(String),
     Tag(String),
 }
@@ -114,7 +116,7 @@ impl SortOrder {
     /// Whether the jobs of an array can have different values in these columns, because jobs log them. Then each job of
     /// an array has its own row.
     pub(crate) fn has_logged_columns(&self) -> bool {
-        self.0.iter().any(|(column, _)| matches!(column, SortColumn::Metric(_) | SortColumn::Param(_)))
+        self.0.iter().any(|(column, _)| matches!(column, SortColumn::Metric(..) | SortColumn::Param(_)))
     }
 
     /// The position of a job.
@@ -163,7 +165,12 @@ impl SortColumn {
         let known = COLUMNS.iter().find(|column| **column == text);
         match (known, text.split_once(':')) {
             (Some(column), _) => Ok(Self::Field(column)),
-            (None, Some(("metric", name))) if !name.is_empty() => Ok(Self::Metric(name.to_owned())),
+            (None, Some((kind, name)))
+                if !name.is_empty()
+                    && let Some(kind) = METRIC_KINDS.iter().find(|it| **it == kind) =>
+            {
+                Ok(Self::Metric(kind, name.to_owned()))
+            }
             (None, Some(("param", name))) if !name.is_empty() => Ok(Self::Param(name.to_owned())),
             (None, Some(("tag", name))) if !name.is_empty() => Ok(Self::Tag(name.to_owned())),
             (None, named) => Err(unknown(text, named)),
@@ -173,7 +180,7 @@ impl SortColumn {
     fn cell(&self, row: &SortRow<'_>, now_unix_ms: u64) -> Option<SortCell> {
         match self {
             Self::Field(name) => field_cell(name, row.line, now_unix_ms),
-            Self::Metric(name) => of_scalar(&row.summary?.metrics.get(name)?.last),
+            Self::Metric(kind, name) => of_scalar(&metric_cell(&row.summary?.view(name)?, kind)?),
             Self::Param(name) => param(name, row),
             Self::Tag(name) => {
                 row.line.tags.get(name).and_then(|text| param_number(text).map_or_else(|| of_text(text), of_number))
@@ -185,7 +192,7 @@ impl SortColumn {
     fn named(&self) -> Option<(&'static str, &str)> {
         match self {
             Self::Field(_) => None,
-            Self::Metric(name) => Some(("metric", name)),
+            Self::Metric(kind, name) => Some((kind, name)),
             Self::Param(name) => Some(("param", name)),
             Self::Tag(name) => Some(("tag", name)),
         }
@@ -203,7 +210,7 @@ fn unknown(text: &str, named: Option<(&str, &str)>) -> ErrorBody {
         Some(meant) => ErrorBody::bad_input(message, format!("did you mean {meant}?")),
         None => {
             let hint = "write submitted, started, ended, duration, state, user, project, name, node, tags, id, command, \
-                 metric:NAME, param:NAME or tag:NAME, with - before it for descending order";
+                 metric:NAME, min:NAME, max:NAME, last:NAME, param:NAME or tag:NAME, with - before it for descending order";
             ErrorBody::bad_input(message, hint)
         }
     }
@@ -345,7 +352,8 @@ impl<'a, T> PageBuilder<'a, T> {
     /// No job had a metric, parameter or tag of the order, but some job had one with a similar name.
     pub(crate) fn finish(mut self) -> Result<(Vec<T>, String), ErrorBody> {
         if let Some((unseen, meant)) = self.unseen.iter().find_map(|unseen| Some((unseen, unseen.meant()?))) {
-            let message = format!("none of these jobs has a {} {:?}", unseen.kind, unseen.name);
+            let noun = if METRIC_KINDS.contains(&unseen.kind) { "metric" } else { unseen.kind };
+            let message = format!("none of these jobs has a {noun} {:?}", unseen.name);
             return Err(ErrorBody::bad_input(message, format!("did you mean {}:{meant}?", unseen.kind)));
         }
         self.cut();
@@ -362,8 +370,8 @@ impl Unseen<'_> {
         let has_room = self.names.len() < NAMES_MAX;
         let names: Vec<&String> = match (self.kind, row.summary) {
             ("tag", _) => row.line.tags.keys().collect(),
-            ("metric", Some(summary)) => summary.metrics.keys().collect(),
-            (_, Some(summary)) => summary.params.keys().collect(),
+            ("param", Some(summary)) => summary.params.keys().collect(),
+            (_, Some(summary)) => summary.metrics.keys().collect(),
             _ => Vec::new(),
         };
         let has_it =

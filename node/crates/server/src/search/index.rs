@@ -22,7 +22,7 @@ use crate::describe::{self, Names};
 use crate::error::ApiError;
 use crate::lookup::view;
 
-/// Maximum memory of all rows in bytes. This is enough for 250,000 jobs with 15 values each. The oldest jobs are left out.
+/// Maximum memory of all rows in bytes. This is enough for 200,000 jobs with 15 values each. The oldest jobs are left out.
 const BYTES_MAX: usize = 256 << 20;
 /// Approximate memory of the name of a metric, parameter or tag.
 const KEY_BYTES: usize = 160;

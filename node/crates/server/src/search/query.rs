@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use api::error::ErrorBody;
 use api::job::{Counts, JobStatus};
 use api::search::{ColumnInfo, SearchRequest, SearchResponse};
+use proto::statistic::Statistic;
 use serde_json::Value;
 
 use super::filter::SearchFilter;
 use super::groups::{self, SortKey, sort_value};
 use super::index::Table;
-use super::row::{FIELDS, Keys, SearchColumn, SearchRow};
+use super::row::{FIELDS, Keys, Logged, SearchColumn, SearchRow};
 use crate::columns::cell::Cell;
 use crate::columns::names;
 use crate::error::ApiError;
@@ -62,7 +63,7 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
         response.groups = listed.map(|rows| groups::describe(rows, grouping, &summarized)).collect();
     }
     let page = parts.into_iter().flatten().skip(request.offset as usize).take(limit(request.limit)?);
-    response.rows = page.map(|row| to_json(row, &columns, request.columns.is_none().then_some(keys))).collect();
+    response.rows = page.map(|row| to_json(row, &columns, keys, request.columns.is_none())).collect();
     Ok(response)
 }
 
@@ -114,6 +115,11 @@ fn describe(rows: &[&SearchRow], keys: &Keys) -> Vec<ColumnInfo> {
     for (key, value) in rows.iter().flat_map(|row| &row.logged) {
         let ((info, first), cell) = (&mut columns[*key as usize], value.cell());
         info.jobs += 1;
+        if let Logged::Curve(statistic, _) = value
+            && info.summary.as_deref().is_none_or(|known| known != statistic.name() && known != "mixed")
+        {
+            info.summary = Some(if info.summary.is_some() { "mixed" } else { statistic.name() }.to_owned());
+        }
         info.varies = info.varies || first.get_or_insert_with(|| cell.clone()).compare(&cell) != Ordering::Equal;
         if let Cell::Number(number) = cell
             && number.is_finite()
@@ -130,11 +136,20 @@ fn describe(rows: &[&SearchRow], keys: &Keys) -> Vec<ColumnInfo> {
 }
 
 /// With `all`, the row also contains everything that the job has logged.
-fn to_json(row: &SearchRow, columns: &[(&str, SearchColumn)], all: Option<&Keys>) -> BTreeMap<String, Value> {
+fn to_json(row: &SearchRow, columns: &[(&str, SearchColumn)], keys: &Keys, all: bool) -> BTreeMap<String, Value> {
     let cells = columns.iter().filter_map(|&(name, column)| Some((name.to_owned(), row.get(column)?.to_json())));
     let mut json: BTreeMap<_, _> = cells.collect();
-    if let Some(keys) = all {
+    if all {
         json.extend(row.logged.iter().map(|(key, value)| (keys.names[*key as usize].clone(), value.cell().to_json())));
+    }
+    for (key, value) in &row.logged {
+        let name = &keys.names[*key as usize];
+        if let Logged::Curve(statistic, _) = value
+            && *statistic != Statistic::Last
+            && json.contains_key(name)
+        {
+            json.insert(name.replacen("metric", "summary", 1), statistic.name().into());
+        }
     }
     json.extend(row.waiting.map(|count| ("waiting".to_owned(), count.into())));
     json.extend(row.is_archived.then(|| ("archived".to_owned(), true.into())));

@@ -7,10 +7,12 @@ use api::error::ErrorBody;
 use api::job::{JobLine, JobStatus};
 use api::track::{ScriptError, TrackingInfo};
 use proto::JobId;
+use proto::statistic::{MetricView, Statistic};
 use proto::track::{SYSTEM_PREFIX, Scalar, Summary};
 use serde_json::Value;
 
 use crate::columns::cell::Cell;
+use crate::columns::metric::{METRIC_KINDS, metric_cell};
 use crate::describe::cached_run::CachedRun;
 
 /// Maximum number of characters of a text in the index. The job itself has the whole text.
@@ -58,16 +60,22 @@ pub(super) enum SearchColumn {
     Started,
     Ended,
     Duration,
-    /// A parameter, a tag, or the last value of a metric.
+    /// A parameter, a tag, or the value that stands for a metric.
     Logged(KeyId),
-    Min(KeyId),
-    Max(KeyId),
+    /// Another column of a metric, with its place in [`METRIC_KINDS`].
+    Metric(KeyId, usize),
     /// A metric, parameter or tag that no job has.
     Absent,
 }
 
 pub(super) enum Logged {
-    Number { last: f64, min: f64, max: f64 },
+    /// A parameter, or the only point of a metric.
+    Number {
+        value: f64,
+        step: f64,
+    },
+    /// The statistic that the job has chosen, and a number for each of [`METRIC_KINDS`]. An unknown step is NaN.
+    Curve(Statistic, Box<[f64; METRIC_KINDS.len()]>),
     Text(Box<str>),
 }
 
@@ -103,16 +111,19 @@ impl Keys {
     }
 
     pub(super) fn column(&self, name: &str) -> Result<SearchColumn, ErrorBody> {
-        let find = |name: &str, column: fn(KeyId) -> SearchColumn| {
+        let find = |name: &str, column: &dyn Fn(KeyId) -> SearchColumn| {
             self.numbers.get(name).copied().map_or(SearchColumn::Absent, column)
         };
         match name.split_once(':') {
-            Some(("metric" | "param" | "tag", _)) => Ok(find(name, SearchColumn::Logged)),
-            Some(("min", metric)) => Ok(find(&format!("metric:{metric}"), SearchColumn::Min)),
-            Some(("max", metric)) => Ok(find(&format!("metric:{metric}"), SearchColumn::Max)),
+            Some(("metric" | "param" | "tag", _)) => Ok(find(name, &SearchColumn::Logged)),
+            Some((kind, metric)) if let Some(at) = METRIC_KINDS.iter().position(|it| *it == kind) => {
+                Ok(find(&format!("metric:{metric}"), &|key| SearchColumn::Metric(key, at)))
+            }
             _ => FIELDS.iter().find(|(field, _)| *field == name).map(|(_, column)| *column).ok_or_else(|| {
                 let fields = FIELDS.map(|(field, _)| field).join(", ");
-                let hint = format!("write metric:NAME, min:NAME, max:NAME, param:NAME, tag:NAME, or one of {fields}");
+                let hint = format!(
+                    "write metric:NAME, min:NAME, max:NAME, last:NAME, param:NAME, tag:NAME, or one of {fields}"
+                );
                 ErrorBody::bad_input(format!("{name:?} is not a column"), hint)
             }),
         }
@@ -122,15 +133,40 @@ impl Keys {
 impl Logged {
     pub(super) fn cell(&self) -> Cell<'_> {
         match self {
-            Self::Number { last, .. } => Cell::Number(*last),
+            Self::Number { value, .. } => Cell::Number(*value),
+            Self::Curve(_, numbers) => Cell::Number(numbers[0]),
             Self::Text(text) => Cell::Text(Cow::Borrowed(text)),
+        }
+    }
+
+    fn metric_cell(&self, at: usize) -> Option<Cell<'_>> {
+        let is_step = METRIC_KINDS[at].ends_with("_step");
+        let number = match self {
+            Self::Number { step, .. } if is_step => *step,
+            Self::Number { value, .. } => *value,
+            Self::Curve(_, numbers) => numbers[at],
+            Self::Text(_) => return (METRIC_KINDS[at] == "last").then(|| self.cell()),
+        };
+        (!is_step || !number.is_nan()).then_some(Cell::Number(number))
+    }
+
+    fn of_metric(metric: &MetricView<'_>) -> Self {
+        let shown = metric.get(None);
+        let number = |kind| if let Some(Scalar::Number(it)) = metric_cell(metric, kind) { it.get() } else { f64::NAN };
+        match shown.value {
+            Scalar::Number(value) if metric.summary.count == 1 && !value.get().is_nan() => {
+                Self::Number { value: value.get(), step: metric.summary.step as f64 }
+            }
+            Scalar::Number(_) => Self::Curve(shown.statistic, METRIC_KINDS.map(number).into()),
+            Scalar::Bool(flag) => Self::Text(flag.to_string().into()),
+            Scalar::Text(text) => Self::Text(shortened(&text)),
         }
     }
 
     fn of_param(value: &Value) -> Self {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         match crate::columns::order::param_number(&text) {
-            Some(number) => Self::Number { last: number, min: number, max: number },
+            Some(number) => Self::Number { value: number, step: f64::NAN },
             None => Self::Text(shortened(&text)),
         }
     }
@@ -154,14 +190,8 @@ impl SearchRow {
         for (name, value) in summary.params.iter().map(|(name, text)| (name.clone(), parse(text))).chain(from_files) {
             add_param(format!("param:{name}"), &value, keys, &mut logged);
         }
-        for (name, metric) in summary.metrics.iter().filter(|(name, _)| !name.starts_with(SYSTEM_PREFIX)) {
-            let (min, max) = metric.range.map_or((f64::NAN, f64::NAN), |(min, max)| (min.get(), max.get()));
-            let value = match &metric.last {
-                Scalar::Number(last) => Logged::Number { last: last.get(), min, max },
-                Scalar::Bool(flag) => Logged::Text(flag.to_string().into()),
-                Scalar::Text(text) => Logged::Text(shortened(text)),
-            };
-            logged.push((keys.add(format!("metric:{name}")), value));
+        for (name, metric) in summary.views().filter(|(name, _)| !name.starts_with(SYSTEM_PREFIX)) {
+            logged.push((keys.add(format!("metric:{name}")), Logged::of_metric(&metric)));
         }
         for (name, value) in &line.tags {
             logged.push((keys.add(format!("tag:{name}")), Logged::Text(shortened(value))));
@@ -210,9 +240,8 @@ impl SearchRow {
             SearchColumn::Ended => time(self.ended_unix_ms),
             SearchColumn::Duration => time(self.duration_ms),
             SearchColumn::Logged(key) => logged(key).map(Logged::cell),
-            SearchColumn::Min(key) if let Some(Logged::Number { min, .. }) = logged(key) => Some(Cell::Number(*min)),
-            SearchColumn::Max(key) if let Some(Logged::Number { max, .. }) = logged(key) => Some(Cell::Number(*max)),
-            SearchColumn::Min(_) | SearchColumn::Max(_) | SearchColumn::Absent => None,
+            SearchColumn::Metric(key, at) => logged(key)?.metric_cell(at),
+            SearchColumn::Absent => None,
         }
     }
 
@@ -220,7 +249,7 @@ impl SearchRow {
     pub(super) fn texts<'a>(&'a self, keys: &'a Keys) -> impl Iterator<Item = &'a str> {
         let tags = self.logged.iter().filter_map(|(key, value)| match value {
             Logged::Text(text) => Some([keys.names[*key as usize].strip_prefix("tag:")?, text]),
-            Logged::Number { .. } => None,
+            Logged::Number { .. } | Logged::Curve(..) => None,
         });
         [&*self.name, &self.command, &self.note, &self.error, &self.user, &self.project]
             .into_iter()
@@ -229,10 +258,14 @@ impl SearchRow {
 
     /// Approximate memory of the row in bytes.
     pub(super) fn size(&self) -> usize {
-        let text = |value: &Logged| if let Logged::Text(text) = value { text.len() + 16 } else { 0 };
-        let texts: usize = self.logged.iter().map(|(_, value)| text(value)).sum();
+        let boxed = |value: &Logged| match value {
+            Logged::Text(text) => text.len() + 16,
+            Logged::Curve(_, numbers) => size_of_val(&**numbers),
+            Logged::Number { .. } => 0,
+        };
+        let boxes: usize = self.logged.iter().map(|(_, value)| boxed(value)).sum();
         let fields = self.command.len() + self.note.len() + self.error.len();
-        2 * size_of::<Self>() + size_of_val(&*self.logged) + texts + fields
+        2 * size_of::<Self>() + size_of_val(&*self.logged) + boxes + fields
     }
 }
 

@@ -63,6 +63,9 @@ pub(crate) async fn make_sweep(
         definition.warm_start.push(Sweep::find(node, name).await?.id);
     }
     spec.array = IndexRanges::from_range(0, trials.saturating_sub(1));
+    if definition.objective.as_ref().is_some_and(|it| it.summary.is_some()) {
+        Feature::Statistics.require(&mut spec.requirement, true);
+    }
     Feature::ExactValues.require(&mut spec.requirement, needs_exact_values(&spec.command, &definition));
     definition.write_to(spec);
     Ok(SWEEP_DOCUMENTS.put(group, &spec.project))

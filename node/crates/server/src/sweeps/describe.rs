@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proto::statistic::Statistic;
 use proto::sweep::importance::importance;
+use proto::sweep::trial::FROM_ZERO_HINT;
 use proto::sweep::{Definition, Distribution, GENERATOR_FAILED, Goal, Params, Scheduler, Search, TrialOrder, outcome};
 use proto::track::Float;
 use proto::{JobId, JobState, Member};
@@ -136,6 +138,7 @@ impl<'a> Described<'a> {
         let best = candidates
             .filter_map(|(number, trial)| Some((self.rank(number, trial)?, trial)))
             .min_by_key(|(rank, _)| *rank);
+        let chosen = self.recorded().find(|(_, trial)| trial.statistic != Statistic::Last);
         SweepLine {
             id: self.sweep.id.to_string(),
             name: first.spec.name.clone(),
@@ -149,6 +152,12 @@ impl<'a> Described<'a> {
                 metric: objective.metric.clone(),
                 goal: if objective.goal == Goal::Minimize { "minimize" } else { "maximize" }.to_owned(),
                 target: objective.target,
+                summary: objective
+                    .summary
+                    .or(chosen.map(|(_, trial)| trial.statistic))
+                    .unwrap_or_default()
+                    .name()
+                    .to_owned(),
             }),
             trials: counts,
             best: best.map(|((.., number), trial)| self.trial(number, trial)),
@@ -176,6 +185,19 @@ impl<'a> Described<'a> {
     }
 
     fn warning(&self, line: &SweepLine) -> String {
+        let restarted = || self.recorded().filter(|(_, trial)| trial.has_restarted_from_zero);
+        let from_zero = restarted().next().map(|(number, _)| {
+            let others = match restarted().count() - 1 {
+                0 => String::new(),
+                more => format!(" and {more} more"),
+            };
+            format!("trial {number}{others} had to start again from zero; {FROM_ZERO_HINT}")
+        });
+        let all = from_zero.into_iter().chain(Some(self.objective_warning(line)).filter(|text| !text.is_empty()));
+        all.collect::<Vec<_>>().join("; ")
+    }
+
+    fn objective_warning(&self, line: &SweepLine) -> String {
         let Some(objective) = line.objective.as_ref().filter(|_| line.trials.completed > 0) else {
             return String::new();
         };
@@ -184,6 +206,14 @@ impl<'a> Described<'a> {
             format!(
                 "no trial has logged a number for {metric:?}; log it in the trial, or correct the name of the objective (fnode job show {}/0 lists the metrics)",
                 self.sweep.id
+            )
+        } else if self
+            .finished()
+            .any(|(_, trial, _)| trial.objective.is_some() && trial.statistic.name() != objective.summary)
+        {
+            let ObjectiveInfo { summary, metric, .. } = objective;
+            format!(
+                "only some trials are compared by their {summary} value; name one in the objective, such as min:{metric}"
             )
         } else if !line.scheduler.is_empty() && self.recorded().all(|(_, trial)| trial.record().reports.is_empty()) {
             "no trial has reached a milestone, so none was pruned; call foundations.report after each step".to_owned()

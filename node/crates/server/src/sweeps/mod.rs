@@ -86,11 +86,11 @@ pub(crate) async fn report(
     let value = request.value.unwrap_or(f64::NAN);
     let (best, mean) = (request.best.unwrap_or(value), request.mean.unwrap_or(value));
     let values = Report { value: value.into(), best: best.into(), mean: mean.into() };
-    let (decision, next_step) =
-        match api.node.sweeps().report(job, TrialReport { step: request.step, values, log: request.log }).await? {
-            ReportDecision::Continue(next_step) => (Decision::Continue, next_step),
-            ReportDecision::Pause => (Decision::Pause, None),
-            ReportDecision::Stop => (Decision::Stop, None),
-        };
-    Ok(Json(ReportResponse { decision, next_step }))
+    let answer = api.node.sweeps().report(job, TrialReport { step: request.step, values, log: request.log }).await?;
+    let (decision, next_step) = match answer {
+        ReportDecision::Continue(next_step) => (Decision::Continue, next_step),
+        ReportDecision::Pause => (Decision::Pause, None),
+        ReportDecision::Stop | ReportDecision::Finish => (Decision::Stop, None),
+    };
+    Ok(Json(ReportResponse { decision, next_step, is_complete: answer == ReportDecision::Finish }))
 }

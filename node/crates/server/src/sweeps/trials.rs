@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use proto::record::{JobRecord, Tally};
+use proto::statistic::Statistic;
 use proto::sweep::history::TrialSource as _;
-use proto::sweep::trial::TrialResult;
+use proto::sweep::trial::{FROM_ZERO_TAG, TrialResult};
 use proto::sweep::{Definition, Params, Scheduler, Search, TrialOrder, TrialRecord};
 use proto::{GroupId, JobState, Member, NodeId};
 
@@ -31,6 +32,8 @@ pub(super) struct Trial {
     /// `None` if they follow from its number, or are not chosen yet.
     pub(super) params: Option<Params>,
     pub(super) objective: Option<(f64, i64)>,
+    pub(super) statistic: Statistic,
+    pub(super) has_restarted_from_zero: bool,
     pub(super) worker: Option<NodeId>,
     pub(super) attempts: u32,
     pub(super) started_unix_ms: Option<u64>,
@@ -112,6 +115,8 @@ impl Trial {
             record: None,
             params: result.params.filter(|_| chooses_params && result.state.is_final()),
             objective: result.objective,
+            statistic: result.statistic,
+            has_restarted_from_zero: job.marks.tags.get(FROM_ZERO_TAG).is_some_and(|(_, value)| value.is_some()),
             worker: job.counted().map(|(key, _)| key.worker),
             attempts: u32::try_from(job.rounds().count()).unwrap_or(u32::MAX),
             started_unix_ms: starts.chain(ran().map(|finished| finished.started_unix_ms)).min(),
@@ -143,6 +148,7 @@ impl Trial {
         let reported = self.record().last_report();
         let reported = reported.map(|(step, report)| (report.value.get(), i64::try_from(step).unwrap_or(i64::MAX)));
         match (self.objective, reported) {
+            (Some(logged), _) if self.statistic != Statistic::Last => Some(logged),
             (Some(logged), Some(reported)) if logged.1 < reported.1 && self.ended_unix_ms.is_none() => Some(reported),
             (logged, reported) => logged.or(reported),
         }

@@ -238,7 +238,8 @@ fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Opti
         command: spec.command,
         commit: spec.checkout.map(|checkout| checkout.commit).unwrap_or_default(),
         params,
-        metrics: tracking.metrics.into_iter().map(|(name, metric)| (name, metric.last)).collect(),
+        metrics: tracking.metrics.iter().map(|(name, metric)| (name.clone(), metric.value())).collect(),
+        metric_summaries: tracking.metrics,
         read: labels.current(node, read)?,
         made: labels.current(node, made)?,
     }))

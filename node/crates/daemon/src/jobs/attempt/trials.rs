@@ -7,15 +7,17 @@ use std::path::Path;
 
 use proto::core_io::Run;
 use proto::feature::Feature;
-use proto::sweep::spelling;
-use proto::sweep::trial::is_trial;
+use proto::record::AttemptRecord;
+use proto::sweep::trial::{FROM_ZERO_HINT, FROM_ZERO_TAG, is_trial};
+use proto::sweep::{TrialPlan, spelling};
 use proto::{AttemptId, Ending, GroupSpec, JobRole};
 use serde_json::{Value, json};
 
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::home::Home;
-use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, track_path};
+use crate::jobs::Jobs;
+use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, note_in_log, track_path};
 use exec::protocol::LOG_MODE;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
@@ -25,6 +27,32 @@ const PRUNED_FILE: &str = "pruned";
 /// Writes the parameters of a trial to its track file, so that its record has them whatever its program logs.
 pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
     params_line(run).map_or(Ok(()), |line| append(home, run.attempt, &line))
+}
+
+/// Warns if a trial that has run before has no checkpoint. Its attempt must be prepared.
+pub(crate) fn warn_if_from_zero(jobs: &Jobs, run: &Run) {
+    let AttemptId { job, epoch, number } = run.attempt;
+    let is_first = epoch <= 1 && number <= 1 && run.spec.options.continues.is_none();
+    let has_checkpoint = run.checkpoint.as_ref().is_some_and(|offered| !offered.bundles.is_empty());
+    if !is_trial(&run.spec)
+        || is_first
+        || has_checkpoint
+        || run.spec.options.resume.is_some()
+        || run.attempt.node_rank() > 0
+    {
+        return;
+    }
+    let has_run = |it: &AttemptRecord| it.started_unix_ms.is_some() || it.tracked.is_some();
+    let earlier = jobs.context.continued(&run.spec, job.member).unwrap_or_default();
+    let records: Vec<_> = earlier.into_iter().chain([job]).filter_map(|job| jobs.context.job(job).ok()?).collect();
+    // The offer of a promoted trial can arrive before its records.
+    let is_promoted = TrialPlan::of(&run.spec).is_some_and(|plan| plan.revision > 1);
+    if (is_promoted || records.iter().any(|it| it.attempts.values().any(has_run)))
+        && records.iter().all(|it| it.checkpoints.is_empty())
+    {
+        note_in_log(jobs, run, &format!("warning: this trial starts again from zero; {FROM_ZERO_HINT}"));
+        let _ = append(&jobs.context.home, run.attempt, &json!(["t", FROM_ZERO_TAG, "true"]));
+    }
 }
 
 /// The first line of the track file. `None` unless `run` is a trial.

@@ -98,7 +98,7 @@ impl TrackDraft {
     }
 
     fn tracked(&self) -> Tracked {
-        Tracked { revision: self.revision, summary: self.reader.summary().bounded(), files: self.files }
+        Tracked { revision: self.revision, summary: self.reader.bounded_summary(), files: self.files }
     }
 
     /// Makes new artifacts visible to readers. This is not done for each upload, because it writes the whole list.

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use crate::context::unix_ms;
-use crate::jobs::attempt::layout;
+use crate::jobs::attempt::{layout, trials};
 use crate::jobs::collect::{Collected, finished};
 use crate::jobs::prepare;
 use crate::jobs::prepare::Prepared;
@@ -169,6 +169,7 @@ impl LocalAttempts {
         let (attempt, storing) = (run.attempt, self.jobs.storing.of(run.attempt));
         let (stage, dir) = match self.prepare_now(&run) {
             Some(Ok(prepared)) => {
+                trials::warn_if_from_zero(&self.jobs, &run);
                 self.orders.push(prepared.order);
                 (AttemptStage::Ordered, prepared.dir)
             }
@@ -209,6 +210,7 @@ impl LocalAttempts {
                 Some(prepared) => prepared,
                 None => prepare::prepare(&jobs, &run).await.map(Prepared::from),
             };
+            let prepared = prepared.inspect(|_| trials::warn_if_from_zero(&jobs, &run));
             let _ = done.send(AttemptUpdate::Prepared(run.attempt, prepared.map(Box::new)));
         };
         spawn::task(work).abort_handle()

@@ -103,15 +103,14 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
         return Err(StartFailure::System(format!("this node cannot read the condition {text}")));
     };
     let job = usable(jobs, JobId::only(group)).await?.jobs.pop().map(|(_, job)| job).unwrap_or_default();
-    let Some(value) = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.metrics.get(&metric))
-    else {
+    let Some(found) = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.value(&metric)) else {
         return Err(StartFailure::System(format!("step {step} has not logged the metric {metric:?} of the condition")));
     };
-    let (holds, value) = comparison.test(&value.last);
+    let (holds, value) = comparison.test(&found.value);
     if holds {
         return Ok(());
     }
-    let reason = format!("it needs {text}, but the metric is {value}");
+    let reason = format!("it needs {text}, but the metric is {value} (its {} value)", found.statistic.name());
     layout::note_in_log(jobs, run, &format!("the step is skipped: {reason}"));
     let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&SKIP_REASON, &reason) };
     jobs.context.event_loop.write(event).await.map_err(|_| NOT_YET)?;

@@ -82,7 +82,7 @@ struct Live {
 
 impl Live {
     fn tracked(&self) -> Tracked {
-        Tracked { revision: self.revision, summary: self.reader.summary().bounded(), files: self.files }
+        Tracked { revision: self.revision, summary: self.reader.bounded_summary(), files: self.files }
     }
 }
 
@@ -310,7 +310,8 @@ pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackEr
         return Ok(None);
     }
     // This reads the file again from the start with another reader, because somebody may still use the first one.
-    let Sealed { summary, tags, series, uploads } = match reader(&jobs.context.home, attempt, SERIES_FILE).seal() {
+    let Sealed { summary, notes, tags, series, uploads } = match reader(&jobs.context.home, attempt, SERIES_FILE).seal()
+    {
         Ok(sealed) => sealed,
         Err(source) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
             return Err(BlobError::Io { verb: "write", path: attempt_dir(&jobs.context.home, attempt), source }.into());
@@ -320,7 +321,7 @@ pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackEr
             return Ok(None);
         }
     };
-    let summary = bounded_with_objective(&summary, run);
+    let summary = notes.added_to(bounded_with_objective(&summary, run));
     // Writing, syncing and replicating a file takes longer than a short trial. But an archive has no summary.
     let is_archived = || jobs.archives.is_archived(run, jobs.has_account_of(run));
     let series = series.filter(|_| !is_trial(&run.spec) || !Series::is_complete_in(&summary) || is_archived());
