@@ -23,6 +23,14 @@ export function splitColumn(column) {
 export const kindOf = (column) => splitColumn(column)[0];
 export const nameOf = (column) => splitColumn(column)[1];
 
+export const STATISTICS = ['last', 'min', 'max'];
+
+/** Which value of a `metric:` column these rows of a search show. */
+export function statisticOf(rows, column) {
+  const all = new Set(rows.filter((row) => column in row).map((row) => row[`summary:${nameOf(column)}`] ?? 'last'));
+  return all.size > 1 ? 'mixed' : ([...all][0] ?? 'last');
+}
+
 /** Guesses from the name of a metric which values are better: -1 for low ones, 1 for high ones, 0 if unknown. */
 export function direction(name) {
   // A search of scikit-learn logs `std_test_score`, `mean_score_time` and `rank_test_score`.

@@ -5,7 +5,17 @@ import { html } from '../../vendor/preact.js';
 import { COLORS, completeAxis, lineStyle, MUTED } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { delta, metric, plural } from '../../core/format.js';
-import { byImportance, COMPARE_MAX, direction, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
+import {
+  byImportance,
+  COMPARE_MAX,
+  direction,
+  idFilter,
+  jobName,
+  kindOf,
+  nameOf,
+  statisticOf,
+  STATISTICS,
+} from '../../core/job.js';
 import { labelsFor } from '../../core/labels.js';
 import { useQuery } from '../../core/live.js';
 import { param, params, setParams, useTitle } from '../../core/route.js';
@@ -54,7 +64,20 @@ export default function Compare() {
   `;
 }
 
-function Comparison({ ids, jobs, infos }) {
+/** Gives `rows` the value of the goal that the address asks for. */
+function useStatistic(ids, rows, goal) {
+  const statistic = kindOf(goal) === 'metric' && STATISTICS.find((name) => name === param('of'));
+  const column = `${statistic}:${nameOf(goal)}`;
+  const load = (signal) =>
+    search({ filter: idFilter(ids), archived: true, columns: [column], limit: COMPARE_MAX }, signal);
+  const { data } = useQuery(statistic && [ids, column], load, { every: 5000 });
+  const values = new Map(data?.rows.filter((row) => column in row).map((row) => [row.id, row[column]]));
+  return rows.map((row) =>
+    values.has(row.id) ? { ...row, [goal]: values.get(row.id), [`summary:${nameOf(goal)}`]: statistic } : row,
+  );
+}
+
+function Comparison({ ids, jobs: rows, infos }) {
   const brushes = readBrushes(params('brush'));
   const names = (kind, test) =>
     infos.filter((info) => kindOf(info.name) === kind && test(info)).map((info) => info.name);
@@ -64,6 +87,7 @@ function Comparison({ ids, jobs, infos }) {
   );
   const columns = [...varied, 'duration', ...metrics];
   const goal = metrics.find((name) => nameOf(name) === param('metric')) ?? metrics[0] ?? 'duration';
+  const jobs = useStatistic(ids, rows, goal);
   const sign = { highest: 1, lowest: -1 }[param('best')] ?? (direction(goal) || (metrics.length ? 1 : -1));
   const chosen = params('parallel').filter((column) => column !== goal);
   const axes = [...(chosen.length ? chosen : varied.slice(0, AXES_MAX)), goal].map((column) => ({
@@ -92,7 +116,7 @@ function Comparison({ ids, jobs, infos }) {
       title="Compare ${plural(jobs.length, 'job')}"
       lead=${metrics.length > 0 && verdict(kept[0], baseline, goal)}
     >
-      ${metrics.length > 0 && html`<${Goal} ...${{ metrics, goal, sign }} />`}
+      ${metrics.length > 0 && html`<${Goal} statistic=${statisticOf(jobs, goal)} ...${{ metrics, goal, sign }} />`}
       <${SavedViews} />
       <${Button} icon="copy" onClick=${copyLink}>Copy link<//>
       <${Button} icon="plus" disabled=${ids.length >= COMPARE_MAX} onClick=${add}>Add job<//>
@@ -127,7 +151,7 @@ function verdict(best, baseline, goal) {
   return `${jobName(best)} has the best ${nameOf(goal)}: ${metric(best[goal])}${lead}.`;
 }
 
-function Goal({ metrics, goal, sign }) {
+function Goal({ metrics, goal, sign, statistic }) {
   return html`
     <span class="muted">Best is</span>
     <${Select}
@@ -137,10 +161,16 @@ function Goal({ metrics, goal, sign }) {
       onChange=${(best) => setParams({ best, from: '' })}
     />
     <${Select}
+      label="Value of the curve"
+      options=${[...new Set([...STATISTICS, statistic])].map((word) => [word, word])}
+      value=${statistic}
+      onChange=${(of) => setParams({ of, from: '' })}
+    />
+    <${Select}
       label="Metric"
       options=${metrics.map(nameOf).map((name) => [name, name])}
       value=${nameOf(goal)}
-      onChange=${(metric) => setParams({ metric, best: '', from: '', zoom: '' })}
+      onChange=${(metric) => setParams({ metric, best: '', of: '', from: '', zoom: '' })}
     />
   `;
 }

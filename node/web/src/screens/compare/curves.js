@@ -7,7 +7,7 @@ import { LineKey, Spread } from '../../charts/curves.js';
 import { entriesOf } from '../../charts/entries.js';
 import { COLORED_GROUPS, useStyles } from '../../charts/legend.js';
 import { count, metric } from '../../core/format.js';
-import { nameOf } from '../../core/job.js';
+import { nameOf, statisticOf } from '../../core/job.js';
 import { params } from '../../core/route.js';
 import { Section, Table } from '../../ui/basics.js';
 import { GroupChooser } from '../jobs/view-options.js';
@@ -51,7 +51,13 @@ function Groups({ entries, goal }) {
     ['Deviation', ({ summary, jobs }) => html`<${Spread} summary=${summary} size=${jobs.length} />`, 'number'],
   ];
   return html`
-    <${Section} title="Groups" note="last ${nameOf(goal)}, the best first">
+    <${Section}
+      title="Groups"
+      note="${statisticOf(
+        entries.flatMap((entry) => entry.jobs),
+        goal,
+      )} ${nameOf(goal)}, the best first"
+    >
       <div class="group-results" role="group" aria-label="Results of the groups" tabindex="0">
         <${Table} columns=${columns} rows=${entries} keyOf=${({ key }) => key} />
       </div>

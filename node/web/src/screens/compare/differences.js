@@ -4,7 +4,7 @@ import { html, useState } from '../../vendor/preact.js';
 import { LineKey } from '../../charts/curves.js';
 import { get, path } from '../../core/api.js';
 import { byName, delta, duration, isNumeric, metric, value } from '../../core/format.js';
-import { direction, jobName, kindOf, mainAttempt, nameOf, packagesOf } from '../../core/job.js';
+import { direction, jobName, kindOf, mainAttempt, nameOf, packagesOf, statisticOf } from '../../core/job.js';
 import { labelsFor } from '../../core/labels.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref, param, setParams } from '../../core/route.js';
@@ -35,7 +35,7 @@ export function Differences({ shown, jobs, goal, sign, styleOf, labelOf, onRemov
   const code = useQuery(ids, async (signal) => new Map(await Promise.all(ids.map((id) => loadCode(id, signal)))));
   const rows = shown.map((job) => ({ ...job, ...(!code.isStale && code.data?.get(job.id)) }));
   const all = [...new Set([goal, ...rows.flatMap(Object.keys).sort(byName)])].filter(
-    (name) => name.includes(':') || FIELDS.includes(name),
+    (name) => (name.includes(':') && kindOf(name) !== 'summary') || FIELDS.includes(name),
   );
   const different = all.filter((column) => differs(rows, column));
   const groups = Map.groupBy(param('values') || rows.length === 1 ? all : different, kindOf);
@@ -136,6 +136,7 @@ function Line({ column, rows, jobs, sign }) {
     const gain = isMetric && item - base;
     return html`
       <td class=${classes(at > 0 && isSame(item, base) && 'faint')} title=${value(item, 15)}>
+        ${isMetric && statisticOf(rows, column) !== 'last' && html`<small class="faint">${statisticOf([rows[at]], column)} </small>`}
         <${item === best ? 'b' : 'span'} class=${isNumeric(text) && 'whole'}>${text}<//>${' '}
         ${
           Boolean(gain) &&

@@ -4,11 +4,12 @@ import { html, useState } from '../../vendor/preact.js';
 import { ChartControls, LineChart, LineKey, useChartView, useCurves, useTimeView } from '../../charts/curves.js';
 import { lineStyle } from '../../charts/scales.js';
 import { get, path } from '../../core/api.js';
-import { count, metric, plural, sortedByName, value } from '../../core/format.js';
+import { count, plural, sortedByName, value } from '../../core/format.js';
 import { byImportance, hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { param, setParams } from '../../core/route.js';
 import { ErrorNotice, Facts, SearchInput, Section } from '../../ui/basics.js';
+import { Statistics } from './statistics.js';
 
 const CHARTS_AT_FIRST = 4;
 /** Number of charts that are loaded together, and that one click adds. */
@@ -108,22 +109,15 @@ function Figure({ title, keys, curves, metrics, view, note }) {
       <figcaption class="row wrap">
         <h3>${name}</h3>
         ${note && html`<span class="faint">${note}</span>`}
-        ${lines.map(
-          (line) => html`
-            <span class="row muted number">
-              ${
-                keys.length > 1 &&
-                html`
-                  <${LineKey} ...${line} />
-                  <span>${line.label.match(SPLIT)?.[1]}</span>
-                `
-              }
-              ${metric(metrics[line.label]?.last)}
-            </span>
-          `,
-        )}
       </figcaption>
       <${LineChart} label=${name} lines=${lines.filter((line) => line.xs)} view=${view} />
+      ${lines.map(
+        (line) =>
+          html` <div class="row muted">
+            ${keys.length > 1 && html`<${LineKey} ...${line} /><span>${line.label.match(SPLIT)?.[1]}</span>`}
+            ${metrics[line.label] && html`<${Statistics} of=${metrics[line.label]} />`}
+          </div>`,
+      )}
     </figure>
   `;
 }

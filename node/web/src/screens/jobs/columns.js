@@ -1,17 +1,16 @@
 // The columns of the job table: which exist, which are shown at first, and how wide they are. Pure functions.
 // The names are those of the search API. `curve:NAME` is added here, for a small picture of a metric.
 
-import { capitalized, delta, duration, isNumeric, metric, parameter, sum, time } from '../../core/format.js';
+import { capitalized, count, delta, duration, isNumeric, metric, parameter, sum, time } from '../../core/format.js';
 import { spreadText } from '../../core/groups.js';
-import { byImportance, direction, kindOf, nameOf, splitColumn } from '../../core/job.js';
+import { byImportance, direction, kindOf, nameOf, splitColumn, STATISTICS } from '../../core/job.js';
 
 export const [CHECK_WIDTH, NAME_WIDTH] = [32, 240];
 export const TIMES = ['submitted', 'started', 'ended'];
+const DERIVED = [...STATISTICS.flatMap((kind) => [kind, `${kind}_step`]), 'curve'];
 export const KIND_TITLES = {
   metric: 'Metrics',
-  min: 'Metrics',
-  max: 'Metrics',
-  curve: 'Metrics',
+  ...Object.fromEntries(DERIVED.map((kind) => [kind, 'Metrics'])),
   param: 'Parameters',
   tag: 'Tags',
   field: '',
@@ -30,21 +29,28 @@ const FIELD_WIDTHS = {
   error: 300,
   id: 330,
 };
-const [DELTA_WIDTH, CELL_PADDING, GROUP_WIDTH] = [68, 18, 380];
+const [DELTA_WIDTH, CELL_PADDING, GROUP_WIDTH, STATISTIC_WIDTH] = [68, 18, 380, 36];
 /** The width of a digit in a wide font. It is only used until the table has measured its rows. */
 const DIGIT_WIDTH = 8.5;
 
-export const isMetric = (column) => ['metric', 'min', 'max'].includes(kindOf(column));
+export const isMetric = (column) => ['metric', ...STATISTICS].includes(kindOf(column));
 
-export function titleOf(column) {
+const isStep = (column) => kindOf(column).endsWith('_step');
+
+/** With the `info` of a search, the title of a curve says which of its values is shown. */
+export function titleOf(column, info) {
   const [kind, name] = splitColumn(column);
-  return { field: capitalized(name), min: `min ${name}`, max: `max ${name}`, curve: `${name} curve` }[kind] ?? name;
+  if (isStep(column)) return `step of ${kind.split('_')[0]} ${name}`;
+  const statistic = STATISTICS.includes(kind) ? kind : info?.summary;
+  if (statistic && statistic !== 'mixed') return `${statistic} ${name}`;
+  return { field: capitalized(name), curve: `${name} curve` }[kind] ?? name;
 }
 
 /** The text of a cell that has a value. */
 export function textOf(column, cell) {
   if (column === 'duration') return duration(cell);
   if (TIMES.includes(column)) return time(cell);
+  if (isStep(column)) return count(cell);
   return isMetric(column) ? metric(cell) : parameter(cell);
 }
 
@@ -68,7 +74,7 @@ function widthOf(column, info, hasBaseline) {
   const ends = info?.min == null ? [] : [info.min, info.max].map((end) => textOf(column, end).length * DIGIT_WIDTH);
   const usual = { param: ends.length ? 68 : 104, curve: 104 }[kindOf(column)] ?? 84;
   const least = Math.ceil(Math.max(usual, ...ends.map((width) => width + CELL_PADDING)));
-  return FIELD_WIDTHS[column] ?? Math.min(220, Math.max(least, titleOf(column).length * 7 + 30));
+  return FIELD_WIDTHS[column] ?? Math.min(220, Math.max(least, titleOf(column, info).length * 7 + 30));
 }
 
 /** The name of a group has several parameters. */
@@ -77,7 +83,7 @@ const nameWidth = (width, isGrouped) => Math.min(isGrouped ? GROUP_WIDTH : NAME_
 /** All columns that can be chosen. `infos` is the description of the columns from a search. */
 export function allColumns(infos) {
   const metrics = infos.filter((info) => isMetric(info.name) && info.min != null).map((info) => nameOf(info.name));
-  const derived = metrics.flatMap((name) => [`min:${name}`, `max:${name}`, `curve:${name}`]);
+  const derived = metrics.flatMap((name) => DERIVED.map((kind) => `${kind}:${name}`));
   return [...Object.keys(FIELD_WIDTHS), ...infos.map((info) => info.name), ...derived];
 }
 
@@ -129,10 +135,12 @@ export function layOut({
     .toSorted((one, other) => pinned.includes(other) - pinned.includes(one))
     .map((name) => {
       const info = infos.find((info) => info.name === name);
-      const isNumber = isMetric(name) || info?.min != null || name === 'duration' || TIMES.includes(name);
+      const isNumber =
+        isMetric(name) || isStep(name) || info?.min != null || name === 'duration' || TIMES.includes(name);
       const { number, delta } = needed(name);
       const deltaWidth = hasBaseline && isMetric(name) ? Math.max(DELTA_WIDTH, delta) : 0;
-      return { name, isNumber, deltaWidth, width: Math.max(widthOf(name, info), number + CELL_PADDING) + deltaWidth };
+      const padding = CELL_PADDING + (info?.summary === 'mixed' ? STATISTIC_WIDTH : 0);
+      return { name, info, isNumber, deltaWidth, width: Math.max(widthOf(name, info), number + padding) + deltaWidth };
     });
   const rest = width - CHECK_WIDTH - sum(columns, (column) => column.width);
   columns.unshift({ name: 'name', width: Math.max(rest, nameWidth(width, isGrouped)) });

@@ -5,7 +5,7 @@ import { LineKey, Sparkline, useSparklines } from '../../charts/sparkline.js';
 import { get, mayChange, path } from '../../core/api.js';
 import { count, delta, metric, plural, sum, value } from '../../core/format.js';
 import { groupName, keyOf, spreadText } from '../../core/groups.js';
-import { hasEnded, jobName, kindOf, nameOf } from '../../core/job.js';
+import { hasEnded, jobName, kindOf, nameOf, statisticOf } from '../../core/job.js';
 import { params, projectHref, setParams } from '../../core/route.js';
 import { Button, classes, JobLink, Time } from '../../ui/basics.js';
 import { Icon } from '../../ui/icons.js';
@@ -146,7 +146,7 @@ function Title({ column, kind, isFirst }) {
         onClick=${(event) => setParams({ sort: nextSort(sort, name, event.shiftKey) })}
       >
         ${order && html`<${Icon} name=${order === 'ascending' ? 'up' : 'down'} />`}
-        <span class="cut">${titleOf(name)}</span>
+        <span class="cut">${titleOf(name, column.info)}</span>
       </button>
     </th>
   `;
@@ -183,7 +183,7 @@ function Group({ group, columns: [, ...columns], grouping, best, isOpen, toggle 
   `;
 }
 
-function content(job, { name: column, deltaWidth }, { baseline, best, valuesOf }) {
+function content(job, { name: column, info, deltaWidth }, { baseline, best, valuesOf }) {
   const [cell, kind] = [job[column], kindOf(column)];
   if (column === 'name') {
     const notes = [
@@ -204,6 +204,7 @@ function content(job, { name: column, deltaWidth }, { baseline, best, valuesOf }
   if (!isMetric(column)) return html`<span title=${value(cell, 15)}>${textOf(column, cell)}</span>`;
   const [difference, style] = [cell - baseline?.[column], { width: `${deltaWidth}px` }];
   return html`
+    ${info?.summary === 'mixed' && html`<small class="faint">${statisticOf([job], column)} </small>`}
     <${cell === best.get(column) ? 'b' : 'span'} title=${value(cell, 15)}>${textOf(column, cell)}<//>
     ${deltaWidth > 0 && html`<small class="delta" style=${style}>${difference ? delta(difference) : ''}</small>`}
   `;

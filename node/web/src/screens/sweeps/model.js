@@ -21,6 +21,11 @@ const SCHEDULERS = {
 export const sweepName = (sweep) => sweep.name || sweep.id.slice(0, 18);
 export const isActive = (sweep) => ['running', 'paused'].includes(sweep.state);
 export const endedCount = ({ completed, pruned, failed, stopped }) => completed + pruned + failed + stopped;
+/** Whether trials are compared by another value than their last one. */
+export const isSummarized = (objective) => (objective?.summary ?? 'last') !== 'last';
+export const objectiveName = (objective) =>
+  isSummarized(objective) ? `${objective.summary} ${objective.metric}` : objective?.metric;
+
 /** 1 if high values of the objective are better, else -1. */
 export const signOf = (sweep) => (sweep.objective?.goal === 'maximize' ? 1 : -1);
 

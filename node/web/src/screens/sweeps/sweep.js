@@ -26,6 +26,8 @@ import {
   signOf,
   sweepName,
   thinned,
+  isSummarized,
+  objectiveName,
 } from './model.js';
 import { Trials } from './trials.js';
 
@@ -98,7 +100,7 @@ function Summary({ user, objective, max_concurrent: atOnce, submitted_unix_ms: s
   return html`
     <span class="summary row wrap">
       <span>by ${user}</span>
-      ${objective && html`<span>${objective.goal}s ${objective.metric}${target}</span>`}
+      ${objective && html`<span>${objective.goal}s ${objective.metric}${target} (${objective.summary} value)</span>`}
       <span>${method(sweep)}</span>
       ${atOnce && html`<span>${plural(atOnce, 'trial')} at once</span>`}
       <${Time} at=${submitted} />
@@ -208,7 +210,7 @@ function Best({ sweep, rows, parameters }) {
       <div class="row best">
         <b title=${value(best.value, 15)}>${metric(best.value)}</b>
         <p class="muted">
-          ${objective.metric}${best.state !== 'completed' && ` at step ${count(best.step)}`}<br />
+          ${objectiveName(objective)}${(best.state !== 'completed' || isSummarized(objective)) && ` at step ${count(best.step)}`}<br />
           ${gain * signOf(sweep) > 0 && html`<span class="better">${delta(gain)}</span> to the median`}
         </p>
       </div>

@@ -9,7 +9,7 @@ import { Empty, ErrorNotice, PageHead, Pending, Table, Time } from '../../ui/bas
 import { StateIcon } from '../../ui/icons.js';
 import { Command } from '../../ui/overlays.js';
 import { BudgetBar, timeText } from './budget.js';
-import { endedCount, method, sweepName } from './model.js';
+import { endedCount, method, objectiveName, sweepName } from './model.js';
 
 const [LISTED, LISTED_MAX] = [50, 500];
 const EXAMPLE = `program: train.py
@@ -28,7 +28,7 @@ const name = (sweep) => html`
   </span>
 `;
 const best = ({ best, objective }) =>
-  best && html`<span class="faint wide">${objective?.metric} </span>${metric(best.value)}`;
+  best && html`<span class="faint wide">${objectiveName(objective)} </span>${metric(best.value)}`;
 
 const COLUMNS = [
   ['Sweep', name, 'grow'],

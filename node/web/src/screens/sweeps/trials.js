@@ -12,7 +12,7 @@ import { Button, ErrorNotice, Pending, Section, Select, Table } from '../../ui/b
 import { FailureOfJob } from '../../ui/failures.js';
 import { StateIcon } from '../../ui/icons.js';
 import { roundsFilter } from './failures.js';
-import { alike, isActive, parametersOf, STATES } from './model.js';
+import { alike, isActive, isSummarized, objectiveName, parametersOf, STATES } from './model.js';
 
 const PAGE = 15;
 const PARAMETERS_MAX = 30;
@@ -90,13 +90,17 @@ function columnsOf(sweep, trials, curveOf) {
   const parameters = parametersOf(sweep, trials).filter(({ values }) => values.length !== 1);
   return [
     ['Trial', link],
-    sweep.objective && [sweep.objective.metric, result, 'number'],
+    sweep.objective && [objectiveName(sweep.objective), result, 'number'],
     trials.some((trial) => trial.step > 0) && [
       'Curve',
       (trial) => html`<${Sparkline} values=${curveOf(trial)} />`,
       'wide',
     ],
-    sweep.scheduler && ['Step', (trial) => trial.step !== null && count(trial.step), 'number'],
+    (sweep.scheduler || isSummarized(sweep.objective)) && [
+      'Step',
+      (trial) => trial.step !== null && count(trial.step),
+      'number',
+    ],
     ...parameters.slice(0, PARAMETERS_MAX).map(parameterColumn),
     sweep.scheduler === 'pbt' && ['Copied from', ({ copied_from: from }) => from !== null && `Trial ${from}`],
     ['State', (trial) => trial.state, 'muted'],

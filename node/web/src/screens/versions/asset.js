@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { path } from '../../core/api.js';
-import { bytes, capitalized, count, exactTime, metric, plural, value } from '../../core/format.js';
+import { bytes, capitalized, count, exactTime, plural, value } from '../../core/format.js';
 import { byImportance, jobName } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
@@ -10,6 +10,7 @@ import { assetHref, compareHref, go, hrefWith, jobHref, param, projectHref, useT
 import { Button, Empty, ErrorNotice, Facts, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
 import { joinWords } from '../job/command.js';
+import { Statistics } from '../job/statistics.js';
 import { Actions, Aliases } from './actions.js';
 import { Files } from './files.js';
 import { versionGraph } from './lineage-layout.js';
@@ -126,13 +127,13 @@ function versionFacts({ version, held_by: holders }) {
   ];
 }
 
-function Maker({ id, command, commit, params, metrics }) {
+function Maker({ id, command, commit, params, metric_summaries: metrics }) {
   const results = Object.keys(metrics).sort(byImportance);
   const facts = [
     ['Command', command.length > 0 && html`<code>${joinWords(command)}</code>`],
     ['Commit', commit && html`<a class="link mono" href=${jobHref(id, { tab: 'code' })}>${commit.slice(0, 7)}</a>`],
     ...Object.entries(params).map(([name, item]) => [name, value(item, 6)]),
-    ...results.map((name) => [name, metric(metrics[name])]),
+    ...results.map((name) => [name, html`<${Statistics} of=${metrics[name]} />`]),
   ];
   const actions = html`<a class="link" href=${jobHref(id)}>Open the job</a>`;
   return html`<${Section} title="How it was made" actions=${actions}><${Facts} facts=${facts} limit=${10} /><//>`;

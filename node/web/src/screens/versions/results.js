@@ -3,7 +3,7 @@
 import { html } from '../../vendor/preact.js';
 import { search } from '../../core/api.js';
 import { metric } from '../../core/format.js';
-import { byImportance, direction, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
+import { byImportance, direction, idFilter, jobName, kindOf, nameOf, statisticOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref } from '../../core/route.js';
 
@@ -29,7 +29,7 @@ export function useJobColumns(rows, most) {
     const score = (job) => direction(name) * job?.[name];
     const best = jobs.length > 1 && direction(name) ? Math.max(...jobs.map(score).filter(Number.isFinite)) : NaN;
     const cell = (job) => (score(job) === best ? html`<b>${metric(job[name])}</b>` : metric(job?.[name]));
-    return [nameOf(name), (row) => cell(jobOf(row)), index ? 'number wide' : 'number'];
+    return [`${statisticOf(jobs, name)} ${nameOf(name)}`, (row) => cell(jobOf(row)), index ? 'number wide' : 'number'];
   }
   return {
     job: [['From job', (row) => link(jobOf(row)), 'from-job wide']],
