@@ -6,8 +6,7 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::image::{AddImageRequest, AddImageResponse, ImageInfo, Images, RemoveImageQuery, parse_name};
 use api::submit::{SubmitRequest, check_project};
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use daemon::NodeHandle;
 use daemon::jobs::containers::NewImage;
 use daemon::versions::Polled;
@@ -22,7 +21,6 @@ use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::view;
-use crate::state::RouterState;
 
 /// Maximum time until a request to add an image gets a response.
 const ADD_WAIT: Duration = Duration::from_secs(2);
@@ -55,9 +53,9 @@ fn info(image: &StoredImage, all: &[StoredImage]) -> ImageInfo {
     }
 }
 
-pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Images> {
-    let engine = api.node.jobs().engine().await;
-    let (all, (view, names)) = (stored(&api.node).await?, view(&api.node).await?);
+pub(crate) async fn list(node: NodeHandle) -> ApiResult<Images> {
+    let engine = node.jobs().engine().await;
+    let (all, (view, names)) = (stored(&node).await?, view(&node).await?);
     let visible = all.iter().filter(|image| rights::visible().allows(&image.project));
     let mut images: Vec<ImageInfo> = visible.map(|image| info(image, &all)).collect();
     images.sort_by(|a, b| a.name.cmp(&b.name).then(b.added_unix_ms.cmp(&a.added_unix_ms)));
@@ -97,11 +95,11 @@ async fn find_or_add(
 }
 
 pub(crate) async fn add(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(request): ValidJson<AddImageRequest>,
 ) -> ApiResult<AddImageResponse> {
-    let (node, reference) = (&api.node, parse_name(&request.name)?);
+    let (node, reference) = (&node, parse_name(&request.name)?);
     let project = if request.project.is_empty() { "default".to_owned() } else { request.project };
     node.check_member()?;
     check_project(&project)?;
@@ -141,11 +139,11 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<RemoveImageQuery>,
 ) -> ApiResult<Done> {
-    let (node, reference) = (&api.node, parse_name(&name)?);
+    let (node, reference) = (&node, parse_name(&name)?);
     let all = stored(node).await?;
     reference.find(&all).ok_or_else(|| unknown(&name))?;
     let unfinished = node.jobs().unfinished().await?;

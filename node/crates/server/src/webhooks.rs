@@ -7,7 +7,6 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::page::{Webhook, WebhookFormat, Webhooks};
 use axum::Json;
-use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use daemon::NodeHandle;
@@ -16,7 +15,6 @@ use serde_json::{Value, json};
 
 use crate::documents::UserCollection;
 use crate::error::{ApiResult, Path, ValidJson};
-use crate::state::RouterState;
 
 pub(crate) static WEBHOOKS: UserCollection<Webhook> = UserCollection::new("webhook", 50);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,8 +45,8 @@ impl SendError {
     }
 }
 
-pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Webhooks> {
-    Ok(Json(Webhooks { webhooks: WEBHOOKS.list(&api.node)? }))
+pub(crate) async fn list(node: NodeHandle) -> ApiResult<Webhooks> {
+    Ok(Json(Webhooks { webhooks: WEBHOOKS.list(&node)? }))
 }
 
 /// A reminder for the person who removes a node. Its owner may have added a webhook that sends data to them.
@@ -58,7 +56,7 @@ pub(crate) fn reminder(node: &NodeHandle) -> Option<&'static str> {
 }
 
 pub(crate) async fn put(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidJson(webhook): ValidJson<Webhook>,
 ) -> ApiResult<Done> {
@@ -71,22 +69,16 @@ pub(crate) async fn put(
     if !webhook.project.is_empty() {
         crate::auth::rights::require(&webhook.project, crate::auth::rights::Level::Read)?;
     }
-    WEBHOOKS.put(&api.node, &name, &webhook).await
+    WEBHOOKS.put(&node, &name, &webhook).await
 }
 
-pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
-    WEBHOOKS.remove(&api.node, &name).await
+pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiResult<Done> {
+    WEBHOOKS.remove(&node, &name).await
 }
 
-pub(crate) async fn test(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
-    let webhook = WEBHOOKS.get(&api.node, &name)?;
-    let text = format!("This is a test of the webhook {name} from node {}.", api.node.name());
+pub(crate) async fn test(node: NodeHandle, Path(name): Path<String>) -> ApiResult<Done> {
+    let webhook = WEBHOOKS.get(&node, &name)?;
+    let text = format!("This is a test of the webhook {name} from node {}.", node.name());
     let body = body(webhook.format, &text, json!({ "event": "test" }));
     let failed = |error: SendError| {
         let is_busy = matches!(error, SendError::Busy { .. } | SendError::Status(StatusCode::TOO_MANY_REQUESTS));

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::extract::{Query, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Query;
 use futures::StreamExt as _;
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member};
@@ -20,7 +20,6 @@ use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::handlers::jobs::track;
 use crate::lookup::{job_id, job_records};
-use crate::state::RouterState;
 use api::Done;
 use api::atlas::{
     AtlasArtifact, AtlasDescription, AtlasJob, AtlasListing, AtlasLog, AtlasMetric, AtlasName, AtlasNote,
@@ -52,8 +51,8 @@ const SERIES_MAX: Duration = Duration::from_secs(5);
 const LOG_MAX: usize = 16 << 20;
 const CHUNK: usize = 1 << 20;
 
-pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Vec<AtlasProject>> {
-    let handle = api.node.clone();
+pub(crate) async fn list(node: NodeHandle) -> ApiResult<Vec<AtlasProject>> {
+    let handle = node.clone();
     let projects = blocking(move || {
         let visible = crate::auth::rights::visible();
         let summaries = handle.projects()?.into_iter().filter(|summary| visible.allows(&summary.name));
@@ -71,15 +70,15 @@ fn project(node: &NodeHandle, summary: &ProjectSummary) -> Result<AtlasProject, 
 }
 
 pub(crate) async fn listing(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(project): Path<String>,
     Query(pairs): Query<Vec<(String, String)>>,
 ) -> ApiResult<AtlasListing> {
-    listed(&api.node, project, ListingQuery::parse(&pairs)?).await
+    listed(&node, project, ListingQuery::parse(&pairs)?).await
 }
 
 pub(crate) async fn sorted(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path((project, column, order)): Path<(String, String, String)>,
 ) -> ApiResult<AtlasListing> {
     let query = match order.as_str() {
@@ -87,7 +86,7 @@ pub(crate) async fn sorted(
         "desc" => ListingQuery::by(&column, true),
         _ => return Err(ErrorBody::bad_input(format!("{order:?} is not an order"), "write asc or desc").into()),
     };
-    listed(&api.node, project, query).await
+    listed(&node, project, query).await
 }
 
 async fn listed(node: &NodeHandle, project: String, query: ListingQuery) -> ApiResult<AtlasListing> {
@@ -248,15 +247,12 @@ async fn find_job(node: &NodeHandle, project: &str, id: &str) -> Result<JobId, A
     Err(ErrorBody::not_found(format!("project {project:?} has no job {job}"), "see its job_listing").into())
 }
 
-pub(crate) async fn logs(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path((project, id)): Path<(String, String)>,
-) -> ApiResult<AtlasLog> {
-    let job = find_job(&api.node, &project, &id).await?;
+pub(crate) async fn logs(node: NodeHandle, Path((project, id)): Path<(String, String)>) -> ApiResult<AtlasLog> {
+    let job = find_job(&node, &project, &id).await?;
     let mut bytes = Vec::new();
     let mut offset = 0;
     while bytes.len() < LOG_MAX {
-        let chunk = api.node.jobs().log_chunk(job, None, offset, CHUNK, Duration::ZERO).await?;
+        let chunk = node.jobs().log_chunk(job, None, offset, CHUNK, Duration::ZERO).await?;
         offset = chunk.next_offset;
         if chunk.bytes.is_empty() {
             break;
@@ -269,79 +265,73 @@ pub(crate) async fn logs(
     Ok(Json(AtlasLog { log: String::from_utf8_lossy(&bytes).into_owned() }))
 }
 
-pub(crate) async fn delete(
-    State(shared): State<RouterState>,
-    Path((project, id)): Path<(String, String)>,
-) -> ApiResult<Done> {
-    let job = find_job(&shared.api.node, &project, &id).await?;
-    jobs::change::delete(State(shared), Path(job.to_string())).await
+pub(crate) async fn delete(node: NodeHandle, Path((project, id)): Path<(String, String)>) -> ApiResult<Done> {
+    let job = find_job(&node, &project, &id).await?;
+    jobs::change::delete(node, Path(job.to_string())).await
 }
 
 pub(crate) async fn tag(
-    State(shared): State<RouterState>,
+    node: NodeHandle,
     Path((project, id)): Path<(String, String)>,
     ValidJson(AtlasTagRequest { tag }): ValidJson<AtlasTagRequest>,
 ) -> ApiResult<Done> {
-    let job = find_job(&shared.api.node, &project, &id).await?;
+    let job = find_job(&node, &project, &id).await?;
     let request = MarkRequest { tags: BTreeMap::from([(tag.key, tag.value)]), ..MarkRequest::default() };
-    jobs::change::mark(State(shared), Path(job.to_string()), ValidJson(request)).await
+    jobs::change::mark(node, Path(job.to_string()), ValidJson(request)).await
 }
 
 pub(crate) async fn untag(
-    State(shared): State<RouterState>,
+    node: NodeHandle,
     Path((project, id, key)): Path<(String, String, String)>,
 ) -> ApiResult<Done> {
-    let job = find_job(&shared.api.node, &project, &id).await?;
+    let job = find_job(&node, &project, &id).await?;
     let request = MarkRequest { untag: [key].into(), ..MarkRequest::default() };
-    jobs::change::mark(State(shared), Path(job.to_string()), ValidJson(request)).await
+    jobs::change::mark(node, Path(job.to_string()), ValidJson(request)).await
 }
 
-pub(crate) async fn description(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(project): Path<String>,
-) -> ApiResult<AtlasDescription> {
-    let summary = find(&api.node, &project).await?;
+pub(crate) async fn description(node: NodeHandle, Path(project): Path<String>) -> ApiResult<AtlasDescription> {
+    let summary = find(&node, &project).await?;
     let project_description = summary.record.description.map(|(_, text)| text).unwrap_or_default();
     Ok(Json(AtlasDescription { project_description }))
 }
 
 pub(crate) async fn describe(
-    State(shared): State<RouterState>,
+    node: NodeHandle,
     Path(project): Path<String>,
     ValidJson(request): ValidJson<AtlasDescription>,
 ) -> ApiResult<AtlasDescription> {
-    find(&shared.api.node, &project).await?;
+    find(&node, &project).await?;
     let description = request.project_description.clone();
-    let _ = projects::describe(State(shared), Path(project), ValidJson(ProjectRequest { description })).await?;
+    let _ = projects::describe(node, Path(project), ValidJson(ProjectRequest { description })).await?;
     Ok(Json(request))
 }
 
-pub(crate) async fn notes(State(shared): State<RouterState>, Path(project): Path<String>) -> ApiResult<Vec<AtlasNote>> {
-    find(&shared.api.node, &project).await?;
-    let Json(ProjectNotes { notes }) = projects::notes(State(shared), Path(project)).await?;
+pub(crate) async fn notes(node: NodeHandle, Path(project): Path<String>) -> ApiResult<Vec<AtlasNote>> {
+    find(&node, &project).await?;
+    let Json(ProjectNotes { notes }) = projects::notes(node, Path(project)).await?;
     let atlas_note =
         |note: ProjectNoteInfo| AtlasNote { date: iso(note.written_unix_ms), message: note.text, author: note.user };
     Ok(Json(notes.into_iter().map(atlas_note).collect()))
 }
 
 pub(crate) async fn note(
-    State(shared): State<RouterState>,
+    node: NodeHandle,
     Path(project): Path<String>,
-    caller: Extension<Caller>,
+    caller: Caller,
     ValidJson(AtlasNoteRequest { message, author }): ValidJson<AtlasNoteRequest>,
 ) -> ApiResult<Done> {
-    find(&shared.api.node, &project).await?;
+    find(&node, &project).await?;
     let request = ProjectNoteRequest { text: message, user: author };
-    projects::note(State(shared), Path(project), caller, ValidJson(request)).await
+    projects::note(node, Path(project), caller, ValidJson(request)).await
 }
 
 pub(crate) async fn overview(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(project): Path<String>,
     ValidQuery(query): ValidQuery<AtlasOverviewQuery>,
 ) -> ApiResult<AtlasOverview> {
-    find(&api.node, &project).await?;
-    let handle = api.node.clone();
+    find(&node, &project).await?;
+    let handle = node.clone();
     let jobs = blocking(move || all(&handle, &project)).await?;
     let mut metrics: BTreeMap<String, AtlasMetric> = BTreeMap::new();
     for job in jobs.into_iter().rev() {

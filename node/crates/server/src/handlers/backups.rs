@@ -3,24 +3,22 @@
 use std::convert::Infallible;
 
 use api::backup::{BackupEvent, BackupRequest};
-use axum::extract::State;
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
-use daemon::spawn;
+use daemon::{NodeHandle, spawn};
 use futures::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::events::KEEP_ALIVE;
 use crate::error::{ApiError, ValidJson};
-use crate::state::RouterState;
 
 /// The backup ends if the client leaves.
 pub(crate) async fn save(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     ValidJson(request): ValidJson<BackupRequest>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
-    daemon::backup::Repository::open(api.node.home(), &request.place)?;
+    daemon::backup::Repository::open(node.home(), &request.place)?;
     let (sender, receiver) = mpsc::channel(2);
     spawn::task(async move {
         // If the client is slow, an event is dropped. The next one has newer numbers. A notice always has room.
@@ -32,7 +30,7 @@ pub(crate) async fn save(
         let notices = sender.clone();
         let on_wait = move |why| drop(notices.try_send(BackupEvent { waiting: Some(why), ..BackupEvent::default() }));
         let last = tokio::select! {
-            saved = api.node.backups().save(&request, &report, Box::new(on_wait)) => match saved {
+            saved = node.backups().save(&request, &report, Box::new(on_wait)) => match saved {
                 Ok(result) => BackupEvent { result: Some(result), ..BackupEvent::default() },
                 Err(error) => BackupEvent { error: Some(ApiError::from(error).0), ..BackupEvent::default() },
             },

@@ -5,7 +5,6 @@ use std::convert::Infallible;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::State;
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{Response, Sse};
 use futures::future::Either;
@@ -22,7 +21,6 @@ use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
 use crate::handlers::jobs::directory::stored_below;
 use crate::handlers::jobs::logs::{by_name, parse_attempt};
 use crate::lookup::{has_ended, job_id, job_records, results};
-use crate::state::RouterState;
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{
     BATCH_BLOBS_MAX, BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobResponse, BundleResponse, FetchEvent,
@@ -36,12 +34,9 @@ use daemon::spawn;
 /// Maximum number of unread progress events.
 const EVENTS_MAX: usize = 16;
 
-pub(crate) async fn bundle(
-    State(RouterState { api, .. }): State<RouterState>,
-    Raw(bytes): Raw,
-) -> ApiResult<BundleResponse> {
-    let blobs = api.node.blobs().clone();
-    let dir = api.node.home().blobs();
+pub(crate) async fn bundle(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<BundleResponse> {
+    let blobs = node.blobs().clone();
+    let dir = node.home().blobs();
     let response = blocking(move || {
         let manifest: Manifest = proto::codec::decode(&bytes)
             .map_err(|error| ErrorBody::bad_input(format!("the body is not a manifest: {error}"), ""))?;
@@ -66,20 +61,13 @@ pub(crate) async fn bundle(
     Ok(Json(response.await?))
 }
 
-pub(crate) async fn put(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-    body: Body,
-) -> ApiResult<BlobResponse> {
-    let (content, size_bytes) = receive(&api.node, body, Some(content_id(&id)?)).await?;
+pub(crate) async fn put(node: NodeHandle, Path(id): Path<String>, body: Body) -> ApiResult<BlobResponse> {
+    let (content, size_bytes) = receive(&node, body, Some(content_id(&id)?)).await?;
     Ok(Json(BlobResponse { content: content.to_string(), size_bytes }))
 }
 
-pub(crate) async fn put_batch(
-    State(RouterState { api, .. }): State<RouterState>,
-    Raw(bytes): Raw,
-) -> ApiResult<BlobBatchResponse> {
-    let blobs = api.node.blobs().clone();
+pub(crate) async fn put_batch(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<BlobBatchResponse> {
+    let blobs = node.blobs().clone();
     blocking(move || {
         let (mut contents, mut rest) = (Vec::new(), &bytes[..]);
         while contents.is_empty() || !rest.is_empty() {
@@ -104,22 +92,16 @@ fn content_id(text: &str) -> Result<ContentId, ApiError> {
     })
 }
 
-pub(crate) async fn get(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> Result<Response, ApiError> {
-    let (id, blobs) = (content_id(&id)?, api.node.blobs().clone());
+pub(crate) async fn get(node: NodeHandle, Path(id): Path<String>) -> Result<Response, ApiError> {
+    let (id, blobs) = (content_id(&id)?, node.blobs().clone());
     // The client knows the hash, so it can verify the data. If the data is wrong, it calls `check`.
     let open = move || Ok::<_, BlobError>((blobs.open_unverified(id)?, blobs.has(id).ok_or(BlobError::Missing(id))?));
     let opened = blocking(open).await?;
     Ok(stream(opened, "application/octet-stream"))
 }
 
-pub(crate) async fn check(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<BlobCheck> {
-    let (id, blobs) = (content_id(&id)?, api.node.blobs().clone());
+pub(crate) async fn check(node: NodeHandle, Path(id): Path<String>) -> ApiResult<BlobCheck> {
+    let (id, blobs) = (content_id(&id)?, node.blobs().clone());
     let is_whole = blocking(move || blobs.check(id)).await?;
     if !is_whole {
         tracing::warn!(blob = %id.short(), "a file is damaged or missing; it will be fetched again when it is needed");
@@ -128,15 +110,15 @@ pub(crate) async fn check(
 }
 
 pub(crate) async fn outputs(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OutputsQuery>,
 ) -> ApiResult<Outputs> {
-    let StoredJobFiles { job, bundles } = kept(&api.node, &id, query.whole > 0, &query.attempt).await?;
+    let StoredJobFiles { job, bundles } = kept(&node, &id, query.whole > 0, &query.attempt).await?;
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
     for bundle in &bundles {
-        let layer = api.node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?;
+        let layer = node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?;
         manifest = manifest.overlaid(&layer);
         removed = layer.removed;
     }
@@ -150,16 +132,13 @@ pub(crate) async fn outputs(
     }))
 }
 
-pub(crate) async fn bundle_files(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Outputs> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, _) = job_records(&api.node, id).await?;
+pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Outputs> {
+    let id = job_id(&node, &id).await?;
+    let (group, _) = job_records(&node, id).await?;
     let Some(bundle) = group.submitted.as_ref().and_then(|submitted| submitted.spec.bundle) else {
         return Err(ErrorBody::not_found(format!("job {id} runs in an empty directory"), "it has no bundle").into());
     };
-    let manifest = api.node.fetch_manifest(bundle.manifest).await?;
+    let manifest = node.fetch_manifest(bundle.manifest).await?;
     Ok(Json(Outputs {
         job: id.to_string(),
         manifest: bundle.manifest.to_string(),
@@ -170,11 +149,8 @@ pub(crate) async fn bundle_files(
 }
 
 /// Lists the outputs of a job. Unlike [`outputs`], this does not fetch their contents.
-pub(crate) async fn output_files(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Outputs> {
-    let (job, bundle, manifest) = manifest_of(&api.node, &id, true).await?;
+pub(crate) async fn output_files(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Outputs> {
+    let (job, bundle, manifest) = manifest_of(&node, &id, true).await?;
     Ok(Json(Outputs {
         job: job.to_string(),
         manifest: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
@@ -185,17 +161,17 @@ pub(crate) async fn output_files(
 }
 
 pub(crate) async fn output_content(
-    State(shared): State<RouterState>,
+    node: NodeHandle,
     Path((id, path)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
-    file_content(&shared.api.node, &id, &path, true).await
+    file_content(&node, &id, &path, true).await
 }
 
 pub(crate) async fn bundle_content(
-    State(shared): State<RouterState>,
+    node: NodeHandle,
     Path((id, path)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
-    file_content(&shared.api.node, &id, &path, false).await
+    file_content(&node, &id, &path, false).await
 }
 
 async fn file_content(node: &NodeHandle, id: &str, path: &str, is_output: bool) -> Result<Response, ApiError> {
@@ -229,13 +205,13 @@ async fn manifest_of(
 /// Fetches the files of a job to this node and streams the progress. The transfer continues if the client
 /// disconnects.
 pub(crate) async fn fetch_outputs(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<FetchOutputsQuery>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
     let wanted = match query.path.as_str() {
-        "" => Either::Left(kept(&api.node, &id, query.whole > 0, &query.attempt).await?),
-        path => Either::Right(stored_below(&api.node, &id, path).await?),
+        "" => Either::Left(kept(&node, &id, query.whole > 0, &query.attempt).await?),
+        path => Either::Right(stored_below(&node, &id, path).await?),
     };
     let (sender, receiver) = mpsc::channel(EVENTS_MAX);
     spawn::task(async move {
@@ -247,11 +223,11 @@ pub(crate) async fn fetch_outputs(
             match wanted {
                 Either::Left(StoredJobFiles { job, bundles }) => {
                     for bundle in bundles {
-                        api.node.archives().fetch_job_bundle(job, bundle, progress).await?;
+                        node.archives().fetch_job_bundle(job, bundle, progress).await?;
                     }
                     Ok(())
                 }
-                Either::Right((stored, contents)) => stored.fetch(&api.node, &contents, progress).await,
+                Either::Right((stored, contents)) => stored.fetch(&node, &contents, progress).await,
             }
         };
         let error = fetch.await.err().map(|error| ApiError::from(error).0);

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use axum::extract::State;
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::{ByteSize, CacheKey};
 
@@ -13,7 +12,6 @@ use crate::describe::Names;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::view;
-use crate::state::RouterState;
 use api::Done;
 use api::cache::{
     CacheChange, CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheDamage, CacheDifference,
@@ -33,12 +31,12 @@ const LIMIT_MAX: usize = 10_000;
 /// Maximum number of simultaneous removals. They share disk commits.
 const PURGES_MAX: usize = 64;
 
-pub(crate) async fn stats(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<CacheStats> {
-    let mut sizes = sizes(&api.node).await?;
-    let ((mut hits, silent), visible) = (api.node.cache().cache_hits().await?, crate::auth::rights::visible());
+pub(crate) async fn stats(node: NodeHandle) -> ApiResult<CacheStats> {
+    let mut sizes = sizes(&node).await?;
+    let ((mut hits, silent), visible) = (node.cache().cache_hits().await?, crate::auth::rights::visible());
     hits.retain(|row| visible.allows(&row.project));
     sizes.uses.retain(|used| visible.allows(&used.project));
-    let (_, names) = view(&api.node).await?;
+    let (_, names) = view(&node).await?;
     let silent = silent.into_iter().map(|node| names.of(node)).collect();
     Ok(Json(CacheStats { hits: saved(hits), silent, ..sizes }))
 }
@@ -84,43 +82,34 @@ fn sum(all: &[Cached]) -> CacheStats {
     stats
 }
 
-pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidQuery(query): ValidQuery<CacheQuery>,
-) -> ApiResult<CacheEntries> {
+pub(crate) async fn list(node: NodeHandle, ValidQuery(query): ValidQuery<CacheQuery>) -> ApiResult<CacheEntries> {
     let CacheQuery { function, project, user, limit } = query;
     let limit = if limit == 0 { LIMIT } else { (limit as usize).min(LIMIT_MAX) };
-    let (node, wanted) = (api.node.clone(), EntryFilter { function, project, user });
+    let (handle, wanted) = (node.clone(), EntryFilter { function, project, user });
     let visible = crate::auth::rights::visible();
     let searched = if visible.is_everything() { limit } else { usize::MAX };
-    let mut found = blocking(move || node.cache().cached(&wanted, searched)).await?;
+    let mut found = blocking(move || handle.cache().cached(&wanted, searched)).await?;
     found.retain(|entry| visible.allows(&entry.note.project));
     found.truncate(limit);
-    let (_, names) = view(&api.node).await?;
+    let (_, names) = view(&node).await?;
     Ok(Json(CacheEntries { entries: found.iter().map(|entry| entry_info(entry, &names)).collect() }))
 }
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(key): Path<String>,
-) -> ApiResult<CacheEntryInfo> {
-    let found = find(&api.node, key).await?;
-    let (_, names) = view(&api.node).await?;
+pub(crate) async fn show(node: NodeHandle, Path(key): Path<String>) -> ApiResult<CacheEntryInfo> {
+    let found = find(&node, key).await?;
+    let (_, names) = view(&node).await?;
     Ok(Json(entry_info(&found, &names)))
 }
 
-pub(crate) async fn why(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(key): Path<String>,
-) -> ApiResult<CacheWhy> {
-    let found = find(&api.node, key).await?;
-    let mut why = api.node.cache().why_cached(found).await?;
+pub(crate) async fn why(node: NodeHandle, Path(key): Path<String>) -> ApiResult<CacheWhy> {
+    let found = find(&node, key).await?;
+    let mut why = node.cache().why_cached(found).await?;
     why.earlier.take_if(|(earlier, _)| !crate::auth::rights::visible().allows(&earlier.note.project));
-    let (_, names) = view(&api.node).await?;
+    let (_, names) = view(&node).await?;
     let differs = why.earlier.as_ref().map(|(_, then)| differences(&why.parts, then)).unwrap_or_default();
     let earlier = why.earlier.map(|(earlier, _)| entry_info(&earlier, &names));
     let inputs = names_by_kind(&why.parts);
-    let trust = api.node.cache().cache_distrust(&why.entry.note.user).unwrap_or_default();
+    let trust = node.cache().cache_distrust(&why.entry.note.user).unwrap_or_default();
     Ok(Json(CacheWhy { entry: entry_info(&why.entry, &names), earlier, differs, inputs, trust }))
 }
 
@@ -146,12 +135,9 @@ fn differences(now: &Parts, then: &Parts) -> Vec<CacheDifference> {
     differs.collect()
 }
 
-pub(crate) async fn purge(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(key): Path<String>,
-) -> ApiResult<Done> {
-    let found = find(&api.node, key).await?;
-    api.node.cache().purge_cached(found.key).await?;
+pub(crate) async fn purge(node: NodeHandle, Path(key): Path<String>) -> ApiResult<Done> {
+    let found = find(&node, key).await?;
+    node.cache().purge_cached(found.key).await?;
     Ok(done(
         "purge",
         To::CacheEntry(found.key),
@@ -164,7 +150,7 @@ pub(crate) async fn purge(
 }
 
 pub(crate) async fn purge_many(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     ValidJson(request): ValidJson<CachePurgeRequest>,
 ) -> ApiResult<CachePurged> {
     let CachePurgeRequest { function, project, user, dry_run } = request;
@@ -173,12 +159,12 @@ pub(crate) async fn purge_many(
         let message = "the request selects no results";
         return Err(ErrorBody::new(ErrorCode::BadInput, message, "set a function, a project or a user").into());
     }
-    let node = api.node.clone();
-    let found = blocking(move || node.cache().cached_with_inputs(&wanted)).await?;
+    let handle = node.clone();
+    let found = blocking(move || handle.cache().cached_with_inputs(&wanted)).await?;
     if !dry_run {
         let keys: Vec<CacheKey> = found.iter().map(|entry| entry.key).collect();
         let purge = |key| {
-            let node = api.node.clone();
+            let node = node.clone();
             async move { node.cache().purge_cached(key).await }
         };
         futures::stream::iter(keys).map(purge).buffer_unordered(PURGES_MAX).try_collect::<()>().await?;
@@ -189,12 +175,12 @@ pub(crate) async fn purge_many(
 }
 
 pub(crate) async fn keep(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(key): Path<String>,
     ValidJson(CacheKeepRequest { kept }): ValidJson<CacheKeepRequest>,
 ) -> ApiResult<Done> {
-    let found = find(&api.node, key).await?;
-    api.node.cache().keep_cached(found.key, kept).await?;
+    let found = find(&node, key).await?;
+    node.cache().keep_cached(found.key, kept).await?;
     let (short, function) = (found.key.short(), found.note.function);
     let (action, message) = match kept {
         true => (
@@ -210,12 +196,12 @@ pub(crate) async fn keep(
 }
 
 pub(crate) async fn check(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     ValidJson(CacheCheckRequest { after }): ValidJson<CacheCheckRequest>,
 ) -> ApiResult<CacheChecked> {
     let after = after.map(|key| key.parse::<CacheKey>()).transpose();
     let after = after.map_err(|error| ErrorBody::new(ErrorCode::BadInput, error.to_string(), "use a complete key"))?;
-    let Checked { entries, bytes, damaged, next } = api.node.cache().check_cached(after).await?;
+    let Checked { entries, bytes, damaged, next } = node.cache().check_cached(after).await?;
     let damage = |damage: Damage| CacheDamage {
         key: damage.key.to_string(),
         function: damage.function,
@@ -224,18 +210,18 @@ pub(crate) async fn check(
     Ok(Json(CacheChecked {
         entries,
         bytes,
-        held_bytes: api.node.cache().cache_held_bytes().await?,
+        held_bytes: node.cache().cache_held_bytes().await?,
         damaged: damaged.into_iter().map(damage).collect(),
         next: next.map(|key| key.to_string()),
     }))
 }
 
 pub(crate) async fn gc(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     ValidJson(request): ValidJson<CacheCollectRequest>,
 ) -> ApiResult<CacheCollected> {
     let CacheCollectRequest { max_bytes, dry_run } = request;
-    let freed = evict(api.node.cleanup(), ByteSize(max_bytes), dry_run).await?;
+    let freed = evict(node.cleanup(), ByteSize(max_bytes), dry_run).await?;
     Ok(Json(CacheCollected { entries: freed.blobs, freed_bytes: freed.bytes, dry_run }))
 }
 

@@ -4,7 +4,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::State;
 use proto::{ByteSize, JobId};
 
 use crate::Api;
@@ -41,7 +40,7 @@ pub(crate) async fn openapi() -> Json<serde_json::Value> {
     Json(document())
 }
 
-pub(crate) async fn node(State(shared): State<RouterState>) -> Json<NodeInfo> {
+pub(crate) async fn node(shared: RouterState) -> Json<NodeInfo> {
     Json(info(&shared.api))
 }
 
@@ -62,7 +61,7 @@ fn info(api: &Api) -> NodeInfo {
     }
 }
 
-pub(crate) async fn status(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Status> {
+pub(crate) async fn status(api: Api) -> ApiResult<Status> {
     let (mut view, names) = view(&api.node).await?;
     api.node.jobs().add_preparing(&mut view).await;
     let handle = api.node.clone();
@@ -113,8 +112,8 @@ fn log(node: &NodeHandle) -> Result<LogInfo, NodeError> {
     })
 }
 
-pub(crate) async fn doctor(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Findings> {
-    let home = api.node.home().dir().to_owned();
+pub(crate) async fn doctor(node: NodeHandle) -> ApiResult<Findings> {
+    let home = node.home().dir().to_owned();
     let output = blocking(move || {
         // The checks run in a separate process, because a GPU driver can hang or crash.
         let mut doctor = Command::new("/proc/self/exe");
@@ -126,8 +125,8 @@ pub(crate) async fn doctor(State(RouterState { api, .. }): State<RouterState>) -
 }
 
 /// Writes, reads and deletes a small file in each object store.
-pub(crate) async fn storage(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Findings> {
-    let findings = archive::probe(api.node.archives()).await.into_iter().map(|(subject, place, tried)| {
+pub(crate) async fn storage(node: NodeHandle) -> ApiResult<Findings> {
+    let findings = archive::probe(node.archives()).await.into_iter().map(|(subject, place, tried)| {
         let subject = subject.to_owned();
         match tried {
             Ok(()) => {
@@ -151,10 +150,7 @@ fn no_doctor(why: &str) -> ApiError {
     ))
 }
 
-pub(crate) async fn invite(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidJson(request): ValidJson<InviteRequest>,
-) -> ApiResult<Invitation> {
+pub(crate) async fn invite(api: Api, ValidJson(request): ValidJson<InviteRequest>) -> ApiResult<Invitation> {
     let ttl = Duration::from_secs(request.ttl_s);
     if ttl.is_zero() || ttl > INVITE_MAX {
         return Err(ErrorBody::bad_input("a ticket can be valid for 1 s to 30 days", "choose another --ttl").into());
@@ -168,37 +164,28 @@ pub(crate) async fn invite(
     Ok(Json(Invitation { ticket: text, cluster_name: ticket.cluster_name, expires_unix_ms: ticket.expires_unix_ms }))
 }
 
-pub(crate) async fn pause(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Done> {
-    api.node.jobs().pause().await?;
-    Ok(done(
-        "pause",
-        To::Node(api.node.me()),
-        format!("{} accepts no more jobs; running jobs continue", api.node.name()),
-    ))
+pub(crate) async fn pause(node: NodeHandle) -> ApiResult<Done> {
+    node.jobs().pause().await?;
+    Ok(done("pause", To::Node(node.me()), format!("{} accepts no more jobs; running jobs continue", node.name())))
 }
 
-pub(crate) async fn resume(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Done> {
-    api.node.jobs().resume().await?;
-    Ok(done("resume", To::Node(api.node.me()), format!("{} accepts jobs again", api.node.name())))
+pub(crate) async fn resume(node: NodeHandle) -> ApiResult<Done> {
+    node.jobs().resume().await?;
+    Ok(done("resume", To::Node(node.me()), format!("{} accepts jobs again", node.name())))
 }
 
-pub(crate) async fn shutdown(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidJson(request): ValidJson<ShutdownRequest>,
-) -> ApiResult<Done> {
-    if api.node.is_temporary() {
+pub(crate) async fn shutdown(node: NodeHandle, ValidJson(request): ValidJson<ShutdownRequest>) -> ApiResult<Done> {
+    if node.is_temporary() {
         let within = request.leave_within_s.filter(|&seconds| seconds > 0).map(Duration::from_secs);
-        api.node.leave(proto::temporary::Departure::Requested, within).await?;
-        let text = format!("{} hands its work over and leaves; its jobs continue on other nodes", api.node.name());
-        return Ok(done("leave", To::Node(api.node.me()), text));
+        node.leave(proto::temporary::Departure::Requested, within).await?;
+        let text = format!("{} hands its work over and leaves; its jobs continue on other nodes", node.name());
+        return Ok(done("leave", To::Node(node.me()), text));
     }
     if request.leave_within_s.is_some() {
         let hint = "stop it with fnode shutdown, or let another member run fnode node remove";
-        return Err(
-            api::error::ErrorBody::bad_input(format!("{} is not a temporary node", api.node.name()), hint).into()
-        );
+        return Err(api::error::ErrorBody::bad_input(format!("{} is not a temporary node", node.name()), hint).into());
     }
-    match api.node.shutdown(request.stop_jobs).await {
+    match node.shutdown(request.stop_jobs).await {
         // Jobs may take their whole grace period to save their work.
         Err(daemon::NodeError::Timeout) if request.stop_jobs => {}
         result => result?,
@@ -208,23 +195,20 @@ pub(crate) async fn shutdown(
     } else {
         "its jobs continue"
     };
-    Ok(done("shutdown", To::Node(api.node.me()), format!("{} shuts down; {jobs}", api.node.name())))
+    Ok(done("shutdown", To::Node(node.me()), format!("{} shuts down; {jobs}", node.name())))
 }
 
-pub(crate) async fn gc(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidJson(request): ValidJson<CollectRequest>,
-) -> ApiResult<Collected> {
+pub(crate) async fn gc(node: NodeHandle, ValidJson(request): ValidJson<CollectRequest>) -> ApiResult<Collected> {
     let CollectRequest { older_than_s, max_bytes, keep_last_copies, dry_run } = request;
     let retention = Retention {
         older_than: (older_than_s > 0).then(|| Duration::from_secs(older_than_s)),
         bytes_max: max_bytes.map(ByteSize),
         cache_max: None,
     };
-    let collection = cleanup::collect(api.node.cleanup(), retention, keep_last_copies, dry_run).await;
+    let collection = cleanup::collect(node.cleanup(), retention, keep_last_copies, dry_run).await;
     // This comes second, because it needs some room on the disk.
-    let erased = if dry_run { Erased::default() } else { erase_everywhere(api.node.cleanup()).await? };
-    let handle = api.node.clone();
+    let erased = if dry_run { Erased::default() } else { erase_everywhere(node.cleanup()).await? };
+    let handle = node.clone();
     let disk = blocking(move || Ok::<_, ApiError>(disk_usage(handle.home()))).await?;
     let Collection {
         freed,
@@ -250,7 +234,7 @@ pub(crate) async fn gc(
         last_copies: last.blobs,
         last_copies_bytes: last.bytes,
         disk: disk.into_iter().map(|part| DiskPart { what: part.what.to_owned(), bytes: part.bytes }).collect(),
-        disk_free_bytes: api.node.blobs().free_bytes()?,
+        disk_free_bytes: node.blobs().free_bytes()?,
         dry_run,
     }))
 }

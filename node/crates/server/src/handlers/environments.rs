@@ -9,7 +9,6 @@ use api::environment::{
 };
 use api::error::ErrorBody;
 use axum::Json;
-use axum::extract::State;
 use daemon::NodeHandle;
 use daemon::cleanup::ENVIRONMENT_UNUSED;
 use daemon::jobs::environments::StoredEnvironment;
@@ -18,7 +17,6 @@ use proto::NodeId;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::view;
-use crate::state::RouterState;
 
 /// Maximum number of environments in the list.
 const LISTED_MAX: usize = 1_000;
@@ -73,18 +71,15 @@ fn summary(id: &str, stored: &StoredEnvironment, copies: &Copies, names: &Names)
     }
 }
 
-pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<EnvironmentList> {
-    let NodeEnvironments { environments, silent, names } = survey(&api.node).await?;
+pub(crate) async fn list(node: NodeHandle) -> ApiResult<EnvironmentList> {
+    let NodeEnvironments { environments, silent, names } = survey(&node).await?;
     let environments =
         environments.iter().take(LISTED_MAX).map(|(id, copies)| summary(id, &copies[0].1, copies, &names));
     Ok(Json(EnvironmentList { environments: environments.collect(), silent }))
 }
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(prefix): Path<String>,
-) -> ApiResult<EnvironmentDetails> {
-    let NodeEnvironments { mut environments, names, .. } = survey(&api.node).await?;
+pub(crate) async fn show(node: NodeHandle, Path(prefix): Path<String>) -> ApiResult<EnvironmentDetails> {
+    let NodeEnvironments { mut environments, names, .. } = survey(&node).await?;
     environments
         .retain(|(id, copies)| id.starts_with(&prefix) || copies.iter().any(|(_, it)| it.key.starts_with(&prefix)));
     let (id, copies) = match environments.as_slice() {
@@ -96,7 +91,7 @@ pub(crate) async fn show(
         _ => return Err(ErrorBody::bad_input(format!("several ids begin with {prefix:?}"), "use a longer one").into()),
     };
     let (holder, latest) = &copies[0];
-    let packages = api.node.jobs().packages_of_environment(*holder, &latest.key).await.unwrap_or_default();
+    let packages = node.jobs().packages_of_environment(*holder, &latest.key).await.unwrap_or_default();
     let copy = |(node, stored): &(NodeId, StoredEnvironment)| EnvironmentCopy {
         node: names.name(*node),
         key: stored.key.clone(),
@@ -113,14 +108,14 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn gc(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     ValidJson(request): ValidJson<EnvironmentGcRequest>,
 ) -> ApiResult<EnvironmentsRemoved> {
-    let NodeEnvironments { environments: known, names, .. } = survey(&api.node).await?;
+    let NodeEnvironments { environments: known, names, .. } = survey(&node).await?;
     let unused_for = request.older_than_s.map_or(ENVIRONMENT_UNUSED, Duration::from_secs);
-    let removed = api.node.jobs().remove_environments(unused_for, request.dry_run).await?;
-    let is_removed = |(node, stored): &(NodeId, StoredEnvironment)| {
-        *node == api.node.me() && removed.iter().any(|removed| removed.id == stored.key)
+    let removed = node.jobs().remove_environments(unused_for, request.dry_run).await?;
+    let is_removed = |(holder, stored): &(NodeId, StoredEnvironment)| {
+        *holder == node.me() && removed.iter().any(|removed| removed.id == stored.key)
     };
     let mut environments = Vec::new();
     for (id, copies) in known {

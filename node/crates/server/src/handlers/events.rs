@@ -5,8 +5,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Extension;
-use axum::extract::State;
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
 use futures::Stream;
@@ -23,8 +21,8 @@ use daemon::{NodeHandle, NodeNews};
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(crate) async fn events(
-    State(shared): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    shared: RouterState,
+    rights: Arc<Rights>,
     ValidQuery(query): ValidQuery<EventQuery>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
     let news = shared.api.node.news();

@@ -1,13 +1,11 @@
 //! Handlers for journals. Every user may append to every journal, so that colleagues can share a study.
 
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::state::RouterState;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::journal::{APPEND_MAX, AppendRequest, JournalInfo, JournalPage, JournalQuery, Journals};
@@ -16,22 +14,22 @@ use daemon::{Cursor, JournalAppend, NodeHandle};
 /// Maximum length of the name of a journal and of the id of a request, in bytes.
 const NAME_MAX: usize = 100;
 
-pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Journals> {
-    Ok(Json(Journals { journals: all(&api.node).await? }))
+pub(crate) async fn list(node: NodeHandle) -> ApiResult<Journals> {
+    Ok(Json(Journals { journals: all(&node).await? }))
 }
 
 pub(crate) async fn read(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<JournalQuery>,
 ) -> ApiResult<JournalPage> {
     check_name(&name)?;
-    Ok(Json(api.node.journals().read_journal(&name, cursor(&query.after)?).await?))
+    Ok(Json(node.journals().read_journal(&name, cursor(&query.after)?).await?))
 }
 
 pub(crate) async fn append(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<AppendRequest>,
 ) -> ApiResult<JournalPage> {
@@ -39,23 +37,19 @@ pub(crate) async fn append(
     check_entries(&request)?;
     let (after, user) = (cursor(&request.after)?, acting_user::user(&caller, "").await?);
     let append = JournalAppend { journal: name.clone(), after, id: request.id, user, entries: request.entries };
-    api.node.journals().append_to_journal(append).await?;
-    Ok(Json(api.node.journals().read_journal(&name, after).await?))
+    node.journals().append_to_journal(append).await?;
+    Ok(Json(node.journals().read_journal(&name, after).await?))
 }
 
-pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
-    let Some(journal) = all(&api.node).await?.into_iter().find(|journal| journal.name == name) else {
+pub(crate) async fn remove(node: NodeHandle, caller: Caller, Path(name): Path<String>) -> ApiResult<Done> {
+    let Some(journal) = all(&node).await?.into_iter().find(|journal| journal.name == name) else {
         return Err(ErrorBody::not_found(format!("there is no journal {name:?}"), "see the list").into());
     };
     if !crate::auth::rights::acts_for_all() && acting_user::user(&caller, "").await? != journal.user {
         let message = format!("journal {name:?} belongs to {}", journal.user);
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into());
     }
-    api.node.journals().delete_journal(&name).await?;
+    node.journals().delete_journal(&name).await?;
     Ok(Json(Done { action: "delete".to_owned(), done: format!("journal {name} was deleted"), ..Done::default() }))
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::extract::State;
+use daemon::NodeHandle;
 use proto::event::Event;
 use proto::feature::{Feature, user_labels};
 use proto::gpus::drained_label;
@@ -14,7 +14,6 @@ use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::{node_id, view};
 use crate::services::origin::stop_services_from;
-use crate::state::RouterState;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::node::{DrainRequest, LabelRequest, NodeStatus, Nodes, RemoveNodeQuery};
@@ -23,68 +22,64 @@ use api::submit::check_label;
 /// Maximum number of labels of a node. Every message about the capacity of the node contains all of them.
 const LABELS_MAX: usize = 64;
 
-pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Nodes> {
-    let (view, names) = view(&api.node).await?;
+pub(crate) async fn list(node: NodeHandle) -> ApiResult<Nodes> {
+    let (view, names) = view(&node).await?;
     Ok(Json(Nodes { nodes: describe::nodes(&view, &names) }))
 }
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(node): Path<String>,
-) -> ApiResult<NodeStatus> {
-    let (view, names) = view(&api.node).await?;
+pub(crate) async fn show(handle: NodeHandle, Path(node): Path<String>) -> ApiResult<NodeStatus> {
+    let (view, names) = view(&handle).await?;
     let id = node_id(&view, &names, &node)?;
     Ok(Json(describe::node(id, &view.nodes[&id], &view, &names)))
 }
 
 pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
+    handle: NodeHandle,
     Path(node): Path<String>,
     ValidQuery(query): ValidQuery<RemoveNodeQuery>,
 ) -> ApiResult<Done> {
-    let (view, names) = view(&api.node).await?;
+    let (view, names) = view(&handle).await?;
     let id = node_id(&view, &names, &node)?;
     if id == view.me {
         let hint = "remove it from another node, or stop it with: fnode shutdown";
         return Err(ErrorBody::new(ErrorCode::Conflict, "a node cannot remove itself", hint).into());
     }
     if !query.force && view.nodes[&id].connected {
-        super::storage::hand_over(&api.node, id, &names.name(id)).await?;
+        super::storage::hand_over(&handle, id, &names.name(id)).await?;
     }
-    api.node.membership().remove_member(id, query.keep_jobs).await?;
-    let stopped = if query.keep_jobs { Vec::new() } else { stop_services_from(&api.node, id).await? };
+    handle.membership().remove_member(id, query.keep_jobs).await?;
+    let stopped = if query.keep_jobs { Vec::new() } else { stop_services_from(&handle, id).await? };
     let services: String = stopped.iter().map(|name| ["; service ", name.as_str(), " is stopped"].concat()).collect();
-    let paused =
-        if query.keep_jobs { Vec::new() } else { crate::schedules::control::pause_from(&api.node, id).await? };
+    let paused = if query.keep_jobs { Vec::new() } else { crate::schedules::control::pause_from(&handle, id).await? };
     let schedules: String = paused.iter().map(|name| ["; schedule ", name.as_str(), " is paused"].concat()).collect();
     let jobs = if query.keep_jobs { "continue" } else { "are stopped" };
     let text = format!(
         "{} was removed permanently, and the cluster has a new secret; \
          jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes{services}{schedules}{}",
         names.name(id),
-        crate::webhooks::reminder(&api.node).unwrap_or_default()
+        crate::webhooks::reminder(&handle).unwrap_or_default()
     );
     Ok(done("remove", To::Node(id), text))
 }
 
 pub(crate) async fn drain(
-    State(RouterState { api, .. }): State<RouterState>,
+    handle: NodeHandle,
     Path(node): Path<String>,
     ValidJson(request): ValidJson<DrainRequest>,
 ) -> ApiResult<Done> {
-    let (view, names) = view(&api.node).await?;
+    let (view, names) = view(&handle).await?;
     let id = node_id(&view, &names, &node)?;
     let name = names.name(id);
     if !request.gpus.is_empty() {
         let labels = with_drained_gpus(&view.nodes[&id], &name, &request)?;
-        api.node.write(Event::MemberLabelled { node: id, labels }).await?;
+        handle.write(Event::MemberLabelled { node: id, labels }).await?;
         let gpus = request.gpus.join(", ");
         return Ok(match request.drained {
             true => done("drain", To::Node(id), format!("{name} starts no new jobs on GPU {gpus}")),
             false => done("undrain", To::Node(id), format!("{name} gives GPU {gpus} to jobs again")),
         });
     }
-    api.node.write(Event::MemberDrained { node: id, drained: request.drained }).await?;
+    handle.write(Event::MemberDrained { node: id, drained: request.drained }).await?;
     Ok(match request.drained {
         true => done("drain", To::Node(id), format!("{name} finishes its jobs and accepts no new ones")),
         false if view.nodes[&id].capacity.drained_gpus().next().is_some() => {
@@ -142,11 +137,11 @@ fn with_drained_gpus(
 }
 
 pub(crate) async fn label(
-    State(RouterState { api, .. }): State<RouterState>,
+    handle: NodeHandle,
     Path(node): Path<String>,
     ValidJson(request): ValidJson<LabelRequest>,
 ) -> ApiResult<Done> {
-    let (view, names) = view(&api.node).await?;
+    let (view, names) = view(&handle).await?;
     let id = node_id(&view, &names, &node)?;
     let seen = &view.nodes[&id];
     let mut labels: BTreeMap<String, String> =
@@ -171,7 +166,7 @@ pub(crate) async fn label(
         return Err(ErrorBody::bad_input(message, "remove some labels").into());
     }
     let text = user_labels(&labels).iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ");
-    api.node.write(Event::MemberLabelled { node: id, labels }).await?;
+    handle.write(Event::MemberLabelled { node: id, labels }).await?;
     let name = names.name(id);
     Ok(done(
         "label",

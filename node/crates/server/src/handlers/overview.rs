@@ -7,7 +7,6 @@ use api::job::JobStatus;
 use api::node::{AcceptingState, PresenceState};
 use api::overview::{ActiveJob, JobBrief, Overview, WaitingJob};
 use axum::Json;
-use axum::extract::State;
 use daemon::jobs::results::reported;
 use daemon::{NodeHandle, unix_ms};
 use futures::StreamExt as _;
@@ -21,14 +20,13 @@ use crate::error::{ApiError, ApiResult};
 use crate::explain;
 use crate::lookup::view;
 use crate::reasons::{explanation_of, held_back_by_user};
-use crate::state::RouterState;
 
 /// Maximum time to wait for the latest values of all running jobs. After that, the values in the log are shown.
 const LATEST_TIMEOUT: Duration = Duration::from_millis(200);
 const LATEST_REQUESTS: usize = 32;
 
-pub(crate) async fn show(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Overview> {
-    let (node, (mut view, names)) = (&api.node, view(&api.node).await?);
+pub(crate) async fn show(handle: NodeHandle) -> ApiResult<Overview> {
+    let (node, (mut view, names)) = (&handle, view(&handle).await?);
     let unfinished = node.jobs().unfinished().await?;
     if unfinished.waiting_count > 0 {
         node.jobs().add_preparing(&mut view).await;

@@ -2,8 +2,6 @@
 
 use api::Done;
 use api::cache::CachePurgeRequest;
-use axum::Extension;
-use axum::extract::State;
 use daemon::{NodeError, NodeHandle};
 use proto::JobId;
 use proto::erasure::note_removal;
@@ -24,29 +22,25 @@ use crate::{mlflow, pipelines, schedules, services, versions, workspaces};
 /// Number of groups that are read, and of events that are written, at a time.
 const BATCH: usize = 500;
 
-pub(crate) async fn delete(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
+pub(crate) async fn delete(shared: RouterState, caller: Caller, Path(name): Path<String>) -> ApiResult<Done> {
     let node = &shared.api.node;
     node.catch_up().await?;
     let summary = super::projects::find(node, &name).await?;
     // These come first, because they would start further jobs.
     for (schedule, _) in SCHEDULES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {
-        let _ = schedules::control::remove(State(shared.clone()), Path(schedule)).await?;
+        let _ = schedules::control::remove(shared.api.node.clone(), Path(schedule)).await?;
     }
     for (service, _) in SERVICES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {
-        let _ = services::control::remove(State(shared.clone()), Extension(caller.clone()), Path(service)).await?;
+        let _ = services::control::remove(shared.clone(), caller.clone(), Path(service)).await?;
     }
     for stored in node.versions().workspaces()?.into_iter().filter(|it| it.workspace.project == name) {
-        let _ = workspaces::remove(State(shared.clone()), Path(stored.name)).await?;
+        let _ = workspaces::remove(shared.api.node.clone(), Path(stored.name)).await?;
     }
     for (webhook, _) in WEBHOOKS.list(node)?.into_iter().filter(|(_, it)| it.project == name) {
         let _ = WEBHOOKS.remove(node, &webhook).await?;
     }
     let cached = CachePurgeRequest { project: name.clone(), ..CachePurgeRequest::default() };
-    let _ = super::cache::purge_many(State(shared.clone()), ValidJson(cached)).await?;
+    let _ = super::cache::purge_many(shared.api.node.clone(), ValidJson(cached)).await?;
     let handle = node.clone();
     for batch in blocking(move || deletion(&handle, &summary)).await?.chunks(BATCH) {
         node.write_all(batch.to_vec()).await?;

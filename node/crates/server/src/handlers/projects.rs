@@ -1,7 +1,6 @@
 //! Handlers for projects.
 
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use proto::erasure::{note_id, note_removal};
 use proto::event::Event;
 use proto::record::Stamp;
@@ -27,8 +26,8 @@ const DESCRIPTION_MAX: usize = 4_096;
 /// Maximum number of groups whose jobs are counted by state for a project. This limits the response time.
 const COUNTED_MAX: usize = 10_000;
 
-pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Projects> {
-    let handle = api.node.clone();
+pub(crate) async fn list(node: NodeHandle) -> ApiResult<Projects> {
+    let handle = node.clone();
     let projects = blocking(move || {
         let summaries = linked_jobs::projects(&handle)?;
         summaries.into_iter().map(|summary| count(&handle, summary)).collect::<Result<Vec<_>, NodeError>>()
@@ -36,7 +35,7 @@ pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> 
     Ok(Json(Projects { projects: projects.await? }))
 }
 
-pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<String>) -> ApiResult<ProjectInfo> {
+pub(crate) async fn show(shared: RouterState, Path(name): Path<String>) -> ApiResult<ProjectInfo> {
     let summary = find(&shared.api.node, &name).await?;
     let counts = project_counts::counts(&shared, &name, summary.jobs).await?;
     let handle = shared.api.node.clone();
@@ -59,7 +58,7 @@ pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary
 }
 
 pub(crate) async fn describe(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<ProjectRequest>,
 ) -> ApiResult<Done> {
@@ -67,16 +66,13 @@ pub(crate) async fn describe(
     if request.description.len() > DESCRIPTION_MAX {
         return Err(ErrorBody::bad_input("the description is longer than 4096 bytes", "shorten it").into());
     }
-    find(&api.node, &name).await?;
-    api.node.write(Event::ProjectDescribed { project: name.clone(), description: request.description }).await?;
+    find(&node, &name).await?;
+    node.write(Event::ProjectDescribed { project: name.clone(), description: request.description }).await?;
     Ok(done("describe", To::Project(&name), format!("project {name} has a new description")))
 }
 
-pub(crate) async fn notes(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<ProjectNotes> {
-    let summary = find(&api.node, &name).await?;
+pub(crate) async fn notes(node: NodeHandle, Path(name): Path<String>) -> ApiResult<ProjectNotes> {
+    let summary = find(&node, &name).await?;
     let info = |(stamp, note): (Stamp, ProjectNote)| ProjectNoteInfo {
         id: note_id(stamp),
         written_unix_ms: stamp.hlc.unix_ms,
@@ -87,12 +83,12 @@ pub(crate) async fn notes(
 }
 
 pub(crate) async fn note(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
-    Extension(caller): Extension<Caller>,
+    caller: Caller,
     ValidJson(request): ValidJson<ProjectNoteRequest>,
 ) -> ApiResult<Done> {
-    let summary = find(&api.node, &name).await?;
+    let summary = find(&node, &name).await?;
     if request.text.trim().is_empty() {
         return Err(ErrorBody::bad_input("the note is empty", "write a text").into());
     }
@@ -102,7 +98,7 @@ pub(crate) async fn note(
     }
     let user = acting_user::user(&caller, &request.user).await?;
     let note = Box::new(ProjectNote { user, text: request.text });
-    api.node.write(Event::ProjectNoted { project: name.clone(), note }).await?;
+    node.write(Event::ProjectNoted { project: name.clone(), note }).await?;
     let full = summary.record.notes.len() >= NOTES_MAX;
     let room = if full {
         format!("; the oldest note was removed, because a project keeps {NOTES_MAX}")
@@ -112,15 +108,12 @@ pub(crate) async fn note(
     Ok(done("note", To::Project(&name), format!("project {name} has a new note{room}")))
 }
 
-pub(crate) async fn remove_note(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path((name, id)): Path<(String, String)>,
-) -> ApiResult<Done> {
-    let notes = find(&api.node, &name).await?.record.notes;
+pub(crate) async fn remove_note(node: NodeHandle, Path((name, id)): Path<(String, String)>) -> ApiResult<Done> {
+    let notes = find(&node, &name).await?.record.notes;
     let missing = || ErrorBody::not_found(format!("project {name} has no note {id:?}"), "see fnode project show");
     let (stamp, note) = notes.into_iter().find(|(stamp, _)| note_id(*stamp) == id).ok_or_else(missing)?;
     crate::auth::rights::require_owner(&format!("note {id}"), &note.user, &name)?;
-    api.node.write(note_removal(&name, stamp)).await?;
+    node.write(note_removal(&name, stamp)).await?;
     Ok(done("remove", To::Project(&name), format!("note {id} was removed from project {name}")))
 }
 

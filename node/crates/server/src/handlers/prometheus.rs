@@ -3,7 +3,6 @@
 use api::node::{AcceptingState, NodeStatus, PresenceState};
 use api::project::ProjectInfo;
 use api::storage::{RiskKind, StorageReport};
-use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use serving::gateway::Exposition;
@@ -23,7 +22,7 @@ const PRESENCES: [(PresenceState, &str); 5] = [
     (PresenceState::Unknown, "unknown"),
 ];
 
-pub(crate) async fn metrics(State(shared): State<RouterState>) -> Result<impl IntoResponse, ApiError> {
+pub(crate) async fn metrics(shared: RouterState) -> Result<impl IntoResponse, ApiError> {
     let (node, mut page) = (&shared.api.node, Exposition::default());
     let labels = [("node", node.name()), ("cluster", node.cluster().1), ("version", env!("CARGO_PKG_VERSION"))];
     page.gauge("fnode_info", "Names and version of this node.", &labels, 1);
@@ -36,7 +35,7 @@ pub(crate) async fn metrics(State(shared): State<RouterState>) -> Result<impl In
     if let Some(me) = nodes.iter().find(|node| node.is_me) {
         write_capacity(&mut page, me);
     }
-    let (unfinished, all) = (node.jobs().unfinished().await?, projects::list(State(shared.clone())).await?.0);
+    let (unfinished, all) = (node.jobs().unfinished().await?, projects::list(shared.api.node.clone()).await?.0);
     let sum = |count: fn(&ProjectInfo) -> u64| all.projects.iter().map(count).sum::<u64>();
     for (state, count) in [
         ("queued", unfinished.waiting_count),

@@ -1,13 +1,12 @@
 //! Handlers for the secrets of this node and of users. The API never returns their values.
 
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
+use daemon::NodeHandle;
 
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, Raw};
-use crate::state::RouterState;
 use crate::submission::secrets::{TOKEN_HINT, full_name, may_use_secret, token_user};
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::check_secret;
@@ -24,7 +23,7 @@ fn check_caller(caller: &Caller) -> Result<(), ApiError> {
 }
 
 /// The full name of a secret that the caller may change, and the user or the node that has it.
-fn own(node: &daemon::NodeHandle, caller: &Caller, name: &str) -> Result<(String, String), ApiError> {
+fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<(String, String), ApiError> {
     let full = full_name(node, name);
     check_caller(caller).and_then(|()| may_use_secret(&full, caller))?;
     let holder = proto::job_options::secret_parts(&full)
@@ -33,22 +32,19 @@ fn own(node: &daemon::NodeHandle, caller: &Caller, name: &str) -> Result<(String
     Ok((full, holder))
 }
 
-pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
-) -> ApiResult<SecretNames> {
+pub(crate) async fn list(node: NodeHandle, caller: Caller) -> ApiResult<SecretNames> {
     check_caller(&caller)?;
-    let all = blocking(move || api.node.replication().secret_names()).await?;
+    let all = blocking(move || node.replication().secret_names()).await?;
     Ok(Json(SecretNames { names: all.into_iter().filter(|name| may_use_secret(name, &caller).is_ok()).collect() }))
 }
 
 pub(crate) async fn set(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     Path(name): Path<String>,
     Raw(value): Raw,
 ) -> ApiResult<Done> {
-    let (full, holder) = own(&api.node, &caller, &name)?;
+    let (full, holder) = own(&node, &caller, &name)?;
     check_secret(&name)?;
     if value.is_empty() {
         return Err(ErrorBody::bad_input(format!("the value of {name} is empty"), "write it to standard input").into());
@@ -57,26 +53,22 @@ pub(crate) async fn set(
         let hint = "encode it as text, for example with base64";
         return Err(ErrorBody::bad_input(format!("the value of {name} is not UTF-8 text"), hint).into());
     }
-    api.node.replication().set_secret(&full, value.to_vec()).await?;
-    api.node.keeper().publish().await;
-    api.node.keeper().wake_all();
+    node.replication().set_secret(&full, value.to_vec()).await?;
+    node.keeper().publish().await;
+    node.keeper().wake_all();
     Ok(done(
         "set",
-        To::Secret(&name, api.node.me()),
+        To::Secret(&name, node.me()),
         format!("secret {name} is stored on {holder}; jobs receive it with --secret {name}"),
     ))
 }
 
-pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
-    let (full, holder) = own(&api.node, &caller, &name)?;
-    if !api.node.replication().remove_secret(&full).await? {
+pub(crate) async fn remove(node: NodeHandle, caller: Caller, Path(name): Path<String>) -> ApiResult<Done> {
+    let (full, holder) = own(&node, &caller, &name)?;
+    if !node.replication().remove_secret(&full).await? {
         let message = format!("{holder} has no secret {name:?}");
         return Err(ErrorBody::not_found(message, "see fnode secret list").into());
     }
-    api.node.keeper().wake_all();
-    Ok(done("forget", To::Secret(&name, api.node.me()), format!("secret {name} was deleted from {holder}")))
+    node.keeper().wake_all();
+    Ok(done("forget", To::Secret(&name, node.me()), format!("secret {name} was deleted from {holder}")))
 }

@@ -1,13 +1,13 @@
 //! Handlers for the settings of the answering node, and for the resources that it offers.
 
 use axum::Json;
-use axum::extract::State;
+use daemon::NodeHandle;
 use proto::ByteSize;
 
+use crate::Api;
 use crate::done::{To, done};
 use crate::error::{ApiResult, ValidJson};
 use crate::explain::cpus;
-use crate::state::RouterState;
 use api::Done;
 use api::error::ErrorBody;
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};
@@ -16,7 +16,7 @@ use exec::inventory::Caps;
 /// Source of values that were changed while the daemon runs.
 const LIMIT_ORIGIN: &str = "fnode limit";
 
-pub(crate) async fn show(State(RouterState { api, .. }): State<RouterState>) -> Json<SettingsInfo> {
+pub(crate) async fn show(api: Api) -> Json<SettingsInfo> {
     let (at_start, now) = api.node.jobs().limits();
     let changed = [
         ("cpus", at_start.cpu_milli != now.cpu_milli, now.cpu_milli.map(cpus)),
@@ -33,29 +33,26 @@ pub(crate) async fn show(State(RouterState { api, .. }): State<RouterState>) -> 
     Json(SettingsInfo { settings })
 }
 
-pub(crate) async fn limit(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidJson(request): ValidJson<LimitRequest>,
-) -> ApiResult<Done> {
+pub(crate) async fn limit(node: NodeHandle, ValidJson(request): ValidJson<LimitRequest>) -> ApiResult<Done> {
     if request == LimitRequest::default() {
         return Err(
             ErrorBody::bad_input("the request changes nothing", "use --cpus, --memory, --gpus or --reset").into()
         );
     }
-    let (at_start, now) = api.node.jobs().limits();
+    let (at_start, now) = node.jobs().limits();
     let before = if request.reset { at_start } else { now };
     let limits = Caps {
         cpu_milli: request.cpu_milli.or(before.cpu_milli),
         memory: request.memory_bytes.map(ByteSize).or(before.memory),
         gpus: request.gpus.or(before.gpus),
     };
-    let offered = api.node.jobs().limit(limits).await?;
+    let offered = node.jobs().limit(limits).await?;
     let text = format!(
         "{} offers {} CPUs, {} memory and {} GPUs until it is started again; running jobs continue",
-        api.node.name(),
+        node.name(),
         cpus(offered.cpu_milli),
         offered.memory,
         offered.gpus.len()
     );
-    Ok(done("limit", To::Node(api.node.me()), text))
+    Ok(done("limit", To::Node(node.me()), text))
 }

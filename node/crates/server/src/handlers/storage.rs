@@ -7,7 +7,6 @@ use api::error::{ErrorBody, ErrorCode};
 use api::storage::{DeletionEstimate, DeletionQuery, HandoverState, KeptJobs, StorageQuery, StorageReport};
 use axum::Json;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use daemon::NodeHandle;
@@ -27,7 +26,6 @@ use crate::lookup::{job_id, job_records, node_id, view};
 use crate::mlflow::catalog;
 use crate::routes::Right::{Admin, Owner, Reader};
 use crate::routes::Route;
-use crate::state::RouterState;
 
 const KEPT_MAX: usize = 100;
 const JOBS_AT_ONCE: usize = 500;
@@ -55,18 +53,12 @@ fn sight() -> impl Fn(&str) -> bool + Sync {
     move |project| visible.is_everything() || (!project.is_empty() && visible.allows(project))
 }
 
-async fn report(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidQuery(query): ValidQuery<StorageQuery>,
-) -> ApiResult<StorageReport> {
-    Ok(Json(api.node.keeper().report(query.fresh, &sight()).await?))
+async fn report(node: NodeHandle, ValidQuery(query): ValidQuery<StorageQuery>) -> ApiResult<StorageReport> {
+    Ok(Json(node.keeper().report(query.fresh, &sight()).await?))
 }
 
-async fn deletion(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidQuery(mut query): ValidQuery<DeletionQuery>,
-) -> ApiResult<DeletionEstimate> {
-    let (node, mut projects) = (&api.node, Vec::from_iter(Some(query.project.clone()).filter(|it| !it.is_empty())));
+async fn deletion(node: NodeHandle, ValidQuery(mut query): ValidQuery<DeletionQuery>) -> ApiResult<DeletionEstimate> {
+    let (node, mut projects) = (&node, Vec::from_iter(Some(query.project.clone()).filter(|it| !it.is_empty())));
     let is_meant =
         |name: &str| name == query.model.trim_start_matches("models:/").split(['@', '/']).next().unwrap_or_default();
     if !query.model.is_empty()
@@ -107,8 +99,8 @@ async fn deletion(
     Ok(Json(estimate(node.cleanup(), query).await?))
 }
 
-async fn kept(State(RouterState { api, .. }): State<RouterState>, Path(id): Path<String>) -> ApiResult<KeptJobs> {
-    let (id, node) = (job_id(&api.node, &id).await?, api.node.clone());
+async fn kept(node: NodeHandle, Path(id): Path<String>) -> ApiResult<KeptJobs> {
+    let (id, node) = (job_id(&node, &id).await?, node.clone());
     blocking(move || {
         let (is_kept, mut kept) =
             (|marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept) && !marks.deleted, Vec::new());
@@ -126,36 +118,30 @@ async fn kept(State(RouterState { api, .. }): State<RouterState>, Path(id): Path
     .await
 }
 
-async fn check(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Done> {
-    let absent = api.node.keeper().check_everywhere().await?.join(", ");
+async fn check(node: NodeHandle) -> ApiResult<Done> {
+    let absent = node.keeper().check_everywhere().await?.join(", ");
     let except =
         if absent.is_empty() { absent } else { format!(", except for {absent} (away, or an earlier release)") };
-    Ok(done("check", To::Node(api.node.me()), format!("all nodes check their files and journals{except}")))
+    Ok(done("check", To::Node(node.me()), format!("all nodes check their files and journals{except}")))
 }
 
-async fn accept_loss(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Done> {
-    let lost = api.node.keeper().accept_losses().await?;
+async fn accept_loss(node: NodeHandle) -> ApiResult<Done> {
+    let lost = node.keeper().accept_losses().await?;
     let text = if lost.items == 0 { "nothing is lost".to_owned() } else { format!("accepted the loss of {lost}") };
-    Ok(done("forget", To::Node(api.node.me()), text))
+    Ok(done("forget", To::Node(node.me()), text))
 }
 
 /// As for any blob, the hash is its secret.
-async fn damaged(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> Result<impl IntoResponse, ApiError> {
+async fn damaged(node: NodeHandle, Path(id): Path<String>) -> Result<impl IntoResponse, ApiError> {
     let id = id
         .parse()
         .map_err(|_| ErrorBody::bad_input("a hash has 64 hexadecimal digits", "copy it from fnode storage"))?;
-    Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(api.node.keeper().clone().salvage(id).await?)))
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(node.keeper().clone().salvage(id).await?)))
 }
 
-async fn handover(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(node): Path<String>,
-) -> ApiResult<HandoverState> {
-    let (view, names) = view(&api.node).await?;
-    Ok(Json(api.node.keeper().handover(node_id(&view, &names, &node)?, &sight()).await?))
+async fn handover(handle: NodeHandle, Path(node): Path<String>) -> ApiResult<HandoverState> {
+    let (view, names) = view(&handle).await?;
+    Ok(Json(handle.keeper().handover(node_id(&view, &names, &node)?, &sight()).await?))
 }
 
 /// Drains a node that is about to be removed, and waits until others have its files. Fails if a last copy stays on it.

@@ -5,30 +5,29 @@ use api::error::ErrorBody;
 use api::submit::laptop::BundleListing;
 use axum::Json;
 use axum::body::Body;
-use axum::extract::State;
+use daemon::NodeHandle;
 use proto::blob::FileKind;
 use proto::{Manifest, ManifestFile};
 
 use crate::error::{ApiResult, Raw, ValidJson};
-use crate::state::RouterState;
 use crate::transfer::receive;
 
 /// A larger size is a mistake, and the sum of such sizes could overflow.
 const SIZE_MAX: u64 = 1 << 42;
 
-pub(super) async fn blob(State(RouterState { api, .. }): State<RouterState>, body: Body) -> ApiResult<BlobResponse> {
-    let (content, size_bytes) = receive(&api.node, body, None).await?;
+pub(super) async fn blob(node: NodeHandle, body: Body) -> ApiResult<BlobResponse> {
+    let (content, size_bytes) = receive(&node, body, None).await?;
     Ok(Json(BlobResponse { content: content.to_string(), size_bytes }))
 }
 
 pub(super) async fn bundle(
-    state: State<RouterState>,
+    node: NodeHandle,
     ValidJson(listing): ValidJson<BundleListing>,
 ) -> ApiResult<BundleResponse> {
     let mut files = listing.files.into_iter().map(manifest_file).collect::<Result<Vec<_>, _>>()?;
     files.sort_unstable_by(|one, other| one.path.cmp(&other.path));
     let manifest = proto::codec::encode(&Manifest { files, removed: Vec::new() });
-    crate::handlers::blobs::bundle(state, Raw(manifest.into())).await
+    crate::handlers::blobs::bundle(node, Raw(manifest.into())).await
 }
 
 fn manifest_file(file: OutputFile) -> Result<ManifestFile, ErrorBody> {

@@ -12,13 +12,12 @@ use api::error::{ErrorBody, ErrorCode};
 use api::submit::CACHE_MODE;
 use api::submit::laptop::{PlanRequest, PlanResponse};
 use axum::Json;
-use axum::extract::State;
+use daemon::NodeHandle;
 use tempfile::TempDir;
 use tokio::sync::Semaphore;
 
 use crate::auth::blocking::blocking;
 use crate::error::{ApiResult, ValidJson};
-use crate::state::RouterState;
 
 const NAMES: [&str; 4] = ["plan", "read-config", "object-stores", "parallel-stages"];
 const FILES_MAX: usize = 1_000;
@@ -29,13 +28,10 @@ const INPUT: &str = "input.json";
 /// Limits the number of programs that run at a time.
 static PROGRAMS: Semaphore = Semaphore::const_new(4);
 
-pub(super) async fn answer(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidJson(request): ValidJson<PlanRequest>,
-) -> ApiResult<PlanResponse> {
+pub(super) async fn answer(node: NodeHandle, ValidJson(request): ValidJson<PlanRequest>) -> ApiResult<PlanResponse> {
     check(&request)?;
     let _turn = PROGRAMS.acquire().await;
-    let below = api.node.home().run();
+    let below = node.home().run();
     let (root, mut command) = blocking(move || prepare(&below, &request).map_err(failed)).await?;
     let output = tokio::time::timeout(TIME_MAX, command.output()).await.map_err(|_| daemon::NodeError::Timeout)?;
     let output = output.map_err(failed)?;

@@ -2,14 +2,13 @@
 
 use api::submit::laptop::LabPorts;
 use axum::Json;
-use axum::extract::State;
+use daemon::NodeHandle;
 
 use crate::error::ApiResult;
 use crate::page::tls::PORTS;
-use crate::state::RouterState;
 
-pub(super) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<LabPorts> {
-    let (node, mut ports) = (&api.node, Vec::new());
+pub(super) async fn list(node: NodeHandle) -> ApiResult<LabPorts> {
+    let (node, mut ports) = (&node, Vec::new());
     for (id, _) in node.nodes()?.into_iter().filter(|(_, record)| !record.removed) {
         ports.extend(PORTS.get(node, id)?);
     }

@@ -4,12 +4,11 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::laptop::{ClientRunRequest, TrackRequest};
 use api::track::{RunRequest, RunResponse};
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use blobs::BlobStore;
 use daemon::jobs::clients::client_runs;
 use daemon::jobs::clients::receive::Addition;
-use daemon::unix_ms;
+use daemon::{NodeHandle, unix_ms};
 use metrics::TrackLine;
 use proto::job::Ending;
 use proto::{GroupId, GroupSpec};
@@ -20,32 +19,31 @@ use crate::auth::{acting_user, rights};
 use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson};
 use crate::lookup::{job_id, job_records};
-use crate::state::RouterState;
 
 pub(super) async fn begin(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(ClientRunRequest { project, command, name }): ValidJson<ClientRunRequest>,
 ) -> ApiResult<RunResponse> {
     let request = RunRequest { project, command, job_id: Some(name), directory: "/".to_owned(), ..Default::default() };
     request.check()?;
-    api.node.check_member()?;
+    node.check_member()?;
     rights::require(&request.project, rights::Level::Write)?;
     let user = acting_user::user(&caller, "").await?;
     let name = request.job_id.unwrap_or_default();
     let spec = GroupSpec { name, ..GroupSpec::new(user.clone(), request.project, request.command) };
     let group = GroupId::v7(unix_ms(), rand::random());
     rights::note_target(group);
-    api.node.write_all(client_runs::creation(api.node.me(), group, spec, unix_ms())).await?;
-    Ok(Json(RunResponse { job: group.to_string(), user, node: api.node.name().to_owned(), ..RunResponse::default() }))
+    node.write_all(client_runs::creation(node.me(), group, spec, unix_ms())).await?;
+    Ok(Json(RunResponse { job: group.to_string(), user, node: node.name().to_owned(), ..RunResponse::default() }))
 }
 
 pub(super) async fn track(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidJson(TrackRequest { lines, exit_code }): ValidJson<TrackRequest>,
 ) -> ApiResult<Done> {
-    let (node, id) = (&api.node, job_id(&api.node, &id).await?);
+    let (node, id) = (&node, job_id(&node, &id).await?);
     if !job_records(node, id).await?.1.as_ref().is_some_and(client_runs::is_client_run) {
         let message = format!("job {id} runs on a node");
         return Err(ErrorBody::bad_input(message, "use a job from POST /laptop/runs").into());

@@ -3,7 +3,6 @@
 use api::error::ErrorBody;
 use api::job::names::{NameQuery, WorkInfo};
 use axum::Json;
-use axum::extract::State;
 use daemon::{NodeError, NodeHandle};
 use proto::job::{Dependency, Trigger};
 use proto::names::{WorkKind, after_pipeline};
@@ -15,7 +14,6 @@ use proto::{GroupId, JobId, Member};
 use super::names::resolve;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::routes::{Right, Route};
-use crate::state::RouterState;
 
 /// All rounds, if `id` is a sweep. Otherwise only `id`, with the record of its group.
 pub(crate) fn rounds(node: &NodeHandle, id: JobId) -> Result<Vec<(JobId, GroupRecord)>, NodeError> {
@@ -54,17 +52,15 @@ pub(crate) fn route() -> Route {
 }
 
 async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<NameQuery>,
 ) -> ApiResult<WorkInfo> {
-    let work = resolve(&api.node, &name, &query).await?;
+    let work = resolve(&node, &name, &query).await?;
     let jobs = match work.kind {
-        WorkKind::Pipeline => {
-            steps(&api.node, work.id.group)?.iter().filter_map(|it| Some(it.job?.to_string())).collect()
-        }
+        WorkKind::Pipeline => steps(&node, work.id.group)?.iter().filter_map(|it| Some(it.job?.to_string())).collect(),
         WorkKind::Schedule | WorkKind::Service => Vec::new(),
-        _ => rounds(&api.node, work.id)?.iter().map(|(id, _)| id.to_string()).collect(),
+        _ => rounds(&node, work.id)?.iter().map(|(id, _)| id.to_string()).collect(),
     };
     let id = if work.kind.has_unique_name() { name } else { work.id.to_string() };
     Ok(Json(WorkInfo { kind: work.kind, id, user: work.user, project: work.project, jobs }))

@@ -5,7 +5,6 @@ use std::time::Duration;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::page::{EndSessionsQuery, LinkRequest, LoginRequest, LoginResponse, PageLink, Role, SessionInfo};
-use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::SET_COOKIE;
 use axum::response::IntoResponse;
@@ -25,8 +24,8 @@ const INVITATION_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
 const TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 pub(crate) async fn link(
-    State(RouterState { api, page, index, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    RouterState { api, page, index, .. }: RouterState,
+    caller: Caller,
     session: Option<Extension<Person>>,
     OptionalJson(request): OptionalJson<LinkRequest>,
 ) -> ApiResult<PageLink> {
@@ -63,8 +62,8 @@ pub(crate) async fn link(
 }
 
 pub(crate) async fn log_in(
-    State(RouterState { api, page, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    RouterState { api, page, .. }: RouterState,
+    caller: Caller,
     ValidJson(request): ValidJson<LoginRequest>,
 ) -> Result<impl IntoResponse, ApiError> {
     let name = page.sessions.cookie_name.clone();
@@ -83,8 +82,8 @@ pub(crate) async fn log_in(
 }
 
 pub(crate) async fn show(
-    State(RouterState { api, page, index, .. }): State<RouterState>,
-    Extension(rights): Extension<std::sync::Arc<Rights>>,
+    RouterState { api, page, index, .. }: RouterState,
+    rights: std::sync::Arc<Rights>,
     session: Option<Extension<Person>>,
 ) -> ApiResult<SessionInfo> {
     let Some(Extension(Person { user, role, .. })) = session else {
@@ -97,16 +96,13 @@ pub(crate) async fn show(
     Ok(Json(SessionInfo { user, role, is_admin: rights.is_admin(), node, cluster, lab_url }))
 }
 
-pub(crate) async fn log_out(
-    State(RouterState { api, page, .. }): State<RouterState>,
-    headers: HeaderMap,
-) -> ApiResult<Done> {
+pub(crate) async fn log_out(RouterState { api, page, .. }: RouterState, headers: HeaderMap) -> ApiResult<Done> {
     blocking(move || page.sessions.log_out(&headers)).await?;
     Ok(done("remove", To::Node(api.node.me()), "you are logged out"))
 }
 
 pub(crate) async fn end_all(
-    State(RouterState { api, page, .. }): State<RouterState>,
+    RouterState { api, page, .. }: RouterState,
     ValidQuery(query): ValidQuery<EndSessionsQuery>,
 ) -> ApiResult<Done> {
     page.tools.clear();

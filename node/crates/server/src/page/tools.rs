@@ -11,7 +11,6 @@ use api::error::{ErrorBody, ErrorCode};
 use api::page::{TensorBoardRequest, ToolLink};
 use api::submit::{EnvironmentInfo, EnvironmentRuleOption, OnLostOption, SubmitRequest, SubmitResponse};
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header::{AUTHORIZATION, COOKIE, HOST, REFERRER_POLICY};
 use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
 use axum::response::Response;
@@ -143,7 +142,7 @@ impl Tools {
 }
 
 pub(crate) async fn link(
-    State(RouterState { api, page, .. }): State<RouterState>,
+    RouterState { api, page, .. }: RouterState,
     session: Option<Extension<Person>>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -202,7 +201,7 @@ async fn admit_and_forward(
 
 /// Submits a job that shows the metrics and event files of other jobs in TensorBoard.
 pub(crate) async fn start_tensorboard(
-    State(shared): State<RouterState>,
+    node: NodeHandle,
     caller: Extension<Caller>,
     ValidJson(request): ValidJson<TensorBoardRequest>,
 ) -> ApiResult<SubmitResponse> {
@@ -212,9 +211,9 @@ pub(crate) async fn start_tensorboard(
     }
     let mut command = vec!["python3".to_owned(), SCRIPT.0.to_owned()];
     for job in &request.jobs {
-        command.push(job_id(&shared.api.node, job).await?.to_string());
+        command.push(job_id(&node, job).await?.to_string());
     }
-    let blobs = shared.api.node.blobs().clone();
+    let blobs = node.blobs().clone();
     let store_bundle = move || {
         let mut manifest = Manifest::default();
         for (path, text) in [REQUIREMENTS, SCRIPT] {
@@ -243,5 +242,5 @@ pub(crate) async fn start_tensorboard(
         on_lost: OnLostOption::Fail,
         ..SubmitRequest::default()
     };
-    submission::submit(&shared.api.node, &caller, &request).await
+    submission::submit(&node, &caller, &request).await
 }

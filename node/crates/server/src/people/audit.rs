@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use api::error::ErrorBody;
 use api::people::{AuditEntry, AuditPage, AuditQuery};
-use axum::extract::State;
+use axum::Json;
 use axum::response::Response;
-use axum::{Extension, Json};
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::people::TOKEN_PREFIX;
@@ -263,8 +262,8 @@ impl Drop for Visit<'_> {
 }
 
 pub(crate) async fn list(
-    State(RouterState { api, audit, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    RouterState { api, audit, .. }: RouterState,
+    rights: Arc<Rights>,
     ValidQuery(query): ValidQuery<AuditQuery>,
 ) -> ApiResult<AuditPage> {
     if query.limit > LIMIT_MAX {

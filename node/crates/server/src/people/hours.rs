@@ -6,7 +6,6 @@ use std::time::{Duration, UNIX_EPOCH};
 use api::error::ErrorBody;
 use api::people::{UsageQuery, UsageReport, UsageRow};
 use axum::Json;
-use axum::extract::State;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::people::hours::{JobHours, WEEK_MS, hours_by_week, week_of};
 use proto::record::AttemptRecord;
@@ -15,7 +14,6 @@ use store::{GroupFilter, Parts};
 
 use crate::auth::blocking::blocking;
 use crate::error::{ApiResult, ValidQuery};
-use crate::state::RouterState;
 
 const WEEKS_DEFAULT: u32 = 4;
 const WEEKS_MAX: u32 = 520;
@@ -23,10 +21,7 @@ const WEEKS_MAX: u32 = 520;
 const BATCH: usize = 1_000;
 const COLUMNS: [&str; 3] = ["week", "user", "project"];
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidQuery(query): ValidQuery<UsageQuery>,
-) -> ApiResult<UsageReport> {
+pub(crate) async fn show(node: NodeHandle, ValidQuery(query): ValidQuery<UsageQuery>) -> ApiResult<UsageReport> {
     let by: Vec<&str> = query.by.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
     if let Some(name) = by.iter().find(|name| !COLUMNS.contains(*name)) {
         return Err(ErrorBody::bad_input(
@@ -44,7 +39,6 @@ pub(crate) async fn show(
     let given = |text: String| Some(text).filter(|text| !text.is_empty());
     let (user, project) = (given(query.user), given(query.project));
     let filter = GroupFilter { user, project, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
-    let node = api.node.clone();
     let sums = blocking(move || {
         let mut sums: BTreeMap<(Option<u64>, String, String), JobHours> = BTreeMap::new();
         each_attempt(&node, filter, |spec, attempt| {

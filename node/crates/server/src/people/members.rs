@@ -6,8 +6,7 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::people::{MemberRequest, ProjectMembers, QuotaInfo};
 use api::submit::check_project;
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use daemon::{NodeError, NodeHandle};
 use proto::people::{AccessError, Holder, Key, Quota};
 use proto::pipeline::PIPELINES;
@@ -24,7 +23,6 @@ use super::{Edit, check_count, check_name, set, unset};
 use crate::auth::blocking::blocking;
 use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::state::RouterState;
 
 const PROJECTS_MAX: usize = 5_000;
 /// In all projects together.
@@ -33,12 +31,12 @@ const MEMBERS_MAX: usize = 20_000;
 const SEARCHED_MAX: usize = 10_000;
 
 pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     Path(project): Path<String>,
 ) -> ApiResult<ProjectMembers> {
     check_project(&project)?;
-    let (policy, usage) = (&rights.policy, AllUsage::read(&api.node).await?);
+    let (policy, usage) = (&rights.policy, AllUsage::read(&node).await?);
     let is_closed = policy.closed.contains(&project);
     let members = policy.members.get(&project).filter(|_| is_closed).into_iter().flatten();
     Ok(Json(ProjectMembers {
@@ -52,14 +50,14 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn put(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     Path((project, user)): Path<(String, String)>,
     ValidJson(request): ValidJson<MemberRequest>,
 ) -> ApiResult<Done> {
     check_project(&project)?;
     check_name(&user)?;
-    let edit = Edit::begin(&api.node, &rights).await?;
+    let edit = Edit::begin(&node, &rights).await?;
     let (policy, actor, level) = (edit.rights.policy.clone(), &rights.actor, Level::from(request.level));
     let member = |user: &str, level: Level| set(Key::Member { project: &project, user }, &level);
     let mut done = format!("{user} has the level {level} in project {project}");
@@ -137,11 +135,11 @@ fn is_only_used_by(node: &NodeHandle, project: &str, user: &str) -> Result<bool,
 }
 
 pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     Path((project, user)): Path<(String, String)>,
 ) -> ApiResult<Done> {
-    let edit = as_project_admin(&api.node, &rights, &project).await?;
+    let edit = as_project_admin(&node, &rights, &project).await?;
     if !edit.rights.policy.members.get(&project).is_some_and(|members| members.contains_key(&user)) {
         let hint = format!("see fnode project member list {project}");
         return Err(ErrorBody::not_found(format!("{user:?} is not a member of project {project}"), hint).into());
@@ -150,12 +148,8 @@ pub(crate) async fn remove(
     edit.finish(vec![unset(Key::Member { project: &project, user: &user })], "remove", done).await
 }
 
-pub(crate) async fn open(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
-    Path(project): Path<String>,
-) -> ApiResult<Done> {
-    let edit = as_project_admin(&api.node, &rights, &project).await?;
+pub(crate) async fn open(node: NodeHandle, rights: Arc<Rights>, Path(project): Path<String>) -> ApiResult<Done> {
+    let edit = as_project_admin(&node, &rights, &project).await?;
     let mut events = vec![unset(Key::Closed(&project))];
     let members = edit.rights.policy.members.get(&project).into_iter().flat_map(|members| members.keys());
     events.extend(members.map(|user| unset(Key::Member { project: &project, user })));
@@ -174,13 +168,13 @@ async fn as_project_admin<'a>(node: &'a NodeHandle, rights: &Rights, project: &s
 }
 
 pub(crate) async fn set_quota(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     Path(project): Path<String>,
     ValidJson(quota): ValidJson<QuotaInfo>,
 ) -> ApiResult<Done> {
     check_project(&project)?;
-    let (edit, quota) = (Edit::as_admin(&api.node, &rights).await?, Quota::from(quota));
+    let (edit, quota) = (Edit::as_admin(&node, &rights).await?, Quota::from(quota));
     if quota == Quota::default() {
         return edit.finish(vec![unset(Key::Quota(&project))], "set", format!("project {project} has no quota")).await;
     }

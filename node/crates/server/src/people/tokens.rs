@@ -7,8 +7,7 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::people::{NewToken, TokenInfo, TokenList, TokenRequest};
 use api::submit::check_project;
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::people::{AccessError, Actor, Key, TOKEN_PREFIX, Token, token_hash};
 
@@ -18,7 +17,6 @@ use crate::auth::blocking::blocking;
 use crate::auth::rights::tokens::{id_of, token_of};
 use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::state::RouterState;
 
 const DAY_S: u64 = 24 * 3_600;
 const TTL_DEFAULT_S: u64 = 90 * DAY_S;
@@ -43,18 +41,18 @@ fn managed(rights: &Rights) -> impl Iterator<Item = (&String, &Token)> {
     })
 }
 
-pub(crate) async fn list(Extension(rights): Extension<Arc<Rights>>) -> ApiResult<TokenList> {
+pub(crate) async fn list(rights: Arc<Rights>) -> ApiResult<TokenList> {
     let mut tokens: Vec<TokenInfo> = managed(&rights).map(|(hash, token)| info(hash, token)).collect();
     tokens.sort_by_key(|token| token.created_unix_ms);
     Ok(Json(TokenList { tokens }))
 }
 
 pub(crate) async fn create(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     ValidJson(request): ValidJson<TokenRequest>,
 ) -> ApiResult<NewToken> {
-    let edit = Edit::begin(&api.node, &rights).await?;
+    let edit = Edit::begin(&node, &rights).await?;
     let token = checked(&edit.rights, request)?;
     let (valid, expired): (Vec<_>, Vec<_>) =
         edit.rights.policy.tokens.iter().partition(|(_, known)| token.created_unix_ms < known.expires_unix_ms);
@@ -117,13 +115,9 @@ fn check_manages_tokens(actor: &Actor) -> Result<(), AccessError> {
     if actor.scope < Level::Admin { Err(AccessError::Scope { has: actor.scope, needs: Level::Admin }) } else { Ok(()) }
 }
 
-pub(crate) async fn revoke(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
+pub(crate) async fn revoke(node: NodeHandle, rights: Arc<Rights>, Path(id): Path<String>) -> ApiResult<Done> {
     check_manages_tokens(&rights.actor)?;
-    let edit = Edit::begin(&api.node, &rights).await?;
+    let edit = Edit::begin(&node, &rights).await?;
     let found = managed(&edit.rights).find(|(hash, _)| id_of(hash) == id);
     let Some((event, token)) = found.map(|(hash, token)| (unset(Key::Token(hash)), token.clone())) else {
         // The text could be a token itself, which must not appear in messages.
@@ -132,7 +126,7 @@ pub(crate) async fn revoke(
     rights.note_project(token.project.as_deref().unwrap_or_default());
     let mut done = edit.finish(vec![event], "remove", format!("token {id} of {} was revoked", token.user)).await?;
     let unknown = |_| "; what was made with it cannot be listed now".to_owned();
-    done.0.done += &made_with(&api.node, id).await.unwrap_or_else(unknown);
+    done.0.done += &made_with(&node, id).await.unwrap_or_else(unknown);
     Ok(done)
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::people::{AddUserRequest, Identity, UserChange, UserInfo, UserList};
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
+use daemon::NodeHandle;
 use proto::people::{Holder, Key, Policy, User, WEIGHT_MAX};
 use proto::version::to_text;
 
@@ -15,7 +15,6 @@ use super::usage::AllUsage;
 use super::{Edit, check_count, check_name, check_text, set, unset};
 use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::state::RouterState;
 
 const USERS_MAX: usize = 5_000;
 
@@ -55,11 +54,8 @@ fn unknown(name: &str) -> ApiError {
     ErrorBody::not_found(format!("there is no user {name:?}"), "see fnode user list").into()
 }
 
-pub(crate) async fn whoami(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
-) -> ApiResult<Identity> {
-    let usage = AllUsage::read(&api.node).await?;
+pub(crate) async fn whoami(node: NodeHandle, rights: Arc<Rights>) -> ApiResult<Identity> {
+    let usage = AllUsage::read(&node).await?;
     Ok(Json(Identity {
         user: info(&rights, &usage, &rights.actor.user),
         via: rights.via.clone(),
@@ -67,35 +63,28 @@ pub(crate) async fn whoami(
         is_node_owner: rights.actor.node_account.is_some(),
         project: rights.actor.project.clone(),
         scope: rights.actor.scope.into(),
-        node: api.node.name().to_owned(),
+        node: node.name().to_owned(),
     }))
 }
 
-pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
-) -> ApiResult<UserList> {
-    let usage = AllUsage::read(&api.node).await?;
+pub(crate) async fn list(node: NodeHandle, rights: Arc<Rights>) -> ApiResult<UserList> {
+    let usage = AllUsage::read(&node).await?;
     Ok(Json(UserList { users: names(&rights, &usage).into_iter().map(|name| info(&rights, &usage, name)).collect() }))
 }
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
-    Path(name): Path<String>,
-) -> ApiResult<UserInfo> {
-    let usage = AllUsage::read(&api.node).await?;
+pub(crate) async fn show(node: NodeHandle, rights: Arc<Rights>, Path(name): Path<String>) -> ApiResult<UserInfo> {
+    let usage = AllUsage::read(&node).await?;
     let is_known = name == rights.actor.user || names(&rights, &usage).contains(&name);
     if is_known { Ok(Json(info(&rights, &usage, &name))) } else { Err(unknown(&name)) }
 }
 
 pub(crate) async fn add(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     ValidJson(AddUserRequest { name, settings }): ValidJson<AddUserRequest>,
 ) -> ApiResult<Done> {
     check_name(&name)?;
-    let edit = Edit::as_admin(&api.node, &rights).await?;
+    let edit = Edit::as_admin(&node, &rights).await?;
     if is_added(&edit.rights.policy, &name) {
         let hint = format!("change the settings with: fnode user edit {name}");
         return Err(ErrorBody::new(ErrorCode::Conflict, format!("user {name} already exists"), hint).into());
@@ -104,12 +93,12 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn change(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     Path(name): Path<String>,
     ValidJson(change): ValidJson<UserChange>,
 ) -> ApiResult<Done> {
-    let edit = Edit::as_admin(&api.node, &rights).await?;
+    let edit = Edit::as_admin(&node, &rights).await?;
     if !is_added(&edit.rights.policy, &name) {
         let hint = "add the user with these settings: fnode user add";
         return Err(ErrorBody::not_found(format!("user {name:?} was not added"), hint).into());
@@ -118,11 +107,8 @@ pub(crate) async fn change(
 }
 
 /// Makes the owner of this node an admin. The owner could write the log anyway, and this way leaves a trace.
-pub(crate) async fn recover(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
-) -> ApiResult<Done> {
-    let (edit, name) = (Edit::begin(&api.node, &rights).await?, &rights.actor.user);
+pub(crate) async fn recover(node: NodeHandle, rights: Arc<Rights>) -> ApiResult<Done> {
+    let (edit, name) = (Edit::begin(&node, &rights).await?, &rights.actor.user);
     let change = UserChange { is_admin: Some(true), is_disabled: Some(false), ..UserChange::default() };
     save(edit, name, change, "set", format!("{name} is an admin now; the audit shows how")).await
 }
@@ -160,12 +146,8 @@ fn check_not_last_admin(policy: &Policy, name: &str) -> Result<(), ErrorBody> {
     Err(ErrorBody::new(ErrorCode::Conflict, format!("{name} is the only admin"), hint))
 }
 
-pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
-    let edit = Edit::as_admin(&api.node, &rights).await?;
+pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Path<String>) -> ApiResult<Done> {
+    let edit = Edit::as_admin(&node, &rights).await?;
     let policy = edit.rights.policy.clone();
     check_not_last_admin(&policy, &name)?;
     let tokens = policy.tokens.iter().filter(|(_, token)| token.user == name);
@@ -173,7 +155,7 @@ pub(crate) async fn remove(
     let projects = policy.members.iter().filter(|(_, members)| members.contains_key(&name));
     events.extend(projects.map(|(project, _)| unset(Key::Member { project, user: &name })));
     if policy.founder.as_ref() == Some(&name) {
-        events.push(unset(Key::Founder(&api.node.cluster().0.to_string())));
+        events.push(unset(Key::Founder(&node.cluster().0.to_string())));
     }
     events.extend(policy.users.contains_key(&name).then(|| unset(Key::User(&name))));
     if events.is_empty() {

@@ -8,7 +8,6 @@ use api::pipeline::{
     PipelineDetails, PipelineLine, PipelineQuery, PipelineStatus, Pipelines, StepInfo, StepInputInfo, StepStatus,
 };
 use axum::Json;
-use axum::extract::State;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::dependency::{DependencyStatus, Gate, gate};
 use proto::job::{Dependency, Ending, StartFailure};
@@ -22,22 +21,18 @@ use crate::describe::{Names, job_line};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::view;
 use crate::reasons::add_reasons;
-use crate::state::RouterState;
 
 const LIMIT_DEFAULT: u32 = 50;
 const LIMIT_MAX: u32 = 200;
 /// For this time after a round was written, its missing jobs are expected to arrive.
 const SUBMITTING_MS: u64 = 10_000;
 
-pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidQuery(query): ValidQuery<PipelineQuery>,
-) -> ApiResult<Pipelines> {
+pub(crate) async fn list(node: NodeHandle, ValidQuery(query): ValidQuery<PipelineQuery>) -> ApiResult<Pipelines> {
     let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(ErrorBody::bad_input(format!("the limit is {limit}"), format!("use 1 to {LIMIT_MAX}")).into());
     }
-    let (node, visible) = (api.node, rights::visible());
+    let (node, visible) = (node, rights::visible());
     let list = move || {
         let mut found = all(&node)?.into_iter().rev().filter(|(id, pipeline)| {
             (query.before.is_empty() || id.to_string() < query.before)
@@ -53,12 +48,9 @@ pub(crate) async fn list(
     Ok(Json(blocking(list).await?))
 }
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<PipelineDetails> {
-    let stored = StoredPipeline::find(&api.node, &id).await?;
-    let mut details = details(&api.node, stored).await?;
+pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<PipelineDetails> {
+    let stored = StoredPipeline::find(&node, &id).await?;
+    let mut details = details(&node, stored).await?;
     details.warnings.extend(rights::current().into_iter().flat_map(|rights| std::mem::take(&mut rights.noted().names)));
     Ok(Json(details))
 }

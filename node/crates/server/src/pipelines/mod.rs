@@ -8,7 +8,6 @@ pub(crate) mod submit;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use axum::Json;
-use axum::extract::State;
 use daemon::{NodeError, NodeHandle};
 use proto::event::Event;
 use proto::names::WorkKind;
@@ -19,7 +18,6 @@ use crate::auth::blocking::blocking;
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path};
 use crate::lookup;
-use crate::state::RouterState;
 
 /// A pipeline with all its documents.
 #[derive(Clone)]
@@ -119,29 +117,23 @@ fn done(action: &str, stored: &StoredPipeline, text: &str) -> Json<Done> {
     Json(Done { action: action.to_owned(), project: stored.pipeline.project.clone(), done, ..Done::default() })
 }
 
-pub(crate) async fn stop(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let (_turn, stored) = submit::take_turn(&api.node, &id).await?;
-    let jobs = stored.unfinished(&api.node)?;
+pub(crate) async fn stop(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
+    let (_turn, stored) = submit::take_turn(&node, &id).await?;
+    let jobs = stored.unfinished(&node)?;
     if jobs.is_empty() {
         let message = format!("no step of pipeline {} runs or waits", stored.id);
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "see fnode pipeline show").into());
     }
-    api.node.write_all(stops(jobs).collect()).await?;
+    node.write_all(stops(jobs).collect()).await?;
     Ok(done("stop", &stored, "will be stopped"))
 }
 
-pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let (_turn, stored) = submit::take_turn(&api.node, &id).await?;
-    if !stored.unfinished(&api.node)?.is_empty() {
+pub(crate) async fn remove(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
+    let (_turn, stored) = submit::take_turn(&node, &id).await?;
+    if !stored.unfinished(&node)?.is_empty() {
         let (message, id) = (format!("pipeline {} has not ended", stored.id), stored.id);
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("first use: fnode pipeline stop {id}")).into());
     }
-    api.node.write_all(stored.removal()).await?;
+    node.write_all(stored.removal()).await?;
     Ok(done("remove", &stored, "was removed; its jobs stay"))
 }

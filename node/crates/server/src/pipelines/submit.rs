@@ -9,8 +9,7 @@ use api::options::{Options, entrances};
 use api::pipeline::{PipelineDefinition, PipelineDetails, PipelineRequest, RetryRequest, StepStatus};
 use api::submit::SubmitRequest;
 use api::version::{InputRequest, is_mlflow_reference};
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use daemon::spawn;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
@@ -81,11 +80,11 @@ pub(super) async fn take_turn(node: &NodeHandle, text: &str) -> Result<(Turn, St
 }
 
 pub(crate) async fn run(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(request): ValidJson<PipelineRequest>,
 ) -> ApiResult<PipelineDetails> {
-    Ok(Json(start(&api.node, &caller, request).await?))
+    Ok(Json(start(&node, &caller, request).await?))
 }
 
 /// Starts a pipeline. If its id exists, only the missing jobs are submitted.
@@ -148,8 +147,8 @@ pub(crate) async fn start_scheduled(
 }
 
 pub(crate) async fn retry(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    shared: RouterState,
+    caller: Caller,
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<RetryRequest>,
 ) -> ApiResult<PipelineDetails> {

@@ -7,7 +7,6 @@ use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::pool::{AddPoolRequest, AllocationInfo, PoolEngine, PoolInfo, PoolScript, Pools, RemovePoolQuery};
 use axum::Json;
-use axum::extract::State;
 use axum::http::Method;
 use daemon::NodeHandle;
 use proto::ByteSize;
@@ -20,7 +19,6 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::view;
 use crate::routes::Right::{Admin, Owner, Reader};
 use crate::routes::Route;
-use crate::state::RouterState;
 use crate::turns;
 
 const POOLS_MAX: usize = 100;
@@ -67,13 +65,13 @@ fn info(pool: &Pool, state: &PoolState, names: &Names) -> PoolInfo {
     }
 }
 
-async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Pools> {
-    let (_, names) = view(&api.node).await?;
+async fn list(node: NodeHandle) -> ApiResult<Pools> {
+    let (_, names) = view(&node).await?;
     Ok(Json(Pools { pools: names.pools.iter().map(|(pool, state)| info(pool, state, &names)).collect() }))
 }
 
-async fn show(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolInfo> {
-    let (_, names) = view(&api.node).await?;
+async fn show(node: NodeHandle, Path(name): Path<String>) -> ApiResult<PoolInfo> {
+    let (_, names) = view(&node).await?;
     let (pool, state) = names.pool(&name)?;
     Ok(Json(info(pool, state, &names)))
 }
@@ -101,15 +99,12 @@ fn check(request: &AddPoolRequest) -> Result<(), ErrorBody> {
     Err(ErrorBody::bad_input(message, hint))
 }
 
-async fn add(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidJson(request): ValidJson<AddPoolRequest>,
-) -> ApiResult<PoolInfo> {
+async fn add(node: NodeHandle, ValidJson(request): ValidJson<AddPoolRequest>) -> ApiResult<PoolInfo> {
     if let Some(rights) = rights::to_check()? {
         rights.policy.check_admin(&rights.actor)?;
     }
     check(&request)?;
-    let (node, _only_one) = (&api.node, turns::take(&api.node, &format!("pool {}", request.name)).await?);
+    let (node, _only_one) = (&node, turns::take(&node, &format!("pool {}", request.name)).await?);
     let (_, names) = view(node).await?;
     if names.pool(&request.name).is_ok() || names.pools.len() >= POOLS_MAX {
         let taken = names.pool(&request.name).map(|_| format!("there is already a pool {}", request.name));
@@ -174,38 +169,38 @@ async fn set_mode(node: &NodeHandle, name: &str, mode: Mode) -> ApiResult<PoolIn
     Ok(Json(info(&pool, state, &names)))
 }
 
-async fn pause(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolInfo> {
-    set_mode(&api.node, &name, Mode::Paused).await
+async fn pause(node: NodeHandle, Path(name): Path<String>) -> ApiResult<PoolInfo> {
+    set_mode(&node, &name, Mode::Paused).await
 }
 
-async fn resume(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolInfo> {
-    set_mode(&api.node, &name, Mode::Active).await
+async fn resume(node: NodeHandle, Path(name): Path<String>) -> ApiResult<PoolInfo> {
+    set_mode(&node, &name, Mode::Active).await
 }
 
 async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<RemovePoolQuery>,
 ) -> ApiResult<Done> {
     let done = if query.force {
-        let id = view(&api.node).await?.1.pool(&name)?.0.id.clone();
-        api.node.write(POOLS.delete(&name)).await?;
-        api.node.write(POOL_STATES.delete(&id)).await?;
+        let id = view(&node).await?.1.pool(&name)?.0.id.clone();
+        node.write(POOLS.delete(&name)).await?;
+        node.write(POOL_STATES.delete(&id)).await?;
         format!("pool {name} was removed; look in its engine for machines whose names begin with {id}")
     } else {
-        let Json(pool) = set_mode(&api.node, &name, Mode::Removing).await?;
+        let Json(pool) = set_mode(&node, &name, Mode::Removing).await?;
         format!("pool {name} disappears when {} has stopped its machines", pool.owner.name)
     };
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
 }
 
-async fn script(State(RouterState { api, .. }): State<RouterState>, Path(name): Path<String>) -> ApiResult<PoolScript> {
-    let (_, names) = view(&api.node).await?;
+async fn script(node: NodeHandle, Path(name): Path<String>) -> ApiResult<PoolScript> {
+    let (_, names) = view(&node).await?;
     let (pool, _) = names.pool(&name)?;
-    let Some(local) = LocalPool::all(&api.node).into_iter().find(|local| local.pool.id == pool.id) else {
+    let Some(local) = LocalPool::all(&node).into_iter().find(|local| local.pool.id == pool.id) else {
         let message = format!("pool {name} belongs to {}", names.name(pool.owner));
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "run the command there").into());
     };
-    local.prepare(&api.node).await.map_err(refused)?;
+    local.prepare(&node).await.map_err(refused)?;
     Ok(Json(PoolScript { script: local.run(Action::Script, "").await.map_err(refused)? }))
 }

@@ -6,8 +6,7 @@ use api::error::{ErrorBody, ErrorCode};
 use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, TickInfo, check_name, name_from};
 use api::submit::TIMEOUT_MAX_S;
 use api::{Done, TIME_MAX_MS};
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::schedule::{HISTORIES, SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Timetable, Verdict};
@@ -21,35 +20,33 @@ use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::documents::check_room;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::state::RouterState;
 use crate::turns;
 
 pub(crate) async fn add(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(AddScheduleRequest { name, settings }): ValidJson<AddScheduleRequest>,
 ) -> ApiResult<ScheduleDetails> {
-    let node = &api.node;
     if !name.is_empty() {
         check_name(&name)?;
     }
     let mut schedule = Schedule::new(GroupId::v7(unix_ms(), rand::random()), String::new());
     let timetable = apply(&mut schedule, &settings)?;
-    let Some(work) = Work::check(node, &caller, &settings, None).await? else {
+    let Some(work) = Work::check(&node, &caller, &settings, None).await? else {
         return Err(ErrorBody::bad_input("the schedule has nothing to run", "give a job or a pipeline").into());
     };
     (schedule.user, schedule.project) = work.owner();
     // One turn for all names, because a name that is made here depends on the others.
-    let editing = turns::take(node, SCHEDULES.name()).await?;
+    let editing = turns::take(&node, SCHEDULES.name()).await?;
     let handle = node.clone();
     let taken = blocking(move || SCHEDULES.entries(&handle)).await?.into_iter().collect();
     let name = free_name(&taken, name, work.name().unwrap_or(&schedule.project))?;
     rights::note_target(&name);
     let stored = StoredSchedule { name, schedule, timetable, history: TickHistory::default() };
-    save(node, &stored, Some(&work), Vec::new()).await?;
+    save(&node, &stored, Some(&work), Vec::new()).await?;
     drop(editing);
-    let warning = work.keep(node, &stored.name).await?;
-    describe::details(node, stored, warning).await.map(Json)
+    let warning = work.keep(&node, &stored.name).await?;
+    describe::details(&node, stored, warning).await.map(Json)
 }
 
 /// Checks that one more schedule with this name can exist. Without a name, it makes one from `default`.
@@ -70,27 +67,26 @@ fn free_name(taken: &BTreeMap<String, Option<Schedule>>, name: String, default: 
 }
 
 pub(crate) async fn change(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     Path(name): Path<String>,
     ValidJson(mut settings): ValidJson<ScheduleSettings>,
 ) -> ApiResult<ScheduleDetails> {
-    let node = &api.node;
-    let before = own(node, &name).await?;
-    let old_work = Work::read(node, &before.schedule).await?;
+    let before = own(&node, &name).await?;
+    let old_work = Work::read(&node, &before.schedule).await?;
     let only_pauses = settings == ScheduleSettings { paused: Some(true), ..ScheduleSettings::default() };
     // Whoever resumes a schedule of a removed node or an ended token answers for its work from now on. So does a caller
     // with fewer rights than the work who does more than to pause it.
     if let Some(work) = &old_work
-        && ((settings.paused == Some(false) && (work.is_from_removed(node)? || work.has_lost_token(node)?))
-            || (!only_pauses && work.exceeds_caller(node)))
+        && ((settings.paused == Some(false) && (work.is_from_removed(&node)? || work.has_lost_token(&node)?))
+            || (!only_pauses && work.exceeds_caller(&node)))
     {
         work.fill(&mut settings);
     }
-    let work = Work::check(node, &caller, &settings, Some(&before.schedule.user)).await?;
+    let work = Work::check(&node, &caller, &settings, Some(&before.schedule.user)).await?;
     let work = work.map(|work| work.after(old_work.as_ref())).transpose()?;
-    let editing = turns::take(node, SCHEDULES.name()).await?;
-    let (old, handle) = (StoredSchedule::find(node, &name).await?, node.clone());
+    let editing = turns::take(&node, SCHEDULES.name()).await?;
+    let (old, handle) = (StoredSchedule::find(&node, &name).await?, node.clone());
     if old.schedule.id != before.schedule.id {
         return Err(conflict(format!("schedule {name} was removed meanwhile"), "try again"));
     }
@@ -98,13 +94,13 @@ pub(crate) async fn change(
     if let Some(work) = &work {
         (stored.schedule.user, stored.schedule.project) = work.owner();
     }
-    save(node, &stored, work.as_ref(), rows).await?;
+    save(&node, &stored, work.as_ref(), rows).await?;
     drop(editing);
     let warning = match work {
-        Some(work) => work.keep(node, &name).await?,
+        Some(work) => work.keep(&node, &name).await?,
         None => String::new(),
     };
-    describe::details(node, stored, warning).await.map(Json)
+    describe::details(&node, stored, warning).await.map(Json)
 }
 
 /// The changed schedule, and the events that list the ticks of a pause. Blocks.
@@ -169,37 +165,27 @@ async fn save(
     Ok(node.write_all(events).await?)
 }
 
-pub(crate) async fn run(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> ApiResult<TickInfo> {
-    let node = &api.node;
+pub(crate) async fn run(node: NodeHandle, caller: Caller, Path(name): Path<String>) -> ApiResult<TickInfo> {
     // The next request must see this run.
     let _running = turns::here("manual runs").await;
-    let (stored, handle) = (own(node, &name).await?, node.clone());
+    let (stored, handle) = (own(&node, &name).await?, node.clone());
     let (runs, mut stored) = blocking(move || Ok::<_, NodeError>((stored.runs(&handle, &[])?, stored))).await?;
     let start =
         stored.schedule.start_manually(&stored.history, unix_ms(), |run| runs.state(run)).map_err(|verdict| {
             let message = format!("schedule {name} starts no run now: {}", describe::reason(&stored, &verdict));
             conflict(message, &format!("wait, or stop a run; see fnode schedule show {name}"))
         })?;
-    work::start_for(node, &caller, &stored, &start).await?;
+    work::start_for(&node, &caller, &stored, &start).await?;
     node.write_all(stored.record([start.row.clone()], &runs)).await?;
-    let node = node.clone();
     blocking(move || describe::tick(&node, &stored, &start.row)).await.map(Json)
 }
 
-pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
-    let node = &api.node;
-    let _editing = turns::take(node, SCHEDULES.name()).await?;
-    let stored = own(node, &name).await?;
+pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiResult<Done> {
+    let _editing = turns::take(&node, SCHEDULES.name()).await?;
+    let stored = own(&node, &name).await?;
     let mut events = vec![SCHEDULES.delete(&name)];
-    events.extend(work::events(node, &stored, None).await?);
-    events.extend(HISTORIES.of(stored.schedule.id).clear(node)?);
+    events.extend(work::events(&node, &stored, None).await?);
+    events.extend(HISTORIES.of(stored.schedule.id).clear(&node)?);
     node.write_all(events).await?;
     let done = format!("schedule {name} was removed; its jobs stay, and those that run continue");
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))

@@ -10,7 +10,6 @@ use api::schedule::{
     Schedules, TickInfo, TickTime,
 };
 use axum::Json;
-use axum::extract::State;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::GroupId;
 use proto::schedule::{
@@ -25,7 +24,6 @@ use crate::auth::blocking::blocking;
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::view;
-use crate::state::RouterState;
 
 /// Number of future ticks in the description of a schedule.
 const NEXT: usize = 3;
@@ -35,21 +33,18 @@ const REMEMBERED_MAX: usize = 2_000;
 const PREVIEW_DEFAULT: usize = 5;
 const PREVIEW_MAX: usize = 100;
 
-pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidQuery(query): ValidQuery<ScheduleQuery>,
-) -> ApiResult<Schedules> {
+pub(crate) async fn list(node: NodeHandle, ValidQuery(query): ValidQuery<ScheduleQuery>) -> ApiResult<Schedules> {
     let visible = rights::visible();
     let read = move || {
         let mut schedules = Vec::new();
-        for (name, schedule) in SCHEDULES.all(&api.node)?.into_iter().filter(|(name, _)| *name > query.after) {
+        for (name, schedule) in SCHEDULES.all(&node)?.into_iter().filter(|(name, _)| *name > query.after) {
             if query.limit > 0 && schedules.len() == query.limit {
                 break;
             }
             if visible.lists([&query.project, &query.user], &schedule.project, &schedule.user)
-                && let Some(stored) = StoredSchedule::read(&api.node, &name)?
+                && let Some(stored) = StoredSchedule::read(&node, &name)?
             {
-                schedules.push(info(&api.node, &stored, Work::load(&api.node, &schedule)?.as_ref())?);
+                schedules.push(info(&node, &stored, Work::load(&node, &schedule)?.as_ref())?);
             }
         }
         Ok::<_, NodeError>(Schedules { schedules })
@@ -57,11 +52,8 @@ pub(crate) async fn list(
     blocking(read).await.map(Json)
 }
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<ScheduleDetails> {
-    details(&api.node, StoredSchedule::find(&api.node, &name).await?, String::new()).await.map(Json)
+pub(crate) async fn show(node: NodeHandle, Path(name): Path<String>) -> ApiResult<ScheduleDetails> {
+    details(&node, StoredSchedule::find(&node, &name).await?, String::new()).await.map(Json)
 }
 
 pub(crate) async fn preview(ValidQuery(query): ValidQuery<PreviewQuery>) -> ApiResult<SchedulePreview> {

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use api::job::JobStatus;
 use api::search::{SearchRequest, SearchResponse};
 use axum::Json;
-use axum::extract::State;
 use daemon::NodeHandle;
 use proto::{GroupId, JobId};
 
@@ -24,7 +23,7 @@ use crate::state::RouterState;
 pub(crate) use index::JobIndex;
 
 pub(crate) async fn search(
-    State(shared): State<RouterState>,
+    shared: RouterState,
     ValidJson(request): ValidJson<SearchRequest>,
 ) -> ApiResult<SearchResponse> {
     shared.index.read(move |table| query::run(table, &request)).await.map(Json)

@@ -11,8 +11,7 @@ use api::service::{
     UpdateServiceRequest,
 };
 use api::submit::check_project;
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use daemon::{NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::service::{
@@ -39,8 +38,8 @@ use crate::{submission, turns};
 const ROUTED_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) async fn start(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    shared: RouterState,
+    caller: Caller,
     ValidJson(request): ValidJson<StartServiceRequest>,
 ) -> ApiResult<ServiceDetails> {
     let node = &shared.api.node;
@@ -91,8 +90,8 @@ fn free_name(node: &NodeHandle, name: String) -> Result<String, ApiError> {
 }
 
 pub(crate) async fn change(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    shared: RouterState,
+    caller: Caller,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<ServiceSettingsRequest>,
 ) -> ApiResult<ServiceDetails> {
@@ -121,8 +120,8 @@ pub(crate) async fn change(
 }
 
 pub(crate) async fn update(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    shared: RouterState,
+    caller: Caller,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<UpdateServiceRequest>,
 ) -> ApiResult<ServiceDetails> {
@@ -191,8 +190,8 @@ fn base_revision(stored: &StoredService, based_on: Option<RevisionId>) -> Result
 }
 
 pub(crate) async fn rollback(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    shared: RouterState,
+    caller: Caller,
     Path(name): Path<String>,
     OptionalJson(request): OptionalJson<RollbackRequest>,
 ) -> ApiResult<ServiceDetails> {
@@ -208,11 +207,7 @@ pub(crate) async fn rollback(
     respond(&shared, stored, String::new()).await
 }
 
-pub(crate) async fn remove(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
+pub(crate) async fn remove(shared: RouterState, caller: Caller, Path(name): Path<String>) -> ApiResult<Done> {
     let node = &shared.api.node;
     let editing = turns::take(node, SERVICES.name()).await?;
     let stored = own(node, &caller, &name).await?;

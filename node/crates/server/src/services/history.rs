@@ -8,7 +8,6 @@ use api::replica::{
 };
 use api::service::{HistoryQuery, ProductionPoint, RevisionHistory, ServiceHistory, TrafficInfo};
 use axum::Json;
-use axum::extract::State;
 use daemon::jobs::results::reported;
 use daemon::jobs::results::reported::POINTS_MAX;
 use daemon::{NodeHandle, unix_ms};
@@ -83,7 +82,7 @@ impl Intervals {
 }
 
 pub(crate) async fn show(
-    State(shared): State<RouterState>,
+    shared: RouterState,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<HistoryQuery>,
 ) -> ApiResult<ServiceHistory> {

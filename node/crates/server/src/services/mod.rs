@@ -16,10 +16,9 @@ use std::time::Instant;
 use api::error::ErrorBody;
 use api::replica::{CONTROL_PREFIX, REVISION_HEADER};
 use api::service::{CallRequest, CallResponse, ServiceDetails, ServiceQuery, Services};
+use axum::Json;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{Method, Request, header};
-use axum::{Extension, Json};
 use daemon::NodeHandle;
 use futures::StreamExt as _;
 use serving::StoredService;
@@ -44,10 +43,7 @@ pub async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiErr
     rights::require(&found.service.project, Level::Read).map(|()| found)
 }
 
-pub(crate) async fn list(
-    State(shared): State<RouterState>,
-    ValidQuery(query): ValidQuery<ServiceQuery>,
-) -> ApiResult<Services> {
+pub(crate) async fn list(shared: RouterState, ValidQuery(query): ValidQuery<ServiceQuery>) -> ApiResult<Services> {
     let node = shared.api.node.clone();
     let (_, names) = view(&node).await?;
     let all = blocking(move || StoredService::all(&node));
@@ -60,13 +56,13 @@ pub(crate) async fn list(
     Ok(Json(Services { services }))
 }
 
-pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<String>) -> ApiResult<ServiceDetails> {
+pub(crate) async fn show(shared: RouterState, Path(name): Path<String>) -> ApiResult<ServiceDetails> {
     describe::details(&shared, &find(&shared.api.node, &name).await?).await.map(Json)
 }
 
 pub(crate) async fn call(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    shared: RouterState,
+    caller: Caller,
     Path(name): Path<String>,
     ValidJson(call): ValidJson<CallRequest>,
 ) -> ApiResult<CallResponse> {

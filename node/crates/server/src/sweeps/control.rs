@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use proto::event::Event;
 use proto::feature::Feature;
 use proto::job::{ARRAY_MAX, Dependency, IndexRanges, Trigger};
@@ -35,17 +34,16 @@ const OTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 const OTHER_ROUND_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 pub(crate) async fn start(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(SweepRequest { mut job, definition }): ValidJson<SweepRequest>,
 ) -> ApiResult<SubmitResponse> {
-    let node = &api.node;
-    submission::name_secrets(node, &mut job);
-    let (view, names) = view(node).await?;
-    let (group, mut spec) = checked_spec(node, &caller, &job, &view, &names).await?;
+    submission::name_secrets(&node, &mut job);
+    let (view, names) = view(&node).await?;
+    let (group, mut spec) = checked_spec(&node, &caller, &job, &view, &names).await?;
     let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
-    node.write_all(vec![make_sweep(node, (group, &job), &mut spec, definition).await?]).await?;
-    accept(node, Some(group), spec, &view, &names).await
+    node.write_all(vec![make_sweep(&node, (group, &job), &mut spec, definition).await?]).await?;
+    accept(&node, Some(group), spec, &view, &names).await
 }
 
 /// Makes `spec` the first round of a sweep. Returns the event that lists the sweep. The list ignores an id without a
@@ -86,31 +84,25 @@ pub(crate) async fn repetition(
     Ok(may_add.then(|| (round_group(sweep.id, round), numbers, definition)))
 }
 
-pub(crate) async fn pause(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let sweep = running(&api.node, &id).await?;
-    api.node.write_all(set_paused(&sweep, true)).await?;
+pub(crate) async fn pause(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
+    let sweep = running(&node, &id).await?;
+    node.write_all(set_paused(&sweep, true)).await?;
     Ok(changed("pause", &sweep, "is paused; running trials continue, and no further trial starts"))
 }
 
-pub(crate) async fn stop(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let sweep = running(&api.node, &id).await?;
+pub(crate) async fn stop(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
+    let sweep = running(&node, &id).await?;
     // A later round would start as soon as the one before it has ended, so it is stopped first.
     let mut stops: Vec<Event> =
         sweep.unfinished().map(|round| Event::StopRequested { job: JobId::only(round.id) }).collect();
     stops.reverse();
-    api.node.write_all(stops).await?;
+    node.write_all(stops).await?;
     Ok(changed("stop", &sweep, "will be stopped"))
 }
 
 pub(crate) async fn resume(
-    State(shared): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    shared: RouterState,
+    caller: Caller,
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<ResumeRequest>,
 ) -> ApiResult<Done> {
@@ -174,12 +166,12 @@ fn with_all_pinned(sweep: &Sweep, numbers: &IndexRanges) -> Definition {
 }
 
 pub(crate) async fn extend(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<ExtendRequest>,
 ) -> ApiResult<Done> {
-    let sweep = Sweep::find(&api.node, &id).await?;
+    let sweep = Sweep::find(&node, &id).await?;
     let (first, mut definition) = (sweep.len(), sweep.first().definition.clone());
     match request.first {
         Some(expected) if expected < first => return Ok(changed("extend", &sweep, "already has these trials")),
@@ -197,8 +189,8 @@ pub(crate) async fn extend(
     definition.pinned = pinned.map_err(ErrorBody::from)?;
     let array = IndexRanges::from_range(first, first + count - 1);
     let changes = RerunRequest { options: request.options, ..RerunRequest::default() };
-    let spec = next_spec(&api.node, &sweep, array, changes).await?;
-    add_round(&api.node, &caller, &sweep, spec, definition).await?;
+    let spec = next_spec(&node, &sweep, array, changes).await?;
+    add_round(&node, &caller, &sweep, spec, definition).await?;
     Ok(changed("extend", &sweep, &format!("has {} more, {} in all", trials(count.into()), first + count)))
 }
 

@@ -7,7 +7,6 @@ mod rounds;
 mod trials;
 
 use axum::Json;
-use axum::extract::State;
 use proto::sweep::Report;
 
 use crate::auth::blocking::blocking;
@@ -19,7 +18,7 @@ use api::sweep::{
     Decision, PreviewRequest, ReportRequest, ReportResponse, SweepDetails, SweepPreview, SweepQuery, Sweeps,
     TRIALS_PAGE_MAX, TrialPage, TrialQuery,
 };
-use daemon::{ReportDecision, TrialReport};
+use daemon::{NodeHandle, ReportDecision, TrialReport};
 use describe::Described;
 pub(crate) use describe::{held_back_reason, mark_pauses};
 use rounds::Sweep;
@@ -30,10 +29,7 @@ const LISTED_DEFAULT: u32 = 50;
 const LISTED_MAX: u32 = 500;
 const TRIALS_DEFAULT: u32 = 100;
 
-pub(crate) async fn list(
-    State(shared): State<RouterState>,
-    ValidQuery(query): ValidQuery<SweepQuery>,
-) -> ApiResult<Sweeps> {
+pub(crate) async fn list(shared: RouterState, ValidQuery(query): ValidQuery<SweepQuery>) -> ApiResult<Sweeps> {
     let limit = limit(query.limit, LISTED_DEFAULT, LISTED_MAX)?;
     let (_, names) = view(&shared.api.node).await?;
     blocking(move || {
@@ -44,14 +40,14 @@ pub(crate) async fn list(
     .await
 }
 
-pub(crate) async fn show(State(shared): State<RouterState>, Path(id): Path<String>) -> ApiResult<SweepDetails> {
+pub(crate) async fn show(shared: RouterState, Path(id): Path<String>) -> ApiResult<SweepDetails> {
     let sweep = Sweep::find(&shared.api.node, &id).await?;
     let (_, names) = view(&shared.api.node).await?;
     blocking(move || Described::read(&shared, &sweep, &names).map(|described| Json(described.details()))).await
 }
 
 pub(crate) async fn trials(
-    State(shared): State<RouterState>,
+    shared: RouterState,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<TrialQuery>,
 ) -> ApiResult<TrialPage> {
@@ -74,19 +70,19 @@ pub(crate) async fn preview(ValidJson(request): ValidJson<PreviewRequest>) -> Ap
 }
 
 pub(crate) async fn report(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<ReportRequest>,
 ) -> ApiResult<ReportResponse> {
     // A trial may report before the submission of its sweep has reached this node.
     let job = match id.parse() {
         Ok(job) => job,
-        Err(_) => job_id(&api.node, &id).await?,
+        Err(_) => job_id(&node, &id).await?,
     };
     let value = request.value.unwrap_or(f64::NAN);
     let (best, mean) = (request.best.unwrap_or(value), request.mean.unwrap_or(value));
     let values = Report { value: value.into(), best: best.into(), mean: mean.into() };
-    let answer = api.node.sweeps().report(job, TrialReport { step: request.step, values, log: request.log }).await?;
+    let answer = node.sweeps().report(job, TrialReport { step: request.step, values, log: request.log }).await?;
     let (decision, next_step) = match answer {
         ReportDecision::Continue(next_step) => (Decision::Continue, next_step),
         ReportDecision::Pause => (Decision::Pause, None),

@@ -9,8 +9,7 @@ use api::submit::check_project;
 use api::version::{
     AddVersionRequest, AddVersionResponse, AssetInfo, ChangeAssetRequest, RemoveVersionsQuery, is_mlflow_reference,
 };
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use daemon::versions::{Polled, Relation, lineage_events};
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::blob::FileKind;
@@ -32,7 +31,6 @@ use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
-use crate::state::RouterState;
 use crate::{storage_quota, turns};
 
 const NAMES_MAX: usize = 100_000;
@@ -152,13 +150,13 @@ async fn write(node: &NodeHandle, events: Vec<Event>) -> Result<(), ApiError> {
 }
 
 pub(crate) async fn add(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     RouteKind(kind): RouteKind,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<AddVersionRequest>,
 ) -> ApiResult<AddVersionResponse> {
-    let (node, series) = (&api.node, collection(kind, &name));
+    let (node, series) = (&node, collection(kind, &name));
     check_name(&name)?;
     node.check_member()?;
     check_limit(request.source.len(), SOURCE_MAX, "bytes for the source")?;
@@ -290,12 +288,12 @@ fn part_of(mut files: Vec<ManifestFile>, path: &str) -> (Vec<ManifestFile>, bool
 }
 
 pub(crate) async fn change(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
     ValidJson(request): ValidJson<ChangeAssetRequest>,
 ) -> ApiResult<AssetInfo> {
-    let (node, name) = (&api.node, Reference::parse(kind, &reference)?.name);
+    let (node, name) = (&node, Reference::parse(kind, &reference)?.name);
     node.catch_up().await?;
     let _turn = turns::here(kind.plural()).await;
     let version = Found::changeable(node, kind, &reference).await?.version;
@@ -328,12 +326,12 @@ pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec
 }
 
 pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     RouteKind(kind): RouteKind,
     Path(text): Path<String>,
     ValidQuery(RemoveVersionsQuery { keep }): ValidQuery<RemoveVersionsQuery>,
 ) -> ApiResult<Done> {
-    let (node, Reference { name, is_name, selector }) = (&api.node, Reference::parse(kind, &text)?);
+    let (node, Reference { name, is_name, selector }) = (&node, Reference::parse(kind, &text)?);
     if keep > 0 && !is_name {
         return Err(ErrorBody::bad_input("--keep needs a name without a version", format!("write {name}")).into());
     }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::error::ErrorCode;
 use api::version::{AssetDetails, AssetInfo, AssetQuery, Assets, LineageJob, VersionInfo, VersionLink};
 use axum::Json;
-use axum::extract::State;
 use daemon::versions::Lineage;
 use daemon::{NodeError, NodeHandle};
 use proto::record::JobRecord;
@@ -19,7 +18,6 @@ use crate::auth::blocking::blocking;
 use crate::columns::names::compare as compare_names;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, view};
-use crate::state::RouterState;
 
 const PAGE: u32 = 200;
 const PAGE_MAX: u32 = 1_000;
@@ -64,7 +62,7 @@ pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &
 }
 
 pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     RouteKind(kind): RouteKind,
     ValidQuery(query): ValidQuery<AssetQuery>,
 ) -> ApiResult<Assets> {
@@ -77,7 +75,7 @@ pub(crate) async fn list(
                     .iter()
                     .all(|(wanted, it)| wanted.is_empty() || wanted == it)
         };
-        let mut all = api.node.versions().assets(kind)?;
+        let mut all = node.versions().assets(kind)?;
         all.sort_by(|(one, _), (other, _)| compare_names(one, other));
         let is_later = |name: &str| compare_names(name, &query.after).is_gt();
         for (name, asset) in all {
@@ -86,7 +84,7 @@ pub(crate) async fn list(
             {
                 continue;
             }
-            let history = api.node.versions().history(kind, &name)?;
+            let history = node.versions().history(kind, &name)?;
             if history.versions().is_empty() {
                 continue;
             }
@@ -95,7 +93,7 @@ pub(crate) async fn list(
                 page.assets.push(asset_info(kind, name, asset, &history));
             }
         }
-        let mut registered = if kind == AssetKind::Model { registered::list(&api.node)? } else { Vec::new() };
+        let mut registered = if kind == AssetKind::Model { registered::list(&node)? } else { Vec::new() };
         registered
             .retain(|model| is_wanted(&model.name, &model.description, &model.tags, &model.project, &model.owner));
         page.total += registered.len() as u32;
@@ -108,11 +106,10 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
 ) -> ApiResult<AssetDetails> {
-    let node = api.node;
     let found = Found::new(&node, kind, &reference).await;
     let Some(RegisteredVersion { model, version, .. }) = registered::find(&node, kind, &reference).await? else {
         return details(node, found?).await;
@@ -168,13 +165,10 @@ fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<String>, NodeE
     Ok(names.into_iter().collect())
 }
 
-pub(crate) async fn lineage(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<LineageJob> {
-    let id = job_id(&api.node, &id).await?;
-    job_records(&api.node, id).await?;
-    let job = blocking(move || lineage_job(&api.node, id, &mut Labels::default())).await?;
+pub(crate) async fn lineage(node: NodeHandle, Path(id): Path<String>) -> ApiResult<LineageJob> {
+    let id = job_id(&node, &id).await?;
+    job_records(&node, id).await?;
+    let job = blocking(move || lineage_job(&node, id, &mut Labels::default())).await?;
     Ok(Json(job.unwrap_or_default()))
 }
 

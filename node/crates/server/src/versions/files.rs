@@ -8,9 +8,8 @@ use api::version::{
     CopyResponse, ImportRequest, ImportResponse, TransferProgress, UseRequest, UseResponse, VersionFile, VersionFiles,
     VersionFilesQuery,
 };
-use axum::extract::State;
+use axum::Json;
 use axum::response::Response;
-use axum::{Extension, Json};
 use daemon::NodeHandle;
 use daemon::versions::{Polled, Progress, Relation, lineage_events};
 use proto::blob::FileKind;
@@ -22,7 +21,6 @@ use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson, ValidQuery};
 use crate::lookup::{job_id, job_records};
-use crate::state::RouterState;
 use crate::transfer;
 
 const PAGE: u32 = 200;
@@ -40,13 +38,13 @@ fn split<T>(polled: Polled<T>) -> (TransferProgress, Option<T>) {
 }
 
 pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
     ValidQuery(query): ValidQuery<VersionFilesQuery>,
 ) -> ApiResult<VersionFiles> {
-    let (found, pattern) = (Found::new(&api.node, kind, &reference).await?, Pattern::parse(&query.pattern)?);
-    let mut files = api.node.fetch_manifest(found.version.manifest).await?.files;
+    let (found, pattern) = (Found::new(&node, kind, &reference).await?, Pattern::parse(&query.pattern)?);
+    let mut files = node.fetch_manifest(found.version.manifest).await?.files;
     let describe = |ManifestFile { path, kind }| match kind {
         FileKind::File { content, size, .. } => VersionFile { path, size_bytes: size, hash: content.to_string() },
         _ => VersionFile { path, ..VersionFile::default() },
@@ -61,11 +59,11 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn content(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     RouteKind(kind): RouteKind,
     Path((reference, path)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
-    let (node, found) = (&api.node, Found::new(&api.node, kind, &reference).await?);
+    let (node, found) = (&node, Found::new(&node, kind, &reference).await?);
     let file = node.fetch_manifest(found.version.manifest).await?.files.into_iter().find(|file| file.path == path);
     let Some(FileKind::File { content, size, .. }) = file.map(|file| file.kind) else {
         return Err(
@@ -88,13 +86,13 @@ pub(super) async fn named_job(node: &NodeHandle, caller: &Caller, text: &str) ->
 }
 
 pub(crate) async fn open(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
     OptionalJson(request): OptionalJson<UseRequest>,
 ) -> ApiResult<UseResponse> {
-    let (node, found) = (&api.node, Found::new(&api.node, kind, &reference).await?);
+    let (node, found) = (&node, Found::new(&node, kind, &reference).await?);
     let input = Input { pattern: request.pattern, ..found.input() };
     if !input.pattern.is_empty() {
         matching(node, &input).await?;
@@ -114,15 +112,15 @@ pub(crate) async fn open(
 }
 
 pub(crate) async fn copy(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
 ) -> ApiResult<CopyResponse> {
-    let Found { name, version, .. } = Found::new(&api.node, kind, &reference).await?;
+    let Found { name, version, .. } = Found::new(&node, kind, &reference).await?;
     let series = collection(kind, &name);
-    match split(api.node.versions().hold(series.name(), version.manifest, WAIT).await?) {
+    match split(node.versions().hold(series.name(), version.manifest, WAIT).await?) {
         (progress, None) => Ok(Json(CopyResponse { progress, held_by: Vec::new() })),
-        _ => second_copy(&api.node, series.name(), version.manifest).await.map(Json),
+        _ => second_copy(&node, series.name(), version.manifest).await.map(Json),
     }
 }
 
@@ -138,8 +136,8 @@ pub(super) async fn second_copy(
 }
 
 pub(crate) async fn import(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     RouteKind(kind): RouteKind,
     Path(name): Path<String>,
     ValidJson(ImportRequest { path, device, inode, pattern }): ValidJson<ImportRequest>,
@@ -151,6 +149,6 @@ pub(crate) async fn import(
         let message = format!("the node does not read {path:?} for this client");
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "send the files with POST /bundles").into());
     }
-    let (progress, bundle) = split(api.node.versions().import((kind, name), (path.into(), pattern), WAIT).await?);
+    let (progress, bundle) = split(node.versions().import((kind, name), (path.into(), pattern), WAIT).await?);
     Ok(Json(ImportResponse { progress, bundle: bundle.map(|id| id.to_string()).unwrap_or_default() }))
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use api::error::{ErrorBody, ErrorCode};
 use api::page::Role;
 use api::workspace::{WorkspaceLink, WorkspaceLinkRequest, WorkspaceStatus};
-use axum::extract::State;
 use axum::http::header::HOST;
 use axum::http::{HeaderMap, Request};
 use axum::response::Response;
@@ -30,8 +29,8 @@ use crate::page::tool_login::{self, CODE_LIFETIME, LOGIN_PREFIX, LoginState, Too
 use crate::state::RouterState;
 
 pub(crate) async fn link(
-    State(RouterState { api, page, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    RouterState { api, page, .. }: RouterState,
+    caller: Caller,
     session: Option<Extension<Person>>,
     Path(name): Path<String>,
     headers: HeaderMap,

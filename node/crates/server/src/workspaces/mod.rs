@@ -16,7 +16,6 @@ use api::workspace::{
     KeepWorkspaceRequest, WorkspaceDetails, WorkspaceFilesQuery, WorkspaceQuery, WorkspaceStatus, Workspaces,
 };
 use axum::Json;
-use axum::extract::State;
 use daemon::versions::Polled;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
@@ -27,7 +26,6 @@ use proto::{ContentId, GroupSpec, JobId};
 use crate::auth::blocking::blocking;
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::state::RouterState;
 use crate::transfer::output_file;
 use crate::{submission, turns};
 use describe::Surroundings;
@@ -98,56 +96,47 @@ async fn details(node: &NodeHandle, name: &str) -> ApiResult<WorkspaceDetails> {
     describe::details(node, &find(node, name).await?).await.map(Json)
 }
 
-pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidQuery(query): ValidQuery<WorkspaceQuery>,
-) -> ApiResult<Workspaces> {
-    let (node, visible, around) = (api.node.clone(), rights::visible(), Surroundings::read(&api.node).await?);
+pub(crate) async fn list(node: NodeHandle, ValidQuery(query): ValidQuery<WorkspaceQuery>) -> ApiResult<Workspaces> {
+    let (handle, visible, around) = (node.clone(), rights::visible(), Surroundings::read(&node).await?);
     let mut workspaces = Vec::new();
-    for stored in blocking(move || node.versions().workspaces()).await? {
+    for stored in blocking(move || handle.versions().workspaces()).await? {
         if visible.lists([&query.project, &query.user], &stored.workspace.project, &stored.workspace.user) {
-            workspaces.push(describe::info(&api.node, &stored, &around).await?);
+            workspaces.push(describe::info(&node, &stored, &around).await?);
         }
     }
     Ok(Json(Workspaces { workspaces }))
 }
 
-pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<String>) -> ApiResult<WorkspaceDetails> {
-    details(&shared.api.node, &name).await
+pub(crate) async fn show(node: NodeHandle, Path(name): Path<String>) -> ApiResult<WorkspaceDetails> {
+    details(&node, &name).await
 }
 
-pub(crate) async fn stop(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<WorkspaceDetails> {
+pub(crate) async fn stop(node: NodeHandle, Path(name): Path<String>) -> ApiResult<WorkspaceDetails> {
     let _turn = turns::here(WORKSPACES.name()).await;
-    let stored = find_own(&api.node, &name).await?;
-    if describe::is_wanted(&api.node, &stored)? {
+    let stored = find_own(&node, &name).await?;
+    if describe::is_wanted(&node, &stored)? {
         let message = format!("this node cannot record the stop of workspace {name} yet; its disk may be full");
         let late =
             ErrorBody::new(ErrorCode::DiskFull, message, "free some space; then the workspace is saved and stops");
-        tokio::time::timeout(STOP_WAIT, api.node.write(stop_event(&stored))).await.map_err(|_| late)??;
+        tokio::time::timeout(STOP_WAIT, node.write(stop_event(&stored))).await.map_err(|_| late)??;
     }
-    details(&api.node, &name).await
+    details(&node, &name).await
 }
 
 /// Asks the node of the workspace to save it now. `is_saving` is true until that is done.
-pub(crate) async fn save(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<WorkspaceDetails> {
+pub(crate) async fn save(node: NodeHandle, Path(name): Path<String>) -> ApiResult<WorkspaceDetails> {
     let _turn = turns::here(WORKSPACES.name()).await;
-    let stored = find_own(&api.node, &name).await?;
-    if describe::status(&api.node, &stored)? == WorkspaceStatus::Running {
+    let stored = find_own(&node, &name).await?;
+    if describe::status(&node, &stored)? == WorkspaceStatus::Running {
         let served = stored.history.newest().map_or(0, |session| session.served);
         let saves = stored.requests.saves.max(served).saturating_add(1);
-        request(&api.node, &stored, Requests { saves, ..stored.requests }).await?;
+        request(&node, &stored, Requests { saves, ..stored.requests }).await?;
     }
-    details(&api.node, &name).await
+    details(&node, &name).await
 }
 
 pub(crate) async fn keep(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidJson(KeepWorkspaceRequest { for_s }): ValidJson<KeepWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
@@ -156,46 +145,43 @@ pub(crate) async fn keep(
         return Err(ErrorBody::bad_input("a workspace can be kept for at most 30 days", hint).into());
     }
     let _turn = turns::here(WORKSPACES.name()).await;
-    let stored = find_own(&api.node, &name).await?;
+    let stored = find_own(&node, &name).await?;
     let keep_until_unix_ms = if for_s == 0 { 0 } else { unix_ms() + u64::from(for_s) * 1_000 };
-    request(&api.node, &stored, Requests { keep_until_unix_ms, ..stored.requests }).await?;
-    details(&api.node, &name).await
+    request(&node, &stored, Requests { keep_until_unix_ms, ..stored.requests }).await?;
+    details(&node, &name).await
 }
 
 async fn request(node: &NodeHandle, stored: &StoredWorkspace, requests: Requests) -> Result<(), NodeError> {
     node.write(collection(stored.workspace.id).put(REQUESTS, &to_text(&requests))).await
 }
 
-pub(crate) async fn remove(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(name): Path<String>,
-) -> ApiResult<Done> {
+pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiResult<Done> {
     let _turn = turns::here(WORKSPACES.name()).await;
-    let stored = find_own(&api.node, &name).await?;
+    let stored = find_own(&node, &name).await?;
     let mut events = name_events(&name, stored.workspace.id, None);
-    events.extend(collection(stored.workspace.id).clear(&api.node)?);
-    events.extend(describe::is_wanted(&api.node, &stored)?.then(|| stop_event(&stored)));
+    events.extend(collection(stored.workspace.id).clear(&node)?);
+    events.extend(describe::is_wanted(&node, &stored)?.then(|| stop_event(&stored)));
     // Nodes erase the files of a save like those of a removed version.
     let removals = stored.manifests().into_iter().map(|manifest| Version { manifest, ..Version::default() }.removal());
     events.extend(removals.map(|(name, text)| proto::Collection::plain("removed-saves").put(&name, &text)));
-    api.node.write_all(events).await?;
+    node.write_all(events).await?;
     let done = format!("workspace {name} and its saves were removed");
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
 }
 
 /// Brings the files of a save to this node, and lists them.
 pub(crate) async fn files(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<WorkspaceFilesQuery>,
 ) -> ApiResult<Outputs> {
-    let stored = find_own(&api.node, &name).await?;
+    let stored = find_own(&node, &name).await?;
     let (id, series) = (find_save(&stored, &query.save)?, collection(stored.workspace.id));
-    if let Polled::Running(_) = api.node.versions().hold(series.name(), id, FETCH_WAIT).await? {
+    if let Polled::Running(_) = node.versions().hold(series.name(), id, FETCH_WAIT).await? {
         let message = "the files are still on their way to this node";
         return Err(ErrorBody::new(ErrorCode::Busy, message, "repeat the request").into());
     }
-    let manifest = api.node.fetch_manifest(id).await?;
+    let manifest = node.fetch_manifest(id).await?;
     Ok(Json(Outputs {
         job: stored.workspace.job.to_string(),
         manifest: id.to_string(),

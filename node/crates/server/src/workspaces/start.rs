@@ -6,8 +6,6 @@ use api::error::{ErrorBody, ErrorCode};
 use api::submit::{Choices, DependencyInfo, Packages, SubmitRequest, TriggerOption};
 use api::version::{AssetKind, InputRequest};
 use api::workspace::{MoveWorkspaceRequest, StartWorkspaceRequest, WorkspaceDetails};
-use axum::Extension;
-use axum::extract::State;
 use daemon::{NodeError, NodeHandle, ViewSnapshot, unix_ms};
 use proto::service::Nodes;
 use proto::version::{Asset, to_text};
@@ -23,7 +21,6 @@ use crate::auth::rights;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{node_id, view};
-use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, checked_spec};
 use crate::turns;
 
@@ -38,12 +35,12 @@ const DATASETS_MAX: usize = 32;
 const DATASETS_MAX_BYTES: u64 = 4 << 30;
 
 pub(crate) async fn start(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(mut request): ValidJson<StartWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
-    request.job.iter_mut().for_each(|job| submission::name_secrets(&api.node, job));
-    let (node, name) = (&api.node, &request.name);
+    request.job.iter_mut().for_each(|job| submission::name_secrets(&node, job));
+    let (node, name) = (&node, &request.name);
     check(&request)?;
     let _turn = turns::here(WORKSPACES.name()).await;
     let _of_cluster = turns::take(node, &format!("workspace {name}")).await?;
@@ -83,12 +80,12 @@ pub(crate) async fn start(
 
 /// Stops the workspace, and starts it on another node when it has been saved.
 pub(crate) async fn relocate(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     Path(name): Path<String>,
     OptionalJson(request): OptionalJson<MoveWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
-    let (node, _turn) = (&api.node, turns::here(WORKSPACES.name()).await);
+    let (node, _turn) = (&node, turns::here(WORKSPACES.name()).await);
     let before = find_own(node, &name).await?;
     if let Some(message) = Surroundings::read(node).await?.full_disk(&before) {
         return Err(ErrorBody::new(ErrorCode::DiskFull, message, "free some space there before the move").into());

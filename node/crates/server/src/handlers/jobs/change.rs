@@ -9,12 +9,10 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::parts::{later_rounds, rounds};
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::mlflow::check_unregistered;
-use crate::state::RouterState;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{JobLine, MarkRequest};
 use api::submit::check_label;
-use axum::extract::State;
 use daemon::jobs::clients::client_runs;
 use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeHandle, unix_ms};
@@ -31,41 +29,35 @@ const NOTE_MAX: usize = 4_096;
 const TAGS_MAX: usize = 64;
 const GROUPS_AT_ONCE: usize = 1_000;
 
-pub(crate) async fn stop(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
-    let (later, has_ended) = (later_rounds(&api.node, id)?, has_ended(id, &group, job.as_ref()));
+pub(crate) async fn stop(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
+    let id = job_id(&node, &id).await?;
+    let (group, job) = job_records(&node, id).await?;
+    let (later, has_ended) = (later_rounds(&node, id)?, has_ended(id, &group, job.as_ref()));
     if has_ended && later.is_empty() {
         let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
         let message = format!("job {id} has already ended: {}", line.state.as_str());
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see fnode job show {id}")).into());
     }
     if job.as_ref().is_some_and(client_runs::is_client_run) {
-        api.node.jobs().add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
+        node.jobs().add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
         return Ok(done("stop", To::Job(id), format!("run {id} is marked as stopped; its program may still run")));
     }
     // A later round would start as soon as the one before it has ended, so it is stopped first.
     let jobs = later.into_iter().rev().chain((!has_ended).then_some(id));
-    api.node.write_all(jobs.map(|job| Event::StopRequested { job }).collect()).await?;
+    node.write_all(jobs.map(|job| Event::StopRequested { job }).collect()).await?;
     Ok(done("stop", To::Job(id), format!("job {id} will be stopped")))
 }
 
-pub(crate) async fn delete(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
+pub(crate) async fn delete(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
+    let id = job_id(&node, &id).await?;
+    let (group, job) = job_records(&node, id).await?;
     if !has_ended(id, &group, job.as_ref()) {
         let message = format!("job {id} has not ended");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
     }
-    let handle = api.node.clone();
+    let handle = node.clone();
     let events = blocking(move || deletion(&handle, id)).await?;
-    api.node.write_all(events).await?;
+    node.write_all(events).await?;
     let text = format!("job {id} was deleted; it is erased from all disks within an hour, or now with: fnode gc");
     Ok(done("delete", To::Job(id), text))
 }
@@ -98,16 +90,16 @@ pub(crate) fn deleted_with(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, A
 }
 
 pub(crate) async fn mark(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<MarkRequest>,
 ) -> ApiResult<Done> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
+    let id = job_id(&node, &id).await?;
+    let (group, job) = job_records(&node, id).await?;
     let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
     let marks = marks(request, &line)?;
     if marks.contains(&Mark::Archived(true))
-        && !(has_ended(id, &group, job.as_ref()) && later_rounds(&api.node, id)?.is_empty())
+        && !(has_ended(id, &group, job.as_ref()) && later_rounds(&node, id)?.is_empty())
     {
         // An archived job is in no list, so users would not notice that it still runs.
         let message = format!("job {id} has not ended, and archived jobs are hidden from lists");
@@ -116,14 +108,14 @@ pub(crate) async fn mark(
     let expired =
         job.as_ref().filter(|job| marks.contains(&Mark::Kept(true)) && matches!(job.fields.get(&EXPIRED), Ok(Some(_))));
     if let Some(files) = expired.and_then(|job| JobArtifacts::of(id, job))
-        && api.node.replication().holders(&files.roots()).await?.is_empty()
+        && node.replication().holders(&files.roots()).await?.is_empty()
     {
         let message = format!("the files of job {id} have expired, and no reachable node has them");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "a backup may have them: fnode restore --job").into());
     }
     let texts: Vec<String> = marks.iter().map(mark_text).collect();
-    for (job, _) in rounds(&api.node, id)? {
-        api.node.write_all(marks.iter().map(|mark| Event::Marked { job, mark: mark.clone() }).collect()).await?;
+    for (job, _) in rounds(&node, id)? {
+        node.write_all(marks.iter().map(|mark| Event::Marked { job, mark: mark.clone() }).collect()).await?;
     }
     Ok(done("mark", To::Job(id), format!("job {id} is {}", texts.join(", "))))
 }

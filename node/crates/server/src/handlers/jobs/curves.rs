@@ -3,7 +3,6 @@
 use api::error::ErrorBody;
 use api::search::{Curve, CurveMeans, Curves, CurvesRequest};
 use axum::Json;
-use axum::extract::State;
 use daemon::NodeHandle;
 use daemon::jobs::results::reported::POINTS_MAX;
 use futures::StreamExt as _;
@@ -12,7 +11,6 @@ use metrics::{Page, PointRange, Reduction};
 use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, ValidJson};
 use crate::lookup::{job_records, no_job};
-use crate::state::RouterState;
 
 const POINTS_DEFAULT: u32 = 500;
 const CURVES_MAX: usize = 1_000;
@@ -20,10 +18,7 @@ const ALL_POINTS_MAX: usize = 500_000;
 /// Number of jobs that are read at the same time.
 const JOBS_AT_ONCE: usize = 8;
 
-pub(crate) async fn read(
-    State(RouterState { api, .. }): State<RouterState>,
-    ValidJson(mut request): ValidJson<CurvesRequest>,
-) -> ApiResult<Curves> {
+pub(crate) async fn read(node: NodeHandle, ValidJson(mut request): ValidJson<CurvesRequest>) -> ApiResult<Curves> {
     if request.points == 0 {
         request.points = POINTS_DEFAULT;
     }
@@ -33,7 +28,7 @@ pub(crate) async fn read(
             format!("request at most {CURVES_MAX} curves, {POINTS_MAX} points each and {ALL_POINTS_MAX} in total");
         return Err(ErrorBody::bad_input(format!("{count} curves with {points} points are too much"), hint).into());
     }
-    let reads: Vec<_> = request.jobs.iter().map(|job| curves_of(&api.node, job, &request)).collect();
+    let reads: Vec<_> = request.jobs.iter().map(|job| curves_of(&node, job, &request)).collect();
     let results: Vec<_> = futures::stream::iter(reads).buffered(JOBS_AT_ONCE).collect().await;
     let mut response = Curves::default();
     for (job, result) in request.jobs.iter().zip(results) {

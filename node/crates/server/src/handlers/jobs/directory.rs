@@ -8,7 +8,6 @@ use api::directory::{DirectoryEntry, DirectoryFileQuery, DirectoryPage, Director
 use api::error::{ErrorBody, ErrorCode};
 use axum::Json;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse as _, Response};
 use blobs::FetchProgress;
@@ -25,7 +24,6 @@ use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile, Member};
 use crate::auth::rights::foreign::may_see_bundle;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records, no_job, results};
-use crate::state::RouterState;
 use crate::submission::work::require_rights_of;
 use crate::transfer::{media_type, output_file, respond};
 
@@ -43,11 +41,11 @@ pub(crate) struct StoredDirectory {
 }
 
 pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<DirectoryQuery>,
 ) -> ApiResult<DirectoryPage> {
-    let (node, job) = (&api.node, job_id(&api.node, &id).await?);
+    let (node, job) = (&node, job_id(&node, &id).await?);
     let limit = if query.limit == 0 { PAGE_FILES_MAX } else { query.limit.min(PAGE_FILES_MAX) };
     let selection = FileSelection {
         path: plain_path(&query.path)?,
@@ -74,11 +72,11 @@ pub(crate) async fn list(
 
 /// The content of a file. If the job overwrites the file while it is sent, the body ends before its announced length.
 pub(crate) async fn content(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path((id, path)): Path<(String, String)>,
     ValidQuery(query): ValidQuery<DirectoryFileQuery>,
 ) -> Result<Response, ApiError> {
-    let (node, job, path) = (&api.node, job_id(&api.node, &id).await?, plain_path(&path)?);
+    let (node, job, path) = (&node, job_id(&node, &id).await?, plain_path(&path)?);
     if query.offset > 0 && query.attempt.is_empty() {
         return Err(ErrorBody::bad_input("offset requires attempt", "take it from the list of the files").into());
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::EditRequest;
-use axum::extract::State;
+use daemon::NodeHandle;
 use daemon::jobs::clients::client_runs;
 use proto::edits::JobEdit;
 use proto::feature::Feature;
@@ -16,7 +16,6 @@ use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson};
 use crate::lookup::parts::later_rounds;
 use crate::lookup::{has_ended, job_id, job_records, no_job, view};
-use crate::state::RouterState;
 
 /// The job that a request changes.
 struct EditedJob<'a> {
@@ -29,27 +28,27 @@ struct EditedJob<'a> {
 }
 
 pub(crate) async fn edit(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<EditRequest>,
 ) -> ApiResult<Done> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, record) = job_records(&api.node, id).await?;
+    let id = job_id(&node, &id).await?;
+    let (group, record) = job_records(&node, id).await?;
     let spec = &*group.submitted.as_ref().ok_or_else(|| no_job(&id.to_string()))?.spec;
     let edits = request.to_edits(spec)?;
-    let state = api.node.explain(id).await?.filter(|_| spec.contains(id.member)).map(|it| it.state);
+    let state = node.explain(id).await?.filter(|_| spec.contains(id.member)).map(|it| it.state);
     let has_started = state.is_some_and(|state| state != JobState::Queued);
     let job = EditedJob { id, spec, group: &group, record: record.as_ref(), has_started };
-    let later = later_rounds(&api.node, id)?;
+    let later = later_rounds(&node, id)?;
     if later.is_empty() {
         job.check_kind()?;
     }
     edits.iter().try_for_each(|&edit| job.check(edit))?;
     for round in [id].into_iter().chain(later) {
-        api.node.write_all(edits.iter().flat_map(|edit| edit.events(round)).collect()).await?;
+        node.write_all(edits.iter().flat_map(|edit| edit.events(round)).collect()).await?;
     }
     let mut text = format!("job {id} {}", edits.iter().map(|&edit| job.describe(edit)).collect::<Vec<_>>().join(", "));
-    let (view, names) = view(&api.node).await?;
+    let (view, names) = view(&node).await?;
     let is_older = |node: &proto::NodeId| view.nodes.get(node).is_some_and(|seen| !seen.has(Feature::JobEdits));
     if let Some(older) = job.workers(&view).into_iter().find(is_older).filter(|_| request.timeout_s.is_some()) {
         text += &format!("; what runs on {} keeps its timeout, because that node needs an upgrade", names.name(older));

@@ -4,7 +4,6 @@
 use api::job::{JobLine, JobPage, JobStatus};
 use api::overview::EndedQuery;
 use axum::Json;
-use axum::extract::State;
 use daemon::{NodeError, unix_ms};
 
 use super::{ListContext, look};
@@ -22,7 +21,7 @@ const FAILURES_WITHIN_MS: u64 = 7 * 24 * 3_600_000;
 const CANDIDATES_MAX: usize = 50;
 
 pub(crate) async fn list(
-    State(RouterState { api, index, .. }): State<RouterState>,
+    RouterState { api, index, .. }: RouterState,
     ValidQuery(query): ValidQuery<EndedQuery>,
 ) -> ApiResult<JobPage> {
     let (view, names) = view(&api.node).await?;

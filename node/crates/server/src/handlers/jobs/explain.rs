@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
-use axum::extract::State;
 use proto::record::{GroupRecord, JobRecord};
 use proto::{JobId, Member};
 
@@ -13,7 +12,6 @@ use crate::error::{ApiError, ApiResult, Path};
 use crate::explain;
 use crate::lookup::{has_ended, job_id, job_records, view};
 use crate::reasons::{away, explanation_of, held_back};
-use crate::state::RouterState;
 use api::explain::JobExplanation;
 use api::job::{JobLine, JobStatus};
 use daemon::{NodeError, NodeHandle};
@@ -21,29 +19,26 @@ use daemon::{NodeError, NodeHandle};
 /// Maximum number of jobs of an array among which the first waiting one is searched.
 const SEARCHED_MAX: usize = 1_000;
 
-pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<JobExplanation> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
-    let (view, names) = view(&api.node).await?;
-    let member = first_waiting(&api.node, id, &group).await?;
-    let job = if member == id { job } else { api.node.job(member)? };
+pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<JobExplanation> {
+    let id = job_id(&node, &id).await?;
+    let (group, job) = job_records(&node, id).await?;
+    let (view, names) = view(&node).await?;
+    let member = first_waiting(&node, id, &group).await?;
+    let job = if member == id { job } else { node.job(member)? };
     let id = member;
-    match explanation_of(&api.node, id, &group).await? {
+    match explanation_of(&node, id, &group).await? {
         Some(explanation) if !has_ended(id, &group, job.as_ref()) => {
             let mut explanation = explain::explanation(id, &explanation, &group, &names);
             let line = describe::job_line(id, &group, job.as_ref(), 0, &names).unwrap_or_default();
             if !line.paused.is_empty() {
                 "it continues when the owner is idle, or moves to a node with room".clone_into(&mut explanation.help);
             }
-            let away = away(&api.node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
+            let away = away(&node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
             if explanation.state != JobStatus::Queued && !away.is_empty() {
                 explanation.summary = away;
             }
             if explanation.state == JobStatus::Queued
-                && let Some(reason) = held_back(&api.node, id, &group)?
+                && let Some(reason) = held_back(&node, id, &group)?
             {
                 (explanation.summary, explanation.help) = reason;
             }

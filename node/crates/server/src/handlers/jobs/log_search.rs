@@ -6,7 +6,6 @@ use api::error::ErrorBody;
 use api::job::LogQuery;
 use api::search::{LogMatch, LogMatches, LogSearchQuery};
 use axum::Json;
-use axum::extract::State;
 
 use super::logs::{CHUNK, find_attempt};
 use crate::error::{ApiResult, Path, ValidQuery};
@@ -20,7 +19,7 @@ const CONTEXT_MAX: usize = 256;
 const DURATION_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) async fn search(
-    State(RouterState { api, closing, .. }): State<RouterState>,
+    RouterState { api, closing, .. }: RouterState,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<LogSearchQuery>,
 ) -> ApiResult<LogMatches> {

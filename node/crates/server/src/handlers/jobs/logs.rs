@@ -7,7 +7,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::sse::{Event, KeepAlive};
@@ -53,7 +52,7 @@ struct LogCursor {
 }
 
 pub(crate) async fn log(
-    State(shared): State<RouterState>,
+    shared: RouterState,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<LogQuery>,
     headers: HeaderMap,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use axum::Json;
-use axum::extract::State;
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member};
 
@@ -19,7 +18,6 @@ use crate::handlers::jobs::{BATCH, ListContext, bad_cursor, states};
 use crate::lookup::{job_id, job_records, view};
 use crate::page_size::limit;
 use crate::reasons::add_reasons;
-use crate::state::RouterState;
 use api::job::{JobPage, JobStatus, MemberQuery};
 use daemon::{NodeError, NodeHandle};
 
@@ -27,14 +25,14 @@ use daemon::{NodeError, NodeHandle};
 const MEMBERS_SCANNED_MAX: usize = 50_000;
 
 pub(crate) async fn list(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<MemberQuery>,
 ) -> ApiResult<JobPage> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, _) = job_records(&api.node, id).await?;
-    let (mut view, names) = view(&api.node).await?;
-    api.node.jobs().add_preparing(&mut view).await;
+    let id = job_id(&node, &id).await?;
+    let (group, _) = job_records(&node, id).await?;
+    let (mut view, names) = view(&node).await?;
+    node.jobs().add_preparing(&mut view).await;
     let order = SortOrder::parse(&query.sort)?;
     let (after, cursor) = match query.after.as_str() {
         "" => (None, None),
@@ -45,7 +43,7 @@ pub(crate) async fn list(
     let preparing: BTreeSet<Member> =
         describe::preparing(&view).remove(&id.group).unwrap_or_default().into_iter().collect();
     let known = (query.reasons != 0).then(|| (view.clone(), names.clone()));
-    let handle = api.node.clone();
+    let handle = node.clone();
     let filter = MemberFilter { states, after, limit, recorded, order, cursor };
     let seeing = ListContext { preparing: BTreeMap::new(), view, names };
     let listed = move || match filter.order.is_default() {
@@ -54,9 +52,9 @@ pub(crate) async fn list(
     };
     let mut page = blocking(listed).await?;
     if let Some((view, names)) = known {
-        add_reasons(&api.node, &mut page.jobs, &view, &names).await?;
+        add_reasons(&node, &mut page.jobs, &view, &names).await?;
     }
-    Ok(Json(if query.current == 0 { page } else { with_latest_metrics(&api.node, page).await }))
+    Ok(Json(if query.current == 0 { page } else { with_latest_metrics(&node, page).await }))
 }
 
 /// A [`MemberQuery`] with parsed and resolved values.

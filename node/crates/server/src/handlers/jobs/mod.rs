@@ -22,7 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::State;
 use proto::entry::Position;
 use proto::output_replication::JobArtifacts;
 use proto::record::{GroupRecord, JobRecord};
@@ -104,7 +103,7 @@ pub(super) struct Seen {
 }
 
 pub(crate) async fn list(
-    State(RouterState { api, index, .. }): State<RouterState>,
+    RouterState { api, index, .. }: RouterState,
     ValidQuery(mut query): ValidQuery<JobQuery>,
 ) -> ApiResult<JobPage> {
     let is_current = query.current != 0;
@@ -314,41 +313,41 @@ fn matches(line: &JobLine, states: &BTreeSet<JobStatus>) -> bool {
 }
 
 pub(crate) async fn show(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OneJobQuery>,
 ) -> ApiResult<JobDetails> {
     if query.current != 0 {
-        api.node.catch_up().await?;
+        node.catch_up().await?;
     }
-    let id = job_id(&api.node, &id).await?;
-    let (group, mut job) = job_records(&api.node, id).await?;
+    let id = job_id(&node, &id).await?;
+    let (group, mut job) = job_records(&node, id).await?;
     if let Some(known) = job.take() {
         job = Some(match query.current {
-            0 => reported::with_latest(api.node.jobs(), id, known).await,
-            _ => reported::with_current(api.node.jobs(), id, known, true).await?,
+            0 => reported::with_latest(node.jobs(), id, known).await,
+            _ => reported::with_current(node.jobs(), id, known, true).await?,
         });
     }
-    let mut details = details(&api.node, id, &group, job.as_ref()).await?;
-    details.artifacts = match track::of(&api.node, job.as_ref()).await {
+    let mut details = details(&node, id, &group, job.as_ref()).await?;
+    details.artifacts = match track::of(&node, job.as_ref()).await {
         Err(refusal) if query.current != 0 => return Err(refusal),
         // The artifacts may be on an unreachable node. The other details are still useful.
         artifacts => artifacts.unwrap_or_default(),
     };
-    record::add_runtime_info(&api.node, job.as_ref(), &mut details).await?;
+    record::add_runtime_info(&node, job.as_ref(), &mut details).await?;
     if let Some(spec) = group.submitted.as_ref().map(|submitted| submitted.spec.clone()) {
-        let node = api.node.clone();
+        let node = node.clone();
         [details.read, details.made] = blocking(move || crate::versions::describe::links(&node, id, &spec)).await?;
     }
     let left = job.as_ref().and_then(|job| JobArtifacts::of(id, job).or_else(|| JobArtifacts::checkpoint_of(id, job)));
     if let Some(left) = left {
-        let holders = api.node.replication().holders(&left.roots()).await?;
-        let (_, names) = view(&api.node).await?;
+        let holders = node.replication().holders(&left.roots()).await?;
+        let (_, names) = view(&node).await?;
         details.held_by = Some(holders.into_iter().map(|node| names.name(node)).collect());
     }
     if let Some(job) = &job {
         details.expired_unix_ms = job.fields.get(&proto::fields::EXPIRED).ok().flatten().filter(|_| !details.kept);
-        details.archive = archive(api.node.archives().archived(id, job).await?);
+        details.archive = archive(node.archives().archived(id, job).await?);
     }
     Ok(Json(details))
 }
@@ -428,7 +427,7 @@ async fn details(
 }
 
 pub(crate) async fn wait(
-    State(RouterState { api, mut closing, .. }): State<RouterState>,
+    RouterState { api, mut closing, .. }: RouterState,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<WaitQuery>,
 ) -> ApiResult<JobDetails> {

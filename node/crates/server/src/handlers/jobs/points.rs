@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
@@ -36,7 +35,7 @@ struct Following {
 }
 
 pub(crate) async fn follow(
-    State(shared): State<RouterState>,
+    shared: RouterState,
     Path((id, key)): Path<(String, String)>,
     ValidQuery(query): ValidQuery<FollowQuery>,
     headers: HeaderMap,

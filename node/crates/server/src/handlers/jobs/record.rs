@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use proto::ContentId;
@@ -11,7 +10,6 @@ use proto::record::JobRecord;
 use crate::auth::blocking::blocking;
 use crate::error::{ApiError, Path};
 use crate::lookup::{job_id, job_records, view};
-use crate::state::RouterState;
 use crate::transfer;
 use api::error::ErrorBody;
 use api::job::JobDetails;
@@ -68,18 +66,15 @@ impl<'a> RuntimeInfos<'a> {
     }
 }
 
-pub(crate) async fn diff(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> Result<Response, ApiError> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
+pub(crate) async fn diff(node: NodeHandle, Path(id): Path<String>) -> Result<Response, ApiError> {
+    let id = job_id(&node, &id).await?;
+    let (group, job) = job_records(&node, id).await?;
     let checkout = group.submitted.as_ref().and_then(|submitted| submitted.spec.checkout.as_ref());
     if let Some(diff) = checkout.and_then(|checkout| checkout.diff) {
-        if api.node.blobs().has(diff.content).is_none() {
-            api.node.fetch_blob(diff.content, diff.size).await?;
+        if node.blobs().has(diff.content).is_none() {
+            node.fetch_blob(diff.content, diff.size).await?;
         }
-        return transfer::respond(&api.node, diff.content, DIFF_TYPE).await;
+        return transfer::respond(&node, diff.content, DIFF_TYPE).await;
     }
     let tracked = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.tracked.as_ref());
     let record = tracked.and_then(|tracked| TrackingInfo::from(&tracked.summary).record).unwrap_or_default();

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
-use axum::{Extension, Json};
+use axum::Json;
 use proto::job::{ExternalProcess, OnLost};
 use proto::{AttemptId, GroupId, GroupSpec, JobId, Requirement};
 use tokio::time::Instant;
@@ -11,7 +10,6 @@ use tokio::time::Instant;
 use crate::auth::acting_user;
 use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, ValidJson};
-use crate::state::RouterState;
 use api::error::{ErrorBody, ErrorCode};
 use api::track::{RunRequest, RunResponse};
 use daemon::jobs::results::tracking;
@@ -27,8 +25,8 @@ const PLACED_MAX: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 pub(crate) async fn begin(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(request): ValidJson<RunRequest>,
 ) -> ApiResult<RunResponse> {
     request.check()?;
@@ -41,22 +39,22 @@ pub(crate) async fn begin(
     let process_info =
         ExternalProcess { pid: row.id.pid, start_time: row.id.start_time, directory: request.directory.clone() };
     let group = GroupId::v7(unix_ms(), rand::random());
-    let spec = spec(&api.node, &request, user.clone(), process_info);
+    let spec = spec(&node, &request, user.clone(), process_info);
     crate::auth::rights::require(&spec.project, crate::auth::rights::Level::Write)?;
     crate::auth::rights::note_target(group);
     // The request does not wait until a second node has stored the job. The script already runs, and cannot run
     // anywhere else.
-    let node = api.node.clone();
-    spawn::task(async move { node.submit(Some(group), spec).await });
-    let attempt = placed(&api.node, JobId::only(group)).await?;
-    let track = tracking::track_path(api.node.home(), attempt);
+    let handle = node.clone();
+    spawn::task(async move { handle.submit(Some(group), spec).await });
+    let attempt = placed(&node, JobId::only(group)).await?;
+    let track = tracking::track_path(node.home(), attempt);
     Ok(Json(RunResponse {
         job: group.to_string(),
         end_pipe: external_process::end_pipe(&track).display().to_string(),
         track: track.display().to_string(),
-        artifacts_dir: tracking::artifacts_dir(api.node.home(), attempt).display().to_string(),
+        artifacts_dir: tracking::artifacts_dir(node.home(), attempt).display().to_string(),
         user,
-        node: api.node.name().to_owned(),
+        node: node.name().to_owned(),
     }))
 }
 

@@ -8,7 +8,6 @@ use api::error::{ErrorBody, ErrorCode};
 use api::job::session::{PROTOCOL, SessionKind, SessionRequest, TerminalRequest, is_shell};
 use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::extract::State;
 use axum::http::header::{CONNECTION, UPGRADE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -27,7 +26,6 @@ use crate::auth::guard::Caller;
 use crate::auth::rights::{self, Level, Rights};
 use crate::error::{ApiError, Path, ValidJson};
 use crate::lookup::{job_id, job_records, no_job, view};
-use crate::state::RouterState;
 use crate::submission::work::{only_project, require_rights_of};
 
 /// The limits of the listener no longer count a connection after its upgrade.
@@ -35,8 +33,8 @@ const SESSIONS_MAX: usize = 512;
 static SESSIONS: Semaphore = Semaphore::const_new(SESSIONS_MAX);
 
 pub(crate) async fn open(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(rights): Extension<Arc<Rights>>,
+    node: NodeHandle,
+    rights: Arc<Rights>,
     upgrade: Option<Extension<OnUpgrade>>,
     headers: HeaderMap,
     Path(id): Path<String>,
@@ -47,7 +45,7 @@ pub(crate) async fn open(
         let hint = format!("send the header Upgrade: {PROTOCOL}, or use fnode exec");
         return Err(ErrorBody::bad_input("a session needs the whole connection", hint).into());
     };
-    let (node, id) = (&api.node, job_id(&api.node, &id).await?);
+    let (node, id) = (&node, job_id(&node, &id).await?);
     let (group, job) = job_records(node, id).await?;
     let spec = group.submitted.ok_or_else(|| no_job(&id.to_string()))?.spec;
     rights.note_target(format!("{id} {}", request.summary()));

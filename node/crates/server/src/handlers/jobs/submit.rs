@@ -2,8 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use axum::Extension;
-use axum::extract::State;
+use daemon::NodeHandle;
 use proto::Member;
 use proto::job::IndexRanges;
 
@@ -12,7 +11,6 @@ use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records, view};
-use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
 use crate::trial_spec::{command_of_trial, spec_of_trial, spec_to_repeat};
 use crate::versions;
@@ -21,31 +19,31 @@ use api::part::PartRequest;
 use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
 
 pub(crate) async fn submit(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     ValidJson(request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
-    submission::submit(&api.node, &caller, &request).await
+    submission::submit(&node, &caller, &request).await
 }
 
 pub(crate) async fn rerun(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<RerunRequest>,
 ) -> ApiResult<SubmitResponse> {
-    api.node.check_member()?;
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
+    node.check_member()?;
+    let id = job_id(&node, &id).await?;
+    let (group, job) = job_records(&node, id).await?;
     let has_ended = has_ended(id, &group, job.as_ref());
 
-    let (view, names) = view(&api.node).await?;
+    let (view, names) = view(&node).await?;
     let Some(submitted) = &group.submitted else {
         return Err(
             ErrorBody::not_found(format!("job {id} is not known on this node yet"), "try again in a moment").into()
         );
     };
-    let mut spec = spec_to_repeat(&api.node, id, (&submitted.spec, &group), job.as_ref())?;
+    let mut spec = spec_to_repeat(&node, id, (&submitted.spec, &group), job.as_ref())?;
     if proto::sweep::is_sweep(&spec) {
         let hint =
             "repeat its failed trials with fnode sweep resume --failed, or start it again with fnode sweep start";
@@ -57,10 +55,10 @@ pub(crate) async fn rerun(
         return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
     }
     if request.failed {
-        spec.array = failed_indices(&api.node, id, &submitted.spec).await?;
+        spec.array = failed_indices(&node, id, &submitted.spec).await?;
     }
     let resume =
-        if request.resume { Some(resume_of(&api.node, (id, has_ended), &submitted.spec, job).await?) } else { None };
+        if request.resume { Some(resume_of(&node, (id, has_ended), &submitted.spec, job).await?) } else { None };
     spec.edit_options(|options| options.resume = resume);
     let options = request.options()?;
     if options.has("array") && (request.failed || request.resume) {
@@ -70,16 +68,16 @@ pub(crate) async fn rerun(
     let waited = spec.after.iter().any(|it| inputs.iter().all(|(job, _)| *job != it.on)) && !options.has("after");
     let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
-    change(&api.node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
-    check_secrets(&spec.secrets, &api.node, &caller)?;
-    versions::check_inputs(&api.node, &spec).await?;
-    versions::check_repeatable(&api.node, &spec).await?;
-    submission::work::adopt(&api.node, &caller, &mut spec).await?;
+    change(&node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
+    check_secrets(&spec.secrets, &node, &caller)?;
+    versions::check_inputs(&node, &spec).await?;
+    versions::check_repeatable(&node, &spec).await?;
+    submission::work::adopt(&node, &caller, &mut spec).await?;
     // Only the owner of the node repeats a job in the name of its user.
     if let Caller::User { name } = caller {
         spec.user = name;
     }
-    let mut response = accept(&api.node, None, spec, &view, &names).await?;
+    let mut response = accept(&node, None, spec, &view, &names).await?;
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
@@ -87,11 +85,7 @@ pub(crate) async fn rerun(
 }
 
 /// The indices of the jobs of an array that have failed so far.
-async fn failed_indices(
-    node: &daemon::NodeHandle,
-    id: proto::JobId,
-    spec: &proto::GroupSpec,
-) -> Result<IndexRanges, ApiError> {
+async fn failed_indices(node: &NodeHandle, id: proto::JobId, spec: &proto::GroupSpec) -> Result<IndexRanges, ApiError> {
     if spec.contains(id.member) {
         return Err(ErrorBody::bad_input(format!("job {id} is not an array"), "leave out --failed").into());
     }
@@ -119,7 +113,7 @@ async fn failed_indices(
 
 /// The checkpoints from which a new job continues the job `id`.
 async fn resume_of(
-    node: &daemon::NodeHandle,
+    node: &NodeHandle,
     (id, has_ended): (proto::JobId, bool),
     spec: &proto::GroupSpec,
     record: Option<proto::record::JobRecord>,
@@ -156,15 +150,14 @@ async fn resume_of(
 
 /// A running job submits a part of itself. Its bundle is used again, so no files are sent.
 pub(crate) async fn part(
-    State(RouterState { api, .. }): State<RouterState>,
-    Extension(caller): Extension<Caller>,
+    node: NodeHandle,
+    caller: Caller,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<PartRequest>,
 ) -> ApiResult<SubmitResponse> {
-    let node = &api.node;
     node.check_member()?;
-    let id = job_id(node, &id).await?;
-    let (group, job) = job_records(node, id).await?;
+    let id = job_id(&node, &id).await?;
+    let (group, job) = job_records(&node, id).await?;
     let Some(submitted) = &group.submitted else {
         return Err(
             ErrorBody::not_found(format!("job {id} is not known on this node yet"), "try again in a moment").into()
@@ -179,11 +172,11 @@ pub(crate) async fn part(
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "submit its directory with: fnode submit").into());
     }
     let near = node.cache().near(request.reads()?).await?;
-    let mut spec = request.to_spec(id, &spec_of_trial(node, id, &submitted.spec)?, near)?;
-    submission::work::adopt(node, &caller, &mut spec).await?;
+    let mut spec = request.to_spec(id, &spec_of_trial(&node, id, &submitted.spec)?, near)?;
+    submission::work::adopt(&node, &caller, &mut spec).await?;
     if let Some(bundle) = spec.bundle {
-        bundle_of(node, &bundle.manifest.to_string()).await?;
+        bundle_of(&node, &bundle.manifest.to_string()).await?;
     }
-    let (view, names) = view(node).await?;
-    accept(node, None, spec, &view, &names).await
+    let (view, names) = view(&node).await?;
+    accept(&node, None, spec, &view, &names).await
 }

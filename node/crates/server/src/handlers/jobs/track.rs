@@ -1,7 +1,6 @@
 //! Handlers for metrics and artifacts that jobs logged.
 
 use axum::Json;
-use axum::extract::State;
 use axum::response::Response;
 use proto::JobId;
 use proto::record::{AttemptRecord, JobRecord};
@@ -10,7 +9,6 @@ use serde_json::Value;
 
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records};
-use crate::state::RouterState;
 use crate::transfer::{self, media_type};
 use api::error::ErrorBody;
 use api::track::{
@@ -26,12 +24,12 @@ const POINTS: u32 = 2_000;
 const SHOWN: [&str; 4] = ["image", "audio", "text", "video"];
 
 pub(crate) async fn series(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path((id, key)): Path<(String, String)>,
     ValidQuery(query): ValidQuery<SeriesQuery>,
 ) -> ApiResult<MetricSeries> {
-    let id = job_id(&api.node, &id).await?;
-    job_records(&api.node, id).await?;
+    let id = job_id(&node, &id).await?;
+    job_records(&node, id).await?;
     let points = match query.points {
         0 => POINTS,
         some if (2..=reported::POINTS_MAX as u32).contains(&some) => some,
@@ -43,7 +41,7 @@ pub(crate) async fn series(
         }
     };
     let cut = PointSelection { after: query.after, points, every: query.every != 0 };
-    let page = api.node.jobs().series(id, &key, cut).await?;
+    let page = node.jobs().series(id, &key, cut).await?;
     let Some(page) = page else {
         let message = format!("job {id} has no metric {key:?}");
         return Err(ErrorBody::not_found(message, "see its metrics with: fnode job show").into());
@@ -64,13 +62,13 @@ pub(crate) fn values(page: &Page) -> Vec<Value> {
 }
 
 pub(crate) async fn names(
-    State(RouterState { api, .. }): State<RouterState>,
+    node: NodeHandle,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<SeriesNamesQuery>,
 ) -> ApiResult<SeriesNames> {
-    let id = job_id(&api.node, &id).await?;
-    job_records(&api.node, id).await?;
-    let names = reported::names(api.node.jobs(), id, &query.after).await?;
+    let id = job_id(&node, &id).await?;
+    job_records(&node, id).await?;
+    let names = reported::names(node.jobs(), id, &query.after).await?;
     let next = names.series.last().filter(|_| names.has_more).map(|(key, _)| key.clone()).unwrap_or_default();
     let series = names.series.into_iter().map(|(key, count)| SeriesName { key, count }).collect();
     Ok(Json(SeriesNames { series, next }))
@@ -83,13 +81,10 @@ pub(crate) fn kind_of(note: &ArtifactNote) -> &str {
     mime.split('/').next().filter(|kind| SHOWN.contains(kind)).unwrap_or("unknown")
 }
 
-pub(crate) async fn artifacts(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Artifacts> {
-    let id = job_id(&api.node, &id).await?;
-    let job = record(&api.node, id).await?;
-    Ok(Json(Artifacts { artifacts: of(&api.node, job.as_ref()).await? }))
+pub(crate) async fn artifacts(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Artifacts> {
+    let id = job_id(&node, &id).await?;
+    let job = record(&node, id).await?;
+    Ok(Json(Artifacts { artifacts: of(&node, job.as_ref()).await? }))
 }
 
 /// The record of a job. If the job runs, the record contains everything that it has logged so far.
@@ -101,24 +96,21 @@ async fn record(node: &NodeHandle, id: JobId) -> Result<Option<JobRecord>, ApiEr
     })
 }
 
-pub(crate) async fn artifact(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path((id, file)): Path<(String, String)>,
-) -> Result<Response, ApiError> {
-    let id: JobId = job_id(&api.node, &id).await?;
-    let job = record(&api.node, id).await?;
+pub(crate) async fn artifact(node: NodeHandle, Path((id, file)): Path<(String, String)>) -> Result<Response, ApiError> {
+    let id: JobId = job_id(&node, &id).await?;
+    let job = record(&node, id).await?;
     let all = match &job {
-        Some(job) => api.node.jobs().artifacts(job).await?,
+        Some(job) => node.jobs().artifacts(job).await?,
         None => Vec::new(),
     };
     let Some((path, content, size)) = all.into_iter().find(|(path, ..)| *path == file) else {
         let message = format!("job {id} has no artifact {file:?}");
         return Err(ErrorBody::not_found(message, "see its artifacts with: fnode job show").into());
     };
-    if api.node.blobs().has(content).is_none() {
-        api.node.fetch_blob(content, size).await?;
+    if node.blobs().has(content).is_none() {
+        node.fetch_blob(content, size).await?;
     }
-    transfer::respond(&api.node, content, media_type(&path)).await
+    transfer::respond(&node, content, media_type(&path)).await
 }
 
 /// The files of a job's artifacts, with the names that the job gave them.
