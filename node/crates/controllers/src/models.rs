@@ -40,7 +40,7 @@ async fn follow(node: &NodeHandle, name: &str) -> Result<(), ApiError> {
         return Ok(());
     }
     // The previous controller may have made the revision.
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let stored = find_service(node, name).await?;
     if let Some(newest) = stored.revisions.values().next_back()
         && has_moved(node, &stored).await?

@@ -148,7 +148,7 @@ impl Clock {
         if due.is_empty() || firing.len() >= FIRING_MAX {
             return turns;
         }
-        let view = self.node.view().await.ok().filter(|_| self.node.check_member().is_ok());
+        let view = self.node.view().await.ok().filter(|_| self.node.membership().check_member().is_ok());
         for (name, watched) in due {
             let turn = view.as_ref().zip(watched.due_unix_ms).map_or(u64::MAX, |(view, due_unix_ms)| {
                 let ready = self.awake_unix_ms + if view.nodes.len() > 1 { SETTLE_MS } else { 0 };
@@ -184,7 +184,7 @@ impl Watched {
 /// Handles all ticks of a schedule that are due. After an error, it is called again.
 async fn fire(node: NodeHandle, name: String, is_patient: bool) -> Result<(), ApiError> {
     // Another node may have handled the tick, or a user may have paused the schedule there.
-    let is_behind = !node.catch_up().await?.is_empty();
+    let is_behind = !node.replication().catch_up().await?.is_empty();
     let handle = node.clone();
     let Some((mut stored, runs, orders)) = blocking(move || decide(&handle, &name)).await? else { return Ok(()) };
     let Orders { mut rows, start } = orders;

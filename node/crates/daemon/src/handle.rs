@@ -5,13 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use proto::event::{Event, Mark};
-use proto::explain::Explanation;
 use proto::people::Policy;
 use proto::record::{GroupRecord, JobRecord, NodeRecord};
 use proto::temporary::Departure;
-use proto::{
-    ClusterId, ContentId, DocumentKey, DocumentQuery, Documents, GroupId, GroupSpec, JobId, Manifest, Member, NodeId,
-};
+use proto::{ClusterId, ContentId, DocumentKey, DocumentQuery, Documents, GroupId, GroupSpec, JobId, Member, NodeId};
 use tokio::sync::broadcast;
 
 use crate::archive::Archives;
@@ -253,19 +250,6 @@ impl NodeHandle {
         self.jobs.job(job)
     }
 
-    /// Up to `limit` job records of a group, ordered by index, starting after `after`.
-    ///
-    /// # Errors
-    /// [`NodeError::Store`].
-    pub fn jobs_of(
-        &self,
-        group: GroupId,
-        after: Option<Member>,
-        limit: usize,
-    ) -> Result<Vec<(Member, JobRecord)>, NodeError> {
-        self.jobs.jobs_of(group, after, limit)
-    }
-
     /// The deleted jobs of an array.
     ///
     /// # Errors
@@ -321,54 +305,6 @@ impl NodeHandle {
     pub async fn submit(&self, group: Option<GroupId>, spec: GroupSpec) -> Result<Accepted, NodeError> {
         self.context.store.check_room()?;
         self.jobs.submit(group, spec).await
-    }
-
-    /// See [`Jobs::explain`].
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub async fn explain(&self, job: JobId) -> Result<Option<Explanation>, NodeError> {
-        self.jobs.explain(job).await
-    }
-
-    /// See [`Membership::check_member`].
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub fn check_member(&self) -> Result<(), NodeError> {
-        self.membership.check_member()
-    }
-
-    /// See [`Replication::catch_up`].
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub async fn catch_up(&self) -> Result<Vec<NodeId>, NodeError> {
-        self.replication.catch_up().await
-    }
-
-    /// Fetches one blob to this node.
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub async fn fetch_blob(&self, content: ContentId, size: u64) -> Result<(), NodeError> {
-        self.replication.fetch_blob(content, size).await
-    }
-
-    /// Fetches a manifest without its files.
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub async fn fetch_manifest(&self, manifest: ContentId) -> Result<Manifest, NodeError> {
-        self.replication.fetch_manifest(manifest).await
-    }
-
-    /// Fetches a manifest and all its files.
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub async fn fetch_bundle(&self, manifest: ContentId) -> Result<Manifest, NodeError> {
-        self.replication.fetch_bundle(manifest).await
     }
 
     /// The next number of the counter `name`. `at_least` is the first one that is unused according to the log.

@@ -101,7 +101,7 @@ pub(crate) async fn add(
 ) -> ApiResult<AddImageResponse> {
     let (node, reference) = (&node, parse_name(&request.name)?);
     let project = if request.project.is_empty() { "default".to_owned() } else { request.project };
-    node.check_member()?;
+    node.membership().check_member()?;
     check_project(&project)?;
     rights::require(&project, Level::Write)?;
     let mut archive = None;

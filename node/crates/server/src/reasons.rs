@@ -21,7 +21,7 @@ pub(crate) async fn explanation_of(
     id: JobId,
     group: &GroupRecord,
 ) -> Result<Option<Explanation>, ApiError> {
-    let Some(mut explanation) = node.explain(id).await? else { return Ok(None) };
+    let Some(mut explanation) = node.jobs().explain(id).await? else { return Ok(None) };
     // Only the coordinator knows for which jobs this one waits. Other nodes find them in the log.
     let after = group.submitted.as_ref().map(|submitted| submitted.spec.after.clone()).unwrap_or_default();
     if explanation.state == proto::JobState::Queued && explanation.waits_for.is_empty() && !after.is_empty() {

@@ -101,7 +101,7 @@ pub(crate) async fn respond(node: &NodeHandle, id: ContentId, media_type: &str) 
     let size = blobs.has(id).ok_or(BlobError::Missing(id))?;
     let file = match blobs.open_blob_async(id).await {
         Err(BlobError::Corrupt(_)) => {
-            node.fetch_blob(id, size).await?;
+            node.replication().fetch_blob(id, size).await?;
             blobs.open_blob_async(id).await?
         }
         opened => opened?,

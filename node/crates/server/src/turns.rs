@@ -47,7 +47,7 @@ pub(crate) async fn take(node: &NodeHandle, subject: &str) -> Result<Turn, NodeE
         }
     }
     turn.drawn = Some((node.clone(), counter, number));
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     Ok(turn)
 }
 

@@ -57,7 +57,7 @@ struct ControlTask {
 /// change of the service.
 pub(super) async fn run(node: NodeHandle, name: String, mut unfinished: watch::Receiver<BTreeSet<GroupId>>) {
     // A node that has just started or joined may have old documents.
-    let _ = node.catch_up().await;
+    let _ = node.replication().catch_up().await;
     let (report_sender, mut reports) = mpsc::channel(REPORTS_MAX);
     let mut task = ControlTask {
         node,

@@ -34,7 +34,7 @@ impl Jobs {
     }
 
     /// Up to `limit` job records of a group, ordered by index, starting after `after`.
-    pub(crate) fn jobs_of(
+    pub fn jobs_of(
         &self,
         group: GroupId,
         after: Option<Member>,

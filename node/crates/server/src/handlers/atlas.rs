@@ -174,7 +174,7 @@ fn add(
         add(Member::Only, node.job(JobId::only(group))?.as_ref());
         return Ok(());
     }
-    let known: BTreeMap<Member, JobRecord> = node.jobs_of(group, None, JOBS_MAX)?.into_iter().collect();
+    let known: BTreeMap<Member, JobRecord> = node.jobs().jobs_of(group, None, JOBS_MAX)?.into_iter().collect();
     for member in submitted.spec.members().take(JOBS_MAX) {
         let job = known.get(&member);
         if !job.is_some_and(|job| job.marks.is_hidden()) {

@@ -138,7 +138,7 @@ pub(crate) async fn bundle_files(node: NodeHandle, Path(id): Path<String>) -> Ap
     let Some(bundle) = group.submitted.as_ref().and_then(|submitted| submitted.spec.bundle) else {
         return Err(ErrorBody::not_found(format!("job {id} runs in an empty directory"), "it has no bundle").into());
     };
-    let manifest = node.fetch_manifest(bundle.manifest).await?;
+    let manifest = node.replication().fetch_manifest(bundle.manifest).await?;
     Ok(Json(Outputs {
         job: id.to_string(),
         manifest: bundle.manifest.to_string(),
@@ -181,7 +181,7 @@ async fn file_content(node: &NodeHandle, id: &str, path: &str, is_output: bool) 
         return Err(ErrorBody::not_found(format!("job {job} has no file {path:?}"), "see the list of its files").into());
     };
     if node.blobs().has(content).is_none() {
-        node.fetch_blob(content, size).await?;
+        node.replication().fetch_blob(content, size).await?;
     }
     respond(node, content, media_type(path)).await
 }
@@ -199,7 +199,7 @@ async fn manifest_of(
         false => group.submitted.and_then(|submitted| submitted.spec.bundle),
     };
     let Some(bundle) = bundle else { return Ok((id, None, Manifest::default())) };
-    Ok((id, Some(bundle), node.fetch_manifest(bundle.manifest).await?))
+    Ok((id, Some(bundle), node.replication().fetch_manifest(bundle.manifest).await?))
 }
 
 /// Fetches the files of a job to this node and streams the progress. The transfer continues if the client

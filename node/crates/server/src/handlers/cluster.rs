@@ -57,7 +57,7 @@ fn info(api: &Api) -> NodeInfo {
         addrs: api.facts.addrs.clone(),
         api: api.facts.api.clone(),
         socket: api.facts.socket.clone(),
-        rejected: api.node.check_member().err().map(|rejected| rejected.to_string()),
+        rejected: api.node.membership().check_member().err().map(|rejected| rejected.to_string()),
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) async fn status(api: Api) -> ApiResult<Status> {
         log,
         copies_pending,
         storage_risks: storage.risks,
-        notice: api.node.check_member().err().map(|removed| removed.to_string()),
+        notice: api.node.membership().check_member().err().map(|removed| removed.to_string()),
         queued: counts.waiting_count - preparing_count,
         preparing: preparing_count,
         running: counts.running_count,

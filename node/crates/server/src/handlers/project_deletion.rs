@@ -24,7 +24,7 @@ const BATCH: usize = 500;
 
 pub(crate) async fn delete(shared: RouterState, caller: Caller, Path(name): Path<String>) -> ApiResult<Done> {
     let node = &shared.api.node;
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let summary = super::projects::find(node, &name).await?;
     // These come first, because they would start further jobs.
     for (schedule, _) in SCHEDULES.all(node)?.into_iter().filter(|(_, it)| it.project == name) {

@@ -106,11 +106,11 @@ async fn kept(node: NodeHandle, Path(id): Path<String>) -> ApiResult<KeptJobs> {
             (|marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept) && !marks.deleted, Vec::new());
         for JobId { group, member } in deleted_with(&node, id)? {
             kept.extend(node.group(group)?.filter(|it| is_kept(&it.marks)).map(|_| JobId { group, member }));
-            let mut page = node.jobs_of(group, None, JOBS_AT_ONCE)?;
+            let mut page = node.jobs().jobs_of(group, None, JOBS_AT_ONCE)?;
             while let Some(&(last, _)) = page.last() {
                 page.retain(|(other, job)| is_kept(&job.marks) && (member == Member::Only || member == *other));
                 kept.extend(page.iter().map(|&(member, _)| JobId { group, member }));
-                page = node.jobs_of(group, Some(last), JOBS_AT_ONCE)?;
+                page = node.jobs().jobs_of(group, Some(last), JOBS_AT_ONCE)?;
             }
         }
         Ok::<_, ApiError>(Json(KeptJobs { jobs: kept.iter().take(KEPT_MAX).map(ToString::to_string).collect() }))

@@ -27,7 +27,7 @@ pub(super) async fn begin(
 ) -> ApiResult<RunResponse> {
     let request = RunRequest { project, command, job_id: Some(name), directory: "/".to_owned(), ..Default::default() };
     request.check()?;
-    node.check_member()?;
+    node.membership().check_member()?;
     rights::require(&request.project, rights::Level::Write)?;
     let user = acting_user::user(&caller, "").await?;
     let name = request.job_id.unwrap_or_default();

@@ -44,7 +44,7 @@ pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) ->
     let is_unknown = found.0.is_empty() && query.kind == Some(WorkKind::Pipeline);
     if is_unknown || (is_change && found.1 && found.0.iter().all(|work| work.user != context.user)) {
         // The caller's work may have been submitted on another node a moment ago.
-        node.catch_up().await?;
+        node.replication().catch_up().await?;
         found = search.clone().run().await?;
     }
     let (all, is_name, is_best) = found;

@@ -29,7 +29,7 @@ pub(super) async fn handle(call: &MlflowCall, method: &str, path: &str, body: &m
     let full_path = if is_list { call.fields().text("path")?.to_owned() } else { decode_path(path)? };
     let mut located = locate(call, &full_path);
     if matches!(located, Err(Error(Code::NotFound, _))) {
-        call.node().catch_up().await?;
+        call.node().replication().catch_up().await?;
         located = locate(call, &full_path);
     }
     let ((run, path), node) = (located?, call.node());
@@ -129,7 +129,7 @@ async fn download(call: &MlflowCall, run: Records, path: &str) -> Result<Respons
     let file = files(call, run, path).await?.into_iter().find(|(file, ..)| file == path);
     let (_, content, size) = file.ok_or_else(|| not_found(format!("there is no artifact {path:?}")))?;
     if call.node().blobs().has(content).is_none() {
-        call.node().fetch_blob(content, size).await?;
+        call.node().replication().fetch_blob(content, size).await?;
     }
     Ok(transfer::respond(call.node(), content, media_type(path)).await?)
 }

@@ -137,7 +137,7 @@ impl Mlflow {
             rights::note_target(name);
         }
         if is_edit && is_change && !route.ends_with("/create") {
-            call.node().catch_up().await?;
+            call.node().replication().catch_up().await?;
         }
         if is_edit && !route.starts_with("experiments/") {
             versions::check_level(&call, level).await?;
@@ -146,7 +146,7 @@ impl Mlflow {
         let mut reply = handler()?.await;
         // The client may have just created the object on another node.
         if matches!(reply, Err(Error(Code::NotFound, _))) {
-            call.node().catch_up().await?;
+            call.node().replication().catch_up().await?;
             if is_edit && !route.starts_with("experiments/") {
                 versions::check_level(&call, level).await?;
             }

@@ -272,7 +272,7 @@ pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     };
     version.location = locate(call, &mut version).await?;
     if call.node().policy()?.is_set_up() && project(call.node(), &version)?.is_none() {
-        call.node().catch_up().await?;
+        call.node().replication().catch_up().await?;
     }
     // A version keeps its run from being deleted, and puts the model into the project of the run.
     project(call.node(), &version)?.iter().try_for_each(|project| rights::require(project, Level::Write))?;
@@ -398,7 +398,7 @@ fn stage(text: &str) -> Result<&'static str> {
 
 pub(super) async fn get_latest(call: &MlflowCall) -> MlflowReply {
     let stages = call.fields().texts("stages")?.into_iter().map(stage).collect::<Result<Vec<_>>>()?;
-    call.node().catch_up().await?;
+    call.node().replication().catch_up().await?;
     let versions = Versions::requested(call).await?;
     Ok(json!({"model_versions": versions.latest_json(&stages)}).to_string())
 }
@@ -468,7 +468,7 @@ pub(super) async fn set_stage(call: &MlflowCall) -> MlflowReply {
 
 pub(super) async fn get_by_alias(call: &MlflowCall) -> MlflowReply {
     // A program that loads a model must not get the version from before a change on another node.
-    call.node().catch_up().await?;
+    call.node().replication().catch_up().await?;
     let versions = Versions::requested(call).await?;
     versions.reply(call, versions.aliased(call.fields().required("alias")?)?)
 }

@@ -272,7 +272,7 @@ pub(crate) async fn list(
         );
     }
     let (node, limit) = (api.node, if query.limit == 0 { LIMIT } else { query.limit } as usize);
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let _turn = audit.last_pages.lock().await;
     let mut entries = audit.unwritten().concat();
     blocking(move || {

@@ -85,7 +85,7 @@ fn each_attempt(
 fn each_of_group(node: &NodeHandle, group: GroupId, mut visit: impl FnMut(&AttemptRecord)) -> Result<(), NodeError> {
     let mut after = None;
     loop {
-        let jobs = node.jobs_of(group, after, BATCH)?;
+        let jobs = node.jobs().jobs_of(group, after, BATCH)?;
         jobs.iter().flat_map(|(_, job)| job.attempts.values()).for_each(&mut visit);
         after = jobs.get(BATCH - 1).map(|(member, _)| *member);
         if after.is_none() {

@@ -43,7 +43,7 @@ struct Edit<'a> {
 
 impl<'a> Edit<'a> {
     async fn begin(node: &'a NodeHandle, rights: &Rights) -> Result<Self, ApiError> {
-        node.check_member()?;
+        node.membership().check_member()?;
         let turn = turns::take(node, PEOPLE.name()).await?;
         Ok(Self { node, rights: rights.renewed(node)?, _turn: turn })
     }

@@ -165,7 +165,7 @@ pub(super) fn steps(node: &NodeHandle, stored: &StoredPipeline, names: &Names) -
 fn read_job(node: &NodeHandle, id: GroupId, names: &Names) -> Result<(Option<JobLine>, Option<GroupId>), NodeError> {
     let group = node.group(id)?.unwrap_or_default();
     // All jobs of an array have the same dependencies, so the first one is enough.
-    let first = node.jobs_of(id, None, 1)?.pop().map(|(_, job)| job);
+    let first = node.jobs().jobs_of(id, None, 1)?.pop().map(|(_, job)| job);
     let blocker = match first.as_ref().and_then(|job| job.outcome.as_ref()).map(|outcome| &outcome.ending) {
         Some(Ending::NotStarted(StartFailure::Dependency(on))) => Some(on.group),
         _ => None,

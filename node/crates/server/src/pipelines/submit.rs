@@ -71,7 +71,7 @@ async fn turn(id: GroupId) -> Turn {
 
 /// Finds a pipeline that the caller may change, and waits until no request to any connected node changes it.
 pub(super) async fn take_turn(node: &NodeHandle, text: &str) -> Result<(Turn, StoredPipeline), ApiError> {
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let id = StoredPipeline::find(node, text).await?.id;
     let turn = turns::take(node, &format!("pipeline {id}")).await?;
     let stored = StoredPipeline::find(node, &id.to_string()).await?;

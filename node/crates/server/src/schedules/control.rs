@@ -205,8 +205,8 @@ pub(crate) async fn pause_from(node: &NodeHandle, removed: NodeId) -> Result<Vec
 
 /// The newest state of a schedule that the caller may change.
 async fn own(node: &NodeHandle, name: &str) -> Result<StoredSchedule, ApiError> {
-    node.check_member()?;
-    node.catch_up().await?;
+    node.membership().check_member()?;
+    node.replication().catch_up().await?;
     let stored = StoredSchedule::find(node, name).await?;
     rights::require_owner(&format!("schedule {name}"), &stored.schedule.user, &stored.schedule.project)?;
     Ok(stored)

@@ -147,7 +147,7 @@ impl Table {
         }
         let mut after = None;
         loop {
-            let jobs = node.jobs_of(id, after, BATCH)?;
+            let jobs = node.jobs().jobs_of(id, after, BATCH)?;
             for (member, job) in &jobs {
                 self.put(JobId { group: id, member: *member }, group, Some(job), names);
                 after = Some(*member);

@@ -56,7 +56,7 @@ pub(crate) async fn start(
     if request.settings.traffic.is_some() {
         return Err(ErrorBody::bad_input("a new service has only one revision", "leave out the traffic").into());
     }
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let draft = RevisionDraft::new(node, Some(&caller), &service.user, request.revision, None).await?;
     let project = [&request.project, &draft.project, &job.project].into_iter().find(|project| !project.is_empty());
     project.map_or("default", String::as_str).clone_into(&mut service.project);
@@ -130,7 +130,7 @@ pub(crate) async fn update(
     if request.shadow && request.canary_percent.is_some() {
         return Err(ErrorBody::bad_input("a revision cannot be both a canary and a shadow", "choose one").into());
     }
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let before = own(node, &caller, &name).await?;
     let stored = add_revision(node, Some(&caller), &before, request).await?;
     respond(&shared, stored, String::new()).await
@@ -224,7 +224,7 @@ pub(crate) async fn remove(shared: RouterState, caller: Caller, Path(name): Path
 
 /// A service that the caller may change.
 pub(super) async fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<StoredService, ApiError> {
-    node.check_member()?;
+    node.membership().check_member()?;
     let stored = find(node, name).await?;
     let Service { user, project, .. } = &stored.service;
     rights::require(project, Level::Write)?;

@@ -73,7 +73,7 @@ async fn reason(node: &NodeHandle, stored: &StoredService, names: &Names) -> Res
 /// Why a replica has no node. `None` if it has one, or if there is room for it.
 async fn waits_for(node: &NodeHandle, job: GroupId, names: &Names) -> Result<Option<String>, ApiError> {
     let id = JobId::only(job);
-    let Some(found) = node.explain(id).await?.filter(|found| found.worker.is_none()) else { return Ok(None) };
+    let Some(found) = node.jobs().explain(id).await?.filter(|found| found.worker.is_none()) else { return Ok(None) };
     if found.nodes.iter().any(|(_, lacks)| lacks.is_empty()) {
         return Ok(None);
     }

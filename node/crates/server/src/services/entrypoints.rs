@@ -45,7 +45,7 @@ pub(crate) async fn change(
     rights::note_target(name);
     match change {
         ServiceChange::Retrain => {
-            node.catch_up().await?;
+            node.replication().catch_up().await?;
             let job = retrain(node, caller, &own(node, caller, name).await?, request).await?;
             rights::note_target(format!("{name} {job}"));
             return Ok((StatusCode::ACCEPTED, Json(json!({ "job_id": job }))).into_response());

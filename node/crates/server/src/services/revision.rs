@@ -204,7 +204,7 @@ async fn take_job(
     let outputs = node.jobs().results(&job, &record).await?;
     let mut files = Manifest::default();
     for part in job.bundle.into_iter().chain(outputs) {
-        let part = node.fetch_bundle(part.manifest).await?;
+        let part = node.replication().fetch_bundle(part.manifest).await?;
         files = if files.files.is_empty() { Manifest { removed: Vec::new(), ..part } } else { files.overlaid(&part) };
     }
     take_environment(&job, spec);
@@ -266,7 +266,9 @@ async fn kind_and_files(
     }
     let is_package = match (spec.bundle, models.first()) {
         (None, Some(first)) => take_model_files(node, first, models.len() == 1, spec).await?,
-        (Some(bundle), Some(_)) => file_in(&node.fetch_manifest(bundle.manifest).await?, PACKAGE_MANIFEST).is_some(),
+        (Some(bundle), Some(_)) => {
+            file_in(&node.replication().fetch_manifest(bundle.manifest).await?, PACKAGE_MANIFEST).is_some()
+        }
         (_, None) => true,
     };
     if let Some(bundle) = spec.bundle.filter(|_| is_package) {
@@ -289,7 +291,7 @@ async fn take_model_files(
     is_alone: bool,
     spec: &mut GroupSpec,
 ) -> Result<bool, ApiError> {
-    let mut files = node.fetch_manifest(model.input.manifest).await?;
+    let mut files = node.replication().fetch_manifest(model.input.manifest).await?;
     let is_package = is_alone && file_in(&files, PACKAGE_MANIFEST).is_some();
     let requirements = file_in(&files, REQUIREMENTS);
     spec.environment = requirements.map(|content| EnvironmentSpec {
@@ -317,7 +319,7 @@ async fn take_model_files(
         && rights::foreign::may_see_bundle(&maker)
         && let Some(bundle) = maker.bundle
         // The files of an old job may be gone. The packages of the node must do then.
-        && let Ok(mut code) = node.fetch_bundle(bundle.manifest).await
+        && let Ok(mut code) = node.replication().fetch_bundle(bundle.manifest).await
     {
         code.files.retain(|file| !proto::version::is_within(&file.path, &model.input.path));
         take_environment(&maker, spec);

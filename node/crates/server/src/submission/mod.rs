@@ -74,7 +74,7 @@ pub(crate) async fn spec_for_any_project(
     names: &Names,
 ) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
     request.check()?;
-    node.check_member()?;
+    node.membership().check_member()?;
     check_places(request, view, names)?;
     let group = requested_id(request, node).await?;
     check_secrets(&request.secrets, node, caller)?;
@@ -150,7 +150,7 @@ pub(crate) fn fit_to_files(spec: &mut GroupSpec, files: &Manifest) -> Result<(),
 pub(crate) async fn fit_to_environment(node: &NodeHandle, spec: &mut GroupSpec) -> Result<(), ApiError> {
     let (choices, mut is_project) = (Choices::of(&spec.env), false);
     if let Some(bundle) = spec.bundle.filter(|_| spec.environment.is_some() || choices.packages.is_some()) {
-        let (files, blobs) = (node.fetch_manifest(bundle.manifest).await?, node.blobs().clone());
+        let (files, blobs) = (node.replication().fetch_manifest(bundle.manifest).await?, node.blobs().clone());
         let (asked, mut wanted) = (SubmitRequest::of_spec(spec), spec.environment.take());
         let choose = move || {
             let read = |path: &std::path::Path| match files.get(path.to_str()?)?.kind {
@@ -256,11 +256,11 @@ pub(crate) async fn accept(
     rights::note_target(accepted.group);
     versions::record_inputs(node, accepted.group, &inputs).await?;
     let id = JobId { group: accepted.group, member: first };
-    let mut reported = node.explain(id).await?;
+    let mut reported = node.jobs().explain(id).await?;
     let looked_for_until = Instant::now() + DATA_LOOKED_FOR;
     while asks_for_data && reported.as_ref().is_some_and(lacks_data) && Instant::now() < looked_for_until {
         tokio::time::sleep(DATA_LOOK_EVERY).await;
-        reported = node.explain(id).await?;
+        reported = node.jobs().explain(id).await?;
     }
     let record = node.group(accepted.group)?.unwrap_or_default();
     let explanation = reported.as_ref().map(|reported| explain::explanation(id, reported, &record, names));

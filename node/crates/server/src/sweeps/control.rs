@@ -245,7 +245,7 @@ async fn add_round(
     mut spec: GroupSpec,
     mut definition: Definition,
 ) -> Result<(), ApiError> {
-    node.check_member()?;
+    node.membership().check_member()?;
     let round = u32::try_from(sweep.rounds.len()).unwrap_or(u32::MAX);
     if round >= ROUNDS_MAX {
         let message = format!("sweep {} was extended or resumed {ROUNDS_MAX} times", sweep.label());

@@ -158,9 +158,9 @@ pub(crate) async fn add(
 ) -> ApiResult<AddVersionResponse> {
     let (node, series) = (&node, collection(kind, &name));
     check_name(&name)?;
-    node.check_member()?;
+    node.membership().check_member()?;
     check_limit(request.source.len(), SOURCE_MAX, "bytes for the source")?;
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let mut version = content(node, &caller, &request).await?;
     if let Polled::Running(_) = node.versions().confirm(series.name(), version.manifest, FETCH_WAIT).await? {
         let message = "the files are still on their way to this node";
@@ -226,7 +226,7 @@ async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest
     let job = named_job(node, caller, &request.job).await?;
     let version = match (request.bundle.parse::<ContentId>(), job) {
         (Ok(id), _) => {
-            let (files, is_file) = (node.fetch_manifest(id).await?, request.is_file);
+            let (files, is_file) = (node.replication().fetch_manifest(id).await?, request.is_file);
             let is_file = is_file && files.files.len() == 1;
             Version { is_file, ..blocking(move || checked_version(id, &files)).await? }
         }
@@ -251,7 +251,7 @@ async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<Versio
     let outputs = crate::lookup::results(node, &group, Some(&job)).await?;
     let mut files = BTreeMap::new();
     for bundle in group.submitted.and_then(|submitted| submitted.spec.bundle).into_iter().chain(outputs) {
-        let layer = node.fetch_manifest(bundle.manifest).await?;
+        let layer = node.replication().fetch_manifest(bundle.manifest).await?;
         files.retain(|path, _| layer.removed.binary_search(path).is_err());
         files.extend(layer.files.into_iter().map(|file| (file.path, file.kind)));
     }
@@ -294,7 +294,7 @@ pub(crate) async fn change(
     ValidJson(request): ValidJson<ChangeAssetRequest>,
 ) -> ApiResult<AssetInfo> {
     let (node, name) = (&node, Reference::parse(kind, &reference)?.name);
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let _turn = turns::here(kind.plural()).await;
     let version = Found::changeable(node, kind, &reference).await?.version;
     let events = Editing::read(node, kind, &name).await?.events(&version, request)?;
@@ -335,7 +335,7 @@ pub(crate) async fn remove(
     if keep > 0 && !is_name {
         return Err(ErrorBody::bad_input("--keep needs a name without a version", format!("write {name}")).into());
     }
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let _turn = turns::here(kind.plural()).await;
     let named = Found::changeable(node, kind, &text).await?.version;
     let editing = Editing::read(node, kind, &name).await?;

@@ -44,7 +44,7 @@ pub(crate) async fn list(
     ValidQuery(query): ValidQuery<VersionFilesQuery>,
 ) -> ApiResult<VersionFiles> {
     let (found, pattern) = (Found::new(&node, kind, &reference).await?, Pattern::parse(&query.pattern)?);
-    let mut files = node.fetch_manifest(found.version.manifest).await?.files;
+    let mut files = node.replication().fetch_manifest(found.version.manifest).await?.files;
     let describe = |ManifestFile { path, kind }| match kind {
         FileKind::File { content, size, .. } => VersionFile { path, size_bytes: size, hash: content.to_string() },
         _ => VersionFile { path, ..VersionFile::default() },
@@ -64,14 +64,20 @@ pub(crate) async fn content(
     Path((reference, path)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let (node, found) = (&node, Found::new(&node, kind, &reference).await?);
-    let file = node.fetch_manifest(found.version.manifest).await?.files.into_iter().find(|file| file.path == path);
+    let file = node
+        .replication()
+        .fetch_manifest(found.version.manifest)
+        .await?
+        .files
+        .into_iter()
+        .find(|file| file.path == path);
     let Some(FileKind::File { content, size, .. }) = file.map(|file| file.kind) else {
         return Err(
             ErrorBody::not_found(format!("{reference} has no file {path:?}"), "see the list of its files").into()
         );
     };
     if node.blobs().has(content).is_none() {
-        node.fetch_blob(content, size).await?;
+        node.replication().fetch_blob(content, size).await?;
     }
     transfer::respond(node, content, transfer::media_type(&path)).await
 }

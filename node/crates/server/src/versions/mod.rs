@@ -69,7 +69,7 @@ impl Found {
         // The version may have been added on another node a moment ago.
         match Self::here(node, kind, text).await {
             Err(ApiError(body)) if body.code == ErrorCode::NotFound => {
-                node.catch_up().await?;
+                node.replication().catch_up().await?;
                 Self::here(node, kind, text).await
             }
             found => found,
@@ -217,7 +217,7 @@ pub(crate) struct ResolvedInput {
 
 pub(crate) async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> Result<ResolvedInput, ApiError> {
     // An alias that was just moved on another node must have its new meaning.
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let found = Found::here(node, request.kind.into(), &request.reference).await?;
     let (mut input, mut version) = (Input { pattern: request.pattern.clone(), ..found.input() }, found.info());
     if !request.path.is_empty() {
@@ -240,7 +240,8 @@ pub(crate) async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> 
 
 /// The files of an input. Fails if its pattern matches none.
 async fn matching(node: &NodeHandle, input: &Input) -> Result<Manifest, ApiError> {
-    let (pattern, mut files) = (Pattern::parse(&input.pattern)?, node.fetch_manifest(input.manifest).await?);
+    let (pattern, mut files) =
+        (Pattern::parse(&input.pattern)?, node.replication().fetch_manifest(input.manifest).await?);
     let Input { kind, name, label, pattern: text, .. } = input.clone();
     blocking(move || {
         files.files.retain(|file| pattern.matches(&file.path));
@@ -304,7 +305,7 @@ pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<
     check_paths(&all)?;
     check_inputs_readable(node, spec)?;
     let bundle = match spec.bundle {
-        Some(bundle) if !all.is_empty() => node.fetch_manifest(bundle.manifest).await?,
+        Some(bundle) if !all.is_empty() => node.replication().fetch_manifest(bundle.manifest).await?,
         _ => Manifest::default(),
     };
     for Input { kind, name, label, manifest, path, .. } in all {
@@ -331,7 +332,7 @@ pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<
             let hint = format!("submit a new job, and name another version with --{kind}");
             return Err(ErrorBody::not_found(message, hint).into());
         }
-        if node.blobs().has(manifest).is_none() && node.fetch_manifest(manifest).await.is_err() {
+        if node.blobs().has(manifest).is_none() && node.replication().fetch_manifest(manifest).await.is_err() {
             let message = format!("no node that can be reached has the {kind} {name}@{label}");
             return Err(ErrorBody::new(ErrorCode::Unreachable, message, "was it removed? See fnode status").into());
         }

@@ -104,7 +104,7 @@ async fn reason(
     Ok(match state {
         WorkspaceStatus::Running => String::new(),
         WorkspaceStatus::Starting => {
-            let (group, explanation) = (node.group(id.group)?.unwrap_or_default(), node.explain(id).await?);
+            let (group, explanation) = (node.group(id.group)?.unwrap_or_default(), node.jobs().explain(id).await?);
             let explanation = explanation.map(|explanation| explain::explanation(id, &explanation, &group, names));
             match explanation {
                 Some(explanation) => match explanation.worker {

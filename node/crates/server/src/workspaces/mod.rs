@@ -48,7 +48,7 @@ async fn find(node: &NodeHandle, name: &str) -> Result<StoredWorkspace, ApiError
 
 /// The newest state of a workspace that the caller may change.
 async fn find_own(node: &NodeHandle, name: &str) -> Result<StoredWorkspace, ApiError> {
-    node.catch_up().await?;
+    node.replication().catch_up().await?;
     let stored = find(node, name).await?;
     rights::require_owner(&format!("workspace {name}"), &stored.workspace.user, &stored.workspace.project)?;
     Ok(stored)
@@ -181,7 +181,7 @@ pub(crate) async fn files(
         let message = "the files are still on their way to this node";
         return Err(ErrorBody::new(ErrorCode::Busy, message, "repeat the request").into());
     }
-    let manifest = node.fetch_manifest(id).await?;
+    let manifest = node.replication().fetch_manifest(id).await?;
     Ok(Json(Outputs {
         job: stored.workspace.job.to_string(),
         manifest: id.to_string(),

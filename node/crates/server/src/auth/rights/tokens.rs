@@ -38,7 +38,7 @@ pub(crate) async fn person(node: &NodeHandle, token: &str) -> Result<Person, Api
     if !node.policy()?.tokens.contains_key(&hash)
         && let Ok(_turn) = SEARCHES.try_acquire()
     {
-        node.catch_up().await?;
+        node.replication().catch_up().await?;
     }
     let user = node.policy()?.token(&hash, unix_ms()).ok_or_else(invalid_token)?.user.clone();
     Ok(Person { user, role: Role::Submit, is_local_user: false, token: Some(hash) })

@@ -88,7 +88,7 @@ pub(crate) async fn content(
 
 /// Whether a request is worth repeating, because another node may have recorded a start or an end that was not here.
 async fn is_ending(node: &NodeHandle, error: &ApiError) -> bool {
-    error.0.code == ErrorCode::Conflict && node.catch_up().await.is_ok()
+    error.0.code == ErrorCode::Conflict && node.replication().catch_up().await.is_ok()
 }
 
 async fn list_once(node: &NodeHandle, job: JobId, selection: &FileSelection) -> Result<DirectoryPage, ApiError> {
@@ -221,7 +221,7 @@ impl StoredDirectory {
 
     async fn manifest(&self, node: &NodeHandle, bundle: Option<BundleRef>) -> Result<Manifest, NodeError> {
         let Some(bundle) = bundle else { return Ok(Manifest::default()) };
-        match node.fetch_manifest(bundle.manifest).await {
+        match node.replication().fetch_manifest(bundle.manifest).await {
             Err(NodeError::Unreachable(_)) => node.archives().fetch_job_bundle(self.job, bundle, |_| {}).await,
             manifest => manifest,
         }

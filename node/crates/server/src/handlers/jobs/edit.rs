@@ -36,7 +36,7 @@ pub(crate) async fn edit(
     let (group, record) = job_records(&node, id).await?;
     let spec = &*group.submitted.as_ref().ok_or_else(|| no_job(&id.to_string()))?.spec;
     let edits = request.to_edits(spec)?;
-    let state = node.explain(id).await?.filter(|_| spec.contains(id.member)).map(|it| it.state);
+    let state = node.jobs().explain(id).await?.filter(|_| spec.contains(id.member)).map(|it| it.state);
     let has_started = state.is_some_and(|state| state != JobState::Queued);
     let job = EditedJob { id, spec, group: &group, record: record.as_ref(), has_started };
     let later = later_rounds(&node, id)?;

@@ -57,7 +57,7 @@ async fn first_waiting(node: &NodeHandle, id: JobId, group: &GroupRecord) -> Res
     }
     let (handle, members) = (node.clone(), submitted.spec.array.clone());
     let first = blocking(move || {
-        let begun = handle.jobs_of(id.group, None, SEARCHED_MAX)?;
+        let begun = handle.jobs().jobs_of(id.group, None, SEARCHED_MAX)?;
         let runs = begun.iter().find(|(_, job)| job.outcome.is_none()).map(|(member, _)| *member);
         let begun = begun.into_iter().filter(|(_, job)| job.state() != proto::JobState::Queued);
         let begun: BTreeSet<Member> = begun.map(|(member, _)| member).collect();

@@ -208,7 +208,7 @@ async fn current(
     if last.is_some() && !follow {
         return Ok(last);
     }
-    let explanation = node.explain(job).await?;
+    let explanation = node.jobs().explain(job).await?;
     let preparing = explanation.and_then(|explanation| explanation.attempt.zip(explanation.worker));
     let preparing = preparing.map(|(attempt, worker)| AttemptKey::of(attempt, worker));
     Ok(preparing.or(last))

@@ -119,7 +119,7 @@ pub(crate) fn each_member<E: From<NodeError>>(
     for member in submitted.spec.members().filter(|member| after.is_none_or(|after| *member > Member::Index(after))) {
         // Records are sorted by member. A member without a record is queued.
         while !all_read && read_to.is_none_or(|read_to| read_to < member) {
-            let batch = node.jobs_of(id, read_to, BATCH)?;
+            let batch = node.jobs().jobs_of(id, read_to, BATCH)?;
             all_read = batch.len() < BATCH;
             read_to = batch.last().map(|(member, _)| *member).or(read_to);
             records.extend(batch);

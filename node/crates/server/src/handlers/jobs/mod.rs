@@ -107,7 +107,7 @@ pub(crate) async fn list(
     ValidQuery(mut query): ValidQuery<JobQuery>,
 ) -> ApiResult<JobPage> {
     let is_current = query.current != 0;
-    let behind = if is_current { api.node.catch_up().await? } else { Vec::new() };
+    let behind = if is_current { api.node.replication().catch_up().await? } else { Vec::new() };
     let (mut view, names) = view(&api.node).await?;
     api.node.jobs().add_preparing(&mut view).await;
     let behind = behind.into_iter().map(|node| names.name(node)).collect();
@@ -268,7 +268,7 @@ pub(super) fn look(
     let is_provisional = |job: &JobRecord| describe::is_provisional(job, &seeing.view);
     let (job, nodes, provisional) = if is_array {
         // Only the first thousand jobs of an array are read. More would make lists slow.
-        let jobs = node.jobs_of(group, None, LIMIT_MAX as usize)?;
+        let jobs = node.jobs().jobs_of(group, None, LIMIT_MAX as usize)?;
         let provisional = record.is_finished() && jobs.iter().any(|(_, job)| is_provisional(job));
         (None, jobs.iter().flat_map(|(_, job)| workers(job)).collect(), provisional)
     } else {
@@ -318,7 +318,7 @@ pub(crate) async fn show(
     ValidQuery(query): ValidQuery<OneJobQuery>,
 ) -> ApiResult<JobDetails> {
     if query.current != 0 {
-        node.catch_up().await?;
+        node.replication().catch_up().await?;
     }
     let id = job_id(&node, &id).await?;
     let (group, mut job) = job_records(&node, id).await?;
@@ -415,7 +415,7 @@ async fn details(
     };
     if !details.line.state.is_final()
         && details.line.array.is_none()
-        && let Some(explanation) = node.explain(id).await?
+        && let Some(explanation) = node.jobs().explain(id).await?
         // The job may have ended since its record was read. Whoever sees the end must also see the results.
         && !JobStatus::from(explanation.state).is_final()
     {

@@ -72,7 +72,7 @@ pub(crate) async fn diff(node: NodeHandle, Path(id): Path<String>) -> Result<Res
     let checkout = group.submitted.as_ref().and_then(|submitted| submitted.spec.checkout.as_ref());
     if let Some(diff) = checkout.and_then(|checkout| checkout.diff) {
         if node.blobs().has(diff.content).is_none() {
-            node.fetch_blob(diff.content, diff.size).await?;
+            node.replication().fetch_blob(diff.content, diff.size).await?;
         }
         return transfer::respond(&node, diff.content, DIFF_TYPE).await;
     }

@@ -75,7 +75,7 @@ fn spec(node: &NodeHandle, request: &RunRequest, user: String, process_info: Ext
 async fn placed(node: &NodeHandle, job: JobId) -> Result<AttemptId, ApiError> {
     let deadline = Instant::now() + PLACED_MAX;
     loop {
-        let explanation = node.explain(job).await?;
+        let explanation = node.jobs().explain(job).await?;
         if let Some((attempt, worker)) = explanation.and_then(|explanation| explanation.attempt.zip(explanation.worker))
             && worker == node.me()
             && tracking::track_path(node.home(), attempt).parent().is_some_and(std::path::Path::is_dir)

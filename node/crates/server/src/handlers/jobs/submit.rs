@@ -32,7 +32,7 @@ pub(crate) async fn rerun(
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<RerunRequest>,
 ) -> ApiResult<SubmitResponse> {
-    node.check_member()?;
+    node.membership().check_member()?;
     let id = job_id(&node, &id).await?;
     let (group, job) = job_records(&node, id).await?;
     let has_ended = has_ended(id, &group, job.as_ref());
@@ -140,7 +140,7 @@ async fn resume_of(
         ));
     }
     for checkpoint in &checkpoints {
-        if node.fetch_manifest(checkpoint.bundle.manifest).await.is_ok() {
+        if node.replication().fetch_manifest(checkpoint.bundle.manifest).await.is_ok() {
             return Ok(proto::job_options::Resume { job: id, checkpoints });
         }
     }
@@ -155,7 +155,7 @@ pub(crate) async fn part(
     Path(id): Path<String>,
     ValidJson(request): ValidJson<PartRequest>,
 ) -> ApiResult<SubmitResponse> {
-    node.check_member()?;
+    node.membership().check_member()?;
     let id = job_id(&node, &id).await?;
     let (group, job) = job_records(&node, id).await?;
     let Some(submitted) = &group.submitted else {

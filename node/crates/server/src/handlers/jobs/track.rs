@@ -108,7 +108,7 @@ pub(crate) async fn artifact(node: NodeHandle, Path((id, file)): Path<(String, S
         return Err(ErrorBody::not_found(message, "see its artifacts with: fnode job show").into());
     };
     if node.blobs().has(content).is_none() {
-        node.fetch_blob(content, size).await?;
+        node.replication().fetch_blob(content, size).await?;
     }
     transfer::respond(&node, content, media_type(&path)).await
 }
