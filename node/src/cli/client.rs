@@ -41,10 +41,12 @@ thread_local! {
 pub(crate) type Body = BoxBody<Bytes, io::Error>;
 
 /// A client for the API of one daemon.
+#[derive(Default)]
 pub(crate) struct Client {
     home: PathBuf,
     sender: Option<SendRequest<Body>>,
-    host: HeaderValue,
+    /// `None` on a Unix socket.
+    host: Option<HeaderValue>,
     token: Option<HeaderValue>,
     /// The value of `FNODE_TOKEN`. It replaces the rights of the account.
     personal_token: Option<String>,
@@ -75,17 +77,7 @@ pub(crate) enum When {
 impl Client {
     /// Creates a client for the daemon with the data directory `home`. It does not connect yet.
     pub(crate) fn new(home: &Path) -> Self {
-        Self {
-            home: home.to_owned(),
-            sender: None,
-            host: HeaderValue::from_static("localhost"),
-            token: None,
-            personal_token: None,
-            any_version: false,
-            shared: None,
-            upgrade: None,
-            context: None,
-        }
+        Self { home: home.to_owned(), ..Self::default() }
     }
 
     /// Accepts daemons of all versions. This is for commands that must always work, such as `shutdown`.
@@ -155,6 +147,15 @@ impl Client {
         self.json(Method::POST, path, Some(body)).await
     }
 
+    pub(crate) async fn delete(&mut self, path: &str) -> Result<api::Done, CliError> {
+        self.json(Method::DELETE, path, None::<&()>).await
+    }
+
+    /// Sends a `GET` request, and leaves the body to the caller.
+    pub(crate) async fn open(&mut self, path: &str) -> Result<Response<Incoming>, CliError> {
+        self.send_bytes(Method::GET, path, "application/json", Bytes::new()).await
+    }
+
     /// Sends a request with or without a JSON body and returns the JSON of the response.
     pub(crate) async fn json<T: DeserializeOwned>(
         &mut self,
@@ -215,7 +216,7 @@ impl Client {
             .parse()
             .map_err(|_| CliError::usage(format!("{path:?} is not a valid path"), "remove special characters"))?;
         let headers = request.headers_mut();
-        headers.insert(HOST, self.host.clone());
+        headers.insert(HOST, self.host.clone().unwrap_or(HeaderValue::from_static("localhost")));
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         if let Some(token) = self.authorization()? {
             headers.insert(AUTHORIZATION, token);
@@ -285,7 +286,7 @@ impl Client {
 
     /// Sends a `GET` request and returns the raw body of the response.
     pub(crate) async fn get_bytes(&mut self, path: &str) -> Result<Bytes, CliError> {
-        let response = self.send_bytes(Method::GET, path, "application/json", Bytes::new()).await?;
+        let response = self.open(path).await?;
         self.read_all(response).await
     }
 
@@ -298,7 +299,7 @@ impl Client {
     }
 
     async fn connect(&mut self) -> Result<SendRequest<Body>, CliError> {
-        (self.host, self.token) = (HeaderValue::from_static("localhost"), None);
+        (self.host, self.token) = (None, None);
         if let Some(stream) = self.connect_shared(When::First).await {
             return self.shake_hands(stream).await;
         }
@@ -358,7 +359,7 @@ impl Client {
         if !is_proof(&file.token, &file.addr, &challenge, proof.as_bytes()) {
             return None;
         }
-        (self.host, self.token) = (host, Some(token));
+        (self.host, self.token) = (Some(host), Some(token));
         Some(())
     }
 

@@ -2,10 +2,8 @@
 
 use std::path::Path;
 
-use api::Done;
 use api::image::{AddImageRequest, AddImageResponse, ImageInfo, Images};
 use comfy_table::Cell;
-use hyper::Method;
 use proto::{ByteSize, ContentId};
 
 use super::args::ImageCommand;
@@ -18,7 +16,7 @@ use crate::cli::submit::bundle;
 
 pub(super) async fn image(mut client: Client, command: ImageCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
-        ImageCommand::List => output.print(&client.get("/images").await?, list).map(|()| Exit::Done),
+        ImageCommand::List => output.finish(&client.get("/images").await?, list),
         ImageCommand::Add { name, file, project } => {
             let archive = match file {
                 Some(path) => send(&mut client, &path, output.is_json()).await?,
@@ -26,12 +24,11 @@ pub(super) async fn image(mut client: Client, command: ImageCommand, output: Pri
             };
             let project = project.or_else(super::project_of_job).unwrap_or_default();
             let request = AddImageRequest { name, archive, project, for_job: false };
-            output.print(&add(&mut client, request, output.is_json()).await?, added).map(|()| Exit::Done)
+            output.finish(&add(&mut client, request, output.is_json()).await?, added)
         }
         ImageCommand::Remove { name, old } => {
             let path = format!("/images/{}?old={old}", segment(&name));
-            let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
-            print_done(&done, output)
+            print_done(&client.delete(&path).await?, output)
         }
     }
 }

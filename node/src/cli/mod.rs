@@ -115,17 +115,13 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
     match cli.command {
         Command::Start(args) if args.temporary.is_on => cluster::temporary::start(home, *args, &variables, output),
         Command::Start(args) => cluster::start::start(Settings::for_start(home, &args, &variables)?, &args, output),
-        Command::Config(args) => {
-            let ConfigCommand::Show = args.command;
+        Command::Config(ConfigCommand::Show) => {
             // Another node that serves the whole machine has its own settings.
             let client = Client::new(&home.value);
             let next = Settings::read(home, &StartArgs::default(), &variables)?.shown;
             small_runtime()?.block_on(cluster::config::show(client, next, output))
         }
-        Command::Sdk(args) => {
-            let SdkCommand::Install(args) = args.command;
-            sdk::install(&args, output)
-        }
+        Command::Sdk(SdkCommand::Install(args)) => sdk::install(&args, output),
         Command::Doctor => {
             let settings = Settings::read(home.clone(), &StartArgs::default(), &variables)?;
             small_runtime()?.block_on(cluster::doctor(Client::new(&home.value), &settings, output))
@@ -183,7 +179,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Submit(args) => submit::sbatch::submit(client, *args, output).await,
         Command::Jobs(args) => jobs::list(client, &args, output).await,
         Command::Export(args) => jobs::export::export(client, &args, output).await,
-        Command::Job(args) => jobs::job_command::job(client, args.command, output).await,
+        Command::Job(command) => jobs::job_command::job(client, command, output).await,
         Command::Show(args) => work::show(client, &args.job, output).await,
         Command::Wait(args) => work::wait(client, &args, output).await,
         Command::Stop(args) => work::stop(client, &args.jobs, output).await,
@@ -202,9 +198,9 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Dataset(command) => versions::run(client, AssetKind::Dataset, command, output).await,
         Command::Model(command) => versions::run(client, AssetKind::Model, command, output).await,
         Command::Status(args) => cluster::status(client, &args, output).await,
-        Command::Node(args) => cluster::node(client, args.command, output).await,
-        Command::Cache(args) => cache::cache(client, args.command, output).await,
-        Command::Project(args) => cluster::project(client, args.command, output).await,
+        Command::Node(command) => cluster::node(client, command, output).await,
+        Command::Cache(command) => cache::cache(client, command, output).await,
+        Command::Project(command) => cluster::project(client, command, output).await,
         Command::Image(command) => image::image(client, command, output).await,
         Command::Whoami => cluster::people::whoami(client, output).await,
         Command::Login(_) => {
@@ -215,7 +211,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Token(command) => cluster::people::token(client, command, output).await,
         Command::Audit(args) => cluster::people::audit(client, args, output).await,
         Command::Usage(args) => cluster::usage::usage(client, args, output).await,
-        Command::Secret(args) => cluster::secret(client, args.command, output).await,
+        Command::Secret(command) => cluster::secret(client, command, output).await,
         Command::Invite(args) => cluster::invite(client, &args, output).await,
         Command::Pause => cluster::pause(client, "/pause", output).await,
         Command::Resume => cluster::pause(client, "/resume", output).await,

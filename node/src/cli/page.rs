@@ -5,7 +5,6 @@ use std::process::{Command, Stdio};
 
 use api::Done;
 use api::page::{LinkRequest, PageLink};
-use hyper::Method;
 
 use super::args::PageArgs;
 use super::client::{Client, query};
@@ -17,9 +16,8 @@ use crate::cli::output::time::date;
 pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
     if let Some(user) = &args.end {
         let path = format!("/page/sessions{}", query(&[("user", user.clone())]));
-        let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
-        output.print(&done, |done| done.done.clone())?;
-        return Ok(Exit::Done);
+        let done: Done = client.delete(&path).await?;
+        return output.finish(&done, |done| done.done.clone());
     }
     open_screen(client, args, args.screen.as_deref().unwrap_or_default(), output).await
 }

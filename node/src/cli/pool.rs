@@ -24,17 +24,17 @@ pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Print
         PoolCommand::Show(pool) => client.get(&path(&pool.name, "")).await?,
         PoolCommand::Pause(pool) => client.json(Method::POST, &path(&pool.name, "/pause"), None::<&()>).await?,
         PoolCommand::Resume(pool) => client.json(Method::POST, &path(&pool.name, "/resume"), None::<&()>).await?,
-        PoolCommand::List => return output.print(&client.get("/pools").await?, list).map(|()| Exit::Done),
+        PoolCommand::List => return output.finish(&client.get("/pools").await?, list),
         PoolCommand::Remove { pool, force } => {
             let path = path(&pool.name, &format!("?force={force}"));
-            return print_done(&client.json(Method::DELETE, &path, None::<&()>).await?, output);
+            return print_done(&client.delete(&path).await?, output);
         }
         PoolCommand::Script(pool) => {
             let script: PoolScript = client.json(Method::POST, &path(&pool.name, "/script"), None::<&()>).await?;
-            return output.print(&script, |it| it.script.trim_end().to_owned()).map(|()| Exit::Done);
+            return output.finish(&script, |it| it.script.trim_end().to_owned());
         }
     };
-    output.print(&pool, details).map(|()| Exit::Done)
+    output.finish(&pool, details)
 }
 
 fn request(args: PoolAddArgs) -> AddPoolRequest {

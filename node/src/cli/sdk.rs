@@ -60,7 +60,7 @@ pub(crate) fn install(args: &SdkInstallArgs, output: Printer) -> Result<Exit, Cl
         say(&format!("fnode: warning: {} is not in PATH, so the shell does not find the commands", bin.display()));
     }
     let installed = InstalledSdk { directory, files: written.len(), commands };
-    output.print(&installed, |installed| {
+    output.finish(&installed, |installed| {
         let directory = installed.directory.display();
         let files = crate::cli::output::time::counted(installed.files, "file");
         let commands: Vec<String> = installed.commands.iter().map(|path| path.display().to_string()).collect();
@@ -69,8 +69,7 @@ pub(crate) fn install(args: &SdkInstallArgs, output: Printer) -> Result<Exit, Cl
             "foundations was installed in {directory} ({files}){commands}; test it with: \
              python3 -c 'import foundations'"
         )
-    })?;
-    Ok(Exit::Done)
+    })
 }
 
 /// Creates a link to this program. Returns false if another file has this name. That file is not changed.

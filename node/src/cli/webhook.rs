@@ -15,8 +15,7 @@ pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output:
     let path = |name: &str| format!("/webhooks/{}", segment(name));
     let done: Done = match command {
         WebhookCommand::List => {
-            output.print(&client.get("/webhooks").await?, list)?;
-            return Ok(Exit::Done);
+            return output.finish(&client.get("/webhooks").await?, list);
         }
         WebhookCommand::Add(args) => {
             let (project, user) = (args.project.unwrap_or_default(), args.user.unwrap_or_default());
@@ -24,10 +23,9 @@ pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output:
             client.json(Method::PUT, &path(&args.name), Some(&webhook)).await?
         }
         WebhookCommand::Test { name } => client.json(Method::POST, &(path(&name) + "/test"), None::<&()>).await?,
-        WebhookCommand::Remove { name } => client.json(Method::DELETE, &path(&name), None::<&()>).await?,
+        WebhookCommand::Remove { name } => client.delete(&path(&name)).await?,
     };
-    output.print(&done, |done| done.done.clone())?;
-    Ok(Exit::Done)
+    output.finish(&done, |done| done.done.clone())
 }
 
 fn list(all: &Webhooks) -> String {

@@ -4,12 +4,6 @@ use clap::{Args, Subcommand};
 
 use crate::cli::values;
 
-#[derive(Debug, Args)]
-pub(crate) struct CacheArgs {
-    #[command(subcommand)]
-    pub(crate) command: CacheCommand,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum CacheCommand {
     /// Show the size of the cache and the computing time that it saved, by project and user

@@ -44,12 +44,6 @@ EXAMPLES:
   fnode logs 0193c2 --since 10m
   fnode logs 0193c2 --since '2026-11-21 15:04'";
 
-#[derive(Debug, Args)]
-pub(crate) struct JobArgs {
-    #[command(subcommand)]
-    pub(crate) command: JobCommand,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobCommand {
     /// List jobs, the newest first

@@ -29,15 +29,15 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use backup::{BackupArgs, RestoreArgs};
-pub(crate) use cache::{CacheArgs, CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs, CacheVerifyArgs};
+pub(crate) use cache::{CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs, CacheVerifyArgs};
 pub(crate) use environment::{EnvCommand, EnvGcArgs};
 pub(crate) use hosts::{AddNodeArgs, InitNodeArgs, NewTicketArgs};
 pub(crate) use image::ImageCommand;
 pub(crate) use job::{
     CompareArgs, DeleteArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs,
-    GraphArgs, JobArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs, WaitArgs,
+    GraphArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs, WaitArgs,
 };
-pub(crate) use node::{DrainArgs, LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
+pub(crate) use node::{DrainArgs, LabelArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
 pub(crate) use people::{
     AuditArgs, Limit, MemberCommand, ProjectQuotaArgs, QuotaOptions, TokenCommand, UsageArgs, UserArgs, UserCommand,
@@ -120,7 +120,8 @@ pub(crate) enum Command {
     Status(StatusArgs),
     /// Show and change the nodes of the cluster
     #[command(subcommand_required = true)]
-    Node(NodeArgs),
+    #[command(subcommand)]
+    Node(NodeCommand),
     /// Stop accepting jobs on this machine, for example because its owner needs it
     #[command(after_help = "\
             EXAMPLES:\n  \
@@ -155,7 +156,8 @@ pub(crate) enum Command {
     Export(Box<ExportArgs>),
     /// Show and change jobs
     #[command(subcommand_required = true)]
-    Job(JobArgs),
+    #[command(subcommand)]
+    Job(JobCommand),
     /// Show a job, a sweep, a pipeline, a schedule, a service or a workspace
     #[command(
         after_help = "EXAMPLES:\n  fnode show train\n  fnode show rates/best --json    the best trial of a sweep"
@@ -251,16 +253,19 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Show and remove cached results of function calls
     #[command(subcommand_required = true)]
-    Cache(CacheArgs),
+    #[command(subcommand)]
+    Cache(CacheCommand),
     /// Store, list and remove container images
     #[command(subcommand)]
     Image(ImageCommand),
     /// Manage secret values for jobs, such as access tokens
     #[command(subcommand_required = true)]
-    Secret(SecretArgs),
+    #[command(subcommand)]
+    Secret(SecretCommand),
     /// Show, describe and delete projects, and set their members and quotas
     #[command(subcommand_required = true)]
-    Project(ProjectArgs),
+    #[command(subcommand)]
+    Project(ProjectCommand),
     /// Show as whom you act, with your rights and your quota
     #[command(after_help = "EXAMPLES:\n  fnode whoami\n  fnode whoami --json")]
     Whoami,
@@ -282,7 +287,8 @@ pub(crate) enum Command {
     Usage(UsageArgs),
     /// Install the Python package that tracks jobs
     #[command(subcommand_required = true)]
-    Sdk(SdkArgs),
+    #[command(subcommand)]
+    Sdk(SdkCommand),
     /// Print a completion script for a shell
     #[command(after_help = "EXAMPLES:\n  fnode completion bash > ~/.local/share/bash-completion/completions/fnode\n  \
                             fnode completion fish > ~/.config/fish/completions/fnode.fish\n  \
@@ -290,7 +296,8 @@ pub(crate) enum Command {
     Completion(CompletionArgs),
     /// Show the configuration
     #[command(subcommand_required = true)]
-    Config(ConfigArgs),
+    #[command(subcommand)]
+    Config(ConfigCommand),
     /// Print the version of this program and of the running daemon
     #[command(after_help = "EXAMPLES:\n  fnode version\n  fnode version --json")]
     Version,
@@ -355,12 +362,6 @@ pub(crate) struct StatusArgs {
     pub(crate) watch: bool,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct SdkArgs {
-    #[command(subcommand)]
-    pub(crate) command: SdkCommand,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum SdkCommand {
     /// Install the Python package `foundations` and the commands foundations and atlas-server. Only scripts that
@@ -380,12 +381,6 @@ pub(crate) struct SdkInstallArgs {
     /// Install the package into this directory instead
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<std::path::PathBuf>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct SecretArgs {
-    #[command(subcommand)]
-    pub(crate) command: SecretCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -421,12 +416,6 @@ pub(crate) struct SecretNameArgs {
     /// Name of the secret
     #[arg(value_name = "NAME", value_parser = values::secret_name)]
     pub(crate) name: String,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ProjectArgs {
-    #[command(subcommand)]
-    pub(crate) command: ProjectCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -519,12 +508,6 @@ pub(crate) struct CompletionArgs {
     /// Name of the shell
     #[arg(value_name = "SHELL")]
     pub(crate) shell: clap_complete::Shell,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ConfigArgs {
-    #[command(subcommand)]
-    pub(crate) command: ConfigCommand,
 }
 
 #[derive(Debug, Subcommand)]

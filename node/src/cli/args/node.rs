@@ -96,12 +96,6 @@ pub(crate) struct StartArgs {
     pub(crate) temporary: super::temporary::TemporaryArgs,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct NodeArgs {
-    #[command(subcommand)]
-    pub(crate) command: NodeCommand,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     /// List the nodes of the cluster

@@ -25,7 +25,7 @@ impl Command {
     /// Whether it looks up a name, and then changes that work by its id. The node cannot see this by itself.
     pub(crate) fn changes_work(&self) -> bool {
         match self {
-            Self::Job(args) => matches!(args.command, JobCommand::Delete(_)),
+            Self::Job(command) => matches!(command, JobCommand::Delete(_)),
             Self::Sweep(verb) => {
                 matches!(verb, SweepCommand::Resume(..) | SweepCommand::Extend(..) | SweepCommand::Delete(_))
             }

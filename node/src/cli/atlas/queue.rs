@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use hyper::Method;
 use tokio::time::Instant;
 
 use super::error::AtlasError;
@@ -120,7 +119,7 @@ pub(crate) async fn delete(mut client: Client, config: &str, job: &str) -> Resul
     if let Some(state) = state {
         return Err(AtlasError::Foundations(format!("Error: Job `{job}` has status `{state}` and cannot be deleted")));
     }
-    let _: Done = client.json(Method::DELETE, &format!("/jobs/{}", segment(&details.line.id)), None::<&()>).await?;
+    let _: Done = client.delete(&format!("/jobs/{}", segment(&details.line.id))).await?;
     print(&format!("Job {job} successfully deleted"))
 }
 

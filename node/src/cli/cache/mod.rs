@@ -3,7 +3,6 @@
 pub(crate) mod verify;
 
 use comfy_table::Cell;
-use hyper::Method;
 use proto::ByteSize;
 
 use super::args::{CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs};
@@ -50,7 +49,7 @@ pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Pri
         }
         CacheCommand::Purge(CachePurgeArgs { key: Some(key), .. }) => {
             let path = format!("/cache/entries/{}", segment(&key));
-            let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
+            let done: Done = client.delete(&path).await?;
             return print_done(&done, output);
         }
         CacheCommand::Purge(args) => {

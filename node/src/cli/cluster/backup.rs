@@ -91,7 +91,7 @@ pub(crate) async fn restore(dir: &Setting<PathBuf>, args: &RestoreArgs, output: 
             [Cell::new(&it.name), Cell::new(ByteSize(it.total_bytes))].into_iter().chain(counts).collect()
         };
         let titles = ["backup", "size", "jobs", "files", "missing", "secrets"];
-        return output.print(&json!({"backups": all}), |_| table(&titles, all.iter().map(row))).map(|()| Exit::Done);
+        return output.finish(&json!({"backups": all}), |_| table(&titles, all.iter().map(row)));
     }
     let info = repository.info(name).await.map_err(failed)?;
     let report = |done, total| {

@@ -7,7 +7,6 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::{Printer, print_done, say, table};
-use api::Done;
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};
 
 /// Prints the settings of the running daemon. `next` are those of a daemon that would be started now without options.
@@ -22,8 +21,7 @@ pub(crate) async fn show(mut client: Client, next: Vec<SettingInfo>, output: Pri
         }
         Err(error) => return Err(error),
     };
-    output.print(&settings, |settings| text(settings))?;
-    Ok(Exit::Done)
+    output.finish(&settings, |settings| text(settings))
 }
 
 /// Adds the values that a restart would change. Options of the command line are not compared, because the next start
@@ -56,6 +54,5 @@ pub(crate) async fn limit(mut client: Client, args: &LimitArgs, output: Printer)
         memory_bytes: args.memory.map(|memory| memory.0),
         gpus: args.gpus,
     };
-    let done: Done = client.post("/limits", &request).await?;
-    print_done(&done, output)
+    print_done(&client.post("/limits", &request).await?, output)
 }

@@ -30,8 +30,7 @@ pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Printer) -> Re
         }
     }
     let collected: Collected = client.post("/gc", &request).await?;
-    output.print(&collected, text)?;
-    Ok(Exit::Done)
+    output.finish(&collected, text)
 }
 
 /// A sentence about files that would be lost.

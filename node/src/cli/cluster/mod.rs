@@ -90,13 +90,11 @@ pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Printe
             invitation.cluster_name
         ));
     }
-    output.print(&invitation, |invitation| invitation.ticket.clone())?;
-    Ok(Exit::Done)
+    output.finish(&invitation, |invitation| invitation.ticket.clone())
 }
 
 pub(crate) async fn pause(mut client: Client, path: &str, output: Printer) -> Result<Exit, CliError> {
-    let done: Done = client.post(path, &()).await?;
-    print_done(&done, output)
+    print_done(&client.post(path, &()).await?, output)
 }
 
 /// `fnode doctor`: checks this machine. It works with and without a daemon.
@@ -154,8 +152,7 @@ pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer)
 pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Printer) -> Result<Exit, CliError> {
     if !args.watch {
         let status: Status = client.get("/status").await?;
-        output.print(&status, |status| status_text(status, output))?;
-        return Ok(Exit::Done);
+        return output.finish(&status, |status| status_text(status, output));
     }
     crate::cli::jobs::follow::interruptible(watch_status(client, output)).await.unwrap_or(Ok(Exit::Interrupted))
 }
@@ -268,8 +265,7 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Print
     match command {
         NodeCommand::List => {
             let nodes: Nodes = client.get("/nodes").await?;
-            output.print(&nodes, |nodes| nodes_table(&nodes.nodes, output))?;
-            Ok(Exit::Done)
+            output.finish(&nodes, |nodes| nodes_table(&nodes.nodes, output))
         }
         NodeCommand::Show(args) => {
             let node = match args.node {
@@ -277,8 +273,7 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Print
                 None => client.get::<NodeInfo>("/node").await?.id,
             };
             let node: NodeStatus = client.get(&format!("/nodes/{}", segment(&node))).await?;
-            output.print(&node, node_text)?;
-            Ok(Exit::Done)
+            output.finish(&node, node_text)
         }
         NodeCommand::Drain { args, no_wait } => retire::drain(client, args, true, !no_wait, output).await,
         NodeCommand::Undrain(args) => retire::drain(client, args, false, false, output).await,
@@ -293,8 +288,7 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Print
 async fn label(mut client: Client, args: LabelArgs, output: Printer) -> Result<Exit, CliError> {
     let path = format!("/nodes/{}/labels", segment(&args.node));
     let request = LabelRequest { set: args.labels.into_iter().collect(), remove: args.remove.into_iter().collect() };
-    let done: Done = client.json(Method::PATCH, &path, Some(&request)).await?;
-    print_done(&done, output)
+    print_done(&client.json(Method::PATCH, &path, Some(&request)).await?, output)
 }
 
 /// Asks for confirmation on a terminal. Without a terminal, the answer is no.
@@ -354,18 +348,15 @@ pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: P
             let value = read_secret(&args)?;
             let path = format!("/secrets/{}", segment(&args.name));
             let response = client.send_bytes(Method::PUT, &path, "application/octet-stream", value).await?;
-            let done: Done = client.read_json(response).await?;
-            print_done(&done, output)
+            print_done(&client.read_json(response).await?, output)
         }
         SecretCommand::List => {
             let names: SecretNames = client.get("/secrets").await?;
-            output.print(&names, |names| names.names.join("\n"))?;
-            Ok(Exit::Done)
+            output.finish(&names, |names| names.names.join("\n"))
         }
         SecretCommand::Remove(args) => {
             let path = format!("/secrets/{}", segment(&args.name));
-            let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
-            print_done(&done, output)
+            print_done(&client.delete(&path).await?, output)
         }
     }
 }
@@ -407,15 +398,14 @@ pub(crate) async fn project(mut client: Client, command: ProjectCommand, output:
     match command {
         ProjectCommand::List => {
             let projects: Projects = client.get("/projects").await?;
-            output.print(&projects, |projects| {
+            output.finish(&projects, |projects| {
                 let now = now_unix_ms();
                 let rows = projects.projects.iter().map(|project| project_row(project, now));
                 table(
                     &["project", "jobs", "queued", "running", "completed", "failed", "stopped", "last", "about"],
                     rows,
                 )
-            })?;
-            Ok(Exit::Done)
+            })
         }
         ProjectCommand::Member(command) => people::member(client, command, output).await,
         ProjectCommand::Open(args) => people::open_project(client, &args.project, output).await,
@@ -424,12 +414,11 @@ pub(crate) async fn project(mut client: Client, command: ProjectCommand, output:
         ProjectCommand::Note(ProjectNoteArgs { project, text }) => {
             let user = super::named_user();
             let path = format!("/projects/{}/notes", segment(&project));
-            let done: Done = client.post(&path, &ProjectNoteRequest { text, user }).await?;
-            print_done(&done, output)
+            print_done(&client.post(&path, &ProjectNoteRequest { text, user }).await?, output)
         }
         ProjectCommand::RemoveNote(args) => {
             let path = format!("/projects/{}/notes/{}", segment(&args.project), segment(&args.note));
-            print_done(&client.json(Method::DELETE, &path, None::<&()>).await?, output)
+            print_done(&client.delete(&path).await?, output)
         }
         ProjectCommand::Delete(args) => {
             let path = format!("/projects/{}", segment(&args.project));
@@ -437,12 +426,11 @@ pub(crate) async fn project(mut client: Client, command: ProjectCommand, output:
             if !args.yes && !confirmed(&format!("Delete {what}? This cannot be undone."))? {
                 return Err(CliError::usage("nothing was deleted", format!("use --yes to delete {what}")));
             }
-            print_done(&client.json(Method::DELETE, &path, None::<&()>).await?, output)
+            print_done(&client.delete(&path).await?, output)
         }
         ProjectCommand::Describe(DescribeArgs { project, text }) => {
             let path = format!("/projects/{}", segment(&project));
-            let done: Done = client.json(Method::PUT, &path, Some(&ProjectRequest { description: text })).await?;
-            print_done(&done, output)
+            print_done(&client.json(Method::PUT, &path, Some(&ProjectRequest { description: text })).await?, output)
         }
     }
 }
@@ -560,9 +548,8 @@ pub(crate) async fn version(client: Client, output: Printer) -> Result<Exit, Cli
     let mut client = client.with_any_version();
     let daemon = client.get::<NodeInfo>("/node").await.ok().map(|info| info.version);
     let versions = Versions { version: env!("CARGO_PKG_VERSION"), daemon };
-    output.print(&versions, |versions| match &versions.daemon {
+    output.finish(&versions, |versions| match &versions.daemon {
         Some(daemon) if daemon != versions.version => format!("fnode {} (the daemon runs {daemon})", versions.version),
         _ => format!("fnode {}", versions.version),
-    })?;
-    Ok(Exit::Done)
+    })
 }

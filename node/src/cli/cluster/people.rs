@@ -22,27 +22,25 @@ use crate::cli::output::{Printer, fields, print_done, say, serde_text, table};
 const USAGE_TITLES: [&str; 4] = ["cpus", "gpus", "queued", "storage"];
 
 pub(crate) async fn whoami(mut client: Client, output: Printer) -> Result<Exit, CliError> {
-    output.print(&client.get("/whoami").await?, |me: &Identity| {
+    output.finish(&client.get("/whoami").await?, |me: &Identity| {
         let mut rows = user_rows(&me.user);
         rows.insert(1, ("known by", me.via.clone()));
         rows.push(("only project", me.project.clone().unwrap_or_default()));
         rows.push(("scope", if me.scope == AccessLevel::Admin { String::new() } else { serde_text(&me.scope) }));
         rows.push(("owner of", if me.is_node_owner { format!("node {}", me.node) } else { String::new() }));
         fields(&rows).trim_end().to_owned()
-    })?;
-    Ok(Exit::Done)
+    })
 }
 
 pub(crate) async fn user(mut client: Client, command: UserCommand, output: Printer) -> Result<Exit, CliError> {
     let path = |name: &str| format!("/users/{}", segment(name));
     let done = match command {
         UserCommand::List => {
-            output.print(&client.get("/users").await?, user_table)?;
-            return Ok(Exit::Done);
+            return output.finish(&client.get("/users").await?, user_table);
         }
         UserCommand::Show { name } => {
-            output.print(&client.get(&path(&name)).await?, |user| fields(&user_rows(user)).trim_end().to_owned())?;
-            return Ok(Exit::Done);
+            return output
+                .finish(&client.get(&path(&name)).await?, |user| fields(&user_rows(user)).trim_end().to_owned());
         }
         UserCommand::Add(args) => {
             let request = AddUserRequest { settings: change(&args, QuotaInfo::default()), name: args.name };
@@ -52,7 +50,7 @@ pub(crate) async fn user(mut client: Client, command: UserCommand, output: Print
             let before: UserInfo = client.get(&path(&args.name)).await?;
             client.json(Method::PATCH, &path(&args.name), Some(&change(&args, before.quota))).await?
         }
-        UserCommand::Remove { name } => client.json(Method::DELETE, &path(&name), None::<&()>).await?,
+        UserCommand::Remove { name } => client.delete(&path(&name)).await?,
         UserCommand::Recover => client.json(Method::POST, "/recovery", None::<&()>).await?,
     };
     print_done(&done, output)
@@ -133,15 +131,12 @@ pub(crate) async fn member(mut client: Client, command: MemberCommand, output: P
     let path = |project: &str, user: &str| format!("{}/{}", members_path(project), segment(user));
     let done = match command {
         MemberCommand::List { project } => {
-            output.print(&client.get(&members_path(&project)).await?, member_table)?;
-            return Ok(Exit::Done);
+            return output.finish(&client.get(&members_path(&project)).await?, member_table);
         }
         MemberCommand::Add { project, user, level } => {
             client.json(Method::PUT, &path(&project, &user), Some(&MemberRequest { level })).await?
         }
-        MemberCommand::Remove { project, user } => {
-            client.json(Method::DELETE, &path(&project, &user), None::<&()>).await?
-        }
+        MemberCommand::Remove { project, user } => client.delete(&path(&project, &user)).await?,
     };
     print_done(&done, output)
 }
@@ -158,7 +153,7 @@ fn member_table(all: &ProjectMembers) -> String {
 }
 
 pub(crate) async fn open_project(mut client: Client, project: &str, output: Printer) -> Result<Exit, CliError> {
-    print_done(&client.json(Method::DELETE, &members_path(project), None::<&()>).await?, output)
+    print_done(&client.delete(&members_path(project)).await?, output)
 }
 
 pub(crate) async fn project_quota(
@@ -172,8 +167,7 @@ pub(crate) async fn project_quota(
         return print_done(&client.json(Method::PUT, &path, Some(&quota)).await?, output);
     }
     let rows: Vec<_> = USAGE_TITLES.into_iter().zip(usage_texts(before.usage, before.quota)).collect();
-    output.print(&before, |_| fields(&rows).trim_end().to_owned())?;
-    Ok(Exit::Done)
+    output.finish(&before, |_| fields(&rows).trim_end().to_owned())
 }
 
 pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Printer) -> Result<Exit, CliError> {
@@ -211,7 +205,7 @@ pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Pri
                 return Err(CliError::Refused(ErrorBody::new(ErrorCode::Ambiguous, message, "use one of these ids")));
             }
             let path = format!("/tokens/{}", segment(named.first().copied().unwrap_or(&token)));
-            return print_done(&client.json(Method::DELETE, &path, None::<&()>).await?, output);
+            return print_done(&client.delete(&path).await?, output);
         }
     }
     Ok(Exit::Done)
@@ -252,8 +246,7 @@ pub(crate) async fn audit(mut client: Client, args: AuditArgs, output: Printer) 
         ("within_s", args.within.map_or(0, |within| within.as_secs().max(1)).to_string()),
         ("limit", args.limit.to_string()),
     ]);
-    output.print(&client.get(&format!("/audit{filters}")).await?, audit_table)?;
-    Ok(Exit::Done)
+    output.finish(&client.get(&format!("/audit{filters}")).await?, audit_table)
 }
 
 fn audit_table(page: &AuditPage) -> String {

@@ -76,13 +76,12 @@ pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Pr
     if handover.is_reachable && handover.too_few.items > 0 && handover.last_copies.items == 0 && !args.force {
         check_all(&mut client, output).await?;
     }
-    let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
+    let done: Done = client.delete(&path).await?;
     if is_unknown {
         let StorageReport { too_few, no_copy, at_risk, .. } = client.get(super::storage::REPORT).await?;
         handover = HandoverState { too_few, no_copy, at_risk, ..handover };
     }
-    output.print(&Retired { done, handover }, |it| format!("{}\n{}", it.done.done, consequences(&it.handover)))?;
-    Ok(Exit::Done)
+    output.finish(&Retired { done, handover }, |it| format!("{}\n{}", it.done.done, consequences(&it.handover)))
 }
 
 async fn set_drained(client: &mut Client, node: &str, request: &DrainRequest) -> Result<Done, CliError> {

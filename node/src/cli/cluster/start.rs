@@ -311,8 +311,7 @@ fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output
     }
     let runtime = crate::cli::small_runtime()?;
     let info = runtime.block_on(wait_for(&mut child, &home, written))?;
-    output.print(&info, |info| greeting(info, false))?;
-    Ok(Exit::Done)
+    output.finish(&info, |info| greeting(info, false))
 }
 
 async fn wait_for(child: &mut Child, home: &Home, written: u64) -> Result<NodeInfo, CliError> {

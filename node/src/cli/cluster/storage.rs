@@ -8,7 +8,6 @@ use api::storage::{Amount, DeletionEstimate, ItemAtRisk, NodeStorage, RiskKind, 
 use api::{Done, Finding, Verdict};
 use comfy_table::{Cell, Color};
 use http_body_util::BodyExt as _;
-use hyper::Method;
 use proto::ByteSize;
 
 use super::confirmed;
@@ -225,7 +224,7 @@ async fn frees(mut client: Client, args: FreesArgs, output: Printer) -> Result<E
     let estimate: DeletionEstimate = client
         .get(&format!("/storage/deletion{}", query(&given.map(|(key, value)| (key, value.unwrap_or_default())))))
         .await?;
-    output.print(&estimate, |DeletionEstimate { bytes, nodes, unanswered }| {
+    output.finish(&estimate, |DeletionEstimate { bytes, nodes, unanswered }| {
         let without =
             if unanswered.is_empty() { String::new() } else { format!(", not counting {}", unanswered.join(", ")) };
         format!(
@@ -233,8 +232,7 @@ async fn frees(mut client: Client, args: FreesArgs, output: Printer) -> Result<E
             ByteSize(*bytes),
             sizes("node", nodes, usize::MAX)
         )
-    })?;
-    Ok(Exit::Done)
+    })
 }
 
 async fn salvage(mut client: Client, hash: &str, to: &Path, output: Printer) -> Result<Exit, CliError> {
@@ -248,7 +246,7 @@ async fn salvage(mut client: Client, hash: &str, to: &Path, output: Printer) -> 
         ));
     };
     let path = format!("/storage/damaged/{}", segment(id));
-    let mut body = client.send_bytes(Method::GET, &path, "application/json", Default::default()).await?.into_body();
+    let mut body = client.open(&path).await?.into_body();
     let unwritable =
         |source| CliError::File { verb: "write", path: to.to_owned(), source, remedy: "choose another --to" };
     let mut file = std::fs::File::create_new(to).map_err(unwritable)?;

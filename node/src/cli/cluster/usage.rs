@@ -14,8 +14,7 @@ pub(crate) async fn usage(mut client: Client, args: UsageArgs, output: Printer) 
     let (user, project) = (user.unwrap_or_default(), project.unwrap_or_default());
     let pairs = [("by", by.join(",")), ("weeks", weeks.to_string()), ("user", user), ("project", project)];
     let report: UsageReport = client.get(&format!("/usage{}", query(&pairs))).await?;
-    output.print(&report, |report| text(report, &by))?;
-    Ok(Exit::Done)
+    output.finish(&report, |report| text(report, &by))
 }
 
 fn text(report: &UsageReport, by: &[String]) -> String {

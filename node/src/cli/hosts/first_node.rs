@@ -34,8 +34,7 @@ pub(crate) fn ticket(args: &NewTicketArgs, output: Printer) -> Result<Exit, CliE
     };
     let text = ticket.to_text().map_err(|error| CliError::Wrong(error.to_string()))?;
     let invitation = Invitation { ticket: text, cluster_name: ticket.cluster_name, expires_unix_ms: NEVER_UNIX_MS };
-    output.print(&invitation, |invitation| invitation.ticket.clone())?;
-    Ok(Exit::Done)
+    output.finish(&invitation, |invitation| invitation.ticket.clone())
 }
 
 fn multiaddress(address: &AdvertisedAddr) -> String {
@@ -67,6 +66,5 @@ pub(crate) fn init(dir: &Path, args: &InitNodeArgs, output: Printer) -> Result<E
         }
     }
     let text = format!("{} belongs to the cluster {}", dir.display(), ticket.cluster_name);
-    output.print(&json!({"cluster_name": ticket.cluster_name}), |_| text)?;
-    Ok(Exit::Done)
+    output.finish(&json!({"cluster_name": ticket.cluster_name}), |_| text)
 }

@@ -145,7 +145,7 @@ impl Installer<'_> {
         if let Some(id) = result.id.as_ref().filter(|_| result.is_new) {
             let path = format!("/nodes/{}?keep_jobs=true", segment(id));
             // This fails if the node never became known here.
-            let _ = self.client.json::<Done>(Method::DELETE, &path, None::<&()>).await;
+            let _ = self.client.delete(&path).await;
         }
         talked?;
         let said = String::from_utf8_lossy(&said);

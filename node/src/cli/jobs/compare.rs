@@ -67,8 +67,7 @@ pub(crate) async fn compare(mut client: Client, args: &CompareArgs, output: Prin
     }
     let rows = rows(&all).into_iter().filter(|row| args.all || row.differs).collect();
     let comparison = Comparison { jobs: jobs.iter().map(|job| job.line.id.clone()).collect(), rows };
-    output.print(&comparison, |comparison| text(comparison, &jobs))?;
-    Ok(Exit::Done)
+    output.finish(&comparison, |comparison| text(comparison, &jobs))
 }
 
 /// The properties of a job that are compared.

@@ -6,7 +6,6 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use hyper::Method;
 use hyper::body::Incoming;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -75,7 +74,7 @@ pub(crate) struct EventLines(Incoming);
 
 impl EventLines {
     pub(crate) async fn open(mut client: Client) -> Result<Self, CliError> {
-        let response = client.send_bytes(Method::GET, "/events", "application/json", bytes::Bytes::new()).await?;
+        let response = client.open("/events").await?;
         Ok(Self(response.into_body()))
     }
 
@@ -359,7 +358,7 @@ async fn print_log(
         ("follow", number(u64::from(begun.is_some()))),
     ]);
     let path = format!("/jobs/{}/log{parameters}", segment(id));
-    let response = client.send_bytes(Method::GET, &path, "application/json", bytes::Bytes::new()).await?;
+    let response = client.open(&path).await?;
     let Some(attempt) = response.headers().get(ATTEMPT_HEADER).and_then(|name| name.to_str().ok()) else {
         return Ok(false);
     };

@@ -7,7 +7,6 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use http_body_util::BodyExt as _;
-use hyper::Method;
 use indicatif::ProgressBar;
 use proto::ByteSize;
 use serde::Serialize;
@@ -66,12 +65,11 @@ pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> 
     let id = find_job(&mut client, &args.job).await?;
     for _ in 0..RESTARTS_MAX {
         let Some(got) = get_once(&mut client, &id, args, output.is_json()).await? else { continue };
-        output.print(&got, |got| {
+        return output.finish(&got, |got| {
             let (files, size) = (counted(got.files, "file"), ByteSize(got.total_bytes));
             let state = if got.attempt.is_some() { "running " } else { "" };
             format!("copied {files}, {size} of {state}job {} to {}", got.job, got.dir)
-        })?;
-        return Ok(Exit::Done);
+        });
     }
     Err(restarts_too_often(&id))
 }
@@ -174,7 +172,7 @@ pub(crate) async fn copy(
 /// are not fetched again. The query selects the files.
 async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), CliError> {
     let route = format!("/jobs/{}/outputs/fetch{query}", segment(job));
-    let response = client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?;
+    let response = client.open(&route).await?;
     let bar = bar("from other nodes", is_quiet);
     let take = |FetchEvent { bytes_done, bytes_total, done, error }| {
         bar.set_length(bytes_total);
@@ -217,7 +215,7 @@ async fn write(
         Err(error) => return Ok(Err(error)),
     };
     let route = format!("/blobs/{}", segment(&file.content));
-    let response = client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?;
+    let response = client.open(&route).await?;
     let mut body = response.into_body();
     let mut hasher = blake3::Hasher::new();
     while let Some(frame) = body.frame().await {

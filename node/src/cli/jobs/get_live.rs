@@ -8,7 +8,6 @@ use std::time::Duration;
 use api::blob::{OutputFile, OutputKind};
 use api::error::ErrorCode;
 use http_body_util::BodyExt as _;
-use hyper::Method;
 use hyper::body::Body as _;
 use indicatif::ProgressBar;
 
@@ -126,7 +125,7 @@ async fn download(
     root: &Path,
     bar: &ProgressBar,
 ) -> Result<Transfer, CliError> {
-    let mut body = match client.send_bytes(Method::GET, route, "application/json", bytes::Bytes::new()).await {
+    let mut body = match client.open(route).await {
         Err(error) if error.has_code(ErrorCode::Busy) => return Ok(Transfer::Interrupted),
         response => response?.into_body(),
     };

@@ -26,7 +26,6 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, fields, print_done, say, table};
 use crate::cli::output::time::{ago, counted, date, length, now_unix_ms};
-use api::Done;
 use api::explain::JobExplanation;
 use api::job::{
     ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
@@ -221,8 +220,7 @@ fn cut(text: &str, max: usize) -> String {
 pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
-    output.print(&job, job_text)?;
-    Ok(Exit::Done)
+    output.finish(&job, job_text)
 }
 
 /// The parent of a replica is its service, whose id no command takes.
@@ -422,8 +420,7 @@ fn attempt_text(attempt: &AttemptInfo, size: &impl Fn(u64) -> String) -> String 
 pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let explanation: JobExplanation = client.get(&format!("/jobs/{}/explanation", segment(&id))).await?;
-    output.print(&explanation, explanation_text)?;
-    Ok(Exit::Done)
+    output.finish(&explanation, explanation_text)
 }
 
 fn explanation_text(explanation: &JobExplanation) -> String {
@@ -506,8 +503,7 @@ pub(crate) async fn delete(
             return Err(CliError::usage("nothing was deleted", "answer y, or use --yes"));
         }
     }
-    let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
-    print_done(&done, output)
+    print_done(&client.delete(&path).await?, output)
 }
 
 pub(crate) async fn tag(client: Client, args: TagArgs, output: Printer) -> Result<Exit, CliError> {

@@ -51,10 +51,9 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
     if args.follow || args.wait {
         return follow::wait_to_end(client, &[response.id], None, false, output).await;
     }
-    output.print(&response, |response| {
+    output.finish(&response, |response| {
         fields(&[("job", response.id.clone()), ("next", format!("fnode logs -f {0}    fnode stop {0}", response.id))])
-    })?;
-    Ok(Exit::Done)
+    })
 }
 
 /// A shell would ignore arguments after its script.

@@ -50,6 +50,11 @@ impl Printer {
         if self.json { self.print_json(record) } else { self.write_text(&ended(text(record))) }
     }
 
+    /// Prints the result of a command that has succeeded.
+    pub(crate) fn finish<T: Serialize>(self, record: &T, text: impl FnOnce(&T) -> String) -> Result<Exit, CliError> {
+        self.print(record, text).map(|()| Exit::Done)
+    }
+
     /// Prints text for people.
     pub(crate) fn write_text(self, text: &str) -> Result<(), CliError> {
         write_out(for_people(text, self.colour).as_bytes())
@@ -106,8 +111,7 @@ impl Printer {
 
 /// Prints the sentence about what was changed.
 pub(crate) fn print_done(done: &Done, output: Printer) -> Result<Exit, CliError> {
-    output.print(done, |done| done.done.clone())?;
-    Ok(Exit::Done)
+    output.finish(done, |done| done.done.clone())
 }
 
 /// The name of an enum value in JSON.

@@ -7,10 +7,8 @@ mod show;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use api::Done;
 use api::pipeline::{PipelineDetails, PipelineRequest, Pipelines, RetryRequest};
 use api::submit::SubmitRequest;
-use hyper::Method;
 use proto::GroupId;
 
 use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
@@ -48,10 +46,7 @@ pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, outpu
         PipelineCommand::Stop(name) => {
             print_done(&client.post(&format!("{}/stop", path(&name.pipeline)), &()).await?, output)
         }
-        PipelineCommand::Remove(name) => {
-            let done: Done = client.json(Method::DELETE, &path(&name.pipeline), None::<&()>).await?;
-            print_done(&done, output)
-        }
+        PipelineCommand::Remove(name) => print_done(&client.delete(&path(&name.pipeline)).await?, output),
     }
 }
 
@@ -82,7 +77,7 @@ async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Res
     let file =
         PipelineFile::read(&args.file, &Choices { params: &args.params, name, project, dir, ..Choices::default() })?;
     if args.dry_run {
-        return output.print(&file.request, |_| show::preview_text(&file)).map(|()| Exit::Done);
+        return output.finish(&file.request, |_| show::preview_text(&file));
     }
     let request = send_files(&mut client, file, output.is_json()).await?;
     let mut repeats = 0;

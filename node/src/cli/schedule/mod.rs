@@ -28,25 +28,25 @@ pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, outpu
         ScheduleCommand::Remove(schedule) => return print_done(&remove(&mut client, &schedule.name).await?, output),
         ScheduleCommand::Show { schedule, all } => {
             let details = details(&mut client, &schedule.name).await?;
-            return output.print(&details, |details| describe::overview(details, all, output)).map(|()| Exit::Done);
+            return output.finish(&details, |details| describe::overview(details, all, output));
         }
         ScheduleCommand::List { of } => {
             let path = format!("/schedules{}", of.query(&mut client, &[]).await?);
             let all: Schedules = client.get(&path).await?;
-            return output.print(&all, |all| describe::list(&all.schedules, output)).map(|()| Exit::Done);
+            return output.finish(&all, |all| describe::list(&all.schedules, output));
         }
         ScheduleCommand::Preview { pattern, timezone, start, count } => {
             let after = requests::time(start.as_deref(), &timezone)?.unwrap_or(0).saturating_sub(1).to_string();
             let asked =
                 [("pattern", pattern), ("timezone", timezone), ("after_unix_ms", after), ("count", count.to_string())];
             let preview: SchedulePreview = client.get(&format!("/schedule-preview{}", query(&asked))).await?;
-            return output.print(&preview, describe::preview).map(|()| Exit::Done);
+            return output.finish(&preview, describe::preview);
         }
     };
     if !details.warning.is_empty() {
         say(&format!("fnode: warning: {}", details.warning));
     }
-    output.print(&details, describe::summary).map(|()| Exit::Done)
+    output.finish(&details, describe::summary)
 }
 
 fn route(name: &str) -> String {
@@ -63,7 +63,7 @@ pub(super) async fn set_paused(client: &mut Client, name: &str, paused: bool) ->
 }
 
 pub(super) async fn remove(client: &mut Client, name: &str) -> Result<Done, CliError> {
-    client.json(Method::DELETE, &route(name), None::<&()>).await
+    client.delete(&route(name)).await
 }
 
 async fn add(client: &mut Client, args: ScheduleAddArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
@@ -99,5 +99,5 @@ async fn run(mut client: Client, name: &str, follows: bool, output: Printer) -> 
             fields(&[("pipeline", id.clone()), ("next", format!("fnode pipeline show {id}"))])
         }
     };
-    output.print(&run, |_| text).map(|()| Exit::Done)
+    output.finish(&run, |_| text)
 }

@@ -38,11 +38,11 @@ pub(super) async fn service(mut client: Client, command: ServiceCommand, output:
         ServiceCommand::List { of } => {
             let query = of.query(&mut client, &[]).await?;
             let services: Services = client.get(&format!("/services{query}")).await?;
-            output.print(&services, |all| describe::list(&all.services, output)).map(|()| Exit::Done)
+            output.finish(&services, |all| describe::list(&all.services, output))
         }
         ServiceCommand::Show(args) => {
             let service = details(&mut client, &args.name).await?;
-            output.print(&service, |service| describe::overview(service, output)).map(|()| Exit::Done)
+            output.finish(&service, |service| describe::overview(service, output))
         }
         ServiceCommand::Call(args) => call(client, &args, output).await,
         ServiceCommand::Scale(args) => scale(client, &args, output).await,
@@ -56,7 +56,7 @@ pub(super) async fn service(mut client: Client, command: ServiceCommand, output:
         ServiceCommand::Stop(args) => {
             let service = set_stopped(&mut client, &args.name, true).await?;
             let text = format!("service {0} is stopped; start it again with: fnode service start {0}", args.name);
-            output.print(&service, |_| text).map(|()| Exit::Done)
+            output.finish(&service, |_| text)
         }
         ServiceCommand::Remove(args) => print_done(&remove(&mut client, &args.name).await?, output),
     }
@@ -88,7 +88,7 @@ pub(super) async fn set_stopped(client: &mut Client, name: &str, stopped: bool) 
 }
 
 pub(super) async fn remove(client: &mut Client, name: &str) -> Result<Done, CliError> {
-    client.json(Method::DELETE, &route(name), None::<&()>).await
+    client.delete(&route(name)).await
 }
 
 async fn change(client: &mut Client, name: &str, request: &ServiceSettingsRequest) -> Result<ServiceDetails, CliError> {
@@ -236,7 +236,7 @@ async fn finish(
 }
 
 fn print_summary(service: &ServiceDetails, output: Printer) -> Result<Exit, CliError> {
-    output.print(service, |service| describe::summary(service, output)).map(|()| Exit::Done)
+    output.finish(service, |service| describe::summary(service, output))
 }
 
 async fn call(mut client: Client, args: &ServiceCallArgs, output: Printer) -> Result<Exit, CliError> {

@@ -45,7 +45,7 @@ pub(crate) fn config(client: &Client, output: Printer) -> Result<Exit, CliError>
     ];
     // The file to which this is appended may not end with a line break.
     let text = format!("\nHost *{DOMAIN}\n    {}\n", lines.join("\n    "));
-    output.print(&serde_json::json!({ "config": text }), |_| text.clone()).map(|()| Exit::Done)
+    output.finish(&serde_json::json!({ "config": text }), |_| text.clone())
 }
 
 /// An absolute path as a word of a `ProxyCommand`, which `ssh` expands and passes to a shell.

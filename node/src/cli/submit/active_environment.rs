@@ -8,16 +8,11 @@ use std::sync::OnceLock;
 
 use api::job::{JobDetails, JobStatus};
 use api::submit::ACTIVE_PACKAGES;
-use http_body_util::{BodyExt as _, Limited};
-use hyper::Method;
 use serde::Deserialize;
 
 use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::output::say;
-
-/// Maximum size of the last lines of a log that are searched for an error of Python.
-const TAIL_MAX: usize = 64 << 10;
 
 /// The directory that this process has submitted. Other commands look for a missing module in the current one.
 pub(super) static SUBMITTED_DIR: OnceLock<PathBuf> = OnceLock::new();
@@ -105,9 +100,7 @@ pub(crate) async fn explain_missing_module(client: &mut Client, job: &JobDetails
 
 async fn last_lines(client: &mut Client, job: &str) -> Option<String> {
     let path = format!("/jobs/{}/log?tail=5", segment(job));
-    let response = client.send_bytes(Method::GET, &path, "application/json", bytes::Bytes::new()).await.ok()?;
-    let body = Limited::new(response.into_body(), TAIL_MAX).collect().await.ok()?;
-    Some(String::from_utf8_lossy(&body.to_bytes()).into_owned())
+    client.get_bytes(&path).await.ok().map(|log| String::from_utf8_lossy(&log).into_owned())
 }
 
 fn missing_module(log: &str) -> Option<&str> {

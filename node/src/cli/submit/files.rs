@@ -116,7 +116,6 @@ async fn ignored_its_packages(client: &mut Client, job: &SubmitRequest, dir: &Pa
 }
 
 async fn blob(client: &mut Client, id: &str) -> Option<bytes::Bytes> {
-    let response =
-        client.send_bytes(hyper::Method::GET, &format!("/blobs/{id}"), "application/json", bytes::Bytes::new()).await;
+    let response = client.open(&format!("/blobs/{id}")).await;
     Some(response.ok()?.into_body().collect().await.ok()?.to_bytes())
 }

@@ -39,7 +39,7 @@ pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Pri
         SweepCommand::Show(args) => {
             let sweep = details(&mut client, &args.name.sweep).await?;
             let overview = Overview::read(&mut client, sweep).await?;
-            output.print(&overview.sweep, |_| overview.text(output)).map(|()| Exit::Done)
+            output.finish(&overview.sweep, |_| overview.text(output))
         }
         SweepCommand::Trials(args) => trials::list(client, &args, output).await,
         SweepCommand::Best(args) => trials::best(client, &args, output).await,
@@ -143,8 +143,7 @@ async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> 
         // The user tries the script by hand.
         None => ReportResponse { decision: Decision::Continue, next_step: None, is_complete: false },
     };
-    output.print(&response, |response| word(response.decision))?;
-    Ok(Exit::Done)
+    output.finish(&response, |response| word(response.decision))
 }
 
 /// A trial outlives the daemon, so it waits for the next one.

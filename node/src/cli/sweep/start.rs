@@ -31,7 +31,7 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     let (definition, preview) = checked(&file, &mut submission, if args.dry_run { SAMPLES } else { 1 })?;
     if args.dry_run {
         submit::request(&submission)?.check().map_err(CliError::Refused)?;
-        return output.print(&preview, preview_text).map(|()| Exit::Done);
+        return output.finish(&preview, preview_text);
     }
     let (job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
     let request = SweepRequest { job, definition };

@@ -93,8 +93,7 @@ pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Print
     }
     let commands = [("its log", "logs"), ("its files", "job get"), ("run again", "job rerun")];
     rows.extend(commands.map(|(what, command)| (what, format!("fnode {command} {}", first.job))));
-    output.print(&page, |_| table + &fields(&rows))?;
-    Ok(Exit::Done)
+    output.finish(&page, |_| table + &fields(&rows))
 }
 
 pub(super) async fn export(mut client: Client, args: &SweepExportArgs, output: Printer) -> Result<Exit, CliError> {

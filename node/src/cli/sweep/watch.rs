@@ -46,7 +46,7 @@ pub(super) async fn announce(
     output: Printer,
 ) -> Result<Exit, CliError> {
     if !then.watch && !then.wait {
-        return output.print(result, |_| text.to_owned()).map(|()| Exit::Done);
+        return output.finish(result, |_| text.to_owned());
     }
     // Standard output is for the result of the sweep.
     if !output.is_json() {

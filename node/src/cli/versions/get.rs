@@ -8,7 +8,6 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use http_body_util::BodyExt as _;
-use hyper::Method;
 use indicatif::ProgressBar;
 use proto::blob::{FileKind, os_path};
 use proto::version::{AssetKind, Pattern};
@@ -194,8 +193,7 @@ async fn fill(
         }
     } else {
         let route = format!("/blobs/{content}");
-        let mut body =
-            client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?.into_body();
+        let mut body = client.open(&route).await?.into_body();
         while let Some(Ok(frame)) = body.frame().await
             && write(frame.data_ref().map_or(&[], |data| data))
         {}

@@ -64,7 +64,7 @@ pub(crate) async fn run(
                 return Err(CliError::usage(format!("{reference} names all its versions"), remedy));
             }
             let keep = query(&[("keep", keep.map(|keep| keep.to_string()).unwrap_or_default())]);
-            let done: Done = client.json(Method::DELETE, &(route(kind, &reference) + &keep), None::<&()>).await?;
+            let done: Done = client.delete(&(route(kind, &reference) + &keep)).await?;
             return print_done(&done, output);
         }
     }

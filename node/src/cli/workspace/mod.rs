@@ -6,14 +6,12 @@ mod start;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use api::Done;
 use api::blob::Outputs;
 use api::error::ErrorCode;
 use api::workspace::{
     KeepWorkspaceRequest, MoveWorkspaceRequest, WorkspaceDetails, WorkspaceInfo, WorkspaceLink, WorkspaceLinkRequest,
     WorkspaceStatus, Workspaces,
 };
-use hyper::Method;
 use proto::ByteSize;
 use proto::workspace::{DISK_FULL, SAVE_FAILED};
 
@@ -41,11 +39,11 @@ pub(super) async fn workspace(
         WorkspaceCommand::List { of } => {
             let filter = of.query(&mut client, &[]).await?;
             let all: Workspaces = client.get(&format!("/workspaces{filter}")).await?;
-            output.print(&all, |all| describe::list(&all.workspaces, output)).map(|()| Exit::Done)
+            output.finish(&all, |all| describe::list(&all.workspaces, output))
         }
         WorkspaceCommand::Show(workspace) => {
             let details: WorkspaceDetails = client.get(&route(&workspace.name, "")).await?;
-            output.print(&details, |details| describe::overview(details, output)).map(|()| Exit::Done)
+            output.finish(&details, |details| describe::overview(details, output))
         }
         WorkspaceCommand::Open { workspace, tool, print } => {
             let link = link(&mut client, &workspace.name, tool.unwrap_or_default()).await?;
@@ -191,8 +189,7 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
     get::copy(&mut client, &files, get::WantedFiles::default(), &to, output.is_json()).await?.move_to(&to)?;
     let (count, size, dir) = (files.files.len(), ByteSize(files.total_bytes), to.display().to_string());
     let got = serde_json::json!({ "workspace": name, "dir": dir, "files": count, "total_bytes": size.0 });
-    output.print(&got, |_| format!("copied {}, {size} of workspace {name} to {dir}", counted(count, "file")))?;
-    Ok(Exit::Done)
+    output.finish(&got, |_| format!("copied {}, {size} of workspace {name} to {dir}", counted(count, "file")))
 }
 
 async fn remove(mut client: Client, name: &str, is_sure: bool, output: Printer) -> Result<Exit, CliError> {
@@ -200,8 +197,7 @@ async fn remove(mut client: Client, name: &str, is_sure: bool, output: Printer) 
     if !is_sure && !cluster::confirmed(&format!("Delete all files and saves of workspace {name}?"))? {
         return Err(CliError::usage(format!("this would delete all files of workspace {name}"), "add --yes"));
     }
-    let done: Done = client.json(Method::DELETE, &route(name, ""), None::<&()>).await?;
-    print_done(&done, output)
+    print_done(&client.delete(&route(name, "")).await?, output)
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ pub(crate) async fn submit(client: Client, mut args: SubmitArgs, output: Printer
         }
         report.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
         if is_dry_run {
-            return output.print(&DryRun { report, request }, |run| run.report.options_text()).map(|()| Exit::Done);
+            return output.finish(&DryRun { report, request }, |run| run.report.options_text());
         }
     }
     super::submit(client, &args, output).await
