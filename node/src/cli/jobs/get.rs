@@ -155,10 +155,18 @@ pub(crate) async fn copy(
     let bar = bar("fetching", is_quiet);
     bar.set_length(outputs.total_bytes);
     for file in outputs.files.iter().filter(|file| file.kind == OutputKind::File) {
-        let written = match write(client, &root, file, &bar).await? {
-            Ok(false) => replace_damaged(client, (&outputs.job, wanted), &root, file, is_quiet).await?,
-            written => written.map(drop),
-        };
+        let mut written = write(client, &root, file, &bar).await?;
+        // The daemon removes a damaged copy, and fetches the file from another node.
+        if matches!(written, Ok(false)) {
+            let _ = client.post::<BlobCheck>(&format!("/blobs/{}/check", segment(&file.content)), &()).await;
+            if fetch_to_node(client, &outputs.job, &wanted.query(), is_quiet).await.is_ok() {
+                written = write(client, &root, file, &ProgressBar::hidden()).await?;
+            }
+        }
+        if matches!(written, Ok(false)) {
+            let path = clean(&file.path, &[]);
+            return Err(client.broken(format!("has a damaged copy of {path}, and no other node has an intact one")));
+        }
         if let Err(error) = written {
             bar.suspend(|| aside.failures.add_unwritable(&file.path, &error));
         }
@@ -182,25 +190,6 @@ async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bo
     client.follow(response, take).await
 }
 
-/// Replaces a damaged file. The daemon removes its copy and fetches the file from another node.
-async fn replace_damaged(
-    client: &mut Client,
-    (job, wanted): (&str, WantedFiles<'_>),
-    root: &Path,
-    file: &OutputFile,
-    is_quiet: bool,
-) -> Result<io::Result<()>, CliError> {
-    let broken = || format!("has a damaged copy of {}, and no other node has an intact one", clean(&file.path, &[]));
-    let check: BlobCheck = client.post(&format!("/blobs/{}/check", segment(&file.content)), &()).await?;
-    if check.is_whole || fetch_to_node(client, job, &wanted.query(), is_quiet).await.is_err() {
-        return Err(client.broken(broken()));
-    }
-    match write(client, root, file, &ProgressBar::hidden()).await? {
-        Ok(false) => Err(client.broken(broken())),
-        written => Ok(written.map(drop)),
-    }
-}
-
 /// Leaves the complete file, or none. The inner result is about the user's disk. It is false if the content does not
 /// match the hash.
 async fn write(
@@ -215,8 +204,11 @@ async fn write(
         Err(error) => return Ok(Err(error)),
     };
     let route = format!("/blobs/{}", segment(&file.content));
-    let response = client.open(&route).await?;
-    let mut body = response.into_body();
+    let mut body = match client.open(&route).await {
+        // The daemon has just set a damaged copy aside.
+        Err(error) if error.has_code(ErrorCode::NotFound) => return Ok(fs::remove_file(path).map(|()| false)),
+        response => response?.into_body(),
+    };
     let mut hasher = blake3::Hasher::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| client.broken(format!("closed the connection while it sent {:?}", file.path)))?;
