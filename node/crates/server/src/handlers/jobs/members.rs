@@ -9,7 +9,7 @@ use proto::{GroupId, JobId, Member};
 
 use super::current::with_latest_metrics;
 use super::record::RuntimeInfos;
-use super::sorted;
+use super::{Seen, look_at_member, sorted};
 use crate::auth::blocking::blocking;
 use crate::columns::order::{Cursor, SortOrder};
 use crate::describe;
@@ -40,15 +40,13 @@ pub(crate) async fn list(
         text => (None, order.cursor(text)?),
     };
     let (states, limit, recorded) = (states(&query.state)?, limit(query.limit)?, query.record != 0);
-    let preparing: BTreeSet<Member> =
-        describe::preparing(&view).remove(&id.group).unwrap_or_default().into_iter().collect();
     let known = (query.reasons != 0).then(|| (view.clone(), names.clone()));
     let handle = node.clone();
     let filter = MemberFilter { states, after, limit, recorded, order, cursor };
-    let seeing = ListContext { preparing: BTreeMap::new(), view, names };
+    let seeing = ListContext { preparing: describe::preparing(&view), view, names };
     let listed = move || match filter.order.is_default() {
-        true => member_page(&handle, id.group, &group, &preparing, &filter, &seeing).map_err(ApiError::from),
-        false => sorted::members(&handle, id.group, &group, &preparing, &filter, &seeing),
+        true => member_page(&handle, id.group, &group, &filter, &seeing).map_err(ApiError::from),
+        false => sorted::members(&handle, id.group, &group, &filter, &seeing),
     };
     let mut page = blocking(listed).await?;
     if let Some((view, names)) = known {
@@ -68,30 +66,34 @@ pub(crate) struct MemberFilter {
     pub(crate) cursor: Option<Cursor>,
 }
 
+impl MemberFilter {
+    pub(super) fn admit(
+        &self,
+        id: JobId,
+        group: &GroupRecord,
+        job: Option<JobRecord>,
+        seeing: &ListContext,
+    ) -> Option<Seen> {
+        let is_deleted = job.as_ref().is_some_and(|job| job.marks.deleted);
+        let seen = look_at_member(id, group, job, seeing).filter(|_| !is_deleted);
+        seen.filter(|seen| self.states.is_empty() || self.states.contains(&seen.line.state))
+    }
+}
+
 fn member_page(
     node: &NodeHandle,
     id: GroupId,
     group: &GroupRecord,
-    preparing: &BTreeSet<Member>,
     filter: &MemberFilter,
-    ListContext { view, names, .. }: &ListContext,
+    seeing: &ListContext,
 ) -> Result<JobPage, NodeError> {
     let mut page = JobPage::default();
     let mut runtime_infos = RuntimeInfos::new(node);
     let mut scanned = 0;
     each_member(node, id, group, filter.after, |member, job| {
         scanned += 1;
-        let known = u64::from(preparing.contains(&member));
-        let line = describe::job_line(JobId { group: id, member }, group, job.as_ref(), known, names);
-        let Some(mut line) = line else { return Ok(ControlFlow::Continue(())) };
-        line.provisional = job.as_ref().is_some_and(|job| describe::is_provisional(job, view));
-        if filter.recorded {
-            line.recorded = Some(describe::recorded(&line, group, job.as_ref(), |content| runtime_infos.get(content)));
-        }
-        let is_deleted = job.is_some_and(|job| job.marks.deleted);
-        if !is_deleted && (filter.states.is_empty() || filter.states.contains(&line.state)) {
-            page.jobs.push(line);
-        }
+        let seen = filter.admit(JobId { group: id, member }, group, job, seeing);
+        page.jobs.extend(seen.map(|seen| seen.into_line(group, filter.recorded, &mut runtime_infos)));
         if page.jobs.len() < filter.limit && scanned < MEMBERS_SCANNED_MAX {
             return Ok::<_, NodeError>(ControlFlow::Continue(()));
         }

@@ -42,7 +42,6 @@ use crate::reasons::add_reasons;
 use crate::state::RouterState;
 use api::error::ErrorBody;
 use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, OneJobQuery, WaitQuery};
-use api::record::RecordInfo;
 use current::with_latest_metrics;
 use daemon::archive::Archived;
 use daemon::jobs::results::reported;
@@ -100,6 +99,15 @@ pub(super) struct Seen {
     nodes: BTreeSet<NodeId>,
     /// The record of the job. `None` for an array.
     pub(super) job: Option<JobRecord>,
+}
+
+impl Seen {
+    /// The complete row, with the record of the job if that is wanted.
+    pub(super) fn into_line(self, group: &GroupRecord, has_record: bool, infos: &mut RuntimeInfos<'_>) -> JobLine {
+        let line = JobLine { tracking: describe::tracking(self.job.as_ref()), ..self.line };
+        let recorded = has_record.then(|| describe::recorded(&line, group, self.job.as_ref(), |it| infos.get(it)));
+        JobLine { recorded, ..line }
+    }
 }
 
 pub(crate) async fn list(
@@ -212,9 +220,7 @@ fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobP
             filter.before = Some(group);
             let Some(seen) = look(node, group, &record, seeing)? else { continue };
             if fits(&seen, group, &record, wanted, seeing) {
-                let line = JobLine { tracking: describe::tracking(seen.job.as_ref()), ..seen.line };
-                let recorded = wanted.recorded.then(|| recorded(node, (group, &record), &line, &mut runtime_infos));
-                page.jobs.push(JobLine { recorded: recorded.transpose()?, ..line });
+                page.jobs.push(seen.into_line(&record, wanted.recorded, &mut runtime_infos));
             }
             if page.jobs.len() >= wanted.limit || scanned >= SCANNED_MAX {
                 page.next = group.to_string();
@@ -244,17 +250,6 @@ pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &W
         && wanted.node.is_none_or(|wanted| seen.nodes.contains(&wanted) || is_here(wanted))
 }
 
-/// The record of a single job, or of an array as a whole.
-pub(super) fn recorded(
-    node: &NodeHandle,
-    (group, record): (GroupId, &GroupRecord),
-    line: &JobLine,
-    runtime_infos: &mut RuntimeInfos<'_>,
-) -> Result<RecordInfo, NodeError> {
-    let job = if line.array.is_none() { node.job(JobId::only(group))? } else { None };
-    Ok(describe::recorded(line, record, job.as_ref(), |content| runtime_infos.get(content)))
-}
-
 /// Reads the data of a group that a list needs.
 pub(super) fn look(
     node: &NodeHandle,
@@ -263,26 +258,19 @@ pub(super) fn look(
     seeing: &ListContext,
 ) -> Result<Option<Seen>, NodeError> {
     let id = JobId::only(group);
-    let workers = |job: &JobRecord| job.attempts.keys().map(|key| key.worker).collect::<Vec<_>>();
-    let is_array = record.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty());
-    let is_provisional = |job: &JobRecord| describe::is_provisional(job, &seeing.view);
-    let (job, nodes, provisional) = if is_array {
-        // Only the first thousand jobs of an array are read. More would make lists slow.
-        let jobs = node.jobs().jobs_of(group, None, LIMIT_MAX as usize)?;
-        let provisional = record.is_finished() && jobs.iter().any(|(_, job)| is_provisional(job));
-        (None, jobs.iter().flat_map(|(_, job)| workers(job)).collect(), provisional)
-    } else {
-        let job = node.job(id)?;
-        let nodes = job.iter().flat_map(workers).collect();
-        let provisional = job.as_ref().is_some_and(is_provisional);
-        (job, nodes, provisional)
-    };
+    if !sorted::is_array(record) {
+        return Ok(look_at_member(id, record, node.job(id)?, seeing));
+    }
+    // Only the first thousand jobs of an array are read. More would make lists slow.
+    let jobs = node.jobs().jobs_of(group, None, LIMIT_MAX as usize)?;
+    let provisional = record.is_finished() && jobs.iter().any(|(_, job)| describe::is_provisional(job, &seeing.view));
+    let nodes = jobs.iter().flat_map(|(_, job)| job.attempts.keys().map(|key| key.worker)).collect();
     let preparing = seeing.preparing.get(&group).map_or(0, Vec::len) as u64;
-    let line = describe::bare_line(id, record, job.as_ref(), preparing, &seeing.names);
-    Ok(line.map(|line| Seen { line: JobLine { provisional, ..line }, nodes, job }))
+    let line = describe::bare_line(id, record, None, preparing, &seeing.names);
+    Ok(line.map(|line| Seen { line: JobLine { provisional, ..line }, nodes, job: None }))
 }
 
-/// The data that a list needs of one job of an array.
+/// The data that a list needs of one job, which may belong to an array.
 pub(super) fn look_at_member(
     id: JobId,
     record: &GroupRecord,

@@ -1,6 +1,5 @@
 //! Lists of jobs that are sorted by columns. All matching jobs are examined, but only one page is returned.
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use proto::record::{GroupRecord, JobRecord};
@@ -62,6 +61,16 @@ pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> 
             break;
         }
     }
+    lines(node, page, wanted.recorded, seeing)
+}
+
+/// Reads the jobs that have been chosen for a page.
+fn lines(
+    node: &NodeHandle,
+    page: order::PageBuilder<'_, JobId>,
+    has_record: bool,
+    seeing: &ListContext,
+) -> Result<JobPage, ApiError> {
     let (ids, next) = page.finish()?;
     let mut runtime_infos = RuntimeInfos::new(node);
     let mut jobs = Vec::with_capacity(ids.len());
@@ -71,18 +80,12 @@ pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> 
             Member::Only => look(node, id.group, &record, seeing)?,
             Member::Index(_) => look_at_member(id, &record, node.job(id)?, seeing),
         };
-        let Some(Seen { mut line, job, .. }) = seen else { continue };
-        line.tracking = describe::tracking(job.as_ref());
-        if wanted.recorded {
-            let runtime_info = |content| runtime_infos.get(content);
-            line.recorded = Some(describe::recorded(&line, &record, job.as_ref(), runtime_info));
-        }
-        jobs.push(line);
+        jobs.extend(seen.map(|seen| seen.into_line(&record, has_record, &mut runtime_infos)));
     }
     Ok(JobPage { jobs, next, ..JobPage::default() })
 }
 
-fn is_array(record: &GroupRecord) -> bool {
+pub(super) fn is_array(record: &GroupRecord) -> bool {
     record.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty())
 }
 
@@ -101,43 +104,21 @@ pub(super) fn members(
     node: &NodeHandle,
     id: GroupId,
     group: &GroupRecord,
-    preparing: &BTreeSet<Member>,
     filter: &MemberFilter,
     seeing: &ListContext,
 ) -> Result<JobPage, ApiError> {
-    let line = |member: Member, job: Option<&JobRecord>| {
-        let known = u64::from(preparing.contains(&member));
-        let mut line = describe::bare_line(JobId { group: id, member }, group, job, known, &seeing.names)?;
-        line.provisional = job.is_some_and(|job| describe::is_provisional(job, &seeing.view));
-        Some(line)
-    };
     let mut page = order::PageBuilder::new(&filter.order, filter.cursor.clone(), filter.limit, unix_ms());
     let mut scanned = 0;
     each_member(node, id, group, None, |member, job| {
         scanned = counted(scanned)?;
-        let is_deleted = job.as_ref().is_some_and(|job| job.marks.deleted);
-        if let Some(line) = line(member, job.as_ref())
-            && !is_deleted
-            && (filter.states.is_empty() || filter.states.contains(&line.state))
-        {
+        let id = JobId { group: id, member };
+        if let Some(Seen { line, job, .. }) = filter.admit(id, group, job, seeing) {
             let index = if let Member::Index(index) = member { index } else { 0 };
-            page.push(&row(&line, group, job.as_ref(), index.into()), member);
+            page.push(&row(&line, group, job.as_ref(), index.into()), id);
         }
         Ok::<_, ApiError>(ControlFlow::Continue(()))
     })?;
-    let (members, next) = page.finish()?;
-    let mut runtime_infos = RuntimeInfos::new(node);
-    let mut jobs = Vec::with_capacity(members.len());
-    for member in members {
-        let job = node.job(JobId { group: id, member })?;
-        let Some(mut line) = line(member, job.as_ref()) else { continue };
-        line.tracking = describe::tracking(job.as_ref());
-        if filter.recorded {
-            line.recorded = Some(describe::recorded(&line, group, job.as_ref(), |content| runtime_infos.get(content)));
-        }
-        jobs.push(line);
-    }
-    Ok(JobPage { jobs, next, ..JobPage::default() })
+    lines(node, page, filter.recorded, seeing)
 }
 
 fn counted(scanned: usize) -> Result<usize, ApiError> {
