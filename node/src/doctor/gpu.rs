@@ -181,13 +181,13 @@ fn idle_card(root: &Path) -> Option<(String, &'static str, &'static str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::CheckState;
+    use super::super::Verdict;
     use super::*;
 
     #[test]
     fn only_a_card_without_a_driver_is_a_warning() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(devices_below(dir.path()).state, CheckState::Skipped);
+        assert_eq!(devices_below(dir.path()).state, Verdict::Skipped);
         let device = dir.path().join("sys/bus/pci/devices/0000:17:00.0");
         fs::create_dir_all(&device).unwrap();
         fs::write(device.join("class"), "0x030200\n").unwrap();
@@ -195,7 +195,7 @@ mod tests {
         fs::write(device.join("device"), "0x20b0\n").unwrap();
         fs::write(device.join("uevent"), "PCI_SLOT_NAME=0000:17:00.0\n").unwrap();
         let verdict = devices_below(dir.path());
-        assert!(verdict.state == CheckState::Warn && verdict.remedy.contains("nvidia-driver"), "{verdict:?}");
+        assert!(verdict.state == Verdict::Warning && verdict.remedy.contains("nvidia-driver"), "{verdict:?}");
         fs::create_dir_all(dir.path().join("dev")).unwrap();
         for node in ["nvidia0", "nvidiactl", "nvidia-modeset"] {
             fs::write(dir.path().join("dev").join(node), "").unwrap();

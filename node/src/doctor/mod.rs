@@ -15,7 +15,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
+use api::{Finding, Verdict};
 
 use exec::inventory::gpu::ProbeProgram;
 
@@ -23,44 +23,6 @@ use exec::inventory::gpu::ProbeProgram;
 pub const CHECK_LIMIT: Duration = Duration::from_secs(2);
 /// Loading a Vulkan driver from a slow disk can take seconds.
 const VULKAN_LIMIT: Duration = Duration::from_secs(8);
-
-/// The result of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum CheckState {
-    /// There is no problem.
-    Ok,
-    /// The check does not apply to this machine, or could not be made.
-    Skipped,
-    /// The node works, but with a limitation.
-    Warn,
-    /// Something does not work.
-    Fail,
-}
-
-/// A row of `fnode doctor`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Check {
-    /// Name of the check, such as `disk sync`.
-    pub name: String,
-    pub state: CheckState,
-    /// What was found, in one line.
-    pub finding: String,
-    /// What to do, in one line. Never empty for [`CheckState::Warn`] and [`CheckState::Fail`].
-    pub remedy: String,
-}
-
-impl From<Check> for api::Finding {
-    fn from(check: Check) -> Self {
-        let verdict = match check.state {
-            CheckState::Ok => api::Verdict::Good,
-            CheckState::Skipped => api::Verdict::Skipped,
-            CheckState::Warn => api::Verdict::Warning,
-            CheckState::Fail => api::Verdict::Bad,
-        };
-        Self { subject: check.name, verdict, text: check.finding, remedy: check.remedy }
-    }
-}
 
 /// Properties of the node that the checks need.
 #[derive(Clone, Debug)]
@@ -90,26 +52,26 @@ impl Context {
 /// The result of a check, without its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CheckResult {
-    state: CheckState,
+    state: Verdict,
     finding: String,
     remedy: String,
 }
 
 impl CheckResult {
     fn ok(finding: impl Into<String>) -> Self {
-        Self { state: CheckState::Ok, finding: finding.into(), remedy: String::new() }
+        Self { state: Verdict::Good, finding: finding.into(), remedy: String::new() }
     }
 
     fn skipped(finding: impl Into<String>) -> Self {
-        Self { state: CheckState::Skipped, finding: finding.into(), remedy: String::new() }
+        Self { state: Verdict::Skipped, finding: finding.into(), remedy: String::new() }
     }
 
     fn warn(finding: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { state: CheckState::Warn, finding: finding.into(), remedy: remedy.into() }
+        Self { state: Verdict::Warning, finding: finding.into(), remedy: remedy.into() }
     }
 
     fn fail(finding: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { state: CheckState::Fail, finding: finding.into(), remedy: remedy.into() }
+        Self { state: Verdict::Bad, finding: finding.into(), remedy: remedy.into() }
     }
 }
 
@@ -142,11 +104,11 @@ const CHECKS: [(&str, CheckFn, Duration); 20] = [
 /// [`CHECK_LIMIT`], and up to 19 s if a GPU driver hangs. A check that does not finish in time gives a warning. Its
 /// thread continues to run, so this function is only for processes that end soon.
 #[must_use]
-pub fn checks(context: &Context) -> Vec<Check> {
+pub fn checks(context: &Context) -> Vec<Finding> {
     run(&CHECKS, context)
 }
 
-fn run(table: &[(&str, CheckFn, Duration)], context: &Context) -> Vec<Check> {
+fn run(table: &[(&str, CheckFn, Duration)], context: &Context) -> Vec<Finding> {
     let start = Instant::now();
     let waiting: Vec<_> = table
         .iter()
@@ -165,7 +127,7 @@ fn run(table: &[(&str, CheckFn, Duration)], context: &Context) -> Vec<Check> {
             CheckResult::warn(finding, "check `dmesg` and the load of this machine, and run fnode doctor again")
         });
         let CheckResult { state, finding, remedy } = verdict;
-        done.push(Check { name: name.to_owned(), state, finding, remedy });
+        done.push(Finding { subject: name.to_owned(), verdict: state, text: finding, remedy });
     }
     done
 }
@@ -185,14 +147,14 @@ mod tests {
         assert_eq!(found.len(), CHECKS.len());
         for check in &found {
             eprintln!("{check:?}");
-            assert!(!check.finding.is_empty() && !check.finding.contains('\n'), "{check:?}");
-            let is_problem = check.state > CheckState::Skipped;
+            assert!(!check.text.is_empty() && !check.text.contains('\n'), "{check:?}");
+            let is_problem = check.verdict > Verdict::Skipped;
             assert!(!is_problem || (!check.remedy.is_empty() && !check.remedy.contains('\n')), "{check:?}");
         }
-        assert_eq!(found[0].state, CheckState::Ok, "{:?}", found[0]);
+        assert_eq!(found[0].verdict, Verdict::Good, "{:?}", found[0]);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "temporary files are removed");
         let json = serde_json::to_value(&found[0]).unwrap();
-        assert_eq!((json["name"].as_str(), json["state"].as_str()), (Some("data directory"), Some("ok")));
+        assert_eq!((json["subject"].as_str(), json["verdict"].as_str()), (Some("data directory"), Some("good")));
     }
 
     #[test]
@@ -208,7 +170,7 @@ mod tests {
         let context = Context::new(Path::new("/"), 0, false);
         let table: [(&str, CheckFn, Duration); 2] =
             [("hangs", hangs, Duration::from_millis(50)), ("panics", panics, Duration::from_secs(5))];
-        let states: Vec<CheckState> = run(&table, &context).iter().map(|check| check.state).collect();
-        assert_eq!(states, [CheckState::Warn, CheckState::Warn]);
+        let states: Vec<Verdict> = run(&table, &context).iter().map(|check| check.verdict).collect();
+        assert_eq!(states, [Verdict::Warning, Verdict::Warning]);
     }
 }

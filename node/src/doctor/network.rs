@@ -255,7 +255,7 @@ fn ipv6(interfaces: &str) -> BTreeSet<Ipv6Addr> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::CheckState;
+    use super::super::Verdict;
     use super::*;
 
     #[test]
@@ -274,10 +274,10 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let number = listener.local_addr().unwrap().port();
         let context = |running| Context::new(std::path::Path::new("/"), number, running);
-        assert_eq!(port(&context(false)).state, CheckState::Fail);
-        assert_eq!(port(&context(true)).state, CheckState::Ok);
+        assert_eq!(port(&context(false)).state, Verdict::Bad);
+        assert_eq!(port(&context(true)).state, Verdict::Good);
         drop(listener);
-        assert_eq!(port(&context(false)).state, CheckState::Ok);
+        assert_eq!(port(&context(false)).state, Verdict::Good);
     }
 
     #[test]
@@ -304,7 +304,7 @@ mod tests {
     fn the_advice_opens_one_tcp_port_and_mdns_only_if_it_is_used() {
         let mut context = Context::new(std::path::Path::new("/"), 4700, false);
         assert_eq!(allow("ufw", &context), "sudo ufw allow 4700/tcp");
-        assert_eq!(mdns(&context).state, CheckState::Skipped);
+        assert_eq!(mdns(&context).state, Verdict::Skipped);
         context.mdns = true;
         assert_eq!(allow("ufw", &context), "sudo ufw allow 4700/tcp && sudo ufw allow 5353/udp");
         let ufw =

@@ -113,14 +113,14 @@ fn median_sync(dir: &Path) -> std::io::Result<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::CheckState;
+    use super::super::Verdict;
     use super::*;
 
     #[test]
     fn a_data_directory_that_is_a_file_or_below_a_file_fails() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for home in [file.path().to_path_buf(), file.path().join("below")] {
-            assert_eq!(directory(&Context::new(&home, 0, false)).state, CheckState::Fail);
+            assert_eq!(directory(&Context::new(&home, 0, false)).state, Verdict::Bad);
         }
     }
 
@@ -128,7 +128,7 @@ mod tests {
     fn a_missing_data_directory_is_judged_by_its_parent() {
         let dir = tempfile::tempdir().unwrap();
         let context = Context::new(&dir.path().join("not/yet"), 0, false);
-        assert!(matches!(directory(&context).state, CheckState::Ok | CheckState::Warn));
+        assert!(matches!(directory(&context).state, Verdict::Good | Verdict::Warning));
         assert!(sync(&context).finding.contains("ms"));
         assert!(!dir.path().join("not").exists());
     }
@@ -140,6 +140,6 @@ mod tests {
             return;
         }
         let verdict = directory(&Context::new(Path::new("/dev/shm/fnode"), 0, false));
-        assert!(verdict.state == CheckState::Warn && verdict.finding.contains("in memory"), "{verdict:?}");
+        assert!(verdict.state == Verdict::Warning && verdict.finding.contains("in memory"), "{verdict:?}");
     }
 }

@@ -36,7 +36,7 @@ use api::node::{
     AcceptingState, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, SettingsInfo, Status,
 };
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
-use api::{Done, Finding, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
+use api::{Done, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
 use proto::ByteSize;
 
 /// Maximum time between two updates of `status --watch`. Events cause additional updates.
@@ -117,7 +117,7 @@ pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer)
         dial_only: is_on("dial_only"),
         ..machine
     });
-    let mut findings = Findings { findings: checks.into_iter().map(Finding::from).collect() };
+    let mut findings = Findings { findings: checks };
     if running {
         // The daemon makes these checks, because it uses its own credentials.
         let storage: Findings = client.get("/storage").await?;
