@@ -14,16 +14,8 @@ pub(crate) fn since(text: &str) -> Result<u64, String> {
     let refuse = || {
         "neither a duration nor a time; write for example 15m, 15:04, 2026-11-21 or \"2026-11-21 15:04:05\"".to_owned()
     };
-    let time = text.trim().trim_end_matches(" UTC");
-    let time = match (time.contains('-'), time.contains(':')) {
-        (true, true) => time.to_owned(),
-        (true, false) => format!("{time} 00:00:00"),
-        (false, _) => format!("{} {time}", &date(now)[..10]),
-    };
-    let time = if time.matches(':').count() == 1 { format!("{}:00", time.trim_end_matches('Z')) } else { time };
-    let at = humantime::parse_rfc3339_weak(&time).map_err(|_| refuse())?;
-    let at = at.duration_since(std::time::UNIX_EPOCH).map_err(|_| refuse())?;
-    let at = u64::try_from(at.as_millis()).map_err(|_| refuse())?;
+    let time = if text.contains('-') { text.to_owned() } else { format!("{} {}", &date(now)[..10], text.trim()) };
+    let at = api::text::parse_time(&time).ok_or_else(refuse)?;
     if at > now { Err(format!("{} is in the future", date(at))) } else { Ok(at) }
 }
 

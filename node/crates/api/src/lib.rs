@@ -52,6 +52,7 @@ pub mod storage;
 pub mod submit;
 pub mod sweep;
 pub mod sweep_definition;
+pub mod text;
 pub mod track;
 pub mod version;
 pub mod workspace;

@@ -9,6 +9,7 @@ use super::error::ErrorBody;
 use super::job::JobStatus;
 use super::pipeline::PipelineRequest;
 use super::submit::SubmitRequest;
+use crate::text::is_in_name;
 
 /// Maximum length of the name of a schedule, in bytes.
 const NAME_MAX: usize = 100;
@@ -172,18 +173,10 @@ pub struct SchedulePreview {
     pub next: Vec<TickTime>,
 }
 
-fn is_in_name(c: char) -> bool {
-    c.is_ascii_alphanumeric() || "-_.".contains(c)
-}
-
 /// # Errors
 /// The text cannot be the name of a schedule.
 pub fn check_name(name: &str) -> Result<(), ErrorBody> {
-    if name.len() <= NAME_MAX && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_in_name) {
-        return Ok(());
-    }
-    let hint = format!("use up to {NAME_MAX} letters, digits, -, _ and ., and begin with a letter or a digit");
-    Err(ErrorBody::bad_input(format!("{name:?} cannot name a schedule"), hint))
+    crate::text::check_plain_name(name, "schedule", NAME_MAX)
 }
 
 /// A valid name that resembles `text`, and that has room for a number.

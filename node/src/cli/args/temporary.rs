@@ -42,11 +42,7 @@ fn until(text: &str) -> Result<u64, String> {
     let at = if let Some(seconds) = text.strip_prefix('@') {
         seconds.parse::<u64>().ok().map(|seconds| seconds.saturating_mul(1_000))
     } else if text.contains(['-', ':']) {
-        let time =
-            if text.matches(':').count() == 1 { format!("{}:00", text.trim_end_matches('Z')) } else { text.to_owned() };
-        let since =
-            humantime::parse_rfc3339_weak(&time).ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
-        since.map(|since| since.as_secs() * 1_000)
+        api::text::parse_time(text)
     } else {
         Some(now + values::lifetime(text)?.as_secs() * 1_000)
     };

@@ -144,11 +144,7 @@ pub(crate) fn shown(value: &Value) -> String {
 
 /// `text` in one line of at most `max` characters and an ellipsis.
 pub(crate) fn shortened(text: &str, max: usize) -> String {
-    let text = text.replace(|c: char| c.is_control(), " ");
-    match text.char_indices().nth(max) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
-    }
+    api::text::shortened(&text.replace(char::is_control, " "), max)
 }
 
 fn significant(value: f64) -> String {

@@ -173,7 +173,5 @@ pub(super) fn quoted(text: &str) -> String {
 
 /// Makes a text of the user fit into a message of one line.
 pub(super) fn shorten(text: &str) -> String {
-    let mut letters = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-    let start: String = letters.by_ref().take(SHOWN_MAX).collect();
-    if letters.next().is_some() { format!("{start}…") } else { start }
+    crate::text::shortened(&text.replace(char::is_control, " "), SHOWN_MAX)
 }

@@ -1,7 +1,6 @@
 //! Handler for the GPU hours and CPU hours of users and projects. `proto::people::hours` computes those of an attempt.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
 
 use api::error::ErrorBody;
 use api::people::{UsageQuery, UsageReport, UsageRow};
@@ -100,9 +99,5 @@ fn row(JobHours { cpu, gpu }: JobHours) -> UsageRow {
 }
 
 fn day(unix_ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms))
-        .to_string()
-        .chars()
-        .take(10)
-        .collect()
+    api::atlas::iso(unix_ms)[..10].to_owned()
 }

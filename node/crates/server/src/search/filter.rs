@@ -7,7 +7,6 @@
 //! ```
 
 use std::iter::Peekable;
-use std::time::UNIX_EPOCH;
 
 use api::error::ErrorBody;
 use api::job::JobStatus;
@@ -184,9 +183,7 @@ impl FilterParser<'_> {
 
 /// Parses a date in UTC, with or without a time.
 fn unix_ms(text: &str) -> Option<f64> {
-    let parse = |end| humantime::parse_rfc3339_weak(&format!("{text}{end}")).ok();
-    let time = ["", ":00", " 00:00:00"].into_iter().find_map(parse)?;
-    Some(time.duration_since(UNIX_EPOCH).ok()?.as_millis() as f64)
+    api::text::parse_time(text).map(|time| time as f64)
 }
 
 fn tokens(text: &str) -> Result<Vec<Token>, ErrorBody> {

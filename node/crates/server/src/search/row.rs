@@ -294,8 +294,5 @@ fn add_param(name: String, value: &Value, keys: &mut Keys, logged: &mut Vec<(Key
 }
 
 fn shortened(text: &str) -> Box<str> {
-    match text.char_indices().nth(TEXT_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]).into(),
-        None => text.into(),
-    }
+    api::text::shortened(text, TEXT_MAX).into()
 }

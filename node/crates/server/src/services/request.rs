@@ -17,12 +17,7 @@ const DAY_S: u32 = 86_400;
 const TOLERATED: &str = "project name on-lost checkpoint no-outputs no-capture archive warm no-bundle";
 
 pub(super) fn check_name(name: &str) -> Result<(), ErrorBody> {
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    if is_plain && name.len() <= NAME_MAX && name.starts_with(|first: char| first.is_ascii_alphanumeric()) {
-        return Ok(());
-    }
-    let hint = format!("use up to {NAME_MAX} letters, digits and ._-, and begin with a letter or a digit");
-    Err(ErrorBody::bad_input(format!("{name:?} cannot name a service"), hint))
+    api::text::check_plain_name(name, "service", NAME_MAX)
 }
 
 pub(super) fn check_range(what: &str, value: Option<u32>, range: RangeInclusive<u32>) -> Result<(), ErrorBody> {
