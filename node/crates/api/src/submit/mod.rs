@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::job::{BundleRef, Dependency, EnvironmentRule, EnvironmentSpec, GroupSpec, OnLost, Trigger};
 use proto::{ByteSize, ContentId, Requirement};
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 use utoipa::ToSchema;
 
 use super::error::ErrorBody;
@@ -59,7 +60,7 @@ pub const AFTER_MAX: usize = 1_000;
 /// log (256 KiB), together with an inline bundle of 16 KiB.
 pub const SPEC_BYTES_MAX: usize = 192 << 10;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, SmartDefault, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SubmitRequest {
     /// Id of the new job, a UUID of version 7. With an id, it is safe to repeat the request. Empty: the node creates
@@ -75,6 +76,7 @@ pub struct SubmitRequest {
     /// Content id of the manifest of a bundle that the node already has. Empty: the job runs in an empty directory.
     pub bundle: String,
     /// Required CPUs, in thousandths.
+    #[default(Requirement::default().cpu_milli)]
     pub cpu_milli: u32,
     /// Required memory, in bytes.
     pub memory_bytes: u64,
@@ -124,8 +126,10 @@ pub struct SubmitRequest {
     /// Jobs that must end before this job starts.
     pub after: Vec<DependencyInfo>,
     /// Whether to store standard output and standard error.
+    #[default(true)]
     pub capture: bool,
     /// Whether to store the files that the job creates or changes.
+    #[default(true)]
     pub keep_outputs: bool,
     /// Parameters as JSON text. Empty: none.
     pub params: String,
@@ -274,58 +278,6 @@ pub struct Resolved {
     /// What [`SubmitRequest::after`] means.
     pub after: Vec<Dependency>,
     pub user: String,
-}
-
-impl Default for SubmitRequest {
-    fn default() -> Self {
-        Self {
-            id: String::new(),
-            user: String::new(),
-            project: String::new(),
-            name: String::new(),
-            command: Vec::new(),
-            bundle: String::new(),
-            cpu_milli: Requirement::default().cpu_milli,
-            memory_bytes: 0,
-            gpus: 0,
-            gpu_memory_bytes: 0,
-            gpu_model: None,
-            gpu_vendor: None,
-            gpu_share_bytes: None,
-            python: String::new(),
-            labels: BTreeMap::new(),
-            nodes: BTreeSet::new(),
-            data: BTreeSet::new(),
-            inputs: Vec::new(),
-            job_inputs: Vec::new(),
-            env: BTreeMap::new(),
-            secrets: BTreeSet::new(),
-            array: String::new(),
-            timeout_s: 0,
-            retries: 0,
-            on_lost: OnLostOption::Rerun,
-            priority: 0,
-            after: Vec::new(),
-            capture: true,
-            keep_outputs: true,
-            params: String::new(),
-            environment: None,
-            checkout: None,
-            image: None,
-            no_entrypoint: false,
-            checkpoint: None,
-            grace_s: None,
-            signal: None,
-            preemptible: false,
-            outside: false,
-            interruptible: false,
-            pool: None,
-            node_count: None,
-            processes: None,
-            engine: None,
-            hang_timeout_s: None,
-        }
-    }
 }
 
 impl SubmitRequest {
