@@ -90,13 +90,20 @@ pub(super) fn cgroup(context: &Context) -> CheckResult {
     }
 }
 
-pub(super) fn isolation(_: &Context) -> CheckResult {
+pub(super) fn isolation(context: &Context) -> CheckResult {
     let signals = if can_scope_signals() {
         "jobs cannot send signals to the node or to each other"
     } else {
         "jobs cannot send signals to the node, but to each other (Linux 6.12 prevents this)"
     };
     if can_hide_files() {
+        let files = RunnerFiles::new(&daemon::Home::new(&context.home).run());
+        if files.is_ok_and(|files| files.live_runner().is_some_and(|runner| !files.has_fixed_path(runner.process))) {
+            return CheckResult::warn(
+                "the path of a job changes with each attempt, because the runner is old or has no mount namespace",
+                "when no job runs, stop the node with fnode shutdown --jobs, and start it without FNODE_ISOLATION=0",
+            );
+        }
         return CheckResult::ok(format!("the keys and secrets of the node are hidden from jobs; {signals}"));
     }
     CheckResult::warn(

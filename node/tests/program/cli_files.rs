@@ -24,7 +24,8 @@ struct Waiting {
 impl Waiting {
     fn submit(node: &Node, options: &[&str], script: &str) -> Self {
         let go = node.file("go");
-        let script = format!("{script}; echo ready $PWD; until [ -e {} ]; do sleep 0.02; done", go.display());
+        let script =
+            format!("{script}; echo ready $FNODE_ATTEMPT_DIR/work; until [ -e {} ]; do sleep 0.02; done", go.display());
         let args = [&["submit", "--project", "test"], options, &["--", "sh", "-c", &script]].concat();
         let id = node.json(&args)["id"].as_str().unwrap().to_owned();
         node.until(&["job", "show", &id], "/state", &json!("running"));

@@ -73,7 +73,7 @@ fn jobs_run_as_their_submitter_and_cannot_read_files_of_other_users() {
         assert!(printed.starts_with(&format!("fnode: this is a job of {user}, which cannot act for")), "{printed}");
     }
 
-    let waits = "pwd; while [ ! -e $TMPDIR/go ]; do sleep 0.1; done";
+    let waits = "echo $FNODE_ATTEMPT_DIR/work; while [ ! -e $TMPDIR/go ]; do sleep 0.1; done";
     let mut running = node.command(&["submit", "--no-bundle", "--follow", "--", "sh", "-c", waits]);
     let mut running = running.env("USER", "ada").env("FNODE_USER", "ada").stdout(Stdio::piped()).spawn().unwrap();
     let mut directory = String::new();
@@ -223,7 +223,7 @@ fn a_job_cannot_read_files_of_the_node_through_symlinks() {
     let scripts = [
         "cd .. && rm -r work && ln -s $FNODE_HOME/secrets work",
         "rm ../log && ln -s $FNODE_HOME/secrets/TOKEN ../log",
-        "cd .. && d=$PWD && cd .. && mv $d aside && mkdir $d && ln -s $FNODE_HOME/secrets/TOKEN $d/log",
+        "cd $FNODE_ATTEMPT_DIR && d=$PWD && cd .. && mv $d aside && mkdir $d && ln -s $FNODE_HOME/secrets/TOKEN $d/log",
         "rmdir $FNODE_CHECKPOINT_DIR && ln -s $FNODE_HOME/secrets $FNODE_CHECKPOINT_DIR; exit 1",
         "rmdir $FNODE_ARTIFACTS_DIR; ln -s $FNODE_HOME/secrets $FNODE_ARTIFACTS_DIR; echo '[\"t\",\"a\",\"b\"]' > $FNODE_TRACK",
     ];
@@ -292,7 +292,11 @@ fn printed_by_running_job(node: &Node, user: &str, text: &str) -> String {
 #[test]
 fn the_files_of_a_job_of_root_are_closed_to_other_users() {
     let Some(node) = started() else { return };
-    let places = printed_by_running_job(&node, "root", "$PWD $TMPDIR $FNODE_CHECKPOINT_DIR");
+    let places = printed_by_running_job(
+        &node,
+        "root",
+        "$FNODE_ATTEMPT_DIR/work $FNODE_ATTEMPT_DIR/tmp $FNODE_ATTEMPT_DIR/checkpoints",
+    );
     let spy = format!("for place in {places}; do ls -d $place/. 2>/dev/null || echo closed; done");
     assert_eq!(output(&node, "bob", &spy), "closed\n".repeat(3));
 }

@@ -115,26 +115,24 @@ class JobProcess(cases.Nodes):
             self.assertEqual(self.outcome("job", "wait", group).returncode, 0, self.fnode("logs", group + "/3"))
             lines += [self.fnode("logs", f"{group}/{index}").split() for index in range(1, 15)]
             self.assertEqual({line[3] for line in lines[-14:]}, {str(kind == "warm")})
-        self.assertEqual([len({line[column] for line in lines}) for column in (0, 1)], [28, 28], lines)
+        self.assertEqual(len({line[1] for line in lines}), 28, lines)
         self.fnode("submit", "--wait", "--no-bundle", "--no-capture", "--no-outputs", "--", "python", "-c", SOCKETS)
-        links = os.path.dirname(os.path.dirname(lines[0][0]))
-        until(lambda: not os.path.lexists(links))
 
     def test_tmpdir_survives_the_daemon_and_counts_for_the_disk_limit(self):
-        self.start('job_disk_max = "1MiB"')
+        self.start('job_disk_max = "1MiB"', FNODE_ISOLATION="0")
         script = "echo $TMPDIR; until [ -e $TMPDIR/go ]; do sleep 0.05; done; head -c 3M /dev/urandom > $TMPDIR/large"
         job = self.submit("--", "sh", "-c", script + "; sleep 600")
         until(lambda: "\n" in self.outcome("logs", job).stdout)
         temporary = self.fnode("logs", job).strip()
         self.fnode("shutdown")
-        self.start('job_disk_max = "1MiB"')
+        self.start('job_disk_max = "1MiB"', FNODE_ISOLATION="0")
         self.write(os.path.join(temporary, "go"), "")
         self.assertEqual(self.ended(job)["state"], "stopped")
         self.assertIn("job_disk_max", self.fnode("logs", job))
         until(lambda: not os.path.lexists(os.path.dirname(os.path.dirname(temporary))))
 
     def test_a_directory_of_links_that_was_replaced_is_not_used(self):
-        self.start()
+        self.start(FNODE_ISOLATION="0")
         job = self.submit("--", "sh", "-c", "echo $TMPDIR; sleep 600")
         until(lambda: "\n" in self.outcome("logs", job).stdout)
         links = os.path.dirname(os.path.dirname(self.fnode("logs", job).strip()))

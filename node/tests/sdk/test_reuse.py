@@ -33,10 +33,12 @@ ORDINARY = """
         foundations.log_param("variant", model.NUMBER)
         globals()["late"] = LogsLate() if x % 3 == 0 else None
         print("trial", x, len(calls), helper.part.count(), random.random(), os.listdir(tempfile.gettempdir()))
-        paths = [os.getcwd(), helper.late.__file__, __file__, tempfile.gettempdir(), os.environ["FNODE_TRACK"]]
+        paths = [os.getcwd(), helper.late.__file__, __file__, tempfile.gettempdir(), os.environ["FNODE_ARTIFACTS_DIR"]]
         own = os.path.dirname(os.getcwd())
         paths[3] = os.path.realpath(paths[3])
-        print([path.startswith(own) for path in paths], own.count(".{}.".format(os.environ["FNODE_TRIAL"])))
+        real = os.path.dirname(os.environ["FNODE_TRACK"])
+        assert os.path.samefile(own, real)
+        print([path.startswith(own) for path in paths], real.count(".{}.".format(os.environ["FNODE_TRIAL"])))
         foundations.log_param("double", 2 * x)
         foundations.set_tag("kind", "short")
         if x % 4 == 1:

@@ -32,6 +32,7 @@ mod space;
 mod stat_cache;
 mod store;
 mod survey;
+mod times;
 mod transfer;
 mod tree;
 mod unpack;
@@ -56,6 +57,7 @@ pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;
 pub use survey::{DirSurvey, survey, survey_data};
+pub use times::{Checkout, time_of_content};
 pub use transfer::fetch::{
     FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with,
 };

@@ -81,6 +81,7 @@ impl BlobStore {
                 fs::create_dir_all(&dir).map_err(at("create", &dir))?;
             }
             files.files.iter().try_for_each(|file| self.link_file(&aside, file))?;
+            self.separate_times(&aside, files);
             if renameat_with(CWD, &aside, CWD, root, RenameFlags::EXCHANGE).is_err() {
                 let _ = job_files::remove_tree(root);
                 fs::rename(&aside, root).map_err(at("create", root))?;

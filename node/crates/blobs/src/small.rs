@@ -14,7 +14,7 @@ use proto::{ContentId, Manifest};
 use super::error::{UnpackError, at};
 use super::store::BlobStore;
 use super::transfer::fetch::lock;
-use super::unpack::{create_file, make_directories, unpacked_time};
+use super::unpack::{create_file, make_directories, or_past};
 
 /// Maximum number of files in a cached bundle.
 const FILES_MAX: usize = 64;
@@ -82,17 +82,17 @@ impl SmallBundle {
     ///
     /// # Errors
     /// [`UnpackError::Store`].
-    pub fn unpack(&self, dest: &Path) -> Result<(), UnpackError> {
+    pub fn unpack(&self, dest: &Path, times: &[std::time::SystemTime]) -> Result<(), UnpackError> {
         fs::create_dir(dest).map_err(at("create", dest))?;
         make_directories(&self.manifest, dest)?;
-        for (file, bytes) in self.manifest.files.iter().zip(&self.contents) {
+        for ((file, bytes), time) in self.manifest.files.iter().zip(&self.contents).zip(or_past(times)) {
             let path = dest.join(os_path(&file.path));
 
             match &file.kind {
                 FileKind::EmptyDirectory => {}
                 FileKind::Link(target) => symlink(os_path(target), &path).map_err(at("create", &path))?,
                 FileKind::File { executable, .. } => {
-                    create_file(&path, *executable, unpacked_time(), |mut file| {
+                    create_file(&path, *executable, time, |mut file| {
                         Ok(file.write_all(bytes).map_err(at("write", &path))?)
                     })?;
                 }
@@ -129,7 +129,7 @@ mod tests {
         let (tmp, store, id) = packed(&[("run.sh", "true"), ("deep/a.py", "print()"), ("deep/er/b", "")]);
         for name in ["one", "two"] {
             let dest = tmp.path().join(name);
-            store.small_bundle(id).unwrap().unpack(&dest).unwrap();
+            store.small_bundle(id).unwrap().unpack(&dest, &[]).unwrap();
             assert_eq!(fs::read_to_string(dest.join("link")).unwrap(), "print()");
             assert!(dest.join("empty").is_dir() && dest.join("deep/er/b").is_file());
             assert_eq!(fs::metadata(dest.join("run.sh")).unwrap().permissions().mode() & 0o777, 0o755);

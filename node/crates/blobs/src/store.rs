@@ -64,6 +64,7 @@ pub(super) struct BlobStoreInner {
     pub(super) whole: CompleteBundles,
     pub(super) small: SmallBundles,
     pub(super) linked: LinkedDirectories,
+    pub(super) times: Mutex<super::times::GivenTimes>,
     pub(super) verified: VerifiedBlobs,
     pub(super) reused: super::checkpoints::ReusedBlobs,
     /// See [`BlobStore::mark_for_erasure`].
@@ -112,6 +113,7 @@ impl BlobStore {
             whole: CompleteBundles::default(),
             small: SmallBundles::default(),
             linked: LinkedDirectories::default(),
+            times: Mutex::default(),
             verified: VerifiedBlobs::default(),
             reused: Default::default(),
             marked: Mutex::default(),

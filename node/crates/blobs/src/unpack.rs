@@ -22,11 +22,14 @@ use super::verified::{hash_from_start, hash_of};
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 const FILES_PER_THREAD: usize = 64;
 
-/// The modification time of unpacked files: a whole second in the past. Any later write by the job changes the time,
+/// The times of unpacked files: `times`, and then a whole second in the past. Any later write changes the time,
 /// also if it writes the same content. [`BlobStore::collect_outputs`] therefore does not need to read unchanged files.
-pub(super) fn unpacked_time() -> SystemTime {
+pub(super) fn or_past(times: &[SystemTime]) -> impl Iterator<Item = SystemTime> {
     let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    SystemTime::UNIX_EPOCH + Duration::from_secs(now_s.saturating_sub(1))
+    times
+        .iter()
+        .copied()
+        .chain(std::iter::repeat(SystemTime::UNIX_EPOCH + Duration::from_secs(now_s.saturating_sub(1))))
 }
 
 impl BlobStore {
@@ -38,6 +41,14 @@ impl BlobStore {
     /// # Errors
     /// [`UnpackError`]. `dest` is unchanged in this case, and a damaged blob is removed.
     pub fn unpack(&self, manifest: &Manifest, dest: &Path) -> Result<(), UnpackError> {
+        self.unpack_dated(manifest, dest, &[])
+    }
+
+    /// Like [`BlobStore::unpack`], with a time in the past for each entry.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn unpack_dated(&self, manifest: &Manifest, dest: &Path, times: &[SystemTime]) -> Result<(), UnpackError> {
         manifest.check()?;
         self.check_contents(manifest)?;
         let name = dest.file_name().ok_or_else(|| UnpackError::Exists(dest.to_owned()))?;
@@ -50,7 +61,7 @@ impl BlobStore {
         aside.push(format!(".partial-{}-{}", std::process::id(), rand::random::<u32>()));
         let aside = Aside(parent.join(aside));
         fs::create_dir(&aside.0).map_err(at("create", &aside.0))?;
-        let cache = self.write_tree(manifest, &aside.0)?;
+        let cache = self.write_tree(manifest, &aside.0, times)?;
         drop(reservation);
         // The system only allows this rename to replace an empty directory.
         fs::rename(&aside.0, dest).map_err(|source| match source.kind() {
@@ -82,14 +93,15 @@ impl BlobStore {
         Ok(())
     }
 
-    fn write_tree(&self, manifest: &Manifest, root: &Path) -> Result<StatCache, UnpackError> {
+    fn write_tree(&self, manifest: &Manifest, root: &Path, times: &[SystemTime]) -> Result<StatCache, UnpackError> {
         make_directories(manifest, root)?;
-        let writer = Writer { store: self, root, dated: unpacked_time(), can_share: AtomicBool::new(true) };
+        let writer = Writer { store: self, root, can_share: AtomicBool::new(true) };
+        let dated: Vec<_> = manifest.files.iter().zip(or_past(times)).collect();
         let mut cache = StatCache::default();
         in_parallel(
-            &manifest.files,
+            &dated,
             FILES_PER_THREAD,
-            |file| writer.write(file),
+            |&(file, time)| writer.write(file, time),
             |index, result| {
                 if let Some((stamp, id)) = result? {
                     cache.note_settled(&manifest.files[index].path, stamp, id);
@@ -105,14 +117,13 @@ impl BlobStore {
 struct Writer<'a> {
     store: &'a BlobStore,
     root: &'a Path,
-    dated: SystemTime,
     /// Whether to try to share disk blocks. `false` after the file system has rejected it.
     can_share: AtomicBool,
 }
 
 impl Writer<'_> {
     /// Writes one entry of the manifest. Returns the stamp and the content id of a file.
-    fn write(&self, entry: &ManifestFile) -> Result<Option<(Stamp, ContentId)>, UnpackError> {
+    fn write(&self, entry: &ManifestFile, dated: SystemTime) -> Result<Option<(Stamp, ContentId)>, UnpackError> {
         let path = self.root.join(os_path(&entry.path));
         match &entry.kind {
             FileKind::EmptyDirectory => Ok(None),
@@ -121,7 +132,7 @@ impl Writer<'_> {
                 Ok(None)
             }
             &FileKind::File { content, size, executable } => {
-                let file = create_file(&path, executable, self.dated, |file| self.fill(file, &path, content, size))?;
+                let file = create_file(&path, executable, dated, |file| self.fill(file, &path, content, size))?;
                 let meta = file.metadata().map_err(at("read", &path))?;
                 Ok(Some((Stamp::of(&meta), content)))
             }

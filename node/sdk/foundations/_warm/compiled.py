@@ -83,13 +83,13 @@ def renew() -> None:
             _codes[report] = code
 
 
-def move(rename: Callable[[str], str]) -> None:
-    """Notes that the next job of this process has the same files under other paths."""
+def move(rename: Callable[[str], str], roots: tuple[str, str]) -> None:
+    """Notes that the next job of this process has the same files as this one has below `roots`."""
     global _first
     if _first is not None:
         name, path, code = _first
         # A file outside of the job's directory can change at any time.
-        _first = (name, rename(path), code) if rename(path) != path else None
+        _first = (name, rename(path), code) if path.startswith(roots) else None
 
 
 def find_spec(first: Any, name: str, path: Any, target: Any) -> Any:

@@ -8,6 +8,8 @@ import sys
 import time
 from importlib import import_module, util
 
+from .place import ROOT
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Dict, List, Optional, Set
@@ -19,6 +21,8 @@ _JOBS = os.path.join(os.path.realpath(os.environ.get("FNODE_HOME", os.sep)), "jo
 _HOMES = os.path.join(_JOBS, "homes", "")
 # As in `foundations._home`, which a server must not import for every job.
 SHORT_PATHS = ("/dev/shm/.fn", "/tmp/.fn")
+# The files of all jobs are below these.
+JOB_PATHS = (_JOBS, *SHORT_PATHS, *([ROOT + os.sep] if ROOT else []))
 _STANDARD_LIBRARY = os.path.dirname(os.__file__) + os.sep
 # The server does not have these variables, because they differ from job to job.
 _JOB_VARIABLES = ("FNODE_", "FOUNDATIONS_", "MLFLOW_TRACKING_TOKEN", "MASTER_PORT")
@@ -37,7 +41,7 @@ class UnsafeModuleError(Exception):
 
 def is_installed(path: str) -> bool:
     """Whether a file belongs to Python or to an installed package. Users edit other files at any time."""
-    if path.startswith((_JOBS, *SHORT_PATHS)) and not path.startswith(_HOMES):
+    if path.startswith(JOB_PATHS) and not path.startswith(_HOMES):
         return False
     return path.startswith((_SDK, _STANDARD_LIBRARY)) or "/site-packages/" in path or "/dist-packages/" in path
 

@@ -17,9 +17,9 @@ import sys
 import warnings
 from importlib.machinery import FileFinder
 
-from . import compiled
+from . import compiled, place
 from .orders import receive_job
-from .preload import SHORT_PATHS, is_installed
+from .preload import JOB_PATHS, is_installed
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ class ReusableProcess:
         self._show_job = show_job
         self._roots = _roots(directory)
         # This directory contains the directories and checkpoints of all attempts.
-        self._jobs = (*(root.rsplit(os.sep, 2)[0] + os.sep for root in self._roots), *SHORT_PATHS)
+        self._jobs = (*(root.rsplit(os.sep, 2)[0] + os.sep for root in self._roots if not place.ROOT), *JOB_PATHS)
         self._path = list(sys.path)
         # The keys of `sys.path_importer_cache` that are the same for all jobs.
         self._installed_paths: Set[str] = set()
@@ -109,6 +109,7 @@ class ReusableProcess:
             # The runner has closed the socket.
             os._exit(0)
         _reset_peak_memory()
+        place.mount(variables, replaces=True, is_last=False)
         os.chdir(directory)
         self._move_paths(directory)
         self._set_variables(variables)
@@ -234,14 +235,14 @@ class ReusableProcess:
                 self._installed_paths.add(path)
                 continue
             finder, moved = finders.pop(path), rename(path)
-            if type(finder) is FileFinder and moved != path:
+            if type(finder) is FileFinder and path.startswith(old_roots):
                 # This skips the other path hooks. The directory is listed again, because a job may have added files.
                 finder.path, finders[moved] = moved, finder
                 finder.invalidate_caches()
         added = [path for path in sys.path if path not in self._path and is_installed(str(path) + os.sep)]
         sys.path[:] = self._path = [*map(rename, self._path), *added]
         self._reporter.move(rename)
-        compiled.move(rename)
+        compiled.move(rename, old_roots)
 
 
 def _roots(directory: str) -> Tuple[str, str]:

@@ -12,7 +12,7 @@ import sys
 import time
 from importlib import import_module
 
-from . import reuse
+from . import place, reuse
 from .orders import receive_job
 
 TYPE_CHECKING = False
@@ -51,6 +51,7 @@ class Template:
 
     def become_job(self, pipe: int, preloader: Preloader, notes: str) -> List[str]:
         """Call this in a child of the server. Returns the words of the job's command after the options of Python."""
+        place.separate()
         # The parent ends, and the runner adopts its child. Only a parent can get the exit status of a process.
         if os.fork() != 0:
             os._exit(0)
@@ -68,6 +69,7 @@ class Template:
             pass
         os.close(pipe)
         try:
+            place.mount(variables, replaces=False, is_last=own_socket is None)
             os.chdir(directory)
             words = command[next(at for at in range(1, len(command)) if command[at] == "-m" or command[at][0] != "-") :]
             obstacle = self._take_on(command, words, variables, preloader)

@@ -42,8 +42,8 @@ impl Settings {
 
     fn warn_of_restrictions(&self) {
         if wants_isolation() && !can_hide_files() {
-            say("fnode: warning: jobs can read the keys and secrets of the node, because this user cannot create \
-                 namespaces; fnode doctor says what to do");
+            say("fnode: warning: jobs can read the keys and secrets of the node, and their path changes with each \
+                 attempt, because this user cannot create namespaces; fnode doctor says what to do");
         }
         let has_podman = self.config.containers.engines.contains(&Podman) && Podman.program().is_some();
         if has_podman && !rustix::process::geteuid().is_root() && rustix::thread::no_new_privs() == Ok(true) {

@@ -199,12 +199,24 @@ impl BlobLink {
         providers: &[NodeId],
         dest: &Path,
     ) -> Result<Result<(), UnpackError>, NodeError> {
+        self.unpack_dated(manifest, providers, dest, None).await
+    }
+
+    /// Like [`Self::unpack_bundle`]. The files of a `checkout` keep their times from job to job.
+    pub(crate) async fn unpack_dated(
+        &self,
+        manifest: ContentId,
+        providers: &[NodeId],
+        dest: &Path,
+        checkout: Option<blobs::Checkout>,
+    ) -> Result<Result<(), UnpackError>, NodeError> {
         let mut repairs = 0;
         loop {
             let files = self.fetch_bundle(manifest, providers).await?;
-            let (blobs, dest) = (self.blobs.clone(), dest.to_owned());
+            let (blobs, dest, checkout) = (self.blobs.clone(), dest.to_owned(), checkout.clone());
             let unpack = move || {
-                let unpacked = blobs.unpack(&files, &dest);
+                let times = checkout.map(|checkout| blobs.times_in(&checkout, &files)).unwrap_or_default();
+                let unpacked = blobs.unpack_dated(&files, &dest, &times);
                 if unpacked.as_ref().is_err_and(UnpackError::is_repairable) {
                     // Find all damaged files now, so that they are fetched together.
                     for (id, _) in files.contents() {

@@ -6,7 +6,7 @@
 //! Both are prepared once, and entering them takes microseconds per job. The same restrictions apply to the
 //! installation of packages (`install.rs`). `docs/isolation.md` explains what they protect.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _, pipe};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
@@ -22,7 +22,8 @@ use rustix::fs::{CWD, Mode, OFlags, StatVfsMountFlags, fstatvfs, openat};
 use super::launch::LaunchStep;
 use super::log::note;
 use super::ssh_settings::{self, SYSTEM_SETTINGS};
-use crate::protocol::JOBS_DIR;
+use crate::place::ROOT;
+use crate::protocol::{JOBS_DIR, StartOrder};
 
 /// Name of an environment variable. With `FNODE_ISOLATION=0`, jobs can see and signal everything that the node's user
 /// can.
@@ -75,6 +76,8 @@ pub(super) struct Confinement {
     /// Whether to prevent jobs from gaining privileges, for example with `sudo`. The kernel requires this from
     /// unprivileged users.
     is_without_privileges: bool,
+    /// The directory with those of all attempts, if the views have a place to mount one (`place.rs`).
+    jobs: Option<PathBuf>,
 }
 
 /// A view of the file system for jobs.
@@ -83,6 +86,7 @@ struct View {
     /// `None` if the runner is root, because then it needs no user namespace.
     user: Option<OwnedFd>,
     mounts: OwnedFd,
+    has_mount_point: bool,
 }
 
 /// Whether the isolation of jobs is turned on.
@@ -107,7 +111,19 @@ impl Confinement {
         };
         let view = make(false);
         let view_of_others = if rustix::process::geteuid().is_root() { make(true) } else { None };
-        Self::with(view, view_of_others)
+        // A node that runs in a job may have its own files there.
+        let is_free = home.canonicalize().is_ok_and(|home| !home.starts_with(ROOT));
+        let can_mount = is_free && view.as_ref().is_some_and(|view| view.has_mount_point);
+        Self { jobs: can_mount.then(|| home.join(JOBS_DIR)), ..Self::with(view, view_of_others) }
+    }
+
+    pub(super) fn has_fixed_path(&self) -> bool {
+        self.jobs.is_some()
+    }
+
+    /// The directory that the process of `order` needs at [`ROOT`].
+    pub(super) fn mounted_for(&self, order: &StartOrder) -> Option<PathBuf> {
+        self.jobs.as_ref().filter(|_| order.cwd.starts_with(ROOT)).map(|jobs| jobs.join(order.attempt.file_name()))
     }
 
     /// Prepares the restrictions for installing packages into `environments/KEY`. The installer can read the other
@@ -133,7 +149,15 @@ impl Confinement {
         let ruleset = signal_scope().ok();
         let filter = if ruleset.is_none() { Some(SyscallFilter::sparing(std::process::id())) } else { None };
         let is_without_privileges = !rustix::process::geteuid().is_root() && view.is_none();
-        Self { ruleset, filter, tag_lock: SyscallFilter::locking_tags(), view, view_of_others, is_without_privileges }
+        Self {
+            ruleset,
+            filter,
+            tag_lock: SyscallFilter::locking_tags(),
+            view,
+            view_of_others,
+            is_without_privileges,
+            jobs: None,
+        }
     }
 
     /// The restrictions for kernels without Landlock's signal scope. They protect the process `pid`.
@@ -155,6 +179,7 @@ impl Confinement {
         is_other_user: bool,
         may_signal: bool,
         keeps_tag: bool,
+        mount: Option<[&CStr; 2]>,
     ) -> Result<(), (LaunchStep, c_int)> {
         // SAFETY: these are system calls with descriptors that `self` keeps open. They do not write to memory.
         #[expect(unsafe_code, reason = "runs between clone and exec, where only system calls are allowed")]
@@ -165,6 +190,14 @@ impl Confinement {
                     check(LaunchStep::View, libc::setns(user.as_raw_fd(), libc::CLONE_NEWUSER).into())?;
                 }
                 check(LaunchStep::View, libc::setns(view.mounts.as_raw_fd(), libc::CLONE_NEWNS).into())?;
+                if let Some([source, target]) = mount {
+                    check(LaunchStep::View, libc::unshare(libc::CLONE_NEWNS).into())?;
+                    let (flags, none) = (libc::MS_BIND | libc::MS_REC, std::ptr::null());
+                    check(
+                        LaunchStep::View,
+                        libc::mount(source.as_ptr(), target.as_ptr(), none, flags, none.cast()).into(),
+                    )?;
+                }
             }
             if may_signal {
                 return Ok(());
@@ -347,7 +380,8 @@ impl View {
 
     fn open(pid: i32, is_root: bool) -> io::Result<Self> {
         let open = |name: &str| File::open(format!("/proc/{pid}/ns/{name}")).map(OwnedFd::from);
-        Ok(Self { user: if is_root { None } else { Some(open("user")?) }, mounts: open("mnt")? })
+        let has_mount_point = Path::new(&format!("/proc/{pid}/root{ROOT}")).is_dir();
+        Ok(Self { user: if is_root { None } else { Some(open("user")?) }, mounts: open("mnt")?, has_mount_point })
     }
 }
 
@@ -375,6 +409,8 @@ pub(crate) fn bind_mount(source: &Path, target: &Path) -> io::Result<()> {
 /// accessible again, in this order. Each name comes with a flag that says whether it is writable.
 fn hide(home: &Path, is_root: bool, for_others: bool, visible: &[(String, bool)]) -> io::Result<()> {
     enter_own_mounts()?;
+    // Without it, jobs have their real paths, and the daemon warns.
+    let _ = add_mount_point(Path::new(ROOT));
     let open = |name: &str| openat(CWD, home.join(name), OFlags::PATH | OFlags::DIRECTORY, Mode::empty());
     let kept: Vec<_> =
         visible.iter().filter_map(|(name, writable)| Some((name, *writable, open(name).ok()?))).collect();
@@ -411,6 +447,26 @@ fn hide(home: &Path, is_root: bool, for_others: bool, visible: &[(String, bool)]
     // Every daemon creates a new socket. The link always refers to the current one.
     std::os::unix::fs::symlink("run/cache.sock", home.join("cache.sock"))?;
     mount(None, home, libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY | kept_flags(home)?)
+}
+
+/// Creates the directory `path` only in this namespace. Its parent is replaced by a copy, in which all entries are mounted.
+fn add_mount_point(path: &Path) -> io::Result<()> {
+    let parent = path.ancestors().take(3).find(|dir| dir.is_dir());
+    let Some(parent) = parent.filter(|dir| *dir != path) else { return Ok(()) };
+    let covered = File::open(parent)?;
+    let entries = fs::read_dir(format!("/proc/self/fd/{}", covered.as_raw_fd()))?;
+    cover(parent)?;
+    for entry in entries.flatten() {
+        let (source, copy) = (entry.path(), parent.join(entry.file_name()));
+        if let Ok(target) = source.read_link() {
+            std::os::unix::fs::symlink(target, copy)?;
+        } else {
+            if source.is_dir() { fs::create_dir(&copy) } else { fs::write(&copy, "") }?;
+            mount(Some(&source), &copy, libc::MS_BIND | libc::MS_REC)?;
+        }
+    }
+    fs::create_dir_all(path)?;
+    mount(None, parent, libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY | kept_flags(parent)?)
 }
 
 /// If `home` is a default data directory, the places where all machines with the same home of the user have theirs.

@@ -89,6 +89,17 @@ impl RunnerFiles {
         self.directory.join("endings")
     }
 
+    /// Whether `runner` can mount the directories of jobs at their fixed path. Earlier versions leave no such note.
+    #[must_use]
+    pub fn has_fixed_path(&self, runner: ProcessId) -> bool {
+        let (path, text) = self.fixed_path_note(runner);
+        fs::read_to_string(path).is_ok_and(|found| found == text)
+    }
+
+    pub(super) fn fixed_path_note(&self, runner: ProcessId) -> (PathBuf, String) {
+        (self.directory.join("fixed-path"), format!("{} {}\n", runner.pid, runner.start_time))
+    }
+
     /// Reads the pid file. Returns `None` if its runner has exited.
     #[must_use]
     pub fn live_runner(&self) -> Option<RunnerRecord> {

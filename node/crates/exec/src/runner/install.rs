@@ -96,6 +96,7 @@ fn install(order: &InstallOrder, command: &[OsString]) -> io::Result<ExitStatus>
             arguments: &arguments,
             environment: &variables.collect::<Result<Vec<_>, _>>()?,
             directory: &CString::new(order.directory.as_os_str().as_bytes())?,
+            mount: None,
             stdout: io::stdout().as_fd(),
             stderr: io::stderr().as_fd(),
             tag: super::tags::of_installation(),

@@ -27,6 +27,8 @@ pub(super) struct Launch<'a> {
     pub(super) arguments: &'a [CString],
     pub(super) environment: &'a [CString],
     pub(super) directory: &'a CStr,
+    /// A directory, and the path at which only this process sees it.
+    pub(super) mount: Option<[&'a CStr; 2]>,
     pub(super) stdout: BorrowedFd<'a>,
     pub(super) stderr: BorrowedFd<'a>,
     /// The tag of the attempt, stored as the limit of file locks. Linux has ignored this limit since version 2.4, so it
@@ -73,6 +75,7 @@ struct RawLaunch<'a> {
     arguments: *const *const c_char,
     environment: *const *const c_char,
     directory: *const c_char,
+    mount: Option<[&'a CStr; 2]>,
     stdout: RawFd,
     stderr: RawFd,
     tag: Option<u64>,
@@ -108,6 +111,7 @@ pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched,
         arguments: arguments.as_ptr(),
         environment: environment.as_ptr(),
         directory: launch.directory.as_ptr(),
+        mount: launch.mount,
         stdout: launch.stdout.as_raw_fd(),
         stderr: launch.stderr.as_raw_fd(),
         tag: launch.tag,
@@ -184,7 +188,7 @@ fn become_program(plan: &mut RawLaunch<'_>) -> (LaunchStep, c_int) {
                 let limit = libc::rlimit { rlim_cur: tag, rlim_max: tag };
                 check(LaunchStep::Limits, libc::setrlimit(libc::RLIMIT_LOCKS, &raw const limit))?;
             }
-            plan.confinement.enter(plan.account.is_some(), plan.may_signal, plan.tag.is_some())?;
+            plan.confinement.enter(plan.account.is_some(), plan.may_signal, plan.tag.is_some(), plan.mount)?;
             if let Some(account) = plan.account {
                 let (groups, user, group) = (&account.groups, account.uid, account.gid);
                 let set = |result: i64| check(LaunchStep::User, if result < 0 { -1 } else { 0 });

@@ -179,7 +179,10 @@ fn run(args: Args) -> Result<(), RunnerFailure> {
     let cgroups = moved.and_then(|moved| Cgroups::detect(files.directory(), moved).map_err(|why| why.to_string()));
     let cgroups = cgroups.inspect_err(|reason| note(format_args!("jobs get no cgroups: {reason}"))).ok();
     let home = files.directory().parent().unwrap_or(files.directory());
-    let spawner = Spawner::new(Confinement::prepare(home)).map_err(system("open /dev/null"))?;
+    let (confinement, (path, text)) = (Confinement::prepare(home), files.fixed_path_note(record.process));
+    // Without this note, the daemon gives jobs their real paths.
+    let _ = if confinement.has_fixed_path() { std::fs::write(path, text) } else { std::fs::remove_file(path) };
+    let spawner = Spawner::new(confinement).map_err(system("open /dev/null"))?;
     note(format_args!("runner {} of fnode {}", record.process.pid, env!("CARGO_PKG_VERSION")));
     let respawns = std::env::var_os(RESPAWN_VARIABLE).is_none_or(|value| value != "0");
     let daemon = DaemonCommand::new(if respawns { args.daemon } else { Vec::new() }, files.clone());

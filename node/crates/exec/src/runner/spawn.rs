@@ -15,6 +15,7 @@ use rustix::io::Errno;
 
 use super::confine::Confinement;
 use super::launch::{Launch, LaunchStep, Stack, launch};
+use crate::place::{ROOT, real};
 use crate::process::{now_ticks, read_row};
 use crate::protocol::{Account, LOG_MODE, MARKER, Output, ProcessId, Rights, StartOrder, TEXT_MAX};
 
@@ -84,7 +85,9 @@ impl Spawner {
         place: ProcessMarks<'_>,
     ) -> Result<Spawned, StartFailure> {
         check(order)?;
-        let mut programs = find_programs(order)?;
+        let mounted = self.confinement.mounted_for(order);
+        let mounted = mounted.as_deref();
+        let mut programs = find_programs(order, mounted)?;
         if rights.account.is_none() {
             // The job has the same user as the runner, so it can execute the first program that the runner can execute.
             programs.truncate(1);
@@ -94,7 +97,7 @@ impl Spawner {
         let stdout = stdout.as_ref().map_or(null, File::as_fd);
         // A server belongs to no attempt. Its jobs write their own markers over this one.
         let marker = if place.server_socket.is_some() { "-".repeat(MARKER_ROOM) } else { order.attempt.to_string() };
-        let texts = Texts::of(order, &programs, &marker)
+        let texts = Texts::of(order, &programs, &marker, mounted)
             .map_err(|_| system("the command or environment contains a zero byte"))?;
         // The engine of a container needs the real file system, and programs that gain privileges.
         let none = Confinement::default();
@@ -108,6 +111,7 @@ impl Spawner {
                 arguments: &texts.arguments,
                 environment: &texts.environment,
                 directory: &texts.directory,
+                mount: texts.mount.as_ref().map(|paths| paths.each_ref().map(CString::as_c_str)),
                 stdout: place.server_socket.or(place.session_socket).unwrap_or(stdout),
                 stderr: stderr.as_ref().map_or(if order.stderr == order.stdout { stdout } else { null }, File::as_fd),
                 tag: place.tag,
@@ -118,7 +122,9 @@ impl Spawner {
             },
         );
         self.oom_score.restore();
-        let launched = launched.map_err(|(step, error)| explain(step, &error, order))?;
+        let launched = launched.map_err(|(step, error)| {
+            explain(step, &error, &StartOrder { cwd: real(&order.cwd, mounted), ..order.clone() })
+        })?;
         let after = now_ticks();
         let pid = launched.pid;
         // The kernel sets the start time between these two readings of the clock. It must be read from `/proc` only if
@@ -134,10 +140,11 @@ struct Texts {
     arguments: Vec<CString>,
     environment: Vec<CString>,
     directory: CString,
+    mount: Option<[CString; 2]>,
 }
 
 impl Texts {
-    fn of(order: &StartOrder, programs: &[PathBuf], marker: &str) -> Result<Self, NulError> {
+    fn of(order: &StartOrder, programs: &[PathBuf], marker: &str, mounted: Option<&Path>) -> Result<Self, NulError> {
         let path = |path: &Path| CString::new(path.as_os_str().as_bytes());
         let variables =
             order.env.iter().filter(|(name, _)| *name != MARKER).map(|(name, value)| format!("{name}={value}"));
@@ -151,6 +158,10 @@ impl Texts {
                 .collect::<Result<_, _>>()?,
             environment: variables.chain([marker]).map(CString::new).collect::<Result<_, _>>()?,
             directory: path(&order.cwd)?,
+            mount: match mounted {
+                Some(dir) => Some([path(dir)?, CString::new(ROOT)?]),
+                None => None,
+            },
         })
     }
 }
@@ -217,7 +228,7 @@ fn check(order: &StartOrder) -> Result<(), StartFailure> {
 
 /// Returns the possible full paths of the order's program, at least one. A name with `/` is relative to `cwd`. Other
 /// names are searched in all directories of the `PATH` of the order.
-fn find_programs(order: &StartOrder) -> Result<Vec<PathBuf>, StartFailure> {
+fn find_programs(order: &StartOrder, mounted: Option<&Path>) -> Result<Vec<PathBuf>, StartFailure> {
     let name = &order.command[0];
     let path = order.env.get("PATH").map_or(PATH_DEFAULT, String::as_str);
     // An empty or relative entry of `PATH` is relative to the job's directory, as it would be in the job itself.
@@ -226,7 +237,7 @@ fn find_programs(order: &StartOrder) -> Result<Vec<PathBuf>, StartFailure> {
     let mut not_executable = false;
     for directory in directories.split(':') {
         let program = order.cwd.join(directory).join(name);
-        match judge(&program) {
+        match judge(&real(&program, mounted)) {
             ProgramStatus::Executable => found.push(program),
             ProgramStatus::NotExecutable => not_executable = true,
             ProgramStatus::Absent => {}
@@ -366,8 +377,9 @@ mod tests {
         file(&cwd.join("b/tool"), 0o755);
         file(&cwd.join("here"), 0o755);
         fs::create_dir(cwd.join("b/folder")).expect("made");
-        let find =
-            |program: &str, path: &str| find_programs(&order(cwd, program, path)).map(|programs| programs[0].clone());
+        let find = |program: &str, path: &str| {
+            find_programs(&order(cwd, program, path), None).map(|programs| programs[0].clone())
+        };
         assert_eq!(find("tool", "none:a:b"), Ok(cwd.join("b/tool")));
         assert_eq!(find("tool", "a"), Err(StartFailure::NotExecutable("tool".to_owned())));
         assert_eq!(find("tool", "none"), Err(StartFailure::CommandNotFound("tool".to_owned())));

@@ -14,7 +14,7 @@ use proto::{AttemptId, GroupSpec, JobRole, Member, codec};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
-use crate::home::{ARTIFACTS_DIR, Home};
+use crate::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR, Home};
 use crate::jobs::Jobs;
 
 /// The parameters file of Foundations, which existing projects read.
@@ -58,8 +58,16 @@ pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
     if let Some(path) = &run.spec.options.checkpoint {
         return work_dir(home, run).join(proto::blob::os_path(path));
     }
-    let job = run.attempt.job;
-    let dir = home.checkpoints().join(job.group.to_string());
+    // It is beside `work` and `tmp`, because a job can rename files only within one mount.
+    let (own, left) =
+        (attempt_dir(home, run.attempt).join(CHECKPOINTS_DIR), left_checkpoint_dir(&home.jobs(), run.attempt.job));
+    if !own.exists() && left.exists() { left } else { own }
+}
+
+/// Where the checkpoint directory waits for the next attempt after a crash of the machine. Attempts that an earlier
+/// release has started write there.
+pub(crate) fn left_checkpoint_dir(jobs: &Path, job: proto::JobId) -> PathBuf {
+    let dir = jobs.join(CHECKPOINTS_DIR).join(job.group.to_string());
     match job.member {
         Member::Only => dir,
         Member::Index(index) => dir.join(index.to_string()),

@@ -126,12 +126,22 @@ pub(crate) struct JobProcesses {
 #[derive(Debug, Default)]
 struct KnownProcesses {
     runner: Option<ProcessId>,
+    has_fixed_path: Option<bool>,
     main: BTreeMap<ProcessId, Arc<Run>>,
 }
 
 impl JobProcesses {
     pub(crate) fn set_runner(&self, runner: ProcessId) {
-        self.known().runner = Some(runner);
+        let mut known = self.known();
+        (known.runner, known.has_fixed_path) = (Some(runner), None);
+    }
+
+    /// Whether the runner can mount the directories of jobs at their fixed path.
+    pub(crate) fn has_fixed_path(&self, home: &crate::home::Home) -> bool {
+        let mut known = self.known();
+        let Some(runner) = known.runner else { return false };
+        let read = || exec::runner::RunnerFiles::new(&home.run()).is_ok_and(|files| files.has_fixed_path(runner));
+        *known.has_fixed_path.get_or_insert_with(read)
     }
 
     pub(crate) fn add(&self, main: ProcessId, run: Arc<Run>) {

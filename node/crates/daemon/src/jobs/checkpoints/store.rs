@@ -173,6 +173,9 @@ pub(super) fn collect(
 /// A program may have resolved the links in the path of its directory. The directory itself may have been moved.
 pub(crate) fn make_links_relative(files: &mut Manifest, root: &std::path::Path, inside: &str) {
     files.make_links_relative(root, inside);
+    if let Some(fixed) = exec::place::fixed(root) {
+        files.make_links_relative(&fixed, inside);
+    }
     if let Some((Ok(parent), name)) = root.parent().map(std::fs::canonicalize).zip(root.file_name()) {
         files.make_links_relative(&parent.join(name), inside);
     }

@@ -195,11 +195,15 @@ fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result
     std::fs::create_dir_all(&artifacts)?;
     let mut readable = vec![dir.clone(), home.run(), home.sdk(), home.blobs(), jobs.programs.exe.clone()];
     readable.extend(jobs.programs.containers.config.mounts.iter().cloned());
-    let writable = [work.clone(), dir.join("tmp"), track, artifacts, checkpoint_dir(home, run), home.cache()];
-    let writable = writable.into_iter().chain(kept_home);
+    let placed = [work.clone(), dir.join("tmp"), artifacts.clone(), dir.join(crate::home::CHECKPOINTS_DIR)].into_iter();
+    let placed =
+        placed.filter(|real| real.exists()).filter_map(|real| Some((real.clone(), exec::place::fixed(&real)?)));
+    let writable = [work.clone(), dir.join("tmp"), track, artifacts, home.cache()];
+    let saves = run.spec.options.checkpoint.is_none().then(|| checkpoint_dir(home, run));
+    let writable = writable.into_iter().chain(saves).chain(kept_home);
     let same = |is_writable| move |path: PathBuf| Mount { source: path.clone(), target: path, is_writable };
     let mounts = readable.into_iter().filter(|path| path.exists()).map(same(false)).chain(writable.map(same(true)));
     // Images that keep their own working directory find the files of the job here.
-    let fixed = [(work, "/job"), (dir.join("tmp"), TEMPORARY)];
-    Ok(mounts.chain(fixed.map(|(source, target)| Mount { source, target: target.into(), is_writable: true })).collect())
+    let fixed = [(work, "/job".into()), (dir.join("tmp"), TEMPORARY.into())].into_iter().chain(placed);
+    Ok(mounts.chain(fixed.map(|(source, target)| Mount { source, target, is_writable: true })).collect())
 }

@@ -26,7 +26,7 @@ const SPARE_MAX: usize = 64;
 /// Maximum number of entries in a directory that is reused. Checking the files of larger ones would block the event
 /// loop.
 const ENTRIES_MAX: usize = 64;
-/// All files get a modification time this far in the past. The first change is then visible also on file systems that
+/// Entries get a modification time this far in the past. The first change is then visible also on file systems that
 /// store times in whole seconds.
 const DATED_BACK: Duration = Duration::from_secs(10);
 
@@ -35,8 +35,7 @@ const DATED_BACK: Duration = Duration::from_secs(10);
 pub(crate) struct AttemptDir {
     group: GroupId,
     dir: PathBuf,
-    checkpoints: PathBuf,
-    /// All entries of the attempt's directory except the log, the directory itself, and the checkpoint directory.
+    /// All entries of the attempt's directory except the log, and the directory itself.
     entries: Vec<(EntryLocation, FileStamp)>,
 }
 
@@ -44,7 +43,6 @@ pub(crate) struct AttemptDir {
 #[derive(Debug)]
 enum EntryLocation {
     Top,
-    Checkpoints,
     Below(PathBuf),
     /// A file that is overwritten for the next trial. Its content may change, but it must stay the same file.
     Overwritten(PathBuf),
@@ -85,26 +83,22 @@ impl AttemptDir {
         if run.attempt.job.member == Member::Only || layout::is_bare(&run.spec) {
             return None;
         }
-        let mut remembered = Self {
-            group: run.attempt.job.group,
-            dir: layout::attempt_dir(home, run.attempt),
-            checkpoints: layout::checkpoint_dir(home, run),
-            entries: Vec::new(),
-        };
+        if fs::read_dir(layout::checkpoint_dir(home, run)).ok()?.next().is_some() {
+            return None;
+        }
+        let mut remembered =
+            Self { group: run.attempt.job.group, dir: layout::attempt_dir(home, run.attempt), entries: Vec::new() };
         let overwritten = if is_trial(&run.spec) { prepare::files_of_trial(home, run).to_vec() } else { Vec::new() };
         remembered.read(&layout::log_path(home, run.attempt), run.spec.capture, &overwritten).ok()?;
         Some(remembered)
     }
 
     fn read(&mut self, log: &Path, has_log: bool, overwritten: &[PathBuf]) -> io::Result<()> {
-        if fs::read_dir(&self.checkpoints)?.next().is_some() {
-            return Err(io::ErrorKind::DirectoryNotEmpty.into());
-        }
         if has_log {
             // The log must exist now, because creating it later would change the directory.
             job_files::append_to(log, LOG_MODE)?;
         }
-        let mut places = vec![EntryLocation::Checkpoints];
+        let mut places = Vec::new();
         let mut unread = vec![PathBuf::new()];
         while let Some(below) = unread.pop() {
             for entry in fs::read_dir(self.dir.join(&below))? {
@@ -130,7 +124,10 @@ impl AttemptDir {
         for place in places {
             let path = self.path(&place);
             let times = Timestamps { last_access: ago, last_modification: ago };
-            rustix::fs::utimensat(CWD, &path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+            // Submitted files have their own times, which are in the past, too.
+            if !(path.starts_with(self.dir.join("work")) && path.is_file()) {
+                rustix::fs::utimensat(CWD, &path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+            }
             let stamp = FileStamp::of(&fs::symlink_metadata(&path)?, &place);
             self.entries.push((place, stamp));
         }
@@ -140,7 +137,6 @@ impl AttemptDir {
     fn path(&self, place: &EntryLocation) -> PathBuf {
         match place {
             EntryLocation::Top => self.dir.clone(),
-            EntryLocation::Checkpoints => self.checkpoints.clone(),
             EntryLocation::Below(path) | EntryLocation::Overwritten(path) => self.dir.join(path),
         }
     }
@@ -155,10 +151,9 @@ impl AttemptDir {
 
     /// Renames the directory for `run`.
     fn hand_over(&mut self, home: &Home, run: &Run) -> io::Result<()> {
-        let checkpoints = layout::checkpoint_dir(home, run);
-        // Fails if an earlier attempt of this job has left checkpoints.
-        fs::rename(&self.checkpoints, &checkpoints)?;
-        self.checkpoints = checkpoints;
+        if layout::left_checkpoint_dir(&home.jobs(), run.attempt.job).exists() {
+            return Err(io::Error::other("an earlier attempt has left checkpoints"));
+        }
         let dir = layout::attempt_dir(home, run.attempt);
         fs::rename(&self.dir, &dir)?;
         self.dir = dir;
@@ -182,14 +177,15 @@ impl AttemptDir {
         }
         // Truncating first would make ext4 write the file to the disk at once, which is slow.
         file.write_all(bytes)?;
-        if meta.len() > bytes.len() as u64 { file.set_len(bytes.len() as u64) } else { Ok(()) }
+        if meta.len() > bytes.len() as u64 {
+            file.set_len(bytes.len() as u64)?;
+        }
+        if path.ends_with(layout::PARAMS_FILE) { file.set_modified(blobs::time_of_content(bytes)) } else { Ok(()) }
     }
 
     /// Removes the directory.
     pub(crate) fn remove(&self) {
         let _ = job_files::remove_tree(&self.dir);
-        // This removes the directory only if it is empty.
-        let _ = fs::remove_dir(&self.checkpoints);
     }
 }
 
@@ -247,6 +243,13 @@ pub(crate) fn take_unneeded_dirs(jobs: &Path, held: &[String]) -> Option<PathBuf
     let target = jobs.join(format!("unneeded-{:016x}", rand::random::<u64>()));
     fs::create_dir(&target).ok()?;
     for name in unneeded {
+        if let Some(attempt) = name.to_str().and_then(proto::AttemptId::from_file_name) {
+            let (saved, left) =
+                (jobs.join(&name).join(CHECKPOINTS_DIR), layout::left_checkpoint_dir(jobs, attempt.job));
+            if fs::read_dir(&saved).is_ok_and(|mut files| files.next().is_some()) {
+                let _ = fs::create_dir_all(&left).and_then(|()| fs::rename(saved, left));
+            }
+        }
         // If this fails, the next start tries it again.
         let _ = fs::rename(jobs.join(&name), target.join(&name));
     }
@@ -342,7 +345,7 @@ mod tests {
             }),
             ("a second name", |dir| fs::hard_link(dir.dir.join("work/data/x"), dir.dir.join("x")).unwrap()),
             ("a temporary file", |dir| fs::write(dir.dir.join("tmp/x"), "").unwrap()),
-            ("a checkpoint", |dir| fs::write(dir.checkpoints.join("x"), "").unwrap()),
+            ("a checkpoint", |dir| fs::write(dir.dir.join("checkpoints/x"), "").unwrap()),
             ("a metric", |dir| fs::write(dir.dir.join("track"), "").unwrap()),
         ];
         for (index, (what, change)) in (1..).zip(changes) {
@@ -384,8 +387,8 @@ mod tests {
         let (home, again) = (Home::new(base.path()), run(2));
         let mut spare = SpareDirs::default();
         assert!(spare.keep(made(&home, &run(1))).is_none());
-        let checkpoints = layout::checkpoint_dir(&home, &again);
-        fs::create_dir(&checkpoints).unwrap();
+        let checkpoints = layout::left_checkpoint_dir(&home.jobs(), again.attempt.job);
+        fs::create_dir_all(&checkpoints).unwrap();
         fs::write(checkpoints.join("epoch-3"), "").unwrap();
         assert!(
             spare.take(&home, &again).is_none(),

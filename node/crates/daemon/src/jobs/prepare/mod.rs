@@ -4,6 +4,7 @@
 pub(crate) mod directories;
 pub(crate) mod inherited;
 mod missing;
+pub(crate) mod place;
 pub(crate) mod short_paths;
 pub(crate) mod steps;
 pub(crate) mod variables;
@@ -23,7 +24,7 @@ use proto::{GroupId, GroupSpec, NodeId};
 use crate::bundle::unpack_failure;
 use crate::error::NodeError;
 use crate::error::system;
-use crate::home::Home;
+use crate::home::{CHECKPOINTS_DIR, Home};
 use crate::jobs::Jobs;
 use crate::jobs::accounts::{self, User};
 use crate::jobs::attempt::layout::{
@@ -139,7 +140,11 @@ fn write_params(spec: &GroupSpec, work: &Path) -> Result<(), StartFailure> {
 
 /// The bundle may have a link with the name of the file, which must not be followed.
 fn write_anew(path: &Path, text: &str) -> Result<(), StartFailure> {
-    let write = || std::fs::File::create_new(path)?.write_all(text.as_bytes());
+    let write = || {
+        let mut file = std::fs::File::create_new(path)?;
+        file.write_all(text.as_bytes())?;
+        file.set_modified(blobs::time_of_content(text.as_bytes()))
+    };
     write().or_else(|_| std::fs::remove_file(path).and_then(|()| write())).map_err(|error| system(&error))
 }
 
@@ -157,7 +162,8 @@ pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Pr
         let prepare = || {
             make_dirs(&jobs, &run)?;
             let work = work_dir(&jobs.context.home, &run);
-            bundle.unpack(&work).map_err(unpack_failure)?;
+            let times = jobs.context.blobs.times_in(&checkout(&run), &bundle.manifest);
+            bundle.unpack(&work, &times).map_err(unpack_failure)?;
             write_params(&run.spec, &work)?;
             with_new_dir(&jobs, &run)
         };
@@ -176,6 +182,9 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     }
     let mut env = secrets(jobs, run).await?;
     make_dirs(jobs, run)?;
+    if may_continue(run) || spec.round().len() > 1 {
+        place::warn_unless_fixed(jobs, run);
+    }
     let (earlier, workspace) = (steps::begin(jobs, run).await?, Hosted::of(&jobs.workspaces, run));
     let work = work_dir(&jobs.context.home, run);
     if let Some(bundle) = spec.bundle {
@@ -277,9 +286,15 @@ fn submitter_of(jobs: &Jobs, group: GroupId) -> Option<NodeId> {
     Some(jobs.context.group(group).ok()??.submitted?.position.log.author)
 }
 
+fn checkout(run: &Run) -> blobs::Checkout {
+    let submission =
+        if let proto::JobRole::Trial(trial) = &run.spec.role { trial.sweep } else { run.attempt.job.group };
+    blobs::Checkout { user: run.spec.user.clone(), project: run.spec.project.clone(), submission }
+}
+
 /// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
 async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: &Path) -> Result<(), StartFailure> {
-    match jobs.context.blob_link.unpack_bundle(id, &run.providers, work).await {
+    match jobs.context.blob_link.unpack_dated(id, &run.providers, work, Some(checkout(run))).await {
         Ok(unpacked) => unpacked.map_err(unpack_failure),
         Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
         Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),
@@ -346,6 +361,8 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         }
         job_files::repair_directory(&home.checkpoints())?;
         if run.spec.options.checkpoint.is_none() {
+            let _ =
+                std::fs::rename(layout::left_checkpoint_dir(&home.jobs(), run.attempt.job), dir.join(CHECKPOINTS_DIR));
             std::fs::create_dir_all(checkpoint_dir(home, run))?;
         }
         trials::record_params(home, run)?;
@@ -375,7 +392,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
     }
     // The process that waits for an external process must be allowed to pass signals on to it.
     let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
-    let start = StartOrder {
+    let mut start = StartOrder {
         attempt: run.attempt,
         command: meeting::launched(jobs, spec, trials::with_params_path(command(jobs, spec, &env), spec, &cwd)),
         cwd,
@@ -389,6 +406,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
         cleanup_dir: bare.then_some(dir),
         after: None,
     };
+    place::apply(jobs, run, &mut start);
     JobOrder { start, rights }
 }
 

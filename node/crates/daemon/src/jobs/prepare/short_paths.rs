@@ -1,4 +1,4 @@
-//! Gives the directory of each attempt a second, short path, for `TMPDIR`. Frameworks put sockets there, and the path
+//! Gives an attempt without the fixed path a short one, for `TMPDIR`. Frameworks put sockets there, and the path
 //! of a socket has at most 107 bytes. The short path is a link, so the files stay with the attempt.
 //!
 //! The links of a node are in one directory, which has a random name and exists only while it is needed. Other users

@@ -23,7 +23,8 @@ pub(crate) fn variables(
     extra: BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let (spec, home, job) = (&run.spec, &jobs.context.home, run.attempt.job);
-    let dir = jobs.short_paths.make(run.attempt).unwrap_or_else(|| attempt_dir(home, run.attempt));
+    let short = if super::place::is_fixed(jobs, spec) { None } else { jobs.short_paths.make(run.attempt) };
+    let dir = short.unwrap_or_else(|| attempt_dir(home, run.attempt));
     let is_bare = is_bare(spec);
     let mut env = jobs.programs.variables.clone();
     let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);

@@ -87,7 +87,9 @@ impl<'a> WarmPlan<'a> {
         let mut env: BTreeMap<_, _> = shared.map(|(name, value)| (name.clone(), value.clone())).collect();
         if let Some(path) = env.get_mut("PYTHONPATH") {
             // The server must not import code from the directory of a job.
-            let is_outside = |part: &&str| part.starts_with('/') && !part.contains(&self.directory);
+            let is_inside =
+                |part: &str| part.contains(&self.directory) || Path::new(part).starts_with(crate::place::ROOT);
+            let is_outside = |part: &&str| part.starts_with('/') && !is_inside(part);
             *path = path.split(':').filter(is_outside).collect::<Vec<_>>().join(":");
         }
         env.remove(crate::environment::PROJECT_VARIABLE);

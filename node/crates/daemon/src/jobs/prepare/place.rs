@@ -1,0 +1,54 @@
+//! Decides whether a job sees its directory at the fixed path (`exec::place`), and writes that path into its order.
+
+use exec::place::{REAL_VARIABLE, ROOT};
+use exec::protocol::{StartOrder, WARM_VARIABLE};
+use proto::core_io::Run;
+use proto::{GroupSpec, JobRole};
+
+use crate::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR};
+use crate::jobs::Jobs;
+use crate::jobs::attempt::layout::{attempt_dir, is_bare, note_in_log};
+
+/// Tells a server for warm starts that its jobs need mount namespaces.
+const WARM_ROOT_VARIABLE: &str = "FNODE_WARM_ROOT";
+
+/// The other jobs keep nothing in their directory, or work in another one.
+fn wants_fixed(spec: &GroupSpec) -> bool {
+    let is_server = matches!(spec.role, JobRole::Replica { .. } | JobRole::Workspace(_));
+    !is_bare(spec) && !is_server && spec.external_process.is_none()
+}
+
+pub(crate) fn is_fixed(jobs: &Jobs, spec: &GroupSpec) -> bool {
+    wants_fixed(spec) && (jobs.processes.has_fixed_path(&jobs.context.home) || proto::image::has_image(spec))
+}
+
+/// Replaces the real paths in an order.
+pub(super) fn apply(jobs: &Jobs, run: &Run, order: &mut StartOrder) {
+    let dir = attempt_dir(&jobs.context.home, run.attempt).display().to_string();
+    if is_fixed(jobs, &run.spec) {
+        for text in order.env.values_mut().chain(&mut order.command).filter(|text| text.contains(&dir)) {
+            for name in ["work", "tmp", ARTIFACTS_DIR, CHECKPOINTS_DIR] {
+                *text = text.replace(&format!("{dir}/{name}"), &format!("{ROOT}/{name}"));
+            }
+        }
+        if let Some(fixed) = exec::place::fixed(&order.cwd) {
+            order.cwd = fixed;
+        }
+        if order.env.contains_key(WARM_VARIABLE) {
+            order.env.insert(WARM_ROOT_VARIABLE.to_owned(), ROOT.to_owned());
+        }
+    }
+    order.env.insert(REAL_VARIABLE.to_owned(), dir);
+}
+
+/// Call this for a job that has checkpoints or several ranks.
+pub(super) fn warn_unless_fixed(jobs: &Jobs, run: &Run) {
+    if run.spec.capture && wants_fixed(&run.spec) && !is_fixed(jobs, &run.spec) {
+        let text = format!(
+            "warning: node {} cannot give this job a mount namespace, so its directory has another path in each attempt \
+             and on each rank, and a saved path of the best checkpoint leads nowhere; run fnode doctor there",
+            jobs.context.name
+        );
+        note_in_log(jobs, run, &text);
+    }
+}
