@@ -244,7 +244,7 @@ fn is_unchanged(entry: &WalkedEntry, original: &Manifest, cache: &StatCache) -> 
 /// Whether the job has written a file of its bundle. It is then an output, also if its content is the same.
 fn is_written(entry: &WalkedEntry, cache: &StatCache) -> bool {
     let WalkedKind::File { stamp, .. } = &entry.kind else { return false };
-    cache.stamp(&entry.path).map_or(!stamp.has_whole_second(), |unpacked| !unpacked.has_same_bytes(stamp))
+    cache.stamp(&entry.path).map_or(!stamp.has_unpacked_time(), |unpacked| !unpacked.has_same_bytes(stamp))
 }
 
 /// Returns the path of a file that cannot be collected, and the reason. Errors that affect the whole directory are

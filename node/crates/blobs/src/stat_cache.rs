@@ -59,9 +59,9 @@ impl Stamp {
         (self.size, self.mtime_ns, self.inode) == (other.size, other.mtime_ns, other.inode)
     }
 
-    /// Whether the modification time is a whole second, as after unpacking.
-    pub(super) fn has_whole_second(&self) -> bool {
-        self.mtime_ns % 1_000_000_000 == 0
+    /// Whether the modification time was set by unpacking. A write sets both times, and rarely to a round number.
+    pub(super) fn has_unpacked_time(&self) -> bool {
+        self.mtime_ns % super::times::STEP_NS == 0 && self.mtime_ns != self.ctime_ns
     }
 
     /// Whether a write immediately after `taken_ns` would change the modification time.

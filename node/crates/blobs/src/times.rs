@@ -20,6 +20,8 @@ use super::store::BlobStore;
 use super::transfer::fetch::lock;
 
 const SECOND_NS: i64 = 1_000_000_000;
+/// The times of unpacked files are multiples of this. That tells them from files which the job has written.
+pub(super) const STEP_NS: i64 = 10_000;
 /// A time is this far in the past when its job starts, so that each write changes it. That is one tick of the kernel.
 const PAST_NS: i64 = 11_000_000;
 /// Maximum wait for a second that a path has not had. After a burst, or if the clock was set back, the hash decides.
@@ -83,7 +85,8 @@ impl BlobStore {
     /// The time for each entry of a job's bundle. Waits for the next second if a path has changed twice in this one.
     #[must_use]
     pub fn times_in(&self, checkout: &Checkout, manifest: &Manifest) -> Vec<SystemTime> {
-        self.with_times(|given, now| given.choose(checkout, manifest, now)).into_iter().map(time).collect()
+        let times = self.with_times(|given, now| given.choose(checkout, manifest, now));
+        times.into_iter().map(|ns| time(ns - ns % STEP_NS)).collect()
     }
 
     /// A linked file has the time at which its blob was stored, with nanoseconds from its hash (`seal.rs`). This moves
@@ -181,7 +184,7 @@ impl GivenTimes {
             } else {
                 let taken = last.map_or(0, |(_, time)| time - time % SECOND_NS);
                 // Nodes with one home do not know each other's times, so the fraction must differ by chance.
-                new = new.max(taken.saturating_add(SECOND_NS + now % PAST_NS));
+                new = new.max(taken.saturating_add(SECOND_NS + now % (SECOND_NS / 10)));
                 changed.push((at, of_node, own, content));
             }
         }
