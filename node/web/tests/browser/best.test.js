@@ -36,5 +36,4 @@ scenario('the best value is in the table, a job, a comparison, a model and a swe
   });
   await open(`/sweep/${id}`);
   await see('min eval/loss at step 1,000');
-
 });

@@ -27,7 +27,7 @@ scenario(
     await open('/projects/demo');
     await names('cat', 'bee', 'ant');
     assert.ok(await page.locator('.job-scroller').evaluate((box) => box.scrollWidth <= box.clientWidth));
-    await press('loss');
+    await press('last loss');
     await names('bee', 'cat', 'ant');
     await texts('tr.job b', ['0.1000']);
     await press('Filter');
@@ -68,7 +68,7 @@ scenario('columns are chosen, ordered and pinned, rows are grouped, and the view
   await open('/projects/demo?column=user&column=param:rate');
   await press('Columns');
   await field('Find a column').fill('max');
-  await role('checkbox', /max loss/).check();
+  await role('checkbox', /^max loss/).check();
   await press('Move max loss left');
   await field('Find a column').fill('');
   await press('Pin rate');

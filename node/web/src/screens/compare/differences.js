@@ -128,6 +128,7 @@ function Line({ column, rows, jobs, sign }) {
   const [base, isMetric] = [rows[0][column], kindOf(column) === 'metric'];
   const best = isMetric && sign ? ranked(jobs, column, sign)[0][column] : null;
   const textOf = (item) => (isMetric ? metric(item) : column === 'duration' ? duration(item) : value(item, 8) || 'set');
+  const namesStatistic = isMetric && statisticOf(rows, column) !== 'last';
   const items = rows.map((row) => row[column]).filter((item) => item !== undefined);
   const labelOf = labelsFor(items.map(textOf), TEXT_LENGTH);
   function cell({ [column]: item }, at) {
@@ -136,7 +137,7 @@ function Line({ column, rows, jobs, sign }) {
     const gain = isMetric && item - base;
     return html`
       <td class=${classes(at > 0 && isSame(item, base) && 'faint')} title=${value(item, 15)}>
-        ${isMetric && statisticOf(rows, column) !== 'last' && html`<small class="faint">${statisticOf([rows[at]], column)} </small>`}
+        ${namesStatistic && html`<small class="faint">${statisticOf([rows[at]], column)} </small>`}
         <${item === best ? 'b' : 'span'} class=${isNumeric(text) && 'whole'}>${text}<//>${' '}
         ${
           Boolean(gain) &&

@@ -200,6 +200,7 @@ function Best({ sweep, rows, parameters }) {
   const title = isActive(sweep) ? 'Best so far' : 'Best trial';
   if (!best) return html`<${Section} title=${title}><p class="hint">Only failed trials have a result.</p><//>`;
   const completed = rows.filter((row) => row.state === 'completed');
+  const hasStep = best.state !== 'completed' || isSummarized(objective);
   const gain = completed.length > 2 && best.value - completed[completed.length >> 1].value;
   const facts = parameters.map(({ name }) => [
     name,
@@ -210,7 +211,7 @@ function Best({ sweep, rows, parameters }) {
       <div class="row best">
         <b title=${value(best.value, 15)}>${metric(best.value)}</b>
         <p class="muted">
-          ${objectiveName(objective)}${(best.state !== 'completed' || isSummarized(objective)) && ` at step ${count(best.step)}`}<br />
+          ${objectiveName(objective)}${hasStep && ` at step ${count(best.step)}`}<br />
           ${gain * signOf(sweep) > 0 && html`<span class="better">${delta(gain)}</span> to the median`}
         </p>
       </div>
