@@ -273,6 +273,9 @@ class Client:
                 return
 
     def _send(self, method: str, path: str, body: Any, timeout_s: float, stream: bool = False) -> Response:
+        if not path.endswith("/reports"):
+            # A cached call depends on the response.
+            sys.audit("foundations.request")
         encoded = body if body is None or isinstance(body, bytes) else json.dumps(body).encode("utf-8")
         response = self._transport.send(method, path, encoded, timeout_s, stream)
         if response.status >= 400:

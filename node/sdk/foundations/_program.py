@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import sys
 
 from . import __version__, _console, _home
 from ._errors import CommandError, ConfigurationError, NoDaemonError, SubmissionError
@@ -85,6 +86,7 @@ def run(*arguments: str, variables: Optional[Dict[str, str]] = None) -> Any:
     """
     if _home.uses_lab():
         raise CommandError("fnode {} needs a node on this machine; do this in a job, or in the lab".format(arguments[0]))
+    sys.audit("foundations.request")
     command = [find_program(), "--json", *arguments]
     env = dict(os.environ, **variables) if variables else None
     try:

@@ -195,7 +195,7 @@ class Cached:
     ) -> Tuple[Outcome, bool]:
         """Calls the function and stores the result. Returns the outcome, and whether it was stored."""
         start = time.perf_counter()
-        trace = Trace()
+        trace = Trace(recorder.key, self._keys.project)
         try:
             with trace:
                 value = self.__wrapped__(*args, **kwargs)

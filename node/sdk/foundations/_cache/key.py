@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     Part = Tuple[str, str, str]
 
 # Part of each key. Change it if equal calls get other keys than before, or if different calls got equal keys.
-_KEY_FORMAT = b"fnode-key-6"
+_KEY_FORMAT = b"fnode-key-7"
 # With -O, Python ignores `assert`, and with -OO it also removes docstrings.
 _PYTHON = "{} {}.{}{}".format(sys.implementation.name, *sys.version_info[:2], " -O" * sys.flags.optimize)
 _CODE_TYPES = (type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType)
@@ -57,7 +57,6 @@ class CallKey:
         "code_objects",
         "packages",
         "paths",
-        "missing_paths",
         "inputs",
         "possible_file_names",
         "mutable_arguments",
@@ -77,11 +76,9 @@ class CallKey:
         self.packages: Set[str] = code_digest.packages
         # Paths in the arguments and in globals, by file name.
         self.paths = paths
-        # Those of them where nothing existed before the call.
-        self.missing_paths: Set[str] = set()
         # What earlier calls have read, with its digests. This is empty in a first key.
         self.inputs: Dict[Input, bytes] = {}
-        # Arguments that are strings and look like file names: name and string.
+        # Arguments that are strings and may be file names: name and string.
         self.possible_file_names: List[Tuple[str, str]] = []
         # Arguments that the call may change: name, value, digest, and number of the traversal.
         self.mutable_arguments: List[Tuple[str, Any, bytes, int]] = []
@@ -198,7 +195,7 @@ class KeyBuilder:
                 encoded = b"d" + digest
                 if not isinstance(value, _CODE_TYPES):
                     mutable_arguments.append((name, value, digest, len(traversals) - 1))
-            elif type(value) is str and len(value) < _PATH_LENGTH_MAX and (os.sep in value or "." in value):
+            elif type(value) is str and len(value) < _PATH_LENGTH_MAX:
                 possible_file_names.append((name, value))
             hasher.update(scalars.with_length(b"a", name.encode()) + encoded)
             parts.append(("argument", name, encoded))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 
 from .. import _console, _context
+from .effects.file_effects import are_free
 from .effects.object_references import MissingObjectError
 from .storage import container, daemon, entry_files, hit_counter, writer
 from .tracing.inputs import digest_input
@@ -80,7 +81,8 @@ class Lookup:
                 inputs = [tuple(name) for name in entry]
                 if len(_cached_lists) > _CACHED_LISTS_MAX:
                     _cached_lists.clear()
-                _cached_lists[key.hex] = inputs
+                if inputs[0][0] != "occupied":
+                    _cached_lists[key.hex] = inputs
             try:
                 key = key.with_inputs({name: digest_input(name, self._key_builder.project, key) for name in inputs})
             except (LookupError, ValueError):
@@ -155,6 +157,8 @@ class Lookup:
             return list(header["inputs"])
         if expires_unix_ms is not None and expires_unix_ms <= entry_files.unix_ms():
             return None
+        if "free" in header and not are_free(key, self._key_builder.project, header["free"]):
+            return [("occupied", str(len(key.inputs)))]
         effects: Sequence[Any] = ()
         if header.get("effects"):
             value, effects = value

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import time
+from functools import lru_cache
 from hashlib import sha256
 from json import dumps
 
@@ -15,7 +17,7 @@ from .effects.registrations import Registrations
 from .hashing.object_graph import UnhashableError
 from .result_contents import ResultContents
 from .storage import container, daemon, entry_files, hit_counter, writer
-from .tracing import executed_code, native_reads, package_imports, random_generators, untraced
+from .tracing import argument_places, executed_code, native_reads, package_imports, random_generators, untraced, versions
 from .tracing.collected_inputs import (
     ChangedDuringCallError,
     collect_inputs,
@@ -23,9 +25,9 @@ from .tracing.collected_inputs import (
     source_path,
     written_paths,
 )
-from .tracing.inputs import bool_digest, digest_input, find_code_digest, settings_digest
+from .tracing.inputs import bool_digest, digest_input, find_code_digest, settings_digest, to_part
 from .tracing.memoized_values import MemoizedValues
-from .tracing.trace import INCOMPLETE, is_only_call
+from .tracing.trace import ASKS_NODE, INCOMPLETE, is_only_call
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -41,7 +43,6 @@ class CallRecorder:
 
     :param ttl: time in seconds after which the result expires.
     :param result_bytes_max: a larger result is not stored.
-    :raises UnhashableError: a path among the arguments cannot be read.
     """
 
     def __init__(self, key_builder: KeyBuilder, ttl: Optional[float], result_bytes_max: int, key: CallKey) -> None:
@@ -53,9 +54,7 @@ class CallRecorder:
         self._lease: Optional[str] = None
         self._leased_key = key.hex
         self._has_daemon = False
-        # The content of the paths among the arguments. The call may change it.
-        self._digests_before = {name: self._digest(name) for name in key.argument_paths()}
-        self._missing_paths = {path for path in key.argument_paths().values() if not os.path.exists(path)}
+        self._project = key_builder.project.with_arguments(key.paths)
 
     def start(self, key: CallKey, lease: Optional[str], has_daemon: bool) -> None:
         """Remembers the state of the process, because the call computes now.
@@ -64,9 +63,10 @@ class CallRecorder:
         :param lease: the daemon's permission to compute. Other programs wait for the result.
         """
         self.key = key
-        key.missing_paths = self._missing_paths
         self._lease, self._leased_key = lease, key.hex
         self._has_daemon = has_daemon
+        self._started_ns = time.time_ns()
+        self._stamps = {path: untraced.stamp(path) for path in key.argument_paths().values()}
         key.objects().find_unpickled_attributes()
         self._namespaces = Namespaces()
         self._registrations = Registrations(self._namespaces.owners())
@@ -94,12 +94,15 @@ class CallRecorder:
         return False
 
     def _store(self, value: Any, seconds: float, trace: Trace, is_exception: bool, track: Sequence[Any]) -> None:
+        container.check_reusable(value)
+        result = lru_cache(None)(lambda: container.to_pickle(value, self.key.objects().reference_to))
+        trace.native.add_to_trace(lambda text: result().contains(text))
         inputs = self._inputs(trace)
+        files = file_effects.FileChanges(trace, self._project, lambda text: result().contains(text))
         generator_states = self._add_generators(inputs, trace)
         now = entry_files.unix_ms()
         self.expires_unix_ms = self._expiry(trace, now)
-        effects = self._effects(trace, generator_states)
-        container.check_reusable(value)
+        effects = files.effects(self._result_bytes_max) + self._effects(trace, generator_states)
         objects = self.key.objects()
         # A hit loads the result before it changes the arguments. So a part of a changed array must be a copy.
         changes_objects = any(effect[0] == object_effects.OBJECT for effect in effects)
@@ -110,7 +113,10 @@ class CallRecorder:
         contents.check_attributes()
         classes = [("module", "__main__", name) for name in contents.classes_of_main_script()]
         inputs.update(self._without_known({name: self._digest(name) for name in classes}))
-        inputs_in_result = collect_inputs_in_result(pickled, trace, self._key_builder.project, self.key.code_digest)
+        inputs_in_result = collect_inputs_in_result(pickled, trace, self._project, self.key.code_digest)
+        scope = argument_places.needed_scope(trace, self.key, self._key_builder.project, pickled)
+        if scope:
+            inputs_in_result[argument_places.PLACES, scope] = self._digest((argument_places.PLACES, scope))
         inputs.update(self._without_known(inputs_in_result))
         first_key = self.key
         if inputs:
@@ -120,6 +126,7 @@ class CallRecorder:
             "raised": is_exception,
             "track": list(track),
             "effects": bool(effects),
+            "free": files.free_paths("rmtree" in self.key.code_digest.identifiers),
             "found_by": inputs and first_key.hex,
         }
         parts = self.key.parts()
@@ -127,6 +134,8 @@ class CallRecorder:
         record = self._record(self.key.hex, seconds, now, self.expires_unix_ms)
         lease = None if inputs else self._lease
         writer.write(record, lease, _parts_digest(parts), packed, self._has_daemon)
+        # This frees the copy of the files now, and not at the next garbage collection.
+        pickled.buffers.clear()
         if inputs:
             self._store_input_names(first_key, sorted(inputs), seconds)
 
@@ -173,11 +182,6 @@ class CallRecorder:
         """Returns what the call has changed. See `effects`."""
         effects: List[Any] = [(replay.RANDOM, name, state) for name, state in sorted(generator_states.items())]
         project = self._key_builder.project
-        if trace.removed_paths or trace.created_directories_and_links:
-            effects += file_effects.changed_directories(trace, self.key, project)
-        if trace.written_files or self._missing_paths:
-            effects += file_effects.written_files(trace, self.key, project)
-            effects += file_effects.dated_files(trace, self.key, project)
         effects += object_effects.argument_effects(self.key, self._key_builder)
         if is_only_call():
             effects += object_effects.global_effects(self.key, self._key_builder, self._namespaces)
@@ -196,11 +200,18 @@ class CallRecorder:
         """Returns the inputs of the call that its key does not contain yet."""
         if INCOMPLETE in trace.flags:
             raise container.NotStorableError(
-                "the function reads too many files. Pass their directory as a pathlib.Path instead."
+                "the function reads too many files. Pack them into larger ones, or add them as a dataset."
             )
-        project = self._key_builder.project
-        has_native_reads = native_reads.may_read_unseen(self.key)
-        inputs = self._argument_files(trace, has_native_reads)
+        if ASKS_NODE in trace.flags and self._ttl is None:
+            trace.refuse("it sends a request to the node. Set ttl= to say how long the answer is valid.")
+        project = self._project
+        inputs = self._argument_files(trace)
+        versions.add_hub_revisions(trace, self.key)
+        for name, version in trace.versions:
+            if (self.key.inputs.get(name) or inputs.setdefault(name, version)) != version:
+                trace.refuse("the version of {} {} has changed while the function ran".format(*to_part(name)))
+        if trace.refusals:
+            raise container.NotStorableError(min(trace.refusals))
         counted_paths: Set[str] = {
             path for name, path in self.key.argument_paths().items() if name in inputs or name in self.key.inputs
         }
@@ -209,10 +220,6 @@ class CallRecorder:
         native_reads.add_copied_variables(trace, strings)
         native_reads.add_checked_files(trace, strings, self.key, project)
         self._warn_of_file_names(trace)
-        if has_native_reads:
-            named = native_reads.find_named_files(strings, self.key, project)
-            for path in named + native_reads.find_files_in_arguments(self.key):
-                trace.record_read(path, False)
         memoized = self._memoized_values.inputs(trace)
         trace.dynamic_code |= executed_code.not_in_key(trace.executed_code, self.key.code_objects)
         trace.dynamic_code |= executed_code.omitted_methods(trace, self.key)
@@ -247,7 +254,7 @@ class CallRecorder:
         name = ("metadata", " ".join(sorted(kinds)))
         return {name: self._digest(name)}
 
-    def _argument_files(self, trace: Trace, has_native_reads: bool) -> Dict[Input, bytes]:
+    def _argument_files(self, trace: Trace) -> Dict[Input, bytes]:
         """Returns the paths among the arguments whose whole content counts."""
         written = written_paths(trace)
         inputs: Dict[Input, bytes] = {}
@@ -256,10 +263,13 @@ class CallRecorder:
                 # A path that the call has written is for its output.
                 continue
             # If the call has read single files in a directory, only these count.
-            if (has_native_reads or not trace.has_read_below(path)) and self._digest(name) == self._digests_before[
-                name
-            ]:
-                inputs[name] = self._digests_before[name]
+            if os.path.isdir(path) and trace.has_read_below(path):
+                continue
+            stamps = filter(None, map(untraced.stamp, untraced.tree(path)[1:]))
+            if untraced.stamp(path) != self._stamps[path] or any(stamp[4] > self._started_ns for stamp in stamps):
+                # Another program writes there. What the call has read of it counts as single files.
+                continue
+            inputs[name] = self._digest(name)
         return inputs
 
     def _warn_of_file_names(self, trace: Trace) -> None:
@@ -269,7 +279,7 @@ class CallRecorder:
         """
         for argument, text in self.key.possible_file_names:
             path = os.path.abspath(text)
-            is_file = untraced.kind_of(path) == "file"
+            is_file = (os.sep in text or "." in text) and untraced.kind_of(path) == "file"
             if is_file and path not in trace.read_files and path not in trace.written_files:
                 _console.warning_once(
                     "argument `{0}` of {1} is the name of a file, but the content of the file does not count. Pass a "

@@ -7,7 +7,6 @@ from time import perf_counter
 
 from .. import _console
 from .._cache.cached import Cached
-from .._cache.effects.file_effects import _STORED_BYTES_MAX
 from .._cache.options import CacheOptions
 from .._stages.tracked_lines import ARTIFACT, TrackedLines, log_again
 from .._tracking.metrics import set_tag
@@ -50,39 +49,12 @@ class _CachedTrial(Cached):
     def __init__(self, function: Callable[..., Any], options: CacheOptions) -> None:
         super().__init__(function, options)
         self.lines = TrackedLines()
-        self._directory = os.getcwd()
-        self._files_before: Dict[str, Tuple[int, int]] = {}
-
-    def _compute(self, *args: Any) -> Any:
-        self._files_before = _files(self._directory)
-        return super()._compute(*args)
 
     def _may_store(self, key: CallKey, trace: Trace) -> bool:
         if _has_checkpoint() or self.lines.read(_UNREPEATABLE_LINES):
             return False
-        if not key.code_digest.strings.isdisjoint(_IDENTITY_VARIABLES):
-            return False
-        written = {
-            path: stamp for path, stamp in _files(self._directory).items() if self._files_before.get(path) != stamp
-        }
-        # The trace misses files that a library writes by itself, such as those of `torch.save`.
-        is_traced = written.keys() <= trace.created_files.keys()
-        return is_traced and sum(size for size, _ in written.values()) <= _STORED_BYTES_MAX
+        return key.code_digest.strings.isdisjoint(_IDENTITY_VARIABLES)
 
 
 def _has_checkpoint() -> bool:
     return bool(os.listdir(reports.checkpoint_dir()))
-
-
-def _files(directory: str) -> Dict[str, Tuple[int, int]]:
-    """The size and the time of each file below a directory."""
-    files = {}
-    for parent, _, names in os.walk(directory):
-        for path in (os.path.join(parent, name) for name in names if not name.endswith(".pyc")):
-            try:
-                status = os.lstat(path)
-            except OSError:
-                # A process of the trial has just removed it.
-                continue
-            files[path] = (status.st_size, status.st_mtime_ns)
-    return files

@@ -10,9 +10,12 @@ import os
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from pathlib import Path
-from typing import Any, Dict, Iterable, List, Mapping, Optional, Union
+from typing import Any, Dict, Iterable, List, Mapping, Optional, Tuple, Union
 
 from .. import _client, _context, _program
+from .._cache.tracing import untraced, versions
+from .._cache.tracing.pause import pause_tracing
+from .._cache.tracing.trace import recording_traces
 from .._client import segment
 from .._json_values import json_text
 
@@ -124,17 +127,30 @@ class Assets:
         :param pattern: only files that match, such as ``train/**/*.png``.
         :param to: a directory that gets a copy, which may be changed. It must not have files yet.
         """
-        reference = self._submitted_input(_text(reference))
+        with pause_tracing():
+            path, content = self._get(self._submitted_input(_text(reference)), pattern, to)
+        for trace in recording_traces():
+            trace.versions.add(((versions.VERSION, self._kind, _text(reference)), versions.digest_of(content)))
+            for copy in untraced.tree(os.path.abspath(path)) if to is not None else ():
+                trace.record_write(copy)
+                trace.created_files[copy] = not path.is_absolute()
+        return path
+
+    def _current_hash(self, reference: str) -> str:
+        return self._details(self._submitted_input(reference))["version"]["hash"]
+
+    def _get(self, reference: str, pattern: str, to: Union[None, str, os.PathLike[str]]) -> Tuple[Path, str]:
         if to is None:
             use = self._use(reference, pattern)
             if os.access(use["path"], os.R_OK | os.X_OK):
-                return self._file_or_directory(Path(use["path"]), use["version"], reference, pattern)
+                path = self._file_or_directory(Path(use["path"]), use["version"], reference, pattern)
+                return path, use["version"]["hash"]
             # The node belongs to another user of this machine.
             to = _private_copy(use["version"]["hash"], pattern)
         details = self._details(reference)
         reference = _pinned(details["asset"]["name"], details["version"]["label"], details["version"]["hash"])
         _program.run(self._kind, "get", *_program.options(to=os.fspath(to), pattern=pattern or None), "--", reference)
-        return self._file_or_directory(Path(to), details["version"], reference, pattern)
+        return self._file_or_directory(Path(to), details["version"], reference, pattern), details["version"]["hash"]
 
     def list(self, project: Optional[str] = None, search: str = "", user: Optional[str] = None) -> List[Asset]:
         """All names, sorted.

@@ -10,6 +10,7 @@ import copyreg
 import sys
 import types
 from functools import lru_cache
+from hashlib import sha256
 from itertools import chain
 
 from ..files import File
@@ -134,6 +135,40 @@ def _describe_numpy_archive(archive: Any, traversal: Traversal) -> Node:
     return Node(b"archive", [File(opened.filename), members, archive.allow_pickle], child_names=["", "", ""])
 
 
+def _describe_dataset(dataset: Any, traversal: Traversal) -> Node:
+    """Describes a dataset of Hugging Face by its rows. Its fingerprint depends on the paths and times of files."""
+    traversal.packages.add("datasets")
+    hasher = sha256()
+    for table in (dataset._data, dataset._indices):
+        hasher.update(b"table")
+        for batch in () if table is None else table.to_batches():
+            hasher.update(batch.serialize())
+            for column in batch.columns:
+                hasher.update(repr(column.dictionary.to_pylist()).encode() if hasattr(column, "dictionary") else b"")
+    if traversal.is_watching:
+        fingerprint = dataset._fingerprint
+        traversal.watcher.watch_condition(lambda: dataset._fingerprint == fingerprint)
+    form = repr((dataset.features.to_dict(), str(dataset.split), dict(dataset.format, format_kwargs=None)))
+    return Node(b"dataset " + hasher.digest(), [form, dataset._format_kwargs, dataset._indexes], child_names=[""] * 3)
+
+
+def _describe_tokenizer(tokenizer: Any, traversal: Traversal) -> Node:
+    """Describes a fast tokenizer of Transformers, without the padding and the truncation that each use sets anew."""
+    from json import dumps, loads
+
+    from ..hashing.values import watch_content
+
+    traversal.packages.add("transformers")
+    watch_content(tokenizer, traversal, _describe_tokenizer)
+    state = {name: value for name, value in vars(tokenizer).items() if name != "deprecation_warnings"}
+    state["_tokenizer"] = dumps(dict(loads(tokenizer._tokenizer.to_str()), padding=None, truncation=None))
+    # The files have been read.
+    options = state["init_kwargs"].items()
+    state["init_kwargs"] = {name: value for name, value in options if not name.endswith(("_file", "_files_only"))}
+    digest = type(traversal)().digest(sorted(state.items()), "")
+    return Node(b"tokenizer " + digest, [type(tokenizer)], child_names=[""])
+
+
 def _describe_joblib_function(memorized: Any, traversal: Traversal) -> Node:
     return Node(b"memorized", [memorized.func], child_names=[""])
 
@@ -150,6 +185,9 @@ BY_NAME: Dict[Any, Any] = {
     ("pydantic", "ValidateCallWrapper"): _describe_validated_function,
     ("joblib", "MemorizedFunc"): _describe_joblib_function,
     ("polars", "LazyFrame"): _describe_lazy_frame,
+    ("datasets", "Dataset"): _describe_dataset,
+    ("transformers", "PreTrainedTokenizerFast"): _describe_tokenizer,
+    ("transformers", "TokenizersBackend"): _describe_tokenizer,
 }
 
 

@@ -12,6 +12,7 @@ Both results are compared by their structure. The number then leads from the cod
 from __future__ import annotations
 
 import ast
+import os
 import warnings
 from functools import lru_cache
 from hashlib import sha256
@@ -135,15 +136,25 @@ def _read_trees(path: str) -> Dict[CodeType, Tree]:
             original = compile(text, path, "exec", dont_inherit=True)
             tree = ast.parse(text, path)
             functions = _Normalizer().normalize(tree)
-            _match(original, compile(tree, path, "exec", dont_inherit=True), functions, trees)
+            normalized = compile(tree, path, "exec", dont_inherit=True)
+            _match(original, normalized, functions, trees)
+            if _is_cell(path):
+                # A notebook compiles each statement alone. The bytecode is different if the compiler sees an import.
+                alone = ast.parse(text, path)
+                alone.body = [node for node in alone.body if not isinstance(node, (ast.Import, ast.ImportFrom))]
+                _match(compile(alone, path, "exec", dont_inherit=True), normalized, functions, trees)
     except (OSError, SyntaxError, ValueError, RecursionError):
         # Without a tree, the caller uses the bytecode.
         return trees
     return trees
 
 
+def _is_cell(path: str) -> bool:
+    return path.startswith("<") or not os.path.exists(path)
+
+
 def _read_source(path: str) -> Any:
-    if not path.startswith("<"):
+    if not _is_cell(path):
         with open(path, "rb") as file:
             return file.read()
     import sys

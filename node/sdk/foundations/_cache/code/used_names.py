@@ -12,6 +12,7 @@ import re
 import sys
 import threading
 import types
+from contextlib import suppress
 from hashlib import sha256
 
 from ..hashing.object_graph import Node
@@ -116,6 +117,10 @@ def _follow(value: Any, chain: Chain, traversal: Traversal) -> Tuple[Any, str, b
             is_in_module = True
             module, value = value, _read(vars(value), name, traversal)
             package = packages.of_module(module.__name__)
+            if value is MISSING and package is not None and _is_lazy(module):
+                # The key must be the same before and after the first use of the attribute.
+                with suppress(Exception):
+                    value = getattr(module, name)
             if package is not None and not _is_project_code(value) and not isinstance(value, _FOLLOWED_TYPES):
                 node = _package_node(module.__name__, package, traversal, _original_name(value, name))
                 if isinstance(value, type):
@@ -148,6 +153,10 @@ def _follow(value: Any, chain: Chain, traversal: Traversal) -> Tuple[Any, str, b
             break
         position += 1
     return value, path, is_in_module
+
+
+def _is_lazy(module: Any) -> bool:
+    return "__getattr__" in vars(module) or hasattr(type(module), "__getattr__")
 
 
 def _read(namespace: Any, name: str, traversal: Traversal) -> Any:
@@ -241,7 +250,10 @@ def _original_name(value: Any, name: str) -> str:
     The project may have put it there.
     """
     own_name = getattr(value, "__name__", name) if callable(value) and not isinstance(value, type) else name
-    return "" if own_name == name else "{}.{}".format(getattr(value, "__module__", ""), own_name)
+    # `polars.col` answers each attribute with an expression.
+    if not isinstance(own_name, str) or own_name == name:
+        return ""
+    return "{}.{}".format(getattr(value, "__module__", ""), own_name)
 
 
 def _package_node(module: str, package: str, traversal: Traversal, function_name: str = "") -> Node:
@@ -334,6 +346,11 @@ def _extension_node(path: str) -> Node:
     """Describes a compiled module of the project by its file. Python cannot load another version of it later."""
     with open(path, "rb") as file:
         return Node(b"extension " + sha256(file.read()).digest())
+
+
+def has_compiled_modules() -> bool:
+    """Returns whether any key contains a compiled module of the project."""
+    return _extension_node.cache_info().currsize > 0
 
 
 _module_digests: Dict[Tuple[int, FrozenSet[str]], CodeDigest] = {}

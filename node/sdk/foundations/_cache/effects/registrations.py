@@ -5,12 +5,13 @@ from __future__ import annotations
 import _abc
 import abc
 import os
+import os
 import sys
 import types
 
 from ..code import packages
 from ..storage.container import NotStorableError, to_pickle
-from .file_effects import local_path, portable_path
+from .file_effects import local_path
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -114,8 +115,8 @@ def _store_handler(handler: Any, key: CallKey, project: ProjectPaths) -> Optiona
     attributes = dict(vars(handler), lock=None)
     output: Any = next((name for name in ("stdout", "stderr") if attributes.get("stream") is getattr(sys, name)), None)
     if "baseFilename" in attributes:
-        output = portable_path(attributes.pop("baseFilename"), False, project, key.argument_paths())
-        if output is None:
+        output = project.with_arguments(key.paths).relative(attributes.pop("baseFilename"), False)
+        if not output[0]:
             return None
     if output is not None:
         attributes["stream"] = None
@@ -151,6 +152,6 @@ def _create_handler(key: CallKey, project: ProjectPaths, cls: Any, attributes: D
         handler.stream = getattr(sys, output)
     elif output is not None:
         # The handler opens the file for its first line. The lines of the call must stay.
-        handler.baseFilename, handler.mode = local_path(output, project, key.argument_paths()), "a"
+        handler.baseFilename, handler.mode = os.path.abspath(local_path(output, project, key)), "a"
         os.makedirs(os.path.dirname(handler.baseFilename), exist_ok=True)
     return handler

@@ -68,6 +68,8 @@ _ACTIONS: Dict[str, Any] = {
 _ACTIONS_WITH_KEY: Dict[str, Any] = {
     RANDOM: _restore_generator,
     file_effects.FILE: file_effects.write_file,
+    file_effects.APPENDED: file_effects.append,
+    file_effects.EMPTIED: file_effects.empty_directory,
     file_effects.ORDER: file_effects.restore_order,
     file_effects.TIME: file_effects.set_time,
     file_effects.REMOVED: file_effects.remove,

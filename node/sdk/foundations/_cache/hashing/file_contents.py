@@ -8,7 +8,7 @@ import time
 from hashlib import sha256
 
 from ..files import File
-from ..tracing import trace
+from ..tracing import trace, versions
 from . import file_digest_cache, tree_hash
 from .object_graph import Node, UnhashableError
 from .values import watch_content
@@ -35,6 +35,12 @@ def describe_path(path: Any, traversal: Traversal) -> Node:
     content counts. It always counts for `foundations.File`.
     """
     text = os.fspath(path)
+    if versions.portable(text):
+        return Node(b"in version", [text])
+    if traversal.paths is not None and isinstance(path, File):
+        # What the call reads or writes there is named relative to this path.
+        same_kind = traversal.paths.setdefault(type(path).__name__ + os.sep, [])
+        same_kind += {os.path.abspath(text)}.difference(same_kind)
     if traversal.paths is not None and not isinstance(path, File):
         location = _location_node(text, path, traversal) if os.path.isdir(text) else None
         if location is not None:
@@ -82,7 +88,8 @@ def content_digest(path: str) -> bytes:
             return _directory_digest(path)
         if not stat.S_ISREG(info.st_mode):
             return b"special file"
-        return _cached_digests.get(_identity(info)) or file_digest(path)
+        # On NFS, only an open file has its current size and time.
+        return file_digest(path)
     except OSError:
         return b"nothing"
 

@@ -10,6 +10,8 @@ import sys
 from hashlib import sha256
 from struct import pack
 
+from ..tracing.versions import portable
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Callable, Dict, Optional
@@ -47,6 +49,9 @@ def _encode_complex(value: complex) -> bytes:
 
 
 def _encode_str(value: str) -> bytes:
+    in_version = value[:1] == "/" and portable(value)
+    if in_version:
+        return with_length(b"v", in_version.encode("utf-8", "surrogatepass"))
     return with_length(b"s", value.encode("utf-8", "surrogatepass"))
 
 

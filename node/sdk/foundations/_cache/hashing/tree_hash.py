@@ -61,6 +61,8 @@ def digest_file(descriptor: int, size: int) -> bytes:
 
     :raises OSError: the file cannot be read, or is now shorter than `size`.
     """
+    if size <= BLOCK_BYTES:
+        return _combine(size, [sha256(_read(descriptor, 0, size)).digest()])
 
     def digest_blocks(first: int) -> List[bytes]:
         digests = []

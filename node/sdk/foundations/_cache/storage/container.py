@@ -18,11 +18,12 @@ from __future__ import annotations
 import io
 import pickle
 import struct
+import sys
 from json import dumps, loads
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, BinaryIO, Callable, Dict, List, Optional, Sequence, Tuple
+    from typing import Any, BinaryIO, Callable, Dict, List, Optional, Sequence, Set, Tuple
 
     # Returns a reference to an object that the pickle must not contain, or None for all other objects.
     ReferenceTo = Callable[[Any], Any]
@@ -34,6 +35,8 @@ _ALIGNMENT = 64
 _PREFIX = struct.Struct("<4sI")
 # The header has a line for each function, argument and package. A longer header is damaged.
 _HEADER_BYTES_MAX = 16 << 20
+# How much of the buffers is searched for paths.
+_SEARCHED_BYTES = 4 << 20
 
 
 class DamagedContainerError(Exception):
@@ -96,6 +99,12 @@ class PickledValue:
                 pickled.has_references = pickled.has_references or reference is not None
                 return reference
 
+            def reducer_override(self, value: Any) -> Any:
+                # The pickle of such a table of Hugging Face has only the path of its file.
+                if type(value).__name__ == "MemoryMappedTable" and type(value).__module__ == "datasets.table":
+                    return sys.modules["datasets.table"].InMemoryTable, (value.table,)
+                return NotImplemented if pickler_class is pickle.Pickler else super().reducer_override(value)
+
         return PicklerWithReferences
 
     def _add_buffer(self, buffer: pickle.PickleBuffer) -> bool:
@@ -113,7 +122,20 @@ class PickledValue:
 
     def contains(self, text: str) -> bool:
         """Returns whether a string or a path in the value contains a text."""
-        return text.encode("utf-8", "surrogatepass") in self.data or any(text in path for path in self.paths)
+        encoded = text.encode("utf-8", "surrogatepass")
+        return any(encoded in data for data in self._texts())
+
+    def _texts(self) -> List[Any]:
+        # Tables keep their strings in buffers.
+        starts = [bytes(view[: _SEARCHED_BYTES // len(self.buffers)]) for view in self.buffers]
+        return [self.data, "\0".join(self.paths).encode("utf-8", "surrogatepass"), *starts]
+
+    def version_directories(self) -> Set[str]:
+        """Returns the directories of datasets and models that the value names. Other machines may lack them."""
+        from ..tracing.versions import directories_in
+
+        # These objects only remember where they came from.
+        return set() if b"transformers." in self.data else {path for it in self._texts() for path in directories_in(it)}
 
 
 def to_pickle(value: Any, reference_to: Optional[ReferenceTo] = None, bytes_max: Optional[int] = None) -> PickledValue:
@@ -191,6 +213,8 @@ def _layout(data: bytes, buffers: List[memoryview], parts: Any, more_header: Dic
     # The header contains offsets that depend on its own length. So it gets enough space for the largest offsets.
     header["buffers"] = [[1 << 62, view.nbytes] for view in buffers]
     pickle_offset = _align(_PREFIX.size + len(_to_json(header)) + 20)
+    if pickle_offset > _HEADER_BYTES_MAX:
+        raise NotStorableError("the function uses too many files. Pass their directory as a foundations.Directory.")
     header["pickle"][0] = pickle_offset
     end = pickle_offset + len(data)
     positions = []

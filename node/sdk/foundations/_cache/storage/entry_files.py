@@ -51,6 +51,12 @@ def directory() -> str:
     return path
 
 
+def is_own(path: str) -> bool:
+    """Returns whether a path belongs to the cache itself, or to the node that keeps it."""
+    home = _directory and _directory[2].rpartition(os.sep)[0]
+    return bool(home) and path.startswith((f"{home}/cache/", f"{home}/blobs/", f"{home}/api.json"))
+
+
 def record_path(key: str) -> str:
     """Returns the path of the file for a key."""
     return "{}/values/{}/{}".format(directory(), key[:2], key)

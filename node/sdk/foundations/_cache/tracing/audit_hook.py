@@ -13,11 +13,11 @@ import threading
 
 from ..._system import register_at_fork
 from ..code import packages
-from . import replaced_functions, script_imports, untraced
-from .filters import input_path, is_location_variable, is_system_path, variable_names_in_file
+from . import directory_watch, named_paths, replaced_functions, untraced
+from .filters import input_path, is_location_variable, is_system_path, start_of_text, variable_names_in_file
 from .pause import pause_tracing, paused_threads
 from .replaced_functions import IMPORT_MODULES
-from .trace import INCOMPLETE, active_traces, recording_traces, traces_by_thread
+from .trace import ASKS_NODE, INCOMPLETE, active_traces, recording_traces, traces_by_thread
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -30,8 +30,7 @@ _WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
 _TRACEBACK_MODULES = frozenset(("linecache", "tokenize"))
 # An environment variable in a shell command.
 _SHELL_VARIABLE = re.compile(r"\$\{?([A-Za-z_]\w*)")
-# The words of a shell command, and the signs that redirect output.
-_SHELL_WORD = re.compile(r">>|>|[^\s;|&<>()'\"=]+")
+_SCRIPT_SUFFIXES = (".py", ".sh", ".R", ".jl", ".sql", ".yaml", ".yml", ".toml", ".json", ".cfg", "")
 
 
 def _caller_name() -> Tuple[str, str]:
@@ -54,16 +53,21 @@ def _on_open(arguments: Any) -> None:
     mode, flags = arguments[1], arguments[2]
     if isinstance(mode, str):
         is_written = any(letter in mode for letter in "wax+")
-        is_read = "r" in mode or not is_written
+        is_read = "r" in mode or not is_written or ("a" in mode and "+" in mode)
         is_truncated = "w" in mode or "x" in mode
     else:
         is_written = bool((flags or 0) & _WRITE_FLAGS)
-        is_read = not is_written or bool(flags & os.O_RDWR) and not flags & os.O_TRUNC
+        is_read = not is_written or not flags & (os.O_TRUNC | os.O_EXCL | os.O_APPEND)
         is_truncated = is_written and bool(flags & os.O_TRUNC)
     for trace in recording_traces():
         if is_read:
             trace.record_read(path, is_relative)
-        if is_written:
+        if is_written and not is_read and not is_truncated and flags & os.O_APPEND:
+            # The kernel shows whether other calls add to the same file.
+            if path != untraced.variable("FNODE_TRACK"):
+                trace.native.start()
+            trace.record_append(path, is_relative)
+        elif is_written:
             trace.record_write(path)
             if is_truncated or untraced.kind_of(path) == "nothing":
                 trace.created_files[path] = is_relative
@@ -77,6 +81,7 @@ def _on_list_directory(arguments: Any) -> None:
     # For a glob pattern, only the matching names count.
     is_glob = module == "glob" or module.startswith("pathlib") and function != "iterdir"
     for trace in recording_traces():
+        trace.native.touch(location[0])
         if not (is_glob and any(_is_below(location[0], directory) for directory, _ in trace.glob_results)):
             trace.record_listing(*location)
 
@@ -197,6 +202,7 @@ def _on_truncate(arguments: Any) -> None:
 
 def _on_open_database(arguments: Any) -> None:
     """It is not known yet whether the program will read the database, or write it, or both."""
+    _on_load_native_code(arguments)
     if isinstance(arguments[0], (str, bytes, os.PathLike)) and os.fsdecode(arguments[0]) not in ("", ":memory:"):
         text = os.fsdecode(arguments[0])
         if text.startswith("file:"):
@@ -223,40 +229,52 @@ def _record_database(trace: Trace, path: str, is_relative: bool) -> None:
 
 
 def _on_start_program(arguments: Any) -> None:
-    _, command, directory = arguments[:3]
+    _, command, directory, environment = arguments
     words = [command] if isinstance(command, (str, bytes, os.PathLike)) else command or ()
-    _record_command([os.fsdecode(word) for word in words], os.fsdecode(directory or "."))
+    with pause_tracing():
+        added = [value for name, value in (environment or {}).items() if os.environ.get(os.fsdecode(name)) != value]
+    _record_command([os.fsdecode(word) for word in (*words, *added)], os.fsdecode(directory or "."))
+
+
+def _on_spawn(arguments: Any) -> None:
+    _record_command([os.fsdecode(word) for word in arguments[1]], ".")
 
 
 def _on_shell_command(arguments: Any) -> None:
     _record_command([os.fsdecode(arguments[0])], ".")
 
 
-def _record_command(words: List[str], directory: str) -> None:
-    """Another program starts. It may read the files, the Python modules and the variables that its arguments name."""
-    all_words = list(words)
-    for word in words:
-        if " " in word:
-            # It can be a whole command, as in ``sh -c "..."``.
-            all_words += _SHELL_WORD.findall(word)
-    for previous, word in zip([""] + all_words, all_words):
-        for trace in recording_traces():
-            _record_variables(trace, _SHELL_VARIABLE.findall(word))
-        names = [word]
-        if previous == "-m":
-            names = [word.replace(".", os.sep) + suffix for suffix in (".py", os.sep + "__main__.py")]
-        for name in filter(None, names):
-            path = os.path.abspath(os.path.join(directory, name))
-            kind = untraced.kind_of(path)
-            for trace in recording_traces() if kind != "directory" and not is_system_path(path) else ():
-                if kind == "nothing" or previous == ">":
-                    trace.possible_outputs.add(path)
-                else:
-                    trace.record_read(path, not os.path.isabs(name))
-                    _record_variables(trace, variable_names_in_file(path))
-                    if path.endswith(".py"):
-                        sources = script_imports.imported_files(path, directory)
-                        trace.imported_files.update((source, False) for source in sources)
+def _record_command(command: List[str], directory: str) -> None:
+    """Another program starts. It may use the paths and the variables that its command and its scripts name."""
+    # A word can be a whole command, as in ``sh -c "..."``.
+    words = [*command, *named_paths.WORD.findall(" ".join(command))]
+    variables = _SHELL_VARIABLE.findall(" ".join(command))
+    modules = [name.replace(".", os.sep) + ".py" for option, name in zip(command, command[1:]) if option == "-m"]
+    with recording_traces()[-1].native.unobserved():
+        for path in {os.path.abspath(os.path.join(directory, word)) for word in (*words, *modules)}:
+            if not is_system_path(path):
+                variables += variable_names_in_file(path)
+                if os.path.splitext(path)[1] in _SCRIPT_SUFFIXES:
+                    words += named_paths.WORD.findall(start_of_text(path))
+    for trace in recording_traces():
+        trace.native.before_program(words, directory)
+        _record_variables(trace, variables)
+
+
+def _on_load_native_code(arguments: Any) -> None:
+    for trace in recording_traces():
+        trace.native.start()
+
+
+def _on_import(arguments: Any) -> None:
+    name = arguments[0].partition(".")[0]
+    if name == "multiprocessing" or name not in (packages.OWN, *getattr(sys, "stdlib_module_names", ())):
+        _on_load_native_code(arguments)
+
+
+def _on_ask_node(arguments: Any) -> None:
+    for trace in recording_traces():
+        trace.flags.add(ASKS_NODE)
 
 
 def _record_variables(trace: Trace, names: Iterable[str]) -> None:
@@ -269,6 +287,8 @@ def _on_unpickle_class(arguments: Any) -> None:
     module, name = arguments
     package = packages.of_module(module)
     for trace in recording_traces():
+        if package != packages.PYTHON:
+            trace.native.start()
         if package is None:
             trace.dynamic_code.add((module, name))
         else:
@@ -295,6 +315,10 @@ _HANDLERS = {
     "sqlite3.connect": _on_open_database,
     "subprocess.Popen": _on_start_program,
     "os.system": _on_shell_command,
+    "os.posix_spawn": _on_spawn,
+    "import": _on_import,
+    "ctypes.dlopen": _on_load_native_code,
+    "foundations.request": _on_ask_node,
     "pickle.find_class": _on_unpickle_class,
 }
 
@@ -303,6 +327,13 @@ def _hook(event: str, arguments: Any) -> None:
     if not traces_by_thread:
         return
     handler = _HANDLERS.get(event)
+    if handler in (_on_open, _on_list_directory) and directory_watch.own_reads.paths is not None:
+        directory_watch.own_reads.paths.add(arguments[0])
+    elif handler is _on_list_directory and not isinstance(arguments[0], int):
+        # The kernel also reports what Python lists for imports, patterns and keys.
+        with pause_tracing():
+            for trace in active_traces():
+                trace.native.listed_by_python.add(os.path.abspath(os.fsdecode(arguments[0] or ".")))
     if handler is None or threading.get_ident() in paused_threads:
         return
     try:

@@ -23,11 +23,12 @@ from .inputs import (
     user_name,
     variable_digest,
 )
+from .named_paths import is_within
 from .trace import READS_WORKING_DIRECTORY, SET_BY_CALL
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Collection, Dict, List, Optional, Set, Tuple
+    from typing import Any, Dict, List, Optional, Set, Tuple
 
     from ..code.code_digest import CodeDigest
     from ..storage.container import PickledValue
@@ -62,32 +63,32 @@ def collect_inputs(
     inputs: Dict[Input, Optional[bytes]] = {}
     written = written_paths(trace)
     for path, (is_relative, stamp) in sorted(trace.read_files.items()):
-        if not _is_within(path, counted_paths):
+        if not is_within(path, counted_paths):
             _add_file(inputs, path, project.relative(path, is_relative), stamp, trace)
     for path, is_relative in sorted(trace.imported_files):
         source = source_path(path)
         if os.path.exists(source):
             inputs[("source", *project.relative(source, is_relative))] = None
     for path, (is_relative, kind) in sorted(trace.checked_paths.items()):
-        is_written = path in written or _is_within(path, trace.written_files)
-        if path not in trace.read_files and not is_written and not _is_within(path, counted_paths):
+        is_written = path in written or is_within(path, trace.written_files)
+        if path not in trace.read_files and not is_written and not is_within(path, counted_paths):
             inputs[("exists", *project.relative(path, is_relative))] = sha256(kind.encode()).digest()
         elif kind == "nothing" and untraced.kind_of(path) == "file":
             _add_created_file(inputs, path, project.relative(path, is_relative))
     for path, (is_relative, names) in sorted(trace.listed_directories.items()):
         ignored = _names_written_in(path, trace)
-        if ignored is not None and not _is_within(path, counted_paths):
+        if ignored is not None and not is_within(path, counted_paths):
             inputs[("names", *project.relative(path, is_relative), *ignored)] = names_digest(names, ignored)
     for (path, mode), (is_relative, is_allowed) in sorted(trace.access_checks.items()):
-        if not _is_within(path, written):
+        if not is_within(path, written):
             inputs[("access", *project.relative(path, is_relative), str(mode))] = bool_digest(is_allowed)
     for (path, pattern), (is_relative, names) in sorted(trace.glob_results.items()):
         ignored = _names_written_in(path, trace)
-        if ignored is not None and not _is_within(path, counted_paths):
+        if ignored is not None and not is_within(path, counted_paths):
             inputs[("pattern", *project.relative(path, is_relative), pattern, *ignored)] = names_digest(names, ignored)
     _add_created_files_in_listed_directories(inputs, trace, project)
     for path, (is_relative, target) in sorted(trace.read_links.items()):
-        if path not in written and not _is_within(path, counted_paths):
+        if path not in written and not is_within(path, counted_paths):
             inputs[("link", *project.relative(path, is_relative))] = link_digest(path, target)
     _add_variables(inputs, trace)
     for package in sorted(trace.packages - counted_packages - {packages.PYTHON, packages.OWN}):
@@ -102,7 +103,7 @@ def collect_inputs(
 
 
 def _add_file(inputs: Any, path: str, file_name: FileName, stamp: Any, trace: Trace) -> None:
-    if _is_within(path, trace.written_files):
+    if is_within(path, trace.written_files):
         digest_before = trace.written_files.get(path)
         if stamp is not None and digest_before is not None:
             inputs[("file", *file_name)] = sha256(digest_before).digest()
@@ -139,7 +140,7 @@ def _names_written_in(directory: str, trace: Trace) -> Optional[Tuple[str, ...]]
 
     Returns None if the directory itself does not count, because the call has created and removed it.
     """
-    if _is_within(directory, trace.written_files) and not os.path.isdir(directory):
+    if is_within(directory, trace.written_files) and not os.path.isdir(directory):
         return None
     prefix = directory.rstrip(os.sep) + os.sep
     names = {path[len(prefix) :] for path in trace.written_files if path.startswith(prefix)}
@@ -176,18 +177,6 @@ def source_path(path: str) -> str:
         return path
 
 
-def _is_within(path: str, directories: Collection[str]) -> bool:
-    """Returns whether a path is one of these paths, or is below one of them."""
-    while directories:
-        if path in directories:
-            return True
-        parent = os.path.dirname(path)
-        if parent == path:
-            break
-        path = parent
-    return False
-
-
 def written_paths(trace: Trace) -> Set[str]:
     """Returns everything that the call has written, and all parent directories."""
     paths: Set[str] = set()
@@ -207,6 +196,8 @@ def collect_inputs_in_result(
     """
     inputs: Dict[Input, bytes] = {}
     _add_file_state(inputs, pickled, trace, project, code_digest)
+    for directory in pickled.version_directories():
+        inputs["exists", "", directory] = sha256(untraced.kind_of(directory).encode()).digest()
     if not pickled.is_plain:
         # A pickle with code of functions always contains the path of their file.
         return inputs
@@ -219,7 +210,8 @@ def collect_inputs_in_result(
         if text and len(text) > _PATH_LENGTH_MIN and pickled.contains(text):
             inputs["env", name] = variable_digest(value)
     home = trace.location_variables.get("HOME")
-    if home and any(path.startswith(home + os.sep) for path in (*trace.read_files, *trace.checked_paths)):
+    used = (*trace.read_files, *trace.checked_paths, *trace.created_files)
+    if home and any(path.startswith(home + os.sep) and _is_found_by_home(path, trace, project) for path in used):
         inputs["env", "HOME"] = variable_digest(home)
     working_directory = os.getcwd()
     locations = {path for path in (working_directory, project.source) if len(path) > _PATH_LENGTH_MIN}
@@ -230,6 +222,11 @@ def collect_inputs_in_result(
     return inputs
 
 
+def _is_found_by_home(path: str, trace: Trace, project: ProjectPaths) -> bool:
+    """Libraries ask for the home to find their caches. The project usually lies in it, too."""
+    return not project.relative(path, False)[0] and not trace.native.is_scratch(path)
+
+
 def _add_file_state(
     inputs: Dict[Input, bytes], pickled: PickledValue, trace: Trace, project: ProjectPaths, code_digest: CodeDigest
 ) -> None:
@@ -237,7 +234,7 @@ def _add_file_state(
     files = [
         (path, project.relative(path, is_relative), returns_only_time)
         for path, (is_relative, returns_only_time) in sorted(trace.timed_files.items())
-        if not _is_within(path, trace.written_files)
+        if not is_within(path, trace.written_files)
     ]
     if code_digest.reads_file_permissions:
         for path, file_name, _ in files:

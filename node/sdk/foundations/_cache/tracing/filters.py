@@ -9,10 +9,14 @@ from __future__ import annotations
 import os
 import re
 import sys
+from functools import lru_cache
 
 from ..._home import SHORT_PATHS, SYSTEM_HOME
 from ..code import packages
+from ..storage import entry_files
+from . import versions
 from .pause import pause_tracing
+from .trace import recording_traces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -29,8 +33,8 @@ _SYSTEM_DIRECTORIES = (
     "/var/lib/",
     "/var/cache/",
 )
-# The files of jobs are inputs, although they may lie in these directories.
-_JOB_DIRECTORIES = (*SHORT_PATHS, SYSTEM_HOME + "/jobs/")
+# The files of jobs, removable disks and data in memory are inputs, although they lie in these directories.
+_DATA_DIRECTORIES = (*SHORT_PATHS, SYSTEM_HOME + "/jobs/", "/run/media/", "/dev/shm/")
 _PYTHON_DIRECTORIES = tuple(
     os.path.join(prefix, name) + os.sep
     for prefix in sorted({sys.prefix, sys.base_prefix, sys.exec_prefix})
@@ -51,12 +55,19 @@ _VARIABLES_PER_FILE_MAX = 200
 
 
 def is_system_path(path: str) -> bool:
-    """Returns whether a file belongs to the operating system, to Python or to a package.
+    """Returns whether a file belongs to the operating system, to Python, to a package or to a version of data.
 
     Keys contain their versions.
     """
+    return _is_system_directory(path.rpartition(os.sep)[0]) or versions.is_in_store(path) or entry_files.is_own(path)
+
+
+@lru_cache(maxsize=4096)
+def _is_system_directory(directory: str) -> bool:
+    path = directory + os.sep + "file"
     is_of_system = path.startswith((*_SYSTEM_DIRECTORIES, *_PYTHON_DIRECTORIES))
-    return (is_of_system and not path.startswith(_JOB_DIRECTORIES)) or packages.of_file(path, "") is not None
+    with pause_tracing():
+        return (is_of_system and not path.startswith(_DATA_DIRECTORIES)) or packages.of_file(path, "") is not None
 
 
 def input_path(path: Any) -> Optional[Tuple[str, bool]]:
@@ -68,7 +79,11 @@ def input_path(path: Any) -> Optional[Tuple[str, bool]]:
         return None
     text = os.fsdecode(path)
     absolute = os.path.abspath(text)
-    return None if is_system_path(absolute) else (absolute, not os.path.isabs(text))
+    if not is_system_path(absolute):
+        return absolute, not os.path.isabs(text)
+    for trace in recording_traces() if "/refs/" in absolute else ():
+        trace.hub_paths.add(absolute)
+    return None
 
 
 def is_location_variable(name: str) -> bool:
@@ -78,11 +93,20 @@ def is_location_variable(name: str) -> bool:
 
 def variable_names_in_file(path: str) -> List[str]:
     """Returns words in a small text file that may be names of environment variables."""
-    try:
-        with pause_tracing(), open(path, "rb") as file:
-            text = file.read(_SEARCHED_FILE_BYTES_MAX + 1)
-    except OSError:
-        return []
-    is_text = len(text) <= _SEARCHED_FILE_BYTES_MAX and b"\0" not in text
-    names = VARIABLE_NAME.findall(text.decode("latin-1")) if is_text else []
+    text = start_of_text(path)
+    names = VARIABLE_NAME.findall(text) if len(text) < _SEARCHED_FILE_BYTES_MAX else []
     return sorted(set(names))[:_VARIABLES_PER_FILE_MAX]
+
+
+def start_of_text(path: str) -> str:
+    """Returns the beginning of a text file, and nothing for other files."""
+    try:
+        with pause_tracing():
+            # To read from a pipe would take the data from the program.
+            if not os.path.isfile(path):
+                return ""
+            with open(path, "rb") as file:
+                text = file.read(_SEARCHED_FILE_BYTES_MAX)
+    except OSError:
+        return ""
+    return "" if b"\0" in text else os.fsdecode(text)

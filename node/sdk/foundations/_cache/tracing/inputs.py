@@ -32,6 +32,10 @@ In this list, a file is a pair of ``base, name``. See `ProjectPaths.relative`.
 - ``seeded, module``: whether the program seeds a random generator
 - ``user``, ``place``, ``directory``: the user, the working directory with the project's directory, and the name of the
   working directory
+- ``start``: the working directory relative to the project. The kernel does not say to which of them a path was relative.
+- ``places of, scope``: see `argument_places.py`
+- ``version of, kind, reference`` and ``hub, repository, revision, cache, source``: see `versions.py`
+- ``occupied, number``: another result needed a free path for its output, and something else is there
 - `LRU_CACHE` and `CACHED_PROPERTY`: see `memoized_values.py`
 """
 
@@ -45,8 +49,9 @@ from json import dumps
 
 from ..code import docs_and_hints, library_settings, packages, project_sources, syntax_trees
 from ..hashing.file_contents import content_digest
-from . import random_generators, untraced
+from . import argument_places, random_generators, untraced, versions
 from .memoized_values import CACHED_PROPERTY, LRU_CACHE, digest_cached_property, digest_lru_cache
+from .pause import pause_tracing
 from .trace import READS_WORKING_DIRECTORY
 
 TYPE_CHECKING = False
@@ -111,9 +116,27 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
         kinds = frozenset(name[1].split())
         lacking = [code for code in key.code_digests if not kinds <= code.metadata]
         return sha256(b"".join(docs_and_hints.digest_reached(code, kinds) for code in lacking)).digest()
+    if kind == "start":
+        return variable_digest(os.path.relpath(project.source or os.curdir))
+    if kind == "occupied":
+        return b""
+    if kind == argument_places.PLACES:
+        return argument_places.digest(name[1], project, key.paths)
+    if kind in (versions.VERSION, versions.HUB):
+        return _version_digest(name)
     if kind == "times":
-        return time_order_digest([project.absolute(*file) for file in zip(name[1::2], name[2::2])])
-    path = project.absolute(name[1], name[2])
+        return time_order_digest([project.absolute(*file, key.paths) for file in zip(name[1::2], name[2::2])])
+    return _file_digest(name, project.absolute(name[1], name[2], key.paths), key)
+
+
+def _version_digest(name: Input) -> bytes:
+    with pause_tracing():
+        is_of_hub = name[0] == versions.HUB
+        return versions.digest_of(versions.current_commit(*name[1:]) if is_of_hub else versions.current_hash(*name[1:]))
+
+
+def _file_digest(name: Input, path: str, key: Any) -> bytes:
+    kind = name[0]
     if kind == "rights":
         return permissions_digest(path)
     if kind == "time":
@@ -190,7 +213,7 @@ def link_digest(path: str, target: str) -> bytes:
     It is relative to the link, because both may be in another directory later.
     """
     if os.path.isabs(target):
-        target = os.path.relpath(target, os.path.dirname(path))
+        target = versions.portable(target) or os.path.relpath(target, os.path.dirname(path))
     return sha256(target.encode("utf-8", "surrogateescape")).digest()
 
 
@@ -262,6 +285,12 @@ def to_part(name: Input) -> Tuple[str, str]:
         return kind, ""
     if name[0] == LRU_CACHE:
         return "lru_cache", "{}.{}".format(name[1], name[2])
+    if name[0] == versions.VERSION:
+        return name[1], name[2]
+    if name[0] == versions.HUB:
+        return kind, "{}@{}".format("/".join(name[1].split("--")[1:]), name[2])
+    if "/" in name[1]:
+        return kind, (name[1].partition("/")[2] + os.sep + name[2]).rstrip(os.sep)
     return kind, ".".join(name[1:]) if name[0] == "module" else name[2]
 
 
@@ -289,8 +318,10 @@ def _add_to_trace(name: Input, project: ProjectPaths, paths: Dict[str, List[str]
         trace.imported_modules.add(name[1])
     elif kind == "path":
         trace.record_read(paths[name[1]][int(name[2])], False)
-    elif kind in (LRU_CACHE, "seeded", "distribution", "entry points"):
+    elif kind in (LRU_CACHE, "seeded", "distribution", "entry points", "start", argument_places.PLACES):
         trace.direct_inputs.add(name)
+    elif kind in (versions.VERSION, versions.HUB):
+        trace.versions.add((name, _version_digest(name)))
     elif kind == "random":
         random_generators.record_use(name[1], trace)
     elif kind == "package":
@@ -301,9 +332,9 @@ def _add_to_trace(name: Input, project: ProjectPaths, paths: Dict[str, List[str]
         trace.flags.add(READS_WORKING_DIRECTORY)
     elif kind in ("time", "times", "rights"):
         for base, file in zip(name[1::2], name[2::2]):
-            trace.timed_files[project.absolute(base, file)] = (base == "working directory", True)
+            trace.timed_files[project.absolute(base, file, paths)] = (base == "working directory", True)
     elif kind in ("file", "source", "exists", "left", "access", "link", "names", "pattern"):
-        path, is_relative = project.absolute(name[1], name[2]), name[1] == "working directory"
+        path, is_relative = project.absolute(name[1], name[2], paths), name[1] == "working directory"
         if kind == "file":
             trace.record_read(path, is_relative)
         elif kind == "source":

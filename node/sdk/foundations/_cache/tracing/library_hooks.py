@@ -1,7 +1,7 @@
 """Records inputs that libraries read for the project without an audit event, by wrapping single functions.
 
-These inputs are lines of `linecache`, metadata of distributions, globals in queries of pandas, and files in SQL of
-polars. No library is imported for this. So the hooks are installed before each computation.
+These inputs are lines of `linecache`, metadata of distributions, and globals in queries of pandas.
+No library is imported for this. So the hooks are installed before each computation.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import functools
 import sys
 
 from ..code import packages, used_names
-from . import native_reads
 from .filters import input_path
 from .pause import pause_tracing
 from .trace import INCOMPLETE, recording_traces
@@ -54,18 +53,12 @@ def _on_resolve_name(trace: Trace, frame: Any, scope: Any, key: str, is_local: b
         trace.dynamic_code.add((frame.f_globals["__name__"], key))
 
 
-def _on_execute_sql(trace: Trace, frame: Any, context: Any, query: str, *_: Any, **__: Any) -> None:
-    for path in native_reads.paths_in_sql(query):
-        native_reads.add_library_path(trace, path, ["read_sql"])
-
-
 # The hooks that are not installed yet, by module, class and function. A hook gets the frame of the caller, and the
 # arguments.
 _pending = {
     ("linecache", "", "getlines"): _on_get_lines,
     ("_frozen_importlib_external", "PathFinder", "find_distributions"): _on_find_distributions,
     ("pandas.core.computation.scope", "Scope", "resolve"): _on_resolve_name,
-    ("polars.sql.context", "SQLContext", "execute"): _on_execute_sql,
 }
 
 

@@ -19,7 +19,7 @@ from .trace import recording_traces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Callable, Dict, Optional, Set, Tuple
+    from typing import Any, Callable, Dict, FrozenSet, Optional, Set, Tuple
 
     from ..hashing.object_graph import Node
     from ..hashing.traversal import Traversal
@@ -30,6 +30,8 @@ _SEED_FUNCTIONS = frozenset(
     "seed manual_seed manual_seed_all seed_everything set_seed seed_all fix_seed set_random_seed setstate set_state "
     "set_rng_state set_global_seed enable_full_determinism".split()
 )
+# These leave the initial entropy of NumPy in place.
+_NUMPY_STATE_SETTERS = frozenset(("set_state", "set_bit_generator"))
 # By module: how to read and to write the state of its generator. The names of the modules are stored in cache entries.
 _GENERATORS: Dict[str, Tuple[Callable[[Any], Any], Callable[[Any, Any], Any]]] = {
     "random": (lambda random: random.getstate(), lambda random, state: random.setstate(state)),
@@ -116,14 +118,15 @@ def is_seeded(name: str) -> bool:
     if name == "numpy.random":
         # NumPy drops its initial entropy when it gets a seed. This also shows seeds that come from a package.
         generator = getattr(sys.modules.get("numpy.random.mtrand"), "_rand", None)
-        if getattr(getattr(generator, "_bit_generator", None), "_seed_seq", True) is None:
-            return True
-    return _has_seed_call(project_sources.revision())
+        entropy = getattr(getattr(generator, "_bit_generator", None), "_seed_seq", True)
+        if entropy is not True or generator is None:
+            return entropy is None or _has_call(project_sources.revision(), _NUMPY_STATE_SETTERS)
+    return _has_call(project_sources.revision(), _SEED_FUNCTIONS)
 
 
-@lru_cache(maxsize=1)
-def _has_seed_call(revision: Any) -> bool:
-    return any(syntax_trees.has_call(text, _SEED_FUNCTIONS) for _, text in project_sources.texts())
+@lru_cache(maxsize=2)
+def _has_call(revision: Any, names: FrozenSet[str]) -> bool:
+    return any(syntax_trees.has_call(text, names) for _, text in project_sources.texts())
 
 
 def _load_numpy_generator() -> None:

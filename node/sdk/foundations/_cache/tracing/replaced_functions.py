@@ -1,6 +1,6 @@
 """Records operations that have no audit event, by replacing functions of the standard library.
 
-The replaced functions do the same as before. They are `os.stat`, `os.access`, `os.readlink`, `os.getcwd`,
+The replaced functions do the same as before. They are `os.stat`, `os.access`, `os.readlink`, `os.getcwd`, `os.mkdir`,
 `os.path.expanduser`, the functions that read `os.environ`, and the functions that import modules by name.
 """
 
@@ -12,7 +12,7 @@ import threading
 from collections.abc import Mapping
 
 from ..code import packages
-from . import native_reads, untraced
+from . import untraced
 from .filters import IGNORED_VARIABLE_PREFIXES, input_path, is_location_variable
 from .pause import pause_tracing, paused_threads
 from .trace import READS_WORKING_DIRECTORY, SET_BY_CALL, recording_traces, traces_by_thread
@@ -77,9 +77,9 @@ def record_stat(path: Any, returns_details: bool, returns_only_time: bool = Fals
     if not returns_details and _is_copying() and untraced.kind_of(absolute) != "directory":
         # A copy replaces its target. It does not matter whether the target was there.
         return
-    # A package that checks a file often reads it after this, without an audit event.
+    # A package may take what it has derived from the file out of a cache of its own.
     is_read = untraced.kind_of(absolute) == "file" and (
-        returns_details or _calling_package() not in (None, packages.PYTHON)
+        returns_details or _calling_package() in ("datasets", "fsspec", "joblib")
     )
     for trace in recording_traces():
         trace.record_check(absolute, is_relative)
@@ -136,6 +136,7 @@ def _replace_os_functions() -> None:
     _replace_os_function("stat", _on_stat)
     _replace_os_function("access", _on_access)
     _replace_os_function("getcwd", _on_getcwd)
+    _replace_os_function("mkdir", _on_mkdir)
     accessor = getattr(pathlib, "_NormalAccessor", None)
     if accessor is not None and hasattr(accessor, "readlink"):
         accessor.readlink = staticmethod(os.readlink)
@@ -165,24 +166,17 @@ def _replace_os_function(name: str, record: Callable[..., None]) -> None:
 
 
 def _replace_expanduser() -> None:
-    """polars and pyarrow open files without an audit event, but they pass each path to this function first."""
+    """Libraries for tables pass each path to this function first. So its directory is watched, wherever it is."""
     import functools
-    from itertools import takewhile
 
     original = os.path.expanduser
-
-    def is_in_library(frame: Any) -> bool:
-        return frame.f_globals.get("__name__", "").startswith(("polars.", "pyarrow."))
 
     @functools.wraps(original)
     def expanduser(path: Any) -> Any:
         expanded = original(path)
         for trace in recording_traces():
-            frames = list(takewhile(is_in_library, _frames()))
-            functions = [frame.f_code.co_name for frame in frames]
-            if functions:
-                with pause_tracing():
-                    native_reads.add_library_path(trace, expanded, functions)
+            if _calling_package() in (None, "polars", "pyarrow", "pandas"):
+                trace.native.name([os.fsdecode(expanded)])
         return expanded
 
     os.path.expanduser = expanduser
@@ -213,6 +207,13 @@ def _on_access(is_allowed: bool, path: Any, mode: int) -> None:
         absolute, is_relative = location
         for trace in recording_traces():
             trace.access_checks.setdefault((absolute, mode), (is_relative, is_allowed))
+
+
+def _on_mkdir(_: None, path: Any, *mode: int) -> None:
+    location = _input_path_untraced(path)
+    if location is not None:
+        for trace in recording_traces():
+            trace.native.touch(location[0])
 
 
 def _on_getcwd(directory: str) -> None:
@@ -268,6 +269,8 @@ def _record_variable(key: Any) -> None:
             variables = trace.copied_variables if name in trace.listed_variables else trace.variables
             if name not in trace.variables and name not in trace.copied_variables:
                 variables[name] = SET_BY_CALL if is_set else value
+                if value and variables is trace.variables:
+                    trace.native.name([value])
 
 
 def _current_value(key: Any) -> Optional[str]:
@@ -302,6 +305,8 @@ def _replace_import_functions() -> None:
             full_name = getattr(module, "__name__", name)
             module_package = packages.of_module(full_name)
             for trace in recording_traces():
+                if module_package not in (packages.PYTHON, packages.OWN):
+                    trace.native.start()
                 if module_package is None:
                     trace.imported_modules.add(full_name)
                 else:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import threading
+from contextlib import suppress
 
 from ..._system import register_at_fork
 from . import untraced
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from types import CodeType, TracebackType
     from typing import Any, Dict, List, Optional, Set, Tuple, Type
 
+    from ..key import CallKey
+    from .project_paths import ProjectPaths
     from .untraced import Stamp
 
 # Stands for the value of an environment variable that the call has set itself.
@@ -29,6 +32,8 @@ _READ_FILES_MAX = 100_000
 _COPIED_SHARE = 0.5
 # Flags of a trace: something could not be recorded, and the program has asked for the working directory.
 INCOMPLETE, READS_WORKING_DIRECTORY = "incomplete", "reads working directory"
+# The program has asked the node for something that no input describes.
+ASKS_NODE = "asks the node"
 # These fields describe the random generators of one process. All others are shared with forked processes.
 _UNSHARED_FIELDS = frozenset(("random_states", "seeded_generators", "used_generators", "saved_states"))
 
@@ -39,7 +44,10 @@ class Trace:
     Paths are absolute. Most entries also say whether the program has used a relative path (`is_relative`).
     """
 
-    def __init__(self) -> None:
+    def __init__(self, key: CallKey, project: ProjectPaths) -> None:
+        from .native_files import NativeFiles
+
+        self.native = NativeFiles(self, key, project)
         # Files that were opened for reading: is_relative, and the stamp of the file at that time.
         self.read_files: Dict[str, Tuple[bool, Stamp]] = {}
         # Paths whose existence was checked: is_relative, and what was there.
@@ -64,8 +72,16 @@ class Trace:
         self.created_directories_and_links: Dict[str, bool] = {}
         # Files whose modification time was set, with is_relative.
         self.dated_files: Dict[str, bool] = {}
-        # Paths in a shell command that did not exist when it began. If they exist later, the command has written them.
-        self.possible_outputs: Set[str] = set()
+        # Files that were opened to add to their end: is_relative, and their size before.
+        self.appended_files: Dict[str, Tuple[bool, int]] = {}
+        # Created paths, with is_relative, for which it is unknown what the call does if something is there.
+        self.new_paths: Dict[str, bool] = {}
+
+        # The inputs for datasets and models with their digests, and the used references in the cache of the Hub.
+        self.versions: Set[Tuple[Tuple[str, ...], bytes]] = set()
+        self.hub_paths: Set[str] = set()
+        # Why the result cannot be stored.
+        self.refusals: Set[str] = set()
 
         # Environment variables that were read. None means that the variable was not set.
         self.variables: Dict[str, Optional[str]] = {}
@@ -121,6 +137,7 @@ class Trace:
         self._outer_traces = traces_by_thread.get(thread)
         traces_by_thread[thread] = (*active_traces(), self)
         self.random_states = random_generators.start_call()
+        self.native.begin()
         return self
 
     def __exit__(
@@ -132,6 +149,7 @@ class Trace:
         from . import random_generators
 
         random_generators.end_call()
+        self.native.end()
         thread = threading.get_ident()
         if self._was_paused:
             paused_threads.add(thread)
@@ -143,22 +161,43 @@ class Trace:
             self._receive_records()
             self._shared_file.close()
 
+    def refuse(self, reason: str) -> None:
+        """The result must not be stored. The reason continues the sentence "it is not cached: …"."""
+        self.refusals.add(reason)
+
     def record_read(self, path: str, is_relative: bool) -> None:
         """The program opens a file for reading."""
+        if path in self.appended_files and path not in self.read_files:
+            self._record_read_after_append(path)
         if path not in self.read_files and path not in self.written_files:
             stamp = untraced.stamp(path)
-            if stamp is not None and path in self.possible_outputs:
-                self.record_write(path)
-                self.created_files[path] = is_relative
+            self.native.before_read(path, stamp)
+            if path in self.written_files:
                 return
             self.read_files[path] = (is_relative, stamp)
             if len(self.read_files) > _READ_FILES_MAX:
                 self.flags.add(INCOMPLETE)
 
+    def _record_read_after_append(self, path: str) -> None:
+        from ..hashing import tree_hash
+
+        is_relative, size = self.appended_files[path]
+        self.read_files[path] = (is_relative, untraced.stamp(path))
+        with pause_tracing(), suppress(FileNotFoundError), open(path, "rb") as file:
+            self.written_files[path] = tree_hash.digest_file(file.fileno(), size) if size else b"nothing"
+
+    def record_append(self, path: str, is_relative: bool) -> None:
+        """The program opens a file to add to its end."""
+        self._receive_records()
+        if path not in self.written_files and path not in self.read_files:
+            self.appended_files[path] = (is_relative, (untraced.stamp(path) or (0, 0, 0))[2])
+        self.record_write(path)
+
     def record_check(self, path: str, is_relative: bool) -> None:
         """The program checks whether a path exists."""
         if path not in self.checked_paths:
             self.checked_paths[path] = (is_relative, untraced.kind_of(path))
+            self.native.touch(path if self.checked_paths[path][1] == "directory" else os.path.dirname(path))
 
     def record_listing(self, path: str, is_relative: bool) -> None:
         """The program lists a directory."""
@@ -172,34 +211,37 @@ class Trace:
     def record_variable(self, name: str, value: Optional[str], default: Optional[str] = None) -> None:
         """The program reads an environment variable. It uses the default if the variable is not set."""
         self.variables.setdefault(name, value)
+        self.native.name([value or ""])
         self.variable_defaults.add((name, default))
 
     def record_write(self, path: str) -> None:
         """The program is about to write a file."""
         # Another process may have read the file. Then its old content counts.
         self._receive_records()
+        self.native.before_write(path)
         if path not in self.written_files:
             self.written_files[path] = _content_digest(path) if path in self.read_files else None
 
     def record_removal(self, path: str, is_relative: bool) -> None:
         """The program is about to remove a file or a directory."""
         self._receive_records()
-        if path not in self.written_files and untraced.kind_of(path) != "nothing":
+        self.native.before_write(path)
+        if path not in self.written_files:
             self.removed_paths[path] = is_relative
         self.record_write(path)
 
     def record_move(self, path: str, new_path: str, is_relative: bool) -> None:
         """The program renames a file or a directory. Many programs write a temporary file first and then rename it."""
         self._receive_records()
-        prefix = path + os.sep
-        for created in [other for other in self.created_files if other == path or other.startswith(prefix)]:
-            del self.created_files[created]
-            self.created_files[new_path + created[len(path) :]] = is_relative
-        if path not in self.written_files:
-            self.record_removal(path, is_relative)
-            if untraced.kind_of(path) == "file":
-                self.created_files[new_path] = is_relative
-        self.record_write(new_path)
+        self.native.before_write(path)
+        for inner in untraced.tree(path):
+            moved = new_path + inner[len(path) :]
+            is_file = untraced.kind_of(inner) == "file" and not untraced.link_target(inner)
+            if inner not in self.written_files:
+                (self.record_read if is_file else self.record_listing)(inner, is_relative)
+                self.record_removal(inner, is_relative)
+            self.record_write(moved)
+            (self.created_files if is_file else self.created_directories_and_links)[moved] = is_relative
 
     def record_expiry(self, unix_ms: int) -> None:
         """The program uses a cached result that expires at this time."""
@@ -233,6 +275,7 @@ class Trace:
 
     def prepare_fork(self) -> None:
         """Another process may soon work for this call. From now on, all processes share their records."""
+        self.native.before_program([], os.curdir)
         # The child may draw from its copies of the generators. Only `random` gets a new seed in it.
         for generator in self.random_states.keys() - {"random"}:
             if not self.seeded_generators.setdefault(generator, False):

@@ -68,13 +68,21 @@ def list_directory(path: str) -> List[str]:
             return []
 
 
+def tree(root: str) -> List[str]:
+    """Returns a path and all paths below it, if it exists. Links are not followed."""
+    with pause_tracing():
+        folders = () if os.path.islink(root) else os.walk(root)
+        below = [os.path.join(folder, name) for folder, inner, names in folders for name in (*inner, *names)]
+        return [root, *below] if os.path.lexists(root) else []
+
+
 def glob(directory: str, pattern: str) -> List[str]:
     """Returns the files below a directory that match a pattern, as relative paths."""
     from pathlib import Path
 
     with pause_tracing():
         try:
-            names = [str(path.relative_to(directory)) for path in Path(directory).glob(pattern)]
+            names = [str(path)[len(directory.rstrip(os.sep)) + 1 :] or "." for path in Path(directory).glob(pattern)]
         except (OSError, ValueError, NotImplementedError):
             return []
     return sorted(name for name in names if "__pycache__" not in name)

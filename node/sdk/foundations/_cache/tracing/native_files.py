@@ -1,0 +1,426 @@
+"""Adds the files that native code and other processes use for a call to its trace, from the events of the kernel.
+
+An event may come from an unrelated program. A read then costs a needless computation at most. A write is repeated by
+later hits, so it must be certain that it belongs to the call. Otherwise, the result is not stored.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from ..code import used_names
+from . import directory_watch, named_paths, untraced
+from .file_events import CHANGES, CLOSED_WRITABLE, CREATED, MODIFIED, MOVED_AWAY, MOVED_HERE, OPENED, READ, REMOVED
+from .filters import is_system_path, start_of_text
+from .named_paths import ancestors, is_too_wide, is_within
+from .pause import pause_tracing
+
+if TYPE_CHECKING:
+    from ..key import CallKey
+    from .project_paths import ProjectPaths
+    from .trace import Trace
+
+# Packages that open their files with Python, except in the following functions.
+_PLAIN_PACKAGES = frozenset("python foundations numpy scipy sklearn pandas PIL yaml tqdm pydantic rich loguru".split())
+_NATIVE_FORMATS = ("parquet", "hdf", "HDFStore", "feather", "_orc", "spss", "mmread", "mmwrite", "truetype", "shelve")
+# Libraries write these files as a whole, whatever was there before.
+_WHOLE_FORMATS = (".pt", ".pth", ".ckpt", ".safetensors", ".parquet", ".feather", ".arrow", ".onnx", ".png", ".jpg")
+# People save these files while a call runs.
+_EDITED_FORMATS = (".py", ".ipynb", ".md", ".swp", "~")
+_SEARCHED_FILES_MAX = 30
+_TAIL_BYTES = 4096
+# The times of files come from a clock that lags.
+_CLOCK_LAG_NS = 20_000_000
+
+
+class Use:
+    """What has happened to one file during the call."""
+
+    __slots__ = ("mask", "is_new", "is_read", "is_certain", "stamp", "paths")
+
+    def __init__(self, paths: list[str], mask: int) -> None:
+        self.paths = paths
+        self.mask = 0
+        # Whether the first event has made the file, and whether its earlier content was read.
+        self.is_new = bool(mask & (CREATED | MOVED_HERE))
+        self.is_read = False
+        # Whether the call itself has made all changes.
+        self.is_certain = True
+        self.stamp = untraced.stamp(paths[0])
+
+
+class NativeFiles:
+    """The files of one call that Python does not report. The watch begins when the call may first use such files."""
+
+    def __init__(self, trace: Trace, key: CallKey, project: ProjectPaths) -> None:
+        # Why events may be missing.
+        self.failure = ""
+        self.starts_processes = False
+        # Whether other cached calls have computed in this directory at the same time.
+        self.has_company = False
+        self._trace, self._key, self._project = trace, key, project
+        self._process, self._thread = os.getpid(), threading.get_ident()
+        self._children_usage = _children_usage()
+        self._started_ns = time.time_ns() - _CLOCK_LAG_NS
+        self._names: named_paths.NamedPaths | None = None
+        self._watch: directory_watch.DirectoryWatch | None = None
+        self._uses: dict[str, Use] = {}
+        self._listed: set[str] = set()
+        self.listed_by_python: set[str] = set()
+        self._touched: set[str] = set()
+        self._changed_by_others: set[str] = set()
+        self._open_before: set[str] = set()
+        self._unwatched: set[str] = set()
+        # The sizes and the last bytes of named files before the call.
+        self._tails: dict[str, tuple[int, bytes]] = {}
+
+    def begin(self) -> None:
+        """The call begins."""
+        if self._is_needed() or "multiprocessing" in sys.modules:
+            self.start()
+
+    def _is_needed(self) -> bool:
+        identifiers = (name for code in self._key.code_digests for name in code.identifiers)
+        return (
+            self._has_processes()
+            or not _PLAIN_PACKAGES.issuperset(self._key.packages)
+            or used_names.has_compiled_modules()
+            or any(name.endswith(_NATIVE_FORMATS) or name in ("ctypes", "CDLL", "dbm") for name in identifiers)
+        )
+
+    def _has_processes(self) -> bool:
+        if not self.starts_processes:
+            self.starts_processes = directory_watch.has_children() or _children_usage() != self._children_usage
+        return self.starts_processes
+
+    @property
+    def names(self) -> named_paths.NamedPaths:
+        """The paths that the call has named so far."""
+        if self._names is None:
+            self._names = names = named_paths.NamedPaths()
+            key, source = self._key, self._project.source or os.getcwd()
+            strings = named_paths.strings_of(key).union(filter(None, self._trace.variables.values()))
+            identifiers = set().union(*(code.identifiers for code in key.code_digests))
+            names.bases.append(source)
+            if not named_paths.PARENT_NAMES.isdisjoint(identifiers):
+                given = [source, *islice(key.argument_paths().values(), 4)]
+                names.bases += {parent for path in given for parent in islice(ancestors(path), 1, 4)} - {os.sep}
+            if "home" in identifiers or "HOME" in strings:
+                strings.add("~")
+            for path in list(self._trace.read_files)[:_SEARCHED_FILES_MAX]:
+                strings.update(_outer_paths_in(path))
+            names.add([*strings, *(sys.argv[1:] if identifiers & {"argv", "parse_args"} else ()), os.curdir])
+        return self._names
+
+    def start(self) -> None:
+        """Begins to watch, unless that has happened already."""
+        if self._watch is not None or self.failure or self._process != os.getpid():
+            return
+        with pause_tracing(), directory_watch.lock:
+            if self._watch is not None:
+                return
+            try:
+                self._open_before = set(directory_watch.open_files())
+                self._watch = directory_watch.listen(self)
+            except OSError as error:
+                self.failure = str(error)
+                return
+        with self._watching() as watch:
+            root = self._project.root
+            if root:
+                watch.add(root, root not in (untraced.variable("HOME"), os.sep, *named_paths.temporary_directories()))
+            self._watch_named(watch, list(self.names.paths))
+            for directory in list(self._touched):
+                watch.add(directory, False)
+
+    @contextmanager
+    def _watching(self) -> Iterator[directory_watch.DirectoryWatch]:
+        assert self._watch is not None
+        with self._watch.unobserved():
+            yield self._watch
+
+    @contextmanager
+    def unobserved(self) -> Iterator[None]:
+        """What the cache reads in this statement is no input."""
+        with self._watching() if self._is_watching() else pause_tracing():
+            yield
+
+    def _is_watching(self) -> bool:
+        return self._watch is not None and self._process == os.getpid() and self in self._watch.listeners
+
+    def _watch_named(self, watch: directory_watch.DirectoryWatch, paths: list[str]) -> None:
+        for directory, is_deep in self.names.directories(paths):
+            watch.add(directory, is_deep)
+
+    def name(self, texts: Iterable[str], directory: str = ".") -> None:
+        """The call has got strings that may name its files."""
+        if self._is_watching():
+            with self._watching() as watch:
+                self._watch_named(watch, self.names.add(texts, directory))
+
+    def before_program(self, words: list[str], directory: str) -> None:
+        """The call starts a program. The words are those of its command and its scripts."""
+        self.starts_processes = True
+        self.start()
+        self.name([*words, os.curdir], directory)
+        if self._is_watching():
+            with self._watching():
+                paths = {os.path.abspath(os.path.join(directory, word)) for word in words} - self._uses.keys()
+                paths = {path for path in paths - self._tails.keys() if os.path.isfile(path)}
+                self._tails.update({path: _tail(path, os.path.getsize(path)) for path in paths})
+
+    def touch(self, directory: str) -> None:
+        """Python uses a directory, so native code may use it, too."""
+        if directory not in self._touched and directory not in (os.sep, *named_paths.temporary_directories()):
+            self._touched.add(directory)
+            if self._is_watching():
+                with self._watching() as watch:
+                    watch.add(directory, False)
+
+    def before_read(self, path: str, stamp: untraced.Stamp) -> None:
+        """Python is about to read a file for the first time."""
+        self.touch(path.rpartition(os.sep)[0] or os.sep)
+        if stamp is not None and self._is_watching():
+            if stamp[4] >= self._started_ns:
+                with self._watching():
+                    use = self._uses.get(path)
+                    if use is not None and use.mask & CHANGES and (use.is_certain or self._is_output(path, ())):
+                        self._add_change(path, self._uses.pop(path))
+            if len(self._trace.read_files) < _SEARCHED_FILES_MAX:
+                with self._watching():
+                    self.name(_outer_paths_in(path))
+
+    def before_write(self, path: str) -> None:
+        """Python is about to change, move or remove a path. So what has happened to it belongs to the call."""
+        self.touch(os.path.dirname(path))
+        if self._is_watching():
+            with self._watching():
+                below = [other for other in self._uses if other.startswith(path + os.sep)] if os.path.isdir(path) else []
+                for other in [path, *below]:
+                    use = self._uses.pop(other, None)
+                    if use is not None and use.mask & CHANGES:
+                        self._add_change(other, use)
+                    elif use is not None:
+                        self._add_read(other, use)
+
+    def on_listing(self, paths: list[str], is_own: bool | None) -> None:
+        """The kernel reports that a directory was listed."""
+        if is_own is not False or self._has_processes():
+            self._listed.update(paths)
+
+    def on_file(self, paths: list[str], mask: int, is_own: bool | None) -> None:
+        """The kernel reports an event of a file, which has these paths."""
+        trace, is_change = self._trace, mask & CHANGES
+        if not paths or (not is_change and any(path in trace.read_files for path in paths)):
+            return
+        if is_change and not is_own and self._watch is not None:
+            self.has_company = self.has_company or self._watch.has_neighbours()
+        if is_own is False and not self._has_processes():
+            self._changed_by_others.update(paths if is_change else ())
+            return
+        others = [other for other in self._watch.listeners if other._thread != self._thread] if self._watch else []
+        self.has_company = self.has_company or bool(others)
+        writers = [trace, *(other._trace for other in others if is_change)]
+        if any(path in writer.written_files for writer in writers for path in paths):
+            return
+        if not is_change and paths[0].endswith((".py", ".pyc")) and (is_own or not self._has_processes()):
+            return
+        use = self._uses.get(paths[0])
+        if use is None:
+            # A file that was open before the call, such as the log of the program, has no such event.
+            if not mask & (OPENED | CHANGES & ~MODIFIED):
+                return
+            use = self._uses[paths[0]] = Use(paths, mask)
+            # Merged events do not show whether the file was read before it was replaced.
+            use.is_read = bool(mask & READ and mask & MOVED_HERE and not mask & CREATED)
+        if mask & READ and not use.is_new and not use.mask & CHANGES:
+            use.is_read = True
+        use.mask |= mask
+        if is_change and (not is_own or others):
+            use.is_certain = False
+
+    def on_open_files(self, paths: set[str]) -> None:
+        """These files are open at the moment. This finds most data that the call takes from unwatched directories."""
+        for path in paths - self._open_before:
+            if self._watch is not None and not self._watch.covers(os.path.dirname(path)):
+                self._unwatched.add(path)
+
+    def end(self) -> None:
+        """The call has ended."""
+        self._has_processes()
+        if self._is_watching():
+            with self._watching() as watch:
+                watch.listeners.remove(self)
+
+    def add_to_trace(self, is_in_result: Callable[[str], bool]) -> None:
+        """Adds the files to the trace of the finished call, or the reason why they are not known."""
+        trace = self._trace
+        is_needed = self._is_needed() or not _PLAIN_PACKAGES.issuperset(trace.packages)
+        if is_needed and (self.failure or (self._watch is None and self.starts_processes)):
+            reason = self.failure or "the processes were started in an unknown way"
+            trace.refuse(f"the files that its libraries and programs use cannot be seen: {reason}")
+        if self._watch is None:
+            return
+        uses = {
+            min(use.paths, key=lambda path: (not self._is_in_named(path), not self._is_relative(path))): use
+            for use in self._uses.values()
+            if not any(path in trace.written_files for path in use.paths) and not is_system_path(use.paths[0])
+        }
+        read = {path: use for use in uses.values() if not use.mask & CHANGES for path in use.paths}
+        read = {path: use for path, use in read.items() if self._add_read(path, use)}
+        sources = {parent for path in {*map(os.path.dirname, trace.read_files)} for parent in ancestors(path)}
+        for path, use in sorted(uses.items()):
+            if not use.mask & CHANGES or (use.is_new and not os.path.lexists(path)):
+                continue
+            if use.is_certain or (is_needed and self._is_output(path, sources, is_in_result)):
+                self._add_change(path, use)
+            elif use.is_read or (is_needed and not path.endswith(_EDITED_FORMATS) and not self.is_scratch(path)):
+                trace.refuse(
+                    f"{path} was changed while the function ran, perhaps by another program. If it is an output, pass "
+                    "its path as an argument."
+                )
+        self._add_listings(read)
+        self._add_missing_files()
+        self._check_unwatched()
+
+    def _is_in_named(self, path: str) -> bool:
+        return any(parent in self.names.paths and parent != os.getcwd() for parent in islice(ancestors(path), 3))
+
+    def _is_relative(self, path: str) -> bool:
+        named = self.names.paths
+        return next((named[parent] for parent in ancestors(path) if parent in named), False)
+
+    def _add_read(self, path: str, use: Use) -> bool:
+        if use.stamp is None or is_system_path(path) or (not self._is_in_named(path) and self.is_scratch(path)):
+            return False
+        if path in self._changed_by_others or (use.mask & CLOSED_WRITABLE and use.stamp[4] >= self._started_ns):
+            # A write through mapped memory has no event.
+            self._trace.refuse(f"the file {path} was changed while the function ran")
+        if path.endswith((".py", ".pyc")):
+            self._trace.imported_files.add((path, self._is_relative(path)))
+        else:
+            self._trace.read_files.setdefault(path, (self._is_relative(path), use.stamp))
+        self._trace.direct_inputs.add(("start",))
+        return True
+
+    def _is_output(self, path: str, sources: Iterable[str], is_in_result: Callable[[str], bool] | None = None) -> bool:
+        """Whether the call has asked for a file that an unknown process has written.
+
+        :param sources: directories with inputs of the call. A new file there may be a further input.
+        """
+        if path in self.names.paths:
+            return True
+        for parent in () if self.has_company else ancestors(path):
+            if (parent != path and parent in sources) or parent == os.getcwd() or is_too_wide(parent):
+                break
+            name = os.path.basename(parent)
+            if parent in self.names.paths or parent in self._trace.written_files or self.names.composes(name):
+                return True
+            if is_in_result is not None and len(name) > 3 and is_in_result(name):
+                return True
+        return False
+
+    def _add_change(self, path: str, use: Use) -> None:
+        trace, is_relative = self._trace, self._is_relative(path)
+        exists = os.path.lexists(path)
+        before = trace.read_files.get(path)
+        # A forked worker can read a file that native code has just written.
+        was_read = before is not None and before[1] is not None and before[1] != untraced.stamp(path)
+        is_moved = not use.is_new and use.mask & CHANGES == MOVED_AWAY
+        size, tail = self._tails.get(path, (0, b""))
+        has_grown = 0 < size < (untraced.stamp(path) or (0, 0, 0))[2] and _tail(path, size)[1] == tail
+        if (use.is_read or was_read or is_moved or has_grown) and not self.is_scratch(path):
+            trace.refuse(f"a library or program has changed the existing file {path}. Let it write a new file.")
+        trace.written_files.setdefault(path, None)
+        trace.direct_inputs.add(("start",))
+        if use.mask & REMOVED and (not use.is_new or os.path.isdir(path)):
+            trace.removed_paths[path] = is_relative
+        if os.path.isdir(path) or os.path.islink(path):
+            trace.created_directories_and_links[path] = is_relative
+        elif exists:
+            trace.created_files[path] = is_relative
+        is_replaced = use.mask & REMOVED or (use.is_certain and path.endswith(_WHOLE_FORMATS))
+        if exists and use.mask & CREATED and not is_replaced:
+            trace.new_paths[path] = is_relative
+
+    def _add_listings(self, read: Iterable[str]) -> None:
+        trace = self._trace
+        suffixes: dict[str, set[str]] = {}
+        for path in read:
+            directory, _, name = path.rpartition(os.sep)
+            suffixes.setdefault(directory, set()).add(os.path.splitext(name)[1])
+        # Each Python lists the directories from which it imports.
+        imported = {os.path.dirname(path) for path, _ in trace.imported_files}
+        imported.update(map(os.path.abspath, [*map(str, sys.path), os.curdir]))
+        for directory in sorted(self._listed - trace.listed_directories.keys()):
+            is_relative = self._is_relative(directory)
+            if directory in imported or directory in self.listed_by_python or is_too_wide(directory):
+                for suffix in suffixes.get(directory, set()) - {".py", ".pyc", ".sh", ""}:
+                    matches = untraced.glob(directory, "*" + suffix)
+                    trace.glob_results.setdefault((directory, "*" + suffix), (is_relative, matches))
+            elif not self.is_scratch(directory) and not is_within(directory, trace.removed_paths):
+                trace.record_listing(directory, is_relative)
+            if any(os.path.dirname(path) == directory for path in self._changed_by_others) and directory in suffixes:
+                if directory not in imported:
+                    trace.refuse(f"the directory {directory} was changed while the function ran")
+
+    def _add_missing_files(self) -> None:
+        """The kernel does not report that a file was not found."""
+        for path, is_relative in list(self.names.paths.items()) if self._is_needed() else ():
+            stem, suffix = os.path.splitext(os.path.basename(path))
+            is_name = suffix[1:].isalnum() and not suffix[1:].isdigit() and " " not in stem
+            # "/a.csv" is the end of f"{folder}/a.csv".
+            if is_name and path.count(os.sep) > 1 and os.path.isdir(os.path.dirname(path)) and not os.path.lexists(path):
+                if not is_system_path(path) and not self.is_scratch(path):
+                    self._trace.record_check(path, is_relative)
+
+    def _check_unwatched(self) -> None:
+        trace = self._trace
+        paths = {path for path in self._unwatched if os.path.isfile(path) and not is_system_path(path)}
+        paths = {path for path in paths if not path.endswith((".py", ".pyc")) and ".so" not in os.path.basename(path)}
+        paths = {path for path in paths if not path.startswith("/usr/") and not self.is_scratch(path)}
+        for path in paths and paths.difference(map(os.path.realpath, [*trace.read_files, *trace.written_files])):
+            trace.refuse(f"it uses {path}, whose directory was not watched. Pass this directory as an argument.")
+
+    def is_scratch(self, path: str) -> bool:
+        """Whether a path is a cache or a temporary file of some tool, which the call does not name."""
+        track = untraced.variable("FNODE_TRACK") or ""
+        if track and (path == track or is_within(path, [os.path.join(os.path.dirname(track), "artifacts")])):
+            return True
+        for parent in ancestors(path):
+            if parent in self.names.paths or parent == self._project.root:
+                return False
+            directory, name = os.path.split(parent)
+            if name.startswith("."):
+                return True
+            if directory in named_paths.temporary_directories():
+                is_of_tool = name.startswith(("torch", "joblib", "pymp", "hsperf", "matplotlib"))
+                return is_of_tool or parent == path or parent in self._trace.written_files or parent in self._uses
+        return False
+
+
+def _children_usage() -> tuple[int, float]:
+    """Returns a value that changes when a child process has ended."""
+    import resource
+
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_minflt, usage.ru_utime + usage.ru_stime
+
+
+def _outer_paths_in(path: str) -> list[str]:
+    text = start_of_text(path)
+    words = named_paths.WORD.findall(text) if os.sep in text else []
+    return [word for word in words if word.startswith(("/", "~/", "../"))]
+
+
+def _tail(path: str, size: int) -> tuple[int, bytes]:
+    with suppress(OSError), open(path, "rb") as file:
+        return size, os.pread(file.fileno(), min(size, _TAIL_BYTES), max(0, size - _TAIL_BYTES))
+    return 0, b""

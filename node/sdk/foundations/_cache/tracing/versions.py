@@ -1,0 +1,118 @@
+"""Datasets and models count by their versions: those of the cluster by hash, and those of Hugging Face by commit.
+
+Their files never change, and lie in another directory on each machine. So the files are no inputs, and a path counts
+from the name of the version onwards.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import sha256
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from . import untraced
+
+if TYPE_CHECKING:
+    from ..key import CallKey
+    from .trace import Trace
+
+# Kinds of inputs and effects. They are stored in cache entries.
+VERSION, HUB = "version of", "hub"
+_OF_CLUSTER = r"/(?:linked|fnode/versions)/[0-9a-f]{64}[\w%.-]*"
+_REPOSITORY = r"/(?:models|datasets)--[\w.-]+"
+# The last part of a version's directory.
+_DIRECTORY = re.compile(rf"{_OF_CLUSTER}|{_REPOSITORY}/snapshots/[0-9a-f]{{40}}")
+_STORE = re.compile(rf"{_OF_CLUSTER}|{_REPOSITORY}(?:/|$)|/\.cache/huggingface(?:/|$)")
+_HUB_FILE = re.compile(rf"(.*)({_REPOSITORY})/refs/(.+)")
+_HUB_TIMEOUT_S = 10
+_PATH_BYTES_MAX = 1024
+
+
+def portable(text: str) -> str | None:
+    """Returns a path in a version without the part that depends on the machine, or None for any other text."""
+    match = _DIRECTORY.search(text) if text[:1] == os.sep else None
+    return text[match.start() :] if match else None
+
+
+def directories_in(data: bytes) -> set[str]:
+    """Returns the existing directories of versions whose paths are in a pickle or a text."""
+    found: dict[bytes, str] = {}
+    for match in re.finditer(_DIRECTORY.pattern.encode(), data):
+        if match[0] not in found:
+            text = os.fsdecode(data[max(0, match.start() - _PATH_BYTES_MAX) : match.end()])
+            paths = (text[start:] for start, letter in enumerate(text) if letter == os.sep)
+            found[match[0]] = next((path for path in paths if untraced.kind_of(path) == "directory"), "")
+    return set(found.values()) - {""}
+
+
+def is_in_store(path: str) -> bool:
+    """Whether a path belongs to a version, or to the caches of Hugging Face."""
+    if _STORE.search(path):
+        return True
+    hub, datasets = sys.modules.get("huggingface_hub.constants"), sys.modules.get("datasets.config")
+    if hub is None:
+        return False
+    # HF_HOME may be a directory that also contains the user's data.
+    home, names = getattr(hub, "HF_HOME", "\0"), ("token", "stored_tokens", "xet", "modules", "hub/", ".")
+    cache = str(getattr(datasets, "HF_DATASETS_CACHE", "\0"))
+    is_derived = path.startswith(cache) and (path.endswith((".arrow", ".lock")) or re.search("/[0-9a-f]{16}", path))
+    return bool(is_derived) or path in (home, cache, _hub_cache()) or path.startswith(tuple(f"{home}/{n}" for n in names))
+
+
+def digest_of(content: str) -> bytes:
+    """Returns the digest of an input with this hash or commit."""
+    return sha256(content.encode()).digest()
+
+
+def current_hash(kind: str, reference: str) -> str:
+    """Returns the hash that a reference of the cluster has now. Without one, the call runs and gets the error."""
+    from ..._errors import FoundationsError
+    from ..._versions.assets import Assets
+
+    try:
+        return Assets(kind)._current_hash(reference)
+    except FoundationsError:
+        return ""
+
+
+def current_commit(repository: str, revision: str, cache: str, source: str) -> str:
+    """Returns the commit that a revision has now. It asks the Hub if the call would do so."""
+    with suppress(Exception):
+        if source == "online" and not import_module("huggingface_hub.constants").HF_HUB_OFFLINE:
+            return _commit_on_hub(repository, revision) or current_commit(repository, revision, cache, "local")
+    with suppress(OSError), open(os.path.join(cache or _hub_cache(), repository, "refs", revision)) as file:
+        return file.read().strip()
+    return ""
+
+
+@lru_cache(maxsize=None)
+def _commit_on_hub(repository: str, revision: str) -> str:
+    kind, *name = repository.split("--")
+    with suppress(Exception):
+        ask = import_module("huggingface_hub").repo_info
+        return str(ask("/".join(name), revision=revision, repo_type=kind[:-1], timeout=_HUB_TIMEOUT_S).sha)
+    return ""
+
+
+def _hub_cache() -> str:
+    with suppress(ImportError, AttributeError):
+        return os.path.abspath(import_module("huggingface_hub.constants").HF_HUB_CACHE)
+    return ""
+
+
+def add_hub_revisions(trace: Trace, key: CallKey) -> None:
+    """Adds the branches and tags through which a finished call has found files of the Hub."""
+    words = set().union(*(code.strings | code.identifiers for code in key.code_digests)) if trace.hub_paths else ()
+    for match in filter(None, map(_HUB_FILE.match, trace.hub_paths)):
+        cache, repository, revision = match.groups()
+        if untraced.kind_of(match[0]) == "file":
+            cache = "" if cache == _hub_cache() else os.path.relpath(cache) if cache.startswith(os.getcwd()) else cache
+            place = (repository[1:], revision, cache)
+            commit = current_commit(*place, "local")
+            is_online = "local_files_only" not in words and current_commit(*place, "online") == commit
+            trace.versions.add(((HUB, *place, "online" if is_online else "local"), digest_of(commit)))

@@ -1,0 +1,161 @@
+"""What the cache does with files that Python does not report, and when it cannot know them. No node runs."""
+
+import os
+import subprocess
+import sys
+import tempfile
+import textwrap
+import unittest
+from pathlib import Path
+
+from colleagues import ROOT
+
+START = """
+import ctypes, multiprocessing, os, shutil, subprocess, sys, foundations
+from pathlib import Path
+from foundations import cache
+
+def read(path):
+    libc, data = ctypes.CDLL(None), ctypes.create_string_buffer(100)
+    file = libc.open(os.fsencode(path), os.O_RDONLY)
+    libc.read(file, data, 100), libc.close(file)
+    return data.value.decode()
+
+def write(path, text):
+    libc = ctypes.CDLL(None)
+    file = libc.creat(os.fsencode(path), 0o644)
+    libc.write(file, text.encode(), len(text)), libc.close(file)
+
+def show(function, *arguments):
+    outcome = cache(function).run(arguments, {})
+    print("hit" if outcome.hit else "ran", outcome.value)
+"""
+
+
+class Files(unittest.TestCase):
+    def setUp(self):
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.base = Path(directory.name)
+        self.project = self.base / "project"
+
+    def write(self, name, text):
+        (self.project / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.project / name).write_text(text)
+
+    def run_code(self, code, meanwhile=None):
+        self.write("main.py", START + textwrap.dedent(code))
+        variables = {"FNODE_HOME": self.base / "node", "PYTHONPATH": ROOT / "node/sdk", "FOUNDATIONS_COMMAND_LINE": "True"}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        with subprocess.Popen([sys.executable, "-B", "main.py"], cwd=self.project, env={**os.environ, **variables}, **pipes) as it:
+            if meanwhile:
+                it.stdout.readline()
+                meanwhile()
+            output = it.communicate("\n")[0]
+        self.assertEqual(it.returncode, 0, output)
+        return output.strip()
+
+    def test_a_file_counts_however_it_is_reached(self):
+        self.write("../store/set_1/a.bin", "")
+        (self.project / "link.bin").symlink_to(self.base / "store/set_1/a.bin")
+        self.write("tool.py", f"print(open('{self.base}/store/set_1/a.bin').read(), end='')")
+        code = f"""
+            def spawned():
+                with multiprocessing.get_context("spawn").Pool(1) as pool:
+                    return pool.apply(read, ["link" + ".bin"])
+
+            if __name__ == "__main__":
+                show(lambda number: read(f"{self.base}/store/set_{{number}}/a.bin"), 1)
+                show(lambda name: read(f"{self.base}/{{name}}/set_1/a.bin"), "store")
+                show(lambda: read(Path(__file__).parent.parent / "store" / "set_1" / "a.bin"))
+                show(lambda: read("../store/set_1/a.bin"))
+                show(lambda: read("link.bin"))
+                show(lambda: subprocess.check_output([sys.executable, "tool.py"], text=True))
+                show(spawned)
+            """
+        for text, how in (("a", "ran"), ("a", "hit"), ("b", "ran")):
+            self.write("../store/set_1/a.bin", text)
+            self.assertEqual(self.run_code(code).splitlines(), [f"{how} {text}"] * 7)
+
+    def test_a_missing_file_counts(self):
+        code = "show(lambda: read('mask.bin'))"
+        self.assertEqual(self.run_code(code), "ran")
+        self.write("mask.bin", "a")
+        self.assertEqual(self.run_code(code), "ran a")
+
+    def test_equal_directories_differ_if_the_call_uses_their_place(self):
+        for split in ("train", "val"):
+            self.write(f"{split}/images/a", "equal")
+            self.write(f"{split}/labels", split)
+        uses = ["it.parent.name", "list(it.iterdir())", "open(f'{it}/../labels').read()", "f'{it}'.split('/')[0]"]
+        for use in [*uses, "'val' if 'val' in str(it) else 0"]:
+            code = f"for split in ('train', 'val'): show(lambda it: {use}, Path(split, 'images'))"
+            self.assertIn("val", self.run_code(code).splitlines()[1], use)
+
+    def test_what_another_program_writes_meanwhile_is_never_repeated(self):
+        self.write("data/a.txt", "a")
+        for reader in ("read('data/a.txt')", "subprocess.getoutput('grep -rh a data')"):
+            for name in ("notes.txt", "data/new.txt"):
+                code = f"show(lambda: ({reader}, print(flush=True), os.read(0, 1), {len(name)}))"
+                self.run_code(code, lambda name=name: self.write(name, "of somebody else"))
+                (self.project / name).unlink()
+                self.run_code(code)
+                self.assertFalse((self.project / name).exists(), reader)
+
+    def test_calls_at_the_same_time_do_not_take_each_others_files(self):
+        for writer in ("write(f'out/{n}.bin', 'x')", "os.system(f'cd out; echo x > {n}.bin')"):
+            code = f"""
+                @cache(ignore=["wait"])
+                def save(n, wait):
+                    wait(), {writer}, wait()
+
+                os.makedirs("out")
+                wait = multiprocessing.Barrier(2).wait
+                workers = [multiprocessing.get_context("fork").Process(target=save, args=(n, wait)) for n in (1, 2)]
+                [it.start() for it in workers], [it.join() for it in workers]
+                shutil.rmtree("out"), os.mkdir("out")
+                save(1, int)
+                print(os.listdir("out")), shutil.rmtree("out")
+                """
+            self.assertEqual(self.run_code(code).splitlines()[-1], "['1.bin']")
+
+    def test_a_file_that_is_extended_keeps_what_it_has(self):
+        for change in ("write('all.bin', read('all.bin') + text)", "os.system(f'printf {text} >> all.bin')"):
+            output = self.run_code(f"for text in 'abab': show(lambda text: {change}, text)")
+            self.assertIn("has changed the existing file", output)
+            self.assertEqual((self.project / "all.bin").read_text(), "abab")
+            (self.project / "all.bin").unlink()
+
+    def test_outputs_are_repeated_whatever_their_size_and_place(self):
+        self.write("../scratch/other", "")
+        code = f"""
+            @cache
+            def inner():
+                write("inner.tmp", "a"), os.replace("inner.tmp", "inner.bin")
+
+            def save():
+                inner(), write("{self.base}/scratch/a.bin", "a"), Path("large").write_bytes(bytes(70_000_000))
+
+            inner(), show(save)
+            os.remove("inner.bin"), os.remove("large"), os.remove("../scratch/a.bin")
+            show(save)
+            print(read("inner.bin"), read("../scratch/a.bin"), os.path.getsize("large"))
+            """
+        self.assertEqual(self.run_code(code).splitlines(), ["ran None", "hit None", "a a 70000000"])
+
+    def test_only_plain_python_is_stored_where_the_kernel_reports_nothing(self):
+        self.write("a", "a")
+        code = "del os.memfd_create; show(lambda: open('a').read()); show(lambda: subprocess.getoutput('cat a'))"
+        self.run_code(code)
+        self.assertRegex(self.run_code(code), "^hit a\n.*cannot be seen: only Linux reports them\nran a$")
+
+    def test_too_many_events_prevent_storing(self):
+        code = """
+            def fill():
+                watch = sys.modules["foundations._cache.tracing.directory_watch"]
+                with watch.lock:
+                    subprocess.run("cd out; seq $(($(cat /proc/sys/fs/*notify/max_queued_events | sort -n | tail -1) + 9)) | xargs touch", shell=True)
+
+            os.mkdir("out"), show(fill)
+            """
+        self.assertIn("faster than the kernel could report", self.run_code(code))
