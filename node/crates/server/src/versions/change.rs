@@ -263,7 +263,9 @@ async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<Versio
     let mut part =
         part_of(left.map(|(path, kind)| ManifestFile { path: path.clone(), kind: kind.clone() }).collect(), &path);
     if part.0.is_empty() {
-        part = part_of(manifest_of(node.jobs().artifacts(&job).await?).files, &path);
+        let artifacts = manifest_of(node.jobs().artifacts(&job).await?).files;
+        let named = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.artifacts.get(&path));
+        part = part_of(artifacts, named.map_or(&path, |named| &named.file));
     }
     let (files, is_file) = part;
     if files.is_empty() {
