@@ -3,7 +3,14 @@
 //! Beside the files of the job, a checkpoint has the job's metrics and logs up to that moment. They are copied and freed
 //! together with it, and users never see them as files.
 
-use super::saves::is_log;
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::moves::{ancestors, directory_and_name};
+use super::paths::WHOLE;
+use super::saves::role;
 use crate::blob::{FileKind, Manifest, ManifestFile};
 use crate::id::AttemptId;
 use crate::job::GroupSpec;
@@ -15,12 +22,41 @@ const HISTORY: &str = ".fnode-history";
 pub const TRACK: &str = ".fnode-history/track";
 /// The times of the last writes, one for each entry of [`without_history`]. Frameworks find their newest save by them.
 pub const TIMES: &str = ".fnode-history/times";
+/// The [`note`] with the paths of the saved files that are logs.
+pub const LOGS: &str = ".fnode-history/logs";
+/// The [`note`] with the files that higher ranks can remove.
+pub const FREED: &str = ".fnode-history/freed";
+/// The places of [`super::carried::CarriedFiles`].
+pub(super) const OUTPUTS: &str = ".fnode-history/outputs";
+pub(super) const ARTIFACTS: &str = ".fnode-history/artifacts";
+pub(super) const ARTIFACT_NAMES: &str = ".fnode-history/names";
+/// The Python package keeps the reports of a trial in this file.
+pub(super) const REPORTS: &str = ".foundations_reports";
 /// A job creates this file to say that its save is complete.
 pub const COMPLETE_MARKER: &str = ".fnode-complete";
 /// The node gives the marker this name when it has stored the save. The file shows that the job uses markers.
 pub const STORED_MARKER: &str = ".fnode-stored";
 /// The name of the checkpoint directory among the outputs, unless it is a directory of the project.
 const OUTPUT_NAME: &str = "checkpoint";
+
+/// Whether fnode, and not the job's program, puts this file into a checkpoint directory.
+pub(super) fn is_of_node(path: &str) -> bool {
+    [COMPLETE_MARKER, STORED_MARKER, REPORTS].contains(&path)
+}
+
+/// A value in the history. It is the target of a link that is never unpacked, so a reader needs only the manifest.
+pub fn note(path: &str, value: &impl Serialize) -> ManifestFile {
+    ManifestFile { path: path.to_owned(), kind: FileKind::Link(serde_json::json!(value).to_string()) }
+}
+
+/// The value of a [`note`]. The checkpoints of release 0.2.1 have none.
+#[must_use]
+pub fn read_note<T: DeserializeOwned + Default>(checkpoint: &Manifest, path: &str) -> T {
+    match checkpoint.get(path).map(|it| &it.kind) {
+        Some(FileKind::Link(text)) => serde_json::from_str(text).unwrap_or_default(),
+        _ => T::default(),
+    }
+}
 
 /// The path of an attempt's log in a checkpoint.
 #[must_use]
@@ -49,10 +85,57 @@ pub fn saved_files(checkpoint: &Manifest) -> Manifest {
     saved
 }
 
-/// Whether the job has saved more than logs and empty directories.
+/// Whether the job has removed the save of the checkpoint `before`, and has written nothing but `logs` since.
 #[must_use]
-pub fn has_save(checkpoint: &Manifest) -> bool {
-    saved_files(checkpoint).files.iter().any(|file| file.kind != FileKind::EmptyDirectory && !is_log(&file.path))
+pub fn has_lost_save(before: &Manifest, now: &Manifest, logs: &BTreeSet<String>) -> bool {
+    let [before, now] = [before, now].map(|all| {
+        let mut data = saved_files(all);
+        data.files.retain(|file| file.kind != FileKind::EmptyDirectory && !logs.contains(&file.path));
+        data
+    });
+    let role = |file: &ManifestFile| role(directory_and_name(&file.path).1);
+    let (roles, largest) = (BTreeSet::from_iter(now.files.iter().map(role)), before.files.iter().map(size).max());
+    now.files.iter().all(|file| before.get(&file.path) == Some(file))
+        && before.files.iter().any(|file| Some(size(file)) == largest && !roles.contains(&role(file)))
+}
+
+fn size(file: &ManifestFile) -> u64 {
+    if let FileKind::File { size, .. } = file.kind { size } else { 0 }
+}
+
+/// The path at which `outputs` have the `saved` files, or newer ones.
+#[must_use]
+pub fn found_at(spec: &GroupSpec, outputs: &Manifest, saved: &Manifest) -> Option<String> {
+    let has_them = |path: &String| {
+        let there = inside(outputs, path);
+        // Logs may have grown.
+        let is_there =
+            |file: &ManifestFile| there.get(&file.path).is_some_and(|it| it == file || size(it) > size(file));
+        let largest = saved.files.iter().max_by_key(|file| size(file));
+        largest.is_some_and(is_there) || (spec.options.checkpoint.is_some() && path != WHOLE && !there.files.is_empty())
+    };
+    match &spec.options.checkpoint {
+        Some(path) => Some(path.clone()),
+        None => numbered(OUTPUT_NAME).take_while(|path| !is_free(path, outputs)).last(),
+    }
+    .filter(has_them)
+}
+
+/// The directory among the outputs for a save that may be incomplete, if complete ones are at `path`.
+#[must_use]
+pub fn incomplete_path(path: &str) -> String {
+    format!("{}-incomplete", if path == WHOLE { OUTPUT_NAME } else { path })
+}
+
+/// The outputs of an attempt without its saves. `saved` is the last checkpoint, if its job has ended.
+#[must_use]
+pub fn without_saves(spec: &GroupSpec, outputs: &Manifest, saved: &Manifest) -> Manifest {
+    let found = found_at(spec, outputs, saved);
+    let incomplete = incomplete_path(&found.clone().unwrap_or_else(|| output_path(spec, outputs)));
+    let is_save = |path: &str| {
+        spec.options.is_saved(path) || ancestors(path).any(|it| found.as_deref() == Some(it) || it == incomplete)
+    };
+    Manifest { files: outputs.files.iter().filter(|file| !is_save(&file.path)).cloned().collect(), removed: Vec::new() }
 }
 
 /// The path at which the outputs of a job get its checkpoint.
@@ -64,19 +147,53 @@ pub fn output_path(spec: &GroupSpec, outputs: &Manifest) -> String {
 /// `wanted`, or else `wanted-2` and so on, so that it replaces no entry of `outputs`.
 #[must_use]
 pub fn free_path(wanted: &str, outputs: &Manifest) -> String {
-    let is_free = |path: &String| outputs.get(path).is_none() && outputs.below(path).is_empty();
-    let numbered = (2_u64..).map(|number| format!("{wanted}-{number}"));
-    std::iter::once(wanted.to_owned()).chain(numbered).find(is_free).unwrap_or_default()
+    numbered(wanted).find(|path| is_free(path, outputs)).unwrap_or_default()
 }
 
-/// The outputs with `files` as the only content of the directory `path`.
+fn numbered(name: &str) -> impl Iterator<Item = String> {
+    std::iter::once(name.to_owned()).chain((2_u64..).map(move |number| format!("{name}-{number}")))
+}
+
+fn is_free(path: &str, outputs: &Manifest) -> bool {
+    outputs.get(path).is_none() && outputs.below(path).is_empty()
+}
+
+fn renamed(all: &Manifest, rename: impl Fn(&str) -> Option<String>) -> Manifest {
+    let file = |file: &ManifestFile| Some(ManifestFile { path: rename(&file.path)?, kind: file.kind.clone() });
+    let removed = all.removed.iter().filter_map(|path| rename(path)).collect();
+    Manifest { files: all.files.iter().filter_map(file).collect(), removed }
+}
+
+/// The entries moved into `directory`.
+#[must_use]
+pub fn prefixed(all: &Manifest, directory: &str) -> Manifest {
+    if directory == WHOLE { all.clone() } else { renamed(all, |path| Some(format!("{directory}/{path}"))) }
+}
+
+/// The reverse of [`prefixed`].
+#[must_use]
+pub fn inside(all: &Manifest, directory: &str) -> Manifest {
+    let rest = |path: &str| Some(path.strip_prefix(directory)?.strip_prefix('/')?.to_owned());
+    if directory == WHOLE { all.clone() } else { renamed(all, rest) }
+}
+
+/// Like [`Manifest::overlaid`], but it keeps the removals of both, and an empty directory replaces no files.
+#[must_use]
+pub fn merged(earlier: &Manifest, later: &Manifest) -> Manifest {
+    let mut over = later.clone();
+    over.files.retain(|file| file.kind != FileKind::EmptyDirectory || earlier.below(&file.path).is_empty());
+    let all = earlier.overlaid(&over);
+    let removed: BTreeSet<_> =
+        earlier.removed.iter().chain(&later.removed).filter(|it| all.get(it).is_none()).collect();
+    Manifest { removed: removed.into_iter().cloned().collect(), ..all }
+}
+
+/// The outputs with `files` as the only content of the directory `path`. At `.`, the other outputs stay.
 #[must_use]
 pub fn placed(outputs: &Manifest, path: &str, files: &Manifest) -> Manifest {
-    let moved = |file: &ManifestFile| ManifestFile { path: format!("{path}/{}", file.path), kind: file.kind.clone() };
-    let replaced = outputs.below(path).iter().map(|file| file.path.clone()).collect();
-    let mut joined = outputs.overlaid(&Manifest { files: files.files.iter().map(moved).collect(), removed: replaced });
-    joined.removed = outputs.removed.iter().filter(|path| joined.get(path).is_none()).cloned().collect();
-    joined
+    let mut others = outputs.clone();
+    others.files.retain(|file| !is_within(&file.path, path));
+    merged(&others, &prefixed(files, path))
 }
 
 #[cfg(test)]
@@ -95,7 +212,8 @@ mod tests {
         let stored = manifest(&[&log, TRACK, STORED_MARKER, "model"]);
         assert_eq!(without_history(&stored), manifest(&[STORED_MARKER, "model"]));
         assert_eq!(saved_files(&stored), manifest(&["model"]));
-        assert!(has_save(&stored) && !has_save(&manifest(&[TRACK, STORED_MARKER, "train.log"])));
+        let is_lost = |now| has_lost_save(&stored, &manifest(&[now]), &["progress".to_owned()].into());
+        assert_eq!(["progress", "model", "other"].map(is_lost), [true, false, false]);
         assert_eq!(logs(&stored).map(|(attempt, _)| attempt).collect::<Vec<_>>(), [attempt(7, 1, 2)]);
     }
 

@@ -2,8 +2,12 @@
 //! ([`crate::output_replication`]), and the next attempt gets them. `saves.rs` decides when a directory is a checkpoint,
 //! and `files.rs` how a checkpoint is laid out and how it becomes a result.
 
+pub mod carried;
 pub mod files;
+pub mod logs;
+pub mod moves;
 pub mod parts;
+pub mod paths;
 pub mod saves;
 
 use std::collections::BTreeMap;

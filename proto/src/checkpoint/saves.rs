@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use super::LOADING_MAX;
 use super::files::{COMPLETE_MARKER, STORED_MARKER};
+use super::logs::LogFinder;
+use super::parts::PartListing;
 
 /// Time without a change after which a save is complete. The listing every second makes it 7 s.
 const QUIET: Duration = Duration::from_millis(6_500);
 /// Time after which a save is complete although it lacks a usual file, or although the directory never rests.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Minimum interval between two checkpoints that differ only in logs.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// Minimum interval between two checkpoints that differ only in logs, if the job also has a save.
 const LOGS_EVERY: Duration = Duration::from_secs(30);
 /// A large file that has shrunk by more than a tenth was probably cut off.
 const LARGE_BYTES: u64 = 1 << 20;
@@ -22,15 +24,12 @@ const LARGE_BYTES: u64 = 1 << 20;
 const TICK_MS: u64 = 10;
 /// A change this long after a signal, in milliseconds, is not the end of a write that the signal has cut off.
 const ANSWER_MS: u64 = 20;
-/// Programs keep such files open and append to them, so they belong to no save.
-const LOG_ENDINGS: [&str; 9] =
-    [".log", "log.txt", ".out", ".err", ".csv", ".jsonl", ".wandb", ".lock", ".foundations_reports"];
 /// In a name with one of these words, the numbers count saves, unless the name also has one of [`PART_WORDS`].
 const SAVE_WORDS: [&str; 5] = ["checkpoint", "ckpt", "step", "epoch", "iter"];
 const PART_WORDS: [&str; 4] = ["-of-", "shard", "rank", "part"];
 
 /// What shows that a file or a link has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct FileVersion {
     pub size: u64,
     pub inode: u64,
@@ -59,6 +58,7 @@ pub enum ProcessEnd {
 /// Follows the checkpoint directory of one attempt.
 #[derive(Debug, Default)]
 pub struct SaveWatch {
+    finder: LogFinder,
     seen: DirectoryListing,
     open: BTreeSet<String>,
     /// The paths of the save in progress, by their [`role`].
@@ -81,24 +81,16 @@ pub struct SaveWatch {
     restored_bytes: Option<u64>,
 }
 
-/// Whether a file may grow while a checkpoint is stored.
-#[must_use]
-pub fn is_log(path: &str) -> bool {
-    path.contains("tfevents") || LOG_ENDINGS.iter().any(|ending| path.ends_with(ending))
-}
-
-/// Whether two listings have the same save.
-#[must_use]
-pub fn is_same_save(one: &DirectoryListing, other: &DirectoryListing) -> bool {
-    data(one).eq(data(other))
-}
-
-pub(super) fn data(files: &DirectoryListing) -> impl Iterator<Item = (&String, &FileVersion)> {
-    files.iter().filter(|(path, _)| !is_log(path) && *path != COMPLETE_MARKER && *path != STORED_MARKER)
+/// The files that belong to saves.
+pub(super) fn data<'a>(
+    files: &'a DirectoryListing,
+    logs: &BTreeSet<String>,
+) -> impl Iterator<Item = (&'a String, &'a FileVersion)> {
+    files.iter().filter(|(path, _)| !logs.contains(*path) && *path != COMPLETE_MARKER && *path != STORED_MARKER)
 }
 
 /// The path without the numbers that count saves. `checkpoint-500/model` and `checkpoint-600/model` have one role.
-fn role(path: &str) -> String {
+pub(super) fn role(path: &str) -> String {
     let has = |name: &str, words: &[&str]| words.iter().any(|word| name.contains(word));
     let name = |name: &str| match has(name, &SAVE_WORDS) && !has(name, &PART_WORDS) {
         true => name.replace(|character: char| character.is_ascii_digit(), ""),
@@ -108,12 +100,38 @@ fn role(path: &str) -> String {
 }
 
 impl SaveWatch {
-    /// Begins with the files of a restored checkpoint.
+    /// Begins with the files of a restored checkpoint, and with those of them that were `logs`.
     #[must_use]
-    pub fn restored(files: DirectoryListing) -> Self {
-        let usual = data(&files).map(|(path, file)| (role(path), file.size)).collect();
-        let restored_bytes = data(&files).map(|(_, file)| file.size).max();
-        Self { seen: files, usual, saves: 1, restored_bytes, ..Self::default() }
+    pub fn restored(listing: PartListing, logs: BTreeSet<String>) -> Self {
+        let mut finder = LogFinder::default();
+        finder.logs = logs;
+        finder.look(Duration::ZERO, &listing.files, &listing.open, &listing.writing);
+        let usual = data(&listing.files, &finder.logs).map(|(path, file)| (role(path), file.size)).collect();
+        let restored_bytes = data(&listing.files, &finder.logs).map(|(_, file)| file.size).max();
+        Self { finder, seen: listing.files, usual, saves: 1, restored_bytes, ..Self::default() }
+    }
+
+    /// The files that may grow while a checkpoint is stored.
+    #[must_use]
+    pub fn logs(&self) -> &BTreeSet<String> {
+        &self.finder.logs
+    }
+
+    /// Whether `files` have the same save as the last listing.
+    #[must_use]
+    pub fn is_same_save(&self, files: &DirectoryListing) -> bool {
+        data(&self.seen, self.logs()).eq(data(files, self.logs()))
+    }
+
+    /// Takes the files out of the saves that have turned out to be logs.
+    fn find_logs(&mut self, now: Duration, listing: &PartListing, open: &BTreeSet<String>) {
+        for log in self.finder.look(now, &listing.files, open, &listing.writing) {
+            self.open.remove(&log);
+            self.current.remove(&role(&log));
+            if self.usual.remove(&role(&log)).is_some() && self.usual.is_empty() {
+                (self.saves, self.restored_bytes) = (0, None);
+            }
+        }
     }
 
     /// Whether the job has saved nothing since its restore. Programs write small files, such as their settings, before
@@ -123,10 +141,16 @@ impl SaveWatch {
         self.restored_bytes.is_some()
     }
 
-    /// Takes the listing at the time `now` of a monotonic clock. `is_open` says whether a file is open for writing.
-    pub fn look(&mut self, now: Duration, files: DirectoryListing, is_open: impl Fn(&str) -> bool) {
+    /// Takes the listing at the time `now` of a monotonic clock.
+    pub fn look(&mut self, now: Duration, listing: &PartListing) {
+        self.find_logs(now, listing, &listing.open);
+        self.follow_save(now, &listing.files, &listing.open);
+    }
+
+    fn follow_save(&mut self, now: Duration, files: &DirectoryListing, open: &BTreeSet<String>) {
         let before = std::mem::replace(&mut self.seen, files.clone());
-        let mut changed: Vec<_> = data(&files).filter(|(path, file)| before.get(*path) != Some(file)).collect();
+        let mut changed: Vec<_> =
+            data(files, self.logs()).filter(|(path, file)| before.get(*path) != Some(file)).collect();
         changed.sort_by_key(|(_, file)| file.changed_unix_ns);
         for &(path, file) in &changed {
             let role = role(path);
@@ -146,13 +170,13 @@ impl SaveWatch {
             self.unusual_at = Some(now);
         }
         self.open.extend(changed.iter().map(|(path, _)| (*path).clone()));
-        self.open.retain(|path| files.contains_key(path) && is_open(path));
-        if was_open || !is_same_save(&before, &files) {
+        self.open.retain(|path| files.contains_key(path) && open.contains(path));
+        if was_open || !self.is_same_save(&before) {
             let first =
                 self.unsaved.filter(|&(_, last)| was_open || now < last + QUIET).map_or(now, |(first, _)| first);
             self.unsaved = Some((first, now));
         }
-        if files.iter().any(|(path, file)| is_log(path) && before.get(path) != Some(file)) {
+        if files.iter().any(|(path, file)| self.logs().contains(path) && before.get(path) != Some(file)) {
             self.logs_changed_at.get_or_insert(now);
         }
     }
@@ -207,7 +231,7 @@ impl SaveWatch {
     /// Whether there is a new marker, and the job has changed no file after it.
     fn is_marked(&self) -> bool {
         let Some(marker) = self.seen.get(COMPLETE_MARKER) else { return false };
-        data(&self.seen).all(|(_, file)| file.changed_unix_ns <= marker.changed_unix_ns)
+        data(&self.seen, self.logs()).all(|(_, file)| file.changed_unix_ns <= marker.changed_unix_ns)
     }
 
     /// Whether a checkpoint would have anything new. Logs count only for a job that does not save again and again,
@@ -230,7 +254,8 @@ impl SaveWatch {
         }
         let Some((first, last)) = self.unsaved else {
             let has_waited = self.logs_changed_at.is_some_and(|at| at + QUIET <= now);
-            return self.has_news() && has_waited && self.stored_at.is_none_or(|at| at + LOGS_EVERY <= now);
+            let is_time = self.usual.is_empty() || self.stored_at.is_none_or(|at| at + LOGS_EVERY <= now);
+            return self.has_news() && has_waited && is_time;
         };
         let is_partial = self.saves >= 2 && self.lacks_files();
         let has_rested = last + if is_partial { PATIENCE } else { QUIET } <= now;
@@ -251,7 +276,7 @@ impl SaveWatch {
             _ if self.uses_markers() => (last + PATIENCE <= now)
                 .then(|| format!("the job has used {COMPLETE_MARKER} before, but has not marked this save")),
             Some(path) => (first + PATIENCE <= now)
-                .then(|| format!("{path} is open for writing; close it, or create {COMPLETE_MARKER} after each save")),
+                .then(|| format!("{path} is open for writing; close it, open it for appending if it is a log, or create {COMPLETE_MARKER} after each save")),
             None => (first + 2 * PATIENCE <= now && now < last + QUIET)
                 .then(|| format!("its files change all the time; create {COMPLETE_MARKER} after each save")),
         }
@@ -260,7 +285,10 @@ impl SaveWatch {
     /// The time of the last change of a save, in milliseconds since 1970. `None` if only logs are new.
     #[must_use]
     pub fn saved_unix_ms(&self) -> Option<u64> {
-        let newest = data(&self.seen).map(|(_, file)| file.changed_unix_ns).max().filter(|_| self.unsaved.is_some())?;
+        let newest = data(&self.seen, self.logs())
+            .map(|(_, file)| file.changed_unix_ns)
+            .max()
+            .filter(|_| self.unsaved.is_some())?;
         Some(u64::try_from(newest / 1_000_000).unwrap_or(0))
     }
 
@@ -278,11 +306,13 @@ impl SaveWatch {
     }
 
     /// Takes the listing after the processes have ended, and returns whether it has a complete save.
-    pub fn look_at_end(&mut self, now: Duration, files: DirectoryListing, end: ProcessEnd, ended_unix_ms: u64) -> bool {
+    pub fn look_at_end(&mut self, now: Duration, listing: &PartListing, end: ProcessEnd, ended_unix_ms: u64) -> bool {
+        self.find_logs(now, listing, &self.open.clone());
+        let files = &listing.files;
         let was_writing = self.open.iter().any(|path| files.contains_key(path));
         // Nobody has seen whether the job has closed these files, or has died while it wrote them.
-        let is_unseen = !is_same_save(&self.seen, &files);
-        self.look(now, files, |_| false);
+        let is_unseen = !self.is_same_save(files);
+        self.follow_save(now, files, &BTreeSet::new());
         let Some(saved_unix_ms) = self.saved_unix_ms() else { return end != ProcessEnd::Vanished };
         let rest = Duration::from_millis(ended_unix_ms.saturating_sub(saved_unix_ms));
         let is_recent = rest < QUIET;

@@ -2,6 +2,7 @@
 
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::super::logs::{FileContent, FileWriting};
 use super::*;
 
 /// A job and its worker, which looks every second.
@@ -10,6 +11,7 @@ struct Training {
     watch: SaveWatch,
     files: DirectoryListing,
     open: BTreeSet<String>,
+    writing: BTreeMap<String, FileWriting>,
     now_s: u64,
     writes: i64,
     /// The time and the files of each checkpoint.
@@ -25,11 +27,25 @@ impl Training {
         self
     }
 
+    /// Adds bytes to the end of a file.
+    fn grow(&mut self, path: &str, bytes: u64, content: FileContent) -> &mut Self {
+        let before = self.files.get(path).copied();
+        self.write(path, before.map_or(0, |it| it.size) + bytes).writing.entry(path.to_owned()).or_default().content =
+            content;
+        self.files.entry(path.to_owned()).and_modify(|file| file.inode = before.unwrap_or(*file).inode);
+        self
+    }
+
+    fn listing(&self) -> PartListing {
+        let (files, open, writing) = (self.files.clone(), self.open.clone(), self.writing.clone());
+        PartListing { files, open, writing, ..PartListing::default() }
+    }
+
     fn pass(&mut self, seconds: u64) -> &mut Self {
         for _ in 0..seconds {
             self.now_s += 1;
             let now = Duration::from_secs(self.now_s);
-            self.watch.look(now, self.files.clone(), |path| self.open.contains(path));
+            self.watch.look(now, &self.listing());
             if self.watch.is_due(now) {
                 self.watch.on_stored(now);
                 self.stored.push((self.now_s, self.files.clone()));
@@ -45,7 +61,7 @@ impl Training {
     }
 
     fn end(&mut self, end: ProcessEnd) -> bool {
-        self.watch.look_at_end(Duration::from_secs(self.now_s), self.files.clone(), end, self.now_s * 1_000)
+        self.watch.look_at_end(Duration::from_secs(self.now_s), &self.listing(), end, self.now_s * 1_000)
     }
 
     fn obstacle(&self) -> String {
@@ -134,7 +150,7 @@ fn an_open_file_prevents_a_checkpoint_but_a_log_does_not() {
     assert!(job.stored.is_empty() && job.obstacle().starts_with("model is open for writing"));
     job.open.remove("model");
     for second in 0..10 {
-        job.write("runs/events.out.tfevents.1", second).pass(1);
+        job.grow("runs/events.out.tfevents.1", second, FileContent::Events).pass(1);
     }
     assert_eq!((job.times(), job.obstacle()), (vec![98], String::new()));
 }
@@ -144,17 +160,17 @@ fn growing_results_are_stored_unless_they_would_displace_saves() {
     let checkpoints = |saves: u64| {
         let mut job = Training::default();
         (0..saves).fold(&mut job, |job, save| job.write("model", save).pass(10));
-        (0..70).fold(&mut job, |job, line| job.write("results.jsonl", line).pass(1));
+        (0..70).fold(&mut job, |job, line| job.grow("results.jsonl", line, FileContent::Lines).pass(1));
         job.stored.len() as u64 - saves
     };
-    assert_eq!([0, 1, 2].map(checkpoints), [3, 2, 0]);
+    assert_eq!([0, 1, 2].map(checkpoints), [8, 3, 1]);
 }
 
 #[test]
 fn settings_that_a_resumed_job_writes_at_its_start_are_no_save() {
     let mut job = Training::default();
     job.write("last.ckpt", 1_000);
-    job.watch = SaveWatch::restored(job.files.clone());
+    job.watch = SaveWatch::restored(job.listing(), BTreeSet::new());
     job.write("version_1/hparams.yaml", 9).pass(100);
     assert!(job.stored.is_empty() && job.watch.is_as_restored());
     job.write("last.ckpt", 1_000).pass(10);
@@ -212,4 +228,34 @@ fn the_end_of_an_attempt_does_not_make_half_a_save_a_checkpoint() {
     assert!(after(true, &half, Interrupted(19_000)), "the job has saved because of the signal");
     assert!(after(true, &half, Succeeded) && !after(true, &whole, Vanished));
     assert!(after(false, &half, Failed) && !after(false, &half, Killed), "nothing shows what a first save needs");
+}
+
+#[test]
+fn no_kind_of_log_prevents_checkpoints_and_no_slow_save_passes_for_a_log() {
+    use FileContent::{Events, Lines, Other};
+    let mut random = rand::rngs::StdRng::seed_from_u64(2);
+    for case in 0..600 {
+        let mut job = Training::default();
+        let (log, saved) = ([Lines, Events, Other][case % 3], [Lines, Other][random.random_range(0..2)]);
+        let (chunk, chunks) = ([5_000, 9 << 20][random.random_range(0..2)], random.random_range(1..30));
+        let (is_open, is_numbered) = (random.random_bool(0.7), random.random_bool(0.5));
+        // A log that is never flushed stays empty.
+        let line = u64::from(log != Lines || !is_open || random.random_bool(0.7));
+        job.open.extend(is_open.then(|| "notes.pt".to_owned()));
+        let is_appended = is_open && random.random_bool(0.5);
+        job.writing.insert("notes.pt".to_owned(), FileWriting { is_appended, ..FileWriting::default() });
+        let work = |job: &mut Training, seconds| (0..seconds).for_each(|_| _ = job.grow("notes.pt", line, log).pass(1));
+        work(&mut job, 3);
+        for save in 1..=4 {
+            let path = if is_numbered { format!("step-{save}/state.csv") } else { "state.csv".to_owned() };
+            job.write(&path, 0).open.insert(path.clone());
+            (0..chunks).for_each(|_| work(job.grow(&path, chunk, saved), 1));
+            job.open.remove(&path);
+            work(&mut job, 12);
+            let is_stored = job.stored.last().is_some_and(|(_, files)| files.get(&path) == job.files.get(&path));
+            assert!(is_stored || (log == Other && save == 1), "case {case}, save {save}");
+        }
+        let mut stored = job.stored.iter().flat_map(|(_, files)| files);
+        assert!(stored.all(|(path, file)| path == "notes.pt" || file.size == chunk * chunks), "case {case}");
+    }
 }

@@ -49,6 +49,7 @@ features! {
     AnyNames: "any-names", "the links or the file names of this job",
     /// The options in [`crate::job_options::JobOptions`] about checkpoints and signals.
     SaveOptions: "save-options", "--checkpoint, --grace, --signal and --resume",
+    CheckpointPaths: "checkpoint-paths", "--checkpoint with files, several paths or the whole directory",
     /// Sweeps for which [`crate::sweep::command::needs_exact_values`] holds.
     ExactValues: "exact-values", "the values of this sweep",
     /// Objectives and conditions that name a [`crate::statistic::Statistic`].

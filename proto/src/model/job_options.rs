@@ -68,6 +68,8 @@ macro_rules! options {
 options! {
     /// The checkpoint directory, relative to the directory of the job. `None`: a directory outside of it.
     checkpoint: String => SaveOptions,
+    /// If `checkpoint` is `.`: the paths in it that are saved. Those of directories end with `/`.
+    checkpoint_paths: Vec<String> => CheckpointPaths,
     /// Time between SIGTERM and SIGKILL, in seconds.
     grace_s: u64 => SaveOptions,
     warning: TimeoutWarning => SaveOptions,

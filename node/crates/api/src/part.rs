@@ -56,7 +56,7 @@ impl PartRequest {
             ..spec.clone()
         };
         proto::sweep::trial::detach(&mut part);
-        part.edit_options(|options| (options.checkpoint, options.warning, options.resume) = (None, None, None));
+        part.edit_options(|it| (it.checkpoint, it.checkpoint_paths, it.warning, it.resume) = (None, None, None, None));
         part.edit_options(|options| (options.array_limit, options.nodes, options.hang_s) = (None, None, None));
         part.edit_options(|options| (options.processes, options.engine) = (None, None));
         part.env.extend(self.env.clone());

@@ -17,7 +17,7 @@ use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, fchown, openat, openat2, 
 use rustix::io::Errno;
 
 pub use remove::remove_tree;
-pub use writers::is_open_for_writing;
+pub use writers::{is_appended, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;
@@ -220,6 +220,17 @@ impl JobDirectory {
     /// Any I/O error.
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         Ok(rustix::fs::renameat(&self.directory, from, &self.directory, to)?)
+    }
+
+    /// Removes a file, a link or an empty directory.
+    ///
+    /// # Errors
+    /// The same as for [`Self::read`].
+    pub fn remove(&self, path: &Path) -> io::Result<()> {
+        use rustix::fs::{AtFlags, unlinkat};
+        let (above, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+        let above = self.below(above)?.directory;
+        Ok(unlinkat(&above, name, AtFlags::empty()).or_else(|_| unlinkat(&above, name, AtFlags::REMOVEDIR))?)
     }
 
     /// Gives the owner of the file or directory `path` the permission to read it, which a job may have removed.

@@ -46,7 +46,7 @@ KINDS = {
     "priority": "single",
     "preemptible": "flag",
     "after": "repeated",
-    "checkpoint": "single",
+    "checkpoint": "repeated",
     "grace": "duration",
     "signal": "single",
 }

@@ -289,7 +289,7 @@ fn job_text(job: &JobDetails) -> String {
         ("ran with", runtime_info.map(record::runtime_info).unwrap_or_default()),
         ("outputs", job.outputs.as_ref().map(bundle_text).unwrap_or_default()),
         ("resumes", job.resumes.clone().unwrap_or_default()),
-        ("saves in", job.checkpoint_path.clone().unwrap_or_default()),
+        ("saves in", job.checkpoint_paths.join(", ")),
         ("checkpoint", job.checkpoint.as_ref().map(checkpoint_text).unwrap_or_default()),
         ("held by", job.held_by.as_deref().map(held_by).unwrap_or_default()),
         ("expired", job.expired_unix_ms.map(date).unwrap_or_default()),

@@ -275,9 +275,12 @@ pub struct JobDetails {
     /// Signal that warns the job before its timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<super::submit::SignalInfo>,
-    /// Directory of the project in which the job saves its checkpoints.
+    /// The first of `checkpoint_paths`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_path: Option<String>,
+    /// Directories and files of the project in which the job saves its checkpoints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checkpoint_paths: Vec<String>,
     /// Id of the job from whose checkpoint this one continues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumes: Option<String>,
@@ -394,7 +397,8 @@ impl From<&proto::GroupSpec> for JobDetails {
             timeout_s: spec.timeout_s,
             grace_s: spec.options.grace_s,
             signal: spec.options.warning.map(Into::into),
-            checkpoint_path: spec.options.checkpoint.clone(),
+            checkpoint_path: spec.options.saved_paths().next().map(|(path, _)| path.to_owned()),
+            checkpoint_paths: spec.options.given_paths(),
             resumes: spec.options.resume.as_ref().map(|resume| resume.job.to_string()),
             retries: spec.retries,
             on_lost: spec.on_lost.into(),

@@ -137,7 +137,7 @@ impl Options {
                 values::check_apart(option.name, given, text)?;
             }
         }
-        if (option.name == "node" || has(entrance.replaces, option.name)) && !self.has(option.name) {
+        if (has("node checkpoint", option.name) || has(entrance.replaces, option.name)) && !self.has(option.name) {
             self.clear(option);
         }
         self.0.push((option, value));

@@ -256,9 +256,15 @@ options! {
         "after" "JOB[:TRIGGER]" => list!(after, values::after, |it| format!("{}:{}", it.job, word_text(&it.trigger))),
     }
     "Saving work" {
-        /// Directory of the project in which the job saves, for example outputs. It is copied to a second node after each
-        /// save, and restored if the job runs again [default: $FNODE_CHECKPOINT_DIR]
-        "checkpoint" "DIR" => optional!(checkpoint, text, String::clone),
+        /// Directory or file of the project in which the job saves, for example outputs, last.pt or . for all. It is copied to a
+        /// second node after each save, and restored if the job runs again. Can be repeated [default: $FNODE_CHECKPOINT_DIR]
+        "checkpoint" "PATH" => repeatable!(
+            |job, given| match given.map(text).transpose()? {
+                Some(path) if job.checkpoint.is_some() => job.more_checkpoints.push(path),
+                first => (job.checkpoint, job.more_checkpoints) = (first, Vec::new()),
+            },
+            job.checkpoint.iter().chain(&job.more_checkpoints).cloned()
+        ),
         /// Time to save between SIGTERM and SIGKILL when the job is stopped, moved or timed out [default: 10s]
         "grace" "DURATION" => optional!(grace_s, values::seconds, seconds_text),
         /// Send a signal before the timeout, for example USR1@10m. A job that has got it never counts as completed

@@ -143,9 +143,12 @@ pub struct SubmitRequest {
     /// Whether the command replaces the entry point of the image. By default, it is passed to the entry point.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_entrypoint: bool,
-    /// Directory of the project in which the job saves its checkpoints, such as `outputs`.
+    /// Directory or file of the project in which the job saves its checkpoints, such as `outputs` or `.`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<String>,
+    /// Further paths like `checkpoint`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub more_checkpoints: Vec<String>,
     /// Time between SIGTERM and SIGKILL, in seconds. The default is 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace_s: Option<u64>,
@@ -366,10 +369,8 @@ impl SubmitRequest {
             checkout: spec.checkout.as_ref().map(Into::into),
             image: image.as_ref().map(proto::image::Image::reference),
             no_entrypoint: image.is_some_and(|image| image.no_entrypoint),
-            checkpoint: options
-                .checkpoint
-                .as_ref()
-                .map(|path| proto::blob::os_path(path).to_string_lossy().into_owned()),
+            checkpoint: saving::requested_paths(options).next(),
+            more_checkpoints: saving::requested_paths(options).skip(1).collect(),
             grace_s: options.grace_s,
             signal: options.warning.filter(|_| spec.timeout_s > 0).map(Into::into),
             preemptible: required.is_preemptible(),

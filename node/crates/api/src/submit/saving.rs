@@ -79,24 +79,42 @@ impl SubmitRequest {
                 "give --grace at most 10m",
             ));
         }
-        Ok(JobOptions {
-            checkpoint: self.checkpoint.as_deref().map(checkpoint_path).transpose()?,
+        let paths = self.checkpoint.iter().chain(&self.more_checkpoints).map(|given| checkpoint_path(given));
+        let paths = paths.collect::<Result<Vec<_>, _>>()?;
+        if paths.iter().map(String::len).sum::<usize>() > 4 * PATH_MAX {
+            return Err(ErrorBody::bad_input("--checkpoint names too many paths", "name a directory that has them"));
+        }
+        let mut options = JobOptions {
             grace_s: self.grace_s,
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
             array_limit: parse_array(&self.array)?.1,
             ..self.node_options()?
-        })
+        };
+        options.set_saved_paths(&paths, &proto::Manifest::default());
+        Ok(options)
     }
 }
 
-/// The path as a manifest has it.
+/// The paths of `--checkpoint` as a request has them.
+pub(super) fn requested_paths(options: &JobOptions) -> impl Iterator<Item = String> {
+    options.given_paths().into_iter().map(|path| proto::blob::os_path(&path).to_string_lossy().into_owned())
+}
+
+/// The path as a manifest has it, or `.`. A `/` at its end stays, because it shows a directory.
 fn checkpoint_path(given: &str) -> Result<String, ErrorBody> {
     let parts: Vec<&str> = given.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    let is_inside = !given.starts_with(['/', '~']) && !parts.is_empty() && !parts.contains(&"..");
+    let is_inside = !given.starts_with(['/', '~']) && !given.is_empty() && !parts.contains(&"..");
     if is_inside && given.len() <= PATH_MAX && !given.contains(char::is_control) {
-        return Ok(proto::blob::path_text(parts.join("/").as_ref()));
+        let end = if parts.is_empty() {
+            "."
+        } else if given.ends_with('/') {
+            "/"
+        } else {
+            ""
+        };
+        return Ok(proto::blob::path_text(parts.join("/").as_ref()) + end);
     }
-    let message = format!("the checkpoint directory {given:?} is not below the directory of the job");
+    let message = format!("the checkpoint path {given:?} is not below the directory of the job");
     Err(ErrorBody::bad_input(message, "give a relative path, as in --checkpoint outputs"))
 }
 
@@ -106,10 +124,10 @@ mod tests {
 
     #[test]
     fn a_checkpoint_directory_is_inside_the_project_however_it_is_typed() {
-        for given in ["runs/a", "./runs/a/", "runs//a/."] {
+        for given in ["runs/a", "./runs/a", "runs//a/."] {
             assert_eq!(checkpoint_path(given).unwrap(), "runs/a");
         }
-        for given in ["", ".", "./", "/tmp/x", "../x", "a/../..", "~/x", "a\0"] {
+        for given in ["", "/tmp/x", "../x", "a/../..", "~/x", "a\0"] {
             assert!(checkpoint_path(given).is_err(), "{given:?}");
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use job_files::JobDirectory;
+use proto::checkpoint::files::merged;
 use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
 use proto::job::{BundleRef, LostReason, OnLost, Usage};
@@ -14,7 +15,7 @@ use proto::record::{AttemptKey, Checkpoint};
 use proto::sweep::trial::is_trial;
 use proto::track::Summary;
 use proto::verdict::{JobVerdict, judge};
-use proto::{AttemptId, ContentId, Ending, JobState};
+use proto::{AttemptId, ContentId, Ending, JobState, Manifest};
 use rustix::fs::OFlags;
 use tokio::sync::oneshot;
 
@@ -23,8 +24,9 @@ use crate::bundle::store_manifest;
 use crate::jobs::attempt::layout::{note_in_log, note_skipped};
 use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::ending::{self, LastSave};
-use crate::jobs::checkpoints::parts;
+use crate::jobs::checkpoints::listing::has_git_credentials;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
+use crate::jobs::checkpoints::{earlier, has_own_files, parts};
 use crate::jobs::results::{log_times, runtime_info, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::{gpus, leftovers, warning};
@@ -75,7 +77,7 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
     if log_len > INLINE_MAX as u64 {
         return None;
     }
-    if !jobs.runtime_infos.has_plain() {
+    if !jobs.runtime_infos.has_plain() || earlier::exists(jobs, run) {
         return None;
     }
     let mut collected = Collected::from(finished(ended.clone()));
@@ -128,7 +130,8 @@ pub(crate) async fn collect(
     };
     let (result, last) = until_stored(jobs, run, &ended, decide).await?;
     let (mut collected, has_started) = (Collected::from(result.clone()), result.started_unix_ms > 0);
-    let files = move |jobs: &Jobs, run: &Run| store_files(jobs, run, &result, last);
+    let left = earlier::for_result(jobs, run).await;
+    let files = move |jobs: &Jobs, run: &Run| store_files(jobs, run, &result, last, &left.outputs);
     let (outputs, checkpoint) = until_stored(jobs, run, &ended, files).await?;
     collected.finished.outputs = outputs;
     if let Some(checkpoint) = checkpoint {
@@ -141,6 +144,7 @@ pub(crate) async fn collect(
     }
     let rest = move |jobs: &Jobs, run: &Run| {
         let (mut update, log) = (tracking::seal(jobs, run)?, log(jobs, run)?);
+        earlier::add_artifacts(jobs, run, left.artifacts.clone(), &mut update)?;
         if run.attempt.node_rank() == 0 {
             jobs.archives.enqueue_job(run, jobs.has_account_of(run));
         }
@@ -266,19 +270,20 @@ fn is_last_attempt(jobs: &Jobs, run: &Run, result: &AttemptFinished) -> bool {
     matches!(judge(&run.spec, job, &record, is_stopped), JobVerdict::Done { attempt, .. } if attempt == Some(decided))
 }
 
-/// Stores the outputs and the checkpoint directory. Blocks.
+/// Stores the checkpoint directory and the outputs, with those that earlier attempts have `left`. Blocks.
 fn store_files(
     jobs: &Jobs,
     run: &Run,
     result: &AttemptFinished,
     last: LastSave,
+    left: &Manifest,
 ) -> Result<(Option<BundleRef>, Option<Checkpoint>), PackError> {
     let has_completed = result.ending.state() == JobState::Completed;
     if (has_completed && !run.spec.keep_outputs) || (!run.spec.round().is_empty() && !ending::has_run(run, result)) {
         return Ok((None, None));
     }
     if run.attempt.node_rank() > 0 {
-        return Ok((store_files_of_rank(jobs, run)?, None));
+        return Ok((if has_own_files(run) { store_files_of_rank(jobs, run)? } else { None }, None));
     }
     let save = ending::store_last(jobs, run, last, has_completed)?;
     if !run.spec.keep_outputs {
@@ -286,8 +291,10 @@ fn store_files(
     }
     let made = outputs(jobs, run, result.started_unix_ms > 0, last != LastSave::None)?;
     let is_last = has_completed || (last != LastSave::None && is_last_attempt(jobs, run, result));
-    let of_all_ranks = lock(&jobs.storing.of(run.attempt).saving).parts.add_outputs(made.manifest.clone());
-    let (mut manifest, incomplete) = save.add_to(jobs, run, of_all_ranks, is_last);
+    let restored = earlier::restored(jobs, run).outputs;
+    let of_all_ranks =
+        lock(&jobs.storing.of(run.attempt).saving).parts.add_beside(jobs, made.manifest.clone(), &restored);
+    let (mut manifest, incomplete) = save.add_to(jobs, run, merged(left, &of_all_ranks), is_last);
     make_links_relative(&mut manifest, &layout::work_dir(&jobs.context.home, run), "");
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
     let bundle = if is_empty { None } else { Some(store_manifest(&jobs.context.blobs, &manifest)?) };
@@ -309,8 +316,8 @@ fn store_files_of_rank(jobs: &Jobs, run: &Run) -> Result<Option<BundleRef>, Pack
     let mut made = if run.spec.keep_outputs { outputs(jobs, run, true, true)? } else { Outputs::default() };
     note_skipped(jobs, run, "output not stored", &made);
     make_links_relative(&mut made.manifest, &layout::work_dir(&jobs.context.home, run), "");
-    let all = parts::add_own(jobs, run, &made.manifest)?;
-    (!all.files.is_empty()).then(|| store_manifest(&jobs.context.blobs, &all)).transpose()
+    let all = parts::add_own(jobs, run, made.manifest)?;
+    (all != Manifest::default()).then(|| store_manifest(&jobs.context.blobs, &all)).transpose()
 }
 
 /// The files in the working directory. With `has_save`, a checkpoint directory in it was stored separately.
@@ -334,14 +341,13 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
             return Ok(Outputs::default());
         }
     };
-    // The node has written the parameters file, so it is not an output.
-    let saved = run.spec.options.checkpoint.as_ref().filter(|_| has_save);
     let is_ignored = |path: &str| {
         let is_secret = has_git_credentials(&dir, path);
         if is_secret {
             note_in_log(jobs, run, &format!("output not stored: {path} (it has credentials)"));
         }
-        is_secret || path == layout::PARAMS_FILE || saved.is_some_and(|dir| proto::version::is_within(path, dir))
+        // The node has written the parameters file, so it is not an output.
+        is_secret || path == layout::PARAMS_FILE || (has_save && run.spec.options.is_saved(path))
     };
     let how = Collecting { dir: &dir, path: &path, original, is_ignored: &is_ignored, has_ended: true };
     let mut outputs = jobs.context.blobs.collect(how)?;
@@ -351,17 +357,6 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
         outputs.manifest.removed.clear();
     }
     Ok(outputs)
-}
-
-/// Whether `path` is the configuration of a clone, in which git has written down a token that the job has given it.
-fn has_git_credentials(dir: &JobDirectory, path: &str) -> bool {
-    let has_token = |line: &str| {
-        let host = line.split_once("http").and_then(|(_, url)| url.split('/').nth(2));
-        host.is_some_and(|host| host.contains('@')) || line.to_lowercase().contains("extraheader")
-    };
-    let is_config = path.ends_with("/config") && path.split('/').any(|name| name == ".git");
-    let read = || std::io::read_to_string(std::io::Read::take(dir.read(&proto::blob::os_path(path))?, 1 << 20));
-    is_config && read().is_ok_and(|text| text.lines().any(has_token))
 }
 
 /// A log, and its files that go into the log entry.

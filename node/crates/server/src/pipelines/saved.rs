@@ -52,7 +52,8 @@ impl SavedRequest {
     /// If this differs after a change of the definition, earlier checkpoints and trials are those of other work.
     pub(super) fn work(&self) -> impl PartialEq {
         let job = self.defined.as_ref().unwrap_or(&self.job);
-        (&job.command, &job.params, user_variables(job), &job.inputs, &job.job_inputs, &job.checkpoint, &self.sweep)
+        let saves = (&job.checkpoint, &job.more_checkpoints);
+        (&job.command, &job.params, user_variables(job), &job.inputs, &job.job_inputs, saves, &self.sweep)
     }
 
     pub(super) fn change(&mut self, node: &NodeHandle, options: &Options) {

@@ -2,7 +2,7 @@
 //! and files among the outputs.
 
 use blobs::PackError;
-use proto::checkpoint::files::{free_path, has_save, output_path, placed, saved_files};
+use proto::checkpoint::files::{free_path, has_lost_save, incomplete_path, output_path, placed, saved_files};
 use proto::checkpoint::saves::ProcessEnd;
 use proto::checkpoint::{Fallback, fallback};
 use proto::core_io::Run;
@@ -13,7 +13,7 @@ use proto::sweep::trial::is_trial;
 use proto::{Ending, Manifest};
 
 use super::store::{collect, make_links_relative, newest, record};
-use super::{has_checkpoints, list, open};
+use super::{has_checkpoints, open};
 use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log};
@@ -80,25 +80,27 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> Las
     if !has_checkpoints(run) || !has_run(run, finished) || run.attempt.node_rank() > 0 {
         return LastSave::None;
     }
-    let opened = open(&jobs.context.home, run).ok().map(|(dir, _)| list(&dir));
-    let storing = jobs.storing.of(run.attempt);
-    let (end, mut saving) = (process_end(jobs, run, finished, storing.signalled_unix_ms()), lock(&storing.saving));
-    let is_unused = saving.last.is_none() && opened.as_ref().is_none_or(|files| files.is_empty());
-    if let Some(path) = run.spec.options.checkpoint.as_ref().filter(|_| is_unused) {
-        note_in_log(jobs, run, &format!("the job has saved nothing in {path}, the directory that --checkpoint names"));
+    let (opened, storing) = (open(&jobs.context.home, run).ok(), jobs.storing.of(run.attempt));
+    let (end, saving) = (process_end(jobs, run, finished, storing.signalled_unix_ms()), &mut *lock(&storing.saving));
+    let joined = opened.as_ref().and_then(|(dir, _)| saving.parts.list_at_end(jobs, run, dir, saving.watch.logs()));
+    let paths = run.spec.options.given_paths().join(" or ");
+    if !paths.is_empty() && saving.last.is_none() && joined.is_none_or(|it| it.all.files.is_empty()) {
+        note_in_log(
+            jobs,
+            run,
+            &format!("the job has saved nothing in {paths}, which --checkpoint names; --checkpoint . takes all files"),
+        );
     }
-    let Some(files) = opened else { return LastSave::None };
-    let joined = if run.spec.round().len() > 1 { saving.parts.list_at_end(jobs, run, files) } else { Some(files) };
-    let (Some(files), now) = (joined, saving.began.elapsed()) else { return LastSave::Incomplete };
-    let is_complete = saving.watch.look_at_end(now, files, end, finished.ended_unix_ms);
+    let Some(joined) = joined else { return if opened.is_some() { LastSave::Incomplete } else { LastSave::None } };
+    let is_complete = saving.watch.look_at_end(saving.began.elapsed(), &joined.all, end, finished.ended_unix_ms);
     // Some ranks may have saved after the signal, and others not.
-    let has_parts = !saving.parts.joined.ranks.is_empty() && end != ProcessEnd::Succeeded;
+    let has_parts = !joined.ranks.is_empty() && end != ProcessEnd::Succeeded;
     let is_answer = matches!(end, ProcessEnd::Interrupted(_)) && !saving.watch.saves_often();
     let ended_unix_ms = finished.ended_unix_ms + if is_answer { SIGNALS_APART_MS } else { 0 };
     let ended_unix_ns = ended_unix_ms.saturating_mul(1_000_000).cast_signed();
     let is_marked_or_whole = saving.watch.uses_markers() || !saving.watch.lacks_files();
-    let is_complete =
-        is_complete && (!has_parts || (is_marked_or_whole && saving.parts.joined.is_of_one_save(ended_unix_ns)));
+    let is_complete = is_complete
+        && (!has_parts || (is_marked_or_whole && joined.is_of_one_save(ended_unix_ns, saving.watch.logs())));
     let is_cut_off = matches!(end, ProcessEnd::Interrupted(_)) && !is_trial(&run.spec);
     if is_complete && is_cut_off && saving.watch.is_first_save_recent(finished.ended_unix_ms) {
         note_in_log(jobs, run, "the only save is from the last seconds; it is the checkpoint, but may lack files");
@@ -122,12 +124,12 @@ pub(crate) fn store_last(jobs: &Jobs, run: &Run, last: LastSave, has_completed: 
     let Some((dir, is_aside)) = opened else { return Ok(StoredSave::default()) };
     let (blobs, storing) = (&jobs.context.blobs, jobs.storing.of(run.attempt));
     let mut saving = lock(&storing.saving);
-    let files = saving.parts.add_at_end(collect(jobs, run, &dir, is_aside, true)?);
+    let files = saving.parts.add_at_end(jobs, &collect(jobs, run, &dir, None, is_aside, true)?);
     let job = jobs.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
     let before = newest(jobs, run, &saving, &job).filter(|_| !has_completed).unwrap_or_default();
-    if last == LastSave::Complete && !files.files.is_empty() && (has_save(&files) || !has_save(&before)) {
+    if last == LastSave::Complete && !files.files.is_empty() && !has_lost_save(&before, &files, saving.watch.logs()) {
         if has_completed || is_trial(&run.spec) || saving.watch.has_news() {
-            record(jobs, run, &mut saving, &files)?;
+            record(jobs, run, &mut saving, &files, !has_completed)?;
         }
         // The core ignores a checkpoint that the attempt has recorded before.
         let checkpoint = saving.last.filter(|last| !saving.restored_from.contains(last));
@@ -155,12 +157,15 @@ impl StoredSave {
         let (path, mut outputs) = (output_path(&run.spec, &outputs), outputs);
         if is_last && !self.complete.files.is_empty() {
             outputs = placed(&outputs, &path, &self.complete);
-            make_links_relative(&mut outputs, &checkpoint_dir(&jobs.context.home, run), &path);
+            if run.spec.options.checkpoint_paths.is_none() {
+                make_links_relative(&mut outputs, &checkpoint_dir(&jobs.context.home, run), &path);
+            }
         }
+        outputs = lock(&jobs.storing.of(run.attempt).saving).parts.add_displaced(jobs, run, outputs, &path, is_last);
         if self.incomplete.files.is_empty() {
             return (outputs, None);
         }
-        let aside = free_path(&format!("{path}-incomplete"), &outputs);
+        let aside = free_path(&incomplete_path(&path), &outputs);
         (placed(&outputs, &aside, &self.incomplete), Some(aside))
     }
 }

@@ -1,29 +1,31 @@
 //! The checkpoint directory of an attempt. `restore.rs` fills it before the start, `store.rs` stores it while the
-//! attempt runs, and `ending.rs` decides what it leaves. The rules are in [`proto::checkpoint`].
+//! attempt runs, and `ending.rs` decides what it leaves. `beside.rs` and `earlier.rs` take the other outputs of a job
+//! from one attempt to the next. The rules are in [`proto::checkpoint`].
 
+mod beside;
+pub(super) mod earlier;
 pub(super) mod ending;
+pub(super) mod listing;
 pub(super) mod parts;
 pub(super) mod restore;
 pub(super) mod store;
 mod times;
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use job_files::JobDirectory;
-use proto::blob::{os_path, path_text};
-use proto::checkpoint::saves::{DirectoryListing, FileVersion, SaveWatch};
+use proto::Manifest;
+use proto::blob::{FileKind, os_path};
+use proto::checkpoint::parts::has_separate_directories;
+use proto::checkpoint::saves::SaveWatch;
 use proto::core_io::Run;
 use proto::record::Checkpoint;
 use proto::workspace::WorkspaceOrigin;
 
 use crate::home::Home;
+use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, work_dir};
-
-/// Directories with longer paths are not listed. Programs cannot open them by their path.
-const PATH_LEN_MAX: usize = 4_096;
 
 /// What this daemon knows about the checkpoints of one attempt.
 pub(crate) struct Saving {
@@ -34,6 +36,9 @@ pub(crate) struct Saving {
     /// The checkpoints of the job at the restore, if the first of them was restored.
     restored_from: Vec<Checkpoint>,
     pub(super) parts: parts::RankParts,
+    beside: beside::OtherOutputs,
+    /// The restored checkpoint, until the watch begins.
+    unpacked: Manifest,
 }
 
 impl Default for Saving {
@@ -44,6 +49,8 @@ impl Default for Saving {
             last: None,
             restored_from: Vec::new(),
             parts: parts::RankParts::default(),
+            beside: beside::OtherOutputs::default(),
+            unpacked: Manifest::default(),
         }
     }
 }
@@ -66,6 +73,7 @@ pub(super) fn put_aside(home: &Home, run: &Run) {
 /// Opens the checkpoint directory without following a link. Also returns whether it goes away with the attempt.
 pub(crate) fn open(home: &Home, run: &Run) -> io::Result<(JobDirectory, bool)> {
     match &run.spec.options.checkpoint {
+        Some(_) if run.spec.options.checkpoint_paths.is_some() => Ok((JobDirectory::open(&work_dir(home, run))?, true)),
         Some(path) => Ok((JobDirectory::open(&work_dir(home, run))?.below(&os_path(path))?, true)),
         None => match JobDirectory::open(&ended_dir(home, run)) {
             Ok(dir) => Ok((dir, true)),
@@ -74,20 +82,27 @@ pub(crate) fn open(home: &Home, run: &Run) -> io::Result<(JobDirectory, bool)> {
     }
 }
 
-/// The files and links below `dir`. What cannot be read is left out.
-fn list(dir: &JobDirectory) -> DirectoryListing {
-    let (mut files, mut pending) = (DirectoryListing::new(), vec![PathBuf::new()]);
-    while let Some(below) = pending.pop() {
-        let Ok(opened) = dir.below(&below) else { continue };
-        for name in opened.names(Path::new("")).unwrap_or_default() {
-            let (Ok(meta), path) = (opened.metadata(Path::new(&name)), below.join(&name)) else { continue };
-            if meta.is_file() || meta.is_symlink() {
-                let changed_unix_ns = meta.ctime().saturating_mul(1_000_000_000).saturating_add(meta.ctime_nsec());
-                files.insert(path_text(&path), FileVersion { size: meta.len(), inode: meta.ino(), changed_unix_ns });
-            } else if meta.is_dir() && name != "__pycache__" && path.as_os_str().len() < PATH_LEN_MAX {
-                pending.push(path);
-            }
-        }
-    }
-    files
+/// Whether the saves of the attempt are spread over the directories of several ranks.
+fn has_parts(run: &Run) -> bool {
+    run.spec.round().len() > 1 && has_separate_directories(&run.spec)
+}
+
+/// False for a rank that works in the directory of rank 0.
+pub(super) fn has_own_files(run: &Run) -> bool {
+    run.attempt.node_rank() == 0 || has_parts(run)
+}
+
+/// The files with which the job was submitted. Blocks.
+fn submitted(jobs: &Jobs, run: &Run) -> Manifest {
+    run.spec
+        .bundle
+        .and_then(|it| crate::bundle::read_manifest(&jobs.context.blobs, it.manifest).ok())
+        .unwrap_or_default()
+}
+
+/// Leaves out the files that are not on this node. Blocks.
+fn keep_present(jobs: &Jobs, all: &mut Manifest) {
+    all.files.retain(
+        |file| !matches!(file.kind, FileKind::File { content, .. } if jobs.context.blobs.has(content).is_none()),
+    );
 }

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use exec::protocol::LOG_MODE;
-use proto::blob::os_path;
-use proto::checkpoint::files::{TIMES, TRACK, saved_files, without_history};
+use proto::blob::{FileKind, os_path};
+use proto::checkpoint::files::{LOGS, TIMES, TRACK, read_note, saved_files, without_history};
+use proto::checkpoint::moves::ancestors;
 use proto::checkpoint::saves::SaveWatch;
 use proto::checkpoint::{INHERITED, known};
 use proto::core_io::Run;
@@ -15,7 +16,8 @@ use proto::job::StartFailure;
 use proto::record::Checkpoint;
 use proto::{ByteSize, Manifest, NodeId, codec};
 
-use super::{has_checkpoints, list, open, times};
+use super::listing::{self, GIVEN, RESTORED};
+use super::{earlier, has_checkpoints, has_own_files, has_parts, open, times};
 use crate::bundle;
 use crate::bundle::unpack_failure;
 use crate::error::NodeError;
@@ -25,6 +27,9 @@ use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, track_path, work
 use crate::jobs::attempt::trials;
 use crate::spawn;
 use crate::spawn::lock;
+
+/// Restored files are unpacked into this directory, and then moved among the submitted ones.
+const STAGING: &str = ".fnode-restoring";
 
 /// Fills the checkpoint directory with the newest checkpoint that is available. The bundle must be unpacked.
 /// Returns the checkpoint. A higher rank takes the one that rank 0 has restored, which is `of_first`.
@@ -42,7 +47,9 @@ pub(crate) async fn restore(
     let offered = run.checkpoint.iter().flat_map(|offered| &offered.bundles);
     let savers: Vec<NodeId> = offered.map(|(saver, _)| *saver).collect();
     let candidates = if is_higher_rank { Vec::from_iter(of_first) } else { candidates(jobs, run) };
-    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run)) else { return Ok(None) };
+    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run) && has_own_files(run)) else {
+        return Ok(None);
+    };
     let connected = jobs.context.event_loop.providers().await.unwrap_or_default();
     let mut providers = run.checkpoint.as_ref().map(|offered| offered.providers.clone()).unwrap_or_default();
     providers.extend(connected.iter().filter(|node| !providers.contains(node)).collect::<Vec<_>>());
@@ -57,6 +64,10 @@ pub(crate) async fn restore(
                 continue;
             }
         };
+        // The other outputs of a better trial are not those of this one.
+        let own = if savers == [INHERITED] { &Manifest::default() } else { &manifest };
+        restore_outputs(jobs, run, own, &providers).await?;
+        lock(&jobs.storing.of(run.attempt).saving).unpacked = manifest.clone();
         if is_higher_rank {
             apply_times(jobs, run, &manifest).map_err(|error| system(&error))?;
         }
@@ -91,16 +102,15 @@ fn candidates(jobs: &Jobs, run: &Run) -> Vec<Checkpoint> {
     all
 }
 
-/// Makes the directory that the job has named with `--checkpoint`. A link of the bundle could lead anywhere.
+/// Makes the directories that the job has named with `--checkpoint`. A link of the bundle could lead anywhere.
 fn make_directory(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
-    let Some(path) = &run.spec.options.checkpoint else { return Ok(()) };
-    for end in path.match_indices('/').map(|(at, _)| at).chain([path.len()]) {
-        let dir = work_dir(&jobs.context.home, run).join(os_path(&path[..end]));
+    let paths = run.spec.options.saved_paths();
+    for path in paths.flat_map(|(path, is_directory)| ancestors(path).chain(is_directory.then_some(path))) {
+        let dir = work_dir(&jobs.context.home, run).join(os_path(path));
         match dir.symlink_metadata() {
             Ok(found) if found.is_dir() => {}
             Ok(_) => {
-                let text =
-                    format!("{} is a file or a link; give --checkpoint a directory of the project", &path[..end]);
+                let text = format!("{path} is a file or a link; give --checkpoint a directory of the project");
                 return Err(StartFailure::System(text));
             }
             Err(_) => std::fs::create_dir(dir).map_err(|error| system(&error))?,
@@ -123,6 +133,9 @@ async fn unpack(
         return Ok(Err(StartFailure::DiskFull));
     }
     context.blob_link.fetch_bundle(checkpoint.bundle.manifest, providers).await?;
+    if run.spec.options.checkpoint_paths.is_some() {
+        return Ok(add_to_work(jobs, run, without_history(&manifest), providers).await?.map(|()| manifest));
+    }
     let files = context.blobs.put_bytes(&codec::encode(&without_history(&manifest)))?;
     let emptied = dir.clone();
     if let Err(failure) = spawn::blocking(move || remove(&emptied)).await.map_err(|_| NodeError::Closing)? {
@@ -131,6 +144,69 @@ async fn unpack(
     let unpacked = context.blob_link.unpack_bundle(files, providers, &dir).await;
     let _ = std::fs::create_dir(&dir);
     Ok(unpacked?.map(|()| manifest).map_err(unpack_failure))
+}
+
+/// Restores what the job had written beside the saves in `checkpoint`.
+async fn restore_outputs(
+    jobs: &Jobs,
+    run: &Run,
+    checkpoint: &Manifest,
+    providers: &[NodeId],
+) -> Result<(), StartFailure> {
+    let (carried, options) = (earlier::for_restore(jobs, run, checkpoint).await, &run.spec.options);
+    let mut outputs = carried.outputs.clone();
+    // Other submitted files come back, because what the job has made of them may have been too large for the checkpoint.
+    outputs
+        .removed
+        .retain(|it| options.checkpoint_paths.is_some() && options.is_saved(it) && checkpoint.get(it).is_none());
+    if outputs != Manifest::default() {
+        let missing = StartFailure::BundleMissing(outputs.id());
+        add_to_work(jobs, run, outputs, providers).await.map_err(|_| missing)??;
+    }
+    earlier::note_restored(jobs, run, &carried).map_err(|error| system(&error))?;
+    make_directory(jobs, run)
+}
+
+/// Applies `changes` to the directory of the job. The outer error means that the files cannot be fetched.
+async fn add_to_work(
+    jobs: &Jobs,
+    run: &Run,
+    changes: Manifest,
+    providers: &[NodeId],
+) -> Result<Result<(), StartFailure>, NodeError> {
+    let (work, id) = (work_dir(&jobs.context.home, run), jobs.context.blobs.put_bytes(&codec::encode(&changes))?);
+    if let Err(error) = jobs.context.blob_link.unpack_bundle(id, providers, &work.join(STAGING)).await? {
+        return Ok(Err(unpack_failure(error)));
+    }
+    let moved = spawn::blocking(move || move_staged(&work, &changes)).await.map_err(|_| NodeError::Closing)?;
+    Ok(moved.map_err(|error| system(&error)))
+}
+
+/// Replaces whatever is in the way, and follows no link.
+fn move_staged(work: &Path, changes: &Manifest) -> std::io::Result<()> {
+    let (dir, staging) = (job_files::JobDirectory::open(work)?, work.join(STAGING));
+    for path in &changes.removed {
+        // This ends at the first directory that is not empty.
+        let _ = ancestors(path).chain([&**path]).rev().try_for_each(|it| dir.remove(&os_path(it)));
+    }
+    for file in &changes.files {
+        let (path, is_directory) = (os_path(&file.path), file.kind == FileKind::EmptyDirectory);
+        for above in ancestors(&file.path).chain(is_directory.then_some(&*file.path)).map(os_path) {
+            if dir.below(&above).is_err() {
+                let _ = dir.remove(&above);
+                std::fs::create_dir(work.join(above))?;
+            }
+        }
+        if matches!(file.kind, FileKind::File { .. }) {
+            // Libraries cache by path and time, and all trials that are unpacked in one second would have both in common.
+            std::fs::File::open(staging.join(&path))?.set_modified(std::time::SystemTime::now())?;
+        }
+        if !is_directory {
+            let rename = || std::fs::rename(staging.join(&path), work.join(&path));
+            rename().or_else(|_| job_files::remove_tree(work.join(&path)).and_then(|()| rename()))?;
+        }
+    }
+    job_files::remove_tree(staging)
 }
 
 fn remove(dir: &Path) -> Result<(), StartFailure> {
@@ -181,14 +257,19 @@ fn continue_history(
 pub(crate) fn begin_watch(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
     let storing = jobs.storing.of(run.attempt);
     let mut saving = lock(&storing.saving);
-    if saving.last.is_some()
-        && let Ok((dir, _)) = open(&jobs.context.home, run)
-    {
-        (saving.watch, saving.began) = (SaveWatch::restored(list(&dir)), std::time::Instant::now());
+    let (unpacked, opened) = (std::mem::take(&mut saving.unpacked), open(&jobs.context.home, run));
+    let Some((dir, _)) = opened.ok().filter(|_| has_own_files(run)) else { return Ok(()) };
+    if run.spec.options.checkpoint_paths.is_some() {
+        let (mut given, _) = listing::saves(jobs, run, &dir);
+        given.retain(|path, _| unpacked.get(path).is_none());
+        listing::remember(jobs, run, GIVEN, &given).map_err(|error| system(&error))?;
     }
-    if run.spec.round().len() > 1 {
-        super::parts::note_restored(jobs, run).map_err(|error| system(&error))
-    } else {
-        Ok(())
+    if saving.last.is_some() {
+        saving.watch = SaveWatch::restored(listing::list(jobs, run, &dir).0, read_note(&unpacked, LOGS));
+        saving.began = std::time::Instant::now();
     }
+    if has_parts(run) {
+        listing::remember(jobs, run, RESTORED, &listing::saves(jobs, run, &dir).0).map_err(|error| system(&error))?;
+    }
+    Ok(())
 }

@@ -2,26 +2,28 @@
 //! checkpoint, and a second node copies it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use blobs::{Collecting, PackError};
 use job_files::JobDirectory;
 use proto::blob::FileKind;
-use proto::checkpoint::files::{self, COMPLETE_MARKER, STORED_MARKER, TIMES, TRACK};
+use proto::checkpoint::carried::CarriedFiles;
+use proto::checkpoint::files::{self, COMPLETE_MARKER, FREED, LOGS, STORED_MARKER, TIMES, TRACK};
 use proto::checkpoint::known;
-use proto::checkpoint::saves::{DirectoryListing, is_same_save};
+use proto::checkpoint::saves::DirectoryListing;
 use proto::core_io::Run;
 use proto::job::BundleRef;
 use proto::record::{AttemptKey, Checkpoint, JobRecord};
 use proto::{AttemptId, Manifest, ManifestFile, codec};
 
-use super::{Saving, has_checkpoints, open, parts, times};
+use super::listing::{self, has_git_credentials, unix_ns};
+use super::{Saving, beside, earlier, has_checkpoints, has_parts, keep_present, open, parts, submitted, times};
 use crate::bundle::read_manifest;
 use crate::bundle::store_manifest;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{checkpoint_dir, log_path, note_in_log, note_skipped, track_path};
-use crate::jobs::tracks::imports;
+use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, log_path, note_in_log, note_skipped, track_path};
+use crate::jobs::tracks::{imports, tracking};
 use crate::spawn;
 use crate::spawn::lock;
 
@@ -41,6 +43,9 @@ pub(crate) async fn keep_storing(
     run: Arc<Run>,
     on_saved: impl Fn(Checkpoint) + Clone + Send + 'static,
 ) {
+    if run.attempt.node_rank() > 0 && has_parts(&run) {
+        return parts::keep_freeing(jobs, run).await;
+    }
     let (storing, mut pause) = (jobs.storing.of(run.attempt), LOOK_EVERY);
     let mut uncopied: Option<(BundleRef, Instant)> = None;
     let mut failure: Option<String> = None;
@@ -50,7 +55,7 @@ pub(crate) async fn keep_storing(
         let looked = spawn::blocking(move || look(&shared.0, &shared.1, &mut lock(&shared.2.saving))).await;
         let Ok((due, obstacle)) = looked else { return };
         pause = LOOK_EVERY.max(began.elapsed() * PAUSE_FACTOR);
-        if let Some((dir, listing)) = due {
+        if let Some(dir) = due {
             // The record names two checkpoints. If saves were stored faster than they are copied, no other node would
             // have either of them.
             if let Some((bundle, since)) = uncopied
@@ -61,7 +66,7 @@ pub(crate) async fn keep_storing(
             let (jobs, run, storing, on_saved) = (jobs.clone(), run.clone(), storing.clone(), on_saved.clone());
             let work = move || {
                 let mut saving = lock(&storing.saving);
-                let stored = store(&jobs, &run, &mut saving, (&dir, &listing))?;
+                let stored = store(&jobs, &run, &mut saving, &dir)?;
                 // This is sent under the lock, so it arrives before the end of the attempt.
                 stored.into_iter().for_each(on_saved);
                 Ok::<_, String>(stored)
@@ -92,11 +97,7 @@ pub(crate) async fn is_being_copied(jobs: &Jobs, bundle: BundleRef, since: Insta
 }
 
 /// Returns the directory if it should be stored now, and else why it has not been stored for long. Blocks.
-fn look(
-    jobs: &Arc<Jobs>,
-    run: &Run,
-    saving: &mut Saving,
-) -> (Option<(JobDirectory, DirectoryListing)>, Option<String>) {
+fn look(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving) -> (Option<JobDirectory>, Option<String>) {
     if jobs.yields_to_owner(run) {
         // A job may be paused in the middle of a save. That time is no rest.
         saving.began = (saving.began + LOOK_EVERY).min(Instant::now());
@@ -109,39 +110,35 @@ fn look(
             is_link.then(|| "the checkpoint directory is a link; give its target to --checkpoint".to_owned()),
         );
     };
-    let Some(listing) = saving.parts.list(jobs, run, &dir) else { return (None, None) };
-    let (joined, now) = (&saving.parts.joined, saving.began.elapsed());
-    let is_open = |path: &str| {
-        if joined.ranks.contains_key(path) { joined.open.contains(path) } else { parts::is_open(&dir, path) }
-    };
-    saving.watch.look(now, listing.clone(), is_open);
-    let is_due = saving.watch.is_due(now) && !joined.awaits_marks && joined.is_of_one_save(parts::now_unix_ns());
-    if is_due { (Some((dir, listing)), None) } else { (None, saving.watch.obstacle(now)) }
+    let Some(joined) = saving.parts.list(jobs, run, &dir, saving.watch.logs()) else { return (None, None) };
+    let now = saving.began.elapsed();
+    saving.watch.look(now, &joined.all);
+    let is_whole = !joined.awaits_marks && joined.is_of_one_save(unix_ns(SystemTime::now()), saving.watch.logs());
+    if is_whole && saving.watch.is_due(now) { (Some(dir), None) } else { (None, saving.watch.obstacle(now)) }
 }
 
-/// Stores the save that `listing` shows. `None` if it has changed meanwhile, or if the last checkpoint has it. Blocks.
-fn store(
-    jobs: &Arc<Jobs>,
-    run: &Run,
-    saving: &mut Saving,
-    (dir, listing): (&JobDirectory, &DirectoryListing),
-) -> Result<Option<Checkpoint>, String> {
-    let is_unchanged =
-        |saving: &mut Saving| saving.parts.list(jobs, run, dir).is_some_and(|now| is_same_save(listing, &now));
+/// Stores the save of the last listing. `None` if it has changed meanwhile, or if the last checkpoint has it. Blocks.
+fn store(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving, dir: &JobDirectory) -> Result<Option<Checkpoint>, String> {
+    let is_unchanged = |saving: &mut Saving| {
+        saving
+            .parts
+            .list(jobs, run, dir, saving.watch.logs())
+            .is_some_and(|now| saving.watch.is_same_save(&now.all.files))
+    };
     if !is_unchanged(saving) {
         return Ok(None);
     }
-    let files = collect(jobs, run, dir, false, saving.last.is_none()).map_err(|error| error.to_string())?;
-    let others = saving.parts.store(jobs, run)?;
+    let files = collect(jobs, run, dir, None, false, saving.last.is_none()).map_err(|error| error.to_string())?;
+    let others = parts::RankParts::store(jobs, run)?;
     if !is_unchanged(saving) {
         let mixed = jobs.context.blobs.put_bytes(&codec::encode(&files)).map_err(|error| error.to_string())?;
         jobs.context.blobs.note_checkpoint(run.attempt.job, mixed);
         return Ok(None);
     }
     let files = saving.parts.fetch(jobs, run, files, others)?;
-    let stored = record(jobs, run, saving, &files).map_err(|error| error.to_string())?;
+    let stored = record(jobs, run, saving, &files, true).map_err(|error| error.to_string())?;
     saving.watch.on_stored(saving.began.elapsed());
-    if saving.watch.uses_markers() {
+    if saving.watch.uses_markers() && has_parts(run) {
         parts::confirm(jobs, run, (1..run.spec.round().len()).collect());
     }
     // This fails if the job uses no marker.
@@ -149,16 +146,28 @@ fn store(
     Ok(stored)
 }
 
-/// Stores the files of the directory. `explains` says whether the log names those that cannot be stored. Blocks.
+/// Stores the saves in the directory, or `only` these. With `explains`, the log names what cannot be stored. Blocks.
 pub(super) fn collect(
     jobs: &Jobs,
     run: &Run,
     dir: &JobDirectory,
+    only: Option<&DirectoryListing>,
     has_ended: bool,
     explains: bool,
 ) -> Result<Manifest, PackError> {
     let path = checkpoint_dir(&jobs.context.home, run);
-    let how = Collecting { dir, path: &path, original: None, is_ignored: &|_| false, has_ended };
+    let options = &run.spec.options;
+    let chosen = options.checkpoint_paths.as_ref().map(|_| (listing::saves(jobs, run, dir), submitted(jobs, run)));
+    let is_ignored = |path: &str| {
+        let is_chosen = chosen.as_ref().is_none_or(|((files, directories), submitted)| {
+            let is_new = || submitted.get(path).is_none() && options.saved_paths().all(|(made, _)| made != path);
+            files.contains_key(path) || (directories.contains_key(path) && options.is_saved(path) && is_new())
+        });
+        !is_chosen || only.is_some_and(|only| !only.contains_key(path)) || has_git_credentials(dir, path)
+    };
+    // The hashes of chosen files are remembered apart from those of the submitted ones.
+    let key = if chosen.is_some() { attempt_dir(&jobs.context.home, run.attempt).join("saves") } else { path.clone() };
+    let how = Collecting { dir, path: &key, original: None, is_ignored: &is_ignored, has_ended };
     let outputs = jobs.context.blobs.collect(how)?;
     if explains {
         note_skipped(jobs, run, "not in the checkpoint", &outputs);
@@ -187,18 +196,29 @@ pub(super) fn newest(jobs: &Jobs, run: &Run, saving: &Saving, record: &JobRecord
     read_manifest(&jobs.context.blobs, checkpoint.bundle.manifest).ok()
 }
 
-/// Makes a durable checkpoint of `saved` and of the metrics and logs so far. `None` if it would have nothing new. Blocks.
+/// The other outputs of all ranks, and the artifacts, for a checkpoint with `saved_bytes`. Blocks.
+fn carried(jobs: &Jobs, run: &Run, saving: &mut Saving, saved_bytes: Option<u64>) -> CarriedFiles {
+    let restored = earlier::restored(jobs, run);
+    let outputs = saving.beside.store(jobs, run, &restored.outputs, saved_bytes);
+    let own = tracking::current(jobs, run.attempt, true).map(|tracked| beside::artifacts(jobs, &tracked));
+    let artifacts = restored.artifacts.then(&own.unwrap_or_default());
+    CarriedFiles { outputs: saving.parts.add_beside(jobs, outputs, &restored.outputs), artifacts }
+}
+
+/// Makes a durable checkpoint of `saved` and of the metrics and logs so far. If the job `goes_on`, it also has the other
+/// outputs. `None` if it would have nothing new. Blocks.
 pub(super) fn record(
     jobs: &Jobs,
     run: &Run,
     saving: &mut Saving,
     saved: &Manifest,
+    goes_on: bool,
 ) -> Result<Option<Checkpoint>, PackError> {
     let (context, job) = (&jobs.context, run.attempt.job);
     let record = context.job(job).ok().flatten().unwrap_or_default();
     let (before, shown) = (newest(jobs, run, saving, &record).unwrap_or_default(), files::saved_files(saved));
     // A job may remove its save before it writes the next one.
-    let has_lost_save = files::has_save(&before) && !files::has_save(saved);
+    let has_lost_save = files::has_lost_save(&before, saved, saving.watch.logs());
     if shown.files.is_empty() || has_lost_save || files::without_history(&before) == *saved {
         return Ok(None);
     }
@@ -207,10 +227,11 @@ pub(super) fn record(
         record.attempts.iter().any(|(key, it)| is_it(key) && it.finished.as_ref().is_some_and(|it| it.log.is_some()))
     };
     let lost = files::logs(&before).filter(|(of, _)| of.job == job && *of != run.attempt && !has_log(*of));
-    let mut history = Manifest { files: lost.map(|(_, file)| file.clone()).collect(), removed: Vec::new() };
-    history
-        .files
-        .retain(|file| matches!(file.kind, FileKind::File { content, .. } if context.blobs.has(content).is_some()));
+    let times = open(&context.home, run).map(|(dir, _)| times::read(&dir, saved, &saving.parts.joined));
+    let mut history = carried(jobs, run, saving, goes_on.then(|| shown.total_bytes())).entries();
+    history.files.extend(lost.map(|(_, file)| file.clone()));
+    keep_present(jobs, &mut history);
+    history.files.extend([files::note(LOGS, saving.watch.logs()), files::note(FREED, &saving.parts.joined.freed)]);
     imports::before_checkpoint(jobs, run);
     let own = [
         (TRACK.to_owned(), track_path(&context.home, run.attempt)),
@@ -220,13 +241,12 @@ pub(super) fn record(
         let (content, size) = context.blobs.put_growing(&file)?;
         history.files.push(ManifestFile { path, kind: FileKind::File { content, size, executable: false } });
     }
-    if let Ok((dir, _)) = open(&context.home, run) {
-        let times = times::read(&dir, saved, &saving.parts.joined);
+    if let Ok(times) = times {
         let kind =
             FileKind::File { content: context.blobs.put_bytes(&times)?, size: times.len() as u64, executable: false };
         history.files.push(ManifestFile { path: TIMES.to_owned(), kind });
     }
-    let manifest = store_manifest(&context.blobs, &saved.overlaid(&history))?.manifest;
+    let manifest = store_manifest(&context.blobs, &files::merged(saved, &history))?.manifest;
     jobs.context.blobs.note_checkpoint(job, manifest);
     let files = u32::try_from(shown.files.len()).unwrap_or(u32::MAX);
     let bundle = BundleRef { manifest, total_bytes: shown.total_bytes(), files };

@@ -16,7 +16,7 @@ use proto::checkpoint::parts::JoinedListing;
 pub(super) fn read(dir: &JobDirectory, files: &Manifest, joined: &JoinedListing) -> Vec<u8> {
     let unix_ns = |path: &str| {
         if joined.ranks.contains_key(path) {
-            return u64::try_from(joined.files.get(path)?.changed_unix_ns).ok();
+            return u64::try_from(joined.all.files.get(path)?.changed_unix_ns).ok();
         }
         let meta = dir.metadata(&os_path(path)).ok()?;
         u64::try_from(meta.mtime().checked_mul(1_000_000_000)?.checked_add(meta.mtime_nsec())?).ok()

@@ -1,8 +1,8 @@
 //! Finds in the checkpoints of a job what a lost attempt could not report: its log, and its last save as an output.
 
-use proto::checkpoint::files::{log_path, output_path, placed, saved_files};
+use proto::checkpoint::carried::CarriedFiles;
+use proto::checkpoint::files::{found_at, log_path, merged, output_path, placed, saved_files};
 use proto::checkpoint::known;
-use proto::checkpoint::saves::is_log;
 use proto::event::LogRef;
 use proto::job::BundleRef;
 use proto::record::JobRecord;
@@ -23,21 +23,20 @@ impl Jobs {
         if !matches!(record.state(), JobState::Failed | JobState::Stopped) || !spec.keep_outputs {
             return Ok(outputs);
         }
+        let earlier =
+            record.rounds().rev().find_map(|(&key, attempt)| Some((key, attempt.finished.as_ref()?.outputs?)));
+        let saver = record.checkpoints.keys().next_back().map(|&(key, _)| key);
+        let is_outdated = outputs.is_none() && earlier.is_none_or(|(key, _)| Some(key) < saver);
+        let outputs = outputs.or(earlier.map(|(_, outputs)| outputs));
         for checkpoint in known(spec, record) {
             let Ok(saved) = self.replication.fetch_manifest(checkpoint.bundle.manifest).await else { continue };
             let made = match outputs {
                 Some(outputs) => self.replication.fetch_manifest(outputs.manifest).await.ok(),
                 None => Some(Manifest::default()),
             };
-            let (saved, Some(made)) = (saved_files(&saved), made) else { break };
-            let there: std::collections::BTreeSet<_> = made.contents().collect();
-            let mut data = saved.clone();
-            data.files.retain(|file| !is_log(&file.path));
-            // What the worker has put there is at least as new.
-            let is_placed = spec.options.checkpoint.as_ref().is_some_and(|path| !made.below(path).is_empty());
-            if is_placed || (!there.is_empty() && data.contents().all(|file| there.contains(&file))) {
-                break;
-            }
+            let (beside, saved) = (CarriedFiles::of(&saved).outputs, saved_files(&saved));
+            let Some(made) = made.filter(|made| found_at(spec, made, &saved).is_none()) else { break };
+            let made = if is_outdated { merged(&made, &beside) } else { made };
             let all = placed(&made, &output_path(spec, &made), &saved);
             let (manifest, files) = (self.context.blobs.put_bytes(&codec::encode(&all))?, all.files.len());
             let files = u32::try_from(files).unwrap_or(u32::MAX);

@@ -36,6 +36,8 @@ const FILE_CLOCK_LAG_MS: u64 = 10;
 const CHECKPOINT_TITLE: &str = "$FNODE_CHECKPOINT_DIR";
 /// A file in the attempt's directory. It survives a restart of the daemon.
 const PRUNED_FILE: &str = "pruned";
+/// An attempt that continues from a checkpoint has this file, which lists the other outputs that it has got.
+pub(crate) const CARRIED_FILE: &str = "carried";
 
 /// What this daemon has read of the logs of one attempt.
 pub(crate) struct Imports {
@@ -132,7 +134,8 @@ fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) ->
         changed_unix_ms <= started_unix_ms && (has_inputs || is_submitted(path))
     };
     let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
-    let is_restored = |path: &str| proto::version::is_within(path, saves) && !is_submitted(path);
+    let continues = || attempt_dir(home, run.attempt).join(CARRIED_FILE).exists();
+    let is_restored = |path: &str| (proto::version::is_within(path, saves) || continues()) && !is_submitted(path);
     let places = LogPlaces {
         track: &track_path(home, run.attempt),
         track_mode: LOG_MODE,

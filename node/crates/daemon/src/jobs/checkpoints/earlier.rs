@@ -1,0 +1,170 @@
+//! The outputs and artifacts of earlier attempts. An attempt that continues from a checkpoint finds those outputs in its
+//! directory. One that starts from the beginning does not, and they are added to its result.
+
+use std::io::Write as _;
+
+use blobs::PackError;
+use exec::protocol::LOG_MODE;
+use proto::checkpoint::carried::{Artifacts, CarriedFiles};
+use proto::checkpoint::files::{saved_files, without_saves};
+use proto::checkpoint::known;
+use proto::core_io::Run;
+use proto::event::AttemptFinished;
+use proto::job::LostReason;
+use proto::record::{AttemptKey, JobRecord};
+use proto::round::round_number;
+use proto::track::{Summary, Tracked};
+use proto::version::is_within;
+use proto::{AttemptId, Ending, JobId, Manifest, codec};
+
+use super::beside::artifacts;
+use super::keep_present;
+use crate::bundle::{self, read_manifest};
+use crate::error::NodeError;
+use crate::jobs::Jobs;
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
+use crate::jobs::tracks::imports::CARRIED_FILE;
+use crate::jobs::tracks::tracking::{SERIES_FILE, store_bundle};
+use crate::task_report::TrackUpdate;
+
+/// The last attempt before a run that has left a result. It contains the results of those before it.
+struct EarlierAttempt {
+    job: JobId,
+    record: JobRecord,
+    key: AttemptKey,
+    /// Whether a checkpoint has newer or safer files, because a node was lost.
+    is_outdated: bool,
+}
+
+fn find(jobs: &Jobs, run: &Run) -> Option<EarlierAttempt> {
+    let AttemptId { job: own, epoch, number } = run.attempt;
+    let continued = jobs.context.continued(&run.spec, own.member).unwrap_or_default();
+    let mut is_outdated = false;
+    for job in [own].into_iter().chain(run.spec.options.resume.as_ref().map(|it| it.job)).chain(continued) {
+        let record = jobs.context.job(job).ok().flatten().unwrap_or_default();
+        let is_earlier = |key: &AttemptKey| job != own || (key.epoch, key.number) < (epoch, round_number(number));
+        let has_result = |it: &AttemptFinished| it.started_unix_ms > 0 || it.outputs.is_some();
+        let found = record.rounds().filter(|(key, _)| is_earlier(key)).rfind(|(key, attempt)| {
+            let ending = attempt.finished.as_ref().map(|it| &it.ending);
+            let is_lost = matches!(ending, None | Some(Ending::Lost(LostReason::NodeDown | LostReason::NotFound)));
+            is_outdated |= is_lost && record.checkpoints.keys().any(|(of, _)| of == *key);
+            attempt.finished.as_deref().is_some_and(has_result)
+        });
+        if let Some((&key, _)) = found {
+            return Some(EarlierAttempt { job, record, key, is_outdated });
+        }
+    }
+    None
+}
+
+/// Whether the result of `run` may get files of another attempt.
+pub(crate) fn exists(jobs: &Jobs, run: &Run) -> bool {
+    let options = &run.spec.options;
+    let is_first =
+        (run.attempt.epoch, run.attempt.number) == (1, 1) && options.resume.is_none() && options.continues.is_none();
+    !is_first && find(jobs, run).is_some()
+}
+
+impl EarlierAttempt {
+    /// Fetches its artifacts, and the outputs that are wanted.
+    async fn fetch(&self, jobs: &Jobs, is_wanted: impl Fn(&str) -> bool) -> Result<CarriedFiles, NodeError> {
+        let (attempt, mut left) = (&self.record.attempts[&self.key], CarriedFiles::default());
+        let submitted = jobs.context.group(self.job.group)?.and_then(|group| group.submitted);
+        if let Some((outputs, submitted)) = attempt.finished.as_ref().and_then(|it| it.outputs).zip(submitted) {
+            let saved = match known(&submitted.spec, &self.record).first().filter(|_| self.record.outcome.is_some()) {
+                Some(last) => jobs.replication.fetch_manifest(last.bundle.manifest).await.unwrap_or_default(),
+                None => Manifest::default(),
+            };
+            let outputs = jobs.replication.fetch_manifest(outputs.manifest).await?;
+            left.outputs = without_saves(&submitted.spec, &outputs, &saved_files(&saved));
+            left.outputs.files.retain(|file| is_wanted(&file.path));
+        }
+        if let Some(tracked) = &attempt.tracked
+            && let Some(files) = tracked.files
+        {
+            jobs.replication.fetch_manifest(files.manifest).await?;
+            left.artifacts = artifacts(jobs, tracked);
+        }
+        jobs.replication.fetch_blobs(&Vec::from_iter(left.entries().contents()), |_| {}).await?;
+        Ok(left)
+    }
+
+    fn note_missing(&self, jobs: &Jobs, run: &Run, error: &NodeError) {
+        let Self { job, key: AttemptKey { epoch, number, .. }, .. } = self;
+        let get = format!("fnode job get {job} --attempt {epoch}.{number}");
+        note_in_log(jobs, run, &format!("warning: files of an earlier attempt may be missing ({error}); try {get}"));
+    }
+}
+
+/// What an attempt gets beside the saves in `checkpoint`.
+pub(super) async fn for_restore(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -> CarriedFiles {
+    let is_previous =
+        |it: EarlierAttempt| it.job == run.attempt.job && it.key.number + 1 == round_number(run.attempt.number);
+    if !find(jobs, run).is_some_and(is_previous) {
+        // The offer of a job can arrive before the end of its last attempt.
+        let _ = jobs.replication.catch_up().await;
+    }
+    let mut carried = CarriedFiles::of(checkpoint);
+    if let Some(earlier) = find(jobs, run).filter(|it| !it.is_outdated) {
+        match earlier.fetch(jobs, |_| true).await {
+            Ok(left) => (carried.outputs.files, carried.artifacts) = (left.outputs.files, left.artifacts),
+            Err(error) => earlier.note_missing(jobs, run, &error),
+        }
+    }
+    let inputs = Vec::from_iter(proto::version::inputs(&run.spec).into_iter().map(|input| input.path));
+    let is_input = |path: &str| inputs.iter().any(|input| is_within(path, input));
+    carried.outputs.files.retain(|file| !run.spec.options.leads_to_saves(&file.path) && !is_input(&file.path));
+    carried
+}
+
+pub(super) fn note_restored(jobs: &Jobs, run: &Run, carried: &CarriedFiles) -> std::io::Result<()> {
+    let path = attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE);
+    job_files::append_to(&path, LOG_MODE)?.write_all(&codec::encode(&carried.entries()))
+}
+
+/// What the attempt has got at its start. Blocks.
+pub(crate) fn restored(jobs: &Jobs, run: &Run) -> CarriedFiles {
+    let bytes = std::fs::read(attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE)).unwrap_or_default();
+    CarriedFiles::of(&codec::decode::<Manifest>(&bytes).ok().filter(|it| it.check().is_ok()).unwrap_or_default())
+}
+
+/// What the result of an ended attempt gets, unless it has replaced it. Restored outputs are left out, because the job
+/// may have removed them.
+pub(crate) async fn for_result(jobs: &Jobs, run: &Run) -> CarriedFiles {
+    if run.attempt.node_rank() > 0 || !super::has_checkpoints(run) {
+        return CarriedFiles::default();
+    }
+    let (CarriedFiles { outputs, artifacts }, mut left) = (restored(jobs, run), CarriedFiles::default());
+    let is_wanted = |path: &str| {
+        let was_there =
+            outputs.get(path).is_some() || outputs.removed.binary_search_by(|it| it.as_str().cmp(path)).is_ok();
+        run.spec.keep_outputs && !was_there && !run.spec.options.leads_to_saves(path)
+    };
+    if let Some(earlier) = find(jobs, run) {
+        left =
+            earlier.fetch(jobs, is_wanted).await.inspect_err(|it| earlier.note_missing(jobs, run, it)).unwrap_or(left);
+    }
+    CarriedFiles { artifacts: left.artifacts.then(&artifacts), ..left }
+}
+
+/// Adds `earlier` artifacts to the last report of an attempt. Blocks.
+pub(crate) fn add_artifacts(
+    jobs: &Jobs,
+    run: &Run,
+    mut earlier: Artifacts,
+    update: &mut Option<TrackUpdate>,
+) -> Result<(), PackError> {
+    keep_present(jobs, &mut earlier.files);
+    if earlier.files.files.is_empty() {
+        return Ok(());
+    }
+    let update = update.get_or_insert_with(|| TrackUpdate { attempt: run.attempt, tracked: None, tags: Vec::new() });
+    let tracked =
+        update.tracked.get_or_insert_with(|| Tracked { revision: 1, summary: Summary::default(), files: None });
+    let own =
+        tracked.files.and_then(|files| read_manifest(&jobs.context.blobs, files.manifest).ok()).unwrap_or_default();
+    let all = earlier.then(&artifacts(jobs, tracked));
+    tracked.files = store_bundle(&jobs.context.blobs, all.files.files, bundle::file(&own, SERIES_FILE))?;
+    tracked.summary = Summary { artifacts: all.names, ..tracked.summary.clone() }.bounded();
+    Ok(())
+}

@@ -1,0 +1,179 @@
+"""A job that is interrupted, or that has several ranks, leaves the files of a run by hand."""
+
+import json
+import os
+import pathlib
+import random
+import unittest
+
+import changes
+from nodes import TWO, RanksCase, tiers
+from lab import until
+
+MARK = "touch $C/.fnode-complete; while [ -e $C/.fnode-complete ]; do sleep 0.05; done"
+ARTIFACT = 'artifact() { echo $2 > $TMPDIR/model; python3 -c "import foundations as f; f.save_artifact(\'$TMPDIR/model\', \'$1\')"; }\n'
+
+
+class ContinuingCase(RanksCase):
+    maxDiff = None
+
+    def result(self, job):
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        return changes.tree(self.get(job))
+
+    def artifact(self, job, name):
+        self.ok("model", "add", name, "--from-job", job, name)
+        self.ok("model", "get", name, "--to", self.lab.base / job / name)
+        return "".join(changes.tree(self.lab.base / job / name).values())
+
+    def resume(self, job, *options):
+        self.ended(job)
+        return json.loads(self.ok("--json", "job", "rerun", job, "--resume", *options))["id"]
+
+
+@tiers.slow
+class Generated(ContinuingCase):
+    """FNODE_TEST_SEED chooses other sequences."""
+
+    def compare(self, seed, ranks, *options, loses_node=False):
+        seed += int(os.environ.get("FNODE_TEST_SEED", 0))
+        rng, steps = random.Random(seed), changes.generate(seed, ranks, ranks == 1 or "--shared-directory" in options)
+        plain, turns = self.lab.base / f"plain-{seed}", self.lab.shared / str(seed)
+        for _, *change in (change for step in steps for change in step):
+            changes.apply(plain, *change)
+        # What a killed process has done outside of its saves stays, so the program could not repeat it.
+        stops = {str(attempt): [step, rng.randrange(len(steps[step]) if loses_node or "." in options else ranks + 3)] for attempt, step in ((1, 1), (2, 3))}
+        if loses_node:
+            stops = {"1": stops[rng.choice("12")]}
+        self.write("changes.py", pathlib.Path(changes.__file__).read_text())
+        self.write("plan.json", json.dumps({"steps": steps, "stops": stops, "ranks": ranks, "turns": str(turns)}))
+        job = self.submit("python3 changes.py plan.json", "--retries", "2", *(["--nodes", str(ranks)] if ranks > 1 else []), *options)
+        for attempt in stops:
+            until(lambda attempt=attempt: (turns / attempt / "stopped").exists() or self.job(job)["state"] == "failed", "the stop")
+            if loses_node:
+                self.copied(job)
+                self.ok("resume")
+                self.lab.kill(self.job(job)["node"]["name"])
+            else:
+                (turns / attempt / "kill").touch()
+        self.assertEqual(self.result(job), changes.tree(plain), f"seed {seed}\n{self.ok('logs', job)}")
+
+    @tiers.gate
+    def test_separate_ranks(self):
+        self.start("a", "b")
+        self.compare(1, 2, "--checkpoint", "out")
+
+    def test_each_kind_of_path(self):
+        self.start("a", "b", "c")
+        self.compare(2, 1, "--checkpoint", ".")
+        self.compare(3, 1, "--checkpoint", "out", "--checkpoint", "any-a.txt")
+        self.compare(4, 3, "--checkpoint", ".")
+        self.compare(5, 2, "--checkpoint", "out", "--checkpoint", "results")
+
+    def test_a_lost_node(self):
+        self.start("a", "b", "c")
+        self.ok("pause")
+        self.compare(6, 2, "--checkpoint", "out", loses_node=True)
+
+
+@tiers.slow
+class Paths(ContinuingCase):
+    def test_a_file_is_restored_and_corrected_code_is_not_replaced(self):
+        self.start("a")
+        for path in (".", "saves/last.pt"):
+            self.write("train.sh", "mkdir -p saves; echo 1 > saves/last.pt; echo best > best.pt; exit 1")
+            job = self.submit("sh train.sh", "--checkpoint", path)
+            self.assertEqual(self.ended(job)["checkpoint_path"], path)
+            self.assertEqual(changes.tree(self.get(job)), {"saves/last.pt": "1\n", "best.pt": "best\n"})
+            self.assertIn("leave out --checkpoint", self.fnode("job", "rerun", job, "--resume", "--checkpoint", "saves").stderr)
+            self.write("train.sh", "cat best.pt >> saves/last.pt")
+            self.assertEqual(self.result(self.resume(job, "--fresh")), {"saves/last.pt": "1\nbest\n", "best.pt": "best\n"})
+
+    def test_a_submitted_save_is_named_and_stays_removed(self):
+        self.start("a")
+        self.write("old/1.pt", "1")
+        self.write("empty/.gitkeep", "")
+        for path in ("old", "old/1.pt", ".", "empty", "new.pt"):
+            said = self.fnode("submit", "--checkpoint", path, "--", "true").stderr
+            self.assertEqual("already has a checkpoint (old/1.pt)" in said, path not in ("empty", "new.pt"), said)
+        job = self.submit("[ $FNODE_ATTEMPT = 3 ] && exec ls old; mv old/* old/after-$FNODE_ATTEMPT; exit 1", "--checkpoint", ".", "--retries", "2")
+        self.assertEqual((self.result(job), self.lines(job)), ({"old/after-2": "1"}, ["after-2"]))
+
+
+@tiers.slow
+class EarlierAttempts(ContinuingCase):
+    SCRIPT = ARTIFACT + f"""[ -e $C/state ] && {{ artifact last 2; cat best.pt > tested; rm worse.pt; exit; }}
+        echo 1 | tee best.pt worse.pt $C/state; artifact best 1; artifact last 1; {MARK}; gate fail; exit 1"""
+
+    def check(self, job):
+        self.assertEqual(self.result(job), dict.fromkeys(["best.pt", "tested", "checkpoint/state"], "1\n"))
+        self.assertEqual([self.artifact(job, name) for name in ("best", "last")], ["1\n", "2\n"])
+
+    @tiers.gate
+    def test_a_retry_and_a_resumed_job_have_the_best_model(self):
+        self.start("a")
+        self.open_gate("fail")
+        self.check(self.submit(self.SCRIPT, "--retries", "1"))
+        self.check(self.resume(self.submit(self.SCRIPT)))
+
+    def test_the_best_model_survives_its_node(self):
+        self.start("a", "b")
+        self.ok("pause")
+        job, stopped = self.submit(self.SCRIPT), self.submit(self.SCRIPT, "--on-lost", "fail")
+        self.copied(job), self.copied(stopped)
+        self.lab.kill("b")
+        self.ok("resume")
+        self.check(job)
+        self.ended(stopped)
+        self.assertEqual(sorted(changes.tree(self.get(stopped))), ["best.pt", "checkpoint/state", "worse.pt"])
+
+    def test_a_paused_trial_keeps_its_files(self):
+        self.start("a")
+        epoch = 'echo $e | tee epoch.txt >> history; [ "$("$FNODE_BIN" sweep report $e $1)" = continue ] || exit 0'
+        self.write("trial.sh", f"e=$(cat epoch.txt || echo 0); while [ $((e += 1)) -le 3 ]; do {epoch}; done")
+        search = {"command": "sh trial.sh ${x}", "metric": "loss", "method": "grid", "parameters": {"x": {"values": [1, 2, 3]}}}
+        self.write("sweep.yaml", json.dumps({**search, "early_terminate": {"type": "asha", "max_step": 3}, "checkpoint": ["epoch.txt", "last.pt"]}))
+        self.ok("sweep", "start", "sweep.yaml", "--name", "search", "--max-concurrent", "1", "--watch")
+        self.assertEqual(len(self.job("search/0")["attempts"]), 2)
+        self.assertEqual(self.result("search/0"), {"epoch.txt": "3\n", "history": "1\n2\n3\n"})
+
+    def test_an_attempt_without_a_checkpoint_begins_with_the_submitted_files(self):
+        self.start("a")
+        script = ARTIFACT + "A=$FNODE_ATTEMPT; [ $A = 3 ] && exit; echo $A | tee $A >> lines; artifact of-$A $A; exit 1"
+        job = self.submit(script, "--retries", "2", "--array", "1-1") + "/1"
+        self.assertEqual(self.result(job), {"1": "1\n", "2": "2\n", "lines": "2\n"})
+        self.assertEqual(self.artifact(job, "of-1"), "1\n")
+
+
+@tiers.slow
+class Logs(ContinuingCase):
+    def test_logs_are_known_by_how_they_are_written(self):
+        self.start("a")
+        options, save = ("--cpus", "0.1"), "head -c 99999 /dev/urandom"
+        halves = ["exec 3> $C/state.csv; while echo 1,2 >&3; do sleep 0.2; done", f"exec 3>> $C/model.log; while {save} >&3; do sleep 1; done"]
+        halves = [self.submit("echo 1 > $C/config; " + half, *options) for half in halves]
+        logs = ["while echo line; do sleep 0.2; done >> $C/a", "while echo line; do sleep 0.2; done > $C/a", "while echo line >> $C/a; do sleep 0.2; done"]
+        jobs = [self.submit(f"{log} & gate save; {save} > $C/model; wait", *options) for log in [*logs, "gate never > $C/a"]]
+        until(lambda: "checkpoint" in self.job(jobs[0]), "a checkpoint of the log alone")
+        self.open_gate("save")
+        for job in jobs:
+            until(lambda job=job: self.job(job).get("checkpoint", {}).get("files") == 2, "the save")
+        self.assertEqual([self.job(job).get("checkpoint") for job in halves], [None, None])
+
+
+@tiers.slow
+class SeparateDirectories(ContinuingCase):
+    def test_replaced_saves_are_freed_and_no_other_file_is_lost(self):
+        self.start("a", "b")
+        script = f"""R=$NODE_RANK; mkdir $C/other; echo $R | tee $C/same $C/other/$R
+            for step in 1 2; do mkdir -p $C/run/$step; echo $step > $C/run/$step/$R; [ $R$step = 02 ] && rm -r $C/run/1 $C/other; {MARK}; done
+            while [ -e $C/run/1 ]; do sleep 0.05; done"""
+        job = self.submit(script, *TWO, "--checkpoint", "out")
+        saved = {"out/run/2/0": "2\n", "out/run/2/1": "2\n", "out/same": "0\n"}
+        self.assertEqual(self.result(job), {**saved, "rank-1/out/same": "1\n", "rank-1/out/other/1": "1\n"})
+        self.assertIn("--shared-directory", self.ok("logs", job))
+        self.assertIn("--shared-directory", self.fnode("submit", *TWO, "--", "true").stderr)
+
+
+if __name__ == "__main__":
+    unittest.main()
