@@ -17,6 +17,7 @@ SKIPS = [
     ("arrays and tables in the package", "pandas is installed"),
     # Mixed clusters need the programs of earlier releases, which only the thorough run builds.
     ("releases", "needs FNODE_TEST_TIER=thorough"),
+    ("Python package, test_functions", "the history of the repository is missing"),
     # Each scenario runs with one of the three engines.
     ("Python package, test_containers", "another engine runs this scenario.*"),
 ]

@@ -6,12 +6,16 @@ a job, and imports that package only in functions.
 
 from __future__ import annotations
 
+import functools
 import math
 import os
+import pickle
 import shutil
 import signal
+import sys
 import time
 import traceback
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Dict, List, Optional, Set, Tuple
 
@@ -157,17 +161,41 @@ def _is_interruption(error: BaseException) -> bool:
     return isinstance(error, (NoResultError, SystemExit, utils.UncompletedJobError))
 
 
-class FnodeExecutor(core.Executor):
-    """Takes the parameters of all clusters, ``array_parallelism``, and the options of ``fnode submit``.
+@functools.lru_cache(maxsize=None)
+def _receive_slurm_parameters() -> None:
+    """`AutoExecutor` gives an executor only the parameters with its own prefix, and drops the others silently."""
+    from submitit import AutoExecutor
 
-    :param max_num_timeout: how often a function with a method ``checkpoint`` continues after its timeout.
+    original = AutoExecutor._internal_update_parameters
+
+    def update(auto: Any, **given: Any) -> None:
+        original(auto, **given)
+        if isinstance(auto._executor, FnodeExecutor):
+            auto._executor.slurm.update(_for_slurm({auto._deprecated_args.get(name, name): given[name] for name in given}))
+
+    AutoExecutor._internal_update_parameters = update
+
+
+def _for_slurm(given: Dict[str, Any]) -> Dict[str, Any]:
+    return {name[len("slurm_") :]: it for name, it in given.items() if name.startswith("slurm_") and it is not None}
+
+
+class FnodeExecutor(core.Executor):
+    """Takes the parameters of all clusters, ``array_parallelism``, ``signal_delay_s``, and the options of ``fnode submit``.
+
+    :param max_num_timeout: how often a function with a method ``checkpoint`` continues after its timeout (3).
     """
 
     job_class = FnodeJob
 
-    def __init__(self, folder: Any, max_num_timeout: int = 3) -> None:
+    def __init__(self, folder: Any, max_num_timeout: Optional[int] = None) -> None:
         super().__init__(folder)
-        self.max_num_timeout = max_num_timeout
+        _receive_slurm_parameters()
+        # Only the function that calls this one has the other arguments of `AutoExecutor`.
+        caller = sys._getframe(1)
+        self.slurm = _for_slurm(caller.f_locals.get("kwargs", {}) if caller.f_code.co_name == "flexible_init" else {})
+        of_slurm = self.slurm.pop("max_num_timeout", 3)
+        self.max_num_timeout = of_slurm if max_num_timeout is None else max_num_timeout
 
     @classmethod
     def affinity(cls) -> int:
@@ -190,12 +218,12 @@ class FnodeExecutor(core.Executor):
     def _valid_parameters(cls) -> Set[str]:
         from foundations._jobs.submit_options import NAMES
 
-        return {*_SHARED, "stderr_to_stdout", "array_parallelism", *NAMES}
+        return {*_SHARED, "stderr_to_stdout", "array_parallelism", "signal_delay_s", *NAMES}
 
-    def _options(self, can_continue: bool) -> Dict[str, Any]:
+    def _options(self, parameters: Dict[str, Any], can_continue: bool) -> Dict[str, Any]:
         """The options of ``fnode submit``. Those that the user has given by their own names win."""
-        given = {name: value for name, value in self.parameters.items() if value is not None}
-        tasks = given.get("tasks_per_node", 1)
+        given = {name: value for name, value in parameters.items() if value is not None}
+        tasks, delay = given.get("tasks_per_node", 1), given.pop("signal_delay_s", _SIGNAL_DELAY_S)
         for name in ("nodes", "tasks_per_node", "stderr_to_stdout", "array_parallelism"):
             given.pop(name, None)
         options = {"cpus": given.pop("cpus_per_task", 1) * tasks, "gpus": given.pop("gpus_per_node", None)}
@@ -204,26 +232,30 @@ class FnodeExecutor(core.Executor):
         if minutes := given.pop("timeout_min", None):
             options["timeout"] = minutes * 60
             if can_continue:
-                options["signal"] = f"{FnodeJobEnvironment.USR_SIG}@{math.ceil(min(_SIGNAL_DELAY_S, minutes * 30))}s"
+                options["signal"] = f"{FnodeJobEnvironment.USR_SIG}@{math.ceil(min(delay, minutes * 30))}s"
         if can_continue:
             options["retries"] = self.max_num_timeout
         return {**options, **given}
 
     def _internal_process_submissions(self, delayed_submissions: List[Any]) -> List[Any]:
-        from foundations._executor import submitter
+        from foundations._executor import submitter, worker
 
+        from ._slurm_parameters import translate
+
+        worker.stop_loading_script()
+        parameters = translate(self.slurm, self.parameters)
         can_continue = any(hasattr(delayed.function, "checkpoint") for delayed in delayed_submissions)
-        nodes, processes = self.parameters.get("nodes") or 1, self.parameters.get("tasks_per_node") or 1
-        ranks = {"nodes": nodes, "processes": processes} if nodes * processes > 1 else None
-        sender = submitter.Submitter("update_parameters", self._options(can_continue), ranks)
+        nodes, processes = parameters.get("nodes") or 1, parameters.get("tasks_per_node") or 1
+        ranks = {"nodes": nodes, "processes": processes} if nodes * processes > 1 else {}
+        sender = submitter.Submitter("update_parameters", {**self._options(parameters, can_continue), **ranks})
         jobs: List[Any] = []
         try:
             for delayed in delayed_submissions:
                 delayed.set_timeout(sender.job["timeout_s"] / 60, sender.job["retries"])
             tasks = sender.pack(run, [[((delayed,), {})] for delayed in delayed_submissions])
             while tasks:
-                group, count = submitter.new_group(), 1 if ranks else submitter.first_array(tasks)
-                sender.send(group, tasks[:count], self.parameters.get("array_parallelism"))
+                group, count = submitter.new_group(), 1 if sender.has_ranks else submitter.first_array(tasks)
+                sender.send(group, tasks[:count], parameters.get("array_parallelism"))
                 for job in submitter.job_ids(group, count):
                     jobs.append(FnodeJob(self.folder, job.replace("/", "_"), range(nodes * processes)))
                 tasks = tasks[count:]
@@ -231,7 +263,9 @@ class FnodeExecutor(core.Executor):
             sender.arguments.close(keeps_versions=True)
         for job, delayed in zip(jobs, delayed_submissions):
             job.paths.folder.mkdir(parents=True, exist_ok=True)
-            delayed.dump(job.paths.submitted_pickle)
+            # Only `Job.submission` reads this file. cloudpickle refuses some globals that the job makes itself.
+            with suppress(TypeError, pickle.PicklingError):
+                delayed.dump(job.paths.submitted_pickle)
         return jobs
 
 

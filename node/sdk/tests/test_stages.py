@@ -478,8 +478,8 @@ class Submitted(Case):
         done = self.run_job(0)
         self.assertEqual((done.returncode, done.stdout), (0, "plain 7\n"), done.stderr)
 
-    def test_functions_from_a_prompt_are_an_error(self):
-        code = "import sys\nsys.modules['cloudpickle'] = None\nimport foundations\ndef f():\n    return 1\n"
+    def test_functions_from_a_prompt_need_no_cloudpickle(self):
+        code = "import sys\nsys.modules['cloudpickle'] = None\nimport foundations\ndef f():\n    print(1)\n"
         code += "foundations.create_stage(f)().run()\n"
         done = subprocess.run(
             [sys.executable, "-c", code],
@@ -489,14 +489,9 @@ class Submitted(Case):
             universal_newlines=True,
             timeout=support.TIMEOUT_S,
         )
-        self.assertIn("f is defined at a prompt, in a notebook, or in a script outside of", done.stderr)
+        self.assertEqual((done.stderr, self.run_job(0).stdout), ("", "1\n"))
 
     def test_stages_that_cannot_be_pickled_are_an_error(self):
-        hidden = "import sys\nsys.modules['cloudpickle'] = None\n"
-        text = hidden + "import foundations\nfoundations.create_stage(lambda x: x)(1).run()\n"
-        done = self.run_driver(text)
-        self.assertIn("SubmissionError: the stages cannot be sent to a job", done.stderr)
-        self.assertIn("define functions at the top level of a module, or install cloudpickle", done.stderr)
         text = "import foundations, threading\nfoundations.create_stage(len)(threading.Lock()).run()\n"
         self.assertIn("cannot be sent to a job (TypeError: cannot pickle", self.run_driver(text).stderr)
 

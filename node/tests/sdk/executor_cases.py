@@ -117,17 +117,15 @@ class Scripts(Lab):
         self.check(script, "code/driver.py")
         self.assertEqual(os.listdir(self.place), ["written"])
 
-    def test_a_function_that_a_job_cannot_find_is_explained(self):
+    def test_functions_and_classes_of_the_main_block_travel_both_ways(self):
         script = """
             import foundations
             if __name__ == "__main__":
+                class Hidden(Exception):
+                    pass
                 def hidden():
-                    return 1
+                    raise Hidden
                 with foundations.Executor() as pool:
-                    for function in (hidden, lambda: 1):
-                        print(pool.submit(function).exception() or "runs")
+                    print(type(pool.submit(hidden).exception()) is Hidden, pool.submit(lambda x: lambda: x, 1).result()())
         """
-        lines = self.check(script)
-        self.assertEqual(len(lines), 2)
-        for line in lines:
-            self.assertRegex(line, "^runs$" if self.HAS_CLOUDPICKLE else "or install cloudpickle$")
+        self.assertEqual(self.check(script), ["True 1"])

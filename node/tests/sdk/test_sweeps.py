@@ -1,6 +1,5 @@
 """Sweeps from Python: their definitions and reports without a node, and real searches on one node and on three."""
 
-import importlib.util
 import itertools
 import json
 import os
@@ -19,8 +18,6 @@ from foundations import _client, testing, tune
 from foundations._sweeps import reports, start, trial
 from foundations._sweeps.durations import Durations
 from foundations._sweeps.space import SpaceEncoder
-
-HAS_CLOUDPICKLE = importlib.util.find_spec("cloudpickle") is not None
 
 
 class Spaces(support.Case):
@@ -236,7 +233,6 @@ class Searches(cases.Driver, cases.Nodes):
         self.assertEqual([it.value for it in first.wait().trials(first=2)], [3, 3])
 
     @tiers.gate
-    @unittest.skipUnless(HAS_CLOUDPICKLE, "cloudpickle is not installed")
     def test_lambdas_and_values_from_the_main_block(self):
         values = self.drive(
             """

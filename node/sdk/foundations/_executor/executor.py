@@ -29,6 +29,7 @@ class Executor(concurrent.futures.Executor):
     nothing. A call whose node is lost runs again. ``docs/executor.md`` in the repository has the details.
 
     :param max_workers: maximum number of jobs at a time. The default is as many as fit.
+    :param initializer: a function that each job calls with `initargs` before its calls. If it raises, they fail.
     :param cpus: number of CPUs of each call. The default is 1.
     :param gpus: number of GPUs of each call.
     :param memory: memory of each call, such as ``"8GiB"``.
@@ -50,6 +51,8 @@ class Executor(concurrent.futures.Executor):
         self,
         max_workers: Optional[int] = None,
         *,
+        initializer: Optional[Callable[..., object]] = None,
+        initargs: Iterable[Any] = (),
         cpus: Optional[float] = None,
         gpus: Optional[int] = None,
         memory: Optional[str] = None,
@@ -60,6 +63,7 @@ class Executor(concurrent.futures.Executor):
         self._limit = max_workers
         self._pool: Optional[Pool] = None
         if not worker.is_loading_script():
+            options.update(initializer=initializer, initargs=initargs)
             sender = submitter.Submitter("Executor", dict(options, cpus=cpus, gpus=gpus, memory=memory))
             self._pool = Pool(sender, max_workers)
             # The calls of an executor that nobody refers to go on.
@@ -93,7 +97,8 @@ class Executor(concurrent.futures.Executor):
     ) -> Iterator[T]:
         """Submits a call for each item, and returns the results in their order.
 
-        The iterator raises the first exception in that order. The remaining calls are then cancelled.
+        The iterator raises the first exception in that order. The remaining calls are then cancelled. At a quota for
+        waiting jobs, the other calls wait in this process.
 
         :param timeout: seconds from now after which the iterator raises `concurrent.futures.TimeoutError`.
         :param chunksize: number of calls that one job runs. By default, up to 32 calls get a job each, and more calls

@@ -18,10 +18,12 @@ from omegaconf.basecontainer import BaseContainer
 
 from .. import _client
 from .._errors import DaemonError
-from . import outcome, pickling, submitter, worker
+from .._functions import script
+from . import outcome, submitter, worker
 from .pool import JobFuture, Pool
 
 log = logging.getLogger(__name__)
+_BUILT_IN = re.compile(r"oc\..*|now|hydra|python_version")
 
 
 def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, function: Any, config: Any) -> List[Any]:
@@ -34,6 +36,8 @@ def launch(overrides: Sequence[Sequence[str]], first: int, context: Any, functio
     # A directory outside of the project belongs to the machine of each job, which may share it with this one.
     is_own = Path.cwd() in (sweep_dir.resolve(), *sweep_dir.resolve().parents)
     remote_dir = sweep_dir.resolve().relative_to(Path.cwd()) if is_own else sweep_dir.resolve()
+    if not is_own:
+        log.warning(f"{remote_dir} is outside of the project, so the files that jobs write there stay on their nodes")
     log.info(f"Launching {len(overrides)} jobs on fnode")
     configs = [context.config_loader.load_sweep_config(config, list(own)) for own in overrides]
     for number, (own, job_config) in enumerate(zip(overrides, configs), first):
@@ -65,9 +69,9 @@ class _Run:
     def __init__(self, context: Any, function: Any) -> None:
         self.__name__ = getattr(function, "__name__", "hydra")
         self.function, self.context, self.state = function, context, Singleton.get_state()
-        if not pickling.has_cloudpickle():
-            # Resolvers are closures. The job registers them again when it executes the script.
-            self.state["omegaconf_resolvers"] = {}
+        # The job has its own versions of the built-in resolvers.
+        resolvers = self.state["omegaconf_resolvers"].items()
+        self.state["omegaconf_resolvers"] = {name: it for name, it in resolvers if not _BUILT_IN.fullmatch(name)}
 
     def __call__(self, config: Any) -> Any:
         Singleton.set_state(dict(self.state, omegaconf_resolvers=self._resolvers()))
@@ -82,7 +86,8 @@ class _Run:
             job_dir_key="hydra.sweep.dir",
             job_subdir_key="hydra.sweep.subdir",
         )
-        _track(returned)
+        if not script.is_repetition:
+            _track(returned)
         # The configurations cannot be pickled here, because Hydra has loaded the modules of their classes twice.
         folder = returned.working_dir
         return returned.return_value, os.curdir if folder == os.getcwd() else folder

@@ -6,6 +6,7 @@ import os
 
 from .._cache.storage import container
 from .._errors import DaemonError, RemoteException
+from .._functions import pickler, script
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ class LostError(RemoteException):
 
 
 def file_of(rank: int) -> str:
-    """The name of the outcome of one process. Only submitit starts several in one job."""
+    """The name of the outcome of one process."""
     return FILE.replace(".", f"-{rank}.") if rank else FILE
 
 
@@ -39,16 +40,21 @@ def write(path: str, results: List[Any], error: Optional[BaseException]) -> None
     """:raises RemoteException: a result cannot be pickled, and there is no `error`."""
     failure = None if error is None else _describe(error)
     try:
-        pickled = container.to_pickle((results, failure))
+        packed = _pack((results, failure))
     except container.NotStorableError as reason:
         if error is None:
             raise RemoteException(f"the result cannot be sent back, because {reason}") from None
-        pickled = container.to_pickle(([], failure))
+        packed = _pack(([], failure))
     # The file can be a part of the submitted directory.
     if os.path.lexists(path):
         os.remove(path)
     with open(path, "wb") as file:
-        container.pack_pickled(pickled, (), {}).write_to(file)
+        packed.write_to(file)
+
+
+def _pack(value: Any) -> container.Container:
+    """A caller of release 0.2.1 sends no header, and cannot read the pickles of `pickler`."""
+    return pickler.pack(value) if script.header else container.pack(value, ())
 
 
 def _describe(error: BaseException) -> Tuple[bytes, str, str]:
@@ -58,7 +64,7 @@ def _describe(error: BaseException) -> Tuple[bytes, str, str]:
     trace = error.__traceback__ and error.__traceback__.tb_next
     text = "".join(traceback.format_exception(type(error), error, trace))
     try:
-        data = container.pack_pickled(container.to_pickle(error), (), {}).joined()
+        data = _pack(error).joined()
     except container.NotStorableError:
         data = b""
     return data, traceback.format_exception_only(type(error), error)[-1].strip(), text

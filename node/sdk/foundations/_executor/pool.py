@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Dict, List, Optional, Set, Tuple
 
-from .. import _client
+from .. import _client, _console
 from .._errors import DaemonError, NotFoundError, RemoteException
 from .._jobs.deployment import _retry
 from . import outcome, submitter
@@ -28,6 +28,8 @@ _REPEATS_MAX = 3
 _SINGLE_STOPS = 8
 # Maximum time in seconds that an interrupted program waits until its jobs are asked to stop.
 _STOP_MAX_S = 10.0
+# Time in seconds after which a full queue is tried again, unless a call ends before.
+_QUOTA_WAIT_S = 2.0
 
 
 def _group(job: str) -> str:
@@ -66,6 +68,8 @@ class Pool:
         self._jobs: Dict[str, _Entry] = {}
         # For each submission, the number of jobs that have not completed.
         self._incomplete: Counter[str] = Counter()
+        # The size of the next array, if a quota has refused the last one.
+        self._quota_room = sys.maxsize
         self._to_stop: List[str] = []
         self._ended: queue.SimpleQueue[Optional[Tuple[_Entry, str, str]]] = queue.SimpleQueue()
         self._is_closed, self._is_done, self._pid = False, threading.Event(), os.getpid()
@@ -208,11 +212,11 @@ class Pool:
         return self._is_closed and not self._unfinished
 
     def _room(self) -> int:
-        return min(len(self._waiting), self._limit - len(self._jobs))
+        return min(len(self._waiting), self._limit - len(self._jobs), self._quota_room)
 
     def _next_array(self) -> Tuple[str, List[_Entry]]:
         group, entries = submitter.new_group(), list(islice(self._waiting, self._room()))
-        entries = entries[: submitter.first_array([entry.task for entry in entries])]
+        entries = entries[: 1 if self.submitter.has_ranks else submitter.first_array([entry.task for entry in entries])]
         for job, entry in zip(submitter.job_ids(group, len(entries)), entries):
             del self._waiting[entry]
             entry.future.job_id, self._jobs[job] = job, entry
@@ -223,6 +227,9 @@ class Pool:
         connection = self._watch.connection
         try:
             self.submitter.send(group, [entry.task for entry in entries])
+            self._quota_room = min(2 * self._quota_room, sys.maxsize)
+        except submitter.QueueFullError as error:
+            self._wait_for_quota(group, entries, error.room)
         except Exception as error:
             for entry in entries:
                 # Without an answer, the node may still have the job, which is then stopped.
@@ -233,6 +240,17 @@ class Pool:
                     entry.is_accepted = entry.future.job_id is not None
             if connection is None or connection is not self._watch.connection:
                 self._watch.compare_soon()
+
+    def _wait_for_quota(self, group: str, entries: List[_Entry], room: int) -> None:
+        _console.warning_once("The quota for waiting jobs is reached. Further calls are submitted when there is room.")
+        with self._changed:
+            kept = [entry for entry in entries if self._jobs.pop(entry.future.job_id or "", None)]
+            for entry in kept:
+                entry.future.job_id = None
+            del self._incomplete[group]
+            self._waiting, self._quota_room = {**dict.fromkeys(kept), **self._waiting}, max(1, room)
+            unfinished = len(self._unfinished)
+            self._changed.wait_for(lambda: room or len(self._unfinished) < unfinished, _QUOTA_WAIT_S)
 
     def _next_stops(self) -> List[str]:
         """One request stops the rest of an array. So only a few single jobs are chosen, while more may be cancelled."""
@@ -255,6 +273,8 @@ class Pool:
     def _collect(self, entry: _Entry, job: str, state: str) -> None:
         try:
             results, error = outcome.read(job, state)
+            if error is None and state == "failed" and self.submitter.has_ranks:
+                results, error = [], RemoteException(f"another rank of the call has failed; see fnode job show {job}")
         except NotFoundError:
             results, error = [], RemoteException(f"job {job} was deleted before its result was read")
         except DaemonError:

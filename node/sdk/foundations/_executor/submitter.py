@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import binascii
+import functools
+import itertools
 import os
-import sys
+import pickle
+import re
 import time
 import zlib
 from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple, Union
@@ -12,10 +15,12 @@ from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple, Uni
 from .. import _client, _console, _program
 from .._cache.storage import container
 from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
+from .._functions import EXACT_OPTION, FORMAT_OPTION
+from .._functions.project import Project
+from .._functions.sending import Shipment
 from .._jobs import submit_options
 from .._jobs.deployment import _retry
 from .._jobs.submit import submission
-from .._stages import driver_script, serialization
 from .._sweeps import shipping
 from . import pickling, worker
 from .arguments import ArgumentStore
@@ -28,51 +33,68 @@ _PLAN_MAX, _ARRAY_MAX = 1 << 20, 1000
 _NOT_FOR_CALLS = {
     "array": "use map",
     "no_outputs": "results are outputs, so remove it",
-    **dict.fromkeys(["nodes", "processes", "engine"], "a call runs in one process, so use foundations.submit"),
+    "engine": "use foundations.submit",
 }
+# What the node says if too many jobs wait (``QuotaReached`` in ``proto``).
+_QUEUE_IS_FULL = re.compile(r"for waiting jobs is ([1-9]\d*)(?:, with (\d+) in use)?")
+
+
+class QueueFullError(SubmissionError):
+    """A quota allows only `room` more jobs to wait at the moment."""
+
+    room = 0
 
 
 class Packed:
     """A pickle, or the name of its file. `files` are the names of the large values that it refers to."""
 
-    def __init__(self, data: Union[bytes, str], files: List[str], has_code: bool) -> None:
-        self.data, self.files, self.has_code = data, files, has_code
+    def __init__(self, data: Union[bytes, str], files: List[str]) -> None:
+        self.data, self.files = data, files
 
 
 class Task:
-    """What one job runs: a function, and a list with the positional and keyword arguments of each call."""
+    """What one job runs: a function, and a list with the positional and keyword arguments of each call.
 
-    def __init__(self, name: str, function: Packed, calls: Packed) -> None:
-        self.name, self.function, self.calls = name, function, calls
-        self.files = function.files + calls.files
+    The other arguments come from their `Shipment`.
+    """
+
+    def __init__(self, name: str, function: Packed, calls: Packed, header: bytes, state: Packed, stream: int) -> None:
+        self.name, self.stream = name, stream
+        self.pickles = function.data, calls.data, header, state.data
+        self.files = function.files + calls.files + state.files
 
 
 class Submitter:
     """Sends the working directory once, and then any number of tasks.
 
-    :param options: options of ``fnode submit``.
-    :param ranks: the options ``nodes`` and ``processes``, if each call runs in several processes.
+    :param options: options of ``fnode submit``, and ``initializer`` with ``initargs``.
     :raises TypeError, ConfigurationError, NoDaemonError, SubmissionError: like `foundations.submit`.
     """
 
-    def __init__(self, caller: str, options: Mapping[str, Any], ranks: Optional[Dict[str, int]] = None) -> None:
+    def __init__(self, caller: str, options: Mapping[str, Any]) -> None:
+        options = dict(options)
+        initializer, initargs = options.pop("initializer", None), options.pop("initargs", ())
+        if initializer is not None and not callable(initializer):
+            raise TypeError("initializer must be a callable")
+        self._initializer = initializer and functools.partial(initializer, *initargs)
         options = submit_options.check(caller, options)
         for name in _NOT_FOR_CALLS.keys() & options.keys():
             raise ConfigurationError(f"{caller} does not take {name}; {_NOT_FOR_CALLS[name]}")
-        values, words = submit_options.convert(caller, {**options, **(ranks or {})})
-        if ranks:
+        values, words = submit_options.convert(caller, options)
+        # Each call then runs in several processes, and is a submission of its own.
+        self.has_ranks = "nodes" in options or "processes" in options
+        if self.has_ranks:
             words.append(f"--env={worker.RANKS_VARIABLE}=1")
         elif "warm" not in options:
             words.insert(0, "--env=FNODE_WARM=auto")
-        self._directory = os.getcwd()
+        words[:0] = FORMAT_OPTION, EXACT_OPTION
+        self._project = Project(os.getcwd(), has_files=not options.get("no_bundle"))
         body = dict(submission(shipping.command_task(["python", "-m", __package__]), values), options=words)
         self.job: Dict[str, Any] = _program.request("prepare", os.curdir, body)
         # This default would replace the PYTHONPATH of the node, and ``python -m`` searches the directory anyway.
         if self.job["env"].get("PYTHONPATH") == ".":
             del self.job["env"]["PYTHONPATH"]
         self.arguments = ArgumentStore(self.job["project"])
-        # Results refer to the classes of the script by the name that it has in jobs.
-        sys.modules.setdefault(driver_script.MODULE_NAME, sys.modules["__main__"])
 
     def pack(self, function: Any, batches: Sequence[Sequence[Any]], memo: Optional[Memo] = None) -> List[Task]:
         """Returns a task for each batch of calls. Later changes of the values have no effect on them.
@@ -82,49 +104,49 @@ class Submitter:
         """
         memo = memo or Memo()
         name = str(getattr(function, "__name__", type(function).__name__))
-        shared = self._pack(function, memo)
-        tasks = [Task(name, shared, self._pack_apart(batch, memo)) for batch in batches]
-        for file in shared.files * (len(tasks) - 1):
+        shipment = Shipment(self._project, "the call")
+        shared = self._pack(shipment, function, memo)
+        packed = [self._pack_apart(shipment, batch, memo) for batch in batches]
+        shipment.pickle(self._initializer)
+        state = self._pack(shipment, (shipment.state(), self._initializer), memo)
+        header = pickle.dumps(shipment.header(), 4)
+        streams = itertools.accumulate(map(len, batches), initial=shipment.first_stream(sum(map(len, batches))))
+        for file in (shared.files + state.files) * (len(batches) - 1):
             self.arguments.use(file)
-        return tasks
+        return [Task(name, shared, calls, header, state, stream) for calls, stream in zip(packed, streams)]
 
-    def _pack_apart(self, batch: Sequence[Any], memo: Memo) -> Packed:
+    def _pack_apart(self, shipment: Shipment, batch: Sequence[Any], memo: Memo) -> Packed:
         """A call may change its arguments. So unless they are plain, it is a pickle of its own within the batch."""
-        apart = {at: self._pack(call, memo) for at, call in enumerate(batch) if len(batch) > 1 and not pickling.is_plain(call)}
-        whole = self._pack([apart[at].data if at in apart else call for at, call in enumerate(batch)], memo)
-        parts = [whole, *apart.values()]
-        return Packed(whole.data, [file for it in parts for file in it.files], any(it.has_code for it in parts))
+        places = [at for at, call in enumerate(batch) if len(batch) > 1 and not pickling.is_plain(call)]
+        apart = {at: self._pack(shipment, batch[at], memo) for at in places}
+        whole = self._pack(shipment, [apart[at].data if at in apart else call for at, call in enumerate(batch)], memo)
+        return Packed(whole.data, [file for it in (whole, *apart.values()) for file in it.files])
 
-    def _pack(self, value: Any, memo: Memo) -> Packed:
+    def _pack(self, shipment: Shipment, value: Any, memo: Memo) -> Packed:
         # Each value is kept until the end, because another one could get its identity.
         seen: Dict[int, Tuple[Any, Optional[Tuple[str, int]]]] = {}
-        script: Any = getattr(sys.modules["__main__"], "__file__", None) or object()
 
         def reference_to(part: Any) -> Any:
-            if part is script and driver_script.is_inside(part, self._directory):
-                # `__file__` of a function that travels as code.
-                return os.path.relpath(os.path.realpath(part), self._directory).replace(os.sep, "/")
             if id(part) not in seen:
                 if not pickling.may_be_shared(part):
                     return None
-                name = self._file_of(part, memo)
+                name = self._file_of(shipment, part, memo)
                 # The number keeps equal values apart.
                 seen[id(part)] = part, (name, len(seen)) if name else None
             return seen[id(part)][1]
 
-        pickled = pickling.pickled(value, reference_to)
+        pickled = shipment.pickle(value, reference_to)
         files = [reference[0] for _, reference in seen.values() if reference]
-        has_code = b"cloudpickle." in pickled.data
         if pickled.bytes <= _PICKLE_MAX:
-            return Packed(container.pack_pickled(pickled, (), {}).joined(), files, has_code)
+            return Packed(container.pack_pickled(pickled, (), {}).joined(), files)
         name = self._store(pickled)
-        return Packed(name, [*files, name], has_code)
+        return Packed(name, [*files, name])
 
-    def _file_of(self, value: Any, memo: Memo) -> str:
+    def _file_of(self, shipment: Shipment, value: Any, memo: Memo) -> str:
         """The name of the file of a value that is large, or that an earlier call had. Otherwise empty."""
         name = memo.get(value)
         if not (name and self.arguments.use(name)):
-            name = self._store(pickling.pickled(value)) if name is not None or pickling.is_large(value) else ""
+            name = self._store(shipment.pickle(value)) if name is not None or pickling.is_large(value) else ""
             memo.set(value, name)
         return name
 
@@ -138,23 +160,20 @@ class Submitter:
         """
         # Pickle stores an object once, so calls with the same function share it.
         same: Dict[Any, Any] = {}
-        script = driver_script.relative_path(self._directory)
         plan = {
-            "tasks": [(same.setdefault(task.function.data, task.function.data), task.calls.data) for task in tasks],
+            "tasks": [(*(same.setdefault(data, data) for data in task.pickles), task.stream) for task in tasks],
             "versions": self.arguments.upload({file for task in tasks for file in task.files}),
-            "script": script and script.replace(os.sep, "/"),
-            "argv": sys.argv if script else [],
-            "path": self._own_path(),
-            "loads_script": not pickling.has_cloudpickle(),
         }
-        has_code = any(task.function.has_code or task.calls.has_code for task in tasks)
-        data = serialization.serialize(plan, driver_script.run_count, "the calls", has_code, self._directory)
         job = dict(self.job, id=group, command=[*self.job["command"], tasks[0].name])
-        job["env"] = {**job["env"], worker.VARIABLE: self._variable(zlib.compress(data, 1), tasks[0])}
+        job["env"] = {**job["env"], worker.VARIABLE: self._variable(zlib.compress(pickle.dumps(plan, 4), 1), tasks[0])}
         job["array"] = f"0-{len(tasks) - 1}" + (f"%{limit}" if limit else "") if len(tasks) > 1 else ""
         try:
             warning = _retry(lambda: _client.default().request("POST", "/jobs", job)).get("warning")
         except RefusedError as error:
+            if quota := _QUEUE_IS_FULL.search(str(error)):
+                full = QueueFullError(str(error))
+                full.room = max(0, int(quota[1]) - int(quota[2] or 0))
+                raise full from None
             # The id is new, so a conflict can mean that only the response to an earlier request was lost.
             if error.code != "conflict" or not _exists(group):
                 raise SubmissionError(str(error)) from None
@@ -169,19 +188,13 @@ class Submitter:
         first.files.append(name)
         return f"{self.arguments.upload({name})[name]}:{name}"
 
-    def _own_path(self) -> List[str]:
-        """The entries of `sys.path` that a job has in its directory."""
-        inside = [os.path.realpath(path) for path in sys.path if isinstance(path, str) and "-packages" not in path]
-        inside = [path for path in inside if driver_script.is_inside(path, self._directory)]
-        return [os.path.relpath(path, self._directory).replace(os.sep, "/") for path in inside]
-
 
 def first_array(tasks: Sequence[Task]) -> int:
     """How many of the tasks fit into one array. At least one does."""
     size = 0
     seen: Set[Union[bytes, str]] = set()
     for count, task in enumerate(tasks[:_ARRAY_MAX]):
-        new = {task.function.data, task.calls.data} - seen
+        new = set(task.pickles) - seen
         size += sum(map(len, new))
         seen |= new
         if count and (size > _PLAN_MAX or task.name != tasks[0].name):

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import binascii
+import io
 import os
+import pickle
 import sys
 import zlib
 
 from .._cache.storage import container
+from .._functions import libraries, rebuild, receiving, script
 from .._stages import driver_script, serialization
 from . import outcome
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Iterator, List, Optional, Tuple, Union
+    from typing import Any, Dict, Iterator, List, Tuple, Union
 
 # The plan of the array in Base64, or the version and the name of its file.
 VARIABLE = "FOUNDATIONS_CALLS"
@@ -29,26 +32,29 @@ _paths: Dict[Tuple[str, str], str] = {}
 
 def stop_loading_script() -> None:
     """A job that executes the script for its definitions stops where the script begins to submit calls."""
-    if _is_worker:
+    if is_loading_script():
         driver_script.stop_loading()
+    script.note_submission()
 
 
 def is_loading_script() -> bool:
     """Whether this is the job of a call, and executes the script."""
-    return _is_worker and driver_script.is_loading()
+    return bool(_is_worker or script.header) and driver_script.is_loading()
 
 
 def main() -> None:
     """Stores the results of the calls up to the first exception. Raises that, so that the job fails, too."""
     global _is_worker, _directory
     _is_worker, _directory = True, os.getcwd()
+    script.directory = _directory
     rank = int(os.environ.get("RANK", 0)) if os.environ.pop(RANKS_VARIABLE, "") else 0
-    path, pid = os.path.abspath(outcome.file_of(rank)), os.getpid()
+    path, pid = os.path.abspath(outcome.file_of(rank)), None if script.is_repetition else os.getpid()
     results: List[Any] = []
     try:
         for function, (args, kwargs) in _receive():
             results.append(function(*args, **kwargs))
-        outcome.write(path, results, None)
+        if os.getpid() == pid:
+            outcome.write(path, results, None)
     except BaseException as error:
         # A child process that a call has forked can get here, too.
         if os.getpid() == pid:
@@ -58,9 +64,30 @@ def main() -> None:
 
 def _receive() -> Iterator[Tuple[Any, Any]]:
     """Yields the function and the arguments of each call, unchanged by the calls before it."""
-    version, is_file, name = os.environ.pop(VARIABLE).partition(":")
+    version, is_file, name = os.environ[VARIABLE].partition(":")
     data = _open(version, name) if is_file else binascii.a2b_base64(version)
-    plan = serialization.deserialize(zlib.decompress(data))
+    file = io.BytesIO(zlib.decompress(data))
+    plan = pickle.load(file)
+    if "tasks" not in plan:
+        plan = _enter_earlier(serialization.load_earlier(plan, file, is_job=False))
+    (code, calls, *more), versions = plan["tasks"][int(os.environ.get("FNODE_ARRAY_INDEX", 0))], plan["versions"]
+    if more:
+        header, state, libraries.stream = more
+        script.enter(pickle.loads(header))
+        _, initializer = _load(state, versions)
+        if initializer is not None:
+            initializer()
+    function = None
+    for call in _load(calls, versions):
+        # A partial, a method or a closure carries values. A plain function keeps its globals, as in any process.
+        if type(function) is not type(main) or getattr(function, "__closure__", None):
+            function = _load(code, versions)
+        yield function, call if isinstance(call, tuple) else _load(call, versions)
+        libraries.stream += 1
+
+
+def _enter_earlier(plan: Dict[str, Any]) -> Dict[str, Any]:
+    """Prepares this process for the calls of release 0.2.1."""
     paths = [os.path.abspath(path) for path in plan["path"]]
     sys.path[:] = paths + [path for path in sys.path if path not in paths]
     sys.argv[:] = plan["argv"] or sys.argv
@@ -69,42 +96,19 @@ def _receive() -> Iterator[Tuple[Any, Any]]:
     elif plan["script"]:
         # The cache looks there for the project of a class, and for the settings of packages.
         sys.modules["__main__"].__file__ = os.path.abspath(plan["script"])
-    (code, calls), versions = plan["tasks"][int(os.environ.get("FNODE_ARRAY_INDEX", 0))], plan["versions"]
-    try:
-        function = None
-        for call in _load(calls, versions):
-            # A partial, a method or a closure carries values. A plain function keeps its globals, as in any process.
-            if type(function) is not type(main) or getattr(function, "__closure__", None):
-                function = _load(code, versions)
-            yield function, call if isinstance(call, tuple) else _load(call, versions)
-    except AttributeError as error:
-        if driver_script.MODULE_NAME not in str(error):
-            raise
-        text = "{}; define it before the first call, and outside of the main block, or install cloudpickle"
-        raise AttributeError(text.format(error)) from None
+    return plan
 
 
-def load_code(data: bytes, path: str, lines: Optional[List[str]]) -> Any:
-    """Returns the code of a function, with the path that its file has here. Pickles contain calls of this function."""
-    import marshal
-
-    path = path if path.startswith("<") else os.path.normpath(os.path.join(_directory or os.getcwd(), path))
-    if lines is not None:
-        import linecache
-
-        linecache.cache[path] = (0, None, lines, path)
-
-    def moved(code: Any) -> Any:
-        inner = tuple(moved(value) if type(value) is type(code) else value for value in code.co_consts)
-        return code.replace(co_filename=path, co_consts=inner)
-
-    return moved(marshal.loads(data))
+# The pickles of release 0.2.1 call this.
+load_code = rebuild.load_code
 
 
 def _load(data: Union[bytes, str], versions: Dict[str, str]) -> Any:
     loaded: Dict[Any, Any] = {}
 
     def resolve(reference: Any) -> Any:
+        if isinstance(reference, list):
+            return receiving.locate(reference)
         if isinstance(reference, str):
             return os.path.normpath(os.path.join(_directory, reference))
         if reference not in loaded:

@@ -160,6 +160,9 @@ def submit_task(
     if driver_script is not None and driver_script.is_loading():
         # A job loads its driver script only for the definitions in it.
         return driver_script.SkippedDeployment()
+    from .._functions import script
+
+    script.note_submission()
     job = _program.request("submit", os.fspath(directory or os.curdir), body)
     return Deployment(job["id"], job["project"], job["is_local"])
 

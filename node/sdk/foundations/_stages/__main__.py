@@ -23,18 +23,30 @@ def main() -> None:
 
 
 def _run_graph(path: str) -> None:
+    import tempfile
+
+    from .._functions import receiving, script
     from . import graph_run, serialization
 
     with open(path, "rb") as file:
         data = file.read()
+    if script.is_repetition:
+        graph = receiving.loads(data)
+        graph["last"].run_same_process(**graph["params"])
+        return
+    # A process that repeats the stages reads this copy.
+    copy = tempfile.TemporaryFile(buffering=0)
+    copy.write(data)
+    sys.argv[1] = "/proc/{}/fd/{}".format(os.getpid(), copy.fileno())
     try:
         # Otherwise, the node would store the file as an output of the job.
         os.unlink(path)
     except OSError:
         pass
-    graph = serialization.deserialize_graph(data)
+    graph = receiving.loads(data)
     serialization.remember_received(data)
-    graph_run.run_in_this_job(graph["last"], graph["params"], graph["job_name"], graph["parallel"])
+    with copy:
+        graph_run.run_in_this_job(graph["last"], graph["params"], graph["job_name"], graph["parallel"])
 
 
 if __name__ == "__main__":

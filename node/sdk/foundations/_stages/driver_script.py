@@ -1,8 +1,7 @@
-"""Loads functions and classes of a driver script, for the job that runs its graph.
+"""Keeps a script from submitting anything while a job executes it for its definitions.
 
-A driver script creates a graph and calls `run`. What the script itself defines belongs to the module ``__main__``,
-which a job cannot import. The job therefore executes the script as a module with another name, and stops at the call of
-`run` that submitted the graph. Earlier calls of `run`, `submit` and `deploy` do nothing then.
+It also loads the scripts of what the releases up to 0.2.1 have stored. Such a job executes the script as a module with
+another name, and stops at the call of `run` that submitted it. Earlier calls of `run`, `submit` and `deploy` do nothing.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ if TYPE_CHECKING:
 
 MODULE_NAME = "__foundations_main__"
 
-# Number of calls of `run` in this process until now.
+# Number of graphs that have run in this process.
 run_count = 0
-# The ids of the sweeps among these runs, by their number. A job that loads the script gives it the same sweeps.
+# The ids of the sweeps among the runs of a stored script, by their number. A job that loads the script gives it the same sweeps.
 sweeps: Dict[int, str] = {}
 # The arguments of `known_job`, in their order. A job that loads the script gets them, too.
 named_jobs: List[Any] = []
@@ -57,22 +56,6 @@ class SkippedDeployment:
         if name.startswith("__"):
             raise AttributeError(name)
         return lambda *args, **kwargs: None
-
-
-def relative_path(directory: str) -> Optional[str]:
-    """The path of the program that runs in this process, relative to `directory`. None if it is not in there."""
-    path = getattr(sys.modules.get("__main__"), "__file__", None)
-    # A program from standard input has the name `<stdin>`.
-    if path is None or not os.path.isfile(path) or not is_inside(path, directory):
-        return None
-    return os.path.relpath(os.path.realpath(path), os.path.realpath(directory))
-
-
-def is_inside(path: str, directory: str) -> bool:
-    """Whether `path` is the directory or below it."""
-    path = os.path.realpath(path)
-    directory = os.path.realpath(directory)
-    return path == directory or path.startswith(directory + os.sep)
 
 
 @contextmanager
@@ -109,7 +92,6 @@ def known_job(job_id: Any) -> Any:
     gets the id that it had in this place when it submitted the graph."""
     global _named_while_loading
     if not is_loading():
-        named_jobs.append(job_id if isinstance(job_id, str) else None)
         return job_id
     _named_while_loading += 1
     return job_id or next(iter(named_jobs[_named_while_loading - 1 :]), None)
@@ -136,7 +118,6 @@ def load() -> types.ModuleType:
 
     :raises SubmissionError: the script is not in the submitted directory.
     """
-    global _remaining_runs
     module = sys.modules.get(MODULE_NAME)
     if module is not None:
         return module
@@ -150,14 +131,22 @@ def load() -> types.ModuleType:
     # After a warm start, the server may have compiled the script already.
     compiled = sys.modules.get("_foundations_warm.compiled")
     code = compiled.take(MODULE_NAME, module.__file__, source) if compiled else None
-    _remaining_runs = _run_number
-    try:
+    with loading(_run_number):
         exec(code or compile(source, module.__file__, "exec", dont_inherit=True), module.__dict__)
+    return module
+
+
+@contextmanager
+def loading(runs: int) -> Iterator[None]:
+    """Within the block, this many submissions do nothing, and the next one ends the block."""
+    global _remaining_runs
+    _remaining_runs = runs
+    try:
+        yield
     except _StopLoading:
         pass
     finally:
         _remaining_runs = None
-    return module
 
 
 def use_as_main() -> None:

@@ -9,6 +9,7 @@ import time
 from .. import _context
 from .._errors import ConfigurationError
 from .._tracking import track_file
+from .._functions import script
 from . import driver_script, record
 from .execution import execute
 from .graph import hyperparameter_names, topological_order
@@ -50,6 +51,7 @@ def run(
     if is_loading:
         # This job needs only the definitions in the script.
         return driver_script.skip_run()
+    script.note_submission()
     if runs_in_this_job():
         with driver_script.count_run():
             return run_in_this_job(last, params, job_name, parallel)

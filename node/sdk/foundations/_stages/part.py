@@ -23,7 +23,8 @@ import time
 
 from .. import _context
 from .._cache.storage.entry_files import loads_without_call
-from . import driver_script, serialization, transfer
+from .._functions import receiving, script
+from . import transfer
 from .execution import StageExecution, execute
 from .graph import argument_stages, topological_order
 from .record import qualified_name
@@ -63,12 +64,11 @@ def main() -> None:
     """Runs the stage of this part. Raises the exception of the stage, so that the part fails, too."""
     global _is_part
     _is_part = True
-    task = json.loads(os.environ.pop(TASK_VARIABLE))
+    task = json.loads(os.environ[TASK_VARIABLE])
     part_id = _context.job_id() or ""
     # The function of the stage sees the job of the graph as its job.
     os.environ["FNODE_JOB_ID"] = os.environ["FOUNDATIONS_JOB_ID"] = task["job"]
-    graph = serialization.deserialize_graph(bytes(transfer.receive(task["graph"])))
-    driver_script.use_as_main()
+    graph = receiving.loads(bytes(transfer.receive(task["graph"])), task.get("stream", 0))
     stage = next(stage for stage in topological_order(graph["last"]) if stage.uuid() == task["stage"])
     results: Dict[str, Any] = {}
     for needed in argument_stages(stage):
@@ -85,6 +85,8 @@ def main() -> None:
 
     started_unix_ms = int(time.time() * 1000)
     execution = execute(stage, resolve)
+    if script.is_repetition:
+        sys.exit(execution.error and repr(execution.error))
     report: Dict[str, Any] = {
         "entry": dict(execution.entry, started_unix_ms=started_unix_ms, node=os.environ.get("FNODE_NODE")),
         "lines": execution.lines.read(),

@@ -117,14 +117,14 @@ class Job:
         """
         from .serialization import serialize_graph
 
-        return serialize_graph(self._stage, self._kwargs, None, 0)
+        return serialize_graph(self._stage, self._kwargs, None)
 
     @staticmethod
     def deserialize(serialized: bytes) -> Job:
         """Converts bytes from `serialize` to a job. Pickled data can run any code, so the source must be trusted."""
-        from .serialization import deserialize_graph
+        from .._functions import receiving
 
-        graph = deserialize_graph(serialized)
+        graph = receiving.loads(serialized, is_job=False)
         return Job(graph["last"], **graph["params"])
 
 

@@ -19,6 +19,7 @@ from contextlib import contextmanager
 from .. import _client, _console, _context
 from .._cache.storage.entry_files import loads_without_call
 from .._errors import DaemonError, RemoteException, SubmissionError
+from .._functions import FORMAT_VARIABLE
 from . import part, record, serialization, transfer, warm_parts
 from .execution import StageExecution
 from .graph import argument_stages
@@ -442,11 +443,12 @@ class ParallelRun(GraphRun):
             "stage": stage.uuid(),
             "result": self._result_key(stage),
             "job": self._job_id,
+            "stream": 1 + list(self._needed).index(stage.uuid()),
         }
         request = {
             "name": self._part_name(stage),
             "command": ["python", "-m", "foundations._stages", "--stage", stage.function_name()],
-            "env": {part.TASK_VARIABLE: json.dumps(task), **self._warm_variables},
+            "env": {part.TASK_VARIABLE: json.dumps(task), FORMAT_VARIABLE: "2", **self._warm_variables},
             "reads": [key for key, _ in largest],
         }
         with self._changed:

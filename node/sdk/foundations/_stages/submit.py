@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 
 from .._errors import SubmissionError
+from .._functions import FORMAT_OPTION
 from .._jobs.submit import submit_task
-from . import driver_script
 from .serialization import serialize_graph
 
 TYPE_CHECKING = False
@@ -25,8 +25,7 @@ def submit_graph(last: Stage, params: Dict[str, Any], job_name: Optional[str], p
     :raises SubmissionError: the graph cannot be pickled, or the node did not accept the job.
     """
     directory = os.getcwd()
-    data = serialize_graph(last, params, job_name, driver_script.run_count, parallel)
-    driver_script.run_count += 1
+    data = serialize_graph(last, params, job_name, parallel)
     filename = "foundations_stages-{}.pkl".format(os.urandom(4).hex())
     path = os.path.join(directory, filename)
     try:
@@ -35,6 +34,7 @@ def submit_graph(last: Stage, params: Dict[str, Any], job_name: Optional[str], p
     except OSError as error:
         raise SubmissionError("cannot write {}: {}".format(path, error.strerror)) from error
     try:
-        return submit_task({"stages": {"command": ["python", "-m", "foundations._stages", filename]}}, directory)
+        task = {"stages": {"command": ["python", "-m", "foundations._stages", filename]}}
+        return submit_task(task, directory, options=[FORMAT_OPTION])
     finally:
         os.unlink(path)

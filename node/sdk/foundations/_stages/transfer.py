@@ -14,6 +14,7 @@ from hashlib import sha256
 
 from .. import _context
 from .._cache.storage import container, daemon, entry_files, writer
+from .._functions import pickler
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -116,7 +117,8 @@ def read_value(data: bytes) -> Any:
 
 def _pack(value: Any) -> container.Container:
     try:
-        return container.pack(value, ())
+        container.check_reusable(value)
+        return pickler.pack(value)
     except container.NotStorableError as error:
         raise TransferError(str(error)) from None
 

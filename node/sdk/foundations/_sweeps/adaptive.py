@@ -14,7 +14,6 @@ from time import monotonic, sleep
 from .. import _client, _console
 from .._errors import ConfigurationError, NotFoundError, RefusedError
 from .._jobs.deployment import _retry
-from .._stages import driver_script
 from . import shipping
 from .after_import import after_import, cancel
 from .handle import _ENDED_TRIALS, UNFINISHED, Sweep, Trial, driver_id, wait_for_job
@@ -169,7 +168,6 @@ def main() -> None:
     """Runs the driver. The arguments are the id of the sweep, and optionally the maximum number of trials."""
     sweep, max_trials = Sweep(sys.argv[1]), int(sys.argv[2]) if len(sys.argv) > 2 else None
     target = shipping.receive()
-    driver_script.use_as_main()
     drive(sweep, target.generator, max_trials)
 
 

@@ -8,20 +8,20 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Callable, Dict
 
-# The callbacks that wait, by the name of their module.
-_callbacks: Dict[str, Callable[[Any], object]] = {}
+# The callbacks that wait, by the name of their module and their purpose.
+_callbacks: Dict[str, Dict[str, Callable[[Any], object]]] = {}
 
 
-def after_import(name: str, callback: Callable[[Any], object]) -> None:
+def after_import(name: str, callback: Callable[[Any], object], purpose: str = "") -> None:
     """Calls `callback` with the module `name`: now if it is imported already, else at the end of its import.
 
-    It replaces an earlier callback that still waits for this module.
+    It replaces an earlier callback with this purpose that still waits for this module.
     """
     module = sys.modules.get(name)
     if module is not None:
         callback(module)
         return
-    _callbacks[name] = callback
+    _callbacks.setdefault(name, {})[purpose] = callback
     if _FINDER not in sys.meta_path:
         # Finders that only watch imports stay in front, such as the one for warm starts.
         position = next((index for index, it in enumerate(sys.meta_path) if isinstance(it, type)), 0)
@@ -30,7 +30,7 @@ def after_import(name: str, callback: Callable[[Any], object]) -> None:
 
 def cancel(name: str) -> None:
     """Removes the callback that still waits for the module `name`."""
-    _callbacks.pop(name, None)
+    _callbacks.get(name, {}).pop("", None)
 
 
 class _Finder:
@@ -48,14 +48,15 @@ class _Finder:
 
 
 class _Loader:
-    def __init__(self, loader: Any, callback: Callable[[Any], object]) -> None:
+    def __init__(self, loader: Any, callbacks: Dict[str, Callable[[Any], object]]) -> None:
         self._loader = loader
-        self._callback = callback
+        self._callbacks = callbacks
 
     def exec_module(self, module: Any) -> None:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
-        self._callback(module)
+        for callback in list(self._callbacks.values()):
+            callback(module)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._loader, name)

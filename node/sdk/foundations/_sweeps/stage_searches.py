@@ -60,22 +60,17 @@ def adaptive_search(
     if driver_script.is_loading():
         driver_script.skip_run()
         return
-    number, running = driver_script.run_count, []
+    running = []
 
     def run_all(sets: Iterable[Params]) -> None:
         for params in sets:
-            # For a job that executes the script, the whole search is one run.
-            driver_script.run_count = number
             running.append(_run(last, params))
 
-    try:
-        run_all(initial)
-        while running:
-            job = _next_ended(running)
-            running.remove(job)
-            run_all(generate(_metrics(job, error_handler)) or ())
-    finally:
-        driver_script.run_count = number + 1
+    run_all(initial)
+    while running:
+        job = _next_ended(running)
+        running.remove(job)
+        run_all(generate(_metrics(job, error_handler)) or ())
     _console.info("Adaptive search completed.")
 
 

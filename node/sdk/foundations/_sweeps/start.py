@@ -7,6 +7,7 @@ import sys
 
 from .. import _client, _console
 from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
+from .._functions import script
 from .._jobs import submit_options
 from .._jobs.deployment import _retry
 from .._json_values import is_single, scalar
@@ -32,7 +33,7 @@ def sweep(
     *,
     search: Union[str, Callable[[], Iterator[Any]]] = "random",
     objective: Optional[str] = None,
-    goal: str = "minimize",
+    goal: Optional[str] = None,
     max_trials: Optional[int] = None,
     scheduler: Optional[Scheduler] = None,
     seed: int = 0,
@@ -78,7 +79,7 @@ def sweep(
     :param search: ``random``, ``grid``, ``sobol``, ``tpe``, or a generator function. The generator yields lists of
         parameters, and each ``yield`` returns these trials after their end. It must be deterministic.
     :param objective: the metric by which trials are compared. The default is ``objective``.
-    :param goal: ``minimize`` or ``maximize``.
+    :param goal: ``minimize`` or ``maximize``. The default is ``minimize``, except for an objective ``max:NAME``.
     :param max_trials: the number of trials. The default is 100, all combinations of a grid, or all of a generator.
     :param scheduler: a scheduler from `foundations.tune`, which ends bad trials early.
     :param seed: decides the parameters, and seeds the generators of Python, NumPy and torch for a function.
@@ -130,6 +131,7 @@ def sweep(
     if driver_script.is_loading():
         return [] if dry_run else skip()
     check_not_recursive()
+    script.note_submission()
     is_command, command = not callable(target), _command(target)
     if reuse and (is_command or isinstance(target, Stage) or not warm or cache or image):
         raise ConfigurationError("reuse=True needs a function, and does not work with warm=False, cache=True or image")
@@ -186,10 +188,8 @@ def prepare(task: Dict[str, Any], value: Any, options: Mapping[str, Any], reuse:
 
 
 def submit(job: Dict[str, Any], definition: Dict[str, Any]) -> Sweep:
-    """Starts the sweep, and counts it as a run of the script."""
+    """Starts the sweep."""
     response = post("/sweeps", {"job": job, "definition": definition})
-    driver_script.sweeps[driver_script.run_count] = job["id"]
-    driver_script.run_count += 1
     if response.get("warning"):
         _console.warning(response["warning"])
     text = "Sweep '{0}' started in project '{1}'. Watch it with: fnode sweep show --watch {0}"
@@ -242,7 +242,9 @@ def _definition(encoder: SpaceEncoder, is_command: bool, given: Mapping[str, Any
     )
     needs_objective = scheduler is not None or search in ("tpe", "bayes") or given["stop_at"] is not None
     if given["objective"] is not None or needs_objective or not is_command:
-        definition["metric"] = {"name": given["objective"] or reports.DEFAULT_OBJECTIVE, "goal": given["goal"]}
+        definition["metric"] = {"name": given["objective"] or reports.DEFAULT_OBJECTIVE}
+        is_maximum = str(given["objective"]).startswith("max:")
+        definition["metric"]["goal"] = given["goal"] or ("maximize" if is_maximum else "minimize")
         if given["stop_at"] is not None:
             definition["metric"]["target"] = float(given["stop_at"])
     return {key: value for key, value in definition.items() if value is not None}

@@ -9,9 +9,9 @@ import sys
 from time import perf_counter
 
 from .. import _console
+from .._functions import rebuild, script
 from .._json_values import is_single
 from .._process.end import begin_submitted_job, finish_submitted_job
-from .._stages import driver_script
 from .._tracking.parameters import load_parameters, log_params
 from . import reports, shipping
 from .after_import import after_import
@@ -25,15 +25,8 @@ if TYPE_CHECKING:
     Objects = Dict[Tuple[str, ...], Dict[str, Any]]
 
 
-class ScriptArguments:
-    """Restores `sys.argv` when it is unpickled. A script that a job executes may parse its arguments."""
-
-    def __reduce__(self) -> Any:
-        # A notebook has the arguments of its kernel.
-        return _restore_arguments, (sys.argv if driver_script.relative_path(os.getcwd()) else [],)
-
-
 def _restore_arguments(arguments: List[str]) -> None:
+    """The pickles of earlier releases call this."""
     if arguments:
         sys.argv[:] = arguments
 
@@ -51,8 +44,6 @@ class Target:
     def __init__(
         self, function: Any, style: str, objects: Objects, has_result: bool, uses_cache: Optional[bool], generator: Any
     ) -> None:
-        # Pickle keeps the order of attributes, so this one is restored before the function.
-        self.arguments = ScriptArguments()
         self.function = function
         self.style = style
         self.objects = objects
@@ -66,6 +57,8 @@ def main() -> None:
     _run_trial(shipping.receive())
     process = getattr(sys.modules.get("_foundations_warm.reuse"), "current", None)
     while process is not None:
+        script.leave()
+        rebuild.classes.clear()
         obstacle = process.clean_up(finish_submitted_job)
         if obstacle is not None:
             _console.info("The process of this trial is not reused, because {}.".format(obstacle))
@@ -77,7 +70,6 @@ def main() -> None:
 
 
 def _run_trial(target: Target) -> None:
-    driver_script.use_as_main()
     plain = load_parameters(log_parameters=False)
     params = restore_objects(plain, target.objects)
     # A trial that `fnode rerun` has made an ordinary job still has its seed.
@@ -89,7 +81,7 @@ def _run_trial(target: Target) -> None:
     else:
         log_params(plain)
         result = _call(target, params, seed)
-    if target.has_result and result is not None:
+    if target.has_result and result is not None and not script.is_repetition:
         metrics = reports.as_metrics(result)
         reports.current().finish({name: value for name, value in metrics.items() if _is_metric(name, value)})
 
@@ -122,7 +114,7 @@ def label_text(label: Any) -> str:
 def _call(target: Target, params: Dict[str, Any], seed: int) -> Any:
     args = (params,) if target.style == "dict" else ()
     kwargs = params if target.style == "keywords" else {}
-    if target.uses_cache is False:
+    if target.uses_cache is False or script.is_repetition:
         return target.function(*args, **kwargs)
     durations = Durations()
     if target.uses_cache or not durations.are_short():

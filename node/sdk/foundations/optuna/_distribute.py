@@ -18,7 +18,7 @@ from .._errors import DaemonError, RefusedError, RemoteException, SubmissionErro
 from .._jobs import submit_options
 from .._sweeps import shipping
 from . import _storage
-from ._optimize import LOGGER, Run
+from ._optimize import FIRST_VARIABLE, LOGGER, Run
 
 _POLL_S = 0.1
 # Number of jobs that are submitted at a time if the number of trials has no limit.
@@ -129,14 +129,8 @@ class _Driver:
         return [slot for slot in range(1, last + 1) if slot not in filled]
 
 
-class _ScriptState:
-    """Restores what the script needs when a job executes it again. It is unpickled before the objective."""
-
-    def __reduce__(self) -> Any:
-        return _restore_script_state, (sys.argv, _storage.generated_names)
-
-
 def _restore_script_state(arguments: List[str], generated_names: List[str]) -> None:
+    """The pickles of earlier releases call this."""
     sys.argv = arguments
     _storage.generated_names[:] = generated_names
 
@@ -163,9 +157,12 @@ def _submit(run: Run, slots: List[int]) -> str:
     options: Dict[str, Any] = {"name": run.study.study_name, **run.storage.job_options}
     options["env"] = {"FNODE_WARM": "1", **options.get("env", {})}
     task = shipping.command_task(["python", "-m", "foundations.optuna._trial_job"])
-    value = (_ScriptState(), run.name, run.study, run.objective, run.catch)
+    # A later run must not repeat the random numbers of this one.
+    earlier = len(run.study.get_trials(deepcopy=False))
+    options["env"][FIRST_VARIABLE] = earlier
+    value = (None, run.name, run.study, run.objective, run.catch)
     with _picklable_locks():
-        job = shipping.prepare(task, value, submit_options.words(options))
+        job = shipping.prepare(task, value, submit_options.words(options), kind="calls")
     return str(_client.default().request("POST", "/jobs", dict(job, array=_ranges(slots)))["id"])
 
 

@@ -16,6 +16,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Callable, Dict, Iterator, List, Optional, Set
 
+from .._functions import script
 from .._stages import driver_script
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 LOGGER = "optuna.foundations"
 # Time in seconds between two looks at a slot that another attempt of the job holds.
 _WAIT_S = 1.0
+# In the job of a trial: the number of trials that the study had before its array.
+FIRST_VARIABLE = "FOUNDATIONS_EARLIER_TRIALS"
 
 
 class Run:
@@ -77,8 +80,8 @@ def install() -> None:
         else:
             call = inspect.signature(original).bind(study, *args, **kwargs)
             call.apply_defaults()
-            with driver_script.count_run():
-                _optimize(study, call.arguments)
+            script.note_submission()
+            _optimize(study, call.arguments)
 
     Study.optimize = optimize  # type: ignore[method-assign,assignment]
 

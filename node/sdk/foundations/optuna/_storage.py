@@ -23,7 +23,7 @@ _SEARCH_INTERVAL_S = 5.0
 # A job that is still unknown after this time was deleted. Before, its record may be on its way to this node.
 _UNKNOWN_JOB_WAIT = timedelta(minutes=5)
 
-# The names that Optuna chose for the studies of this script. A job that loads the script must find the same studies.
+# The names that Optuna chose for the studies of a script that an earlier release has sent.
 generated_names: List[str] = []
 
 
@@ -126,10 +126,7 @@ class Storage:
             for study in self._replay_result.get_all_studies():
                 if study.study_name == study_name:
                     return int(study._study_id)
-        study_id: int = super().create_new_study(directions, study_name)  # type: ignore[misc]
-        if study_name is None and not self._is_private_copy:
-            generated_names.append(self._replay_result.get_study(study_id).study_name)
-        return study_id
+        return int(super().create_new_study(directions, study_name))  # type: ignore[misc]
 
     def get_study_id_from_name(self, study_name: str) -> int:
         """Finds a study, also one that was just created on another node."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from .._functions import script
 from .._sweeps import shipping
 from .._tracking.metrics import log_metric, set_tag
 from .._tracking.parameters import log_param
-from ._optimize import fill_slot, seeded_per_trial
+from ._optimize import FIRST_VARIABLE, fill_slot, seeded_per_trial
 
 # Maximum number of characters of an exception that the caller of `optimize` sees. The log of the job has all.
 _ERROR_MAX = 1000
@@ -16,12 +17,14 @@ _ERROR_MAX = 1000
 
 def main() -> None:
     """Fills the slot with the index of this job."""
-    _, run, study, objective, catch = shipping.receive()
+    if script.is_repetition:
+        raise SystemExit("a second process cannot run the same trial of Optuna; give Lightning strategy='ddp_spawn'")
+    slot = int(os.environ["FNODE_ARRAY_INDEX"])
+    _, run, study, objective, catch = shipping.receive(int(os.environ.get(FIRST_VARIABLE, 0)) + slot - 1)
     storage = study._storage
     # The caller of `optimize` searches for lost trials, so that not every job asks for all others.
     storage._next_search = float("inf")
     study._thread_local.in_optimize_loop = True
-    slot = int(os.environ["FNODE_ARRAY_INDEX"])
     try:
         trial = fill_slot(study, run, slot, seeded_per_trial(study.sampler, objective), catch)
     except Exception as error:
