@@ -13,6 +13,7 @@ import unittest
 from unittest import mock
 
 import executor_cases
+import function_cases
 import support
 from lab import until
 
@@ -53,7 +54,42 @@ class Scripts(executor_cases.Scripts):
         self.check("import nbclient, nbformat\nnbclient.execute(nbformat.read('book.ipynb', as_version=4))")
 
 
+class AllEntrances(function_cases.Programs):
+    def test_it_does_not_matter_who_has_cloudpickle(self):
+        self.compare(["main function"], ["executor", "sweep", "stage", "optuna"], ["nobody", "caller", "job"])
+
+    def test_the_adapters_follow_the_same_rule(self):
+        self.compare(function_cases.KINDS, ["optuna", "joblib", "submitit"])
+
+    def test_numpy_draws_other_numbers_in_each_call(self):
+        script = """
+            import foundations, numpy
+            from numpy.random import rand
+            numpy.random.seed(0)
+            new, old = numpy.random.default_rng(), numpy.random.RandomState(1)
+            def draw(_): return rand(), new.random(), old.rand()
+            drawn = list(foundations.Executor().map(draw, range(3)))
+            print(drawn[0] == draw(0), len({*numpy.ravel(drawn)}))
+        """
+        self.assertEqual(self.run_text(script)[0], ["True 9"])
+
+
 class Joblib(Lab):
+    def test_mapped_arrays_and_options_work_as_with_its_own_processes(self):
+        script = """
+            import foundations.joblib, joblib, numpy, os
+            def start(value): os.environ["START"] = value
+            def fill(whole, row, at):
+                whole[at, 0], row[1] = at + int(os.environ["START"]), int(os.environ["OMP_NUM_THREADS"])
+            for backend in ("loky", "fnode"):
+                out = numpy.memmap("../" + backend, dtype="f8", mode="w+", shape=(3, 20_000))
+                out[:] = numpy.nan
+                with joblib.parallel_config(backend, inner_max_num_threads=3, initializer=start, initargs=["5"]):
+                    joblib.Parallel(2)(joblib.delayed(fill)(out, numpy.asarray(out)[at], at) for at in range(3))
+                print(out[:, :2].tolist())
+        """
+        self.assertEqual(self.check(script), ["[[5.0, 3.0], [6.0, 3.0], [7.0, 3.0]]"] * 2)
+
     def test_a_grid_search_uses_the_lab_and_sends_its_array_once(self):
         script = """
             import atexit, foundations.joblib, joblib, numpy
@@ -202,6 +238,29 @@ class Submitit(Lab):
         # The last job outlives its script.
         self.write(self.shared("go"), "")
         self.assertEqual(self.check("import pickle\nprint(pickle.load(open('job.pkl', 'rb')).result())"), ["500000"])
+
+    def test_parameters_for_slurm_are_translated_or_named(self):
+        script = """
+            import foundations.submitit, submitit
+
+            executor = submitit.AutoExecutor("logs", cluster="fnode", slurm_python="other")
+            executor.update_parameters(slurm_gres="gpu:a100:2", slurm_mem_per_gpu="1G", slurm_setup=["module load x"])
+            executor.update_parameters(timeout_min=5, slurm_time="1:00:00", slurm_job_name="my run", tasks_per_node=2)
+            executor.update_parameters(slurm_additional_parameters={"cpus-per-task": 3, "begin": "now"})
+            print(executor.submit(abs, 1).job_id)
+            print(*sorted(it.split()[2] for it in foundations._console._printed if "ignores" in it))
+            executor.update_parameters(slurm_gres="fpga:1")
+            try:
+                executor.submit(abs, 1)
+            except foundations.ConfigurationError as error:
+                print(error)
+        """
+        job, named, refused = self.check(script)
+        job = _client.default().job(job)
+        shown = [job[key] for key in ("name", "gpus", "gpu_model", "memory_bytes", "timeout_s", "cpu_milli")]
+        self.assertEqual(shown, ["my run", 2, "a100", 2 << 30, 3600, 6000])
+        self.assertEqual(named, "slurm_begin; slurm_python; slurm_setup;")
+        self.assertIn("fpga", refused)
 
     def test_a_function_continues_from_its_checkpoint_after_a_timeout(self):
         script = """
