@@ -326,6 +326,7 @@ def environment_tests():
     test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/environments"}
     # That step also installs uv.
     yield with_nodes("environments, submission", [*test, "test_submission"], wants=("install science",), **more)
+    yield with_nodes("environments, wishes", [*test, "test_wishes"], wants=("install science",), **more)
     for name in ("poetry", "build-wheels"):
         yield tool(name, tier=THOROUGH)
     more.update(tier=THOROUGH, wants=("earlier versions",))

@@ -50,7 +50,7 @@ class ProjectCase(unittest.TestCase):
 
     def add_wheel(self, index, name, version):
         info = f"{name}-{version}.dist-info"
-        (self.index / index / name).mkdir(parents=True)
+        (self.index / index / name).mkdir(parents=True, exist_ok=True)
         with zipfile.ZipFile(self.index / index / name / f"{name}-{version}-py3-none-any.whl", "w") as wheel:
             wheel.writestr(f"{name}/__init__.py", f'V = "{version} from {index}"\n')
             wheel.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n")

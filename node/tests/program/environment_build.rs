@@ -47,6 +47,7 @@ fn project(dir: &Path) -> EnvironmentRequest {
         project_files: Some(dir.to_path_buf()),
         python: String::new(),
         is_layered: false,
+        wishes: Default::default(),
         is_project: false,
         account: None,
     }

@@ -24,6 +24,7 @@ SETS = [
     "--nodes=2:3 --processes=2 --hang-timeout=5m --outside --no-env --preemptible --priority=0 --input=old=ENDED:*.txt",
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
+    "--packages=extras/pyproject.toml --extra=gpu --build-env=FORCE_CUDA=1",
 ]
 COMMAND = ["echo", "$PORT"]
 # What a job shows of its options, in the fields that it had before `options`.
@@ -63,6 +64,7 @@ class Options(unittest.TestCase):
         ada = cls.ada = lab.colleague("ada", "a")
         for path in ("p/requirements.txt", "p/gpu.txt", "files/a.txt"):
             ada.write(path, "six\n")
+        ada.write("p/extras/pyproject.toml", "[project.optional-dependencies]\ngpu = []\n")
         ada.run("dataset", "add", "images", "files")
         ada.run("model", "add", "net", "files")
         ada.run("secret", "set", "KEY", input="value")

@@ -72,7 +72,7 @@ class Paths(NodesCase):
         seen = [json.loads(line) for log in logs for line in log.splitlines() if line.startswith("[")]
         self.assertEqual([one[:2] for one in seen], [[f"{PLACE}/work", "1"]] * 6, logs)
         self.assertLess(len({one[2] for one in seen}), 6)
-        self.assertIn(EXPECTED, ada.run("submit", "--follow", "--", "sh", "-c", PATHS))
+        self.assertIn(EXPECTED, ada.run("submit", "--no-bundle", "--follow", "--", "sh", "-c", PATHS))
 
     def test_a_reused_process_gets_each_directory_at_that_path(self):
         self.start()

@@ -61,6 +61,7 @@ features! {
     Erasure: "erasure", "the erasure of deleted jobs",
     /// The project's own tool builds the environment, and installs the packages in the project too.
     Projects: "projects", "the Python environment of this project",
+    BuildOptions: "build-options", "--extra and --build-env",
     /// It also includes drained cards.
     GpuChoice: "gpu-choice", "--gpu-model and --gpu-vendor",
     /// An update of a service that names the revision on which it is based.

@@ -4,7 +4,7 @@
 //! begins with `=`, which no variable can have. Older nodes therefore store, show and coordinate such a job, and their
 //! snapshots have the same bytes. They do not run it, because it requires a [`Feature`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -76,6 +76,10 @@ options! {
     resume: Resume => SaveOptions,
     /// Maximum number of jobs of the array that run at a time. Read it with [`crate::record::GroupRecord::array_limit`].
     array_limit: u32 => JobEdits,
+    /// The extras of the project that its environment gets.
+    extras: BTreeSet<String> => BuildOptions,
+    /// Variables for the installation of its packages.
+    build_env: BTreeMap<String, String> => BuildOptions,
     nodes: NodeCount => SeveralNodes,
     /// Number of processes that are started on each node.
     processes: u32 => SeveralNodes,

@@ -32,6 +32,8 @@ KINDS = {
     "no_bundle": "flag",
     "no_env": "flag",
     "packages": "single",
+    "extra": "repeated",
+    "build_env": "repeated",
     "active_env": "flag",
     "environment": "single",
     "no_capture": "flag",

@@ -38,7 +38,7 @@ pub(crate) fn arguments(entrance: &'static Entrance) -> impl Iterator<Item = Arg
 
 /// Gives `--env KEY` the value that it has in this process.
 fn completed(option: &JobOption, text: &str) -> Result<String, String> {
-    if option.name == "env" && !text.contains('=') && text != "none" {
+    if matches!(option.name, "env" | "build-env") && !text.contains('=') && text != "none" {
         values::own_variable(text)
     } else {
         Ok(text.to_owned())
@@ -52,9 +52,12 @@ pub(crate) fn of_values<'a>(values: impl IntoIterator<Item = (&'a str, &'a str)>
 }
 
 pub(crate) fn of_words(words: &[String]) -> Result<Options, CliError> {
-    let complete = |word: &String| match word.strip_prefix("--env=").zip(JobOption::named("env")) {
-        Some((text, env)) => completed(env, text)
-            .map(|text| format!("--env={text}"))
+    let complete = |word: &String| match word
+        .split_once('=')
+        .and_then(|(flag, text)| Some((text, JobOption::named(flag.strip_prefix("--")?)?)))
+    {
+        Some((text, option)) => completed(option, text)
+            .map(|text| format!("--{}={text}", option.name))
             .map_err(|why| CliError::Wrong(format!("{word}: {why}"))),
         None => Ok(word.clone()),
     };

@@ -201,6 +201,8 @@ impl Options {
             (request.timeout_s == 0, "signal"),
             (!request.has_ranks(), "hang-timeout"),
             (request.image.is_none(), "no-entrypoint"),
+            (["image", "no-env", "active-env", "no-bundle"].iter().any(|name| self.value(name).is_some()), "extra"),
+            (request.image.is_some(), "build-env"),
             (self.value("image").or(self.value("active-env")).is_some(), "python"),
         ];
         let names = needless.iter().filter(|rule| rule.0).flat_map(|rule| rule.1.split(' '));

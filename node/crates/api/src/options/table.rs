@@ -211,6 +211,10 @@ options! {
         "no-env" => packages!(|_| Packages::None, Packages::None => String::new()),
         /// The file in DIR that lists the packages, if it has several or another name
         "packages" "FILE" => packages!(Packages::File, Packages::File(path) => path),
+        /// Extra of the project to install, as in pip install -e .[NAME]; repeatable
+        "extra" "NAME" => list!(extras, values::extra, String::clone),
+        /// Environment variable for the installation of the packages, for example FORCE_CUDA=1; repeatable
+        "build-env" "KEY[=VALUE]" => list!(build_env, values::variable, |(name, value)| format!("{name}={value}")),
         /// Install the packages of your active Python environment for the job, in the same versions
         "active-env" => packages!(|_| Packages::Active, Packages::Active => String::new()),
         /// exact: the job only gets its own packages; lenient: it also gets those of the node, and starts even if its own

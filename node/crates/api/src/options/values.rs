@@ -348,6 +348,16 @@ pub(super) fn word<T: DeserializeOwned>(text: &str, known: &str) -> Result<T, St
     serde_json::from_value(text.to_lowercase().replace('-', "_").into()).map_err(|_| format!("write {known}"))
 }
 
+pub(crate) fn extra(text: &str) -> Result<String, String> {
+    let is_name = text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_name {
+        Ok(text.to_owned())
+    } else {
+        Err("not the name of one extra; write for example --extra gpu --extra test".to_owned())
+    }
+}
+
 pub(super) fn text(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{EnvironmentInfo, EnvironmentRuleOption, SubmitRequest};
 use crate::error::ErrorBody;
+use crate::options::values;
 use crate::record::CheckoutInfo;
 
 /// The name of the variable.
@@ -36,6 +37,9 @@ pub struct Choices {
     has_priority_zero: bool,
     /// In a specification: the flags `--outside` and `--interruptible`, which other options can imply.
     pub(super) outside: Option<(bool, bool)>,
+    /// In a rerun: the content id of the runtime information whose versions of packages it wants.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_run: Option<String>,
 }
 
 impl Choices {
@@ -44,7 +48,7 @@ impl Choices {
         variables.get(CHOICES).and_then(|text| from_text(text)).unwrap_or_default()
     }
 
-    pub(super) fn edit(variables: &mut BTreeMap<String, String>, edit: impl FnOnce(&mut Self)) {
+    pub fn edit(variables: &mut BTreeMap<String, String>, edit: impl FnOnce(&mut Self)) {
         let mut choices = Self::of(variables);
         edit(&mut choices);
         variables.remove(CHOICES);
@@ -79,6 +83,23 @@ impl SubmitRequest {
             return Err(ErrorBody::bad_input("--packages and --active-env need files", "give the directory as well"));
         }
         Ok(())
+    }
+
+    pub(super) fn check_build(&self) -> Result<(), ErrorBody> {
+        if self.image.is_some() && !(self.extras.is_empty() && self.build_env.is_empty()) {
+            return Err(ErrorBody::bad_input(
+                "--extra and --build-env do not reach an image",
+                "install the packages in the image",
+            ));
+        }
+        let has_packages = self.environment.is_some() || Choices::of(&self.env).packages.is_some();
+        if !self.extras.is_empty() && !self.bundle.is_empty() && !has_packages {
+            return Err(ErrorBody::bad_input("--extra needs a project with packages", "name its file with --packages"));
+        }
+        let extras = self.extras.iter().map(|extra| values::extra(extra).map(drop));
+        let variables =
+            self.build_env.iter().map(|(name, value)| values::variable(&format!("{name}={value}")).map(drop));
+        extras.chain(variables).collect::<Result<(), _>>().map_err(|why| ErrorBody::bad_input(why, ""))
     }
 
     /// Replaces the files. The choice of packages stays, unless `environment` contradicts it.

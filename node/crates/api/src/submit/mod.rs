@@ -110,6 +110,12 @@ pub struct SubmitRequest {
     pub job_inputs: Vec<String>,
     /// Environment variables.
     pub env: BTreeMap<String, String>,
+    /// Environment variables for the installation of the packages.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub build_env: BTreeMap<String, String>,
+    /// Extras of the project that are installed, too.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub extras: BTreeSet<String>,
     /// Names of secrets. The node that runs the job adds them to its environment variables.
     pub secrets: BTreeSet<String>,
     /// Indices of an array, such as `1-1000` or `1,5,7-9`. With `1-1000%4`, at most 4 jobs run at a time. Empty: a
@@ -351,6 +357,8 @@ impl SubmitRequest {
             nodes: required.nodes.clone(),
             data: required.data.clone(),
             inputs: proto::version::inputs(spec).iter().map(Into::into).collect(),
+            build_env: options.build_env.clone().unwrap_or_default(),
+            extras: options.extras.clone().unwrap_or_default(),
             job_inputs: options.job_inputs.iter().flatten().map(job_input).collect(),
             env: spec.env.clone(),
             secrets: spec.secrets.clone(),

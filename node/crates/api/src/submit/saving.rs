@@ -79,6 +79,7 @@ impl SubmitRequest {
                 "give --grace at most 10m",
             ));
         }
+        self.check_build()?;
         let paths = self.checkpoint.iter().chain(&self.more_checkpoints).map(|given| checkpoint_path(given));
         let paths = paths.collect::<Result<Vec<_>, _>>()?;
         if paths.iter().map(String::len).sum::<usize>() > 4 * PATH_MAX {
@@ -87,6 +88,8 @@ impl SubmitRequest {
         let mut options = JobOptions {
             grace_s: self.grace_s,
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
+            extras: Some(self.extras.clone()).filter(|all| !all.is_empty()),
+            build_env: Some(self.build_env.clone()).filter(|all| !all.is_empty()),
             array_limit: parse_array(&self.array)?.1,
             ..self.node_options()?
         };

@@ -20,6 +20,8 @@ pub(crate) enum EnvironmentQuestion {
 /// Stands before the path in a [`BuildOrder`] if the job requires the feature `Projects`. A node of an earlier release
 /// finds no such file, and answers that it is unable.
 pub(crate) const PROJECT_MARK: &str = "project:";
+/// Stands between the path and the `BuildWishes` of the job, if it has any. Earlier releases are then unable, too.
+pub(crate) const WISHES_MARK: char = '\0';
 
 /// Where the requirements of a job are.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -36,6 +36,8 @@ const PROBE_MAX: Duration = Duration::from_secs(10);
 /// `editable.py` and its argument, in the directory of a build.
 pub(super) const EDITABLE_SCRIPT: &str = "tmp/editable.py";
 pub(super) const SUBMITTED_LIST: &str = "tmp/submitted";
+/// The constraints with the versions of an earlier run.
+pub(super) const PINS: &str = "tmp/pins.txt";
 
 /// The input of one build.
 pub(super) struct Build {
@@ -82,6 +84,8 @@ impl Build {
                 .and_then(|()| write(&place.join(EDITABLE_SCRIPT), include_bytes!("editable.py")))
                 .map_err(|error| EnvironmentError::io(&place, &error))?;
         }
+        write(&place.join(PINS), self.recipe.wishes.pins.join("\n").as_bytes())
+            .map_err(|error| EnvironmentError::io(&place, &error))?;
         for (path, bytes) in &self.recipe.files {
             let to = project.join(path);
             write(&to, bytes).map_err(|error| EnvironmentError::io(&to, &error))?;
@@ -103,6 +107,12 @@ impl Build {
     /// another one installs.
     pub(super) fn cache(&self) -> PathBuf {
         let cache = self.store.dir.join("cache");
+        if !self.recipe.wishes.variables.is_empty() {
+            // The tools would take a wheel that was compiled with other variables.
+            let of =
+                format!("{:?}{:?}", self.account.as_ref().map(|account| account.uid), self.recipe.wishes.variables);
+            return cache.join(format!("with-{}", &blake3::hash(of.as_bytes()).to_hex()[..32]));
+        }
         self.account.as_ref().map_or(cache.clone(), |account| cache.join(format!("user-{}", account.uid)))
     }
 

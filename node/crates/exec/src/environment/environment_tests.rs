@@ -64,6 +64,7 @@ fn wanted(text: &str) -> EnvironmentRequest {
         project_files: None,
         python: String::new(),
         is_layered: false,
+        wishes: Default::default(),
         is_project: false,
         account: None,
     }

@@ -49,6 +49,9 @@ pub enum EnvironmentError {
         "{file} refers to other files of the project that were not submitted; submit the directory that contains them"
     )]
     NoProjectFiles { file: String },
+    /// The project cannot have an extra that the job asks for.
+    #[error("{cause}; {remedy}")]
+    Extra { cause: String, remedy: String },
     /// The dependencies in a `pyproject.toml` cannot be used.
     #[error("{file}: {reason}; correct the file, or submit the job with --no-env")]
     PyProject {

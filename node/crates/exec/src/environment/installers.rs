@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 use super::EnvironmentError;
-use super::build::{Build, EDITABLE_SCRIPT, SUBMITTED_LIST};
+use super::build::{Build, EDITABLE_SCRIPT, PINS, SUBMITTED_LIST};
 use super::conda::{ACTIVATE, VARIABLES_FILE};
 use super::recipe::Install;
 use super::travel::say;
@@ -36,7 +36,7 @@ impl Build {
             "uv" => self.install_with_uv().await?,
             _ => {
                 let mut install = self.installer(&python);
-                install.args(PIP_INSTALL).arg("-r").arg(&self.recipe.file);
+                install.args(PIP_INSTALL).arg("-r").arg(&self.recipe.file).args(self.pins());
                 self.step("pip install", install).await?;
             }
         }
@@ -57,9 +57,19 @@ impl Build {
         Path::new(".").join(self.recipe.file.parent().unwrap_or(Path::new("")))
     }
 
+    /// The path is relative, because uv splits this option at spaces.
+    fn pins(&self) -> Option<String> {
+        (!self.recipe.wishes.pins.is_empty()).then(|| format!("--constraint=../{PINS}"))
+    }
+
     /// A command that may build packages of the project.
     fn installer(&self, program: &Path) -> Command {
-        let mut command = self.command(program);
+        // The job's variables must not reach the process that drops the rights of the node.
+        let variables = &self.recipe.wishes.variables;
+        let mut command = self.command(if variables.is_empty() { program } else { Path::new("/usr/bin/env") });
+        if !variables.is_empty() {
+            command.arg("--").args(variables.iter().map(|(name, value)| format!("{name}={value}"))).arg(program);
+        }
         if let (Some(version), Some(tree)) = (&self.recipe.version, &self.recipe.tree) {
             // These variables would also change the versions of other packages with the same backend.
             let texts = ["pyproject.toml", "setup.py"].map(|name| job_files::read(&tree.root.join(name)));
@@ -85,7 +95,11 @@ impl Build {
         }
         if matches!(recipe.install, Install::Requirements | Install::PyLock) {
             install.args(["pip", "install", "--compile-bytecode", "--python"]).arg(self.python_of_venv());
-            install.arg("-r").arg(&recipe.file).args(self.settings.has_no_index().then_some("--no-index"));
+            install
+                .args(self.pins())
+                .arg("-r")
+                .arg(&recipe.file)
+                .args(self.settings.has_no_index().then_some("--no-index"));
             let is_set = |name| install.as_std().get_envs().any(|(other, _)| other == name);
             let has_extra_of_pip =
                 self.settings.shared_indexes(is_for_others).iter().any(|one| one.0.contains("EXTRA"));
@@ -102,6 +116,7 @@ impl Build {
         } else {
             install.arg("--python").arg(self.python_of_venv()).args(indexes.map(|url| format!("--index={url}")));
         }
+        install.args(recipe.wishes.extras.iter().map(|extra| format!("--extra={extra}")));
         self.step("uv sync", install).await
     }
 
@@ -114,7 +129,9 @@ impl Build {
             install.env("POETRY_KEYRING_ENABLED", "false");
             install
         };
-        self.step("poetry install", install("--no-root")).await?;
+        let mut packages = install("--no-root");
+        packages.args(self.recipe.wishes.extras.iter().map(|extra| format!("--extras={extra}")));
+        self.step("poetry install", packages).await?;
         // Many projects of Poetry are no package, although they do not say so. `poetry run` works in them.
         if self.step("poetry install --only-root", install("--only-root")).await.is_err() {
             say(&Self::log_file(&self.store, &self.key), "the job goes on without the project's own package");

@@ -33,6 +33,7 @@ mod store;
 mod travel;
 mod tree;
 mod versions;
+mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -56,11 +57,12 @@ use super::protocol::Account;
 
 pub use self::error::EnvironmentError;
 pub use self::origin::{EnvironmentNeeds, Glibc, Origin, platform};
-pub use self::project::{Declared, ReadFile, declared_in, is_conda_file, needs_project};
+pub use self::project::{Declared, ReadFile, check_extra, declared_in, is_conda_file, needs_project};
 pub use self::settings::find_conda;
 pub use self::store::Listed;
 pub use self::travel::{Fetched, Fetching, IndexState, Peers, Sharing, Unpack, say};
 pub use self::versions::{DESCRIPTION_FILE, allows_python};
+pub use self::wishes::{BuildWishes, is_build_variable, versions_in};
 
 /// The variable with the directory of a job, from which `editable.py` imports the packages of the project.
 pub const PROJECT_VARIABLE: &str = "FNODE_PROJECT_DIR";
@@ -105,6 +107,7 @@ pub struct EnvironmentRequest {
     /// The user who builds the environment. Packages execute their own code during installation, so only jobs of the
     /// same user can use the result. `None` means the node's user.
     pub account: Option<Account>,
+    pub wishes: BuildWishes,
 }
 
 /// A complete virtual environment. It is not removed while this value is in use.

@@ -8,6 +8,7 @@ use toml::{Table, Value};
 use super::EnvironmentError;
 use super::recipe::requirements_need_project;
 use super::versions::pinned_python;
+use super::wishes::normal_name;
 
 /// Returns a file of a project by its path, or `None` if there is none.
 pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<Vec<u8>>;
@@ -106,6 +107,28 @@ pub fn needs_project(file: &Path, read: ReadFile) -> bool {
         return text_in(read, file).is_some_and(|text| text.contains("directory") || text.contains("path ="));
     }
     is_conda_file(file) || requirements_need_project(file, read)
+}
+
+/// Checks that the packages in `file` can have this extra. pip would only warn.
+///
+/// # Errors
+/// The cause and the remedy.
+pub fn check_extra(file: Option<&Path>, extra: &str, read: ReadFile) -> Result<(), (String, String)> {
+    let Some(file) = file.filter(|file| is_project_file(file)) else {
+        let cause = "--extra needs packages that come from a pyproject.toml or a setup.py";
+        return Err((cause.to_owned(), "name that file with --packages, or leave out --extra".to_owned()));
+    };
+    let Ok(Project { settings, .. }) = Project::read(file, read) else { return Ok(()) };
+    let tables = ["project.optional-dependencies", "tool.poetry.extras"].map(|path| at(&settings, path)?.as_table());
+    let known: Vec<String> = tables.into_iter().flatten().flat_map(Table::keys).map(|name| normal_name(name)).collect();
+    let is_computed =
+        at(&settings, "project").is_none() || strings(&settings, "project.dynamic").contains(&"optional-dependencies");
+    if known.contains(&normal_name(extra)) || (known.is_empty() && is_computed) {
+        return Ok(());
+    }
+    let remedy =
+        if known.is_empty() { "leave out --extra".to_owned() } else { format!("choose among {}", known.join(", ")) };
+    Err((format!("the project has no extra {extra}"), remedy))
 }
 
 /// The value at a path such as `tool.uv`.

@@ -13,6 +13,7 @@ use super::requirements::{
 };
 use super::tree::Tree;
 use super::versions::{DESCRIPTION_FILE, Description};
+use super::wishes::{BuildWishes, normal_name};
 use super::{EnvironmentError, EnvironmentRequest, RecipeKind};
 
 /// Maximum size of a requirements file in bytes. The lock file of a large project has about 5 MB.
@@ -61,11 +62,25 @@ pub(super) struct Recipe {
     pub(super) indexes: Vec<String>,
     /// The version of the project according to its tags.
     pub(super) version: Option<String>,
+    pub(super) wishes: BuildWishes,
 }
 
 impl Recipe {
     /// Reads the requirements of `wanted`. Returns `None` if there is nothing to install. Blocks.
     pub(super) fn read(wanted: &EnvironmentRequest) -> Result<Option<Self>, EnvironmentError> {
+        for extra in &wanted.wishes.extras {
+            project::check_extra(Some(Path::new(&wanted.file_name)), extra, &|path| {
+                read_project_file(wanted, path).ok()
+            })
+            .map_err(|(cause, remedy)| EnvironmentError::Extra { cause, remedy })?;
+        }
+        let Some(recipe) = Self::of_files(wanted)? else { return Ok(None) };
+        // The other tools take no constraints. They have lock files instead.
+        let pins = if recipe.install == Install::Requirements { wanted.wishes.pins.clone() } else { Vec::new() };
+        Ok(Some(Self { wishes: BuildWishes { pins, ..wanted.wishes.clone() }, ..recipe }))
+    }
+
+    fn of_files(wanted: &EnvironmentRequest) -> Result<Option<Self>, EnvironmentError> {
         let file = inside(Path::new(&wanted.file_name)).ok_or_else(|| EnvironmentError::OutsideProject {
             file: wanted.file_name.clone(),
             line: wanted.file_name.clone(),
@@ -107,6 +122,9 @@ impl Recipe {
         }
         if self.has_extra_index() {
             frame(hasher, b"all indexes");
+        }
+        if let Some(wishes) = self.wishes.text() {
+            frame(hasher, wishes.as_bytes());
         }
     }
 
@@ -285,14 +303,19 @@ pub(super) fn requirements_need_project(file: &Path, read: ReadFile) -> bool {
 /// Hands a project to its own tool.
 fn from_project(wanted: &EnvironmentRequest, file: &Path) -> Result<Option<Recipe>, EnvironmentError> {
     let project = Project::read(file, &|path| read_project_file(wanted, path).ok())?;
-    let (install, lock) = match project.method {
+    let extras = Vec::from_iter(wanted.wishes.extras.iter().map(|extra| normal_name(extra)));
+    // pip installs extras only with their package.
+    let needs_uv = !extras.is_empty() && matches!(project.method, Method::Nothing | Method::List);
+    let method = if needs_uv { Method::Uv } else { project.method };
+    let (install, lock) = match method {
         Method::Nothing => return Ok(None),
         Method::List => {
             let recipe = from_dependencies(wanted, &project.settings)?;
             return Ok(recipe.map(|recipe| Recipe { python: project.python, ..recipe }));
         }
         Method::Editable => {
-            let bytes = format!("-e ./{}\n", file.with_file_name("").display()).into_bytes();
+            let extras = if extras.is_empty() { String::new() } else { format!("[{}]", extras.join(",")) };
+            let bytes = format!("-e ./{}{extras}\n", file.with_file_name("").display()).into_bytes();
             let wanted = EnvironmentRequest { bytes, ..wanted.clone() };
             let recipe = from_requirements(&wanted, Install::Requirements, DEPENDENCIES_FILE.into())?;
             return Ok(recipe.map(|recipe| Recipe { python: project.python, ..recipe }));

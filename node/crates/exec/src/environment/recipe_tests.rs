@@ -10,6 +10,7 @@ fn wanted(kind: RecipeKind, file_name: &str, text: &str, project: Option<&Path>)
         project_files: project.map(Path::to_path_buf),
         python: String::new(),
         is_layered: false,
+        wishes: Default::default(),
         is_project: false,
         account: None,
     }

@@ -39,6 +39,7 @@ pub(super) async fn run(has_container: bool) -> io::Result<u8> {
         }
         SessionTarget::Shell { .. } => return Err(io::ErrorKind::InvalidInput.into()),
     };
+    let command = login::keeping_path(command);
     let command = match &container {
         Some(container) => container.command(command, order.terminal.as_ref().map(|terminal| terminal.kind.as_str())),
         None => command,

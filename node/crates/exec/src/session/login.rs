@@ -19,6 +19,14 @@ use crate::runner::{bind_mount, enter_own_mounts};
 /// The account under which an `sshd` of root reads from the network.
 const SSHD_USER: &str = "sshd";
 const NOBODY: u32 = 65_534;
+/// Runs the shell `$0` so that it, and the login shells below it, put the job's `PATH` first again after their profiles.
+/// bash reads `BASH_ENV` before a script and `PROMPT_COMMAND` before a prompt, and `sh` reads `ENV`.
+const KEEP_PATH: &str = r#"export FNODE_PATH="$PATH" FNODE_PROFILE="$TMPDIR/.fnode-profile"
+if [ -s "$FNODE_PROFILE" ] || { [ -w "$TMPDIR" ] && echo 'if [ -z "${fnode_done-}" ] && { [ -z "${BASH-}" ] || shopt -q login_shell; }
+then fnode_done=1 PATH="$FNODE_PATH:$PATH"; fi' >"$FNODE_PROFILE"; }; then
+export BASH_ENV="${BASH_ENV:-$FNODE_PROFILE}" ENV="${ENV:-$FNODE_PROFILE}"
+export PROMPT_COMMAND="[ ! -r \"\$FNODE_PROFILE\" ] || . \"\$FNODE_PROFILE\"${PROMPT_COMMAND:+; $PROMPT_COMMAND}"
+fi; exec "$0" "$@""#;
 
 /// An entry of the user database.
 struct UserEntry {
@@ -55,6 +63,24 @@ impl UserEntry {
 pub(super) fn shell() -> String {
     let own = UserEntry::find(None).filter(UserEntry::has_shell).map(|entry| entry.shell);
     own.unwrap_or_else(|| if Path::new("/bin/bash").is_file() { "/bin/bash" } else { "/bin/sh" }.to_owned())
+}
+
+/// Makes a shell keep the job's Python, although `/etc/profile` replaces `PATH`. Other commands stay as they are.
+pub(super) fn keeping_path(mut command: Vec<String>) -> Vec<String> {
+    let is_shell =
+        |program: &&String| ["bash", "sh", "dash", "zsh"].iter().any(|name| Path::new(program).ends_with(name));
+    let Some(shell) = command.first().filter(is_shell).cloned() else { return command };
+    let options = command[1..].iter().take_while(|word| word.starts_with('-')).count();
+    let has = |letter: char| command[1..=options].iter().any(|word| !word.starts_with("--") && word.contains(letter));
+    let is_login = has('l') || command[1..=options].iter().any(|word| word == "--login");
+    if is_login
+        && has('c')
+        && !has('o')
+        && let Some(script) = command.get_mut(options + 1)
+    {
+        script.insert_str(0, "PATH=\"$FNODE_PATH:$PATH\"; ");
+    }
+    [vec![shell, "-c".to_owned(), KEEP_PATH.to_owned()], command].concat()
 }
 
 /// Lets `name` log in as the user of this process. `directory` is private, and takes the lists.

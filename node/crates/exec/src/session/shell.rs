@@ -36,7 +36,7 @@ pub(super) async fn run(command: &[String]) -> io::Result<u8> {
     let alone = || io::Error::other(format!("the shell had no client for {} minutes", ALONE_MAX.as_secs() / 60));
     let (mut stream, terminal) = timeout(ALONE_MAX, clients.next()).await.map_err(|_| alone())??;
     let command = if command.is_empty() { vec![login::shell()] } else { command.to_vec() };
-    let mut process = SessionProcess::start(&command, terminal.as_ref());
+    let mut process = SessionProcess::start(&login::keeping_path(command), terminal.as_ref());
     loop {
         let mut next = tokio::select! {
             () = process.serve(&mut stream, |_| false) => None,

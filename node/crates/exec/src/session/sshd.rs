@@ -81,6 +81,7 @@ pub(super) fn log_in(server: &str) -> io::Error {
     let become_shell = || -> io::Result<Infallible> {
         let (shell, process) = (login::shell(), Path::new("/proc").join(server));
         let mut command = Command::new(&shell);
+        command.args(&login::keeping_path(vec![shell.clone()])[1..]);
         for variable in fs::read(process.join("environ"))?.split(|&byte| byte == 0) {
             let mut parts = variable.splitn(2, |&byte| byte == b'=').map(OsStr::from_bytes);
             if let Some((name, value)) = parts.next().zip(parts.next()).filter(|(name, _)| *name != "TERM") {

@@ -66,6 +66,10 @@ impl PackageFiles {
             Packages::File(path) => (Some(path.trim_start_matches("./")), None),
             Packages::Automatic => self.choose(job.rule(), read),
         };
+        for extra in &job.extras {
+            exec::environment::check_extra(path.map(Path::new), extra, &read)
+                .map_err(|(why, hint)| ErrorBody::bad_input(why, hint))?;
+        }
         let Some(path) = path else { return Ok((None, note)) };
         let (path, content) = self.files.iter().find(|file| file.0 == path).cloned().ok_or_else(|| match packages {
             Packages::Active => ErrorBody::bad_input("--active-env needs new files", "give the directory as well"),

@@ -3,7 +3,9 @@
 //! environments: who wants to know asks the nodes.
 
 mod fetch;
+mod rerun;
 mod serve;
+pub(super) mod uv;
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -12,8 +14,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use exec::environment::{
-    Environment, EnvironmentError, EnvironmentRequest, Listed, OPTIONAL_FAILURE_KEPT, RecipeKind, Sharing,
-    allows_python, say,
+    BuildWishes, Environment, EnvironmentError, EnvironmentRequest, Listed, OPTIONAL_FAILURE_KEPT, RecipeKind, Sharing,
+    allows_python, is_build_variable, say,
 };
 use futures::future::join_all;
 use proto::core_io::Run;
@@ -26,7 +28,9 @@ use crate::error::system;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 pub use crate::peer_messages::environments::StoredEnvironment;
-use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK};
+use crate::peer_messages::environments::{
+    BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK, WISHES_MARK,
+};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 pub(crate) use serve::respond;
 
@@ -143,19 +147,21 @@ pub(super) async fn build(
     let file = job_files::JobDirectory::open(work).and_then(|dir| dir.read(&proto::blob::os_path(&wanted.path)));
     let bytes = file.and_then(|file| std::fs::read(job_files::path_of(&file))).map_err(|error| system(&error))?;
     let is_layered = rule != EnvironmentRule::Exact;
-    let is_project = Feature::Projects.is_required(&run.spec.requirement);
-    let path = format!("{}{}", if is_project { PROJECT_MARK } else { "" }, wanted.path);
-    let order = run.spec.bundle.map(|bundle| BuildOrder { bundle: bundle.manifest, path, is_layered });
+    let is_project = Feature::Projects.is_required(&run.spec.requirement) || run.spec.options.extras.is_some();
+    let mut variables = run.spec.env.clone();
+    variables.retain(|name, _| is_build_variable(name));
+    variables.extend(run.spec.options.build_env.clone().unwrap_or_default());
+    let extras = run.spec.options.extras.clone().unwrap_or_default();
     let request = EnvironmentRequest {
         python: wanted.python.clone(),
         is_layered,
         is_project,
+        wishes: BuildWishes { extras, variables, pins: Vec::new() },
         ..request(jobs, user, &wanted.path, bytes, work)
     };
-    let sharing = sharing(jobs, user, order).await;
     let log = crate::jobs::attempt::layout::log_path(&jobs.context.home, run.attempt);
     let failure_kept = if rule == EnvironmentRule::Lenient { OPTIONAL_FAILURE_KEPT } else { Duration::ZERO };
-    match jobs.environments.ensure_shared(&request, &log, failure_kept, sharing).await {
+    match ensure_as_first_run(jobs, run, request, (&log, failure_kept)).await {
         Ok(built) => Ok(built),
         Err(error) if rule == EnvironmentRule::Lenient => {
             let why = match &error {
@@ -174,6 +180,43 @@ pub(super) async fn build(
         Err(EnvironmentError::Build { tail, .. }) => Err(StartFailure::Environment(tail)),
         Err(error) => Err(StartFailure::Environment(error.to_string())),
     }
+}
+
+type Ensured = Result<Option<Arc<Environment>>, EnvironmentError>;
+
+/// A rerun tries the usual environment first, because some node mostly has it still.
+async fn ensure_as_first_run(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    mut request: EnvironmentRequest,
+    (log, failure_kept): (&Path, Duration),
+) -> Ensured {
+    let mut built = ensure(jobs, run, &request, (log, failure_kept)).await;
+    let Some(first) = rerun::FirstRun::of(jobs, run) else { return built };
+    if !built.as_ref().is_ok_and(|built| built.as_ref().is_none_or(|built| first.agrees_with(built))) {
+        say(log, "looking for the versions that the first run had");
+        request.wishes.pins = first.pins();
+        built = ensure(jobs, run, &request, (log, failure_kept)).await.or(built);
+    }
+    if let Ok(Some(built)) = &built
+        && let Some(warning) = first.warning(built, request.is_layered)
+    {
+        say(log, &warning);
+    }
+    built
+}
+
+async fn ensure(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    request: &EnvironmentRequest,
+    (log, failure_kept): (&Path, Duration),
+) -> Ensured {
+    let wishes = request.wishes.text().map(|text| format!("{WISHES_MARK}{text}")).unwrap_or_default();
+    let path = format!("{}{}{wishes}", if request.is_project { PROJECT_MARK } else { "" }, request.file_name);
+    let order =
+        run.spec.bundle.map(|bundle| BuildOrder { bundle: bundle.manifest, path, is_layered: request.is_layered });
+    jobs.environments.ensure_shared(request, log, failure_kept, sharing(jobs, &run.spec.user, order).await).await
 }
 
 /// Nodes announce only the first two numbers of their versions.
@@ -199,6 +242,7 @@ fn request(jobs: &Jobs, user: &str, path: &str, bytes: Vec<u8>, project: &Path) 
         python: String::new(),
         is_layered: false,
         is_project: false,
+        wishes: BuildWishes::default(),
         account: jobs.accounts.of(user).map(|user| user.account),
     }
 }

@@ -13,7 +13,7 @@ use super::{read_requirements, request, sharing};
 use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
 use crate::peer_messages::environments::{
-    BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK, StoredEnvironment,
+    BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK, StoredEnvironment, WISHES_MARK,
 };
 use crate::spawn;
 
@@ -160,7 +160,9 @@ async fn install(
     let files =
         jobs.context.blob_link.fetch_bundle(order.bundle, &providers).await.map_err(|error| error.to_string())?;
     let is_project = order.path.starts_with(PROJECT_MARK);
-    let (user, path) = (needs.user.clone(), order.path.trim_start_matches(PROJECT_MARK).to_owned());
+    let (path, wishes) = order.path.split_once(WISHES_MARK).unwrap_or((&order.path, "{}"));
+    let wishes = serde_json::from_str(wishes).map_err(|_| "its release is too old for this job".to_owned())?;
+    let (user, path) = (needs.user.clone(), path.trim_start_matches(PROJECT_MARK).to_owned());
     let (directory, wanted) = on_disk(jobs, move |jobs| {
         let directory = tempfile::tempdir_in(jobs.context.blobs.temp_dir())?;
         let project = directory.path().join("project");
@@ -170,7 +172,7 @@ async fn install(
     })
     .await?;
     let wanted =
-        EnvironmentRequest { python: needs.python.clone(), is_layered: order.is_layered, is_project, ..wanted };
+        EnvironmentRequest { python: needs.python.clone(), is_layered: order.is_layered, is_project, wishes, ..wanted };
     let sharing = Sharing { below: Some(needs.below.clone()), ..sharing(jobs, &needs.user, Some(order)).await };
     let built = jobs.environments.ensure_shared(&wanted, &directory.path().join("log"), Duration::ZERO, sharing).await;
     spawn::blocking(move || drop(directory));

@@ -203,7 +203,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     // The user of a workspace edits the files that are saved.
     let project = if workspace.is_some() { checkpoint_dir(&jobs.context.home, run) } else { work };
     match &environment {
-        Some(built) => env.extend(variables_of(jobs, built, &project)),
+        Some(built) => env.extend(variables_of(jobs, run, built, &project).map_err(|error| system(&error))?),
         None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
         None => {}
     }
@@ -302,12 +302,17 @@ async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: 
 }
 
 /// The variables for a job that runs in the environment `built`.
-fn variables_of(jobs: &Jobs, built: &Environment, project: &Path) -> BTreeMap<String, String> {
+fn variables_of(
+    jobs: &Jobs,
+    run: &Run,
+    built: &Environment,
+    project: &Path,
+) -> std::io::Result<BTreeMap<String, String>> {
     let mut env = utf8(&built.env);
     env.insert(PROJECT_VARIABLE.to_owned(), project.display().to_string());
     let path = std::ffi::OsString::from(&jobs.programs.variables["PATH"]);
     env.insert("PATH".to_owned(), built.path(&path).to_string_lossy().into_owned());
-    env
+    super::environments::uv::add_variables(jobs, run, (built, project), &mut env).map(|()| env)
 }
 
 /// Makes the requested Python version the first one on the job's `PATH`. This uses scripts instead of links, because

@@ -16,7 +16,7 @@ use crate::trial_spec::{command_of_trial, spec_of_trial, spec_to_repeat};
 use crate::versions;
 use api::error::{ErrorBody, ErrorCode};
 use api::part::PartRequest;
-use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
+use api::submit::{Choices, RerunRequest, SubmitRequest, SubmitResponse};
 
 pub(crate) async fn submit(
     node: NodeHandle,
@@ -24,6 +24,19 @@ pub(crate) async fn submit(
     ValidJson(request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
     submission::submit(&node, &caller, &request).await
+}
+
+/// The runtime information of the last attempt that had an environment. An array has that of its first job.
+async fn first_run(node: &NodeHandle, mut id: proto::JobId, spec: &proto::GroupSpec) -> Option<proto::ContentId> {
+    if id.member == proto::Member::Only
+        && let Some(index) = spec.array.iter().next()
+    {
+        id.member = proto::Member::Index(index);
+    }
+    let job = job_records(node, id).await.ok()?.1?;
+    let read = |content| serde_json::from_slice::<api::runtime_info::RuntimeInfo>(&node.inline(content).ok()??).ok();
+    let mut all = job.rounds().filter_map(|(_, attempt)| attempt.finished.as_ref()?.runtime_info);
+    all.rfind(|content| read(*content).is_some_and(|info| !info.environment.is_empty()))
 }
 
 pub(crate) async fn rerun(
@@ -69,6 +82,11 @@ pub(crate) async fn rerun(
     let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
     change(&node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
+    if spec.environment.is_some()
+        && let Some(info) = first_run(&node, id, &submitted.spec).await
+    {
+        Choices::edit(&mut spec.env, |choices| choices.first_run = Some(info.to_string()));
+    }
     check_secrets(&spec.secrets, &node, &caller)?;
     versions::check_inputs(&node, &spec).await?;
     versions::check_repeatable(&node, &spec).await?;

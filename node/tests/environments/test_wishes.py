@@ -1,0 +1,128 @@
+"""Extras, variables of a build, the versions of a rerun, and tools that must find the environment."""
+
+import io
+import shutil
+import tarfile
+
+from projects import ProjectCase
+
+# isort: split
+import tiers
+from lab import until
+
+DEMO = '[project]\nname = "demo"\nversion = "0.1"\ndependencies = ["tinya"]\n'
+EXTRAS = '[project.optional-dependencies]\nMore_Of = ["tinyb"]\n'
+OWN_BACKEND = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
+BACKEND = """
+import os, zipfile
+
+def build_wheel(directory, *args, **more):
+    with zipfile.ZipFile(directory + "/{name}-0.1-py3-none-any.whl", "w") as wheel:
+        wheel.writestr("{name}.py", "V = %r" % ({value},))
+        wheel.writestr("{name}-0.1.dist-info/METADATA", "Metadata-Version: 2.1\\nName: {name}\\nVersion: 0.1\\n" + {needs!r})
+        wheel.writestr("{name}-0.1.dist-info/WHEEL", "Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n")
+        wheel.writestr("{name}-0.1.dist-info/RECORD", "")
+    return "{name}-0.1-py3-none-any.whl"
+
+build_editable = build_wheel
+"""
+
+
+@tiers.slow
+class Wishes(ProjectCase):
+    def add_source(self, value):
+        """Adds the package `kernels` to the index. Its build evaluates `value`."""
+        (self.index / "main/kernels").mkdir()
+        files = {"pyproject.toml": OWN_BACKEND, "backend.py": BACKEND.format(name="kernels", value=value, needs="")}
+        with tarfile.open(self.index / "main/kernels/kernels-0.1.tar.gz", "w:gz") as archive:
+            for name, text in files.items():
+                entry = tarfile.TarInfo(f"kernels-0.1/{name}")
+                entry.size = len(text)
+                archive.addfile(entry, io.BytesIO(text.encode()))
+
+    def test_variables_reach_the_build_and_count_in_its_key(self):
+        self.start("a", "uv")
+        self.start("offline", "uv", UV_DEFAULT_INDEX=f"{self.url}/main/", PIP_NO_INDEX="1")
+        self.add_source("[os.environ.get(name) for name in ('FORCE_CUDA', 'MINE')]")
+        self.write({"requirements.txt": "kernels\n"})
+        for options, expected in [
+            ("--node=a", [None, None]),
+            ("--node=a --env=MINE=1", [None, None]),
+            ("--node=a --env=FORCE_CUDA=1", ["1", None]),
+            ("--node=offline --build-env=MINE=2", [None, "2"]),
+        ]:
+            self.assertIn(f"got {expected}", self.value("kernels", *options.split()))
+        self.assertEqual(len(self.lab.json("a", "env", "list")["environments"]), 3)
+
+    def test_a_build_can_import_another_package_in_the_version_of_the_job(self):
+        self.start("a", "uv")
+        self.add_wheel("main", "tinyb", "1.0")
+        self.add_source("__import__('tinyb').V")
+        settings = '[tool.uv]\nno-build-isolation-package = ["kernels"]\n'
+        settings += '[[tool.uv.dependency-metadata]]\nname = "kernels"\nrequires-dist = ["tinyb"]\n'
+        self.write({"pyproject.toml": DEMO.replace('"tinya"', '"tinyb<2", "kernels"') + settings})
+        self.assertIn("got 1.0 from main", self.value("kernels"))
+
+    def test_extras_are_chosen_and_checked(self):
+        self.start("a", "uv")
+        needs = 'Requires-Dist: tinya\nProvides-Extra: more-of\nRequires-Dist: tinyb; extra == "more-of"\n'
+        self.write({"backend.py": BACKEND.format(name="demo", value=1, needs=needs)})
+        for kind in "", OWN_BACKEND, "[tool.uv]\n":
+            self.write({"pyproject.toml": DEMO + EXTRAS + kind})
+            self.assertIn("got 2.0", self.value("tinyb", "--extra", "more-of"))
+        self.assertIn("No module named 'tinyb'", self.value("tinyb"))
+        self.assertIn("no extra less; choose among more-of", self.python("", "--extra", "less"))
+        self.write({"requirements.txt": "tinya\n"})
+        self.assertIn("name that file with --packages", self.python("", "--extra", "more-of"))
+
+    @tiers.gate
+    def test_an_extra_is_built_with_a_variable(self):
+        self.start("a", "uv")
+        self.add_source("os.environ.get('MINE')")
+        self.write({"pyproject.toml": DEMO + EXTRAS.replace("tinyb", "kernels")})
+        self.assertIn("got 7", self.value("kernels", "--extra", "more-of", "--build-env", "MINE=7"))
+
+    @tiers.gate
+    def test_uv_run_uses_the_environment_unless_it_needs_another(self):
+        self.start("a", "uv")
+        self.start("without")
+        self.write({"pyproject.toml": DEMO + EXTRAS + "[tool.uv]\n", "main.py": "import sys, tinya; print('in', sys.prefix)"})
+        for node, script, prefix in [
+            ("a", "uv run python main.py --group a", "/venv"),
+            ("a", "uv run --no-sync main.py", "/venv"),
+            ("without", "uv run --frozen main.py", "/venv"),
+            ("a", "uv run --extra more-of python -c 'import tinyb, main'", "/work/.venv"),
+            ("a", "uv sync --all-extras && uv run python -c 'import tinyb, main'", "/work/.venv"),
+        ]:
+            options = ["--node", node, "--env", f"UV_DEFAULT_INDEX={self.url}/main/"]
+            self.assertRegex(self.fnode("submit", "--follow", *options, "--", "sh", "-c", script), f"(?m)^in /.*{prefix}$")
+
+    @tiers.gate
+    def test_a_login_shell_keeps_the_python_of_the_job(self):
+        self.start("a", "uv")
+        (self.lab.disk("a") / "home/.profile").write_text("PATH=/usr/bin:/bin\n")
+        self.write({"pyproject.toml": DEMO + "[tool.uv]\n", "main.py": "import tinya; print('got', tinya.V)"})
+        job = self.lab.json("a", "submit", self.project, "--", "sh", "-c", "echo runs; exec tail -f /dev/null")["id"]
+        until(lambda: "runs\n" in self.fnode("logs", job))
+        run = "python3 main.py"
+        for shell in ["bash", "-lc", run], ["sh", "-lc", run], ["bash", "--login"], ["bash", "-li"], ["sh", "-c", "bash -l"]:
+            self.assertIn("got 1.0", self.lab.run("a", "exec", job, "--", *shell, input=run + "\n"), shell)
+
+    @tiers.gate
+    def test_a_rerun_gets_the_first_versions_or_names_the_others(self):
+        self.start("a", "uv")
+        self.write({"requirements.txt": "tinya\n"})
+        self.assertIn("got 1.0", self.value("tinya", "--name", "paper"))
+        first = self.lab.json("a", "job", "show", "paper")["id"]
+        self.assertNotIn("first run", self.fnode("job", "rerun", first, "--follow"))
+
+        def rerun():
+            until(lambda: self.fnode("env", "gc", "--older-than", "1s", "--yes") and not self.lab.json("a", "env", "list")["environments"])
+            return self.fnode("job", "rerun", first, "--follow")
+
+        self.add_wheel("main", "tinya", "2.0")
+        self.assertIn("got 1.0", rerun())
+        self.assertIn("got 2.0", self.value("tinya"))
+        shutil.rmtree(self.index / "main/tinya")
+        self.add_wheel("main", "tinya", "2.0")
+        self.assertRegex(rerun(), "warning: .*tinya was 1.0 and is 2.0\ngot 2.0")
