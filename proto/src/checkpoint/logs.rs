@@ -109,7 +109,11 @@ impl FollowedFile {
         let has_waited = self.seen_at + PATIENCE <= now;
         let outlasts_saves = self.outlasted.0 >= 2 && self.growths >= 2;
         if self.is_save || self.is_fast {
-            return is_text && has_waited && outlasts_saves;
+            // A job may empty a log that was not known as one yet.
+            let is_passed =
+                || closed.iter().any(|it| it.begun_unix_ns.saturating_sub(self.begun_unix_ns) > TOGETHER_NS);
+            let stays_open = self.is_open && !self.is_fast && (is_marked || (has_waited && is_passed()));
+            return is_text && (stays_open || (has_waited && outlasts_saves));
         }
         let outlasts = |other: &Self| {
             let lead_ns = other.begun_unix_ns.saturating_sub(self.begun_unix_ns);

@@ -110,6 +110,8 @@ pub(super) async fn for_restore(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -
             Ok(left) => (carried.outputs.files, carried.artifacts) = (left.outputs.files, left.artifacts),
             Err(error) => earlier.note_missing(jobs, run, &error),
         }
+    } else if run.spec.capture {
+        note_in_log(jobs, run, "the last attempt has left no result, so all files are those of its checkpoint");
     }
     let inputs = Vec::from_iter(proto::version::inputs(&run.spec).into_iter().map(|input| input.path));
     let is_input = |path: &str| inputs.iter().any(|input| is_within(path, input));
