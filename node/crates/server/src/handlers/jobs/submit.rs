@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use daemon::NodeHandle;
 use proto::Member;
+use proto::checkpoint::parts::{SEPARATE, has_separate_directories};
 use proto::job::IndexRanges;
 
 use super::members::each_member;
@@ -23,7 +24,40 @@ pub(crate) async fn submit(
     caller: Caller,
     ValidJson(request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
-    submission::submit(&node, &caller, &request).await
+    let mut response = submission::submit(&node, &caller, &request).await?;
+    if request.checkpoint.is_some() || request.node_count.is_some() {
+        warn_about_saves(&node, &mut response.0).await;
+    }
+    Ok(response)
+}
+
+/// Adds what a user should know about the directory in which the accepted job saves.
+async fn warn_about_saves(node: &NodeHandle, response: &mut SubmitResponse) {
+    let group = response.id.parse::<proto::JobId>().ok().and_then(|id| node.group(id.group).ok().flatten());
+    let Some(spec) = group.and_then(|group| group.submitted).map(|it| it.spec) else { return };
+    let mut warnings = vec![std::mem::take(&mut response.warning)];
+    if let Some(bundle) = spec.bundle.filter(|_| spec.options.checkpoint.is_some() && spec.options.resume.is_none())
+        && let Ok(files) = node.replication().fetch_manifest(bundle.manifest).await
+        && let Some(path) = spec.options.submitted_save(&files)
+    {
+        let what = format!("the submitted directory already has a checkpoint ({path})");
+        warnings
+            .push(format!("{what}, from which the job may continue; to start anew, leave it out with .fnodeignore"));
+    }
+    warnings.extend(has_separate_directories(&spec).then(|| SEPARATE.to_owned()));
+    warnings.retain(|text| !text.is_empty());
+    response.warning = warnings.join(". Also, ");
+}
+
+/// The checkpoint of one directory can be restored into another one. Other checkpoints fit only their own paths.
+fn check_resumed(earlier: &proto::GroupSpec, new: &proto::GroupSpec) -> Result<(), ErrorBody> {
+    if new.options.resume.is_some()
+        && earlier.options.checkpoint_paths.is_some() != new.options.checkpoint_paths.is_some()
+    {
+        let message = "the checkpoint of the earlier job does not fit the new paths of --checkpoint";
+        return Err(ErrorBody::bad_input(message, "leave out --checkpoint; its other outputs are restored too"));
+    }
+    Ok(())
 }
 
 /// The runtime information of the last attempt that had an environment. An array has that of its first job.
@@ -82,6 +116,7 @@ pub(crate) async fn rerun(
     let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
     change(&node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
+    check_resumed(&submitted.spec, &spec)?;
     if spec.environment.is_some()
         && let Some(info) = first_run(&node, id, &submitted.spec).await
     {
@@ -99,6 +134,7 @@ pub(crate) async fn rerun(
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
+    warn_about_saves(&node, &mut response.0).await;
     Ok(response)
 }
 
