@@ -70,6 +70,12 @@ class Generated(ContinuingCase):
         self.compare(4, 3, "--checkpoint", ".")
         self.compare(5, 2, "--checkpoint", "out", "--checkpoint", "results")
 
+    def test_a_shared_directory(self):
+        self.start("a", "b", "c")
+        self.compare(7, 3, "--shared-directory", "--checkpoint", ".")
+        self.ok("pause")
+        self.compare(8, 2, "--shared-directory", "--checkpoint", "out", loses_node=True)
+
     def test_a_lost_node(self):
         self.start("a", "b", "c")
         self.ok("pause")
