@@ -47,7 +47,7 @@ def main() -> None:
     global _is_worker, _directory
     _is_worker, _directory = True, os.getcwd()
     script.directory = _directory
-    rank = int(os.environ.get("RANK", 0)) if os.environ.pop(RANKS_VARIABLE, "") else 0
+    rank = int(os.getenv("RANK") or os.getenv("NODE_RANK") or 0) if os.environ.pop(RANKS_VARIABLE, "") else 0
     path, pid = os.path.abspath(outcome.file_of(rank)), None if script.is_repetition else os.getpid()
     results: List[Any] = []
     try:
