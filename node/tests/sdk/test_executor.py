@@ -101,7 +101,7 @@ class Calls(Lab):
         for options, kind, text in (
             ({"max_workers": 0}, ValueError, "greater than 0"),
             ({"gpu": 1}, TypeError, "did you mean 'gpus'"),
-            ({"memory": "much"}, foundations.ConfigurationError, "much"),
+            ({"memory": "much"}, foundations.ConfigurationError, "--memory: not a size"),
             ({"array": "1-3"}, foundations.ConfigurationError, "use map"),
         ):
             with self.assertRaisesRegex(kind, text):
