@@ -266,6 +266,13 @@ impl NodeHandle {
         self.jobs.groups(filter, limit)
     }
 
+    /// All groups that match `filter`, newest first. Blocks.
+    pub fn all_groups(&self, filter: GroupFilter) -> impl Iterator<Item = Result<(GroupId, GroupRecord), NodeError>> {
+        crate::records::in_batches(filter.before, move |before, max| {
+            self.groups(&GroupFilter { before, ..filter.clone() }, max)
+        })
+    }
+
     /// All projects.
     ///
     /// # Errors

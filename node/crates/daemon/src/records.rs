@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::error::NodeError;
 
 /// Number of records that are read from the store at a time.
-const BATCH: usize = 500;
+const BATCH: usize = 200;
 
 impl Context {
     /// The documents about people, for the core. It needs the weights and the quotas.
@@ -95,7 +95,7 @@ pub(crate) fn for_each_job(
     group: GroupId,
     mut visit: impl FnMut(JobId, &JobRecord),
 ) -> Result<(), NodeError> {
-    visit_all(|after| store.jobs_of(group, after, BATCH), &mut |member, job| visit(JobId { group, member }, &job))
+    visit_all(|after, max| store.jobs_of(group, after, max), &mut |member, job| visit(JobId { group, member }, &job))
 }
 
 /// Calls `visit` for each group, or for each unfinished one, the newest first. This includes deleted groups and parts.
@@ -104,13 +104,9 @@ pub(crate) fn for_each_group(
     unfinished: bool,
     mut visit: impl FnMut(GroupId, &GroupRecord) -> Result<(), NodeError>,
 ) -> Result<(), NodeError> {
-    let mut filter = GroupFilter { unfinished, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
-    loop {
-        let page = store.groups(&filter, BATCH)?;
-        page.iter().try_for_each(|(id, group)| visit(*id, group))?;
-        let Some(&(last, _)) = page.last() else { return Ok(()) };
-        filter.before = Some(last);
-    }
+    let filter = GroupFilter { unfinished, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    let read = |before, max| store.groups(&GroupFilter { before, ..filter.clone() }, max);
+    in_batches(None, read).try_for_each(|found| found.map(|(id, group)| visit(id, &group))?)
 }
 
 /// The records of sweeps in the store of this node. All methods block.
@@ -128,25 +124,35 @@ impl TrialSource for StoredSweeps {
     }
 
     fn visit_jobs(&self, group: GroupId, visit: &mut dyn FnMut(Member, JobRecord)) -> Result<(), NodeError> {
-        visit_all(|after| self.0.jobs_of(group, after, BATCH), visit)
+        visit_all(|after, max| self.0.jobs_of(group, after, max), visit)
     }
 
     fn visit_trials(&self, group: GroupId, visit: &mut dyn FnMut(Member, TrialRecord)) -> Result<(), NodeError> {
-        visit_all(|after| self.0.trials_of(group, after, BATCH), visit)
+        visit_all(|after, max| self.0.trials_of(group, after, max), visit)
     }
 }
 
+/// All records that follow the key `from`. `read` gets such a key and a limit, and is called when the next batch is needed.
+pub fn in_batches<K: Copy, T, E>(
+    from: Option<K>,
+    read: impl Fn(Option<K>, usize) -> Result<Vec<(K, T)>, E>,
+) -> impl Iterator<Item = Result<(K, T), E>> {
+    let mut next = Some(from);
+    let batches = std::iter::from_fn(move || {
+        Some(match read(next.take()?, BATCH) {
+            Ok(batch) => {
+                next = batch.get(BATCH - 1).map(|(last, _)| Some(*last));
+                batch.into_iter().map(Ok).collect()
+            }
+            Err(error) => vec![Err(error)],
+        })
+    });
+    batches.flatten()
+}
+
 fn visit_all<T>(
-    read: impl Fn(Option<Member>) -> Result<Vec<(Member, T)>, StoreError>,
+    read: impl Fn(Option<Member>, usize) -> Result<Vec<(Member, T)>, StoreError>,
     visit: &mut dyn FnMut(Member, T),
 ) -> Result<(), NodeError> {
-    let mut after = None;
-    loop {
-        let batch = read(after)?;
-        after = batch.get(BATCH - 1).map(|(member, _)| *member);
-        batch.into_iter().for_each(|(member, record)| visit(member, record));
-        if after.is_none() {
-            return Ok(());
-        }
-    }
+    Ok(in_batches(None, read).try_for_each(|found| found.map(|(member, record)| visit(member, record)))?)
 }

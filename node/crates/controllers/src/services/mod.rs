@@ -22,8 +22,6 @@ use serving::directory::{Directory, Routes};
 
 /// Interval for looking at the members. No change announces a daemon that refuses connections.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Number of unfinished groups that are searched for replicas at a time.
-const GROUPS_AT_ONCE: usize = 1_000;
 
 /// A name that has a service or unfinished replicas.
 #[derive(Default)]
@@ -143,17 +141,12 @@ impl Followed {
 
 /// The name of the service, the job, and whether its stop was requested.
 fn unfinished_replicas(node: &NodeHandle) -> Result<Vec<(String, GroupId, bool)>, NodeError> {
-    let mut filter = GroupFilter { unfinished: true, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    let filter = GroupFilter { unfinished: true, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
     let mut replicas = Vec::new();
-    loop {
-        let groups = node.groups(&filter, GROUPS_AT_ONCE)?;
-        for (id, group) in &groups {
-            let origin = group.submitted.as_ref().and_then(|submitted| ReplicaOrigin::of(&submitted.spec));
-            replicas.extend(origin.map(|origin| (origin.name, *id, group.stop.is_some())));
-        }
-        if groups.len() < GROUPS_AT_ONCE {
-            return Ok(replicas);
-        }
-        filter.before = groups.last().map(|(id, _)| *id);
+    for found in node.all_groups(filter) {
+        let (id, group) = found?;
+        let origin = group.submitted.as_ref().and_then(|submitted| ReplicaOrigin::of(&submitted.spec));
+        replicas.extend(origin.map(|origin| (origin.name, id, group.stop.is_some())));
     }
+    Ok(replicas)
 }

@@ -16,11 +16,8 @@ use super::{Inventory, ItemOwner, WITNESSED_ENDS};
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::clients::client_runs;
-use crate::records::{for_each_group, for_each_job};
+use crate::records::{for_each_group, for_each_job, in_batches};
 use crate::replication::secret_copies::named_secrets;
-
-/// Number of records that are read from the store at a time.
-const BATCH: usize = 500;
 
 impl Inventory {
     pub(super) fn add_all(&mut self, store: &Store, now_unix_ms: u64) -> Result<(), NodeError> {
@@ -132,16 +129,13 @@ impl Inventory {
     }
 
     fn add_cached_results(&mut self, store: &Store) -> Result<(), NodeError> {
-        let mut page = store.cache_entries(None, BATCH)?;
-        while let Some(&(last, _)) = page.last() {
-            for (key, record) in page.iter().filter(|(_, record)| record.is_kept()) {
-                let Some((_, entry)) = record.canonical(unix_ms()) else { continue };
-                let (project, user, name) =
-                    (entry.project.clone(), entry.user.clone(), format!("{} ({key})", entry.function));
-                let owner = ItemOwner { project, user, name, series: String::new() };
-                self.add_protected(ItemKind::CachedResult, Root::blob(entry.content), entry.bytes, owner);
-            }
-            page = store.cache_entries(Some(last), BATCH)?;
+        for found in in_batches(None, |after, max| store.cache_entries(after, max)) {
+            let (key, record) = found?;
+            let Some((_, entry)) = record.canonical(unix_ms()).filter(|_| record.is_kept()) else { continue };
+            let (project, user, name) =
+                (entry.project.clone(), entry.user.clone(), format!("{} ({key})", entry.function));
+            let owner = ItemOwner { project, user, name, series: String::new() };
+            self.add_protected(ItemKind::CachedResult, Root::blob(entry.content), entry.bytes, owner);
         }
         Ok(())
     }

@@ -34,8 +34,6 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use metrics::PointSelection;
 use store::{GroupFilter, ProjectSummary};
 
-/// Number of groups that are read from the store at a time.
-const BATCH: usize = 500;
 /// Maximum number of jobs in a listing, the newest ones. Atlas has no pages, and a browser cannot show more.
 const JOBS_MAX: usize = 50_000;
 /// Maximum number of values of a metric in a listing. A longer series is reduced.
@@ -142,15 +140,11 @@ async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary, ApiError>
 fn all(node: &NodeHandle, project: &str) -> Result<Vec<AtlasJob>, NodeError> {
     let now = unix_ms();
     let mut jobs = Vec::new();
-    let mut filter = GroupFilter { project: Some(project.to_owned()), ..GroupFilter::default() };
-    loop {
-        let groups = node.groups(&filter, BATCH)?;
-        for (id, group) in &groups {
-            add(node, *id, group, now, &mut jobs)?;
-        }
-        match groups.last() {
-            Some((last, _)) if groups.len() == BATCH && jobs.len() < JOBS_MAX => filter.before = Some(*last),
-            _ => break,
+    for found in node.all_groups(GroupFilter { project: Some(project.to_owned()), ..GroupFilter::default() }) {
+        let (id, group) = found?;
+        add(node, id, &group, now, &mut jobs)?;
+        if jobs.len() >= JOBS_MAX {
+            break;
         }
     }
     jobs.truncate(JOBS_MAX);

@@ -19,7 +19,7 @@ use crate::state::RouterState;
 use crate::webhooks::WEBHOOKS;
 use crate::{mlflow, pipelines, schedules, services, versions, workspaces};
 
-/// Number of groups that are read, and of events that are written, at a time.
+/// Number of events that are written at a time.
 const BATCH: usize = 500;
 
 pub(crate) async fn delete(shared: RouterState, caller: Caller, Path(name): Path<String>) -> ApiResult<Done> {
@@ -70,16 +70,13 @@ fn deletion(node: &NodeHandle, ProjectSummary { name, record, .. }: &ProjectSumm
 /// Stops come first, and the newest job first, so that no stop starts a job that depends on it.
 fn jobs(node: &NodeHandle, project: &str) -> Result<Vec<Event>, NodeError> {
     let project = Some(project.to_owned());
-    let mut filter = GroupFilter { project, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    let filter = GroupFilter { project, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
     let (mut stops, mut deletions) = (Vec::new(), Vec::new());
-    loop {
-        let page = node.groups(&filter, BATCH)?;
-        let Some(&(last, _)) = page.last() else { return Ok([stops, deletions].concat()) };
-        for (group, record) in page {
-            let job = JobId::only(group);
-            stops.extend((!record.is_finished()).then_some(Event::StopRequested { job }));
-            deletions.push(Event::Marked { job, mark: Mark::Deleted });
-        }
-        filter.before = Some(last);
+    for found in node.all_groups(filter) {
+        let (group, record) = found?;
+        let job = JobId::only(group);
+        stops.extend((!record.is_finished()).then_some(Event::StopRequested { job }));
+        deletions.push(Event::Marked { job, mark: Mark::Deleted });
     }
+    Ok([stops, deletions].concat())
 }

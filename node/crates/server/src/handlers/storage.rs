@@ -28,7 +28,6 @@ use crate::routes::Right::{Admin, Owner, Reader};
 use crate::routes::Route;
 
 const KEPT_MAX: usize = 100;
-const JOBS_AT_ONCE: usize = 500;
 /// Maximum time for which the removal of a node waits for its handover, and the interval for looking.
 const HANDOVER_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -106,11 +105,10 @@ async fn kept(node: NodeHandle, Path(id): Path<String>) -> ApiResult<KeptJobs> {
             (|marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept) && !marks.deleted, Vec::new());
         for JobId { group, member } in deleted_with(&node, id)? {
             kept.extend(node.group(group)?.filter(|it| is_kept(&it.marks)).map(|_| JobId { group, member }));
-            let mut page = node.jobs().jobs_of(group, None, JOBS_AT_ONCE)?;
-            while let Some(&(last, _)) = page.last() {
-                page.retain(|(other, job)| is_kept(&job.marks) && (member == Member::Only || member == *other));
-                kept.extend(page.iter().map(|&(member, _)| JobId { group, member }));
-                page = node.jobs().jobs_of(group, Some(last), JOBS_AT_ONCE)?;
+            for found in daemon::in_batches(None, |after, max| node.jobs().jobs_of(group, after, max)) {
+                let (other, job) = found?;
+                let is_meant = member == Member::Only || member == other;
+                kept.extend((is_meant && is_kept(&job.marks)).then_some(JobId { group, member: other }));
             }
         }
         Ok::<_, ApiError>(Json(KeptJobs { jobs: kept.iter().take(KEPT_MAX).map(ToString::to_string).collect() }))

@@ -25,8 +25,8 @@ use crate::explain::clock_time;
 /// Maximum number of submissions that are searched for a name, the newest first. Names have no index. An older job
 /// can still be found by its id.
 const NAMED_MAX: usize = 20_000;
-/// Number of submissions that are read from the store at a time.
-const BATCH: usize = 1_000;
+/// Maximum number of submissions that are read for the beginning of an id.
+const PREFIXED_MAX: usize = 1_000;
 /// A shorter text is first compared with names, and a longer one with ids.
 const PREFIX_MIN: usize = 4;
 /// So many digits of an id cannot be guessed. Whoever has them learns that the project is closed.
@@ -145,7 +145,8 @@ impl Search {
         let (visible, is_known) =
             (rights::visible(), start.chars().filter(char::is_ascii_hexdigit).count() >= KNOWN_DIGITS);
         let fits = |work: &NamedWork| self.wants(work.kind) && (is_known || visible.allows(&work.project));
-        let groups = if self.wants(WorkKind::Sweep) { self.node.groups_with_prefix(start, BATCH)? } else { Vec::new() };
+        let groups =
+            if self.wants(WorkKind::Sweep) { self.node.groups_with_prefix(start, PREFIXED_MAX)? } else { Vec::new() };
         let mut found = BTreeMap::new();
         for &id in &groups {
             let work = self.node.group(id)?.and_then(|group| group.submitted).map(|it| self.of_group(id, &it).0);
@@ -157,7 +158,7 @@ impl Search {
             found = self.pipelines(|id, _| !digits.is_empty() && id.replace('-', "").starts_with(&digits))?;
             found.retain(fits);
         }
-        if found.len() > 1 || groups.len() == BATCH {
+        if found.len() > 1 || groups.len() == PREFIXED_MAX {
             let message =
                 format!("{start:?} is the beginning of several {} ids", self.kind.unwrap_or_default().as_str());
             return Err(self.ambiguous(&message, &found, "write more characters of the id"));
@@ -187,26 +188,21 @@ impl Search {
         let pipelines = self.pipelines(|_, pipeline| pipeline.name == name)?;
         let mut pipelines: BTreeMap<GroupId, NamedWork> =
             pipelines.into_iter().map(|work| (work.id.group, work)).collect();
-        let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
-        for _ in (0..NAMED_MAX / BATCH).filter(|_| !is_unique) {
-            let groups = node.groups(&filter, BATCH)?;
-            for (id, group) in &groups {
-                let Some(submitted @ Submitted { spec, .. }) = &group.submitted else { continue };
-                let is_run = has_schedule && spec.origin.schedule.as_ref().is_some_and(|(of, _)| of == name);
-                if let JobRole::Step { pipeline, .. } = spec.role
-                    && let Some(work) = pipelines.remove(&pipeline).filter(|_| !is_run)
-                {
-                    pipelines
-                        .insert(pipeline, NamedWork { submitted: Some((submitted.position, submitted.hlc)), ..work });
-                }
-                let renamed = group.marks.tags.get("mlflow.runName").and_then(|(_, name)| name.as_deref());
-                if (spec.name == name || renamed == Some(name)) && !group.marks.deleted && !is_run {
-                    let (work, is_later_round) = self.of_group(*id, submitted);
-                    found.extend((!is_later_round).then_some(work));
-                }
+        let filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+        for read in node.all_groups(filter).take(if is_unique { 0 } else { NAMED_MAX }) {
+            let (id, group) = &read?;
+            let Some(submitted @ Submitted { spec, .. }) = &group.submitted else { continue };
+            let is_run = has_schedule && spec.origin.schedule.as_ref().is_some_and(|(of, _)| of == name);
+            if let JobRole::Step { pipeline, .. } = spec.role
+                && let Some(work) = pipelines.remove(&pipeline).filter(|_| !is_run)
+            {
+                pipelines.insert(pipeline, NamedWork { submitted: Some((submitted.position, submitted.hlc)), ..work });
             }
-            let Some(&(last, _)) = groups.get(BATCH - 1) else { break };
-            filter.before = Some(last);
+            let renamed = group.marks.tags.get("mlflow.runName").and_then(|(_, name)| name.as_deref());
+            if (spec.name == name || renamed == Some(name)) && !group.marks.deleted && !is_run {
+                let (work, is_later_round) = self.of_group(*id, submitted);
+                found.extend((!is_later_round).then_some(work));
+            }
         }
         Ok(found.into_iter().chain(pipelines.into_values()).filter(fits).collect())
     }

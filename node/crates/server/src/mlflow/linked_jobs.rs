@@ -58,12 +58,15 @@ pub(crate) fn projects(node: &NodeHandle) -> Result<Vec<ProjectSummary>, NodeErr
     Ok(projects)
 }
 
-/// Like [`NodeHandle::groups`], with linked groups. Blocks.
+/// Like [`NodeHandle::all_groups`], with linked groups. Blocks.
 pub(crate) fn groups(
     node: &NodeHandle,
     filter: &GroupFilter,
-    limit: usize,
-) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
+) -> impl Iterator<Item = Result<(GroupId, GroupRecord), NodeError>> {
+    daemon::in_batches(filter.before, |before, max| batch(node, &GroupFilter { before, ..filter.clone() }, max))
+}
+
+fn batch(node: &NodeHandle, filter: &GroupFilter, limit: usize) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
     let mut groups = node.groups(filter, limit)?;
     let Some(project) = filter.project.as_ref().filter(|_| !matches!(filter.parts, Parts::Of(_))) else {
         return Ok(groups);

@@ -6,9 +6,9 @@ use api::error::ErrorBody;
 use api::people::{UsageQuery, UsageReport, UsageRow};
 use axum::Json;
 use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::GroupSpec;
 use proto::people::hours::{JobHours, WEEK_MS, hours_by_week, week_of};
 use proto::record::AttemptRecord;
-use proto::{GroupId, GroupSpec};
 use store::{GroupFilter, Parts};
 
 use crate::auth::blocking::blocking;
@@ -16,8 +16,6 @@ use crate::error::{ApiResult, ValidQuery};
 
 const WEEKS_DEFAULT: u32 = 4;
 const WEEKS_MAX: u32 = 520;
-/// Number of records that are read from the store at a time.
-const BATCH: usize = 1_000;
 const COLUMNS: [&str; 3] = ["week", "user", "project"];
 
 pub(crate) async fn show(node: NodeHandle, ValidQuery(query): ValidQuery<UsageQuery>) -> ApiResult<UsageReport> {
@@ -63,34 +61,19 @@ pub(crate) async fn show(node: NodeHandle, ValidQuery(query): ValidQuery<UsageQu
 /// Visits the attempts of all jobs that the caller can read. An old job may have run recently. Blocks.
 fn each_attempt(
     node: &NodeHandle,
-    mut filter: GroupFilter,
+    filter: GroupFilter,
     mut visit: impl FnMut(&GroupSpec, &AttemptRecord),
 ) -> Result<(), NodeError> {
     let visible = crate::auth::rights::visible();
-    loop {
-        let groups = node.groups(&filter, BATCH)?;
-        for (group, record) in groups.iter().filter(|(_, record)| visible.allows_group(record)) {
-            if let Some(submitted) = record.submitted.as_ref().filter(|it| it.spec.requirement.cpu_milli > 0) {
-                each_of_group(node, *group, |attempt| visit(&submitted.spec, attempt))?;
-            }
-        }
-        filter.before = groups.get(BATCH - 1).map(|(group, _)| *group);
-        if filter.before.is_none() {
-            return Ok(());
+    for found in node.all_groups(filter) {
+        let (group, record) = found?;
+        let submitted = record.submitted.as_ref().filter(|it| it.spec.requirement.cpu_milli > 0);
+        let Some(submitted) = submitted.filter(|_| visible.allows_group(&record)) else { continue };
+        for job in daemon::in_batches(None, |after, max| node.jobs().jobs_of(group, after, max)) {
+            job?.1.attempts.values().for_each(|attempt| visit(&submitted.spec, attempt));
         }
     }
-}
-
-fn each_of_group(node: &NodeHandle, group: GroupId, mut visit: impl FnMut(&AttemptRecord)) -> Result<(), NodeError> {
-    let mut after = None;
-    loop {
-        let jobs = node.jobs().jobs_of(group, after, BATCH)?;
-        jobs.iter().flat_map(|(_, job)| job.attempts.values()).for_each(&mut visit);
-        after = jobs.get(BATCH - 1).map(|(member, _)| *member);
-        if after.is_none() {
-            return Ok(());
-        }
-    }
+    Ok(())
 }
 
 fn row(JobHours { cpu, gpu }: JobHours) -> UsageRow {

@@ -26,8 +26,6 @@ use crate::lookup::view;
 const BYTES_MAX: usize = 256 << 20;
 /// Approximate memory of the name of a metric, parameter or tag.
 const KEY_BYTES: usize = 160;
-/// Number of records that are read from the store at a time.
-const BATCH: usize = 500;
 /// The rows are dropped after this time without a search.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// Minimum time between two requests for the latest metrics of running jobs. The log gets them only rarely.
@@ -108,20 +106,14 @@ impl JobIndex {
 impl Table {
     fn load(node: &NodeHandle, names: &Names) -> Result<Self, NodeError> {
         let mut table = Self::default();
-        let mut filter = GroupFilter { hidden: true, ..GroupFilter::default() };
-        loop {
-            let groups = node.groups(&filter, BATCH)?;
-            for (id, group) in &groups {
-                table.put_group(node, *id, group, names)?;
-                filter.before = Some(*id);
-                if table.is_partial {
-                    return Ok(table);
-                }
-            }
-            if groups.len() < BATCH {
-                return Ok(table);
+        for found in node.all_groups(GroupFilter { hidden: true, ..GroupFilter::default() }) {
+            let (id, group) = found?;
+            table.put_group(node, id, &group, names)?;
+            if table.is_partial {
+                break;
             }
         }
+        Ok(table)
     }
 
     fn update(&mut self, node: &NodeHandle, id: JobId, names: &Names) -> Result<(), NodeError> {
@@ -145,17 +137,11 @@ impl Table {
         if !is_array || self.arrays.insert(id, group.marks.clone()).as_ref() == Some(&group.marks) {
             return Ok(());
         }
-        let mut after = None;
-        loop {
-            let jobs = node.jobs().jobs_of(id, after, BATCH)?;
-            for (member, job) in &jobs {
-                self.put(JobId { group: id, member: *member }, group, Some(job), names);
-                after = Some(*member);
-            }
-            if jobs.len() < BATCH {
-                return Ok(());
-            }
+        for found in daemon::in_batches(None, |after, max| node.jobs().jobs_of(id, after, max)) {
+            let (member, job) = found?;
+            self.put(JobId { group: id, member }, group, Some(&job), names);
         }
+        Ok(())
     }
 
     /// Adds, replaces or removes the row of a job.

@@ -20,14 +20,12 @@ use proto::JobId;
 use proto::event::{Event, Mark};
 use proto::fields::EXPIRED;
 use proto::output_replication::JobArtifacts;
-use proto::record::GroupRecord;
 use store::{GroupFilter, Parts};
 
 /// Maximum size of a note or of the value of a tag, in bytes.
 const NOTE_MAX: usize = 4_096;
 /// Maximum number of tags of a job.
 const TAGS_MAX: usize = 64;
-const GROUPS_AT_ONCE: usize = 1_000;
 
 pub(crate) async fn stop(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
     let id = job_id(&node, &id).await?;
@@ -71,14 +69,11 @@ fn deletion(node: &NodeHandle, id: JobId) -> Result<Vec<Event>, ApiError> {
 /// The job, and the rounds and parts that go with it. Blocks.
 pub(crate) fn deleted_with(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, ApiError> {
     let mut jobs: Vec<JobId> = [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).collect();
-    let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
     let mut parts = Vec::new();
-    loop {
-        let page = node.groups(&filter, GROUPS_AT_ONCE)?;
-        let Some(&(last, _)) = page.last() else { break };
-        let parent = |record: GroupRecord| record.submitted.as_ref()?.spec.parent.filter(|_| record.is_finished());
-        parts.extend(page.into_iter().filter_map(|(part, record)| Some((JobId::only(part), parent(record)?))));
-        filter.before = Some(last);
+    for found in node.all_groups(GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() }) {
+        let (part, record) = found?;
+        let parent = record.submitted.as_ref().and_then(|it| it.spec.parent).filter(|_| record.is_finished());
+        parts.extend(parent.map(|parent| (JobId::only(part), parent)));
     }
     let mut parents: BTreeSet<JobId> = jobs.iter().copied().collect();
     while !parents.is_empty() {

@@ -1,6 +1,6 @@
 //! Lists the jobs of an array.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use axum::Json;
@@ -14,7 +14,7 @@ use crate::auth::blocking::blocking;
 use crate::columns::order::{Cursor, SortOrder};
 use crate::describe;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
-use crate::handlers::jobs::{BATCH, ListContext, bad_cursor, states};
+use crate::handlers::jobs::{ListContext, bad_cursor, states};
 use crate::lookup::{job_id, job_records, view};
 use crate::page_size::limit;
 use crate::reasons::add_reasons;
@@ -115,18 +115,15 @@ pub(crate) fn each_member<E: From<NodeError>>(
     mut each: impl FnMut(Member, Option<JobRecord>) -> Result<ControlFlow<()>, E>,
 ) -> Result<(), E> {
     let Some(submitted) = &group.submitted else { return Ok(()) };
-    let mut records: BTreeMap<Member, JobRecord> = BTreeMap::new();
-    let mut read_to = after.map(Member::Index);
-    let mut all_read = false;
+    let mut records =
+        daemon::in_batches(after.map(Member::Index), |after, max| node.jobs().jobs_of(id, after, max)).peekable();
     for member in submitted.spec.members().filter(|member| after.is_none_or(|after| *member > Member::Index(after))) {
         // Records are sorted by member. A member without a record is queued.
-        while !all_read && read_to.is_none_or(|read_to| read_to < member) {
-            let batch = node.jobs().jobs_of(id, read_to, BATCH)?;
-            all_read = batch.len() < BATCH;
-            read_to = batch.last().map(|(member, _)| *member).or(read_to);
-            records.extend(batch);
+        let mut record = None;
+        while let Some(found) = records.next_if(|found| !found.as_ref().is_ok_and(|(next, _)| *next > member)) {
+            record = Some(found?).filter(|(of, _)| *of == member).map(|(_, record)| record);
         }
-        if each(member, records.remove(&member))?.is_break() {
+        if each(member, record)?.is_break() {
             break;
         }
     }

@@ -49,8 +49,6 @@ use daemon::{NodeError, NodeHandle, NodeNews, ViewSnapshot, unix_ms};
 use record::RuntimeInfos;
 use store::{GroupFilter, Parts};
 
-/// Number of groups that are read from the store at a time.
-pub(super) const BATCH: usize = 200;
 /// Maximum number of groups that are examined for a page. Without this limit, a filter without matches would read the
 /// whole history in one request.
 const SCANNED_MAX: usize = 20_000;
@@ -206,31 +204,24 @@ pub(super) fn bad_cursor(text: &str) -> ApiError {
 
 fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobPage, NodeError> {
     let mut page = JobPage::default();
-    let mut filter = wanted.filter.clone();
     let mut runtime_infos = RuntimeInfos::new(node);
     let mut scanned = 0;
-    loop {
-        let groups = linked_jobs::groups(node, &filter, BATCH)?;
-        let is_last = groups.len() < BATCH;
-        for (group, record) in groups {
-            if group.unix_ms() < wanted.oldest_unix_ms {
-                return Ok(page);
-            }
-            scanned += 1;
-            filter.before = Some(group);
-            let Some(seen) = look(node, group, &record, seeing)? else { continue };
-            if fits(&seen, group, &record, wanted, seeing) {
-                page.jobs.push(seen.into_line(&record, wanted.recorded, &mut runtime_infos));
-            }
-            if page.jobs.len() >= wanted.limit || scanned >= SCANNED_MAX {
-                page.next = group.to_string();
-                return Ok(page);
-            }
+    for found in linked_jobs::groups(node, &wanted.filter) {
+        let (group, record) = found?;
+        if group.unix_ms() < wanted.oldest_unix_ms {
+            return Ok(page);
         }
-        if is_last {
+        scanned += 1;
+        let Some(seen) = look(node, group, &record, seeing)? else { continue };
+        if fits(&seen, group, &record, wanted, seeing) {
+            page.jobs.push(seen.into_line(&record, wanted.recorded, &mut runtime_infos));
+        }
+        if page.jobs.len() >= wanted.limit || scanned >= SCANNED_MAX {
+            page.next = group.to_string();
             return Ok(page);
         }
     }
+    Ok(page)
 }
 
 /// Whether a group matches the filters that the store cannot check.

@@ -12,7 +12,7 @@ use crate::columns::order;
 use crate::columns::order::SortRow;
 use crate::describe;
 use crate::error::ApiError;
-use crate::handlers::jobs::{BATCH, ListContext, Seen, Wanted, fits, look, look_at_member};
+use crate::handlers::jobs::{ListContext, Seen, Wanted, fits, look, look_at_member};
 use crate::mlflow::linked_jobs;
 use api::error::ErrorBody;
 use api::job::{JobLine, JobPage};
@@ -25,40 +25,32 @@ const SORTED_MAX: usize = 100_000;
 /// A page of jobs. An array is one row, unless the jobs are sorted by what they have logged.
 pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobPage, ApiError> {
     let mut page = order::PageBuilder::new(&wanted.order, wanted.cursor.clone(), wanted.limit, unix_ms());
-    let mut filter = wanted.filter.clone();
     let mut scanned = 0;
-    'all: loop {
-        let groups = linked_jobs::groups(node, &filter, BATCH)?;
-        let is_last = groups.len() < BATCH;
-        for (group, record) in groups {
-            if group.unix_ms() < wanted.oldest_unix_ms {
-                break 'all;
-            }
-            filter.before = Some(group);
-            let mut push = |id: JobId, seen: Option<Seen>| {
-                scanned = counted(scanned)?;
-                if let Some(seen) = seen.filter(|seen| fits(seen, group, &record, wanted, seeing)) {
-                    page.push(&row(&seen.line, &record, seen.job.as_ref(), newest_first(id)), id);
-                }
-                Ok::<_, ApiError>(())
-            };
-            if let Some(matching) = &wanted.matching {
-                for &id in matching.range(JobId::only(group)..).take_while(|id| id.group == group) {
-                    push(id, look_at_member(id, &record, node.job(id)?, seeing))?;
-                }
-            } else if wanted.order.has_logged_columns() && is_array(&record) {
-                each_member(node, group, &record, None, |member, job| {
-                    let id = JobId { group, member };
-                    let job = Some(job).filter(|job| job.as_ref().is_none_or(|job| !job.marks.deleted));
-                    push(id, job.and_then(|job| look_at_member(id, &record, job, seeing)))?;
-                    Ok::<_, ApiError>(ControlFlow::Continue(()))
-                })?;
-            } else {
-                push(JobId::only(group), look(node, group, &record, seeing)?)?;
-            }
-        }
-        if is_last {
+    for found in linked_jobs::groups(node, &wanted.filter) {
+        let (group, record) = found?;
+        if group.unix_ms() < wanted.oldest_unix_ms {
             break;
+        }
+        let mut push = |id: JobId, seen: Option<Seen>| {
+            scanned = counted(scanned)?;
+            if let Some(seen) = seen.filter(|seen| fits(seen, group, &record, wanted, seeing)) {
+                page.push(&row(&seen.line, &record, seen.job.as_ref(), newest_first(id)), id);
+            }
+            Ok::<_, ApiError>(())
+        };
+        if let Some(matching) = &wanted.matching {
+            for &id in matching.range(JobId::only(group)..).take_while(|id| id.group == group) {
+                push(id, look_at_member(id, &record, node.job(id)?, seeing))?;
+            }
+        } else if wanted.order.has_logged_columns() && is_array(&record) {
+            each_member(node, group, &record, None, |member, job| {
+                let id = JobId { group, member };
+                let job = Some(job).filter(|job| job.as_ref().is_none_or(|job| !job.marks.deleted));
+                push(id, job.and_then(|job| look_at_member(id, &record, job, seeing)))?;
+                Ok::<_, ApiError>(ControlFlow::Continue(()))
+            })?;
+        } else {
+            push(JobId::only(group), look(node, group, &record, seeing)?)?;
         }
     }
     lines(node, page, wanted.recorded, seeing)
