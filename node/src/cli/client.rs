@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use api::job::{JobLine, JobPage};
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -140,6 +141,20 @@ impl Client {
     /// Sends a `GET` request and returns the JSON of the response.
     pub(crate) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, CliError> {
         self.json(Method::GET, path, None::<&()>).await
+    }
+
+    /// The jobs on all pages of a list.
+    pub(crate) async fn all_jobs(&mut self, path: &str, filters: &[(&str, &str)]) -> Result<Vec<JobLine>, CliError> {
+        let (mut jobs, mut after) = (Vec::new(), String::new());
+        loop {
+            let pairs = [filters, &[("limit", "1000"), ("after", &after)]].concat();
+            let page: JobPage = self.get(&format!("{path}{}", query(&pairs))).await?;
+            jobs.extend(page.jobs);
+            if page.next.is_empty() {
+                return Ok(jobs);
+            }
+            after = page.next;
+        }
     }
 
     /// Sends a `POST` request with a JSON body and returns the JSON of the response.
@@ -437,11 +452,11 @@ pub(crate) fn segment(text: &str) -> String {
 }
 
 /// A query string such as `?a=1&b=2`. Empty values are left out.
-pub(crate) fn query(pairs: &[(&str, String)]) -> String {
+pub(crate) fn query(pairs: &[(&str, impl AsRef<str>)]) -> String {
     let given: Vec<String> = pairs
         .iter()
-        .filter(|(_, value)| !value.is_empty())
-        .map(|(key, value)| format!("{key}={}", segment(value)))
+        .filter(|(_, value)| !value.as_ref().is_empty())
+        .map(|(key, value)| format!("{key}={}", segment(value.as_ref())))
         .collect();
     if given.is_empty() { String::new() } else { format!("?{}", given.join("&")) }
 }
@@ -464,6 +479,6 @@ mod tests {
     fn paths_and_queries_are_escaped() {
         assert_eq!(segment("0193-a/7 ä"), "0193-a%2F7%20%C3%A4");
         assert_eq!(query(&[("a", "x y".to_owned()), ("b", String::new())]), "?a=x%20y");
-        assert_eq!(query(&[]), "");
+        assert_eq!(query(&[("a", "")]), "");
     }
 }

@@ -5,20 +5,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::error::AtlasError;
-use crate::cli::client::{Client, query, segment};
+use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::jobs::follow;
 use crate::cli::output::Printer;
 use api::Done;
 use api::error::ErrorCode;
-use api::job::{JobDetails, JobLine, JobPage, JobStatus};
+use api::job::{JobDetails, JobStatus};
 
 /// Maximum time to wait until a job has stopped. A job has some seconds before it is killed, and its end must be
 /// written to the log.
 const STOPPED_MAX: Duration = Duration::from_secs(60);
-/// Number of jobs per request.
-const PAGE: &str = "1000";
 
 /// Finds a job. If there is none, the error has the text of Foundations.
 pub(crate) async fn find(client: &mut Client, job: &str, env: &str) -> Result<JobDetails, AtlasError> {
@@ -62,13 +60,14 @@ pub(crate) async fn stop(mut client: Client, config: &str, job: &str) -> Result<
 /// `foundations clear-queue`: stops all waiting jobs of all projects.
 pub(crate) async fn clear(mut client: Client) -> Result<Exit, AtlasError> {
     let mut removed = 0;
-    for line in all(&mut client, "/jobs", &[("state", "queued".to_owned()), ("all", "true".to_owned())]).await? {
+    // All pages are read before jobs are changed, because changes would move jobs between pages.
+    for line in client.all_jobs("/jobs", &[("state", "queued"), ("all", "true")]).await? {
         match &line.array {
             None if line.state == JobStatus::Queued => removed += stop_queued(&mut client, &line.id).await?,
             // Some jobs of the array wait while others run.
             Some(counts) if counts.queued > 0 && counts.queued < counts.total => {
                 let members = format!("/jobs/{}/members", segment(&line.id));
-                for member in all(&mut client, &members, &[("state", "queued".to_owned())]).await? {
+                for member in client.all_jobs(&members, &[("state", "queued")]).await? {
                     removed += stop_queued(&mut client, &member.id).await?;
                 }
             }
@@ -88,22 +87,6 @@ async fn stop_queued(client: &mut Client, id: &str) -> Result<u64, CliError> {
         Ok(_) => Ok(1),
         Err(error) if error.has_code(ErrorCode::Conflict) => Ok(0),
         Err(error) => Err(error),
-    }
-}
-
-/// Reads all pages of a list before jobs are changed, because changes would move jobs between pages.
-async fn all(client: &mut Client, path: &str, wanted: &[(&str, String)]) -> Result<Vec<JobLine>, CliError> {
-    let mut lines = Vec::new();
-    let mut after = String::new();
-    loop {
-        let mut pairs = vec![("limit", PAGE.to_owned()), ("after", after)];
-        pairs.extend(wanted.iter().cloned());
-        let page: JobPage = client.get(&format!("{path}{}", query(&pairs))).await?;
-        lines.extend(page.jobs);
-        after = page.next;
-        if after.is_empty() {
-            return Ok(lines);
-        }
     }
 }
 

@@ -118,17 +118,9 @@ impl Pages<'_> {
     }
 
     async fn members(&self, client: &mut Client, id: &str) -> Result<Vec<JobLine>, CliError> {
-        let (mut members, mut after) = (Vec::new(), String::new());
-        loop {
-            let state = self.filter.state.clone().unwrap_or_default();
-            let pairs = [("state", state), ("record", "1".to_owned()), ("limit", "1000".to_owned()), ("after", after)];
-            let page: JobPage = client.get(&format!("/jobs/{}/members{}", segment(id), query(&pairs))).await?;
-            members.extend(page.jobs.into_iter().filter(|job| self.is_on_node(job)));
-            if page.next.is_empty() {
-                return Ok(members);
-            }
-            after = page.next;
-        }
+        let filters = [("state", self.filter.state.as_deref().unwrap_or_default()), ("record", "1")];
+        let members = client.all_jobs(&format!("/jobs/{}/members", segment(id)), &filters).await?;
+        Ok(members.into_iter().filter(|job| self.is_on_node(job)).collect())
     }
 
     fn is_on_node(&self, job: &JobLine) -> bool {

@@ -9,20 +9,18 @@ use serde::{Deserialize, Serialize};
 
 use super::find_job::find_job;
 use crate::cli::args::GraphArgs;
-use crate::cli::client::{Client, query, segment};
+use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::time::length;
 use crate::cli::output::{Printer, table};
 use api::error::{ErrorBody, ErrorCode};
-use api::job::{JobDetails, JobLine, JobPage, JobStatus};
+use api::job::{JobDetails, JobLine, JobStatus};
 
 /// Name of the artifact.
 const ARTIFACT: &str = "foundations_stages.json";
 /// State of a stage that never ran, although its job has ended.
 const NOT_RUN: &str = "not run";
-/// Number of parts per request.
-const PAGE: &str = "500";
 
 /// The stages of a job. Unknown fields of newer packages are preserved for the JSON output.
 #[derive(Debug, Serialize, Deserialize)]
@@ -96,20 +94,11 @@ pub(crate) async fn graph(mut client: Client, args: &GraphArgs, output: Printer)
 /// The newest part of the job for each stage, by the uuid of the stage. The name of a part is `FUNCTION UUID/RUN`.
 async fn parts_of(client: &mut Client, job: &str) -> Result<BTreeMap<String, JobLine>, CliError> {
     let mut parts = BTreeMap::new();
-    let mut after = String::new();
-    loop {
-        let parameters = [("parent", job), ("all", "true"), ("limit", PAGE), ("after", &after)];
-        let parameters = parameters.map(|(name, value)| (name, value.to_owned()));
-        let page: JobPage = client.get(&format!("/jobs{}", query(&parameters))).await?;
-        for part in page.jobs {
-            let uuid = part.name.rsplit_once(' ').and_then(|(_, stage)| stage.split('/').next()).unwrap_or_default();
-            parts.entry(uuid.to_owned()).or_insert(part);
-        }
-        if page.next.is_empty() {
-            return Ok(parts);
-        }
-        after = page.next;
+    for part in client.all_jobs("/jobs", &[("parent", job), ("all", "true")]).await? {
+        let uuid = part.name.rsplit_once(' ').and_then(|(_, stage)| stage.split('/').next()).unwrap_or_default();
+        parts.entry(uuid.to_owned()).or_insert(part);
     }
+    Ok(parts)
 }
 
 /// Updates the states in the artifact with what the cluster knows about the job and its parts. The artifact is only
