@@ -76,14 +76,7 @@ pub(super) async fn download(url: &str, is_quiet: bool) -> Result<PathBuf, CliEr
 
 /// The last part of the path of a URL, decoded. `None` if it is no good name for a file.
 fn file_name(path: &str) -> Option<String> {
-    let mut parts = path.rsplit('/').next()?.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.unwrap_or(b'%'));
-        bytes.extend(part.bytes().skip(if byte.is_some() { 2 } else { 0 }));
-    }
-    let name = String::from_utf8(bytes).ok()?;
+    let name = percent_encoding::percent_decode_str(path.rsplit('/').next()?).decode_utf8().ok()?.into_owned();
     let is_plain = !name.starts_with('.') && !name.contains(|c: char| c == '/' || c == '\\' || c.is_control());
     (is_plain && (1..256).contains(&name.len())).then_some(name)
 }

@@ -26,7 +26,7 @@ type File = (String, ContentId, u64);
 
 pub(super) async fn handle(call: &MlflowCall, method: &str, path: &str, body: &mut Body) -> Result<Response> {
     let is_list = method == "GET" && path.is_empty();
-    let full_path = if is_list { call.fields().text("path")?.to_owned() } else { decode_path(path)? };
+    let full_path = if is_list { call.fields().text("path")?.to_owned() } else { decode_path(path) };
     let mut located = locate(call, &full_path);
     if matches!(located, Err(Error(Code::NotFound, _))) {
         call.node().replication().catch_up().await?;

@@ -34,7 +34,8 @@ pub(super) struct MlflowCall {
 impl MlflowCall {
     pub(super) fn new(mlflow: Arc<Mlflow>, caller: Caller, uri: &Uri) -> Result<Self> {
         let mut fields = json!({});
-        for (name, value) in query(uri)? {
+        let Query::<Vec<(String, String)>>(pairs) = Query::try_from_uri(uri).map_err(|it| invalid(it.body_text()))?;
+        for (name, value) in pairs {
             // A list repeats its name.
             match &mut fields[name] {
                 Value::Array(values) => values.push(value.into()),
@@ -105,15 +106,9 @@ impl MlflowCall {
     }
 }
 
-fn query(uri: &Uri) -> Result<Vec<(String, String)>> {
-    Query::try_from_uri(uri).map(|Query(pairs)| pairs).map_err(|rejection| invalid(rejection.body_text()))
-}
-
 /// Decodes the percent signs in a part of a path.
-pub(super) fn decode_path(text: &str) -> Result<String> {
-    let uri = format!("/?path={}", text.replace('+', "%2B").replace('&', "%26").replace('"', "%22"));
-    let mut pairs = query(&uri.parse().map_err(|_| invalid("the path is not valid"))?)?;
-    Ok(pairs.pop().unwrap_or_default().1)
+pub(super) fn decode_path(text: &str) -> String {
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// An id that all nodes derive from the same text.

@@ -251,7 +251,7 @@ pub(super) async fn set_tags(call: &MlflowCall, id: &str) -> MlflowReply {
 }
 
 pub(super) async fn delete_tag(call: &MlflowCall, id: &str, key: &str) -> MlflowReply {
-    let key = decode_path(key)?;
+    let key = decode_path(key);
     edit(call, id, |model| {
         model.tags.remove(&key).map(drop).ok_or_else(|| not_found(format!("No tag with key {key:?}")))
     })

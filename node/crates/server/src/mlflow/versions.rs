@@ -350,7 +350,7 @@ pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), Api
 /// The address of the files of a new version. The node never opens it; only clients do.
 async fn locate(call: &MlflowCall, version: &mut Version) -> Result<String> {
     let source = version.source.as_str();
-    if decode_path(source).as_deref().unwrap_or(source).split(['/', '\\']).any(|part| part == "..") {
+    if decode_path(source).split(['/', '\\']).any(|part| part == "..") {
         return Err(invalid(format!("Invalid model version source: '{source}'; it must not contain '..'")));
     }
     if let Some((run, path)) = source.strip_prefix("runs:/").and_then(|rest| rest.split_once('/')) {
