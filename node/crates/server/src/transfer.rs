@@ -95,9 +95,16 @@ fn check_content(wanted: Option<ContentId>, found: ContentId) -> Result<(), ApiE
     Err(ErrorBody::bad_input(message, "the file changed while it was sent; submit again").into())
 }
 
-/// A response with the content of a blob that is on this node. If the blob is damaged, it is first fetched again.
-pub(crate) async fn respond(node: &NodeHandle, id: ContentId, media_type: &str) -> Result<Response, ApiError> {
+/// A response with the content of a blob. If the blob is damaged or not on this node, it is first fetched.
+pub(crate) async fn respond(
+    node: &NodeHandle,
+    (id, size): (ContentId, u64),
+    media_type: &str,
+) -> Result<Response, ApiError> {
     let blobs = node.blobs().clone();
+    if blobs.has(id).is_none() {
+        node.replication().fetch_blob(id, size).await?;
+    }
     let size = blobs.has(id).ok_or(BlobError::Missing(id))?;
     let file = match blobs.open_blob_async(id).await {
         Err(BlobError::Corrupt(_)) => {

@@ -180,10 +180,7 @@ async fn file_content(node: &NodeHandle, id: &str, path: &str, is_output: bool) 
     let Some(proto::blob::FileKind::File { content, size, .. }) = kind else {
         return Err(ErrorBody::not_found(format!("job {job} has no file {path:?}"), "see the list of its files").into());
     };
-    if node.blobs().has(content).is_none() {
-        node.replication().fetch_blob(content, size).await?;
-    }
-    respond(node, content, media_type(path)).await
+    respond(node, (content, size), media_type(path)).await
 }
 
 /// The outputs of a job, or the files that were submitted. The manifest is empty if there are none.

@@ -128,8 +128,5 @@ pub(super) async fn list_of_run(call: &MlflowCall) -> MlflowReply {
 async fn download(call: &MlflowCall, run: Records, path: &str) -> Result<Response> {
     let file = files(call, run, path).await?.into_iter().find(|(file, ..)| file == path);
     let (_, content, size) = file.ok_or_else(|| not_found(format!("there is no artifact {path:?}")))?;
-    if call.node().blobs().has(content).is_none() {
-        call.node().replication().fetch_blob(content, size).await?;
-    }
-    Ok(transfer::respond(call.node(), content, media_type(path)).await?)
+    Ok(transfer::respond(call.node(), (content, size), media_type(path)).await?)
 }

@@ -76,10 +76,7 @@ pub(crate) async fn content(
             ErrorBody::not_found(format!("{reference} has no file {path:?}"), "see the list of its files").into()
         );
     };
-    if node.blobs().has(content).is_none() {
-        node.replication().fetch_blob(content, size).await?;
-    }
-    transfer::respond(node, content, transfer::media_type(&path)).await
+    transfer::respond(node, (content, size), transfer::media_type(&path)).await
 }
 
 /// The job that a request names, or else the calling job.

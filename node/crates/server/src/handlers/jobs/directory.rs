@@ -127,7 +127,7 @@ async fn content_once(
                 return Err(no_file(job, path));
             };
             stored.fetch(node, &[(content, size)], |_| {}).await?;
-            return respond(node, content, media_type(path)).await;
+            return respond(node, (content, size), media_type(path)).await;
         }
         _ => return Err(failed(LiveFileError::Problem(LiveFileProblem::Ended))),
     };

@@ -71,10 +71,7 @@ pub(crate) async fn diff(node: NodeHandle, Path(id): Path<String>) -> Result<Res
     let (group, job) = job_records(&node, id).await?;
     let checkout = group.submitted.as_ref().and_then(|submitted| submitted.spec.checkout.as_ref());
     if let Some(diff) = checkout.and_then(|checkout| checkout.diff) {
-        if node.blobs().has(diff.content).is_none() {
-            node.replication().fetch_blob(diff.content, diff.size).await?;
-        }
-        return transfer::respond(&node, diff.content, DIFF_TYPE).await;
+        return transfer::respond(&node, (diff.content, diff.size), DIFF_TYPE).await;
     }
     let tracked = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.tracked.as_ref());
     let record = tracked.and_then(|tracked| TrackingInfo::from(&tracked.summary).record).unwrap_or_default();

@@ -107,10 +107,7 @@ pub(crate) async fn artifact(node: NodeHandle, Path((id, file)): Path<(String, S
         let message = format!("job {id} has no artifact {file:?}");
         return Err(ErrorBody::not_found(message, "see its artifacts with: fnode job show").into());
     };
-    if node.blobs().has(content).is_none() {
-        node.replication().fetch_blob(content, size).await?;
-    }
-    transfer::respond(&node, content, media_type(&path)).await
+    transfer::respond(&node, (content, size), media_type(&path)).await
 }
 
 /// The files of a job's artifacts, with the names that the job gave them.
