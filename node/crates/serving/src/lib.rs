@@ -2,6 +2,7 @@
 //! The crate `controllers` starts the replicas and keeps the directory current. The rules of both are in
 //! `proto::service`, and `docs/design/services.md` explains the design.
 
+pub mod connections;
 pub mod directory;
 pub mod gateway;
 pub mod probe;

@@ -5,13 +5,13 @@
 //! The kernel reports the user of each connection. Connections of the owner have their own limit, so that other users
 //! and jobs cannot lock the owner out. Unauthenticated clients have strict limits in size and time.
 
+use serving::connections::{ConnectionCounts, CountedConnection};
 use serving::directory::Directory;
-use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -296,18 +296,8 @@ impl ApiListener {
         let responder = Arc::new(Responder::new(guard, users.clone(), shared));
         tasks.spawn(as_node(responder.mlflow.clone().end_abandoned_runs()));
         let server = HttpServer { responder, node, users, connections: TaskTracker::new(), closing };
-        let unix = async {
-            match &self.unix {
-                Some(listener) => server.accept_unix(listener, OWNER_SOCKET_LIMITS).await,
-                None => server.closed().await,
-            }
-        };
-        let shared = async {
-            match &self.shared {
-                Some(listener) => server.accept_unix(listener, SHARED_SOCKET_LIMITS).await,
-                None => server.closed().await,
-            }
-        };
+        let unix = server.accept_unix(self.unix.as_ref(), OWNER_SOCKET_LIMITS);
+        let shared = server.accept_unix(self.shared.as_ref(), SHARED_SOCKET_LIMITS);
         tokio::join!(unix, shared, server.accept_tcp(&self.tcp), server.accept_lab(self.lab.as_ref()));
         server.connections.close();
         let _ = tokio::join!(tokio::time::timeout(CLOSING_MAX, server.connections.wait()), serving.close());
@@ -377,56 +367,29 @@ impl Holders {
 }
 
 /// The connections of a listener, with their limits.
-#[derive(Clone)]
 struct Slots {
     limits: ListenerLimits,
     owner: Arc<Semaphore>,
-    others: Arc<Mutex<BTreeMap<Holders, usize>>>,
+    others: ConnectionCounts<Holders>,
 }
 
 /// Permission for one connection. Dropping it frees the slot.
 enum ConnectionSlot {
     Owner { _permit: OwnedSemaphorePermit },
-    Other { slots: Slots, holders: Holders },
+    Other { _counted: CountedConnection },
 }
 
 impl Slots {
     fn new(limits: ListenerLimits) -> Self {
-        Self { limits, owner: Arc::new(Semaphore::new(limits.owner)), others: Arc::default() }
+        Self { limits, owner: Arc::new(Semaphore::new(limits.owner)), others: ConnectionCounts::default() }
     }
 
     /// Reserves a slot for a connection. `None` if there are too many connections.
     async fn take(&self, holders: Holders) -> Option<ConnectionSlot> {
-        if holders == Holders::Owner {
-            return self
-                .owner
-                .clone()
-                .acquire_owned()
-                .await
-                .ok()
-                .map(|permit| ConnectionSlot::Owner { _permit: permit });
-        }
-        let mut taken = self.others.lock().unwrap_or_else(PoisonError::into_inner);
-        let all: usize = taken.values().sum();
-        let count = taken.get(&holders).copied().unwrap_or(0);
-        if all >= self.limits.others || count >= self.limits.each {
-            return None;
-        }
-        taken.insert(holders, count + 1);
-        Some(ConnectionSlot::Other { slots: self.clone(), holders })
-    }
-}
-
-impl Drop for ConnectionSlot {
-    fn drop(&mut self) {
-        let Self::Other { slots, holders } = self else { return };
-        let mut taken = slots.others.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = taken.get_mut(holders) {
-            *count -= 1;
-            if *count == 0 {
-                taken.remove(holders);
-            }
-        }
+        Some(match holders {
+            Holders::Owner => ConnectionSlot::Owner { _permit: self.owner.clone().acquire_owned().await.ok()? },
+            _ => ConnectionSlot::Other { _counted: self.others.take(holders, self.limits.each, self.limits.others)? },
+        })
     }
 }
 
@@ -443,20 +406,27 @@ impl HttpServer {
         let _ = self.closing.clone().wait_for(|&closing| closing).await;
     }
 
-    async fn accept_unix(&self, listener: &UnixListener, limits: ListenerLimits) {
-        let slots = Slots::new(limits);
+    /// The next connection of a listener. `None` when the server closes.
+    async fn next<T, F: Future<Output = io::Result<T>>>(&self, accept: impl Fn() -> F) -> Option<T> {
         loop {
             let accepted = tokio::select! {
-                () = self.closed() => return,
-                accepted = listener.accept() => accepted,
+                () = self.closed() => return None,
+                accepted = accept() => accepted,
             };
-            let (stream, peer) = match accepted.and_then(|(stream, _)| Ok((SocketPeer::of(&stream)?, stream))) {
-                Ok((peer, stream)) => (stream, peer),
-                Err(error) => {
-                    not_accepted(&error).await;
-                    continue;
-                }
-            };
+            match accepted {
+                Ok(connection) => return Some(connection),
+                Err(error) => tracing::debug!(%error, "cannot accept a connection to the API"),
+            }
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+        }
+    }
+
+    async fn accept_unix(&self, listener: Option<&UnixListener>, limits: ListenerLimits) {
+        let Some(listener) = listener else { return };
+        let slots = Slots::new(limits);
+        let accept =
+            || async { listener.accept().await.and_then(|(stream, _)| Ok((SocketPeer::of(&stream)?, stream))) };
+        while let Some((peer, stream)) = self.next(accept).await {
             let holders =
                 if self.node.jobs().is_from_job(&peer) { Holders::Jobs(peer.uid) } else { Holders::user(peer.uid) };
             if let Some(slot) = self.slot(&slots, holders).await {
@@ -469,53 +439,35 @@ impl HttpServer {
         let slots = Slots::new(LOOPBACK_LIMITS);
         // Some sandboxes do not report the users of sockets.
         let has_holders = listener.local_addr().is_ok_and(|addr| holder(addr, None).is_some());
-        loop {
-            let accepted = tokio::select! {
-                () = self.closed() => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, from)) => {
-                    let holder = holder(from, stream.local_addr().ok());
-                    let holders = holder.map_or(Holders::Unknown, |holder| Holders::user(holder.uid));
-                    let Some(slot) = self.slot(&slots, holders).await else { continue };
-                    // Small responses must not wait for a full TCP segment.
-                    let _ = stream.set_nodelay(true);
-                    let holder = holder.filter(|holder| holder.is_connected);
-                    let local = has_holders.then(|| LocalCaller {
-                        uid: holder.map(|holder| holder.uid),
-                        program: local_caller(holder, self.users.clone(), self.node.clone()).boxed().shared(),
-                    });
-                    self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), local, slot);
-                }
-                Err(error) => not_accepted(&error).await,
-            }
+        while let Some((stream, from)) = self.next(|| listener.accept()).await {
+            let holder = holder(from, stream.local_addr().ok());
+            let holders = holder.map_or(Holders::Unknown, |holder| Holders::user(holder.uid));
+            let Some(slot) = self.slot(&slots, holders).await else { continue };
+            // Small responses must not wait for a full TCP segment.
+            let _ = stream.set_nodelay(true);
+            let holder = holder.filter(|holder| holder.is_connected);
+            let local = has_holders.then(|| LocalCaller {
+                uid: holder.map(|holder| holder.uid),
+                program: local_caller(holder, self.users.clone(), self.node.clone()).boxed().shared(),
+            });
+            self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), local, slot);
         }
     }
 
     async fn accept_lab(&self, listener: Option<&LabListener>) {
         let Some(listener) = listener else { return };
         let slots = Slots::new(LAB_LIMITS);
-        loop {
-            let (accepted, tool) = tokio::select! {
-                () = self.closed() => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, from)) => {
-                    let Some(slot) = self.slot(&slots, Holders::Address(from.ip())).await else { continue };
-                    let _ = stream.set_nodelay(true);
-                    let (handshake, responder) = (listener.tls.accept(stream), self.responder.clone());
-                    self.connections.spawn(async move {
-                        if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
-                            let caller = Caller::Anonymous { is_tls: true };
-                            responder.serve(stream, caller, None, Some(from.ip()), tool).await;
-                        }
-                        drop(slot);
-                    });
+        while let Some(((stream, from), tool)) = self.next(|| listener.accept()).await {
+            let Some(slot) = self.slot(&slots, Holders::Address(from.ip())).await else { continue };
+            let _ = stream.set_nodelay(true);
+            let (handshake, responder) = (listener.tls.accept(stream), self.responder.clone());
+            self.connections.spawn(async move {
+                if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
+                    let caller = Caller::Anonymous { is_tls: true };
+                    responder.serve(stream, caller, None, Some(from.ip()), tool).await;
                 }
-                Err(error) => not_accepted(&error).await,
-            }
+                drop(slot);
+            });
         }
     }
 
@@ -543,11 +495,6 @@ impl HttpServer {
             drop(slot);
         });
     }
-}
-
-async fn not_accepted(error: &io::Error) {
-    tracing::debug!(%error, "cannot accept a connection to the API");
-    tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
 #[cfg(test)]

@@ -79,10 +79,10 @@ impl LabListener {
     }
 
     /// The next connection. If it has come to the port of a tool, that tool is returned too.
-    pub(crate) async fn accept(&self) -> (io::Result<(TcpStream, SocketAddr)>, Option<ToolOwner>) {
+    pub(crate) async fn accept(&self) -> io::Result<((TcpStream, SocketAddr), Option<ToolOwner>)> {
         tokio::select! {
-            accepted = self.tcp.accept() => (accepted, None),
-            (accepted, owner) = self.address.tools.accept() => (accepted, Some(owner)),
+            accepted = self.tcp.accept() => Ok((accepted?, None)),
+            (accepted, owner) = self.address.tools.accept() => Ok((accepted?, Some(owner))),
         }
     }
 }

@@ -4,7 +4,6 @@
 //!
 //! With TLS, the port still answers plain HTTP on loopback, so that jobs and local programs need no certificate.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -29,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::upstream::BUFFER_MAX;
 use super::{GatewayShared, OnChange, entry};
+use crate::connections::{ConnectionCounts, CountedConnection};
 
 /// The default port of the gateway.
 pub const GATEWAY_PORT: u16 = 4683;
@@ -75,7 +75,7 @@ pub(super) struct Client {
     pub(super) is_tls: bool,
     /// The two ends of its connection, the client first. `None` for callers inside of the daemon.
     pub(super) ends: Option<(SocketAddr, SocketAddr)>,
-    _places: Option<(OwnedSemaphorePermit, Option<OtherPlace>)>,
+    _places: Option<(OwnedSemaphorePermit, Option<CountedConnection>)>,
 }
 
 pub(super) struct Listener {
@@ -84,7 +84,8 @@ pub(super) struct Listener {
     port: Mutex<Port>,
     connections_max: usize,
     connections: Arc<Semaphore>,
-    others: Arc<Others>,
+    /// The connections from each address, without those of users.
+    others: ConnectionCounts<IpAddr>,
 }
 
 struct Port {
@@ -94,12 +95,6 @@ struct Port {
     close: Option<CancellationToken>,
     has_warned: bool,
 }
-
-/// The number of connections from each address, without those of users.
-#[derive(Default)]
-struct Others(Mutex<HashMap<IpAddr, usize>>);
-
-struct OtherPlace(Arc<Others>, IpAddr);
 
 impl Client {
     /// A caller inside of the daemon.
@@ -126,7 +121,7 @@ impl Listener {
             port: Mutex::new(Port { addr: config.addr, close: None, has_warned: false }),
             connections_max,
             connections: Arc::new(Semaphore::new(connections_max)),
-            others: Arc::default(),
+            others: ConnectionCounts::default(),
         }
     }
 
@@ -283,49 +278,9 @@ async fn identify(
     let (from, to) = (canonical(from), canonical(stream.local_addr().ok()?));
     let may_read = if from.ip().is_loopback() { (listener.is_user)(from, to).await } else { None };
     let is_user = may_read.is_some();
-    let place = if is_user { None } else { Some(listener.others.take(from.ip(), listener.connections_max)?) };
+    // One address may have a quarter of the connections, and all together three quarters.
+    let quarter = listener.connections_max / 4;
+    let place = if is_user { None } else { Some(listener.others.take(from.ip(), quarter, 3 * quarter)?) };
     let address = HeaderValue::from_str(&from.ip().to_string()).ok()?;
     Some(Client { is_user, may_read, address, is_tls: false, ends: Some((from, to)), _places: Some((permit, place)) })
-}
-
-impl Others {
-    /// One address may have a quarter of the `max` connections, and all together three quarters.
-    fn take(self: &Arc<Self>, ip: IpAddr, max: usize) -> Option<OtherPlace> {
-        let mut counts = self.counts();
-        if counts.values().sum::<usize>() >= max / 4 * 3 || counts.get(&ip).is_some_and(|&count| count >= max / 4) {
-            return None;
-        }
-        *counts.entry(ip).or_default() += 1;
-        Some(OtherPlace(self.clone(), ip))
-    }
-
-    fn counts(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for OtherPlace {
-    fn drop(&mut self) {
-        let mut counts = self.0.counts();
-        if let Some(count) = counts.remove(&self.1).filter(|&count| count > 1) {
-            counts.insert(self.1, count - 1);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn strangers_cannot_take_all_connections() {
-        let others = Arc::new(Others::default());
-        let take = |host: u8| others.take(Ipv4Addr::new(192, 0, 2, host).into(), 8);
-        let mut places: Vec<_> = [1, 1, 1, 2, 2, 3, 3, 4].into_iter().filter_map(take).collect();
-        assert_eq!(places.len(), 6);
-        places.pop();
-        assert!(take(1).is_none() && take(4).is_some());
-        places.clear();
-        assert!(others.counts().is_empty());
-    }
 }
