@@ -36,7 +36,7 @@ use crate::error::ApiError;
 use crate::http::access::{Access, Found};
 use crate::mlflow::{self, Mlflow};
 use crate::page::origins::ToolOwner;
-use crate::page::{assets, tools};
+use crate::page::{assets, tool_login, tools};
 use crate::people::audit::Visit;
 use crate::routes::router;
 use crate::state::RouterState;
@@ -198,10 +198,15 @@ impl Responder {
 
     /// These functions find the tool first, and then check the person themselves.
     async fn call_tool(&self, tool: ToolOwner, is_tls: bool, request: Request<Incoming>) -> Response {
-        match tool {
-            ToolOwner::Job(job) => tools::respond_in_lab(&self.shared, &self.users, job, request).await,
-            ToolOwner::Workspace(label) => browser::respond(&self.shared, &self.users, &label, is_tls, request).await,
-        }
+        let (Self { shared, users, .. }, is_navigation) = (self, tool_login::is_navigation(request.headers()));
+        let (response, screen) = match tool {
+            ToolOwner::Job(job) => (tools::admit_and_forward(shared, users, job, request).await, format!("tool/{job}")),
+            ToolOwner::Workspace(label) => {
+                (browser::admit_and_forward(shared, users, &label, is_tls, request).await, "workspaces".to_owned())
+            }
+        };
+        let screen = shared.page.lab.as_ref().filter(|_| is_tls).map(|lab| format!("{}/#/{screen}", lab.url));
+        response.unwrap_or_else(|error| tool_login::refusal(&error, is_navigation, screen.as_deref()))
     }
 
     async fn call_mlflow(

@@ -166,20 +166,7 @@ pub(crate) async fn link(
 }
 
 /// Answers a request to the origin that the tool of `job` has in the lab.
-pub(crate) async fn respond_in_lab(
-    shared: &RouterState,
-    users: &Arc<Users>,
-    job: JobId,
-    request: Request<Incoming>,
-) -> Response {
-    let is_navigation = tool_login::is_navigation(request.headers());
-    admit_and_forward(shared, users, job, request).await.unwrap_or_else(|error| {
-        let screen = shared.page.lab.as_ref().map(|lab| format!("{}/#/tool/{job}", lab.url));
-        tool_login::refusal(&error, is_navigation, screen.as_deref())
-    })
-}
-
-async fn admit_and_forward(
+pub(crate) async fn admit_and_forward(
     shared: &RouterState,
     users: &Arc<Users>,
     job: JobId,

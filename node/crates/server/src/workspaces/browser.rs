@@ -70,21 +70,7 @@ pub(crate) fn label(headers: &HeaderMap) -> Option<String> {
     label.contains('.').then(|| label.to_owned())
 }
 
-pub(crate) async fn respond(
-    shared: &RouterState,
-    users: &Arc<Users>,
-    label: &str,
-    is_tls: bool,
-    request: Request<Incoming>,
-) -> Response {
-    let is_navigation = tool_login::is_navigation(request.headers());
-    admit_and_forward(shared, users, label, is_tls, request).await.unwrap_or_else(|error| {
-        let screen = shared.page.lab.as_ref().filter(|_| is_tls).map(|lab| format!("{}/#/workspaces", lab.url));
-        tool_login::refusal(&error, is_navigation, screen.as_deref())
-    })
-}
-
-async fn admit_and_forward(
+pub(crate) async fn admit_and_forward(
     shared: &RouterState,
     users: &Arc<Users>,
     label: &str,
