@@ -2,8 +2,8 @@
 //! started or ended, for webhooks. The event loop reports here and never waits for the server.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use proto::erasure::RUN_DOCUMENTS;
 use proto::record::{GroupRecord, Record, RecordKey, Tally};
@@ -13,6 +13,7 @@ use proto::{Collection, DocumentKey, GroupId, JobId};
 use tokio::sync::{broadcast, watch};
 
 use crate::recent_ends::RecentEnds;
+use crate::spawn::lock;
 
 /// The batches of journals, in one collection for each depth of each journal.
 pub(crate) const BATCHES: Collection<String> = Collection::plain("journal");
@@ -122,7 +123,8 @@ impl Changes {
                     self.journals.send_replace(());
                 }
                 (RecordKey::Document(key), _) if proto::people::PEOPLE.covers(key) => {
-                    self.people_names().take_if(|names| names.insert(key.name.clone()) && names.len() > CHANGES_MAX);
+                    lock(&self.people_names)
+                        .take_if(|names| names.insert(key.name.clone()) && names.len() > CHANGES_MAX);
                     self.people.send_modify(|count| *count += 1);
                 }
                 (RecordKey::Document(key), _) if key.collection == RUN_DOCUMENTS => {
@@ -138,14 +140,14 @@ impl Changes {
     }
 
     pub(crate) fn note_job(&self, job: JobId) {
-        self.jobs().take_if(|jobs| jobs.insert(job) && jobs.len() > CHANGED_MAX);
+        lock(&self.jobs).take_if(|jobs| jobs.insert(job) && jobs.len() > CHANGED_MAX);
     }
 
     /// Notes that any record may have changed, as after the installation of a snapshot.
     pub(crate) fn note_all(&self) {
         self.count.fetch_add(1, Ordering::Relaxed);
-        *self.jobs() = None;
-        *self.people_names() = None;
+        *lock(&self.jobs) = None;
+        *lock(&self.people_names) = None;
         self.people.send_modify(|count| *count += 1);
         let _ = self.all.send(Change::Anything);
     }
@@ -155,11 +157,11 @@ impl Changes {
     }
 
     pub(crate) fn take_jobs(&self) -> Option<BTreeSet<JobId>> {
-        self.jobs().replace(BTreeSet::new())
+        lock(&self.jobs).replace(BTreeSet::new())
     }
 
     pub(crate) fn take_people(&self) -> Option<BTreeSet<String>> {
-        self.people_names().replace(BTreeSet::new())
+        lock(&self.people_names).replace(BTreeSet::new())
     }
 
     pub(crate) fn transitions(&self) -> broadcast::Receiver<Transition> {
@@ -179,21 +181,13 @@ impl Changes {
         } else {
             return;
         };
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = lock(&self.recent);
         if !recent.contains(&transition) {
             recent.push_front(transition);
             recent.truncate(RECENT_MAX);
             // Sending fails if nobody listens.
             let _ = self.transitions.send(transition);
         }
-    }
-
-    fn people_names(&self) -> MutexGuard<'_, Option<BTreeSet<String>>> {
-        self.people_names.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn jobs(&self) -> MutexGuard<'_, Option<BTreeSet<JobId>>> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -13,7 +13,7 @@ mod upload_queue;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use proto::JobId;
@@ -27,7 +27,7 @@ use self::upload_queue::{Subject, UploadQueue, UploadTask};
 use crate::context::{CLUSTER_LOG_TARGET, Context, unix_ms};
 pub use crate::peer_messages::payloads::Archived;
 use crate::replication::Replication;
-use crate::spawn::sleep_until;
+use crate::spawn::{lock, sleep_until};
 use objects::{Objects, Place, StorageError, Why};
 
 /// Maximum number of uploads at the same time.
@@ -143,10 +143,6 @@ impl Uploads {
         Ok(Self { queue: UploadQueue::open(dir)?, outages: Mutex::default(), wake: Notify::new() })
     }
 
-    fn outages(&self) -> MutexGuard<'_, BTreeMap<Place, Down>> {
-        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds an upload to the queue. It survives a restart.
     fn enqueue(&self, subject: Subject, place: Place) {
         if let Err(error) = self.queue.add(UploadTask::new(subject, place, unix_ms())) {
@@ -158,19 +154,19 @@ impl Uploads {
     /// The place and the last error of a job whose upload is in the queue.
     fn queued_upload(&self, job: JobId) -> Option<Archived> {
         let (place, why) = self.queue.of_job(job)?;
-        let why = why.or_else(|| self.outages().get(&place).map(|down| down.line.clone()));
+        let why = why.or_else(|| lock(&self.outages).get(&place).map(|down| down.line.clone()));
         Some(Archived::Queued { place: place.to_string(), why })
     }
 
     /// Whether a request to `place` makes sense now. False for some time after an error.
     fn may_ask(&self, place: &Place) -> bool {
-        self.outages().get(place).is_none_or(|down| down.until <= Instant::now())
+        lock(&self.outages).get(place).is_none_or(|down| down.until <= Instant::now())
     }
 
     /// Takes the next task that is due.
     fn next(&self) -> Option<UploadTask> {
         let now = Instant::now();
-        let mut outages = self.outages();
+        let mut outages = lock(&self.outages);
         let task =
             self.queue.take(now, |place| outages.get(place).is_none_or(|down| !down.is_tried && down.until <= now))?;
         if let Some(down) = outages.get_mut(&task.place) {
@@ -205,7 +201,7 @@ impl Uploads {
 
     /// Records whether a place works. `None` if the task has shown nothing about the place.
     fn note_place(&self, place: Place, result: Option<Result<(), String>>) {
-        let mut outages = self.outages();
+        let mut outages = lock(&self.outages);
         match result {
             Some(Ok(())) => {
                 if outages.remove(&place).is_some() {
@@ -232,7 +228,7 @@ impl Uploads {
 
     /// The time at which the next task may be due.
     fn due(&self) -> Option<Instant> {
-        let outages = self.outages();
+        let outages = lock(&self.outages);
         self.queue.due(|place| match outages.get(place) {
             Some(down) if down.is_tried => None,
             Some(down) => Some(down.until),
@@ -345,7 +341,7 @@ mod tests {
         assert!(uploads.next().is_none(), "no requests are sent for some time after an error");
         assert!(!uploads.may_ask(&place) && uploads.due().is_some());
         // The waiting time is over, so one task tries again.
-        uploads.outages().get_mut(&place).unwrap().until = Instant::now();
+        lock(&uploads.outages).get_mut(&place).unwrap().until = Instant::now();
         let second = uploads.next().expect("one task tries again");
         assert!(uploads.next().is_none() && uploads.due().is_none(), "the other tasks wait for it");
         uploads.on_task_result(second, Ran::Delivered);

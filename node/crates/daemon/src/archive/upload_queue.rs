@@ -1,11 +1,12 @@
 //! The queue of uploads to object stores. It is kept in memory, and in one small file for each task, so that it
 //! survives a restart.
 
+use crate::spawn::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use proto::{AttemptId, CacheKey, ContentId, JobId};
 use serde::{Deserialize, Serialize};
@@ -121,16 +122,12 @@ impl UploadQueue {
         Ok(Self { dir, tasks: Mutex::new(tasks) })
     }
 
-    fn tasks(&self) -> MutexGuard<'_, BTreeMap<String, QueueEntry>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a task. Tasks for jobs are durable when this returns. A crash of the machine can lose tasks for cached
     /// results.
     pub(crate) fn add(&self, task: UploadTask) -> io::Result<()> {
         let name = task.file_name();
         let written = self.write(&task, matches!(task.subject, Subject::Job(_)));
-        self.tasks().insert(name, QueueEntry { task, next: Instant::now(), line: None, is_taken: false });
+        lock(&self.tasks).insert(name, QueueEntry { task, next: Instant::now(), line: None, is_taken: false });
         written
     }
 
@@ -148,14 +145,14 @@ impl UploadQueue {
         let task = UploadTask { done, ..task.clone() };
         // If this fails, some files may be uploaded twice.
         let _ = self.write(&task, false);
-        if let Some(entry) = self.tasks().get_mut(&task.file_name()) {
+        if let Some(entry) = lock(&self.tasks).get_mut(&task.file_name()) {
             entry.task.done = done;
         }
     }
 
     /// Takes the task that has waited longest, of those that are due and whose place is accepted by `may_try`.
     pub(crate) fn take(&self, now: Instant, may_try: impl Fn(&Place) -> bool) -> Option<UploadTask> {
-        let mut tasks = self.tasks();
+        let mut tasks = lock(&self.tasks);
         let due = tasks.values_mut().filter(|entry| !entry.is_taken && entry.next <= now && may_try(&entry.task.place));
         let entry = due.min_by_key(|entry| (entry.next, entry.task.since_unix_ms))?;
         entry.is_taken = true;
@@ -164,7 +161,7 @@ impl UploadQueue {
 
     /// Returns a task to the queue, to be tried again at `next`.
     pub(crate) fn put_back(&self, task: &UploadTask, next: Instant, line: Option<String>) {
-        if let Some(entry) = self.tasks().get_mut(&task.file_name()) {
+        if let Some(entry) = lock(&self.tasks).get_mut(&task.file_name()) {
             entry.is_taken = false;
             entry.next = next;
             if line.is_some() {
@@ -176,7 +173,7 @@ impl UploadQueue {
 
     /// Removes a task that is complete.
     pub(crate) fn remove(&self, task: &UploadTask) {
-        self.tasks().remove(&task.file_name());
+        lock(&self.tasks).remove(&task.file_name());
         if let Err(error) = fs::remove_file(self.dir.join(task.file_name()))
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -186,7 +183,7 @@ impl UploadQueue {
 
     /// Makes the uploads of jobs due that have just ended. Returns whether there are any.
     pub(crate) fn hurry(&self, ended: impl Iterator<Item = JobId>) -> bool {
-        let mut tasks = self.tasks();
+        let mut tasks = lock(&self.tasks);
         if tasks.is_empty() {
             return false;
         }
@@ -204,18 +201,18 @@ impl UploadQueue {
 
     /// The time at which the next task is due. `place_due` returns the time from which a place can be used.
     pub(crate) fn due(&self, place_due: impl Fn(&Place) -> Option<Instant>) -> Option<Instant> {
-        let tasks = self.tasks();
+        let tasks = lock(&self.tasks);
         let waiting = tasks.values().filter(|entry| !entry.is_taken);
         waiting.filter_map(|entry| Some(entry.next.max(place_due(&entry.task.place)?))).min()
     }
 
     pub(crate) fn jobs(&self) -> Vec<JobId> {
-        self.tasks().values().filter_map(|entry| entry.task.subject.job()).collect()
+        lock(&self.tasks).values().filter_map(|entry| entry.task.subject.job()).collect()
     }
 
     /// The place to which a job is uploaded, and the last error.
     pub(crate) fn of_job(&self, job: JobId) -> Option<(Place, Option<String>)> {
-        let tasks = self.tasks();
+        let tasks = lock(&self.tasks);
         let entry = tasks.values().find(|entry| entry.task.subject.job() == Some(job))?;
         Some((entry.task.place.clone(), entry.line.clone()))
     }
@@ -265,7 +262,11 @@ mod tests {
         assert_eq!((first.subject.clone(), first.done, first.since_unix_ms), (job.subject.clone(), 32, 5));
         again.remove(&first);
         assert_eq!(open().jobs(), []);
-        assert_eq!(open().tasks().len(), 1, "the cached result is still in the queue, and the damaged file is ignored");
+        assert_eq!(
+            lock(&open().tasks).len(),
+            1,
+            "the cached result is still in the queue, and the damaged file is ignored"
+        );
     }
 
     #[test]

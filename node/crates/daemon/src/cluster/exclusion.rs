@@ -1,8 +1,9 @@
 //! Handles the case that the other members of the cluster reject this node. Its users then see the reason.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use crate::context::Context;
+use crate::spawn::lock;
 
 /// Why the other members of a cluster reject a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +43,13 @@ impl Membership {
 
     /// Why the other members reject this node. `None` while they accept it.
     pub(crate) fn exclusion(&self) -> Option<Exclusion> {
-        *self.lock()
+        *lock(&self.exclusion)
     }
 
     /// Records that the other members reject this node, and informs its users. If the node was removed, this is also
     /// written to disk for the next start.
     pub(crate) fn exclude(&self, why: Exclusion) {
-        let mut exclusion = self.lock();
+        let mut exclusion = lock(&self.exclusion);
         if *exclusion == Some(why) || *exclusion == Some(Exclusion::Removed) {
             return;
         }
@@ -64,10 +65,6 @@ impl Membership {
 
     /// Records that a member has accepted this node.
     pub(crate) fn on_admitted(&self) {
-        self.lock().take_if(|why| *why == Exclusion::TicketNeeded);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Exclusion>> {
-        self.exclusion.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.exclusion).take_if(|why| *why == Exclusion::TicketNeeded);
     }
 }

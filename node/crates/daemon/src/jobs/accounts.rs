@@ -9,14 +9,15 @@ use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use rustix::fs::Mode;
 
 use crate::home::Home;
+use crate::spawn::lock;
 use exec::protocol::Account;
 
 /// Lowest user ID of people. Lower ones belong to services of the machine, and jobs must not get their rights.
@@ -88,7 +89,7 @@ impl Accounts {
 
     /// Whether [`Self::of`] can return without a lookup.
     pub(crate) fn is_known(&self, name: &str) -> bool {
-        !self.are_used() || self.known().get(name).is_some_and(|(since, _)| since.elapsed() < KNOWN_MAX)
+        !self.are_used() || lock(&self.known).get(name).is_some_and(|(since, _)| since.elapsed() < KNOWN_MAX)
     }
 
     /// The user as which jobs of `name` run. `None` if it is the node's own user. The lookup may ask a server in the
@@ -98,19 +99,15 @@ impl Accounts {
             return None;
         }
         if self.is_known(name) {
-            return self.known().get(name).and_then(|(_, user)| user.clone());
+            return lock(&self.known).get(name).and_then(|(_, user)| user.clone());
         }
         let user = choose(self.rule, name, look_up(name).map(without_unusable_home), self.strangers);
-        let mut known = self.known();
+        let mut known = lock(&self.known);
         if known.len() >= NAMES_MAX {
             known.clear();
         }
         known.insert(name.to_owned(), (Instant::now(), user.clone()));
         user
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Option<User>)>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

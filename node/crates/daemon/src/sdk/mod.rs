@@ -5,12 +5,13 @@
 
 mod bytecode;
 
+use crate::spawn::lock;
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rust_embed::RustEmbed;
@@ -73,7 +74,7 @@ impl Unpacked {
 
     /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first.
     pub(crate) fn path(self: &Arc<Self>) -> &Path {
-        let mut last = self.lock();
+        let mut last = lock(&self.last_check);
         let age = last.at.elapsed();
         if age >= CHECKED_FOR {
             if let Err(error) = self.check(&mut last.files) {
@@ -91,14 +92,14 @@ impl Unpacked {
     /// Checks the package like [`Self::path`], and returns the time at which that check expires.
     pub(crate) fn checked_until(self: &Arc<Self>) -> Instant {
         self.path();
-        self.lock().at + CHECKED_FOR
+        lock(&self.last_check).at + CHECKED_FOR
     }
 
     /// Renews the last check if no file has changed. Otherwise that check expires, and a job restores the files. Blocks.
     fn check_ahead(&self) {
         let began = Instant::now();
         let found = file_stats::look(&self.place);
-        let mut last = self.lock();
+        let mut last = lock(&self.last_check);
         if found.is_ok_and(|found| found == last.files) {
             (last.at, last.has_next) = (last.at.max(began), false);
         }
@@ -127,17 +128,13 @@ impl Unpacked {
             let (name, compiled) = compiler.compile(&name, &source.data)?;
             let path = self.place.join(&name);
             // A check must not find the file before its stat is known.
-            let mut last = self.lock();
+            let mut last = lock(&self.last_check);
             // The directory may exist already. Other errors also make the write fail.
             let _ = path.parent().map(fs::create_dir);
             let stat = FileStat::from(&write_read_only(&path, &compiled)?.metadata()?);
             last.files.insert(name, stat);
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LastCheck> {
-        self.last_check.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn check(&self, files: &mut FileStats) -> io::Result<()> {
@@ -267,7 +264,7 @@ mod tests {
         let (changed, unchanged) = printed.trim().split_once('\n').unwrap();
         fs::set_permissions(changed, Permissions::from_mode(0o644)).unwrap();
         package.python_jobs.store(COMPILED_AFTER_JOBS, Ordering::Relaxed);
-        package.check(&mut package.lock().files).unwrap();
+        package.check(&mut lock(&package.last_check).files).unwrap();
         assert_eq!(package.python_jobs.load(Ordering::Relaxed), 0, "the package is compiled again");
         assert!(!Path::new(changed).exists() && Path::new(unchanged).exists());
     }
@@ -277,9 +274,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let package = Unpacked::open(dir.path()).unwrap();
         let before = Instant::now();
-        package.lock().at = before.checked_sub(CHECKED_FOR).unwrap();
+        lock(&package.last_check).at = before.checked_sub(CHECKED_FOR).unwrap();
         package.check_ahead();
-        assert!(package.lock().at >= before);
+        assert!(lock(&package.last_check).at >= before);
     }
 
     #[test]
@@ -300,7 +297,7 @@ mod tests {
             } else {
                 // Pretend that the last job started a while ago.
                 let earlier = Instant::now().checked_sub(CHECKED_FOR).unwrap();
-                package.lock().at = earlier;
+                lock(&package.last_check).at = earlier;
                 package.check_ahead();
             }
             let before = Instant::now();

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use api::error::{ErrorBody, ErrorCode};
 use api::page::Role;
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
+use daemon::spawn::lock;
 use daemon::unix_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
@@ -83,7 +84,7 @@ impl Sessions {
 
     /// Creates a secret. Blocks.
     pub(crate) fn grant(&self, person: Person, purpose: Purpose, lifetime: Duration) -> Result<String, ErrorBody> {
-        let (mut grants, now) = (self.grants(), unix_ms());
+        let (mut grants, now) = (lock(&self.grants), unix_ms());
         grants.retain(|_, grant| grant.expires_unix_ms > now);
         let own: Vec<_> = grants.iter().filter(|(_, grant)| grant.person.user == person.user).collect();
         let first = own.iter().min_by_key(|(_, grant)| grant.expires_unix_ms).map(|(hash, _)| (*hash).clone());
@@ -109,7 +110,7 @@ impl Sessions {
     /// Exchanges a code for the cookie and the key of a new session. Blocks.
     pub(crate) fn log_in(&self, code: &str) -> Result<(String, String), ErrorBody> {
         let grant = self.find(code).filter(|grant| grant.purpose == Purpose::Code);
-        let Some(grant) = grant.and_then(|_| self.grants().remove(&hash(code))) else {
+        let Some(grant) = grant.and_then(|_| lock(&self.grants).remove(&hash(code))) else {
             let message = "this link has expired or was already used";
             return Err(ErrorBody::new(ErrorCode::Unauthorized, message, "get a new one with: fnode page"));
         };
@@ -141,19 +142,19 @@ impl Sessions {
 
     /// Like [`Self::person`], for a secret that works only once.
     pub(crate) fn take(&self, secret: &str, purpose: &Purpose) -> Option<Person> {
-        self.person(secret, purpose).filter(|_| self.grants().remove(&hash(secret)).is_some())
+        self.person(secret, purpose).filter(|_| lock(&self.grants).remove(&hash(secret)).is_some())
     }
 
     /// Ends the session of a browser's request. Blocks.
     pub(crate) fn log_out(&self, headers: &HeaderMap) -> Result<(), ErrorBody> {
-        let mut grants = self.grants();
+        let mut grants = lock(&self.grants);
         grants.remove(&hash(self.cookie(headers).unwrap_or_default()));
         self.save(&grants)
     }
 
     /// Ends all secrets of `user`, or of everybody if it is empty. Returns their number. Blocks.
     pub(crate) fn end(&self, user: &str) -> Result<usize, ErrorBody> {
-        let mut grants = self.grants();
+        let mut grants = lock(&self.grants);
         let count = grants.extract_if(.., |_, grant| user.is_empty() || grant.person.user == user).count();
         // This fails if no stream is open.
         let _ = self.endings.send(user.to_owned());
@@ -173,7 +174,7 @@ impl Sessions {
     }
 
     fn find(&self, secret: &str) -> Option<Grant> {
-        self.grants().get(&hash(secret)).filter(|grant| grant.expires_unix_ms > unix_ms()).cloned()
+        lock(&self.grants).get(&hash(secret)).filter(|grant| grant.expires_unix_ms > unix_ms()).cloned()
     }
 
     fn save(&self, grants: &BTreeMap<String, Grant>) -> Result<(), ErrorBody> {
@@ -181,10 +182,6 @@ impl Sessions {
             let message = format!("cannot write {}: {error}", self.path.display());
             ErrorBody::new(ErrorCode::DiskFull, message, "free some space and try again")
         })
-    }
-
-    fn grants(&self) -> MutexGuard<'_, BTreeMap<String, Grant>> {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,12 +1,13 @@
 //! Ends the runs that a job leaves open, for example because it was killed. The node that created them does this.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::job::JobStatus;
 use daemon::jobs::clients::client_runs::is_client_run;
 use daemon::jobs::clients::receive::Addition;
+use daemon::spawn::lock;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::JobId;
 use proto::job::Ending;
@@ -32,12 +33,8 @@ pub(super) struct FurtherRuns {
 }
 
 impl FurtherRuns {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobId, BTreeSet<JobId>>> {
-        self.by_job.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn add(&self, job: JobId, run: JobId) {
-        let mut by_job = self.lock();
+        let mut by_job = lock(&self.by_job);
         let runs = by_job.entry(job).or_default();
         if runs.insert(run) && runs.len() > RUNS_MAX {
             runs.pop_first();
@@ -62,11 +59,11 @@ impl FurtherRuns {
 
     /// Forgets the jobs that have ended, and returns the endings for their open runs. Blocks.
     fn take_abandoned(&self, node: &NodeHandle) -> Result<Vec<(JobId, Ending)>, NodeError> {
-        let (jobs, mut endings): (Vec<JobId>, _) = (self.lock().keys().copied().collect(), Vec::new());
+        let (jobs, mut endings): (Vec<JobId>, _) = (lock(&self.by_job).keys().copied().collect(), Vec::new());
         for id in jobs {
             let job = Records::read(node, id)?.map(|job| (job.line.state, job.line.started_unix_ms));
             let (state, started) = job.unwrap_or((JobStatus::Stopped, None));
-            let runs = if state.is_final() { self.lock().remove(&id) } else { None };
+            let runs = if state.is_final() { lock(&self.by_job).remove(&id) } else { None };
             for run in runs.into_iter().flatten() {
                 let ending = match state {
                     JobStatus::Stopped => Ending::Stopped,
@@ -95,7 +92,7 @@ impl Mlflow {
         let this = self.clone();
         let _ = blocking(move || this.further_runs.recover(&this.node)).await;
         loop {
-            if self.further_runs.lock().is_empty() {
+            if lock(&self.further_runs.by_job).is_empty() {
                 self.further_runs.added.notified().await;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;

@@ -2,11 +2,11 @@
 //! point of each of its metrics; the run has all of them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use daemon::jobs::clients::receive::Addition;
-use daemon::spawn;
+use daemon::spawn::{self, lock};
 use daemon::{NodeHandle, unix_ms};
 use metrics::Point;
 use proto::Collection;
@@ -71,12 +71,8 @@ pub(super) struct ModelMetric {
 pub(super) struct PendingMetrics(Mutex<BTreeMap<String, Vec<ModelMetric>>>);
 
 impl PendingMetrics {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<ModelMetric>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add_to(&self, model: &mut LoggedModel) {
-        self.lock().get(&model.id).into_iter().flatten().for_each(|metric| metric.clone().add_to(&mut model.metrics));
+        lock(&self.0).get(&model.id).into_iter().flatten().for_each(|metric| metric.clone().add_to(&mut model.metrics));
     }
 }
 
@@ -277,10 +273,10 @@ pub(super) async fn add_metrics(call: &MlflowCall, metrics: Vec<(&str, ModelMetr
         if stored(call.node(), id).and_then(|model| call.check_right(&model.user, "model")).is_err() {
             continue;
         }
-        if call.mlflow.model_metrics.lock().len() >= PENDING_MAX {
+        if lock(&call.mlflow.model_metrics.0).len() >= PENDING_MAX {
             write_metrics(&call.mlflow).await?;
         }
-        let mut pending = call.mlflow.model_metrics.lock();
+        let mut pending = lock(&call.mlflow.model_metrics.0);
         if pending.is_empty() {
             let mlflow = call.mlflow.clone();
             spawn::task(crate::auth::rights::as_node(async move {
@@ -296,7 +292,7 @@ pub(super) async fn add_metrics(call: &MlflowCall, metrics: Vec<(&str, ModelMetr
 
 pub(super) async fn write_metrics(mlflow: &Mlflow) -> Result<()> {
     let _editing = mlflow.editing.lock().await;
-    let (pending, mut events) = (std::mem::take(&mut *mlflow.model_metrics.lock()), Vec::new());
+    let (pending, mut events) = (std::mem::take(&mut *lock(&mlflow.model_metrics.0)), Vec::new());
     for (id, metrics) in pending {
         let mut model = stored(&mlflow.node, &id)?;
         metrics.into_iter().for_each(|metric| metric.add_to(&mut model.metrics));

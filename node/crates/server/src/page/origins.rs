@@ -5,13 +5,14 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::task::Poll;
 
 use api::error::{ErrorBody, ErrorCode};
 use axum::http::HeaderMap;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::uri::Authority;
+use daemon::spawn::lock;
 use futures::task::AtomicWaker;
 use proto::JobId;
 use proto::workspace::is_name;
@@ -86,7 +87,7 @@ impl ToolOrigins {
     pub(crate) async fn accept(&self) -> (io::Result<(TcpStream, SocketAddr)>, ToolOwner) {
         std::future::poll_fn(|context| {
             self.acceptor.register(context.waker());
-            for (owner, listener) in &*self.ports() {
+            for (owner, listener) in &*lock(&self.ports) {
                 if let Poll::Ready(accepted) = listener.poll_accept(context) {
                     return Poll::Ready((accepted, owner.clone()));
                 }
@@ -97,7 +98,7 @@ impl ToolOrigins {
     }
 
     fn open_port(&self, owner: &ToolOwner) -> io::Result<u16> {
-        let mut ports = self.ports();
+        let mut ports = lock(&self.ports);
         let known = ports.iter().position(|(known, _)| known == owner);
         let listener = match known.and_then(|at| ports.remove(at)) {
             Some((_, listener)) => listener,
@@ -112,10 +113,6 @@ impl ToolOrigins {
         ports.truncate(PORTS_MAX);
         self.acceptor.wake();
         Ok(port)
-    }
-
-    fn ports(&self) -> MutexGuard<'_, VecDeque<(ToolOwner, TcpListener)>> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

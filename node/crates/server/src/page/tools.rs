@@ -5,7 +5,7 @@
 //! In the lab, others can see host names and ports, so a tool needs a cookie there.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use api::error::{ErrorBody, ErrorCode};
 use api::page::{TensorBoardRequest, ToolLink};
@@ -16,7 +16,7 @@ use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use daemon::NodeHandle;
-use daemon::spawn;
+use daemon::spawn::{self, lock};
 use futures::StreamExt as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -63,7 +63,7 @@ impl Tools {
         let host = headers.get(HOST)?.to_str().ok()?.split(':').next().filter(|host| host.ends_with(".localhost"))?;
         // Comparing hashes takes constant time.
         let hash = blake3::hash(host.as_bytes());
-        self.hosts().iter().find(|(known, _)| blake3::hash(known.as_bytes()) == hash).map(|(_, job)| *job)
+        lock(&self.hosts).iter().find(|(known, _)| blake3::hash(known.as_bytes()) == hash).map(|(_, job)| *job)
     }
 
     /// Forwards a request to the server of a job. Streams and WebSockets are passed through.
@@ -121,12 +121,12 @@ impl Tools {
 
     /// Forgets all host names, and closes the streams and WebSockets that were opened with them.
     pub(super) fn clear(&self) {
-        self.hosts().clear();
+        lock(&self.hosts).clear();
         self.cleared.notify_waiters();
     }
 
     fn host_of(&self, job: JobId) -> String {
-        let mut hosts = self.hosts();
+        let mut hosts = lock(&self.hosts);
         if let Some((host, _)) = hosts.iter().find(|(_, known)| *known == job) {
             return host.clone();
         }
@@ -134,10 +134,6 @@ impl Tools {
         hosts.push_front((host.clone(), job));
         hosts.truncate(HOSTS_MAX);
         host
-    }
-
-    fn hosts(&self) -> MutexGuard<'_, VecDeque<(String, JobId)>> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

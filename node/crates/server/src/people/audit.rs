@@ -4,13 +4,14 @@
 //! documents. Each node has a ring of pages for each [`AuditKind`], so a flood of one kind cannot displace the others.
 
 use std::cmp::Reverse;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::error::ErrorBody;
 use api::people::{AuditEntry, AuditPage, AuditQuery};
 use axum::Json;
 use axum::response::Response;
+use daemon::spawn::lock;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::people::TOKEN_PREFIX;
@@ -137,7 +138,7 @@ impl Audit {
 
     fn record(&self, entry: AuditEntry) {
         let kind = AuditKind::of(&entry);
-        add(&mut self.unwritten()[kind as usize], entry, kind.detailed_max());
+        add(&mut lock(&self.unwritten)[kind as usize], entry, kind.detailed_max());
         self.added.notify_one();
     }
 
@@ -148,7 +149,7 @@ impl Audit {
             tokio::time::sleep(WRITE_EVERY).await;
             let mut last_pages = self.last_pages.lock().await;
             for kind in AuditKind::ALL {
-                let entries = std::mem::take(&mut self.unwritten()[kind as usize]);
+                let entries = std::mem::take(&mut lock(&self.unwritten)[kind as usize]);
                 if !entries.is_empty()
                     && let Err(error) = self.write(kind, &mut last_pages[kind as usize], &entries).await
                 {
@@ -177,17 +178,13 @@ impl Audit {
 
     /// Keeps the newest entries for the next start. The log is already closed when the server stops.
     pub(crate) fn close(&self) {
-        let entries = self.unwritten().concat();
+        let entries = lock(&self.unwritten).concat();
         let path = self.node.home().dir().join(UNWRITTEN_FILE);
         if !entries.is_empty()
             && let Err(error) = daemon::write_private(&path, to_text(&entries).as_bytes())
         {
             tracing::warn!(%error, "the newest entries of the audit are lost");
         }
-    }
-
-    fn unwritten(&self) -> MutexGuard<'_, [Vec<AuditEntry>; 4]> {
-        self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -274,7 +271,7 @@ pub(crate) async fn list(
     let (node, limit) = (api.node, if query.limit == 0 { LIMIT } else { query.limit } as usize);
     node.replication().catch_up().await?;
     let _turn = audit.last_pages.lock().await;
-    let mut entries = audit.unwritten().concat();
+    let mut entries = lock(&audit.unwritten).concat();
     blocking(move || {
         let (is_admin, now) = (rights.is_admin(), unix_ms());
         let is_shown = |entry: &AuditEntry| {

@@ -8,10 +8,11 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
+use daemon::spawn::lock;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
@@ -127,19 +128,15 @@ impl Listener {
 
     /// Closes the port. Requests that have begun are finished.
     pub(super) fn close(&self) {
-        if let Some(close) = self.port().close.take() {
+        if let Some(close) = lock(&self.port).close.take() {
             close.cancel();
         }
-    }
-
-    fn port(&self) -> MutexGuard<'_, Port> {
-        self.port.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Opens the port unless it is open, and returns its address on loopback.
 pub(super) fn open(shared: &Arc<GatewayShared>) -> SocketAddr {
-    let mut port = shared.listener.port();
+    let mut port = lock(&shared.listener.port);
     if port.close.is_none() && !shared.closing.is_cancelled() {
         let _runtime = shared.runtime.enter();
         let wanted = port.addr;

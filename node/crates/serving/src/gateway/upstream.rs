@@ -6,7 +6,7 @@
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use api::replica::{LOAD_HEADER, ReplicaStatus, STATUS_PATH};
 use axum::body::Body;
 use bytes::Bytes;
 use daemon::NodeHandle;
-use daemon::spawn;
+use daemon::spawn::{self, lock};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::HOST;
@@ -138,7 +138,7 @@ impl Upstream {
     }
 
     pub(super) fn close_idle(&self) {
-        self.idle().retain(|(connection, since)| since.elapsed() < IDLE_MAX && !connection.sender.is_closed());
+        lock(&self.idle).retain(|(connection, since)| since.elapsed() < IDLE_MAX && !connection.sender.is_closed());
     }
 
     pub(super) async fn lease(self: &Arc<Self>) -> Result<ConnectionLease, Failure> {
@@ -181,11 +181,7 @@ impl Upstream {
     }
 
     fn take_idle(&self) -> Option<Connection> {
-        self.idle().pop().map(|(connection, _)| connection)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<(Connection, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.idle).pop().map(|(connection, _)| connection)
     }
 
     fn set(&self, health: Health) {
@@ -252,7 +248,7 @@ impl ConnectionLease {
         let upstream = &self.counted.0;
         if upstream.tunnels.available_permits() >= TUNNELS_RESERVE {
             let entry = (self.connection, Instant::now());
-            let mut idle = upstream.idle();
+            let mut idle = lock(&upstream.idle);
             if idle.len() < IDLE_CONNECTIONS_MAX {
                 idle.push(entry);
             }

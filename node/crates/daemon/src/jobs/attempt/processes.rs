@@ -12,7 +12,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use proto::core_io::Run;
@@ -23,6 +23,7 @@ use tokio::net::UnixStream;
 use tokio::sync::Notify;
 
 use crate::jobs::Jobs;
+use crate::spawn::lock;
 use exec::client::RunnerHandle;
 use exec::process::{marker_of, read_row};
 use exec::protocol::{ProcessId, REUSE_VARIABLE};
@@ -132,33 +133,29 @@ struct KnownProcesses {
 
 impl JobProcesses {
     pub(crate) fn set_runner(&self, runner: ProcessId) {
-        let mut known = self.known();
+        let mut known = lock(&self.known);
         (known.runner, known.has_fixed_path) = (Some(runner), None);
     }
 
     /// Whether the runner can mount the directories of jobs at their fixed path.
     pub(crate) fn has_fixed_path(&self, home: &crate::home::Home) -> bool {
-        let mut known = self.known();
+        let mut known = lock(&self.known);
         let Some(runner) = known.runner else { return false };
         let read = || exec::runner::RunnerFiles::new(&home.run()).is_ok_and(|files| files.has_fixed_path(runner));
         *known.has_fixed_path.get_or_insert_with(read)
     }
 
     pub(crate) fn add(&self, main: ProcessId, run: Arc<Run>) {
-        self.known().main.insert(main, run);
+        lock(&self.known).main.insert(main, run);
         self.added.notify_waiters();
     }
 
     pub(crate) fn remove(&self, attempt: AttemptId) {
-        self.known().main.retain(|_, run| run.attempt != attempt);
+        lock(&self.known).main.retain(|_, run| run.attempt != attempt);
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Run>> {
-        self.known().main.values().cloned().collect()
-    }
-
-    fn known(&self) -> MutexGuard<'_, KnownProcesses> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known).main.values().cloned().collect()
     }
 
     /// Whether a job on this machine has started `peer`. Takes a few microseconds.
@@ -166,14 +163,14 @@ impl JobProcesses {
         // If the node does not run as root, its jobs run as the same user.
         let own = rustix::process::getuid();
         let Some(pid) = peer.pid.filter(|_| own.is_root() || peer.uid == own.as_raw()) else { return false };
-        let runner = self.known().runner;
+        let runner = lock(&self.known).runner;
         peer.has_ended() || tag_of(pid).is_some() || ancestors(pid).any(|process| Some(process) == runner)
     }
 
     /// Whether any job on this machine has started the process. The processes of a container may have other ancestors
     /// and limits, but they have the variables of their job.
     pub(crate) fn is_of_any_job(&self, pid: u32) -> bool {
-        let runner = self.known().runner;
+        let runner = lock(&self.known).runner;
         let is_marked = |all: Vec<u8>| all.split(|&byte| byte == 0).any(|one| one.starts_with(b"FNODE_JOB_ID="));
         ancestors(pid).any(|process| Some(process) == runner)
             || fs::read(format!("/proc/{pid}/environ")).is_ok_and(is_marked)
@@ -197,7 +194,7 @@ impl JobProcesses {
             };
             return self.all().into_iter().find(is_above).filter(|_| !peer.has_ended());
         }
-        let known = self.known();
+        let known = lock(&self.known);
         let by_descent = ancestors(pid).find_map(|process| known.main.get_key_value(&process));
         let by_tag = || {
             let tag = tag_of(pid)?;

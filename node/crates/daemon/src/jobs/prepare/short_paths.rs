@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use exec::protocol::JOBS_DIR;
 use proto::AttemptId;
@@ -18,6 +18,7 @@ use rustix::process::geteuid;
 
 use crate::home::Home;
 use crate::jobs::accounts::PEOPLE_MIN;
+use crate::spawn::lock;
 
 /// Where the directory of the links is made. A link in memory costs a tenth of one on a disk.
 const PARENTS: [&str; 2] = ["/dev/shm", "/tmp"];
@@ -50,7 +51,7 @@ impl ShortPaths {
 
     /// A new short path of the attempt's directory, which must exist. `None` if no link can be made.
     pub(crate) fn make(&self, attempt: AttemptId) -> Option<PathBuf> {
-        let mut dir = self.dir();
+        let mut dir = lock(&self.dir);
         if let Some(Ok(path)) = dir.as_ref().map(|dir| dir.link(attempt)) {
             return Some(path);
         }
@@ -65,20 +66,18 @@ impl ShortPaths {
 
     /// Removes the links whose directories are gone, and their own directory with the last one. Blocks.
     pub(crate) fn remove_unused(&self) {
-        let Some(path) = self.dir().as_ref().filter(|dir| dir.exists()).map(|dir| dir.path.clone()) else { return };
+        let Some(path) = lock(&self.dir).as_ref().filter(|dir| dir.exists()).map(|dir| dir.path.clone()) else {
+            return;
+        };
         let links = fs::read_dir(path).into_iter().flatten().flatten().filter(|entry| entry.file_name() != JOBS_DIR);
         for link in links.map(|entry| entry.path()).filter(|link| matches!(link.try_exists(), Ok(false))) {
             let _ = fs::remove_file(link);
         }
         // The lock is held until the directory is gone, so that no job gets a link in it meanwhile.
-        let mut dir = self.dir();
+        let mut dir = lock(&self.dir);
         if let Some(empty) = dir.take_if(|dir| fs::read_dir(&dir.path).is_ok_and(|mut all| all.nth(1).is_none())) {
             let _ = fs::remove_file(empty.path.join(JOBS_DIR)).and_then(|()| fs::remove_dir(&empty.path));
         }
-    }
-
-    fn dir(&self) -> MutexGuard<'_, Option<LinkDir>> {
-        self.dir.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
