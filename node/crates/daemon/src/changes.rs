@@ -71,14 +71,17 @@ impl ChangeWatch {
     }
 }
 
+#[derive(smart_default::SmartDefault)]
 pub(crate) struct Changes {
     /// Grows with each change of a record.
     pub(crate) count: AtomicU64,
     pub(crate) recent_ends: RecentEnds,
     /// Sending fails if nobody listens, which is fine.
+    #[default(broadcast::Sender::new(CHANGES_MAX))]
     pub(crate) all: broadcast::Sender<Change>,
     /// `None` if nobody reads the changes, or if some were missed.
     jobs: Mutex<Option<BTreeSet<JobId>>>,
+    #[default(broadcast::Sender::new(TRANSITIONS_MAX))]
     transitions: broadcast::Sender<Transition>,
     recent: Mutex<VecDeque<Transition>>,
     /// Wakes the trials that wait for their next plan.
@@ -89,23 +92,6 @@ pub(crate) struct Changes {
     pub(crate) people: watch::Sender<u64>,
     /// The names of those that have changed. `None` if all must be read again.
     people_names: Mutex<Option<BTreeSet<String>>>,
-}
-
-impl Default for Changes {
-    fn default() -> Self {
-        Self {
-            count: AtomicU64::new(0),
-            recent_ends: RecentEnds::default(),
-            all: broadcast::Sender::new(CHANGES_MAX),
-            jobs: Mutex::default(),
-            transitions: broadcast::Sender::new(TRANSITIONS_MAX),
-            recent: Mutex::default(),
-            trials: watch::Sender::new(()),
-            journals: watch::Sender::new(()),
-            people: watch::Sender::new(0),
-            people_names: Mutex::default(),
-        }
-    }
 }
 
 impl Changes {

@@ -21,9 +21,10 @@ pub const P2P_PORT: u16 = 4680;
 pub const API_PORT: u16 = 4681;
 
 /// The configuration of a daemon.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, smart_default::SmartDefault)]
 pub struct Config {
     /// The data directory.
+    #[default(Home::new(".".as_ref()))]
     pub home: Home,
     /// The name of the node for users. The default is the host name.
     pub name: String,
@@ -34,6 +35,7 @@ pub struct Config {
     /// Addresses that other nodes try in addition to those of the network interfaces.
     pub advertise: Vec<net::AdvertisedAddr>,
     /// Address of the HTTP API. It must be a loopback address. Port 0 stands for any free port.
+    #[default(SocketAddr::from(([127, 0, 0, 1], 0)))]
     pub api: SocketAddr,
     /// Whether to search for peers in the local network with mDNS.
     pub mdns: bool,
@@ -82,34 +84,7 @@ impl Config {
     /// offers no GPUs. All other values are the defaults. Programs that embed a node start with this.
     #[must_use]
     pub fn on_loopback(home: Home, name: &str, exe: PathBuf) -> Self {
-        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
-        Self {
-            home,
-            name: name.to_owned(),
-            join: None,
-            listen: vec![any_port],
-            advertise: Vec::new(),
-            api: any_port,
-            mdns: false,
-            labels: BTreeMap::new(),
-            cpu_milli_max: None,
-            memory_max: None,
-            gpus_max: Some(0),
-            retention: Retention::default(),
-            keeper: Default::default(),
-            copy_rate: None,
-            job_disk_max: None,
-            idle_gpus: Default::default(),
-            job_variables: BTreeMap::new(),
-            places: Places::default(),
-            snapshot_rules: SnapshotRules::default(),
-            job_users: JobUsers::Node,
-            cache_trust: CacheTrust::default(),
-            when_idle: None,
-            temporary: None,
-            containers: ContainerConfig::default(),
-            exe,
-            respawn_args: Vec::new(),
-        }
+        let (defaults, name) = (Self::default(), name.to_owned());
+        Self { home, name, listen: vec![defaults.api], gpus_max: Some(0), job_users: JobUsers::Node, exe, ..defaults }
     }
 }

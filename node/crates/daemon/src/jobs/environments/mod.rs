@@ -42,23 +42,15 @@ const SURVEY_MAX: Duration = Duration::from_secs(3);
 const SERVED_MAX: usize = 32;
 
 /// What this node remembers about environments that travel.
+#[derive(smart_default::SmartDefault)]
 pub(crate) struct Transfers {
+    #[default(std::env::var_os(SWITCH).is_none_or(|value| value != "0"))]
     is_enabled: bool,
+    #[default(Semaphore::new(SERVED_MAX))]
     served: Semaphore,
     /// The manifest of each packed environment, by its key and the time of its build. Locked while one is packed.
     packed: tokio::sync::Mutex<BTreeMap<(String, u64), ContentId>>,
     latest: Mutex<Option<Instant>>,
-}
-
-impl Default for Transfers {
-    fn default() -> Self {
-        Self {
-            is_enabled: std::env::var_os(SWITCH).is_none_or(|value| value != "0"),
-            served: Semaphore::new(SERVED_MAX),
-            packed: Default::default(),
-            latest: Mutex::default(),
-        }
-    }
 }
 
 impl Transfers {
