@@ -96,6 +96,34 @@ pub(crate) struct StartArgs {
     pub(crate) temporary: super::temporary::TemporaryArgs,
 }
 
+impl StartArgs {
+    /// The name of each option that gives a setting a value, with the given values.
+    pub(crate) fn settings(&self) -> Vec<(&'static str, Vec<String>)> {
+        let one = |text: &Option<String>| text.as_slice().to_vec();
+        let time = |time| humantime::format_duration(time).to_string();
+        vec![
+            ("name", one(&self.name)),
+            ("listen", self.listen.clone()),
+            ("advertise", self.advertise.clone()),
+            ("api", one(&self.api)),
+            ("gateway", one(&self.gateway)),
+            ("cpus", one(&self.cpus.map(|milli| format!("{}.{:03}", milli / 1_000, milli % 1_000)))),
+            ("memory", one(&self.memory.map(|size| format!("{}B", size.0)))),
+            ("gpus", one(&self.gpus.map(|gpus| gpus.to_string()))),
+            ("when-idle", one(&self.when_idle.map(time))),
+            ("move-after", one(&self.move_after.map(time))),
+            ("owner", one(&self.owner)),
+            ("retention", one(&self.retention)),
+            ("blobs-max", one(&self.blobs_max)),
+            ("cache-max", one(&self.cache_max)),
+            ("archive", one(&self.archive)),
+            ("cache-store", one(&self.cache_store)),
+            ("users", one(&self.users.as_ref().map(ToString::to_string))),
+            ("label", self.labels.iter().map(|(key, value)| format!("{key}={value}")).collect()),
+        ]
+    }
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     /// List the nodes of the cluster

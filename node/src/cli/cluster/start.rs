@@ -224,45 +224,9 @@ fn this_program() -> Result<PathBuf, CliError> {
 /// `--detach`. The data directory is added by the caller.
 fn respawn_arguments(args: &StartArgs) -> Vec<String> {
     let mut words = vec!["start".to_owned()];
-    let mut add = |flag: &str, value: String| words.extend([flag.to_owned(), value]);
-    if let Some(name) = &args.name {
-        add("--name", name.clone());
+    for (name, values) in args.settings() {
+        words.extend(values.into_iter().flat_map(|value| [format!("--{name}"), value]));
     }
-    args.listen.iter().for_each(|addr| add("--listen", addr.clone()));
-    args.advertise.iter().for_each(|addr| add("--advertise", addr.clone()));
-    if let Some(api) = &args.api {
-        add("--api", api.clone());
-    }
-    if let Some(gateway) = &args.gateway {
-        add("--gateway", gateway.clone());
-    }
-    if let Some(cpus) = args.cpus {
-        add("--cpus", format!("{}.{:03}", cpus / 1_000, cpus % 1_000));
-    }
-    if let Some(memory) = args.memory {
-        add("--memory", format!("{}B", memory.0));
-    }
-    if let Some(gpus) = args.gpus {
-        add("--gpus", gpus.to_string());
-    }
-    for (flag, time) in [("--when-idle", args.when_idle), ("--move-after", args.move_after)] {
-        time.into_iter().for_each(|time| add(flag, time.as_secs().max(1).to_string()));
-    }
-    args.owner.iter().for_each(|owner| add("--owner", owner.clone()));
-    let limits = [("--retention", &args.retention), ("--blobs-max", &args.blobs_max), ("--cache-max", &args.cache_max)];
-    for (flag, limit) in limits {
-        limit.iter().for_each(|limit| add(flag, limit.clone()));
-    }
-    if let Some(archive) = &args.archive {
-        add("--archive", archive.clone());
-    }
-    if let Some(store) = &args.cache_store {
-        add("--cache-store", store.clone());
-    }
-    if let Some(users) = &args.users {
-        add("--users", users.to_string());
-    }
-    args.labels.iter().for_each(|(key, value)| add("--label", format!("{key}={value}")));
     words.extend(args.dial_only.then(|| "--dial-only".to_owned()));
     if args.no_mdns {
         words.push("--no-mdns".to_owned());

@@ -174,32 +174,13 @@ impl<'a> SettingSources<'a> {
 
 /// The texts that the option of a setting gives, and its name.
 fn option(args: &StartArgs, key: &str) -> Option<(Vec<String>, String)> {
-    let named =
-        |texts: Vec<String>, name: &str| (!texts.is_empty()).then(|| (texts, format!("--{}", name.replace('_', "-"))));
-    let text = match key {
-        "listen" => return named(args.listen.clone(), key),
-        "advertise" => return named(args.advertise.clone(), key),
-        "labels" => return named(args.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(), "label"),
-        "mdns" if args.no_mdns => return named(vec!["no".to_owned()], "no-mdns"),
-        "dial_only" if args.dial_only => Some("yes".to_owned()),
-        "cpus" => args.cpus.map(|milli| format!("{milli}m")),
-        "memory" => args.memory.map(|size| format!("{}B", size.0)),
-        "gpus" => args.gpus.map(|gpus| gpus.to_string()),
-        "users" => args.users.as_ref().map(ToString::to_string),
-        "when_idle" => args.when_idle.map(|time| humantime::format_duration(time).to_string()),
-        "move_after" => args.move_after.map(|time| humantime::format_duration(time).to_string()),
-        "name" => args.name.clone(),
-        "api" => args.api.clone(),
-        "gateway" => args.gateway.clone(),
-        "owner" => args.owner.clone(),
-        "archive" => args.archive.clone(),
-        "cache_store" => args.cache_store.clone(),
-        "retention" => args.retention.clone(),
-        "blobs_max" => args.blobs_max.clone(),
-        "cache_max" => args.cache_max.clone(),
-        _ => None,
+    let wanted = if key == "labels" { "label".to_owned() } else { key.replace('_', "-") };
+    let (name, texts) = match key {
+        "mdns" if args.no_mdns => ("no-mdns", vec!["no".to_owned()]),
+        "dial_only" if args.dial_only => ("dial-only", vec!["yes".to_owned()]),
+        _ => args.settings().into_iter().find(|(name, texts)| *name == wanted && !texts.is_empty())?,
     };
-    named(Vec::from_iter(text), key)
+    Some((texts, format!("--{name}")))
 }
 
 /// A value in the file, as it would be written on the command line.
