@@ -16,7 +16,7 @@ use proto::id::{hex, hex_bytes};
 use proto::{CacheEntry, CacheKey, CacheRecord, ContentId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::restore::download;
+use super::restore::{download, refused_file};
 use super::upload_queue::Subject;
 use super::{ArchiveFailure, Archives, Ran, is_of_place};
 use crate::context::unix_ms;
@@ -119,21 +119,16 @@ impl Archives {
 }
 
 /// Uploads a cached result. Its bytes are uploaded before the file of its key, which refers to them.
-pub(crate) async fn deliver(archives: &Archives, key: CacheKey, place: &Place) -> Ran {
-    let local_error = |error: NodeError| Ran::Failed(ArchiveFailure::Here(error.to_string()));
+pub(crate) async fn deliver(archives: &Archives, key: CacheKey, place: &Place) -> Result<Ran, ArchiveFailure> {
     let context = archives.context.clone();
-    let known = match blocking(move || Ok(context.store.cache_entry(key)?.unwrap_or_default())).await {
-        Ok(known) => known,
-        Err(error) => return local_error(error),
-    };
-    let Some((_, note)) = known.canonical(unix_ms()) else { return Ran::Dropped };
-    match put_value(archives, place, key, note).await {
+    let known = blocking(move || Ok(context.store.cache_entry(key)?.unwrap_or_default())).await?;
+    let Some((_, note)) = known.canonical(unix_ms()) else { return Ok(Ran::Dropped) };
+    match put_value(archives, place, key, note).await? {
         // The result was purged during the upload, so it may have been uploaded after the purge.
-        Ok(true) if is_purged(archives, key) => purge(archives, key, place).await,
-        Ok(true) => Ran::Delivered,
+        true if is_purged(archives, key) => purge(archives, key, place).await,
+        true => Ok(Ran::Delivered),
         // The result was evicted before it could be uploaded.
-        Ok(false) => Ran::Dropped,
-        Err(cause) => Ran::Failed(ArchiveFailure::Store(cause)),
+        false => Ok(Ran::Dropped),
     }
 }
 
@@ -159,11 +154,9 @@ async fn put_value(archives: &Archives, place: &Place, key: CacheKey, note: &Cac
 }
 
 /// Removes the file of a key from an object store. The bytes stay there, because another key may refer to them.
-pub(crate) async fn purge(archives: &Archives, key: CacheKey, place: &Place) -> Ran {
-    match archives.objects.remove(place, &key_name(key)).await {
-        Ok(()) => Ran::Delivered,
-        Err(cause) => Ran::Failed(ArchiveFailure::Store(cause)),
-    }
+pub(crate) async fn purge(archives: &Archives, key: CacheKey, place: &Place) -> Result<Ran, ArchiveFailure> {
+    archives.objects.remove(place, &key_name(key)).await?;
+    Ok(Ran::Delivered)
 }
 
 impl Archives {
@@ -213,20 +206,12 @@ pub(crate) async fn read_entry(
 ) -> Result<Option<CacheEntry>, NodeError> {
     let name = key_name(key);
     let asked = tokio::time::timeout(LOOK_MAX, archives.objects.get(place, &name, RECORD_MAX)).await;
-    let bytes = match asked {
-        Ok(Ok(bytes)) => bytes,
-        Ok(Err(cause)) if cause.is_missing() => return Ok(None),
-        Ok(Err(cause)) => return Err(NodeError::Archive { what: name, cause: Box::new(cause) }),
-        Err(_) => {
-            let cause = StorageError::silent(place, LOOK_MAX);
-            return Err(NodeError::Archive { what: name, cause: Box::new(cause) });
-        }
+    let bytes = match asked.unwrap_or_else(|_| Err(StorageError::silent(place, LOOK_MAX))) {
+        Err(cause) if cause.is_missing() => return Ok(None),
+        got => got.map_err(|cause| refused_file(&name, cause))?,
     };
     let note = serde_json::from_slice::<KeyFile>(&bytes).ok().and_then(|file| file.note(key));
-    let Some(note) = note else {
-        let cause = StorageError::altered(place, &name);
-        return Err(NodeError::Archive { what: name, cause: Box::new(cause) });
-    };
+    let note = note.ok_or_else(|| refused_file(&name, StorageError::altered(place, &name)))?;
     // The result was purged, but the object store does not reflect this yet.
     let is_purged = known.purged.is_some_and(|stamp| note.made_unix_ms <= stamp.hlc.unix_ms);
     Ok(Some(note).filter(|note| note.is_fresh(unix_ms()) && !is_purged))

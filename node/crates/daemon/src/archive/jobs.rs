@@ -6,7 +6,6 @@
 //! cluster's log.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::blob::FileKind;
@@ -20,8 +19,9 @@ use serde::Serialize;
 
 use super::upload_queue::{Subject, UploadTask};
 use super::{ArchiveFailure, Archives, Ran};
+use crate::error::NodeError;
 use crate::home::ARTIFACTS_DIR;
-use objects::{EndPoint, Place, StorageError, VARIABLES, key};
+use objects::{EndPoint, Place, VARIABLES, key};
 
 /// Name of the file with the job's record. It is uploaded last, so its existence shows that the archive is complete.
 pub(crate) const RECORD_FILE: &str = "job.json";
@@ -83,7 +83,7 @@ struct RecordFile<'a> {
 }
 
 /// A file of the job: its original path, and the name of the object in the archive.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct FileLine {
     path: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -172,19 +172,9 @@ impl Archives {
 }
 
 /// Uploads the files of an attempt.
-pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &UploadTask) -> Ran {
-    match try_deliver(archives, attempt, task).await {
-        Ok(ran) => ran,
-        Err(failure) => Ran::Failed(failure),
-    }
-}
-
-async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &UploadTask) -> Result<Ran, ArchiveFailure> {
-    let local_error = |error: crate::error::NodeError| ArchiveFailure::Here(error.to_string());
-    let (Some(group), Some(record)) = (
-        archives.context.group(attempt.job.group).map_err(local_error)?,
-        archives.context.job(attempt.job).map_err(local_error)?,
-    ) else {
+pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &UploadTask) -> Result<Ran, ArchiveFailure> {
+    let (Some(group), Some(record)) = (archives.context.group(attempt.job.group)?, archives.context.job(attempt.job)?)
+    else {
         return Ok(Ran::Early);
     };
     if group.marks.deleted || record.marks.deleted {
@@ -214,30 +204,22 @@ async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &UploadTask)
         (left, finished),
         files.collect(),
     );
-    let bytes = serde_json::to_vec_pretty(&file).map_err(|error| ArchiveFailure::Here(error.to_string()))?;
+    let bytes = serde_json::to_vec_pretty(&file).map_err(|error| NodeError::Invalid(error.to_string()))?;
     let name = format!("{}/{RECORD_FILE}", job_dir(attempt.job));
-    archives.objects.put(&task.place, &name, bytes).await.map_err(ArchiveFailure::Store)?;
+    archives.objects.put(&task.place, &name, bytes).await?;
     Ok(Ran::Delivered)
 }
 
 /// Reads a manifest and makes sure that all its files are on this disk. Missing files are fetched from other nodes.
-async fn manifest(
-    archives: &Archives,
-    bundle: Option<BundleRef>,
-) -> Result<Option<(BundleRef, Manifest)>, ArchiveFailure> {
+async fn manifest(archives: &Archives, bundle: Option<BundleRef>) -> Result<Option<(BundleRef, Manifest)>, NodeError> {
     let Some(bundle) = bundle else { return Ok(None) };
-    match archives.replication.fetch_bundle(bundle.manifest).await {
-        Ok(manifest) => Ok(Some((bundle, manifest))),
-        Err(error) => Err(ArchiveFailure::Here(error.to_string())),
-    }
+    Ok(Some((bundle, archives.replication.fetch_bundle(bundle.manifest).await?)))
 }
 
-fn log_item(archives: &Archives, log: Option<&LogRef>) -> Result<Option<Item>, ArchiveFailure> {
+fn log_item(archives: &Archives, log: Option<&LogRef>) -> Result<Option<Item>, NodeError> {
     let Some(log) = log else { return Ok(None) };
     let content = if log.is_inline() {
-        let bytes =
-            archives.context.store.inline(log.content).map_err(|error| ArchiveFailure::Here(error.to_string()))?;
-        Content::Bytes(bytes.unwrap_or_default())
+        Content::Bytes(archives.context.store.inline(log.content)?.unwrap_or_default())
     } else {
         Content::Blob(log.content)
     };
@@ -274,32 +256,18 @@ async fn put_all(archives: &Archives, task: &UploadTask, job: JobId, items: Vec<
 }
 
 async fn put(archives: &Archives, place: &Place, name: String, content: Content) -> Result<(), ArchiveFailure> {
-    let objects = &archives.objects;
-    let put: Result<(), StorageError> = match content {
-        Content::Bytes(bytes) => objects.put(place, &name, bytes).await,
+    match content {
+        Content::Bytes(bytes) => Ok(archives.objects.put(place, &name, bytes).await?),
         Content::Blob(content) => {
-            let file: File = archives
-                .context
-                .blobs
-                .open_blob_async(content)
-                .await
-                .map_err(|error| ArchiveFailure::Here(error.to_string()))?;
-            objects.put_file(place, &name, file).await
+            let file = archives.context.blobs.open_blob_async(content).await.map_err(NodeError::from)?;
+            Ok(archives.objects.put_file(place, &name, file).await?)
         }
-    };
-    put.map_err(ArchiveFailure::Store)
+    }
 }
 
 fn lines(area: Area, manifest: &Manifest) -> impl Iterator<Item = FileLine> + '_ {
     manifest.files.iter().map(move |file| {
-        let empty = FileLine {
-            path: file.path.clone(),
-            object: String::new(),
-            blake3: String::new(),
-            size: 0,
-            executable: false,
-            link: String::new(),
-        };
+        let empty = FileLine { path: file.path.clone(), ..FileLine::default() };
         match &file.kind {
             FileKind::File { content, size, executable } => FileLine {
                 object: key(&area.name(&file.path, *content)).to_string(),

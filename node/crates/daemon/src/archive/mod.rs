@@ -91,11 +91,13 @@ pub(crate) enum Ran {
 }
 
 /// Why a task failed and must be tried again.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub(crate) enum ArchiveFailure {
     /// An error of the object store.
-    Store(StorageError),
+    Store(#[from] StorageError),
     /// An error on this node, as one line of text.
-    Here(String),
+    Here(#[from] crate::error::NodeError),
 }
 
 impl Archives {
@@ -187,13 +189,9 @@ impl Uploads {
             Ran::Delivered | Ran::Dropped => self.queue.remove(&task),
             Ran::Early => self.queue.put_back(&task, now + LOOK_EVERY, None),
             Ran::Failed(failure) => {
-                let line = match failure {
-                    ArchiveFailure::Store(cause) => cause.to_string(),
-                    ArchiveFailure::Here(line) => line,
-                };
                 // The place has its own retry interval.
                 let wait = if matches!(result, Some(Err(_))) { Duration::ZERO } else { backoff(task.tries) };
-                self.queue.put_back(&task, now + wait, Some(line));
+                self.queue.put_back(&task, now + wait, Some(failure.to_string()));
             }
         }
         self.note_place(place, result);
@@ -274,10 +272,10 @@ async fn run(archives: &Archives, task: &UploadTask) -> Ran {
         Subject::Value(key) => cache_entries::deliver(archives, *key, &task.place).await,
         Subject::Purge(key) => cache_entries::purge(archives, *key, &task.place).await,
     };
-    if let Ran::Failed(ArchiveFailure::Here(line)) = &ran {
+    if let Err(ArchiveFailure::Here(line)) = &ran {
         tracing::debug!(place = %task.place, "{line}");
     }
-    ran
+    ran.unwrap_or_else(Ran::Failed)
 }
 
 /// Checks whether all configured places can be written and read now. Returns the name, the place and the result of

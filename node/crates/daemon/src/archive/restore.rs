@@ -188,6 +188,6 @@ pub(crate) async fn download(
     got.map(|()| path).map_err(|cause| refused_file(name, cause))
 }
 
-fn refused_file(name: &str, cause: StorageError) -> NodeError {
+pub(super) fn refused_file(name: &str, cause: StorageError) -> NodeError {
     NodeError::Archive { what: name.to_owned(), cause: Box::new(cause) }
 }
