@@ -1,6 +1,7 @@
 //! Makes the client of each cloud from the variables of the node. No function here sends a request.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,26 +47,28 @@ impl Retries {
     }
 }
 
+/// Gives a builder the variables with this prefix that it knows.
+fn configured<B, K: FromStr>(builder: B, set: fn(B, K, String) -> B, credentials: &Credentials, prefix: &str) -> B {
+    let known = credentials.of(prefix).filter_map(|(name, value)| Some((name.parse().ok()?, value.to_owned())));
+    known.fold(builder, |builder, (name, value)| set(builder, name, value))
+}
+
 pub(super) fn s3(credentials: &Credentials, place: &Place, retries: Retries) -> object_store::Result<Opened> {
     // Objects are removed one by one, and some servers lack the request for several.
-    let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
-    for (name, value) in credentials.of("AWS_") {
-        if let Ok(name) = name.parse() {
-            builder = builder.with_config(name, value);
-        }
-    }
+    let builder = configured(
+        AmazonS3Builder::new().with_disable_bulk_delete(true),
+        AmazonS3Builder::with_config,
+        credentials,
+        "AWS_",
+    );
     let roots = credentials.of("AWS_").find(|(name, _)| name == CA_BUNDLE).map(|(_, path)| path.into());
     let builder = builder.with_bucket_name(&place.bucket).with_retry(retries.config());
     Ok(Arc::new(builder.with_http_connector(StoreConnector { roots }).build()?))
 }
 
 pub(super) fn gs(credentials: &Credentials, place: &Place, retries: Retries) -> object_store::Result<Opened> {
-    let mut builder = GoogleCloudStorageBuilder::new();
-    for (name, value) in credentials.of("GOOGLE_") {
-        if let Ok(name) = name.parse() {
-            builder = builder.with_config(name, value);
-        }
-    }
+    let builder =
+        configured(GoogleCloudStorageBuilder::new(), GoogleCloudStorageBuilder::with_config, credentials, "GOOGLE_");
     let builder = builder.with_bucket_name(&place.bucket).with_retry(retries.config());
     Ok(Arc::new(builder.with_http_connector(StoreConnector::default()).build()?))
 }
@@ -77,12 +80,8 @@ pub(super) fn az(credentials: &Credentials, place: &Place, retries: Retries) -> 
 
 fn azure_builder(credentials: &Credentials, place: &Place) -> MicrosoftAzureBuilder {
     let (container, account) = place.bucket.split_once('@').unwrap_or((&place.bucket, ""));
-    let mut builder = MicrosoftAzureBuilder::new();
-    for (name, value) in credentials.of("AZURE_") {
-        if let Ok(name) = name.parse() {
-            builder = builder.with_config(name, value);
-        }
-    }
+    let mut builder =
+        configured(MicrosoftAzureBuilder::new(), MicrosoftAzureBuilder::with_config, credentials, "AZURE_");
     if !account.is_empty() {
         builder = builder.with_account(account.split('.').next().unwrap_or(account));
     }

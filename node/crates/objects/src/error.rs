@@ -1,6 +1,5 @@
 //! Errors of object stores. Each has a message of one line with a solution.
 
-use std::error::Error as _;
 use std::fmt;
 use std::io;
 
@@ -8,7 +7,7 @@ use object_store::Error;
 use object_store::client::HttpError;
 
 use super::client::SendFailure;
-use super::http::{HttpConfigError, root_cause};
+use super::http::{HttpConfigError, causes, root_cause};
 use super::place::{Place, StoreKind};
 
 /// Maximum length of the cloud's own message in an error.
@@ -257,27 +256,12 @@ fn copy(error: &io::Error) -> io::Error {
 
 /// The messages of an error and all its causes.
 fn full_text(error: &Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
+    let texts = causes(error).map(ToString::to_string);
+    texts.reduce(|text, more| if text.contains(&more) { text } else { format!("{text}: {more}") }).unwrap_or_default()
 }
 
 fn cause<E: std::error::Error + 'static>(error: &Error) -> Option<&E> {
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        if let Some(found) = error.downcast_ref::<E>() {
-            return Some(found);
-        }
-        cause = error.source();
-    }
-    None
+    causes(error).find_map(|error| error.downcast_ref())
 }
 
 fn one_line(text: &str) -> String {

@@ -51,11 +51,15 @@ pub fn client() -> Result<&'static Client, &'static HttpConfigError> {
 
 /// The innermost cause of a failed request. The outer ones have the URL, which may be a secret.
 pub fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
+    let mut texts: Vec<String> = causes(error).map(ToString::to_string).collect();
     let is_proxy = texts.iter().any(|text| text.starts_with("tunnel error"));
     let last = texts.pop().unwrap_or_default();
     if is_proxy { format!("the proxy made no connection: {}", last.trim_start_matches("tunnel error: ")) } else { last }
+}
+
+/// An error, its source, and so on.
+pub(super) fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
 }
 
 impl HttpConfig {
