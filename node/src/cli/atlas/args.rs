@@ -51,7 +51,8 @@ pub(crate) enum AtlasCommand {
     /// Stop all waiting jobs
     ClearQueue(ClearQueueArgs),
     /// Delete a job that has ended and, after some time, its files
-    Delete(DeleteArgs),
+    #[command(subcommand)]
+    Delete(DeleteCommand),
     /// Not needed with fnode. Only checks whether the node responds
     Login(LoginArgs),
     /// Serve the model package of a job over HTTP
@@ -221,7 +222,8 @@ pub(crate) struct ProjectSubmitArgs {
     pub(crate) needs: RequirementArgs,
     /// Whether to print the output of the job until it ends: True or False
     #[arg(long, alias = "stream_job_logs", value_name = "BOOL", default_value = "True", value_parser = parse_bool)]
-    pub(crate) stream_job_logs: BoolArg,
+    #[arg(action = clap::ArgAction::Set)]
+    pub(crate) stream_job_logs: bool,
     /// Name of a scheduler configuration, as an option
     #[arg(long = "scheduler-config", alias = "scheduler_config", value_name = "NAME")]
     pub(crate) config_option: Option<String>,
@@ -320,12 +322,6 @@ pub(crate) struct ClearQueueArgs {
     pub(crate) config: String,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct DeleteArgs {
-    #[command(subcommand)]
-    pub(crate) command: DeleteCommand,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeleteCommand {
     /// Delete a job that has ended
@@ -414,14 +410,10 @@ pub(crate) struct ServerStartArgs {
     pub(crate) log: bool,
 }
 
-/// A boolean option with an explicit value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BoolArg(pub(crate) bool);
-
-fn parse_bool(text: &str) -> Result<BoolArg, String> {
+fn parse_bool(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "1" => Ok(BoolArg(true)),
-        "false" | "no" | "0" => Ok(BoolArg(false)),
+        "true" | "yes" | "1" => Ok(true),
+        "false" | "no" | "0" => Ok(false),
         _ => Err("write True or False".to_owned()),
     }
 }
@@ -451,9 +443,9 @@ mod tests {
         let args = submit(&["--num-gpus", "1", "scheduler", ".", "main.py", "--epochs", "3", "--ram", "x", "-h"]);
         assert_eq!((args.config.as_deref(), args.needs.values.num_gpus), (Some("scheduler"), Some(1)));
         assert_eq!(args.command, ["main.py", "--epochs", "3", "--ram", "x", "-h"]);
-        assert_eq!((args.needs.values.ram_bytes, args.stream_job_logs), (None, BoolArg(true)));
+        assert_eq!((args.needs.values.ram_bytes, args.stream_job_logs), (None, true));
         let args = submit(&["scheduler", "--ram", "0.5", ".", "--stream-job-logs", "False", "main.py"]);
-        assert_eq!((args.needs.values.ram_bytes, args.stream_job_logs.0), (Some(500_000_000), false));
+        assert_eq!((args.needs.values.ram_bytes, args.stream_job_logs), (Some(500_000_000), false));
         assert_eq!(args.command, ["main.py"]);
     }
 

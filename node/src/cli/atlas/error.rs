@@ -22,26 +22,18 @@ pub(crate) enum AtlasError {
     Cli(#[from] CliError),
 }
 
-/// Where a message is printed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reported {
-    /// On standard output, without a prefix.
-    Result(String),
-    /// On standard error, after the name of the program.
-    OnStandardError(String),
-    /// Nowhere, because the reader of the output has exited.
-    Nothing,
+impl AtlasError {
+    /// Whether the message goes to standard output, without the name of the program.
+    pub(crate) fn is_of_foundations(&self) -> bool {
+        matches!(self, Self::Foundations(_) | Self::Cli(CliError::NoDaemon(_)))
+    }
 }
 
-/// The message and the exit code of an error.
-pub(crate) fn explain(error: &AtlasError) -> (Reported, Exit) {
+/// The message and the exit code of an error. There is no message if the reader of the output has exited.
+pub(crate) fn explain(error: &AtlasError) -> (Option<String>, Exit) {
     match error {
-        AtlasError::Foundations(line) => (Reported::Result(line.clone()), Exit::Failed),
-        AtlasError::Config(error) => (Reported::OnStandardError(error.to_string()), Exit::Failed),
-        AtlasError::Cli(CliError::NoDaemon(_)) => (Reported::Result(NO_SERVER.to_owned()), Exit::Failed),
-        AtlasError::Cli(error) => match error::explain(error) {
-            (Some(line), exit) => (Reported::OnStandardError(line), exit),
-            (None, exit) => (Reported::Nothing, exit),
-        },
+        AtlasError::Cli(CliError::NoDaemon(_)) => (Some(NO_SERVER.to_owned()), Exit::Failed),
+        AtlasError::Cli(error) => error::explain(error),
+        _ => (Some(error.to_string()), Exit::Failed),
     }
 }

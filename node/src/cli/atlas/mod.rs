@@ -36,7 +36,7 @@ pub use sdk_request::sdk_request;
 use args::{AtlasCommand, AtlasServerCli, DeleteCommand, FoundationsCli, InfoArgs, OrbitCommand, ServerCommand};
 use config::ConfigDirs;
 use console::Console;
-use error::{AtlasError, Reported, explain};
+use error::{AtlasError, explain};
 
 use crate::cli::client::Client;
 use crate::cli::error::{CliError, explain_usage_of};
@@ -76,9 +76,9 @@ fn run<P: Parser + CommandFactory>(
     let exit = result.unwrap_or_else(|error| {
         let (message, exit) = explain(&error);
         match message {
-            Reported::Result(line) => drop(write_out(format!("{line}\n").as_bytes())),
-            Reported::OnStandardError(line) => say(&format!("{program}: {line}")),
-            Reported::Nothing => {}
+            Some(line) if error.is_of_foundations() => drop(write_out(format!("{line}\n").as_bytes())),
+            Some(line) => say(&format!("{program}: {line}")),
+            None => {}
         }
         exit
     });
@@ -125,8 +125,7 @@ async fn run_with_daemon(command: AtlasCommand, client: Client, console: Console
             ConfigDirs::of_process().submission(&args.config)?;
             queue::clear(client).await
         }
-        AtlasCommand::Delete(args) => {
-            let DeleteCommand::Job(args) = args.command;
+        AtlasCommand::Delete(DeleteCommand::Job(args)) => {
             ConfigDirs::of_process().submission(&args.config)?;
             queue::delete(client, &args.config, &args.job).await
         }

@@ -1,8 +1,6 @@
 //! Writes parameters as JSON, with exactly the same bytes as Python's `json.dumps`. So the file
 //! `foundations_job_parameters.json` of a project does not depend on who submits it.
 
-use std::fmt::Write as _;
-
 use serde::Deserialize;
 
 use yaml::{Map, Value};
@@ -132,26 +130,13 @@ fn write_items<T>(
 
 /// Writes a JSON string. If `ascii` is set, all other characters are escaped.
 fn write_quoted(text: &mut String, value: &str, ascii: bool) {
-    text.push('"');
-    for char in value.chars() {
-        match char {
-            '"' => text.push_str("\\\""),
-            '\\' => text.push_str("\\\\"),
-            '\n' => text.push_str("\\n"),
-            '\r' => text.push_str("\\r"),
-            '\t' => text.push_str("\\t"),
-            '\u{8}' => text.push_str("\\b"),
-            '\u{c}' => text.push_str("\\f"),
-            ' '..='~' => text.push(char),
-            '\u{7f}'.. if !ascii => text.push(char),
-            _ => {
-                for unit in char.encode_utf16(&mut [0; 2]) {
-                    let _ = write!(text, "\\u{unit:04x}");
-                }
-            }
+    for char in serde_json::Value::from(value).to_string().chars() {
+        if ascii && char > '~' {
+            text.extend(char.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            text.push(char);
         }
     }
-    text.push('"');
 }
 
 /// The same text as Python's `repr`: the shortest decimal that gives the same number, with an exponent below 1e-4 and

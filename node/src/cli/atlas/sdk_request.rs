@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::config::ObjectStores;
 use super::console::Console;
-use super::error::{AtlasError, Reported, explain};
+use super::error::{AtlasError, explain};
 use super::params::line_text;
 use super::server;
 use super::submission::{Submission, SubmittedJob, read_config};
@@ -91,9 +91,5 @@ fn error_line(error: &AtlasError) -> serde_json::Value {
         AtlasError::Cli(CliError::NoDaemon(_)) => "no_daemon",
         AtlasError::Cli(_) => "submission",
     };
-    let message = match explain(error).0 {
-        Reported::Result(line) | Reported::OnStandardError(line) => line,
-        Reported::Nothing => String::new(),
-    };
-    json!({"error": kind, "message": message})
+    json!({"error": kind, "message": explain(error).0.unwrap_or_default()})
 }

@@ -25,7 +25,7 @@ pub(crate) async fn submit(mut client: Client, args: &ProjectSubmitArgs, console
     let task = AtlasTask::Command { config, entrypoint: args.entrypoint.clone().map(CommandLine::Text), command };
     let submission = Submission::new(task, args.needs.values.clone());
     let job = submission.submit(&mut client, &directory, console).await?.id;
-    match (args.stream_job_logs.0, args.needs.strict) {
+    match (args.stream_job_logs, args.needs.strict) {
         (true, strict) => stream(&mut client, &job, strict, console).await,
         (false, true) => end(&mut client, &job, true).await,
         (false, false) => Ok(Exit::Done),
