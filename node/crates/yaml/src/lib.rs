@@ -116,6 +116,17 @@ impl<V> Map<V> {
     }
 }
 
+impl Map {
+    /// The text below these nested keys. `None` if there is no such value, or if it has another type.
+    pub fn text(&self, path: &[&str]) -> Option<&str> {
+        match (&self.get(path.first()?)?.value, &path[1..]) {
+            (Value::Text(text), []) => Some(text),
+            (Value::Map(map), rest) => map.text(rest),
+            _ => None,
+        }
+    }
+}
+
 impl Value {
     /// The type of the value, for errors.
     fn kind(&self) -> &'static str {
@@ -565,17 +576,9 @@ fn float(text: &str) -> Option<f64> {
         ".nan" => return Some(f64::NAN),
         _ => {}
     }
-    let (mantissa, exponent) = match unsigned.find(['e', 'E']) {
-        Some(at) => (&unsigned[..at], Some(&unsigned[at + 1..])),
-        None => (unsigned, None),
-    };
+    // `parse` checks the exponent.
+    let (mantissa, exponent) = unsigned.split_at(unsigned.find(['e', 'E']).unwrap_or(unsigned.len()));
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if let Some(exponent) = exponent {
-        let digits = exponent.strip_prefix(['-', '+']).unwrap_or(exponent);
-        if digits.is_empty() || !is_digits(digits) {
-            return None;
-        }
-    }
     let (before, after) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let has_point = mantissa.contains('.');
     // `1_000.5` is a number, `_1.5` and `1.5_0` are not. A number without a point must have an exponent.
@@ -583,13 +586,13 @@ fn float(text: &str) -> Option<f64> {
     let is_one = match (before.is_empty(), has_point) {
         (true, true) => !after.is_empty() && is_digits(after),
         (false, true) => is_whole(before) && is_digits(after),
-        (false, false) => exponent.is_some() && is_digits(before),
+        (false, false) => !exponent.is_empty() && is_digits(before),
         (true, false) => false,
     };
     if !is_one {
         return None;
     }
-    let plain = unsigned.replace('_', "");
+    let plain = mantissa.replace('_', "") + exponent;
     plain.parse::<f64>().ok().map(|number| sign * number)
 }
 

@@ -208,10 +208,7 @@ fn url(path: &Path, settings: &Map, section: &str, key: &str) -> Result<Option<S
 /// `local`. Without that key, the name of the environment decides.
 pub(crate) fn is_local(name: &str, file: Option<&Path>) -> Result<bool, ConfigError> {
     let settings = file.map(read_map).transpose()?;
-    Ok(match settings.as_ref().and_then(|settings| settings.get(DEPLOYMENT)).map(|entry| &entry.value) {
-        Some(Value::Text(text)) => text == "local",
-        _ => name == "local",
-    })
+    Ok(settings.as_ref().and_then(|settings| settings.text(&[DEPLOYMENT])).unwrap_or(name) == "local")
 }
 
 fn files_in(folder: &Path) -> BTreeMap<String, PathBuf> {

@@ -8,7 +8,7 @@ use super::error::AtlasError;
 use crate::cli::client::Client;
 use crate::cli::hosts::HOST_LABEL;
 use api::node::{NodeStatus, Nodes};
-use yaml::{Map, Value, read_map};
+use yaml::{Map, read_map};
 
 /// The option of `fnode submit` that sends a job to the place of its configuration. If the cluster lacks that place,
 /// there is only a warning. A place in the `options` of the caller has precedence.
@@ -19,12 +19,9 @@ pub(super) async fn option(
     console: Console,
 ) -> Result<Option<String>, AtlasError> {
     let Some(settings) = settings(config, options)? else { return Ok(None) };
-    let (missing, command) = match text(&settings, DEPLOYMENT) {
+    let (missing, command) = match settings.text(&[DEPLOYMENT]) {
         Some("ssh") => {
-            let ssh = |key| match &settings.get("ssh_config")?.value {
-                Value::Map(ssh) => text(ssh, key),
-                _ => None,
-            };
+            let ssh = |key| settings.text(&["ssh_config", key]);
             let host = ssh("host").unwrap_or("HOST");
             let nodes: Nodes = client.get("/nodes").await?;
             if let Some(node) = find_node(&nodes.nodes, host) {
@@ -54,7 +51,7 @@ pub(super) async fn option(
 /// A laptop's submission is read without the cluster, so its place is not looked up.
 pub(super) fn warn_laptop(config: Option<&Path>, options: &[String], console: Console) -> Result<(), AtlasError> {
     if let Some(kind @ ("ssh" | "gcp" | "aws")) =
-        settings(config, options)?.as_ref().and_then(|it| text(it, DEPLOYMENT))
+        settings(config, options)?.as_ref().and_then(|it| it.text(&[DEPLOYMENT]))
     {
         let remedy = "choose its place with the option node or pool";
         console.warning(&format!("a laptop ignores {DEPLOYMENT}: {kind}, so the job runs on this cluster; {remedy}"));
@@ -66,10 +63,6 @@ pub(super) fn warn_laptop(config: Option<&Path>, options: &[String], console: Co
 fn settings(config: Option<&Path>, options: &[String]) -> Result<Option<Map>, AtlasError> {
     let is_placed = options.iter().any(|option| option.starts_with("--node=") || option.starts_with("--pool="));
     Ok(config.filter(|_| !is_placed).map(read_map).transpose()?)
-}
-
-fn text<'a>(settings: &'a Map, key: &str) -> Option<&'a str> {
-    if let Value::Text(text) = &settings.get(key)?.value { Some(text) } else { None }
 }
 
 /// The node that was added as `host`, or else the only one with this name or address.

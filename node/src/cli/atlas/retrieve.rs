@@ -20,7 +20,7 @@ use crate::cli::output::{Printer, say};
 use api::blob::Outputs;
 use api::error::ErrorCode;
 use api::job::JobStatus;
-use yaml::{Value, read_map};
+use yaml::read_map;
 
 /// Maximum time to wait for a job that has not ended. A script that was killed or that runs in the background of a
 /// shell may be about to end.
@@ -59,15 +59,7 @@ const REMEDY: &str = "write: foundations get job SCHEDULER-CONFIG JOB_ID, or giv
 
 /// The directory for outputs in the configuration of an environment.
 fn artifact_path(file: &Path) -> Result<Option<String>, AtlasError> {
-    let config = read_map(file)?;
-    let path = match config.get("results_config").map(|entry| &entry.value) {
-        Some(Value::Map(results)) => results.get("artifact_path").map(|entry| entry.value.clone()),
-        _ => None,
-    };
-    Ok(match path {
-        Some(Value::Text(path)) => Some(path),
-        _ => None,
-    })
+    Ok(read_map(file)?.text(&["results_config", "artifact_path"]).map(str::to_owned))
 }
 
 async fn logs(mut client: Client, env: &str, job: &str) -> Result<Exit, AtlasError> {
