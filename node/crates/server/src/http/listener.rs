@@ -7,9 +7,9 @@
 
 use serving::connections::{ConnectionCounts, CountedConnection};
 use serving::directory::Directory;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,14 +155,7 @@ impl ApiFile {
 
     /// Replaces the file. Only its owner can read it.
     fn write(&self, path: &Path) -> Result<(), ListenError> {
-        let aside = path.with_extension("new");
-        let write = || {
-            let mut file =
-                std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
-            serde_json::to_writer(&mut file, self)?;
-            file.write_all(b"\n")?;
-            std::fs::rename(&aside, path)
-        };
+        let write = || daemon::write_private(path, (serde_json::to_string(self)? + "\n").as_bytes());
         write().map_err(|source| ListenError::File { verb: "write", path: path.to_owned(), source })
     }
 }
