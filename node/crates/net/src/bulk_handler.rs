@@ -11,7 +11,6 @@ use std::future::{Ready, ready};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use libp2p::StreamProtocol;
 use libp2p::core::upgrade::{InboundUpgrade, OutboundUpgrade, UpgradeInfo};
 use libp2p::futures::future::BoxFuture;
 use libp2p::futures::stream::FuturesUnordered;
@@ -50,14 +49,7 @@ pub(super) struct OpenStream {
 }
 
 /// The bulk protocols that are offered for one stream.
-pub(super) struct ProtocolOffer(&'static [BulkProtocol]);
-
-/// The name of a protocol on the wire.
-#[derive(Clone)]
-pub(super) struct BulkName {
-    name: StreamProtocol,
-    protocol: BulkProtocol,
-}
+pub(super) struct ProtocolOffer(Vec<BulkProtocol>);
 
 impl BulkProtocol {
     const ALL: [Self; 7] =
@@ -74,18 +66,6 @@ impl BulkProtocol {
             Self::Copies => "/fnode/copies/1",
             Self::Session => "/fnode/session/1",
             Self::Import => "/fnode/import/1",
-        }
-    }
-
-    const fn alone(self) -> &'static [Self] {
-        match self {
-            Self::Blobs => &[Self::Blobs],
-            Self::Tail => &[Self::Tail],
-            Self::Tunnel => &[Self::Tunnel],
-            Self::Ask => &[Self::Ask],
-            Self::Copies => &[Self::Copies],
-            Self::Session => &[Self::Session],
-            Self::Import => &[Self::Import],
         }
     }
 }
@@ -138,7 +118,7 @@ impl ConnectionHandler for BulkHandler {
     type OutboundOpenInfo = OpenReply;
 
     fn listen_protocol(&self) -> SubstreamProtocol<ProtocolOffer> {
-        SubstreamProtocol::new(ProtocolOffer(&BulkProtocol::ALL), ())
+        SubstreamProtocol::new(ProtocolOffer(BulkProtocol::ALL.to_vec()), ())
     }
 
     /// Open streams keep their connection alive. Without any, the swarm closes it after its idle timeout.
@@ -148,7 +128,7 @@ impl ConnectionHandler for BulkHandler {
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<ProtocolOffer, OpenReply, Infallible>> {
         if let Some(open) = self.wanted.pop_front() {
-            let protocol = SubstreamProtocol::new(ProtocolOffer(open.protocol.alone()), open.reply);
+            let protocol = SubstreamProtocol::new(ProtocolOffer(vec![open.protocol]), open.reply);
             return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
         }
         while let Poll::Ready(Some(())) = self.answers.poll_next_unpin(cx) {}
@@ -182,18 +162,17 @@ impl ConnectionHandler for BulkHandler {
 }
 
 impl UpgradeInfo for ProtocolOffer {
-    type Info = BulkName;
-    type InfoIter = std::vec::IntoIter<BulkName>;
+    type Info = BulkProtocol;
+    type InfoIter = std::vec::IntoIter<BulkProtocol>;
 
     fn protocol_info(&self) -> Self::InfoIter {
-        let name = |&protocol: &BulkProtocol| BulkName { name: StreamProtocol::new(protocol.name()), protocol };
-        self.0.iter().map(name).collect::<Vec<_>>().into_iter()
+        self.0.clone().into_iter()
     }
 }
 
-impl AsRef<str> for BulkName {
+impl AsRef<str> for BulkProtocol {
     fn as_ref(&self) -> &str {
-        self.name.as_ref()
+        self.name()
     }
 }
 
@@ -202,8 +181,8 @@ impl InboundUpgrade<Stream> for ProtocolOffer {
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Infallible>>;
 
-    fn upgrade_inbound(self, stream: Stream, name: BulkName) -> Self::Future {
-        ready(Ok((stream, name.protocol)))
+    fn upgrade_inbound(self, stream: Stream, protocol: BulkProtocol) -> Self::Future {
+        ready(Ok((stream, protocol)))
     }
 }
 
@@ -212,8 +191,8 @@ impl OutboundUpgrade<Stream> for ProtocolOffer {
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Infallible>>;
 
-    fn upgrade_outbound(self, stream: Stream, name: BulkName) -> Self::Future {
-        ready(Ok((stream, name.protocol)))
+    fn upgrade_outbound(self, stream: Stream, protocol: BulkProtocol) -> Self::Future {
+        ready(Ok((stream, protocol)))
     }
 }
 
