@@ -116,7 +116,7 @@ fn writable_shared_bytes(smaps: &str) -> u64 {
 }
 
 /// The bytes of the line `NAME 12 kB`.
-fn field(text: &str, name: &str) -> Option<u64> {
+pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(name))?;
     value.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }

@@ -53,12 +53,7 @@ pub fn memory_available(root: &Path) -> u64 {
 }
 
 fn meminfo(text: &str, key: &str) -> u64 {
-    text.lines()
-        .find_map(|line| {
-            line.strip_prefix(key)?.strip_prefix(':')?.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()
-        })
-        .unwrap_or(0)
-        .saturating_mul(1024)
+    crate::memory::field(text, &format!("{key}:")).unwrap_or(0)
 }
 
 /// The free disk space for this user in the file system of `path`. If `path` does not exist, its nearest existing

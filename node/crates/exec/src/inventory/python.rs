@@ -220,7 +220,7 @@ fn minor(name: &str) -> Option<u32> {
     if plain { digits.parse().ok() } else { None }
 }
 
-fn is_executable(path: &Path) -> bool {
+pub(crate) fn is_executable(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
 }
 
