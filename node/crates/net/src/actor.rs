@@ -48,10 +48,10 @@ const DRAIN_LOOK: Duration = Duration::from_millis(2);
 /// The behaviours are called in this order. The limits come first, so that the others never see a rejected connection.
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
-    limits: connection_limits::Behaviour,
-    control: Control,
-    relaying: Relaying,
-    mdns: Toggle<mdns::tokio::Behaviour>,
+    pub(super) limits: connection_limits::Behaviour,
+    pub(super) control: Control,
+    pub(super) relaying: Relaying,
+    pub(super) mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
 /// The state of the control actor.
@@ -89,17 +89,6 @@ pub(super) struct Wake {
     at: Option<Instant>,
     sleep: std::pin::Pin<Box<Sleep>>,
     stale: bool,
-}
-
-impl Behaviour {
-    pub(super) fn new(
-        control: Control,
-        relaying: Relaying,
-        limits: connection_limits::Behaviour,
-        mdns: Option<mdns::tokio::Behaviour>,
-    ) -> Self {
-        Self { limits, control, relaying, mdns: mdns.into() }
-    }
 }
 
 impl Wake {

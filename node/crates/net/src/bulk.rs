@@ -9,9 +9,6 @@
 //! when they are idle. The actor exits on `shutdown` or when all command senders are dropped. Open streams then fail.
 
 use std::collections::{HashMap, VecDeque};
-use std::fmt;
-use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -26,7 +23,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, Swarm, connection_limits};
 use proto::NodeId;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::AsyncReadExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
@@ -95,9 +92,7 @@ pub enum BulkError {
 
 /// A confirmed stream to another node. Use it in one direction at a time: a request, followed by data in the other
 /// direction. If both sides write without reading, they block each other.
-pub struct BulkStream {
-    inner: Compat<Stream>,
-}
+pub type BulkStream = Compat<Stream>;
 
 /// A stream that another node opened.
 #[derive(Debug)]
@@ -431,45 +426,13 @@ impl NetworkBehaviour for BulkStreams {
 /// Waits for the confirmation byte. It is necessary because libp2p may report a stream as open that the other node
 /// never sees.
 pub(super) async fn confirm(stream: Stream) -> Result<BulkStream, BulkError> {
-    let mut inner = stream.compat();
-    match tokio::time::timeout(CONFIRM_TIMEOUT, inner.read_u8()).await {
-        Ok(Ok(ACCEPTED)) => Ok(BulkStream { inner }),
+    let mut stream = stream.compat();
+    match tokio::time::timeout(CONFIRM_TIMEOUT, stream.read_u8()).await {
+        Ok(Ok(ACCEPTED)) => Ok(stream),
         Ok(Ok(BUSY)) => Err(BulkError::Busy),
         // A later version may have other reasons for a rejection.
         Ok(Ok(_)) => Err(BulkError::UnsupportedProtocol),
         // The stream was reset or closed, or there was no confirmation in time.
         Ok(Err(_)) | Err(_) => Err(BulkError::Lost),
-    }
-}
-
-impl BulkStream {
-    pub(super) fn new(inner: Compat<Stream>) -> Self {
-        Self { inner }
-    }
-}
-
-impl AsyncRead for BulkStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for BulkStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
-    }
-}
-
-impl fmt::Debug for BulkStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("BulkStream")
     }
 }

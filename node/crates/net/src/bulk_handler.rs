@@ -21,7 +21,7 @@ use proto::NodeId;
 use tokio::sync::mpsc;
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
 
-use super::bulk::{BulkError, BulkProtocol, BulkStream, InboundBulk, OpenReply};
+use super::bulk::{BulkError, BulkProtocol, InboundBulk, OpenReply};
 
 /// Response to a new stream: it is accepted.
 pub(super) const ACCEPTED: u8 = 1;
@@ -95,7 +95,7 @@ impl BulkHandler {
             let written = async { stream.write_all(&[byte]).await.and(stream.flush().await) }.await;
             match (permit, written) {
                 (Ok(permit), Ok(())) => {
-                    permit.send(InboundBulk { from, protocol, stream: BulkStream::new(stream.compat()) });
+                    permit.send(InboundBulk { from, protocol, stream: stream.compat() });
                 }
                 (Err(_), _) => {
                     tracing::debug!(peer = %from.short(), ?protocol, "rejected a bulk stream because the node is busy");

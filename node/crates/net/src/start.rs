@@ -147,7 +147,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let (gate, shared, bulk) = parts;
         let mdns = config.mdns.then(|| start_mdns(shared.local)).flatten();
         let control = Control::new(shared.local, config.cluster, shared.outboxes.clone());
-        let behaviour = |relaying| Behaviour::new(control, relaying, limits(), mdns);
+        let behaviour = |relaying| Behaviour { limits: limits(), control, relaying, mdns: mdns.into() };
         let mut swarm = build_swarm(control_sockets, &gate, shared.local, behaviour, CONTROL_IDLE_MAX, 0);
         let listening = listen_on(&mut swarm, &config.listen).await;
         let hello = Hello {
