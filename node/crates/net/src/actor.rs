@@ -119,7 +119,7 @@ impl ControlActor {
             tokio::select! {
                 biased; // local commands come first, so that other nodes cannot delay them
                 command = self.commands.recv() => match command {
-                    Some(NetCommand::Shutdown { done }) => {
+                    Some(NetCommand::Shutdown(done)) => {
                         self.drain().await;
                         return Some(done);
                     }
@@ -141,7 +141,7 @@ impl ControlActor {
         self.wake.stale = true;
         let now = Instant::now();
         match command {
-            NetCommand::Learn { node, addrs } => {
+            NetCommand::Learn(node, addrs) => {
                 let addrs: Vec<_> = addrs.iter().filter_map(|addr| addrs::split_for(addr, node)).collect();
                 if node != self.shared.local {
                     self.book.learn(node, addrs, now);
@@ -153,20 +153,20 @@ impl ControlActor {
                 self.book.keep(&nodes, now);
                 self.detours.needs_look = true;
             }
-            NetCommand::Dial { addr, reply } => self.on_dial_request(addr, reply),
+            NetCommand::Dial(addr, reply) => self.on_dial_request(addr, reply),
             NetCommand::Forget(node) => {
                 self.gate.shut_out(node);
                 self.drop_node(node);
             }
             NetCommand::Disconnect(node) => self.drop_node(node),
-            NetCommand::SetGate { cluster, rules } => {
+            NetCommand::SetGate(cluster, rules) => {
                 let gone: Vec<NodeId> = rules.shut_out.iter().copied().collect();
                 self.gate.set_rules(rules);
                 self.hello.cluster = cluster;
                 self.refresh_hello();
                 gone.into_iter().for_each(|node| self.drop_node(node));
             }
-            NetCommand::Shutdown { .. } => {}
+            NetCommand::Shutdown(..) => {}
         }
         self.dial_due();
     }

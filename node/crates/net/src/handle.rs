@@ -48,14 +48,23 @@ impl NetShared {
 
 /// Commands for the control actor.
 #[derive(Debug)]
-pub(super) enum NetCommand {
-    Learn { node: NodeId, addrs: Vec<Multiaddr> },
+pub enum NetCommand {
+    /// Stores addresses of `node`. Ignores unsupported addresses, and those that contain another node's id.
+    Learn(NodeId, Vec<Multiaddr>),
+    /// Sets the nodes to stay connected to. Replaces the previous set. Existing connections to other nodes are not
+    /// closed.
     Keep(BTreeSet<NodeId>),
-    Dial { addr: Multiaddr, reply: oneshot::Sender<Result<NodeId, DialError>> },
+    /// See [`NetHandle::dial`].
+    Dial(Multiaddr, oneshot::Sender<Result<NodeId, DialError>>),
+    /// Blocks a removed node: closes its connections, and neither dials nor accepts it. This lasts until
+    /// [`Self::SetGate`] sets rules without it.
     Forget(NodeId),
+    /// Closes all connections to a node. The gate decides whether it may connect again.
     Disconnect(NodeId),
-    SetGate { cluster: ClusterId, rules: GateRules },
-    Shutdown { done: oneshot::Sender<()> },
+    /// Replaces the cluster id, the secrets and the rules for admission. Closes the connections of removed nodes only.
+    SetGate(ClusterId, GateRules),
+    /// The first step of [`NetHandle::shutdown`].
+    Shutdown(oneshot::Sender<()>),
 }
 
 /// Events of the network, in the order in which they occurred.
@@ -228,23 +237,6 @@ impl NetHandle {
         self.shared.bulk_addrs.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Stores addresses of `node`. Ignores unsupported addresses, and those that contain another node's id.
-    ///
-    /// # Errors
-    /// [`NetClosed`].
-    pub async fn learn_addrs(&self, node: NodeId, addrs: Vec<Multiaddr>) -> Result<(), NetClosed> {
-        self.order(NetCommand::Learn { node, addrs }).await
-    }
-
-    /// Sets the nodes to stay connected to. Replaces the previous set. Existing connections to other nodes are not
-    /// closed.
-    ///
-    /// # Errors
-    /// [`NetClosed`].
-    pub async fn keep_connected(&self, nodes: BTreeSet<NodeId>) -> Result<(), NetClosed> {
-        self.order(NetCommand::Keep(nodes)).await
-    }
-
     /// Connects to the node at `addr`, which may end with `/p2p/…`. Returns as soon as frames can be exchanged, or
     /// after about ten seconds with an error. If the future is dropped, the dial continues.
     ///
@@ -252,33 +244,8 @@ impl NetHandle {
     /// [`DialError`].
     pub async fn dial(&self, addr: Multiaddr) -> Result<NodeId, DialError> {
         let (reply, answer) = oneshot::channel();
-        self.order(NetCommand::Dial { addr, reply }).await.map_err(|NetClosed| DialError::Closed)?;
+        self.order(NetCommand::Dial(addr, reply)).await.map_err(|NetClosed| DialError::Closed)?;
         answer.await.unwrap_or(Err(DialError::Closed))
-    }
-
-    /// Blocks a removed node: closes its connections, and neither dials nor accepts it. This lasts until
-    /// [`NetHandle::set_gate`] sets rules without it.
-    ///
-    /// # Errors
-    /// [`NetClosed`].
-    pub async fn forget(&self, node: NodeId) -> Result<(), NetClosed> {
-        self.order(NetCommand::Forget(node)).await
-    }
-
-    /// Closes all connections to a node. The gate decides whether it may connect again.
-    ///
-    /// # Errors
-    /// [`NetClosed`].
-    pub async fn disconnect(&self, node: NodeId) -> Result<(), NetClosed> {
-        self.order(NetCommand::Disconnect(node)).await
-    }
-
-    /// Replaces the cluster id, the secrets and the rules for admission. Closes the connections of removed nodes only.
-    ///
-    /// # Errors
-    /// [`NetClosed`].
-    pub async fn set_gate(&self, cluster: ClusterId, rules: GateRules) -> Result<(), NetClosed> {
-        self.order(NetCommand::SetGate { cluster, rules }).await
     }
 
     /// Opens a bulk stream to `to`. Establishes a bulk connection if there is none. The other node has confirmed the
@@ -317,7 +284,7 @@ impl NetHandle {
     /// result. The ports are free when this function returns.
     pub async fn shutdown(&self) {
         let (done, ended) = oneshot::channel();
-        if self.order(NetCommand::Shutdown { done }).await.is_ok() {
+        if self.order(NetCommand::Shutdown(done)).await.is_ok() {
             // An error means that another call has already shut it down.
             let _ = ended.await;
         }
@@ -327,7 +294,11 @@ impl NetHandle {
         }
     }
 
-    async fn order(&self, command: NetCommand) -> Result<(), NetClosed> {
+    /// Queues a command for the control actor.
+    ///
+    /// # Errors
+    /// [`NetClosed`].
+    pub async fn order(&self, command: NetCommand) -> Result<(), NetClosed> {
         self.commands.send(command).await.map_err(|_| NetClosed)
     }
 }

@@ -42,7 +42,7 @@ pub use control_handler::CONTROL_PROTOCOL;
 pub use events::NetEvents;
 pub use frame_buffers::FRAME_MAX;
 pub use gate::GateRules;
-pub use handle::{DialError, NetClosed, NetError, NetEvent, NetHandle};
+pub use handle::{DialError, NetClosed, NetCommand, NetError, NetEvent, NetHandle};
 pub use hello::Hello;
 pub use identity::{IdentityError, NetIdentity, load_or_create_identity, node_id_of, peer_id_of};
 pub use libp2p::Multiaddr;

@@ -6,7 +6,7 @@ mod swarm_peer;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use net::{BulkError, BulkProtocol, InboundBulk, NetHandle, NetIdentity};
+use net::{BulkError, BulkProtocol, InboundBulk, NetCommand, NetHandle, NetIdentity};
 use proto::NodeId;
 use swarm_peer::{Peer, config, pair, peer, started};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -67,8 +67,8 @@ async fn another_member_at_an_outdated_address_does_not_hide_a_node() {
     let (mut one, other, (two, _connections)) = (peer().await, peer().await, behind_a_router().await);
     // The wrong address answers first, because it needs no lookup and no router.
     let addrs = vec![other.addr(), two.handle().public_addrs()[0].clone()];
-    one.handle().learn_addrs(two.id(), addrs).await.unwrap();
-    one.handle().keep_connected(BTreeSet::from([two.id()])).await.unwrap();
+    one.handle().order(NetCommand::Learn(two.id(), addrs)).await.unwrap();
+    one.handle().order(NetCommand::Keep(BTreeSet::from([two.id()]))).await.unwrap();
     one.connected(two.id()).await;
     assert!(!one.seen.contains(&net::NetEvent::Unreachable(two.id())), "{:?}", one.seen);
 }

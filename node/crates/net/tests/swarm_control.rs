@@ -6,7 +6,7 @@ mod swarm_peer;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::{DialError, FRAME_MAX, NetError, NetEvent, NetIdentity, SendError, start};
+use net::{DialError, FRAME_MAX, NetCommand, NetError, NetEvent, NetIdentity, SendError, start};
 use proto::NodeId;
 use swarm_peer::{Peer, config, pair, peer, secret, started};
 use tokio::io::AsyncWriteExt as _;
@@ -87,7 +87,7 @@ async fn frames_queued_while_a_dial_is_in_progress_are_sent() {
     let (one, mut two) = (peer().await, peer().await);
     one.wants(&two).await;
     // Commands are handled in order, so the dial has started after this call.
-    one.handle().learn_addrs(NodeId([9; 32]), Vec::new()).await.unwrap();
+    one.handle().order(NetCommand::Learn(NodeId([9; 32]), Vec::new())).await.unwrap();
     let queued = tokio::time::timeout(swarm_peer::DEADLINE, async {
         while one.handle().send(two.id(), Bytes::from_static(b"early")).is_err() {
             tokio::task::yield_now().await;
@@ -219,6 +219,6 @@ async fn after_a_shutdown_every_call_is_answered() {
     let _connection = silent.accept().await.unwrap();
     net.handle.shutdown().await;
     assert_eq!(dial.await.unwrap(), Err(DialError::Closed));
-    assert!(net.handle.keep_connected(Default::default()).await.is_err());
+    assert!(net.handle.order(NetCommand::Keep(Default::default())).await.is_err());
     net.handle.shutdown().await;
 }

@@ -9,7 +9,7 @@ use libp2p::futures::StreamExt as _;
 use libp2p::identity::{Keypair, ed25519};
 use libp2p::swarm::{SwarmEvent, dummy};
 use libp2p::{Swarm, SwarmBuilder, noise, tcp};
-use net::{BulkError, BulkProtocol, DialError, GateRules, Multiaddr, NetEvent, NetIdentity, peer_id_of};
+use net::{BulkError, BulkProtocol, DialError, GateRules, Multiaddr, NetCommand, NetEvent, NetIdentity, peer_id_of};
 use swarm_peer::{DEADLINE, Peer, config, pair, peer, secret, started};
 
 /// Creates a foreign libp2p node. With `prologue`, it imitates the handshake of `fnode`.
@@ -147,10 +147,10 @@ async fn a_rotation_keeps_connections_and_admits_with_the_new_secret() {
         ..GateRules::new(secret(2, 2))
     };
     let cluster = proto::ClusterId([7; 16]);
-    one.handle().set_gate(cluster, rules(&two)).await.unwrap();
+    one.handle().order(NetCommand::SetGate(cluster, rules(&two))).await.unwrap();
     one.send(two.id(), &b"the new secret"[..]);
     assert_eq!(two.frame().await.1, &b"the new secret"[..]);
-    two.handle().set_gate(cluster, rules(&one)).await.unwrap();
+    two.handle().order(NetCommand::SetGate(cluster, rules(&one))).await.unwrap();
     let mut third = config(&NetIdentity::generate());
     third.gate.current = secret(2, 2);
     let third = started(third).await;
@@ -162,7 +162,7 @@ async fn a_rotation_keeps_connections_and_admits_with_the_new_secret() {
 async fn a_removed_node_is_disconnected_and_stays_outside() {
     let (mut one, mut two) = pair().await;
     let removed = two.id();
-    one.handle().forget(removed).await.unwrap();
+    one.handle().order(NetCommand::Forget(removed)).await.unwrap();
     one.event(NetEvent::Disconnected(removed)).await;
     two.event(NetEvent::Disconnected(one.id())).await;
     // It tries at once, with the right secret, and is turned away with the reason.

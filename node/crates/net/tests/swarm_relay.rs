@@ -3,7 +3,7 @@
 
 mod swarm_peer;
 
-use net::{BulkProtocol, NetConfig, NetEvent, NetIdentity};
+use net::{BulkProtocol, NetCommand, NetConfig, NetEvent, NetIdentity};
 use swarm_peer::{Peer, config, peer, started};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -29,7 +29,7 @@ async fn two_nodes_without_ports_meet_at_a_relay_and_survive_its_loss() {
     let (first, second, mut one, mut two) = (peer().await, peer().await, dial_only().await, dial_only().await);
     for (node, other) in [(&one, &two), (&two, &one)] {
         node.handle().dial(first.addr()).await.unwrap();
-        node.handle().keep_connected([other.id()].into()).await.unwrap();
+        node.handle().order(NetCommand::Keep([other.id()].into())).await.unwrap();
     }
     one.connected(two.id()).await;
     two.connected(one.id()).await;

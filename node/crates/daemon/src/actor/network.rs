@@ -12,7 +12,7 @@ use crate::cluster::exclusion::Exclusion;
 use crate::peer_messages::encode_control_message;
 use crate::spawn;
 use crate::task_report::TaskReport;
-use net::NetEvent;
+use net::{NetCommand, NetEvent};
 
 impl LoopActor {
     pub(super) fn on_net(&mut self, event: NetEvent) {
@@ -114,7 +114,7 @@ impl LoopActor {
     /// Passes the known addresses of members to the network and connects to them.
     pub(super) fn find_peers(&mut self) {
         for (&node, addrs) in self.peers.known() {
-            self.net_orders.learn_addrs(node, addrs.iter().cloned().collect());
+            self.net_orders.send(NetCommand::Learn(node, addrs.iter().cloned().collect()));
         }
         self.keep_connected();
     }
@@ -126,7 +126,7 @@ impl LoopActor {
         let wanted: BTreeSet<NodeId> = known.filter(|&node| node != me).collect();
         if self.state.connected_members != wanted {
             self.state.connected_members.clone_from(&wanted);
-            self.net_orders.keep_connected(wanted);
+            self.net_orders.send(NetCommand::Keep(wanted));
         }
     }
 
@@ -147,7 +147,7 @@ impl LoopActor {
             }
             self.peers.met(node, &addrs);
             let addrs = addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
-            self.net_orders.learn_addrs(node, addrs);
+            self.net_orders.send(NetCommand::Learn(node, addrs));
         }
     }
 
@@ -163,7 +163,7 @@ impl LoopActor {
             .collect();
         for (node, addrs) in news {
             let addrs = addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
-            self.net_orders.learn_addrs(node, addrs);
+            self.net_orders.send(NetCommand::Learn(node, addrs));
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::cluster::net_orders::NetOrders;
 use crate::context::Context;
 use crate::private_files::LatestFile;
 use crate::spawn;
-use net::GateRules;
+use net::{GateRules, NetCommand};
 
 /// Maximum delay before a new secret is written to the disk. It is written earlier if no job of a removed node runs
 /// here any more. Without isolation, such a job could read the node's files.
@@ -79,7 +79,7 @@ impl Admission {
     /// Disconnects a member that was removed according to the log.
     pub(crate) fn shut_out(&mut self, node: NodeId) {
         if self.removed.insert(node) {
-            self.net_orders.forget(node);
+            self.net_orders.send(NetCommand::Forget(node));
             self.set_gate();
         }
     }
@@ -130,7 +130,7 @@ impl Admission {
         );
         self.context.notice(text);
         self.expelled.insert(node);
-        self.net_orders.disconnect(node);
+        self.net_orders.send(NetCommand::Disconnect(node));
     }
 
     /// Nodes that need a new ticket. They joined through a member that did not know about a change of the secret yet.
@@ -249,7 +249,7 @@ impl Admission {
 
     fn set_gate(&self) {
         let rules: GateRules = gate(&self.cluster, &self.removed);
-        self.net_orders.set_gate(self.cluster.id, rules);
+        self.net_orders.send(NetCommand::SetGate(self.cluster.id, rules));
     }
 }
 

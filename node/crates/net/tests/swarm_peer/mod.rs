@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::{GateRules, Hello, Multiaddr, Net, NetConfig, NetEvent, NetHandle, NetIdentity, start};
+use net::{GateRules, Hello, Multiaddr, Net, NetCommand, NetConfig, NetEvent, NetHandle, NetIdentity, start};
 use proto::ticket::Secret;
 use proto::{ClusterId, NodeId};
 
@@ -68,8 +68,8 @@ impl Peer {
     }
 
     pub(crate) async fn wants(&self, other: &Peer) {
-        self.net.handle.learn_addrs(other.id(), vec![other.addr()]).await.unwrap();
-        self.net.handle.keep_connected(BTreeSet::from([other.id()])).await.unwrap();
+        self.net.handle.order(NetCommand::Learn(other.id(), vec![other.addr()])).await.unwrap();
+        self.net.handle.order(NetCommand::Keep(BTreeSet::from([other.id()]))).await.unwrap();
     }
 
     pub(crate) fn send(&self, to: NodeId, bytes: impl Into<Bytes>) {
