@@ -6,6 +6,7 @@ use proto::job::{BundleRef, StartFailure};
 use proto::{ContentId, Manifest, codec};
 
 use crate::error::NodeError;
+use crate::home::ARTIFACTS_DIR;
 use blobs::{BlobStore, PackError, UnpackError};
 
 /// Maximum size of a manifest. It is the maximum size of an encoded value.
@@ -23,6 +24,18 @@ pub(crate) fn contents(id: ContentId, manifest: &Manifest) -> Vec<ContentId> {
     contents.sort_unstable();
     contents.dedup();
     contents
+}
+
+/// Path, content ID and size of each artifact among the files of an attempt.
+pub(crate) fn artifacts(manifest: &Manifest) -> Vec<(String, ContentId, u64)> {
+    let artifact = |file: &proto::ManifestFile| match file.kind {
+        FileKind::File { content, size, .. } => {
+            let path = file.path.strip_prefix(ARTIFACTS_DIR)?.strip_prefix('/')?;
+            Some((path.to_owned(), content, size))
+        }
+        _ => None,
+    };
+    manifest.files.iter().filter_map(artifact).collect()
 }
 
 /// Stores a manifest, and makes it and its files durable. The files must already be in the blob store.

@@ -18,7 +18,6 @@ use super::opened::{DownloadTarget, OpenBackup, unwritable};
 use super::{OnProgress, SMALL_AT_ONCE};
 use crate::archive::jobs::{RECORD_FILE, record_json};
 use crate::error::NodeError;
-use crate::home::ARTIFACTS_DIR;
 
 /// Maximum number of names in an error.
 const NAMES_SHOWN: usize = 10;
@@ -194,13 +193,7 @@ impl OpenBackup<'_> {
         let Some(files) = job.counted().and_then(|(_, it)| it.tracked.as_ref()?.files) else { return Ok(Vec::new()) };
         let manifest = self.manifest(files.manifest).await?;
         let manifest = manifest.ok_or_else(|| self.unknown("intact list of the files of that run", []))?;
-        let artifact = |file: &ManifestFile| match file.kind {
-            FileKind::File { content, size, .. } => {
-                Some((file.path[ARTIFACTS_DIR.len() + 1..].to_owned(), content, size))
-            }
-            _ => None,
-        };
-        Ok(manifest.below(ARTIFACTS_DIR).iter().filter_map(artifact).collect())
+        Ok(crate::bundle::artifacts(&manifest))
     }
 
     /// All files of an item in one manifest, and the directories whose manifests are lacking.

@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::blob::FileKind;
 use proto::record::JobRecord;
 use proto::track::{Summary, Tracked};
 use proto::{AttemptId, ContentId, JobId, NodeId};
 
-use crate::bundle::file;
+use crate::bundle::{artifacts, file};
 use crate::error::NodeError;
-use crate::home::ARTIFACTS_DIR;
 use crate::jobs::Jobs;
 use crate::jobs::clients::{client_runs, drafts};
 use crate::jobs::tracks::tracking;
@@ -133,14 +131,7 @@ impl Jobs {
         let Some((_, attempt)) = record.counted() else { return Ok(Vec::new()) };
         let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files) else { return Ok(Vec::new()) };
         let manifest = self.replication.fetch_manifest(files.manifest).await?;
-        let artifact = |file: &proto::ManifestFile| match file.kind {
-            FileKind::File { content, size, .. } => {
-                let path = file.path.strip_prefix(ARTIFACTS_DIR)?.strip_prefix('/')?;
-                Some((path.to_owned(), content, size))
-            }
-            _ => None,
-        };
-        Ok(manifest.files.iter().filter_map(artifact).collect())
+        Ok(artifacts(&manifest))
     }
 }
 
