@@ -1,9 +1,9 @@
 // Small components that all screens use.
 
 import { html, useLayoutEffect, useRef, useState } from '../vendor/preact.js';
-import { exactTime, time } from '../core/format.js';
+import { capitalized, exactTime, time } from '../core/format.js';
 import { jobName } from '../core/job.js';
-import { jobHref } from '../core/route.js';
+import { jobHref, projectHref } from '../core/route.js';
 import { Icon, StateIcon } from './icons.js';
 
 export const classes = (...names) => names.filter(Boolean).join(' ');
@@ -88,15 +88,17 @@ export function SearchInput({ label, placeholder = label, value, onChange, delay
   `;
 }
 
-export function PageHead({ path, title, badge, lead, children }) {
+/** The links above the title lead to the screen `list`, and to `project`. */
+export function PageHead({ list, project, title, badge, lead, children }) {
   return html`
     <header class="page-head">
       <div>
         ${
-          path &&
+          list &&
           html`
             <nav class="path" aria-label="Path">
-              ${path.map(([text, address]) => html`<a href=${address}>${text}</a>`)}
+              <a href="#/${list}">${capitalized(list)}</a>
+              ${project && html`<a href=${projectHref(project)}>${project}</a>`}
             </nav>
           `
         }

@@ -65,12 +65,3 @@ export function Icon({ name }) {
 export function StateIcon({ state }) {
   return html`<span class="state ${state}" role="img" title=${capitalized(state)}><${Icon} name=${state} /></span>`;
 }
-
-export function StateBadge({ state }) {
-  return html`
-    <span class="state badge ${state}" role="status">
-      <${Icon} name=${state} />
-      ${capitalized(state)}
-    </span>
-  `;
-}

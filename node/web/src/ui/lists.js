@@ -61,10 +61,11 @@ export function NoneYet({ what, children }) {
 }
 
 /** Stands in for something that an address names, but that the cluster does not have. */
-export function Missing({ title, list }) {
+export function Missing({ title, list, verb = 'removed', children }) {
   return html`
     <${Empty} title="${title} does not exist">
-      <p>It was removed, or it belongs to another cluster.</p>
+      <p>It was ${verb}, or it belongs to another cluster.</p>
+      ${children}
       <${Button} href="#/${list}">Show all ${list}<//>
     <//>
   `;

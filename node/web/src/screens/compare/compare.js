@@ -112,7 +112,7 @@ function Comparison({ ids, jobs: rows, infos }) {
   const onRemove = (job) => setJobs(ids.filter((id) => id !== job.id));
   return html`
     <${PageHead}
-      path=${[['Jobs', '#/jobs']]}
+      list="jobs"
       title="Compare ${plural(jobs.length, 'job')}"
       lead=${metrics.length > 0 && verdict(kept[0], baseline, goal)}
     >

@@ -5,11 +5,12 @@ import { get, path } from '../../core/api.js';
 import { duration, plural, roughly, sentence } from '../../core/format.js';
 import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { go, jobHref, param, projectHref, sweepHref, useTitle } from '../../core/route.js';
-import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Tabs, Time } from '../../ui/basics.js';
+import { go, jobHref, param, sweepHref, useTitle } from '../../core/route.js';
+import { Bar, ErrorNotice, Facts, Notice, PageHead, Pending, Tabs, Time } from '../../ui/basics.js';
 import { FailureCauses } from '../../ui/failures.js';
-import { StateBadge } from '../../ui/icons.js';
 import { WithJobNames } from '../../ui/job-names.js';
+import { Missing } from '../../ui/lists.js';
+import { StateText } from '../../ui/state.js';
 import { Actions } from './actions.js';
 import { Details } from './details.js';
 import { Code, Files } from './files.js';
@@ -40,14 +41,7 @@ export default function Job({ parts }) {
   useLayoutEffect(() => {
     if (sweep) go(sweepHref(sweep), { replace: true });
   }, [sweep]);
-  if (error?.code === 'not_found') {
-    return html`
-      <${Empty} title="This job does not exist">
-        <p>It was deleted, or it belongs to another cluster.</p>
-        <${Button} href="#/jobs">Show all jobs<//>
-      <//>
-    `;
-  }
+  if (error?.code === 'not_found') return html`<${Missing} title="This job" list="jobs" verb="deleted" />`;
   if (!job || sweep) return html`<${Pending} error=${error} />`;
   const tabs = TABS.filter(([name, , , isForArrays]) =>
     job.array ? isForArrays : hasProcess(job) || !PROCESS_TABS.includes(name),
@@ -55,12 +49,10 @@ export default function Job({ parts }) {
   const [current, , Tab] = tabs.find(([name]) => name === param('tab')) ?? tabs[0];
   return html`
     <${PageHead}
-      path=${[
-        ['Projects', '#/projects'],
-        [job.project, projectHref(job.project)],
-      ]}
+      list="projects"
+      project=${job.project}
       title=${jobName(job)}
-      badge=${html`<${StateBadge} state=${job.paused ? 'paused' : job.state} />`}
+      badge=${html`<${StateText} isBadge state=${job.paused ? 'paused' : job.state} />`}
       lead=${html`<${Summary} job=${job} />`}
     >
       <${Actions} job=${job} />

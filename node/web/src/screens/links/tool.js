@@ -7,8 +7,8 @@ import { hasEnded, jobName } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { compareHref, jobHref, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Pending } from '../../ui/basics.js';
-import { StateBadge } from '../../ui/icons.js';
 import { openTensorBoard } from '../../ui/job-actions.js';
+import { StateText } from '../../ui/state.js';
 
 async function load(url, signal) {
   const job = await get(url, signal);
@@ -48,7 +48,7 @@ export default function Tool({ parts }) {
   const start = () => openTensorBoard(jobs.map((id) => ({ id })));
   return html`
     <${Empty} title="${jobName(job)} ${state}">
-      <${StateBadge} state=${job.state} />
+      <${StateText} isBadge state=${job.state} />
       <p>${sentence(text)}</p>
       <${ErrorNotice} error=${error} />
       <div class="row wrap">

@@ -77,7 +77,7 @@ function Node({ node, jobs }) {
   ];
   const all = html`<a class="link" href=${href('/jobs', { filter: `node = ${quote(node.name)}` })}>All its jobs</a>`;
   return html`
-    <${PageHead} path=${[['Nodes', '#/nodes']]} title=${node.name} badge=${tags(node)}>
+    <${PageHead} list="nodes" title=${node.name} badge=${tags(node)}>
       ${isOwner() && html`<${NodeMenu} node=${node} icon="open" text="Manage" />`}
     <//>
     <div class="columns">

@@ -5,7 +5,7 @@ import { mayChange, path, send } from '../../core/api.js';
 import { plural, sentence } from '../../core/format.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
-import { go, jobHref, projectHref, sweepHref, useTitle } from '../../core/route.js';
+import { go, jobHref, sweepHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Time } from '../../ui/basics.js';
 import { Graph } from '../../ui/graph.js';
 import { Icon } from '../../ui/icons.js';
@@ -34,10 +34,8 @@ export function Pipeline({ id }) {
   const failed = steps.filter((step) => step.state === 'failed').slice(0, FAILURES_MAX);
   return html`
     <${PageHead}
-      path=${[
-        ['Pipelines', '#/pipelines'],
-        [project, projectHref(project)],
-      ]}
+      list="pipelines"
+      project=${project}
       title=${name}
       badge=${html`<${StateText} state=${state} look=${LOOKS[state]} isBadge />`}
       lead=${html`<${Summary} pipeline=${pipeline} />`}
@@ -84,11 +82,7 @@ function Summary({ pipeline }) {
 
 function Failure({ name, reason, job, sweep }) {
   const link = sweep ? trialsLink(sweep) : job && logLink(job.id, 'Show the log');
-  return html`
-    <${Notice} kind="failed">
-      <b>The step ${name} has failed.</b> ${sentence(reason)} ${link}
-    <//>
-  `;
+  return html` <${Notice} kind="failed"> <b>The step ${name} has failed.</b> ${sentence(reason)} ${link} <//> `;
 }
 
 function Jobs({ pipeline }) {

@@ -32,7 +32,7 @@ function Project({ name }) {
   const { data, error } = useGet(path`/projects/${name}`, 30_000);
   const badge = data?.is_closed && html`<span class="tag">members only</span>`;
   return html`
-    <${PageHead} path=${[['Projects', '#/projects']]} title=${name} badge=${badge}>
+    <${PageHead} list="projects" title=${name} badge=${badge}>
       ${!tab && html`<${SavedViews} /><${NewJobButton} project=${name} />`}
     <//>
     <${Counts} project=${name} counts=${error?.code === 'not_found' ? {} : data?.counts} />

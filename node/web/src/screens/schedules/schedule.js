@@ -5,7 +5,7 @@ import { mayChange, path, send } from '../../core/api.js';
 import { count, exactTime, period, plural, roughly, sentence, sum } from '../../core/format.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
-import { go, jobHref, pipelineHref, projectHref, useTitle } from '../../core/route.js';
+import { go, jobHref, pipelineHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section } from '../../ui/basics.js';
 import { FailureOfJob } from '../../ui/failures.js';
 import { List, Missing } from '../../ui/lists.js';
@@ -47,10 +47,8 @@ export function Schedule({ name }) {
   `;
   return html`
     <${PageHead}
-      path=${[
-        ['Schedules', '#/schedules'],
-        [project, projectHref(project)],
-      ]}
+      list="schedules"
+      project=${project}
       title=${name}
       badge=${html`<${State} state=${state} isBadge />`}
       lead=${lead}

@@ -5,8 +5,9 @@ import { Key } from '../../charts/timeline.js';
 import { path } from '../../core/api.js';
 import { byName, plural, sentence } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
-import { hrefWith, jobHref, param, projectHref, useTitle } from '../../core/route.js';
-import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
+import { hrefWith, jobHref, param, useTitle } from '../../core/route.js';
+import { ErrorNotice, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
+import { Missing } from '../../ui/lists.js';
 import { Actions } from './actions.js';
 import { colorOf, isLive, latency, rate, revisionName } from './model.js';
 import { Reports } from './reports.js';
@@ -22,22 +23,13 @@ export function Service({ name }) {
   const { data, error } = useGet(url, ({ service }) => (NOTICES[service.state] ? 1500 : 5000));
   const history = useHistory(url, data?.service);
   useTitle(name);
-  if (error?.code === 'not_found') {
-    return html`
-      <${Empty} title="The service ${name} does not exist">
-        <p>It was removed, or it belongs to another cluster.</p>
-        <${Button} href="#/services">Show all services<//>
-      <//>
-    `;
-  }
+  if (error?.code === 'not_found') return html`<${Missing} title="The service ${name}" list="services" />`;
   if (!data) return html`<${Pending} error=${error} />`;
   const { service } = data;
   return html`
     <${PageHead}
-      path=${[
-        ['Services', '#/services'],
-        [service.project, projectHref(service.project)],
-      ]}
+      list="services"
+      project=${service.project}
       title=${name}
       badge=${html`<${State} state=${service.state} isBadge />`}
       lead=${html`<${Summary} ...${data} />`}

@@ -4,10 +4,11 @@ import { html } from '../../vendor/preact.js';
 import { get, path } from '../../core/api.js';
 import { count, delta, metric, parameter, plural, sentence, value } from '../../core/format.js';
 import { useQuery } from '../../core/live.js';
-import { jobHref, params, projectHref, setParams, useTitle } from '../../core/route.js';
-import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Time } from '../../ui/basics.js';
-import { StateBadge } from '../../ui/icons.js';
+import { jobHref, params, setParams, useTitle } from '../../core/route.js';
+import { Bar, Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Time } from '../../ui/basics.js';
+import { Missing } from '../../ui/lists.js';
 import { copy } from '../../ui/overlays.js';
+import { StateText } from '../../ui/state.js';
 import { brushed, differs, readBrushes, writeBrushes } from '../compare/model.js';
 import { Parallel } from '../compare/parameters.js';
 import { Actions } from './actions.js';
@@ -54,25 +55,16 @@ export default function Sweep({ parts: [id] }) {
     every: ({ sweep }) => (isActive(sweep) ? 3000 : 60_000),
   });
   useTitle(data ? sweepName(data.sweep) : 'Sweep');
-  if (error?.code === 'not_found') {
-    return html`
-      <${Empty} title="This sweep does not exist">
-        <p>It was deleted, or it belongs to another cluster.</p>
-        <${Button} href="#/sweeps">Show all sweeps<//>
-      <//>
-    `;
-  }
+  if (error?.code === 'not_found') return html`<${Missing} title="This sweep" list="sweeps" verb="deleted" />`;
   if (!data) return html`<${Pending} error=${error} />`;
   const { sweep } = data;
   const { running, waiting, failed } = sweep.trials;
   return html`
     <${PageHead}
-      path=${[
-        ['Sweeps', '#/sweeps'],
-        [sweep.project, projectHref(sweep.project)],
-      ]}
+      list="sweeps"
+      project=${sweep.project}
       title=${sweepName(sweep)}
-      badge=${html`<${StateBadge} state=${sweep.state} />`}
+      badge=${html`<${StateText} isBadge state=${sweep.state} />`}
       lead=${html`<${Summary} ...${sweep} />`}
     >
       <${Actions} sweep=${sweep} />

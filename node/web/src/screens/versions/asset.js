@@ -2,12 +2,13 @@
 
 import { html } from '../../vendor/preact.js';
 import { path } from '../../core/api.js';
-import { bytes, capitalized, count, exactTime, plural, value } from '../../core/format.js';
+import { bytes, count, exactTime, plural, value } from '../../core/format.js';
 import { byImportance, jobName } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
 import { assetHref, compareHref, go, hrefWith, jobHref, param, projectHref, useTitle } from '../../core/route.js';
-import { Button, Empty, ErrorNotice, Facts, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
+import { Button, ErrorNotice, Facts, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
+import { Missing } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
 import { joinWords } from '../job/command.js';
 import { Statistics } from '../job/statistics.js';
@@ -26,10 +27,8 @@ export function Asset({ kind, name }) {
   useTitle(name);
   if (error?.code === 'not_found') {
     return html`
-      <${Empty} title="The ${kind} ${wanted} does not exist">
-        <p>It was removed, or it belongs to another cluster.</p>
+      <${Missing} title="The ${kind} ${wanted}" list="${kind}s">
         ${wanted !== name && html`<${Button} href=${assetHref(kind, name)}>Show the newest version<//>`}
-        <${Button} href="#/${kind}s">Show all ${kind}s<//>
       <//>
     `;
   }
@@ -37,10 +36,10 @@ export function Asset({ kind, name }) {
   const { asset, version } = data;
   const reference = `${name}@${version.label}`;
   const url = path`/${kind}s/${reference}`;
-  const places = [[`${capitalized(kind)}s`, `#/${kind}s`]];
   return html`
     <${PageHead}
-      path=${asset.project ? [...places, [asset.project, projectHref(asset.project)]] : places}
+      list="${kind}s"
+      project=${asset.project}
       title=${name}
       badge=${html`<span class="badge version">${version.label}</span>`}
       lead=${html`<${Summary} ...${asset} />`}

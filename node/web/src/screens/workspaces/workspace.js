@@ -4,7 +4,7 @@ import { html } from '../../vendor/preact.js';
 import { mayChange, path } from '../../core/api.js';
 import { byName, bytes, count, period, plural, sentence, time } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
-import { hrefWith, jobHref, param, projectHref, useTitle } from '../../core/route.js';
+import { hrefWith, jobHref, param, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
 import { List, Missing } from '../../ui/lists.js';
 import { StateText } from '../../ui/state.js';
@@ -27,10 +27,8 @@ export function Workspace({ name }) {
   const chosen = workspace.saves.find(({ id }) => id === param('save'));
   return html`
     <${PageHead}
-      path=${[
-        ['Workspaces', '#/workspaces'],
-        [project, projectHref(project)],
-      ]}
+      list="workspaces"
+      project=${project}
       title=${name}
       badge=${html`<${State} state=${state} isBadge />`}
       lead=${html`<${Summary} workspace=${workspace} />`}
