@@ -53,10 +53,10 @@ export function Select({ label, options, value, onChange }) {
   `;
 }
 
-export function Checkbox({ checked, onChange, children }) {
+export function Checkbox({ onChange, children, ...rest }) {
   return html`
     <label class="row">
-      <input type="checkbox" checked=${checked} onChange=${(event) => onChange(event.target.checked)} />
+      <input type="checkbox" ...${rest} onChange=${(event) => onChange?.(event.target.checked)} />
       ${children}
     </label>
   `;

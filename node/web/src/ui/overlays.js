@@ -58,6 +58,16 @@ export const closeDialog = () => (dialog.value = null);
 /** Opens a dialog with a form. `run` gets the values of its fields. If it throws, the dialog shows the error. */
 export const ask = ({ title, ...form }) => openDialog(title, html`<${Form} ...${form} />`);
 
+/** Asks before something is stopped. `what` completes the text of the button. */
+export function confirmStop(name, what, text, run) {
+  ask({ title: `Stop ${name}?`, text, confirm: `Stop ${what}`, isDangerous: true, run, done: `Stopping ${name}` });
+}
+
+/** Like `confirmStop`, for a removal. */
+export function confirmRemoval(name, what, text, run) {
+  ask({ title: `Remove ${name}?`, text, confirm: `Remove ${what}`, isDangerous: true, run, done: `Removed ${name}` });
+}
+
 function Form({ text, fields, confirm, isDangerous, run, done }) {
   const [{ isBusy, error }, setState] = useState({});
   async function submit(event) {

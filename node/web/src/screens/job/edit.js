@@ -1,7 +1,7 @@
 // The dialog that runs a job again with changes. It keeps the recorded parameters and the command together.
 
 import { html, useState } from '../../vendor/preact.js';
-import { Notice } from '../../ui/basics.js';
+import { Checkbox, Notice } from '../../ui/basics.js';
 import { rerun } from '../../ui/job-actions.js';
 import { ask, Field } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
@@ -54,7 +54,7 @@ function CommandFields({ job }) {
         <${Notice} key=${conflicts} kind="warning">
           <b>The command and the parameters differ in ${conflicts}.</b>
           <p>The job would record values that its command does not have. Change both fields.</p>
-          <label class="row"><input type="checkbox" required />Run it anyway</label>
+          <${Checkbox} required>Run it anyway<//>
         <//>
       `
     }
@@ -73,10 +73,7 @@ export function editAndRun(job) {
       placeholder="--timeout 3d --gpu-model a100"
       hint="Options of fnode submit. What you do not give stays as it was."
     />
-    ${
-      job.checkpoint &&
-      html`<label class="row"><input type="checkbox" name="resume" />Continue from the last checkpoint</label>`
-    }
+    ${job.checkpoint && html`<${Checkbox} name="resume">Continue from the last checkpoint<//>`}
   `;
   const first = textsOf(job);
   const run = ({ name, command, params, options, resume, ...resources }) =>

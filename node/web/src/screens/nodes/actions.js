@@ -2,7 +2,7 @@
 
 import { html, signal } from '../../vendor/preact.js';
 import { request, send } from '../../core/api.js';
-import { Button } from '../../ui/basics.js';
+import { Button, Checkbox } from '../../ui/basics.js';
 import { act, ask, Command, Field, Menu, openDialog } from '../../ui/overlays.js';
 import { Handover } from '../storage/at-risk.js';
 
@@ -73,16 +73,10 @@ function showHandover(node) {
 }
 
 function RemovalFields({ node, wasRefused }) {
-  const choice = (name, text) => html`
-    <label class="row">
-      <input type="checkbox" name=${name} />
-      ${text}
-    </label>
-  `;
   return html`
     <${Handover} node=${node} />
-    ${choice('keep', 'Do not stop jobs that it submitted')}
-    ${wasRefused.value && choice('force', 'Remove it anyway, and lose what only it has')}
+    <${Checkbox} name="keep">Do not stop jobs that it submitted<//>
+    ${wasRefused.value && html`<${Checkbox} name="force">Remove it anyway, and lose what only it has<//>`}
   `;
 }
 

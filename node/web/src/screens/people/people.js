@@ -6,9 +6,9 @@ import { plural, sortedByName } from '../../core/format.js';
 import { quote } from '../../core/job.js';
 import { useGet } from '../../core/live.js';
 import { href, param, projectHref, setParams, useTitle } from '../../core/route.js';
-import { Button, Empty, ErrorNotice, PageHead, Pending, SearchInput, Tabs } from '../../ui/basics.js';
+import { Button, Checkbox, Empty, ErrorNotice, PageHead, Pending, SearchInput, Tabs } from '../../ui/basics.js';
 import { List } from '../../ui/lists.js';
-import { act, ask, Field, Menu } from '../../ui/overlays.js';
+import { act, ask, confirmRemoval, Field, Menu } from '../../ui/overlays.js';
 import { Hours } from './hours.js';
 import { askForQuota, LIMITS, Usage } from './quota.js';
 import { askForToken, Tokens } from './tokens.js';
@@ -120,10 +120,7 @@ function edit(user) {
       value=${user?.weight ?? 1}
       hint="A user with 2 gets twice the share of a user with 1."
     />
-    <label class="row">
-      <input type="checkbox" name="admin" defaultChecked=${user?.is_admin} />
-      Admin of the cluster
-    </label>
+    <${Checkbox} name="admin" defaultChecked=${user?.is_admin}>Admin of the cluster<//>
   `;
   function run({ name, description, weight, admin }) {
     const settings = { description, weight: Number(weight), is_admin: Boolean(admin) };
@@ -133,12 +130,7 @@ function edit(user) {
 }
 
 function askToRemove(name) {
-  ask({
-    title: `Remove ${name}?`,
-    text: 'Their tokens, memberships and quota are removed. Their jobs and data stay. To lock them out, disable them.',
-    confirm: 'Remove the user',
-    isDangerous: true,
-    run: () => send('DELETE', path`/users/${name}`),
-    done: `Removed ${name}`,
-  });
+  const text =
+    'Their tokens, memberships and quota are removed. Their jobs and data stay. To lock them out, disable them.';
+  confirmRemoval(name, 'the user', text, () => send('DELETE', path`/users/${name}`));
 }

@@ -10,7 +10,7 @@ import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Time } 
 import { Graph } from '../../ui/graph.js';
 import { Icon } from '../../ui/icons.js';
 import { List, Missing } from '../../ui/lists.js';
-import { act, ask, copy, Menu } from '../../ui/overlays.js';
+import { act, ask, confirmRemoval, confirmStop, copy, Menu } from '../../ui/overlays.js';
 import { StateText } from '../../ui/state.js';
 import { placeSteps } from './layout.js';
 import { caption, countsText, elapsed, LOOKS, needsText, stepState } from './model.js';
@@ -154,23 +154,13 @@ function askToRepeat({ id }, step) {
 }
 
 function askToStop({ id, name, counts: { waiting = 0, queued = 0, running = 0 } }) {
-  ask({
-    title: `Stop ${name}?`,
-    text: 'Completed steps stay. A retry continues after them.',
-    confirm: `Stop ${plural(waiting + queued + running, 'step')}`,
-    isDangerous: true,
-    run: () => send('POST', path`/pipelines/${id}/stop`),
-    done: `Stopping ${name}`,
-  });
+  const text = 'Completed steps stay. A retry continues after them.';
+  confirmStop(name, plural(waiting + queued + running, 'step'), text, () => send('POST', path`/pipelines/${id}/stop`));
 }
 
 function askToRemove({ id, name }) {
-  ask({
-    title: `Remove ${name}?`,
-    text: 'The jobs of its steps stay. This cannot be undone.',
-    confirm: 'Remove the pipeline',
-    isDangerous: true,
-    run: () => send('DELETE', path`/pipelines/${id}`).then(() => go('#/pipelines')),
-    done: `Removed ${name}`,
-  });
+  const text = 'The jobs of its steps stay. This cannot be undone.';
+  confirmRemoval(name, 'the pipeline', text, () =>
+    send('DELETE', path`/pipelines/${id}`).then(() => go('#/pipelines')),
+  );
 }

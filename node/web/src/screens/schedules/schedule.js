@@ -9,7 +9,7 @@ import { go, jobHref, pipelineHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section } from '../../ui/basics.js';
 import { FailureOfJob } from '../../ui/failures.js';
 import { List, Missing } from '../../ui/lists.js';
-import { act, ask, Command, Menu } from '../../ui/overlays.js';
+import { act, Command, confirmRemoval, Menu } from '../../ui/overlays.js';
 import { StateText } from '../../ui/state.js';
 import { joinWords, requirements } from '../job/command.js';
 import { askToEdit, nextRuns, OVERLAPS, tickText } from './edit.js';
@@ -154,12 +154,6 @@ function Actions({ url, schedule }) {
 }
 
 function askToRemove(url, name) {
-  ask({
-    title: `Remove ${name}?`,
-    text: 'Its history is removed. Its jobs stay, and those that run continue. This cannot be undone.',
-    confirm: 'Remove the schedule',
-    isDangerous: true,
-    run: () => send('DELETE', url).then(() => go('#/schedules')),
-    done: `Removed ${name}`,
-  });
+  const text = 'Its history is removed. Its jobs stay, and those that run continue. This cannot be undone.';
+  confirmRemoval(name, 'the schedule', text, () => send('DELETE', url).then(() => go('#/schedules')));
 }

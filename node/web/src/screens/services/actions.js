@@ -6,7 +6,7 @@ import { useKeys } from '../../core/keys.js';
 import { go } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
 import { Choice } from '../../ui/choice.js';
-import { act, ask, copy, Field, Menu } from '../../ui/overlays.js';
+import { act, ask, confirmRemoval, confirmStop, copy, Field, Menu } from '../../ui/overlays.js';
 import { addRevision, Rollout } from './deploy.js';
 import { revisionName } from './model.js';
 
@@ -48,25 +48,13 @@ export function Actions({ url, details }) {
 }
 
 function askToStop(url, { name }) {
-  ask({
-    title: `Stop ${name}?`,
-    text: 'Its replicas finish their requests, and new requests fail. You can start it again.',
-    confirm: 'Stop the service',
-    isDangerous: true,
-    run: () => send('PATCH', url, { stopped: true }),
-    done: `Stopping ${name}`,
-  });
+  const text = 'Its replicas finish their requests, and new requests fail. You can start it again.';
+  confirmStop(name, 'the service', text, () => send('PATCH', url, { stopped: true }));
 }
 
 function askToRemove(url, { name }) {
-  ask({
-    title: `Remove ${name}?`,
-    text: 'Its replicas stop, and its revisions are removed. Models and jobs stay. This cannot be undone.',
-    confirm: 'Remove the service',
-    isDangerous: true,
-    run: () => send('DELETE', url).then(() => go('#/services')),
-    done: `Removed ${name}`,
-  });
+  const text = 'Its replicas stop, and its revisions are removed. Models and jobs stay. This cannot be undone.';
+  confirmRemoval(name, 'the service', text, () => send('DELETE', url).then(() => go('#/services')));
 }
 
 function askToScale(url, { service, target_requests: target, idle_s: idle }) {

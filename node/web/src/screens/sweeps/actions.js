@@ -7,7 +7,7 @@ import { useKeys } from '../../core/keys.js';
 import { jobHref } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
 import { saveCsv } from '../../ui/download.js';
-import { act, ask, copy, Field, Menu } from '../../ui/overlays.js';
+import { act, ask, confirmStop, copy, Field, Menu } from '../../ui/overlays.js';
 import { exportTable, isActive, sweepName } from './model.js';
 
 const EXPORT_PAGE = 10_000;
@@ -44,14 +44,9 @@ export function Actions({ sweep }) {
 }
 
 function askToStop(sweep) {
-  ask({
-    title: `Stop ${sweepName(sweep)}?`,
-    text: 'Running trials are stopped, and no further trial starts. Results stay, and you can resume the sweep later.',
-    confirm: 'Stop the sweep',
-    isDangerous: true,
-    run: () => control(sweep, 'stop'),
-    done: `Stopping ${sweepName(sweep)}`,
-  });
+  const text =
+    'Running trials are stopped, and no further trial starts. Results stay, and you can resume the sweep later.';
+  confirmStop(sweepName(sweep), 'the sweep', text, () => control(sweep, 'stop'));
 }
 
 function askToRepeat(sweep) {

@@ -8,7 +8,7 @@ import { useGet } from '../../core/live.js';
 import { go, workspaceHref } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
 import { Choice } from '../../ui/choice.js';
-import { act, ask, Field, Menu } from '../../ui/overlays.js';
+import { act, ask, confirmRemoval, confirmStop, Field, Menu } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { acceptsJobs, freeGpus, hardware } from '../now/capacity.js';
 import { mayOpen, OpenButton, toolTitle } from './tools.js';
@@ -131,25 +131,15 @@ function askToMove(workspace) {
 }
 
 function askToStop(workspace) {
-  ask({
-    title: `Stop ${workspace.name}?`,
-    text: 'Its files and packages are saved. Its programs and kernels end, so their variables are lost.',
-    confirm: 'Stop the workspace',
-    isDangerous: true,
-    run: () => post(workspace, 'stop'),
-    done: `Stopping ${workspace.name}`,
-  });
+  const text = 'Its files and packages are saved. Its programs and kernels end, so their variables are lost.';
+  confirmStop(workspace.name, 'the workspace', text, () => post(workspace, 'stop'));
 }
 
 function askToRemove({ name }) {
-  ask({
-    title: `Remove ${name}?`,
-    text: 'All its files and saves are deleted. This cannot be undone.',
-    confirm: 'Remove the workspace',
-    isDangerous: true,
-    run: () => send('DELETE', path`/workspaces/${name}`).then(() => go('#/workspaces')),
-    done: `Removed ${name}`,
-  });
+  const text = 'All its files and saves are deleted. This cannot be undone.';
+  confirmRemoval(name, 'the workspace', text, () =>
+    send('DELETE', path`/workspaces/${name}`).then(() => go('#/workspaces')),
+  );
 }
 
 export function Actions({ workspace }) {
