@@ -32,7 +32,7 @@ export default function Members({ project }) {
   const open = html`<p class="hint">The project is open: everybody can read and write. The first member closes it.</p>`;
   return html`
     <${ErrorNotice} error=${error} />
-    <div class="columns lab">
+    <div class="columns apart">
       <${Section} title="Members" note=${isClosed && 'only they and admins see the project'} actions=${actions}>
         ${isClosed ? html`<${Levels} project=${project} members=${data.members} mayManage=${mayManage} />` : open}
       <//>

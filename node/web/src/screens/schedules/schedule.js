@@ -57,7 +57,7 @@ export function Schedule({ name }) {
     <//>
     <${ErrorNotice} error=${error} />
     ${last?.state === 'failed' && html`<${LastFailed} ...${last} />`}
-    <div class="columns lab">
+    <div class="columns apart">
       <${History} ...${schedule} />
       <aside class="sections">
         <${Section} title="Next runs">

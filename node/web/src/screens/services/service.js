@@ -38,7 +38,7 @@ export function Service({ name }) {
     <//>
     <${ErrorNotice} error=${error} />
     ${service.reason && html`<${Reason} ...${data} />`}
-    <div class="columns service">
+    <div class="columns apart service">
       <div class="sections">
         <${Traffic} ...${history} revisions=${data.revisions} />
         <${Revisions} url=${url} ...${data} />

@@ -43,7 +43,7 @@ export default function Storage() {
       report.risks.length > 0 &&
       html`<div class="stack risks">${report.risks.map((risk) => html`<${Risk} ...${risk} />`)}</div>`
     }
-    <div class="columns storage">
+    <div class="columns apart storage">
       <div class="sections">
         <${AtRisk} report=${report} />
         <${Damaged} nodes=${report.nodes} />

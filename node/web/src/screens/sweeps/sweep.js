@@ -145,7 +145,7 @@ function Results({ sweep, trials, total }) {
   const note = total > rows.length && `${count(rows.length)} of ${count(total)} results`;
   return html`
     <div class="sections" onPointerOver=${highlight} onFocusIn=${highlight}>
-      <div class="columns sweep">
+      <div class="columns apart sweep">
         <${Best} sweep=${sweep} rows=${rows} parameters=${all} />
         <${History} ...${chart} rows=${rows.toReversed()} note=${note} />
         ${

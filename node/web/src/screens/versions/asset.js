@@ -47,7 +47,7 @@ export function Asset({ kind, name }) {
       <${Actions} ...${data} url=${url} reference=${reference} />
     <//>
     <${ErrorNotice} error=${error} />
-    <div class="columns asset">
+    <div class="columns apart asset">
       <div class="sections">
         <${Versions} ...${data} />
         <${Lineage} graph=${versionGraph(data)} />

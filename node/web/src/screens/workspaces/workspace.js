@@ -37,7 +37,7 @@ export function Workspace({ name }) {
     <//>
     <${ErrorNotice} error=${error} />
     <${Notices} workspace=${workspace} />
-    <div class="columns lab">
+    <div class="columns apart">
       <div class="sections">
         <${Saves} workspace=${workspace} />
         ${chosen && html`<${Files} key=${chosen.id} url=${url} save=${chosen} />`}
