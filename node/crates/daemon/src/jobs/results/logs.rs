@@ -256,31 +256,22 @@ async fn live(
     if worker == jobs.context.me {
         return Ok(local(jobs, attempt, offset, max, wait).await);
     }
-    match ask(jobs, attempt, worker, offset, max, wait).await {
+    let ask = async {
+        let stream = jobs.context.net.open_bulk(worker, BulkProtocol::Tail).await;
+        let mut stream = stream.map_err(std::io::Error::other)?;
+        let request = TailRequest::Part {
+            attempt,
+            offset,
+            max: u32::try_from(max).unwrap_or(u32::MAX),
+            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+        };
+        write_message(&mut stream, &request).await?;
+        tokio::time::timeout(wait + Duration::from_secs(5), read_message::<Option<LogChunk>>(&mut stream)).await?
+    };
+    match ask.await {
         Ok(chunk) => Ok(chunk),
         Err(_) => Err(out_of_reach(jobs, attempt.job, worker).await),
     }
-}
-
-/// Requests a part of the log from the node on which the attempt runs.
-async fn ask(
-    jobs: &Jobs,
-    attempt: AttemptId,
-    worker: NodeId,
-    offset: u64,
-    max: usize,
-    wait: Duration,
-) -> std::io::Result<Option<LogChunk>> {
-    let stream = jobs.context.net.open_bulk(worker, BulkProtocol::Tail).await;
-    let mut stream = stream.map_err(std::io::Error::other)?;
-    let request = TailRequest::Part {
-        attempt,
-        offset,
-        max: u32::try_from(max).unwrap_or(u32::MAX),
-        wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
-    };
-    write_message(&mut stream, &request).await?;
-    tokio::time::timeout(wait + Duration::from_secs(5), read_message::<Option<LogChunk>>(&mut stream)).await?
 }
 
 /// The length of a running attempt's log at a given time. Returns 0 if the node does not respond; reading the log will
