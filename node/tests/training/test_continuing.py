@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import random
+import shutil
 import unittest
 
 import changes
@@ -70,6 +71,7 @@ class Generated(ContinuingCase):
         self.compare(4, 3, "--checkpoint", ".")
         self.compare(5, 2, "--checkpoint", "out", "--checkpoint", "results")
 
+    @unittest.skipUnless(shutil.which("sshfs") and os.access("/dev/fuse", os.W_OK), "it needs sshfs, sftp-server and /dev/fuse")
     def test_a_shared_directory(self):
         self.start("a", "b", "c")
         self.compare(7, 3, "--shared-directory", "--checkpoint", ".")

@@ -44,8 +44,8 @@ pub(super) struct PartMoves {
     /// The place of a file that was overwritten before it was stored.
     pub(super) lost: Option<String>,
     directories: Directories,
-    /// The names of the files that rank 0 has had beside those of other ranks.
-    shared_names: BTreeSet<String>,
+    /// The names of the files that rank 0 has had beside those of other ranks, with their last directories.
+    shared_names: BTreeMap<String, String>,
 }
 
 /// The directories above `path`, from the top.
@@ -138,8 +138,8 @@ impl PartMoves {
         for (path, file) in own {
             let (directory, name) = directory_and_name(path);
             if shared.contains(directory) {
-                self.shared_names.insert(name.to_owned());
-            } else if self.shared_names.contains(name) {
+                self.shared_names.insert(name.to_owned(), directory.to_owned());
+            } else if self.shared_names.get(name).is_some_and(|original| original != directory) {
                 copies.insert(file.changed_unix_ns);
             }
         }

@@ -47,6 +47,7 @@ impl Disk {
             Change::Rename(from, to) => {
                 let Self { files, directories } = self.take(from);
                 self.files.extend(files.into_iter().map(|(path, file)| (path.replacen(from, to, 1), file)));
+                self.files.entry(to.clone()).and_modify(|file| file.changed_unix_ns = now);
                 self.directories
                     .extend(directories.into_iter().map(|(it, (id, _))| (it.replacen(from, to, 1), (id, now))));
             }
