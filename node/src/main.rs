@@ -13,6 +13,7 @@ fn main() -> ExitCode {
         Some(arg) if arg == exec::runner::INSTALL_COMMAND => exec::runner::install_main(args),
         Some(arg) if arg == exec::container::COMMAND => exec::container::main(args),
         Some(arg) if arg == exec::session::COMMAND => exec::session::main(args),
+        Some(arg) if arg == exec::share::COMMAND => exec::share::main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
         Some(arg) if arg == "batch" => node::cli::batch(args),
         Some(arg) if arg == "replica" => replica::main(),

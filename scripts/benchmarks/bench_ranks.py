@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Any
 
 import slurm
-from lab import ROOT, Failed, until
+from lab import ROOT, Failed, Lab, until
+from lab_namespaces import obstacle
 
 TRAINING = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "training" / "bin"
 PATIENCE_S = 300
@@ -34,6 +35,14 @@ for step in range(int(sys.argv[1])):
     times.append(time.perf_counter() - began)
 print("step", statistics.mean(times[20:]), flush=True)
 torch.distributed.destroy_process_group()
+"""
+SHARD = """import os, sys, time
+if os.environ["NODE_RANK"] == "1":
+    block, began = os.urandom(1 << 20), time.perf_counter()
+    with open("shard", "wb") as file:
+        for _ in range(int(sys.argv[1])):
+            file.write(block)
+    print(time.perf_counter() - began, os.path.getsize("shard"))
 """
 
 
@@ -99,12 +108,53 @@ def step(bench: Any) -> None:
             return [rank.communicate()[0] for rank in ranks][0]
 
         def as_job() -> str:
-            return str(lab.run("n0", "submit", "--no-bundle", "--project", "p", "--nodes", "2", "--follow", "--", *command))
+            return str(lab.run("n0", "submit", "--no-bundle", "--project", "p", "--nodes", "2", "--shared-directory", "--follow", "--", *command))
 
         rounds = [[float(run().split("step ")[1].split()[0]) for run in (as_job, by_hand)] for _ in range(bench.rounds(5))]
     ours, theirs = (statistics.median(times) * 1000 for times in zip(*rounds))
     note = f"by hand {theirs:.2f} ms, {ours / theirs:.3f} ×"
-    bench.report.add("a training step with gloo on two nodes", f"{ours:.2f}", "ms", "≤ 1.02 × by hand", ours <= 1.02 * theirs, note)
+    bench.report.add("a training step on two nodes with a shared directory", f"{ours:.2f}", "ms", "≤ 1.02 × by hand", ours <= 1.02 * theirs, note)
+
+
+def shard(bench: Any) -> None:
+    """rsync talks to its own daemon, without encryption. Neither side waits for the disk."""
+    mib = 128 if bench.quick else 1024
+    what = f"a shard of {mib} MiB from rank 1 over 1 Gbit/s"
+    if obstacle(network=True):
+        bench.report.add(what, "-", "s", note=obstacle(network=True))
+        return
+    with contextlib.closing(Lab(bench.program, network=True)) as lab, contextlib.ExitStack() as stack:
+        assert lab.network
+        for node in "ab":
+            lab.start(node)
+            lab.network.limit(node, mbit=1000)
+        lab.meet()
+        source, settings, target = lab.disk("b") / "shard", lab.disk("a") / "rsyncd.conf", f"rsync://{lab.network.address('a')}/disk"
+        with source.open("wb") as file:
+            file.writelines([os.urandom(1 << 20)] * mib)
+        settings.write_text(f"reverse lookup = no\n[disk]\npath = {lab.disk('a')}\nread only = no\nuid = 0\n")
+        serve = [*lab.inside("a"), "rsync", "--daemon", "--no-detach", f"--config={settings}"]
+        stack.callback(stack.enter_context(subprocess.Popen(serve, stdin=subprocess.DEVNULL)).terminate)
+        until(lambda: lab.execute([*lab.inside("b"), "rsync", target]).returncode == 0, "the daemon of rsync")
+
+        def with_rsync() -> float:
+            began = time.perf_counter()
+            subprocess.run([*lab.inside("b"), "rsync", "--whole-file", source, target], check=True)
+            took = time.perf_counter() - began
+            (lab.disk("a") / "shard").unlink()
+            return took
+
+        def as_job() -> float:
+            options = ["--no-bundle", "--no-outputs", "--project", "p", "--nodes", "2", "--shared-directory"]
+            job = lab.json("a", "submit", *options, "--", "python3", "-c", SHARD, mib)["id"]
+            lab.run("a", "job", "wait", job)
+            took, size = lab.run("a", "logs", job, "--rank", "1").split()
+            if int(size) != mib << 20:
+                raise Failed(f"the shard has only {size} bytes")
+            return float(took)
+
+        ours, theirs = map(statistics.median, zip(*[(as_job(), with_rsync()) for _ in range(3)]))
+    bench.report.add(what, f"{ours:.2f}", "s", "≤ 1.5 × rsync", ours <= 1.5 * theirs, f"rsync {theirs:.2f} s, {ours / theirs:.2f} ×")
 
 
 def week(bench: Any) -> None:

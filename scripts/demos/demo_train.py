@@ -39,7 +39,7 @@ def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run
     if nodes > 1:
         lab.start("delta")
         lab.meet()
-        options += ["--nodes", str(nodes)]
+        options += ["--nodes", str(nodes), *sharing(lab, node)]
     run_shown(lab, node, "submit", *options, str(PROJECT), "--", "torchrun" if nodes > 1 else "python3", "train.py")
     saved = until(lambda: len((now := job()).get("held_by", [])) == 2 and now, "a checkpoint on two nodes", PATIENCE_S)
     if saved["state"] != "running":
@@ -62,6 +62,15 @@ def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run
     run_shown(lab, node, "service", "start", "writer", "--model", "writer", "--no-env")
     answer = json.loads(lab.run(node, "service", "call", "writer", "predict", json.dumps({"prompt": PROMPT})))
     print(f"  {PROMPT!r} -> {answer['text']!r}")
+
+
+def sharing(lab: Lab, node: str) -> list[str]:
+    """The option for one directory, if this machine can mount it."""
+    (check,) = [it for it in json.loads(lab.call(node, "--json", "doctor").stdout)["findings"] if it["subject"] == "shared directory"]
+    if check["verdict"] == "good":
+        return ["--shared-directory"]
+    print(f"  The ranks get separate directories. {check['text']}; {check['remedy']}")
+    return []
 
 
 def show_curve(lab: Lab, node: str) -> None:

@@ -306,7 +306,7 @@ def logger_tests():
 
 def training_tests():
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "ranks", "sbatch", "temporary"])
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "place", "ranks", "sbatch", "shared", "temporary"])
     yield tool("training", tier=THOROUGH)
     lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
     more = {"needs": ["install training"], "tier": THOROUGH}

@@ -22,6 +22,7 @@ MEANINGS = {
     "gateway_tls": "Other machines must call services with [TLS](../service-requests.md#tls)",
     "gateway_cert": "File with the TLS certificate for services. With it, `gateway_tls` is on by default",
     "gateway_key": "File with the key of `gateway_cert`",
+    "shared_directory": "Directory on a file system of all nodes, in which [ranks share their files](../several-nodes.md#one-directory-for-all-ranks)",
     "job_disk_max": "Stop a running job whose files are larger than this size",
     "gpu_idle_warn": "Warn if a job has left [a GPU idle](../gpus.md#idle-cards) for this time, or `off`",
     "gpu_idle_stop": "Stop a job that has left all its GPUs idle for this time, or `off`",

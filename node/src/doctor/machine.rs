@@ -117,3 +117,18 @@ pub(super) fn isolation(context: &Context) -> CheckResult {
         },
     )
 }
+
+pub(super) fn shared_directory(context: &Context) -> CheckResult {
+    match (&context.shared_directory, exec::share::try_mount(None).map_err(|error| error.to_string())) {
+        (Some(dir), _) if dir.is_dir() => CheckResult::ok(format!("ranks share their files in {}", dir.display())),
+        (Some(dir), _) => CheckResult::warn(format!("{} is missing", dir.display()), "correct shared_directory"),
+        (None, Ok(())) => CheckResult::ok("ranks can mount the directory of rank 0"),
+        (None, Err(why)) => {
+            let (cause, remedy) = why.split_once("; ").unwrap_or((&why, "set shared_directory"));
+            CheckResult::warn(
+                format!("this node cannot run jobs with --shared-directory: {cause}"),
+                format!("{remedy}, and restart the node"),
+            )
+        }
+    }
+}

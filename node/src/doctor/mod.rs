@@ -37,6 +37,8 @@ pub struct Context {
     pub mdns: bool,
     /// Whether the node only dials out. It then needs no port.
     pub dial_only: bool,
+    /// The setting of that name.
+    pub shared_directory: Option<PathBuf>,
     /// The program that probes GPUs.
     pub probe: ProbeProgram,
 }
@@ -45,7 +47,15 @@ impl Context {
     /// The properties of a node with the data directory `home` and this port.
     #[must_use]
     pub fn new(home: &Path, port: u16, running: bool) -> Self {
-        Self { home: home.to_path_buf(), port, running, mdns: false, dial_only: false, probe: ProbeProgram::this() }
+        Self {
+            home: home.to_path_buf(),
+            port,
+            running,
+            mdns: false,
+            dial_only: false,
+            shared_directory: None,
+            probe: ProbeProgram::this(),
+        }
     }
 }
 
@@ -77,7 +87,7 @@ impl CheckResult {
 
 type CheckFn = fn(&Context) -> CheckResult;
 
-const CHECKS: [(&str, CheckFn, Duration); 20] = [
+const CHECKS: [(&str, CheckFn, Duration); 21] = [
     ("data directory", storage::directory, CHECK_LIMIT),
     ("disk space", storage::space, CHECK_LIMIT),
     ("disk sync", storage::sync, CHECK_LIMIT),
@@ -85,6 +95,7 @@ const CHECKS: [(&str, CheckFn, Duration); 20] = [
     ("open files", machine::open_files, CHECK_LIMIT),
     ("cgroup", machine::cgroup, CHECK_LIMIT),
     ("isolation", machine::isolation, CHECK_LIMIT),
+    ("shared directory", machine::shared_directory, CHECK_LIMIT),
     ("python", python::interpreters, CHECK_LIMIT),
     ("venv", python::venv, CHECK_LIMIT),
     ("uv", python::uv, CHECK_LIMIT),

@@ -188,7 +188,8 @@ class Scenarios:
     @classmethod
     def start(cls, node, ticket=""):
         os.chown(cls.lab.disk(node), cls.uid, -1)
-        variables = {"FNODE_CONTAINERS": cls.engine if node == "worker" else "off", "FNODE_CONTAINER_MOUNTS": "/usr"}
+        variables = {"FNODE_CONTAINERS": cls.engine if node != "desk" else "off", "FNODE_CONTAINER_MOUNTS": "/usr"}
+        variables["FNODE_SHARED_DIRECTORY"] = cls.dir
         # The nodes need the files of the engine, which the test also uses.
         options = {"desk": True, "join": False, "ticket": ticket, "prefix": cls.prefix, "variables": variables}
         cls.lab.start(node, "--gpus", "0", "--cpus", "4", **options)
@@ -224,6 +225,15 @@ class Scenarios:
             if line.startswith(self.program.encode()) and home in line and any(part in line for part in parts):
                 os.kill(pid, signal.SIGKILL)
                 until(lambda pid=pid: not processes().get(pid, [b""])[0])
+
+    def test_ranks_share_a_directory_of_the_lab(self):
+        self.start("second", self.fnode("invite").split()[-1])
+        self.addCleanup(self.lab.stop, "second", "--jobs")
+        self.fnode("dataset", "add", "archives", "2.tar", "--project", "p")
+        script = """ls datasets/archives/ > part-$NODE_RANK; touch $FNODE_CHECKPOINT_DIR/$NODE_RANK
+            until [ -e $FNODE_CHECKPOINT_DIR/1 ]; do sleep 0.1; done; cat part-*"""
+        job = self.submit(script, "--no-bundle", "--nodes", "2", "--shared-directory", "--dataset", "archives")
+        self.assertEqual((self.ended(job)["state"], self.fnode("logs", job)), ("completed", "2.tar\n2.tar\n"))
 
     @tiers.gate
     def test_a_job_has_its_files_secrets_and_user_and_tracks_its_results(self):

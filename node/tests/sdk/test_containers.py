@@ -20,7 +20,7 @@ NOBODY = 65534
 
 @tiers.slow
 class RootPodman(Scenarios, unittest.TestCase):
-    engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace", "sessions"]
+    engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace", "sessions", "ranks"]
 
 
 class RootlessPodman(Scenarios, unittest.TestCase):

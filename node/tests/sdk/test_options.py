@@ -21,7 +21,7 @@ SETS = [
     --model=net@v1 --env=WORD=it's=-so --secret=KEY --params={"a":1} --packages=gpu.txt --environment=lenient --no-capture
     --no-outputs --warm --archive=file:///archive --cache-store=file:///cache --array=1-3%2 --timeout=2h --retries=2
     --on-lost=fail --priority=-5 --after=EARLIER:all_done --checkpoint=out --grace=1m --signal=USR1@10m""",
-    "--nodes=2:3 --processes=2 --hang-timeout=5m --outside --no-env --preemptible --priority=0 --input=old=ENDED:*.txt",
+    "--nodes=2:3 --processes=2 --shared-directory --hang-timeout=5m --outside --no-env --preemptible --priority=0 --input=old=ENDED:*.txt",
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
     "--packages=extras/pyproject.toml --extra=gpu --build-env=FORCE_CUDA=1",
@@ -236,7 +236,7 @@ class Options(unittest.TestCase):
             code = f"foundations.schedules.add('@yearly', command, name={self.new_name()!r}, **options).run()"
             self.check(self.python(code, words), words)
 
-    LASTING = """name nodes processes engine hang-timeout preemptible outside interruptible pool array after timeout signal
+    LASTING = """name nodes processes engine shared-directory hang-timeout preemptible outside interruptible pool array after timeout signal
         retries on-lost checkpoint no-outputs no-capture archive warm input"""
 
     def test_services(self):
@@ -277,7 +277,7 @@ class Options(unittest.TestCase):
             self.check(start(name, UNRELATED), [*words, UNRELATED], own)
 
     def test_shells(self):
-        refuses = "nodes processes engine hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint warm"
+        refuses = "nodes processes engine shared-directory hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint warm"
         for words in self.taken("shell", refuses=refuses):
             command = self.lab.command("a", "shell", *self.files(words), *words)
             with subprocess.Popen(command, cwd=self.ada.home / "p", stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as shell:
@@ -289,6 +289,6 @@ class Options(unittest.TestCase):
     def test_python(self):
         for words in self.without("params"):
             self.check(self.python("foundations.submit(command=command, **options).job_name()", words), words, "environment")
-        for words in self.without("params array no-outputs nodes processes engine hang-timeout"):
+        for words in self.without("params array no-outputs nodes processes engine shared-directory hang-timeout"):
             code = CALL.format(keywords(words))
             self.check(self.ada.python(code, cwd=self.ada.home / "p").split()[-1], words, "environment array")

@@ -13,13 +13,11 @@ from distributed import Client
 with Client() as client:
     print(client.scheduler.address[:4], sorted(client.run(lambda: os.environ["NODE_RANK"]).values()))
     print(sum(client.gather(client.map(abs, range(-5, 0)))))
-    here = "/proc/self/cwd"
-    client.run(os.makedirs, "res", exist_ok=True)
-    lines = dask.bag.read_text(f"{here}/data/*.txt").map(lambda line: line + os.environ["NODE_RANK"])
+    lines = dask.bag.read_text("data/*.txt").map(lambda line: line + os.environ["NODE_RANK"])
     for rank, worker in enumerate(sorted(ranks := client.run(os.getenv, "NODE_RANK"), key=ranks.get)):
-        parts = lines.to_textfiles(f"{here}/res/{rank}-*", compute=False)
+        parts = lines.to_textfiles(f"res/{rank}-*", compute=False)
         client.gather(client.compute(parts, workers=worker))
-    print(sorted(client.run(os.listdir, "res").values()))
+    print([sorted(names) for names in client.run(os.listdir, "res").values()])
 """
 JAX = """import os, jax
 from jax.experimental.multihost_utils import process_allgather
@@ -59,6 +57,9 @@ class Frameworks(RanksCase):
     def test_torchrun_with_a_sharded_checkpoint(self):
         self.survives(1, "--", "torchrun", "train.py", "plain")
 
+    def test_torchrun_with_a_shared_directory(self):
+        self.survives(0, "--shared-directory", "--", "torchrun", "train.py", "plain")
+
     def test_accelerate(self):
         self.survives(0, "--processes", "1", "--", "python", "train.py", "accelerate")
 
@@ -80,7 +81,7 @@ class Frameworks(RanksCase):
         (self.project / "data" / "a.txt").write_text("read by ")
         job = self.run_on_two("--engine", "dask", "--", "python", "-c", DASK)
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
-        self.assertIn("tls: ['0', '1']\n15\n[['0-0'], ['1-0']]\n", self.ok("logs", job))
+        self.assertIn("tls: ['0', '1']\n15\n[['0-0', '1-0'], ['0-0', '1-0']]\n", self.ok("logs", job))
         written = {path.name: path.read_text() for path in (self.get(job) / "res").iterdir()}
         self.assertEqual(written, {"0-0": "read by 0", "1-0": "read by 1"})
         for rank in "01":

@@ -28,7 +28,7 @@ pub const SEPARATE: &str = "each node has its own directory, so no rank can read
 /// Whether the job can have several ranks, each with its own files.
 #[must_use]
 pub fn has_separate_directories(spec: &GroupSpec) -> bool {
-    spec.options.nodes.is_some_and(|nodes| nodes.max > 1)
+    spec.options.nodes.is_some_and(|nodes| nodes.max > 1) && !crate::sharing::expects_sharing(spec)
 }
 
 /// A file that a rank can remove if it still has this version. Without a rank, all remove their restored copies.

@@ -13,6 +13,8 @@ use crate::role::JobRole;
 pub(crate) const LABEL_PREFIX: &str = "fnode.feature/";
 /// The label of nodes that have micromamba or conda.
 pub const CONDA_LABEL: &str = "fnode.tool/conda";
+/// The label of nodes that can mount a directory, or that name a file system of the lab.
+pub const SHARING_LABEL: &str = "fnode.tool/shared-directory";
 
 macro_rules! features {
     ($($(#[$doc:meta])* $name:ident: $label:literal, $purpose:literal,)*) => {
@@ -83,6 +85,7 @@ features! {
     /// The options in [`crate::job_options::JobOptions`] that name earlier jobs.
     EarlierJobs: "earlier-jobs", "the inputs or the checkpoints of this job",
     PersonalSecrets: "personal-secrets", "personal secrets",
+    SharedDirectory: "shared-directory", "--shared-directory",
 }
 
 impl Feature {
@@ -143,7 +146,9 @@ impl Requirement {
 #[must_use]
 pub fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let own = labels.iter().filter(|(key, _)| Feature::purpose_of(key).is_none() && !crate::gpus::is_gpu_key(key));
-    let own = own.filter(|(key, _)| *key != CONDA_LABEL && !crate::temporary_labels::is_temporary_key(key));
+    let own = own.filter(|(key, _)| {
+        ![CONDA_LABEL, SHARING_LABEL].contains(&key.as_str()) && !crate::temporary_labels::is_temporary_key(key)
+    });
     own.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 

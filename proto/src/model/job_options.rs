@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{from_text, to_text};
-use crate::feature::Feature;
+use crate::feature::{Feature, SHARING_LABEL};
 use crate::id::{GroupId, JobId, NodeId};
 use crate::input::{Plan, StepInput};
 use crate::job::{Checkpoint, GroupSpec};
@@ -86,6 +86,8 @@ options! {
     engine: ComputeEngine => SeveralNodes,
     /// Time after which a round in which nothing happens has failed, in seconds. 0: never.
     hang_s: u64 => SeveralNodes,
+    /// The ranks must have one directory. It is never false. See [`crate::sharing::wants_sharing`].
+    shared_directory: bool => SharedDirectory,
     /// Only an offer has it. Read it with [`GroupSpec::round`].
     round: Vec<NodeId> => SeveralNodes,
     /// The jobs whose outputs the user has asked for with `--input`.
@@ -126,6 +128,9 @@ impl GroupSpec {
     /// Changes the options, and the features that the job requires because of them.
     pub fn edit_options(&mut self, edit: impl FnOnce(&mut JobOptions)) {
         edit(&mut self.options);
+        let sharing = self.options.shared_directory.and(self.options.nodes).filter(|nodes| nodes.max > 1);
+        self.requirement.labels.remove(SHARING_LABEL);
+        self.requirement.labels.extend(sharing.map(|_| (SHARING_LABEL.to_owned(), String::new())));
         let features = self.options.features();
         for &(feature, _) in &features {
             feature.require(&mut self.requirement, features.contains(&(feature, true)));

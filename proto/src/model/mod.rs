@@ -15,6 +15,7 @@ pub mod members;
 pub mod ranking;
 pub mod role;
 pub mod round;
+pub mod sharing;
 pub mod size;
 pub mod statistic;
 pub mod stored_spec;

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use proto::ByteSize;
+use proto::feature::{CONDA_LABEL, Feature, SHARING_LABEL};
 use proto::snapshotting::SnapshotRules;
 
 use crate::archive::Places;
@@ -55,6 +56,8 @@ pub struct Config {
     pub copy_rate: Option<ByteSize>,
     /// Maximum size of the files of one running job. `None` for no limit.
     pub job_disk_max: Option<ByteSize>,
+    /// A directory on a file system of the lab, in which the ranks of a job can share their files.
+    pub shared_directory: Option<PathBuf>,
     /// What happens with jobs that do not use their GPUs.
     pub idle_gpus: proto::gpus::idle::IdleGpuRules,
     /// Variables for all jobs on this node.
@@ -80,6 +83,15 @@ pub struct Config {
 }
 
 impl Config {
+    /// The labels of the owner, and those that say what this node can do.
+    pub(crate) fn all_labels(&self) -> BTreeMap<String, String> {
+        let can_share = self.shared_directory.is_some() || exec::share::check_tools().is_ok();
+        let tools = [exec::environment::find_conda().map(|_| CONDA_LABEL), can_share.then_some(SHARING_LABEL)];
+        let tools = tools.into_iter().flatten().map(|label| (label.to_owned(), String::new()));
+        let labels = self.labels.clone().into_iter().chain(Feature::labels()).chain(tools);
+        labels.chain(self.temporary.iter().flat_map(|temporary| temporary.labels())).collect()
+    }
+
     /// A configuration for a separate node in `home`. It listens on any free loopback port, does not use mDNS, and
     /// offers no GPUs. All other values are the defaults. Programs that embed a node start with this.
     #[must_use]

@@ -138,6 +138,11 @@ impl Home {
         self.jobs().join(HOMES_DIR)
     }
 
+    /// Links to the directories that attempts share with other ranks. Jobs cannot see them.
+    pub(crate) fn shared(&self) -> PathBuf {
+        self.dir().join("shared")
+    }
+
     /// A link to the directory with the short paths of attempts.
     #[must_use]
     pub fn short_paths(&self) -> PathBuf {

@@ -294,7 +294,8 @@ mod tests {
     #[test]
     fn golden_rank_questions() {
         use RankQuestion::{ListPart, Meeting, PartStored, StillFor, StorePart};
-        let questions = [Meeting, StillFor, ListPart, StorePart, PartStored];
+        let questions =
+            [Meeting, StillFor, ListPart, StorePart, PartStored, RankQuestion::Sharing, RankQuestion::OpenFiles];
         check("node.RankQuestion", &fixtures::golden::sections(&questions, written));
     }
 

@@ -18,6 +18,7 @@ use tokio_util::either::Either;
 
 use crate::handle::NodeHandle;
 use crate::jobs::attempt::processes::{ProcessOrigin, SocketPeer};
+use crate::jobs::rounds::sharing;
 use crate::peer_messages::{read_message, write_message};
 use crate::spawn;
 use crate::tunnels::{Tunnel, connect_to_attempt};
@@ -65,6 +66,12 @@ impl NodeHandle {
     }
 
     async fn open_here(&self, job: JobId, mut order: SessionOrder) -> Result<UnixStream, SessionError> {
+        if let SessionTarget::Directory { from: Some(from), .. } = order.target {
+            return sharing::connect(&self.jobs, from.of_rank(0), from).await.map_err(|error| match error.kind() {
+                io::ErrorKind::ConnectionRefused => SessionError::Refused(error.to_string()),
+                _ => error.into(),
+            });
+        }
         let run = self.jobs.running().into_iter().filter(|run| run.attempt.job == job).max_by_key(|run| run.attempt);
         let no_process = || SessionError::NotReady("the job has no process now; see fnode job show".to_owned());
         let run = run.ok_or_else(no_process)?;

@@ -210,11 +210,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     cluster.save(&config.home.cluster())?;
     let first = unix_ms() + if config.temporary.is_some() { FIRST_INCARNATION } else { 0 };
     let incarnation = store.bump_incarnation(first.max(lived.unwrap_or(0)))?;
-    let conda = exec::environment::find_conda().map(|_| (proto::feature::CONDA_LABEL.to_owned(), String::new()));
-    let labels = config.labels.clone().into_iter().chain(proto::feature::Feature::labels()).chain(conda);
-    let labels = labels.chain(config.temporary.iter().flat_map(|temporary| temporary.labels())).collect();
     let caps = Caps { cpu_milli: config.cpu_milli_max, memory: config.memory_max, gpus: config.gpus_max };
-    let machine = Machine::probe(caps, config.home.dir(), labels);
+    let machine = Machine::probe(caps, config.home.dir(), config.all_labels());
     let until = config.temporary.as_ref().and_then(|temporary| temporary.until_unix_ms);
     machine.set_facts([(crate::temporary::UNTIL_FACT, until.map(|until| until.to_string()))]);
     let blobs = BlobStore::open(&config.home.blobs())?;
@@ -256,7 +253,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let containers = crate::jobs::containers::Containers::new(config.containers.clone());
     let (tokens, variables) =
         (JobTokens::new(config.api, &seed), crate::jobs::prepare::inherited::variables(&config.job_variables));
-    let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables };
+    let shared_directory = config.shared_directory.clone();
+    let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables, shared_directory };
     let replication = Arc::new(Replication::new(context.clone(), config.retention.bytes_max));
     let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
     let environments = Environments::open(&config.home.environments(), &config.exe)?;

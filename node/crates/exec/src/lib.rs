@@ -17,6 +17,7 @@ pub mod process;
 pub mod protocol;
 pub mod runner;
 pub mod session;
+pub mod share;
 
 #[cfg(test)]
 mod golden_tests {

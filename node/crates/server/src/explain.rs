@@ -295,6 +295,9 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
         UnmetRequirement::Label(key) if let Some(purpose) = proto::feature::Feature::purpose_of(key) => {
             format!("{NEEDS_UPGRADE} for {purpose}")
         }
+        UnmetRequirement::Label(key) if key == proto::feature::SHARING_LABEL => {
+            "cannot share a directory without sshfs, sftp-server and /dev/fuse (see fnode doctor there)".to_owned()
+        }
         UnmetRequirement::Label(key) if key == proto::feature::CONDA_LABEL => {
             "has neither micromamba nor conda for the environment file (install one, and restart the node)".to_owned()
         }

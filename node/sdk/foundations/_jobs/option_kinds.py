@@ -17,6 +17,7 @@ KINDS = {
     "nodes": "single",
     "processes": "single",
     "engine": "single",
+    "shared_directory": "flag",
     "hang_timeout": "duration",
     "outside": "flag",
     "interruptible": "flag",

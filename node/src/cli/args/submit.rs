@@ -13,7 +13,7 @@ setup.py or environment.yml, the job gets a Python environment, which each node 
 EXAMPLES:
   fnode submit -- python train.py --epochs 10
   fnode submit --gpus 1 --memory 16GiB --follow ~/mnist -- python train.py
-  fnode submit --nodes 2 --gpus 4 -- torchrun train.py
+  fnode submit --nodes 2 --gpus 4 --shared-directory -- torchrun train.py
   fnode submit --follow --sbatch train.sh --epochs 10
   fnode submit --image pytorch/pytorch --gpus 1 -- python train.py
   fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py

@@ -115,6 +115,7 @@ pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer)
     let checks = crate::doctor::checks(&crate::doctor::Context {
         mdns: is_on("mdns"),
         dial_only: is_on("dial_only"),
+        shared_directory: settings.config.shared_directory.clone(),
         ..machine
     });
     let mut findings = Findings { findings: checks };

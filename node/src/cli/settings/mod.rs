@@ -132,6 +132,7 @@ impl Settings {
             gpus_max: from.optional("gpus", values::gpus, text, "all")?,
             labels: from.list("labels", values::label, Vec::new(), label)?.into_iter().collect(),
             job_disk_max: from.optional("job_disk_max", values::size, text, NO_LIMIT)?,
+            shared_directory: from.optional("shared_directory", parsers::mount, |it| text(&it.display()), "none")?,
             job_variables: from.job_variables()?,
             copy_rate: from.optional("copy_rate", |it| values::rate(it, COPY_RATE_MIN), text, NO_LIMIT)?,
             places: Places {

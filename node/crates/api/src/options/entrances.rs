@@ -40,7 +40,8 @@ impl Entrance {
 }
 
 const SAME_WORK: Refused = ("project name", "it stays as it is; to change it, start new work");
-const ONE_NODE: Refused = ("nodes processes engine hang-timeout", "only a job can have ranks; use fnode submit");
+const ONE_NODE: Refused =
+    ("nodes processes engine shared-directory hang-timeout", "only a job can have ranks; use fnode submit");
 const IN_THE_LAB: Refused = (
     "preemptible outside interruptible pool",
     "people rely on this work, so it cannot be preemptible or run outside; leave that out",

@@ -160,6 +160,8 @@ options! {
         "processes" "N" => optional!(processes, |it| values::number(it, 1..=1_024), u32::to_string),
         /// Start a cluster of dask or ray on the nodes, and run the command once beside it
         "engine" "ENGINE" => optional!(engine, |it| values::word(it, "dask or ray"), word_text),
+        /// Give all nodes one working directory, as on a shared file system. Training code usually expects this
+        "shared-directory" => flag!(shared_directory = true),
         /// Fail if no rank computes or writes for this time; none: never [default: 10m]
         "hang-timeout" "DURATION" => optional!(hang_timeout_s, values::seconds_or_none, seconds_text),
     }

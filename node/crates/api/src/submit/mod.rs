@@ -186,6 +186,9 @@ pub struct SubmitRequest {
     /// default is 600.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hang_timeout_s: Option<u64>,
+    /// Whether all nodes of the job must have one working directory.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shared_directory: bool,
 }
 
 /// What happens to a job whose node is lost.
@@ -389,6 +392,7 @@ impl SubmitRequest {
             processes: options.processes,
             engine: options.engine.map(Into::into),
             hang_timeout_s: options.hang_s,
+            shared_directory: options.shared_directory.is_some(),
         }
     }
 

@@ -90,12 +90,13 @@ impl SubmitRequest {
 
     pub(super) fn node_options(&self) -> Result<JobOptions, ErrorBody> {
         let refuse = |message: &str, hint: &str| Err(ErrorBody::bad_input(message, hint));
+        let common = JobOptions { shared_directory: self.shared_directory.then_some(true), ..JobOptions::default() };
         if !self.has_ranks() {
             let is_given = self.hang_timeout_s.is_some();
             return if is_given {
                 refuse("--hang-timeout is for jobs on several nodes", "add --nodes, or use --timeout")
             } else {
-                Ok(JobOptions::default())
+                Ok(common)
             };
         }
         let NodeCountInfo { min, max } = self.node_count.unwrap_or(NodeCountInfo { min: 1, max: 1 });
@@ -114,7 +115,7 @@ impl SubmitRequest {
         }
         let engine = self.engine.map(Into::into);
         let (nodes, processes, hang_s) = (Some(NodeCount { min, max }), self.processes, self.hang_timeout_s);
-        Ok(JobOptions { nodes, processes, engine, hang_s, ..JobOptions::default() })
+        Ok(JobOptions { nodes, processes, engine, hang_s, ..common })
     }
 }
 

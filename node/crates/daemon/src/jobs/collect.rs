@@ -283,7 +283,7 @@ fn store_files(
         return Ok((None, None));
     }
     if run.attempt.node_rank() > 0 {
-        return Ok((if has_own_files(run) { store_files_of_rank(jobs, run)? } else { None }, None));
+        return Ok((if has_own_files(jobs, run) { store_files_of_rank(jobs, run)? } else { None }, None));
     }
     let save = ending::store_last(jobs, run, last, has_completed)?;
     if !run.spec.keep_outputs {

@@ -87,6 +87,7 @@ pub(crate) struct Programs {
     pub(crate) containers: containers::Containers,
     /// The variables that all jobs get from this node.
     pub(crate) variables: BTreeMap<String, String>,
+    pub(crate) shared_directory: Option<PathBuf>,
 }
 
 impl Jobs {
@@ -141,9 +142,10 @@ impl Jobs {
         self.programs.tokens.shell_key(job)
     }
 
-    /// Removes the short paths of attempts that have ended. Blocks.
+    /// Removes the short paths and the shared directories of attempts that have ended. Blocks.
     pub(crate) fn remove_unused_short_paths(&self) {
         self.short_paths.remove_unused();
+        rounds::sharing::remove_unused(&self.context.home);
     }
 
     /// Secrets that users stored on this node.

@@ -146,4 +146,8 @@ pub(crate) enum RankQuestion {
     StorePart,
     /// The checkpoint with its part is stored.
     PartStored,
+    /// How it can share a directory. Only nodes with that feature are asked.
+    Sharing,
+    /// The files that it is writing in the shared directory.
+    OpenFiles,
 }

@@ -28,6 +28,10 @@ pub(super) async fn run(has_container: bool) -> io::Result<u8> {
         let text = "the container of the job does not run yet; try again";
         return SessionFrame::NotReady(text.to_owned()).write(&mut stream).await.map(|()| 0);
     }
+    if crate::share::enter().await.is_err() {
+        let text = "the shared directory of the job is not mounted yet; try again";
+        return SessionFrame::NotReady(text.to_owned()).write(&mut stream).await.map(|()| 0);
+    }
     let command = match order.target {
         SessionTarget::Port(port) => return connect(stream, port, container.as_ref()).await.map(|()| 0),
         SessionTarget::Command(command) if !command.is_empty() => command,
@@ -37,7 +41,7 @@ pub(super) async fn run(has_container: bool) -> io::Result<u8> {
             let program = container.as_ref().map_or(OWN_PROGRAM, ContainerEntry::own_program);
             vec![program.to_owned(), COMMAND.to_owned(), sshd::SERVER.to_owned(), user, public_key]
         }
-        SessionTarget::Shell { .. } => return Err(io::ErrorKind::InvalidInput.into()),
+        SessionTarget::Shell { .. } | SessionTarget::Directory { .. } => return Err(io::ErrorKind::InvalidInput.into()),
     };
     let command = login::keeping_path(command);
     let command = match &container {

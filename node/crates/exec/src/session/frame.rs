@@ -167,6 +167,7 @@ mod tests {
             SessionTarget::Port(80),
             SessionTarget::Ssh { user: "u".to_owned(), public_key: "k".to_owned() },
             SessionTarget::Shell { client: 7, key: "k".to_owned() },
+            SessionTarget::Directory { from: None, key: "k".to_owned() },
         ];
         check("exec.SessionTarget", &sections(&targets, |target| serde_json::to_vec(target).unwrap()));
     }

@@ -8,7 +8,7 @@ mod frame;
 mod login;
 mod process;
 mod shell;
-mod sshd;
+pub(crate) mod sshd;
 mod terminal;
 
 use std::ffi::OsString;
@@ -16,6 +16,7 @@ use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitCode, ExitStatus};
 
+use proto::AttemptId;
 use serde::{Deserialize, Serialize};
 
 pub use frame::{CHUNK_MAX, INPUT_CREDIT, INPUT_WINDOW, SessionFrame};
@@ -30,7 +31,7 @@ pub const SHELL_SOCKET: &str = "shell.sock";
 /// The variable with the secret by which a shell knows its node. Other jobs may be able to reach its socket.
 pub const SHELL_KEY_VARIABLE: &str = "FNODE_SHELL_KEY";
 /// This program, also after an upgrade has replaced its file, and for a user who cannot enter its directory.
-pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+pub const OWN_PROGRAM: &str = "/proc/self/exe";
 /// Shells add this number to a signal to get the exit code of a killed program.
 const BY_SIGNAL: i32 = 128;
 
@@ -49,6 +50,13 @@ pub struct SessionOrder {
     pub is_admin: bool,
 }
 
+impl SessionOrder {
+    #[must_use]
+    pub fn to_directory(from: Option<AttemptId>, key: String) -> Self {
+        Self { target: SessionTarget::Directory { from, key }, terminal: None, may_signal: false, is_admin: false }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionTarget {
     /// A program and its arguments. Empty: a shell.
@@ -59,6 +67,8 @@ pub enum SessionTarget {
     Ssh { user: String, public_key: String },
     /// The main process of `fnode shell`. A client keeps its number when it connects again.
     Shell { client: u32, key: String },
+    /// The shared directory (`share`), for another rank or for a session on the same node. Only nodes order it.
+    Directory { from: Option<AttemptId>, key: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,12 +103,17 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     )
 }
 
-fn exit_code(status: ExitStatus) -> u8 {
+/// Adds the user of this process to its own copy of the list of users.
+pub(crate) fn list_own_user() -> io::Result<()> {
+    login::allow("job", tempfile::tempdir()?.path())
+}
+
+pub(crate) fn exit_code(status: ExitStatus) -> u8 {
     u8::try_from(status.code().unwrap_or_else(|| BY_SIGNAL + status.signal().unwrap_or(0))).unwrap_or(u8::MAX)
 }
 
 /// The text of an error without the number of the operating system.
-fn plain(error: &io::Error) -> String {
+pub(crate) fn plain(error: &io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or_else(|| text.clone(), |(reason, _)| reason.to_lowercase())
 }

@@ -41,7 +41,7 @@ pub(super) fn serve(user: &str, public_key: &str) -> io::Result<u8> {
         return Err(io::Error::other("ssh-keygen has failed in the job; see the reason above"));
     }
     fs::write(&keys, format!("{public_key}\n"))?;
-    fs::write(&settings, settings_for(&sshd, &host_key, &keys))?;
+    fs::write(&settings, settings_for(&host_key, &keys))?;
     let server = |mode: &str| {
         let mut server = Command::new(&sshd);
         server.args([mode, "-e", "-f"]).arg(&settings);
@@ -56,7 +56,7 @@ pub(super) fn serve(user: &str, public_key: &str) -> io::Result<u8> {
     Ok(exit_code(server("-i").status()?))
 }
 
-fn find(name: &str) -> io::Result<PathBuf> {
+pub(crate) fn find(name: &str) -> io::Result<PathBuf> {
     let path = format!("{}:{SYSTEM_PATH}", std::env::var("PATH").unwrap_or_default());
     let found = std::env::split_paths(&path).map(|it| it.join(name)).find(|it| it.is_absolute() && it.is_file());
     found.ok_or_else(|| {
@@ -64,13 +64,18 @@ fn find(name: &str) -> io::Result<PathBuf> {
     })
 }
 
-fn settings_for(sshd: &Path, host_key: &Path, keys: &Path) -> String {
+pub(crate) fn find_sftp_server() -> Option<PathBuf> {
+    let sshd = find("sshd").unwrap_or_default();
+    let prefixes = sshd.ancestors().nth(2).into_iter().chain([Path::new("/usr")]);
+    let mut servers = prefixes.flat_map(|prefix| SFTP_DIRECTORIES.map(|it| prefix.join(it).join("sftp-server")));
+    servers.find(|server| server.is_file()).or_else(|| find("sftp-server").ok())
+}
+
+fn settings_for(host_key: &Path, keys: &Path) -> String {
     let (own, keys) = (std::process::id(), keys.display().to_string().replace('%', "%%"));
     let mut text = format!("{SETTINGS}HostKey \"{}\"\nAuthorizedKeysFile \"{keys}\"\n", host_key.display());
     text += &format!("ForceCommand exec /proc/{own}/exe {COMMAND} {LOGIN} {own}\n");
-    let prefixes = sshd.ancestors().nth(2).into_iter().chain([Path::new("/usr")]);
-    let mut servers = prefixes.flat_map(|prefix| SFTP_DIRECTORIES.map(|it| prefix.join(it).join("sftp-server")));
-    if let Some(server) = servers.find(|server| server.is_file()) {
+    if let Some(server) = find_sftp_server() {
         text += &format!("Subsystem sftp {}\n", server.display());
     }
     text

@@ -11,6 +11,8 @@ mod values;
 use std::path::Path;
 
 use api::submit::SubmitRequest;
+use proto::sharing::BATCH_COMMAND;
+pub(crate) use proto::sharing::is_batch;
 use serde::Serialize;
 
 use crate::cli::args::SubmitArgs;
@@ -24,8 +26,6 @@ use translation::Translation;
 
 /// Slurm's default limit for the size of a script.
 const SCRIPT_MAX: u64 = 4 << 20;
-/// The command of the job, before the script and its arguments.
-const COMMAND: [&str; 4] = ["sh", "-c", r#"exec "$FNODE_BIN" batch run "$@""#, "sbatch"];
 
 /// What the user is told about a script.
 #[derive(Serialize)]
@@ -86,10 +86,6 @@ pub(crate) fn expand(args: &mut SubmitArgs) -> Result<(), CliError> {
     report.refuse_dry_run(args)
 }
 
-pub(crate) fn is_batch(command: &[String]) -> bool {
-    command.first_chunk::<4>().is_some_and(|start| *start == COMMAND)
-}
-
 /// Replaces `--sbatch` in `args` by what the script asks for. `None` if there is no script.
 pub(crate) fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliError> {
     let words = std::mem::take(&mut args.sbatch);
@@ -128,7 +124,7 @@ pub(crate) fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliEr
     let variables: Vec<String> =
         translation.variables.iter().map(|(name, value)| format!("--env={name}={value}")).collect();
     args.options = of_words(&variables)?.then(&options);
-    args.command = [&COMMAND.map(str::to_owned)[..], std::slice::from_ref(&script), arguments].concat();
+    args.command = [&BATCH_COMMAND.map(str::to_owned)[..], std::slice::from_ref(&script), arguments].concat();
     warnings.extend(translation.warnings);
     Ok(Some(ScriptReport { script, options: translation.options, warnings }))
 }

@@ -23,6 +23,9 @@ pub(crate) const PARAMS_FILE: &str = proto::sweep::command::PARAMS_FILE;
 /// Name of the file that contains the [`Note`], in the attempt's directory.
 pub(crate) const NOTE_FILE: &str = "note";
 
+/// In the directory of an attempt that shares its files: the link to the inputs on this node.
+pub(crate) const INPUTS_LINK: &str = "linked";
+
 /// Describes an attempt for the next daemon, which must know what runs. A file without sync is enough: it can be lost
 /// only if the machine crashes, and then the attempt is lost, too.
 ///
@@ -44,9 +47,29 @@ pub(crate) fn attempt_dir(home: &Home, attempt: AttemptId) -> PathBuf {
     home.jobs().join(attempt.file_name())
 }
 
+pub(crate) fn sharing_link(home: &Home, attempt: AttemptId) -> PathBuf {
+    home.shared().join(attempt.file_name())
+}
+
+/// The directory with those that all ranks of a round share. It is that of the attempt, unless it is on the file system
+/// of the lab. `None` if they share none.
+pub(crate) fn shared_dir(home: &Home, run: &Run) -> Option<PathBuf> {
+    proto::sharing::wants_sharing(&run.spec).then(|| sharing_link(home, run.attempt).read_link().ok())?
+}
+
+/// Whether the higher ranks mount the directories of rank 0.
+pub(crate) fn is_mounted(home: &Home, run: &Run) -> bool {
+    shared_dir(home, run).is_some_and(|dir| dir == attempt_dir(home, run.attempt))
+}
+
+/// Where this node prepares and collects the files of the job. Only rank 0 does that in a shared directory.
+fn files_dir(home: &Home, run: &Run) -> PathBuf {
+    shared_dir(home, run).filter(|_| run.attempt.node_rank() == 0).unwrap_or_else(|| attempt_dir(home, run.attempt))
+}
+
 /// The working directory of the job's command.
 pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
-    let dir = attempt_dir(home, run.attempt);
+    let dir = files_dir(home, run);
     if is_bare(&run.spec) { dir } else { dir.join("work") }
 }
 
@@ -59,9 +82,8 @@ pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
         return work_dir(home, run).join(proto::blob::os_path(path));
     }
     // It is beside `work` and `tmp`, because a job can rename files only within one mount.
-    let (own, left) =
-        (attempt_dir(home, run.attempt).join(CHECKPOINTS_DIR), left_checkpoint_dir(&home.jobs(), run.attempt.job));
-    if !own.exists() && left.exists() { left } else { own }
+    let (own, left) = (files_dir(home, run).join(CHECKPOINTS_DIR), left_checkpoint_dir(&home.jobs(), run.attempt.job));
+    if !own.exists() && left.exists() && shared_dir(home, run).is_none() { left } else { own }
 }
 
 /// Where the checkpoint directory waits for the next attempt after a crash of the machine. Attempts that an earlier

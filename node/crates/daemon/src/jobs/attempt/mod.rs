@@ -6,3 +6,4 @@ pub(crate) mod layout;
 pub mod processes;
 pub(crate) mod ranks;
 pub(crate) mod trials;
+pub(crate) mod writers;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use exec::process::{ProcessRow, ProcessTable};
 use net::BulkProtocol;
 use proto::core_io::Run;
 use proto::event::AttemptFinished;
@@ -21,6 +22,22 @@ const STORING_MAX: Duration = Duration::from_secs(3_600);
 
 /// Maximum size of an answer. The largest is the listing of a directory.
 pub(crate) const ANSWER_BYTES_MAX: u64 = 256 << 20;
+
+/// Pause before another node is asked again. The core ends the round if that node is gone.
+const RETRY_AFTER: Duration = Duration::from_millis(5);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// Repeats `find` until it succeeds.
+pub(crate) async fn until<T, F: Future<Output = Option<T>>>(find: impl Fn() -> F) -> T {
+    let mut pause = RETRY_AFTER;
+    loop {
+        if let Some(found) = find().await {
+            return found;
+        }
+        tokio::time::sleep(pause).await;
+        pause = RETRY_MAX.min(pause * 2);
+    }
+}
 
 /// Whether the attempt is rank 0 of a round.
 pub(crate) fn is_first(run: &Run) -> bool {
@@ -55,4 +72,12 @@ pub(crate) async fn ask<T: DeserializeOwned>(jobs: &Jobs, run: &Run, rank: usize
 pub(crate) fn finished(jobs: &Jobs, run: &Run, rank: usize) -> Option<AttemptFinished> {
     let key = AttemptKey::of(run.attempt.of_rank(rank), *run.spec.round().get(rank)?);
     Some(*jobs.context.job(run.attempt.job).ok()??.attempts.remove(&key)?.finished?)
+}
+
+/// The processes of the rank on this node. Blocks.
+pub(crate) fn processes(jobs: &Jobs, run: &Run) -> Vec<ProcessRow> {
+    let home = jobs.context.home.dir();
+    let inside = proto::image::has_image(&run.spec).then(|| exec::container::first_process(home, run.attempt));
+    let first = inside.unwrap_or_else(|| jobs.storing.of(run.attempt).started.get().map(|started| started.process));
+    ProcessTable::read().unwrap_or_default().below(&first.iter().map(|first| first.pid).collect())
 }

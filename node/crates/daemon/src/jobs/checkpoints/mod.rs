@@ -17,7 +17,6 @@ use std::time::Instant;
 use job_files::JobDirectory;
 use proto::Manifest;
 use proto::blob::{FileKind, os_path};
-use proto::checkpoint::parts::has_separate_directories;
 use proto::checkpoint::saves::SaveWatch;
 use proto::core_io::Run;
 use proto::record::Checkpoint;
@@ -25,7 +24,7 @@ use proto::workspace::WorkspaceOrigin;
 
 use crate::home::Home;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, work_dir};
+use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, is_mounted, shared_dir, work_dir};
 
 /// What this daemon knows about the checkpoints of one attempt.
 pub(crate) struct Saving {
@@ -64,7 +63,9 @@ fn has_checkpoints(run: &Run) -> bool {
 /// attempt must not get them.
 pub(super) fn put_aside(home: &Home, run: &Run) {
     let dir = checkpoint_dir(home, run);
-    if has_checkpoints(run) && run.spec.options.checkpoint.is_none() && std::fs::remove_dir(&dir).is_err() {
+    // On the file system of the lab, other ranks may still write to it.
+    let is_used = shared_dir(home, run).is_some() && !is_mounted(home, run);
+    if has_checkpoints(run) && !is_used && run.spec.options.checkpoint.is_none() && std::fs::remove_dir(&dir).is_err() {
         // If this fails, the files are copied from where they are.
         let _ = std::fs::rename(dir, ended_dir(home, run));
     }
@@ -83,13 +84,13 @@ pub(crate) fn open(home: &Home, run: &Run) -> io::Result<(JobDirectory, bool)> {
 }
 
 /// Whether the saves of the attempt are spread over the directories of several ranks.
-fn has_parts(run: &Run) -> bool {
-    run.spec.round().len() > 1 && has_separate_directories(&run.spec)
+fn has_parts(jobs: &Jobs, run: &Run) -> bool {
+    run.spec.round().len() > 1 && shared_dir(&jobs.context.home, run).is_none()
 }
 
 /// False for a rank that works in the directory of rank 0.
-pub(super) fn has_own_files(run: &Run) -> bool {
-    run.attempt.node_rank() == 0 || has_parts(run)
+pub(super) fn has_own_files(jobs: &Jobs, run: &Run) -> bool {
+    run.attempt.node_rank() == 0 || has_parts(jobs, run)
 }
 
 /// The files with which the job was submitted. Blocks.

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use blobs::PackError;
 use futures::future::join_all;
 use job_files::JobDirectory;
-use proto::blob::{FileKind, os_path};
+use proto::blob::{FileKind, os_path, path_text};
 use proto::checkpoint::carried::{CarriedFiles, with_rank};
 use proto::checkpoint::files::{COMPLETE_MARKER, FREED, STORED_MARKER, inside, merged, placed, prefixed, read_note};
 use proto::checkpoint::moves::ancestors;
@@ -23,9 +23,9 @@ use super::{earlier, has_parts, keep_present, open};
 use crate::bundle;
 use crate::bundle::store_manifest;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::note_in_log;
-use crate::jobs::attempt::ranks;
+use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, shared_dir};
 use crate::jobs::attempt::ranks::{ANSWER_BYTES_MAX, ask};
+use crate::jobs::attempt::{ranks, writers};
 use crate::peer_messages::payloads::RankQuestion;
 use crate::spawn;
 use crate::spawn::lock;
@@ -159,6 +159,24 @@ fn without_part(outputs: &Manifest) -> Manifest {
     placed(outputs, PART, &Manifest::default())
 }
 
+/// Notes the files that the ranks have open, if they share the directory. `None` if that is unknown. Blocks.
+fn add_writers(jobs: &Arc<Jobs>, run: &Run, listing: &mut PartListing) -> Option<()> {
+    let shared = shared_dir(&jobs.context.home, run).filter(|_| !listing.files.is_empty());
+    let Some(shared) = shared else { return Some(()) };
+    let (asking, saves) = ((jobs.clone(), run.clone()), checkpoint_dir(&jobs.context.home, run));
+    let others = wait_for(async move { writers::of_others(&asking.0, &asking.1).await });
+    let others = others.or_else(|| listing.files.contains_key(COMPLETE_MARKER).then(BTreeMap::new))?;
+    for (path, is_appended) in others.into_iter().chain(writers::of_rank(jobs, run)) {
+        if let Ok(path) = shared.join(os_path(&path)).strip_prefix(&saves).map(path_text)
+            && let Some(writing) = listing.writing.get_mut(&path)
+        {
+            writing.is_appended |= is_appended;
+            listing.open.insert(path);
+        }
+    }
+    Some(())
+}
+
 impl RankParts {
     /// The directories of all ranks as one. `None` if a rank does not answer. Blocks.
     pub(super) fn list(
@@ -168,8 +186,9 @@ impl RankParts {
         dir: &JobDirectory,
         logs: &BTreeSet<String>,
     ) -> Option<&JoinedListing> {
-        if !has_parts(run) {
-            return Some(self.join(jobs, run, dir, &[], logs));
+        if !has_parts(jobs, run) {
+            self.join(jobs, run, dir, &[], logs);
+            return add_writers(jobs, run, &mut self.joined.all).map(|()| &self.joined);
         }
         let (shared, asking, asked_unix_ns) = (jobs.clone(), run.clone(), unix_ns(SystemTime::now()));
         let parts = wait_for(async move {
@@ -194,7 +213,7 @@ impl RankParts {
         logs: &BTreeSet<String>,
     ) -> &JoinedListing {
         let own = list(jobs, run, dir);
-        self.joined = match has_parts(run) {
+        self.joined = match has_parts(jobs, run) {
             true => self.joiner.join(own, &recall(jobs, run, RESTORED), parts, logs),
             false => JoinedListing { all: own.0, ..JoinedListing::default() },
         };
@@ -236,7 +255,7 @@ impl RankParts {
     /// Lets the ranks store their files. Blocks.
     pub(super) fn store(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<usize, Option<ContentId>>, String> {
         let (jobs, run) = (jobs.clone(), run.clone());
-        if !has_parts(&run) {
+        if !has_parts(&jobs, &run) {
             return Ok(BTreeMap::new());
         }
         let stored = wait_for(async move {

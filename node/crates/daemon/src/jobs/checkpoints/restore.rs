@@ -47,7 +47,7 @@ pub(crate) async fn restore(
     let offered = run.checkpoint.iter().flat_map(|offered| &offered.bundles);
     let savers: Vec<NodeId> = offered.map(|(saver, _)| *saver).collect();
     let candidates = if is_higher_rank { Vec::from_iter(of_first) } else { candidates(jobs, run) };
-    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run) && has_own_files(run)) else {
+    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run) && has_own_files(jobs, run)) else {
         return Ok(None);
     };
     let connected = jobs.context.event_loop.providers().await.unwrap_or_default();
@@ -258,7 +258,7 @@ pub(crate) fn begin_watch(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
     let storing = jobs.storing.of(run.attempt);
     let mut saving = lock(&storing.saving);
     let (unpacked, opened) = (std::mem::take(&mut saving.unpacked), open(&jobs.context.home, run));
-    let Some((dir, _)) = opened.ok().filter(|_| has_own_files(run)) else { return Ok(()) };
+    let Some((dir, _)) = opened.ok().filter(|_| has_own_files(jobs, run)) else { return Ok(()) };
     if run.spec.options.checkpoint_paths.is_some() {
         let (mut given, _) = listing::saves(jobs, run, &dir);
         given.retain(|path, _| unpacked.get(path).is_none());
@@ -268,7 +268,7 @@ pub(crate) fn begin_watch(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         saving.watch = SaveWatch::restored(listing::list(jobs, run, &dir).0, read_note(&unpacked, LOGS));
         saving.began = std::time::Instant::now();
     }
-    if has_parts(run) {
+    if has_parts(jobs, run) {
         listing::remember(jobs, run, RESTORED, &listing::saves(jobs, run, &dir).0).map_err(|error| system(&error))?;
     }
     Ok(())

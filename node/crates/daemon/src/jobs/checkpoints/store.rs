@@ -43,7 +43,7 @@ pub(crate) async fn keep_storing(
     run: Arc<Run>,
     on_saved: impl Fn(Checkpoint) + Clone + Send + 'static,
 ) {
-    if run.attempt.node_rank() > 0 && has_parts(&run) {
+    if run.attempt.node_rank() > 0 && has_parts(&jobs, &run) {
         return parts::keep_freeing(jobs, run).await;
     }
     let (storing, mut pause) = (jobs.storing.of(run.attempt), LOOK_EVERY);
@@ -110,7 +110,11 @@ fn look(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving) -> (Option<JobDirector
             is_link.then(|| "the checkpoint directory is a link; give its target to --checkpoint".to_owned()),
         );
     };
-    let Some(joined) = saving.parts.list(jobs, run, &dir, saving.watch.logs()) else { return (None, None) };
+    let Some(joined) = saving.parts.list(jobs, run, &dir, saving.watch.logs()) else {
+        // The writes of a rank to a mount wait while its node is out of reach.
+        saving.began = (saving.began + LOOK_EVERY).min(Instant::now());
+        return (None, None);
+    };
     let now = saving.began.elapsed();
     saving.watch.look(now, &joined.all);
     let is_whole = !joined.awaits_marks && joined.is_of_one_save(unix_ns(SystemTime::now()), saving.watch.logs());
@@ -138,7 +142,7 @@ fn store(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving, dir: &JobDirectory) -
     let files = saving.parts.fetch(jobs, run, files, others)?;
     let stored = record(jobs, run, saving, &files, true).map_err(|error| error.to_string())?;
     saving.watch.on_stored(saving.began.elapsed());
-    if saving.watch.uses_markers() && has_parts(run) {
+    if saving.watch.uses_markers() && has_parts(jobs, run) {
         parts::confirm(jobs, run, (1..run.spec.round().len()).collect());
     }
     // This fails if the job uses no marker.

@@ -52,6 +52,10 @@ impl JobTokens {
         self.sign(&format!("shell {job}")).to_hex().to_string()
     }
 
+    pub(crate) fn share_key(&self, attempt: proto::AttemptId) -> String {
+        self.sign(&format!("share {}", attempt.file_name())).to_hex().to_string()
+    }
+
     fn sign(&self, job: &str) -> blake3::Hash {
         blake3::keyed_hash(&self.key, job.as_bytes())
     }

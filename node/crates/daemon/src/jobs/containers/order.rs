@@ -65,7 +65,7 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
         no_entrypoint: image.no_entrypoint || (is_own_program && proxy.is_none()),
         user,
         directory: (!keeps_directory).then(|| start.cwd.clone()),
-        mounts: mounts(jobs, run, kept_home).map_err(|error| system(&error))?,
+        mounts: with_shared(jobs, run, mounts(jobs, run, kept_home).map_err(|error| system(&error))?),
         cpu_milli: start.cpu_milli,
         memory_bytes: start.memory_limit_bytes,
         gpus,
@@ -206,4 +206,19 @@ fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result
     // Images that keep their own working directory find the files of the job here.
     let fixed = [(work, "/job".into()), (dir.join("tmp"), TEMPORARY.into())].into_iter().chain(placed);
     Ok(mounts.chain(fixed.map(|(source, target)| Mount { source, target, is_writable: true })).collect())
+}
+
+/// Takes the directories that the ranks share from the file system of the lab.
+fn with_shared(jobs: &Jobs, run: &Run, mut mounts: Vec<Mount>) -> Vec<Mount> {
+    let Some(lab) = layout::shared_dir(&jobs.context.home, run) else { return mounts };
+    let (own, root) = (attempt_dir(&jobs.context.home, run.attempt), Path::new(exec::place::ROOT));
+    for name in exec::share::DIRECTORIES.into_iter().filter(|name| lab.join(name).exists()) {
+        mounts.retain(|mount| mount.target != root.join(name));
+        mounts.iter_mut().filter(|mount| mount.source == own.join(name)).for_each(|it| it.source = lab.join(name));
+        mounts.push(Mount { source: lab.join(name), target: root.join(name), is_writable: true });
+    }
+    if let Ok(source) = own.join(layout::INPUTS_LINK).read_link() {
+        mounts.push(Mount { source, target: root.join(layout::INPUTS_LINK), is_writable: false });
+    }
+    mounts
 }

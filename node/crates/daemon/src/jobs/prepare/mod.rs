@@ -33,7 +33,7 @@ use crate::jobs::attempt::layout::{
 use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
-use crate::jobs::rounds::meeting;
+use crate::jobs::rounds::{meeting, sharing};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use crate::workspaces::Hosted;
@@ -101,7 +101,9 @@ fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
             return accounts::give(&dir, &account);
         }
         std::fs::create_dir_all(layout::artifacts_dir(&jobs.context.home, run.attempt))?;
-        for name in [dir.join("work"), dir.join("tmp"), layout::artifacts_dir(&jobs.context.home, run.attempt)] {
+        for name in
+            [work_dir(&jobs.context.home, run), dir.join("tmp"), layout::artifacts_dir(&jobs.context.home, run.attempt)]
+        {
             accounts::give(&name, &account)?;
         }
         accounts::give(&checkpoint_dir(&jobs.context.home, run), &account)?;
@@ -181,6 +183,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         return Err(StartFailure::DataMissing(missing.clone()));
     }
     let mut env = secrets(jobs, run).await?;
+    let method = sharing::agree(jobs, run, place::is_fixed(jobs, spec)).await?;
     make_dirs(jobs, run)?;
     if may_continue(run) || spec.round().len() > 1 {
         place::warn_unless_fixed(jobs, run);
@@ -191,8 +194,8 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         unpack_bundle(jobs, run, bundle.manifest, &work).await?;
     }
     write_params(spec, &work)?;
-    env.extend(meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?).await?);
-    provide_inputs(jobs, [proto::version::inputs(spec), earlier.inputs].concat(), &work).await?;
+    env.extend(meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await?);
+    provide_inputs(jobs, run, [proto::version::inputs(spec), earlier.inputs].concat(), &work).await?;
     for (path, text) in earlier.params {
         write_anew(&work.join(path), &text)?;
     }
@@ -229,10 +232,17 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
 }
 
 /// Puts links to datasets, models and the outputs of earlier steps into the directory `work`.
-async fn provide_inputs(jobs: &Jobs, inputs: Vec<proto::version::Input>, work: &Path) -> Result<(), StartFailure> {
+async fn provide_inputs(
+    jobs: &Jobs,
+    run: &Run,
+    inputs: Vec<proto::version::Input>,
+    work: &Path,
+) -> Result<(), StartFailure> {
     for input in inputs {
         match jobs.versions.provide(&input, work).await {
-            Ok(()) => {}
+            Ok(()) => {
+                sharing::keep_local(&jobs.context.home, run, &work.join(&input.path)).map_err(|it| system(&it))?
+            }
             Err(NodeError::Blob(error)) if error.is_disk_full() => return Err(StartFailure::DiskFull),
             Err(NodeError::Invalid(why)) => return Err(StartFailure::System(why)),
             Err(_) => return Err(missing::input(jobs, &input).await),
@@ -362,7 +372,7 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         std::fs::create_dir_all(dir.join("tmp"))?;
         // A bundle is unpacked elsewhere and then renamed to this path, which must not exist then.
         if run.spec.bundle.is_none() {
-            std::fs::create_dir_all(dir.join("work"))?;
+            std::fs::create_dir_all(work_dir(home, run))?;
         }
         job_files::repair_directory(&home.checkpoints())?;
         if run.spec.options.checkpoint.is_none() {
@@ -412,6 +422,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
         after: None,
     };
     place::apply(jobs, run, &mut start);
+    sharing::apply(jobs, run, &mut start);
     JobOrder { start, rights }
 }
 

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::watch::warn_if_alone;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
+use crate::jobs::attempt::layout::{is_mounted, log_len, log_path, note_in_log, shared_dir};
 use crate::jobs::attempt::ranks::finished;
 use crate::jobs::attempt::trials;
 use crate::spawn::lock;
@@ -50,6 +50,10 @@ pub(crate) async fn conclude(
     end: oneshot::Receiver<RoundEnd>,
 ) -> Option<()> {
     let (is_cancelled, others) = end.await.ok()?;
+    if shared_dir(&jobs.context.home, run).is_some() && !is_mounted(&jobs.context.home, run) {
+        // The other ranks have written there until now, and may have been killed at the end of their grace period.
+        ended.ended_unix_ms = crate::context::unix_ms();
+    }
     let own = if is_cancelled && ended.ending == Ending::Stopped { Ending::Untold } else { ended.ending.clone() };
     let mut endings = [vec![own], others].concat();
     let must_be_whole = endings.iter().all(|ending| ending.state() == JobState::Completed);

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::Arc;
-use std::time::Duration;
 
 use exec::protocol::LOG_MODE;
 use proto::core_io::Run;
 use proto::job::StartFailure;
 use proto::record::Checkpoint;
 use proto::round::ComputeEngine;
+use proto::sharing::SharingMethod;
 use proto::{AttemptId, GroupSpec, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -19,13 +19,9 @@ use crate::error::system;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::frameworks;
 use crate::jobs::attempt::layout::attempt_dir;
-use crate::jobs::attempt::ranks::ask;
+use crate::jobs::attempt::ranks::{ask, until};
 use crate::jobs::checkpoints::restore::restore;
 use crate::peer_messages::payloads::RankQuestion;
-
-/// Pause before another node is asked again. The core ends the round if that node is gone.
-const RETRY_AFTER: Duration = Duration::from_millis(5);
-const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// What rank 0 chooses for its round.
 #[derive(Clone, Serialize, Deserialize)]
@@ -36,6 +32,8 @@ pub(super) struct Meeting {
     checkpoint: Option<Checkpoint>,
     /// A certificate and its key, by which the processes of an engine know each other.
     key: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sharing: Option<SharingMethod>,
 }
 
 /// The meeting of the round whose rank 0 is `attempt`, on this node.
@@ -47,19 +45,7 @@ fn choose(spec: &GroupSpec, checkpoint: Option<Checkpoint>) -> Result<Meeting, S
     let certified = spec.options.engine.map(|_| rcgen::generate_simple_self_signed(["fnode".to_owned()]));
     let certified = certified.transpose().map_err(|error| StartFailure::System(error.to_string()))?;
     let key = certified.map(|it| it.cert.pem() + &it.key_pair.serialize_pem()).unwrap_or_default();
-    Ok(Meeting { port: frameworks::next_port(true), checkpoint, key })
-}
-
-/// Repeats `find` until it succeeds.
-async fn until<T, F: Future<Output = Option<T>>>(find: impl Fn() -> F) -> T {
-    let mut pause = RETRY_AFTER;
-    loop {
-        if let Some(found) = find().await {
-            return found;
-        }
-        tokio::time::sleep(pause).await;
-        pause = RETRY_MAX.min(pause * 2);
-    }
+    Ok(Meeting { port: frameworks::next_port(true), checkpoint, key, sharing: None })
 }
 
 /// The address of `node`, and the address of this machine towards it. Names of hosts often lead to the wrong network.
@@ -74,10 +60,15 @@ async fn addresses(jobs: &Jobs, node: NodeId) -> Option<(IpAddr, IpAddr)> {
 }
 
 /// Restores the checkpoint of an attempt, and returns its variables as a rank. They are empty for other attempts.
-pub(crate) async fn restore_and_meet(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+pub(crate) async fn restore_and_meet(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    sharing: Option<SharingMethod>,
+) -> Result<BTreeMap<String, String>, StartFailure> {
     let (nodes, rank) = (run.spec.round(), run.attempt.node_rank());
     let meeting = if rank > 0 {
         let meeting = until(|| ask::<Meeting>(jobs, run, 0, RankQuestion::Meeting)).await;
+        meeting.sharing.map(|method| super::sharing::begin(jobs, run, method)).transpose()?;
         restore(jobs, run, meeting.checkpoint).await?;
         meeting
     } else {
@@ -85,7 +76,7 @@ pub(crate) async fn restore_and_meet(jobs: &Arc<Jobs>, run: &Run) -> Result<BTre
         if nodes.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let chosen = choose(&run.spec, checkpoint)?;
+        let chosen = Meeting { sharing, ..choose(&run.spec, checkpoint)? };
         jobs.storing.of(run.attempt).rank.meeting.get_or_init(|| chosen).clone()
     };
     let (theirs, own) = match nodes.get(usize::from(rank == 0)) {
@@ -162,7 +153,7 @@ mod tests {
 
     #[test]
     fn golden_meeting() {
-        let meeting = super::Meeting { port: 29_500, checkpoint: None, key: "made up".to_owned() };
+        let meeting = super::Meeting { port: 29_500, checkpoint: None, key: "made up".to_owned(), sharing: None };
         check("node.Meeting", &sections(&[meeting], |it| serde_json::to_vec(it).unwrap()));
     }
 }

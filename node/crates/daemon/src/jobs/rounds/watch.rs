@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use exec::client::RunnerHandle;
-use exec::process::{ProcessTable, TICKS_PER_SECOND};
+use exec::process::TICKS_PER_SECOND;
 use futures::future::join_all;
 use proto::core_io::Run;
 use proto::edits::warning_event;
@@ -15,7 +15,7 @@ use proto::{AttemptId, Ending};
 
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
-use crate::jobs::attempt::ranks::ask;
+use crate::jobs::attempt::ranks::{ask, processes};
 use crate::peer_messages::payloads::RankQuestion;
 use crate::spawn;
 use crate::spawn::lock;
@@ -91,9 +91,7 @@ async fn are_others_still(jobs: &Jobs, run: &Run, limit: Duration) -> bool {
 /// Reads the processes of the rank. Returns for how long one of them has been suspended. Blocks.
 fn look(jobs: &Jobs, run: &Run) -> Duration {
     let (storing, home, now) = (jobs.storing.of(run.attempt), &jobs.context.home, Instant::now());
-    let inside = proto::image::has_image(&run.spec).then(|| exec::container::first_process(home.dir(), run.attempt));
-    let first = inside.unwrap_or_else(|| storing.started.get().map(|started| started.process));
-    let processes = ProcessTable::read().unwrap_or_default().below(&first.iter().map(|first| first.pid).collect());
+    let processes = processes(jobs, run);
     let read = |file: &'static str| {
         processes
             .iter()

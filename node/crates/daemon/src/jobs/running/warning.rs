@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use crate::context::unix_ms;
 use crate::home::Home;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
+use crate::jobs::attempt::layout::{attempt_dir, is_mounted, note_in_log};
 use crate::spawn;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
@@ -66,8 +66,8 @@ fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), e
     let inside = exec::container::first_process(home.dir(), run.attempt).filter(|_| proto::image::has_image(&run.spec));
     let first = inside.unwrap_or(started.process).pid;
     let mut processes = ProcessTable::read().unwrap_or_default().below(&[first].into());
-    // The first process of a container passes signals on to its child.
-    if inside.is_some() && processes.len() > 1 && is_init(first) {
+    // The first process of a container passes signals on to its child. That of a mount is not the program.
+    if (inside.is_some() && processes.len() > 1 && is_init(first)) || is_mounted(home, run) {
         processes.retain(|row| row.id.pid != first);
     }
     processes.retain(|row| handles(row, warning.signal));

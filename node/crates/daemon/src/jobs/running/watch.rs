@@ -31,7 +31,9 @@ pub(crate) async fn watch(
     let _workspace = jobs.workspaces.on_running(&run);
     let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), on_saved));
     let round = Box::pin(crate::jobs::rounds::watch::watch(jobs.clone(), run.clone(), runner));
-    tokio::join!(checkpoints, round, warn_before_timeout(jobs.clone(), run.clone()), watch_log(jobs, run, began));
+    let directory = Box::pin(crate::jobs::rounds::sharing::keep_connected(jobs.clone(), run.clone()));
+    let warning = warn_before_timeout(jobs.clone(), run.clone());
+    tokio::join!(checkpoints, round, directory, warning, watch_log(jobs, run, began));
 }
 
 async fn watch_log(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant) {

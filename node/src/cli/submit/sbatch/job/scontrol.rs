@@ -34,7 +34,8 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
                 ("NumNodes", "SLURM_JOB_NUM_NODES"),
                 ("WorkDir", "SLURM_SUBMIT_DIR"),
             ];
-            let script = job().await?.line.command.get(super::super::COMMAND.len()).cloned().unwrap_or_default();
+            let script =
+                job().await?.line.command.get(proto::sharing::BATCH_COMMAND.len()).cloned().unwrap_or_default();
             let command = format!("Command={}/{script}", text(&own, "SLURM_SUBMIT_DIR"));
             fields.iter().map(|(field, name)| format!("{field}={}", text(&own, name))).chain([command]).collect()
         }
