@@ -56,6 +56,10 @@ pub(crate) async fn conclude(
     }
     let own = if is_cancelled && ended.ending == Ending::Stopped { Ending::Untold } else { ended.ending.clone() };
     let mut endings = [vec![own], others].concat();
+    // Ranks that were stopped before their start must not excuse one that can never start.
+    if endings.iter().any(|ending| matches!(round_ending(ending), Ending::NotStarted(_))) {
+        endings.iter_mut().filter(|ending| **ending == Ending::Stopped).for_each(|ending| *ending = Ending::Untold);
+    }
     let must_be_whole = endings.iter().all(|ending| ending.state() == JobState::Completed);
     let mut outputs = Vec::new();
     for (rank, ending) in endings.iter_mut().enumerate().skip(1) {
