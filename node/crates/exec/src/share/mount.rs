@@ -25,11 +25,15 @@ const OPTIONS: &str = "dir_cache=no,entry_timeout=0,attr_timeout=0,negative_time
 const ALL_LINKS: &str = "no_contain_symlinks";
 
 /// `sshfs` or `sftp-server`. It is killed with this value. All calls to a mount then fail at once.
-pub(super) struct FileProgram(pub(super) ProcessId);
+pub(super) struct FileProgram {
+    pub(super) process: ProcessId,
+    /// It stays open until then, because `sshfs` would report its end in the log of the job.
+    _input: OwnedFd,
+}
 
 impl Drop for FileProgram {
     fn drop(&mut self) {
-        crate::process::signal(self.0, Signal::KILL);
+        crate::process::signal(self.process, Signal::KILL);
     }
 }
 
@@ -141,7 +145,8 @@ fn start(mut command: Command) -> io::Result<(FileProgram, UnixStream)> {
             Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
         });
     }
-    let program = FileProgram(crate::process::read_row(command.spawn()?.id())?.id);
+    let process = crate::process::read_row(command.spawn()?.id())?.id;
+    let program = FileProgram { process, _input: own.try_clone()?.into() };
     own.set_nonblocking(true)?;
     Ok((program, UnixStream::from_std(own)?))
 }

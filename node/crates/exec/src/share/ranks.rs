@@ -112,7 +112,7 @@ pub(super) async fn serve(nodes: usize, command: &[OsString]) -> io::Result<Exit
 
     for rank in 1..nodes {
         let server = start_server()?;
-        servers.push(server.0.0);
+        servers.push(server.0.process);
         let (peer, connections) = Peer::start(&tasks, server, must_stop.clone());
         peer.link.send(&SessionFrame::Input(serde_json::to_vec(&directories)?));
         links.insert(rank, connections);
@@ -146,7 +146,7 @@ pub(super) async fn mount(rank: usize, command: &[OsString]) -> io::Result<ExitS
     let (tasks, must_stop, directories) = (LocalSet::new(), Flag::of_termination()?, directories()?);
     let failed = |error| io::Error::other(format!("cannot mount the shared directory: {}", plain(&error)));
     let client = start_client(&directories[directories.len() - 1]).map_err(failed)?;
-    let spared = [client.0.0];
+    let spared = [client.0.process];
     let (first, connections) = Peer::start(&tasks, client, must_stop.clone());
     listen([(0, connections)].into(), first.is_ready.clone())?;
     let (stopped, peer) = (must_stop.clone(), first.clone());
