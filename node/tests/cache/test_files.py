@@ -83,6 +83,33 @@ class Files(unittest.TestCase):
         self.write("mask.bin", "a")
         self.assertEqual(self.run_code(code), "ran a")
 
+    def test_an_output_that_a_program_keeps_counts(self):
+        self.write("out.bin", "old")
+        for _ in range(2):
+            self.assertEqual(self.run_code("show(lambda: os.system('test -e out.bin || echo > out.bin'))"), "ran 0")
+            (self.project / "out.bin").unlink()
+
+    def test_what_a_program_lists_counts(self):
+        for name in ("a.csv", "b.csv"):
+            self.write(name, "")
+            self.assertIn(name, self.run_code("show(lambda: subprocess.getoutput('ls *.csv'))"))
+
+    def test_an_open_file_outside_of_the_watch_prevents_storing(self):
+        self.write("../store/a.bin", "a")
+        code = f"""
+            import time
+            from foundations._cache.tracing.trace import active_traces
+
+            def hold(path):
+                ctypes.CDLL(None).open(path, os.O_RDONLY)
+                deadline = time.monotonic() + 60
+                while not active_traces()[0].native._unwatched and time.monotonic() < deadline:
+                    time.sleep(0.01)
+
+            show(hold, b"{self.base}/store/a.bin")
+            """
+        self.assertIn("a.bin, whose directory was not watched", self.run_code(code))
+
     def test_equal_directories_differ_if_the_call_uses_their_place(self):
         for split in ("train", "val"):
             self.write(f"{split}/images/a", "equal")

@@ -134,6 +134,9 @@ pub struct CacheDifference {
     /// Name of the input.
     pub name: String,
     pub change: CacheChange,
+    /// The two versions of a package or of Python, such as `from 2.1 to 2.2`. Otherwise empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub detail: String,
 }
 
 /// How an input differs from the earlier call.

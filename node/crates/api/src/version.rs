@@ -263,6 +263,9 @@ pub struct UseRequest {
     pub pattern: String,
     /// The job that reads the files. The default is the calling job.
     pub job: String,
+    /// Only record the use, and fetch no files. A cache hit does this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub record_only: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -10,6 +10,7 @@ This is what happens when a program calls a cached function:
 5. Otherwise, the function runs. `single_flight.py` lets other threads wait that want the same result.
 6. While it runs, `tracing/` records what it reads and writes.
 7. `recorder.py` then stores the result with the names of all inputs and with all changes.
+8. `explanations.py` prints whose result a slow call has used, or why it has computed.
 
 `files.py` contains `foundations.File` and `foundations.Directory`. `docs/design/cache.md` in the repository explains
 the two kinds of keys, leases and eviction.

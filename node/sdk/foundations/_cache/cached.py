@@ -10,7 +10,7 @@ import functools
 import time
 
 from .. import _console
-from . import single_flight, verify
+from . import explanations, single_flight, verify
 from .arguments import ArgumentsError
 from .effects.replay import replay
 from .hashing import added_state
@@ -21,6 +21,7 @@ from .lookup import Lookup, Outcome
 from .options import CacheOptions
 from .recorder import CallRecorder
 from .storage import daemon, entry_files, hit_counter, writer
+from .tracing import versions
 from .tracing.inputs import add_to_traces
 from .tracing.pause import pause_tracing
 from .tracing.trace import Trace, active_traces
@@ -113,6 +114,7 @@ class Cached:
                 outcome = found or self._request_or_compute(key, args, kwargs, track)
         except UnhashableError as error:
             _console.warning_once("{} runs without the cache: {}".format(self._keys.name, error))
+            explanations.note(self._keys.name, "not stored", str(error))
             return self._run_uncached(args, kwargs)
         except ArgumentsError:
             # The function itself raises the usual error.
@@ -123,6 +125,9 @@ class Cached:
             return self._run_uncached(args, kwargs)
         if outcome.hit and mode == "verify":
             outcome = self._verify(outcome, args, kwargs)
+        elif outcome.hit:
+            versions.record_lineage(outcome.inputs)
+            explanations.on_hit(self._keys.name, outcome)
         if outcome.raised is not None:
             raise outcome.raised from None
         return outcome
@@ -206,6 +211,7 @@ class Cached:
                 recorder.abandon()
             raise
         seconds = time.perf_counter() - start
+        reason = explanations.why_computed(self._keys.name, recorder.key, seconds)
         is_stored = self._may_store(recorder.key, trace) and recorder.store(
             value, seconds, trace, track=track() if track is not None else ()
         )
@@ -213,6 +219,8 @@ class Cached:
             recorder.abandon()
         outcome = Outcome(value, False, seconds, recorder.key.hex)
         outcome.expires_unix_ms = recorder.expires_unix_ms
+        if is_stored:
+            explanations.on_stored(self._keys.name, reason, outcome)
         return outcome, is_stored
 
     def _may_store(self, key: CallKey, trace: Trace) -> bool:

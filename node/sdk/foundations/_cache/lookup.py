@@ -12,6 +12,7 @@ import os
 from .. import _console, _context
 from .effects.file_effects import are_free
 from .effects.object_references import MissingObjectError
+from .explanations import Waiting
 from .storage import container, daemon, entry_files, hit_counter, writer
 from .tracing.inputs import digest_input
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from .tracing.inputs import Input
 
 # Maximum time in milliseconds that the daemon waits for another program before it responds.
-_WAIT_MS = 30_000
+_WAIT_MS = 5_000
 # Maximum number of lists for one call. A function that reads other files at each call would have more and more.
 _LISTS_MAX = 64
 _CACHED_LISTS_MAX = 10_000
@@ -40,7 +41,7 @@ class Outcome:
     :param track: what the computation has tracked, as lines of the track file.
     """
 
-    __slots__ = ("value", "hit", "seconds", "key", "track", "raised", "expires_unix_ms", "inputs", "effects")
+    __slots__ = ("value", "hit", "seconds", "key", "track", "raised", "expires_unix_ms", "inputs", "effects", "user")
 
     def __init__(self, value: Any, hit: bool, seconds: float, key: Optional[str], track: Sequence[Any] = ()) -> None:
         self.value = value
@@ -54,6 +55,7 @@ class Outcome:
         # For a result from the cache: what the computation has read, and what it has changed.
         self.inputs: Iterable[Input] = ()
         self.effects: Sequence[Any] = ()
+        self.user = ""
 
 
 class Lookup:
@@ -105,11 +107,11 @@ class Lookup:
         object_store = os.environ.get("FNODE_CACHE_STORE")
         if object_store:
             fields["place"] = object_store
-        unreadable_hits = 0
+        unreadable_hits, waiting = 0, Waiting(self._key_builder.name)
         while True:
             try:
                 response = daemon.connection().request(
-                    {"ask": dict(fields, key=key.hex)}, _WAIT_MS / 1000 + daemon.RESPONSE_TIMEOUT_S
+                    {"ask": dict(fields, key=key.hex)}, daemon.RESPONSE_TIMEOUT_S, waiting.on_progress
                 )
             except daemon.DaemonUnavailableError:
                 return None, False, None, key
@@ -122,7 +124,9 @@ class Lookup:
                 if outcome is not None or unreadable_hits > 1:
                     # If the entry cannot be read, or is too old for this function, the function runs.
                     return None, True, outcome, key
-            elif "busy" not in response:
+            elif "busy" in response:
+                waiting.on_busy(response["busy"])
+            else:
                 if "error" in response:
                     _console.warning_once(
                         "the daemon reported an error, so only cached results of this machine are used: {}".format(
@@ -163,7 +167,7 @@ class Lookup:
         if header.get("effects"):
             value, effects = value
         outcome = Outcome(value, True, seconds, key.hex, header.get("track", ()))
-        outcome.effects = effects
+        outcome.effects, outcome.user = effects, record.get("user", "")
         outcome.expires_unix_ms = expires_unix_ms
         if header.get("raised"):
             if not isinstance(value, self._cached_exceptions):

@@ -9,6 +9,7 @@ from hashlib import sha256
 from json import dumps
 
 from .. import _console, _context
+from . import explanations
 from .code import code_metadata, library_settings
 from .effects import file_effects, object_effects, replay
 from .effects.namespaces import Namespaces
@@ -91,6 +92,7 @@ class CallRecorder:
         except (container.NotStorableError, UnhashableError, OSError) as error:
             reason = str(error)
         _console.warning_once("the result of {} is not cached: {}".format(self._key_builder.name, reason))
+        explanations.note(self._key_builder.name, "not stored", reason)
         return False
 
     def _store(self, value: Any, seconds: float, trace: Trace, is_exception: bool, track: Sequence[Any]) -> None:

@@ -139,6 +139,11 @@ class Assets:
     def _current_hash(self, reference: str) -> str:
         return self._details(self._submitted_input(reference))["version"]["hash"]
 
+    def _record_use(self, reference: str) -> None:
+        if _context.job_id():
+            request = {"job": _context.job_id(), "record_only": True}
+            _client.default().request("POST", self._route(self._submitted_input(reference)) + "/uses", request)
+
     def _get(self, reference: str, pattern: str, to: Union[None, str, os.PathLike[str]]) -> Tuple[Path, str]:
         if to is None:
             use = self._use(reference, pattern)

@@ -22,8 +22,10 @@ pub(crate) enum CacheCommand {
     #[command(after_help = "EXAMPLES:\n  fnode cache show 3fa9\n  fnode cache show 3fa9 --json")]
     Show(CacheKeyArgs),
     /// Explain a result: show its inputs, and the differences to the most similar earlier call
-    #[command(after_help = "EXAMPLES:\n  fnode cache why 3fa9\n  fnode cache list --function lab.train   find the key")]
-    Why(CacheKeyArgs),
+    #[command(after_help = "EXAMPLES:\n  fnode cache why 3fa9\n  \
+                      fnode cache why train       the newest result of this function\n  \
+                      fnode cache why JOB         what this job has reused or computed")]
+    Why(CacheWhyArgs),
     /// Verify cached results: their bytes or, with a command, what their functions compute
     #[command(after_help = "\
             Without a command, all results on this node are compared with their hashes. Damaged ones are fetched\n\
@@ -72,6 +74,13 @@ pub(crate) struct CacheListArgs {
 pub(crate) struct CacheKeyArgs {
     /// Key of the result, or a unique prefix of it
     #[arg(value_name = "KEY", value_parser = values::cache_key)]
+    pub(crate) key: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CacheWhyArgs {
+    /// Key of the result or a unique prefix of it, name of a function, or a job
+    #[arg(value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) key: String,
 }
 

@@ -1,6 +1,7 @@
 //! `fnode cache`: shows and removes cached results.
 
 pub(crate) mod verify;
+mod why;
 
 use comfy_table::Cell;
 use proto::ByteSize;
@@ -13,15 +14,13 @@ use super::output::{Printer, fields, print_done, table};
 use crate::cli::output::time::{ago, counted, date, length, now_unix_ms};
 use api::Done;
 use api::cache::{
-    CacheChange, CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo, CacheKeepRequest,
-    CachePurgeRequest, CachePurged, CacheStats, CacheWhy,
+    CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo, CacheKeepRequest, CachePurgeRequest,
+    CachePurged, CacheStats,
 };
 use verify::verify;
 
 /// Number of digits of a key in tables. They identify the key.
 const KEY_DIGITS: usize = 12;
-/// Number of inputs of one kind that `why` names. `--json` has all.
-const SHOWN_INPUTS_MAX: usize = 8;
 
 pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
@@ -37,10 +36,7 @@ pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Pri
             let entry: CacheEntryInfo = client.get(&format!("/cache/entries/{}", segment(&args.key))).await?;
             output.print(&entry, entry_text)?;
         }
-        CacheCommand::Why(args) => {
-            let why: CacheWhy = client.get(&format!("/cache/entries/{}/why", segment(&args.key))).await?;
-            output.print(&why, why_text)?;
-        }
+        CacheCommand::Why(args) => why::why(&mut client, &args.key, output).await?,
         CacheCommand::Verify(args) => return verify(client, args, output).await,
         CacheCommand::Keep(args) => {
             let path = format!("/cache/entries/{}/keep", segment(&args.key));
@@ -174,46 +170,4 @@ fn entry_text(entry: &CacheEntryInfo) -> String {
         ("on this node", if entry.is_here { "yes" } else { "no" }.to_owned()),
         ("never evicted", if entry.is_kept { "yes" } else { "no" }.to_owned()),
     ])
-}
-
-fn why_text(why: &CacheWhy) -> String {
-    let text = differences_text(why) + &inputs_text(why);
-    if why.trust.is_empty() { text } else { format!("{text}\n{}", why.trust) }
-}
-
-fn inputs_text(why: &CacheWhy) -> String {
-    let mut text = String::new();
-    if !why.inputs.is_empty() {
-        text.push_str("\na call gets this result if these inputs are unchanged:");
-    }
-    for (kind, names) in &why.inputs {
-        let shown: Vec<&str> = names.iter().take(SHOWN_INPUTS_MAX).map(String::as_str).collect();
-        text.push_str(format!("\n  {kind} {}", shown.join(", ")).trim_end());
-        if names.len() > shown.len() {
-            text.push_str(&format!(" and {} more (--json lists all)", names.len() - shown.len()));
-        }
-    }
-    text
-}
-
-fn differences_text(why: &CacheWhy) -> String {
-    let function = &why.entry.function;
-    let Some(earlier) = &why.earlier else {
-        return format!("there is no earlier result of {function} to compare {} with", short(&why.entry.key));
-    };
-    let now = now_unix_ms();
-    let made = format!("{} by {}", ago(earlier.made_unix_ms, now) + " ago", earlier.user);
-    let mut text = format!("{function} was called before ({}, {made}); this call differs in:", short(&earlier.key));
-    if why.differs.is_empty() {
-        text.push_str("\n  no recorded input");
-    }
-    for part in &why.differs {
-        let change = match part.change {
-            CacheChange::Changed => "changed",
-            CacheChange::Added => "new",
-            CacheChange::Removed => "removed",
-        };
-        text.push_str(&format!("\n  {} {}: {change}", part.kind, part.name));
-    }
-    text
 }

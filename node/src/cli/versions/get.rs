@@ -42,7 +42,8 @@ pub(super) async fn get(
     output: Printer,
 ) -> Result<(), CliError> {
     args.to.as_deref().map(check_free).transpose()?;
-    let request = UseRequest { pattern: args.pattern.clone().unwrap_or_default(), job: calling_job() };
+    let request =
+        UseRequest { pattern: args.pattern.clone().unwrap_or_default(), job: calling_job(), record_only: false };
     let (fetching, mut reference) = (bar("from other nodes", output.is_json()), args.reference.clone());
     let (UseResponse { path, name, version, .. }, dest) = loop {
         let response: UseResponse = client.post(&format!("{}/uses", route(kind, &reference)), &request).await?;

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use blobs::{FetchProgress, Wanted};
 use proto::cache_entry::NAME_MAX;
 use proto::event::{Event, INLINE_MAX};
 use proto::lease::Leases;
@@ -58,6 +59,8 @@ pub struct Cache {
     changed: broadcast::Sender<CacheKey>,
     started: Instant,
     hits: Hits,
+    /// The results that are being fetched.
+    transfers: Mutex<BTreeMap<CacheKey, FetchProgress>>,
 }
 
 /// A cached result that is valid for the whole cluster.
@@ -112,6 +115,7 @@ impl Cache {
             hits: Hits::open(&dir),
             single_flight: SingleFlight::default(),
             leases: Mutex::default(),
+            transfers: Mutex::default(),
             changed: broadcast::channel(CHANGES_MAX).0,
             started: Instant::now(),
         })
@@ -157,6 +161,10 @@ impl Cache {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn transfers(&self) -> MutexGuard<'_, BTreeMap<CacheKey, FetchProgress>> {
+        self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Wakes the programs that wait for this key.
     pub(crate) fn notify_changed(&self, key: CacheKey) {
         // Sending fails if nobody waits, which is fine.
@@ -187,7 +195,9 @@ pub(crate) async fn bring(cache: &Arc<Cache>, key: CacheKey, reader: Option<&Cac
         LocalState::Missing(values) => values,
     };
     for (maker, entry) in remote {
-        if !fetch(cache, maker, &entry).await {
+        let is_fetched = fetch(cache, key, maker, &entry).await;
+        cache.transfers().remove(&key);
+        if !is_fetched {
             continue;
         }
         let (cache, reader) = (cache.clone(), reader.cloned());
@@ -255,16 +265,19 @@ fn fresh(record: &CacheRecord) -> Vec<(NodeId, CacheEntry)> {
 }
 
 /// Fetches the bytes of a result from the node that computed it, or else from another one that has it.
-async fn fetch(cache: &Cache, maker: NodeId, entry: &CacheEntry) -> bool {
-    let wanted = [(entry.content, entry.bytes)];
+async fn fetch(cache: &Cache, key: CacheKey, maker: NodeId, entry: &CacheEntry) -> bool {
+    let (link, wanted) = (&cache.context.blob_link, Wanted { id: entry.content, size: Some(entry.bytes) });
+    let report = |progress: FetchProgress| {
+        cache.transfers().insert(key, progress);
+    };
     let Ok(others) = cache.context.event_loop.providers().await else { return false };
-    if others.contains(&maker) && cache.context.blob_link.fetch(&wanted, &[maker]).await.is_ok() {
+    if others.contains(&maker) && link.fetch_with_progress(vec![wanted], &[maker], report).await.is_ok() {
         return true;
     }
     let mut holders =
         cache.jobs.versions.replication.holders(&[proto::keeping::Root::blob(entry.content)]).await.unwrap_or_default();
     holders.retain(|&other| other != maker && other != cache.context.me);
-    !holders.is_empty() && cache.context.blob_link.fetch(&wanted, &holders).await.is_ok()
+    !holders.is_empty() && link.fetch_with_progress(vec![wanted], &holders, report).await.is_ok()
 }
 
 /// The metadata of the blob that contains a result. `None` if the blob is not on this machine.

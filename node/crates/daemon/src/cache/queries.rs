@@ -2,7 +2,7 @@
 //! Most answers come from the log. Only [`Cache::why_cached`] reads the results themselves, because they contain
 //! the parts of their keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,8 @@ const MAGIC: &[u8; 4] = b"FNV1";
 const HEAD_MAX: u32 = 16 << 20;
 /// Maximum number of earlier results of a function that are compared.
 const EARLIER_MAX: usize = 32;
+/// Results of up to this size in bytes are fetched for a comparison.
+const FETCHED_MAX: u64 = 1 << 20;
 /// Maximum time to wait for the statistics of another node. Nodes that do not respond are listed as missing.
 const ASK_MAX: Duration = Duration::from_secs(2);
 
@@ -51,6 +53,11 @@ pub struct EntryFilter {
 }
 
 impl Cached {
+    /// Whether the result can be read without a long transfer.
+    fn is_at_hand(&self) -> bool {
+        self.is_here || self.note.bytes <= FETCHED_MAX
+    }
+
     /// Whether this is a result, and not a list of inputs.
     pub fn is_result(&self) -> bool {
         !self.note.function.ends_with(INPUTS)
@@ -84,6 +91,23 @@ impl Cache {
     /// [`NodeError::Store`].
     pub fn cached_with_inputs(&self, wanted: &EntryFilter) -> Result<Vec<Cached>, NodeError> {
         self.matching(wanted, usize::MAX, true)
+    }
+
+    /// The results of the functions with this name, with or without their module, the newest first. Blocks.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn cached_by_name(&self, name: &str) -> Result<Vec<Cached>, NodeError> {
+        let (mut found, suffix) = (Vec::new(), format!(".{name}"));
+        if name.parse::<CacheKey>().is_err() {
+            for_each(self, |known| {
+                if known.note.function == name || known.note.function.ends_with(&suffix) {
+                    found.push(known);
+                }
+            })?;
+        }
+        found.sort_by_key(|known| std::cmp::Reverse(known.note.made_unix_ms));
+        Ok(found.into_iter().map(|known| self.looked_at(known)).collect())
     }
 
     fn matching(&self, wanted: &EntryFilter, limit: usize, with_inputs: bool) -> Result<Vec<Cached>, NodeError> {
@@ -195,28 +219,60 @@ impl Cache {
     pub async fn why_cached(self: &Arc<Self>, entry: Cached) -> Result<Why, NodeError> {
         let parts = self.parts_of(entry.key).await?;
         let parts = parts.ok_or_else(|| NodeError::Unreachable(format!("the cached result {}", entry.key.short())))?;
-        let (cache, note) = (self.clone(), entry.note.clone());
+        let is_wanted =
+            |earlier: &Cached, is_first: bool| earlier.key != entry.key && (is_first || earlier.is_at_hand());
+        let earlier = self.nearest(&entry.note.function, entry.note.made_unix_ms, &parts, is_wanted).await?;
+        Ok(Why { entry, earlier, parts })
+    }
+
+    /// Names those parts of a call that have another value in the most similar result of its user or project.
+    pub(super) async fn changed_parts(
+        self: &Arc<Self>,
+        call: &EntryFilter,
+        parts: &Parts,
+    ) -> Result<Option<Vec<String>>, NodeError> {
+        let is_wanted = |earlier: &Cached, _: bool| {
+            earlier.is_at_hand() && (earlier.note.user == call.user || earlier.note.project == call.project)
+        };
+        Ok(self.nearest(&call.function, u64::MAX, parts, is_wanted).await?.map(|(_, then)| {
+            let changed = parts.iter().filter(|(part, value)| then.get(*part) != Some(*value));
+            let text = |part: &(String, String)| format!("{} {} {}", part.0, part.1, versions(part, parts, &then));
+            changed.map(|(part, _)| text(part).trim_end().to_owned()).collect()
+        }))
+    }
+
+    /// `is_wanted` also learns whether no result could be compared so far.
+    async fn nearest(
+        self: &Arc<Self>,
+        function: &str,
+        before_unix_ms: u64,
+        parts: &Parts,
+        is_wanted: impl Fn(&Cached, bool) -> bool + Send + Sync,
+    ) -> Result<Option<(Cached, Parts)>, NodeError> {
+        let function = function.to_owned();
         let rows =
-            blocking(move || Ok(cache.context.store.values_of(&note.function, note.made_unix_ms, EARLIER_MAX)?));
+            self.blocking(move |cache| Ok(cache.context.store.values_of(&function, before_unix_ms, EARLIER_MAX)?));
         let mut nearest: Option<(usize, (Cached, Parts))> = None;
-        for row in rows.await?.into_iter().filter(|row| row.key != entry.key) {
+        for row in rows.await? {
             let key = row.key;
             let found = self.blocking(move |cache| cache.cached_with_prefix(&key.to_string(), 1)).await?.pop();
-            let wanted = |earlier: &Cached| earlier.is_here || earlier.note.is_inline() || nearest.is_none();
-            let Some(earlier) = found.filter(wanted) else { continue };
+            let Some(earlier) = found.filter(|earlier| is_wanted(earlier, nearest.is_none())) else { continue };
             // Skip results that cannot be fetched. An older one may be available.
             let Some(then) = self.parts_of(row.key).await? else { continue };
-            let differences = differences(&parts, &then);
+            let differences = differences(parts, &then);
             // If two results are equally similar, the newer one is chosen.
             if nearest.as_ref().is_none_or(|(least, _)| differences < *least) {
                 nearest = Some((differences, (earlier, then)));
             }
         }
-        Ok(Why { entry, earlier: nearest.map(|(_, earlier)| earlier), parts })
+        Ok(nearest.map(|(_, earlier)| earlier))
     }
 
     async fn parts_of(self: &Arc<Self>, key: CacheKey) -> Result<Option<Parts>, NodeError> {
-        if !cache::bring(self, key, None).await? {
+        // To bring a result again would hash all its bytes, and take its record file from its reader.
+        let is_here = self
+            .blocking(move |cache| Ok(cache.files.read(key).is_some_and(|(line, body)| head(&line, &body).is_some())));
+        if !is_here.await? && !cache::bring(self, key, None).await? {
             return Ok(None);
         }
         let cache = self.clone();
@@ -225,12 +281,21 @@ impl Cache {
     }
 }
 
-/// Number of parts that differ between two keys.
+/// How much two keys differ. All files count as one part, and an argument counts more than other parts.
 fn differences(one: &Parts, other: &Parts) -> usize {
-    let not_in =
-        |one: &Parts, other: &Parts| one.iter().filter(|(part, digest)| other.get(*part) != Some(digest)).count();
-    let changed = one.iter().filter(|(part, digest)| other.get(*part).is_some_and(|then| then != *digest)).count();
-    not_in(one, other) + not_in(other, one) - changed
+    let changed = one.keys().chain(other.keys()).filter(|part| one.get(*part) != other.get(*part));
+    let parts: BTreeSet<_> = changed.map(|(kind, name)| (kind.as_str(), (kind != "file").then_some(name))).collect();
+    parts.iter().map(|(kind, _)| if *kind == "argument" { 5 } else { 2 }).sum()
+}
+
+/// The two versions if a part is a package or Python, such as `from 2.1 to 2.2`. Otherwise empty.
+pub fn versions(part: &(String, String), now: &Parts, then: &Parts) -> String {
+    // A hash of the package's files follows the version.
+    let version = |parts: &Parts| parts.get(part)?.split(' ').find(|word| word.contains('.')).map(str::to_owned);
+    match (part.0.as_str(), version(then), version(now)) {
+        ("package" | "python", Some(then), Some(now)) if then != now => format!("from {then} to {now}"),
+        _ => String::new(),
+    }
 }
 
 /// The header of a result. `None` if it has no valid one.

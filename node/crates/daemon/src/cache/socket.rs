@@ -21,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::cache::files::RECORD_INLINE_MAX;
 use crate::cache::object_store;
+use crate::cache::queries::{EntryFilter, Parts};
 use crate::cache::single_flight::{self, LookupResult};
 use crate::cache::trust::CacheClient;
 use crate::cache::{self, Cache, FetchedEntry, NAME_MAX, ResultOffer};
@@ -60,6 +61,9 @@ enum RequestKind {
     Store(Box<Store>),
     Drop(Lease),
     Purge(Key),
+    /// Asks how much of a result has arrived. Any response shows that the daemon still works on earlier requests.
+    Progress(Key),
+    Why(Why),
 }
 
 #[derive(Debug, Deserialize)]
@@ -78,6 +82,17 @@ struct Ask {
     quiet: bool,
     /// The object store for the cached results of the program's project.
     place: Option<String>,
+}
+
+/// Asks why there was no result for a key.
+#[derive(Debug, Deserialize)]
+struct Why {
+    key: String,
+    function: String,
+    project: String,
+    user: String,
+    /// Kind, name and value of each part of the key.
+    parts: Vec<(String, String, String)>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -122,6 +137,9 @@ enum ResponseBody {
     Stored { bytes: u64 },
     Dropped {},
     Purged {},
+    Progress { bytes_done: u64, bytes_total: u64 },
+    // `refused` says why an existing result was not used. `changed` is `None` if no result can be compared.
+    Why { refused: Option<String>, changed: Option<Vec<String>> },
     Error { code: &'static str, message: String },
 }
 
@@ -276,6 +294,7 @@ impl Program {
                     self.refuse(Some(id), SocketError("too_many", message)).await;
                 }
             },
+            RequestKind::Progress(Key { key }) => self.respond(id, self.progress(&key)).await,
             kind => {
                 // This limits the memory in use. These requests do not wait for other programs, so a permit becomes
                 // free soon.
@@ -294,6 +313,8 @@ impl Program {
             RequestKind::Store(store) => self.store(*store).await,
             RequestKind::Drop(Lease { key }) => self.drop_lease(&key).await,
             RequestKind::Purge(Key { key }) => self.purge(&key).await,
+            RequestKind::Progress(Key { key }) => self.progress(&key),
+            RequestKind::Why(why) => self.why(why).await,
         }
     }
 
@@ -350,6 +371,27 @@ impl Program {
                 ResponseBody::Busy { node: name, seconds: Duration::from_millis(since_ms).as_secs_f64() }
             }
         })
+    }
+
+    fn progress(&self, key: &str) -> Result<ResponseBody, SocketError> {
+        let progress = self.cache.transfers().get(&key_of(key)?).copied().unwrap_or_default();
+        Ok(ResponseBody::Progress { bytes_done: progress.bytes_done, bytes_total: progress.bytes_total })
+    }
+
+    async fn why(&self, why: Why) -> Result<ResponseBody, SocketError> {
+        let (key, reader) = (key_of(&why.key)?, self.reader(&why.user));
+        let known = self.cache.blocking(move |cache| Ok(cache.context.store.cache_entry(key)?)).await?;
+        let refused = known.unwrap_or_default().values.into_values().next().map(|entry| {
+            let (user, trust) = (&entry.user, &self.cache.trust);
+            match (self.cache.is_trusted(&entry, &reader), entry.is_fresh(unix_ms())) {
+                (false, _) => format!("{user} has a result, but cache_trust is {trust}"),
+                (true, false) => format!("the result of {user} has expired"),
+                (true, true) => format!("the result of {user} is too old, or no running node could deliver it"),
+            }
+        });
+        let call = EntryFilter { function: why.function, project: why.project, user: reader.user };
+        let parts: Parts = why.parts.into_iter().map(|(kind, name, value)| ((kind, name), value)).collect();
+        Ok(ResponseBody::Why { refused, changed: self.cache.changed_parts(&call, &parts).await? })
     }
 
     async fn count_hit(&self, key: CacheKey, project: String, user: String) -> Result<(), NodeError> {

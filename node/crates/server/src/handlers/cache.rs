@@ -22,7 +22,7 @@ use api::error::{ErrorBody, ErrorCode};
 use daemon::NodeHandle;
 use daemon::cache::check::{Checked, Damage};
 use daemon::cache::hits::HitRow;
-use daemon::cache::queries::{Cached, EntryFilter, Parts};
+use daemon::cache::queries::{Cached, EntryFilter, Parts, versions};
 use daemon::cleanup::evict;
 
 /// Default and maximum number of results in a response.
@@ -102,7 +102,16 @@ pub(crate) async fn show(node: NodeHandle, Path(key): Path<String>) -> ApiResult
 }
 
 pub(crate) async fn why(node: NodeHandle, Path(key): Path<String>) -> ApiResult<CacheWhy> {
-    let found = find(&node, key).await?;
+    let (handle, name, visible) = (node.clone(), key.clone(), crate::auth::rights::visible());
+    let of_function = blocking(move || handle.cache().cached_by_name(&name)).await?;
+    let found = match of_function.into_iter().find(|entry| visible.allows(&entry.note.project)) {
+        Some(newest) => newest,
+        None if key.bytes().all(|byte| byte.is_ascii_hexdigit()) => find(&node, key).await?,
+        None => {
+            let message = format!("there is no cached result of a function or a job {key}");
+            return Err(ErrorBody::not_found(message, "see fnode cache list").into());
+        }
+    };
     let mut why = node.cache().why_cached(found).await?;
     why.earlier.take_if(|(earlier, _)| !crate::auth::rights::visible().allows(&earlier.note.project));
     let (_, names) = view(&node).await?;
@@ -130,7 +139,7 @@ fn differences(now: &Parts, then: &Parts) -> Vec<CacheDifference> {
             (Some(_), None) => CacheChange::Added,
             (None, _) => CacheChange::Removed,
         };
-        Some(CacheDifference { kind: part.0.clone(), name: part.1.clone(), change })
+        Some(CacheDifference { kind: part.0.clone(), name: part.1.clone(), change, detail: versions(part, now, then) })
     });
     differs.collect()
 }

@@ -274,6 +274,9 @@ def _package_node(module: str, package: str, traversal: Traversal, function_name
 
 def _is_added_to_script(name: str, value: Any) -> bool:
     """Returns whether `_process/exit_status.py` has added a global. A submitted job lacks it, but has the same keys."""
+    if name == "open" and type(value) is types.FunctionType:
+        # IPython adds a wrapper that only protects the standard streams.
+        return packages.of_file(value.__code__.co_filename, "") == "IPython"
     return name == "SystemExit" and packages.of_module(getattr(value, "__module__", None)) == packages.OWN
 
 

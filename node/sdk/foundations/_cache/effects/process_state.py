@@ -22,7 +22,8 @@ VARIABLE, DIRECTORY, PATH, SETTINGS = "environment", "working directory", "sys.p
 # A variable with one of these words in its name is not stored, because the cache is shared with other users.
 _SECRET_WORDS = frozenset("SECRET SECRETS TOKEN PASSWORD PASSWD PASS KEY CREDENTIAL CREDENTIALS AUTH".split())
 # Variables of this package. They only configure it.
-_OWN_PREFIXES = ("FNODE_", "FOUNDATIONS_")
+# torch sets the last one to a directory of the user whenever it needs it.
+_OWN_PREFIXES = ("FNODE_", "FOUNDATIONS_", "TORCHINDUCTOR_CACHE_DIR")
 
 
 class ProcessState:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 _LINE_BYTES_MAX = 1 << 20
 # Maximum time in seconds for the response to a request that does not wait for other programs.
 RESPONSE_TIMEOUT_S = 30.0
+_PROGRESS_INTERVAL_S = 3.0
 
 
 class DaemonUnavailableError(Exception):
@@ -47,9 +48,11 @@ class Connection:
         self._pending: Dict[int, _PendingResponse] = {}
         threading.Thread(target=self._read, name="foundations-cache", daemon=True).start()
 
-    def request(self, request: Dict[str, Any], timeout_s: float) -> Dict[str, Any]:
-        """Sends a request and returns the response.
+    def request(self, request: Dict[str, Any], timeout_s: float, on_progress: Any = None) -> Dict[str, Any]:
+        """Sends a request and returns the response. A large result may take any time to arrive or to be stored.
 
+        :param timeout_s: maximum time without a sign of life from the daemon.
+        :param on_progress: gets the reports of the daemon in the meantime.
         :raises DaemonUnavailableError: the connection is broken, or no response came in time.
         """
         pending = _PendingResponse()
@@ -65,6 +68,12 @@ class Connection:
             except OSError as error:
                 self._pending.pop(request_id, None)
                 raise DaemonUnavailableError(str(error)) from None
+        slow = request.get("ask") or request.get("store")
+        while slow and not pending.is_finished.wait(_PROGRESS_INTERVAL_S):
+            # An older daemon responds with an error, which is a sign of life, too.
+            report = self.request({"progress": {"key": slow["key"]}}, timeout_s)
+            if on_progress is not None:
+                on_progress(report.get("progress", {}))
         if not pending.is_finished.wait(timeout_s):
             with self._lock:
                 self._pending.pop(request_id, None)

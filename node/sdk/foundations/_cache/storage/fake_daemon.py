@@ -118,6 +118,9 @@ class FakeCacheDaemon(FakeCacheDaemonNames):
     def _respond(self, connection: Any, request: Dict[str, Any]) -> Optional[Dict[str, Any]]:
         kind = next(name for name in request if name != "id")
         fields = request[kind]
+        # These only serve explanations.
+        if kind in ("progress", "why") or fields.get("function", "").startswith("job "):
+            return {kind: {}}
         with self._changed:
             self.requests.append((kind, fields))
             self._changed.notify_all()

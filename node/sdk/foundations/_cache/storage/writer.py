@@ -10,6 +10,7 @@ import atexit
 import os
 import sys
 import threading
+import time
 from base64 import b64encode
 
 from ... import _console
@@ -63,6 +64,8 @@ _queue: Optional[Deque[PendingEntry]] = None
 _pending: Dict[str, PendingEntry] = {}
 _thread: Optional[threading.Thread] = None
 _pid = os.getpid()
+# When the daemon has last shown that it still stores a large entry.
+_last_report = 0.0
 
 
 def write(
@@ -156,7 +159,7 @@ def _run_thread() -> None:
 def _send(entry: PendingEntry) -> None:
     """Sends an entry to the daemon. If there is none any more, the entry is written directly."""
     try:
-        response = daemon.connection().request(entry.request(), daemon.RESPONSE_TIMEOUT_S)
+        response = daemon.connection().request(entry.request(), daemon.RESPONSE_TIMEOUT_S, _on_progress)
     except daemon.DaemonUnavailableError:
         _write_directly(entry)
         return
@@ -190,8 +193,15 @@ def _remove_file(path: str) -> None:
 
 
 def _flush_at_exit() -> None:
-    if os.getpid() == _pid and not flush(_EXIT_TIMEOUT_S):
-        _console.warning("{} results are not cached, because the daemon did not respond".format(len(_pending)))
+    while os.getpid() == _pid and not flush(_EXIT_TIMEOUT_S):
+        if time.monotonic() - _last_report > _EXIT_TIMEOUT_S / 2:
+            _console.warning("{} results are not cached, because the daemon did not respond".format(len(_pending)))
+            return
+
+
+def _on_progress(progress: Any) -> None:
+    global _last_report
+    _last_report = time.monotonic()
 
 
 def _after_fork() -> None:

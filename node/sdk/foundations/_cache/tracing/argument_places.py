@@ -43,6 +43,8 @@ def needed_scope(trace: Trace, key: CallKey, project: ProjectPaths, result: Pick
     used = {*trace.read_files, *trace.checked_paths, *trace.listed_directories, *trace.written_files}
     used.update(directory for directory, _ in trace.glob_results)
     others = [path for path in used if not is_within(path, given)]
+    siblings = {os.path.dirname(path) for path in given}
+    others = [path for path in others if is_within(path, siblings) or not trace.native.is_scratch(path)]
     outer = {path for path in given if not project.relative(path, False)[0]}
     is_nested = any(is_within(os.path.dirname(path), given) for path in given)
     if outer and (is_nested or any(not project.relative(path, False)[0] for path in others)):

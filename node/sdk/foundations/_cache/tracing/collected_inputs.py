@@ -11,6 +11,7 @@ from ..code import packages
 from ..hashing.file_contents import content_digest
 from ..storage.container import NotStorableError
 from . import untraced
+from .filters import is_system_path
 from .inputs import (
     bool_digest,
     directory_name_digest,
@@ -67,9 +68,11 @@ def collect_inputs(
             _add_file(inputs, path, project.relative(path, is_relative), stamp, trace)
     for path, is_relative in sorted(trace.imported_files):
         source = source_path(path)
-        if os.path.exists(source):
+        if os.path.exists(source) and not is_system_path(source):
             inputs[("source", *project.relative(source, is_relative))] = None
     for path, (is_relative, kind) in sorted(trace.checked_paths.items()):
+        if kind != "file" and not project.relative(path, is_relative)[0] and trace.native.is_scratch(path):
+            continue
         is_written = path in written or is_within(path, trace.written_files)
         if path not in trace.read_files and not is_written and not is_within(path, counted_paths):
             inputs[("exists", *project.relative(path, is_relative))] = sha256(kind.encode()).digest()

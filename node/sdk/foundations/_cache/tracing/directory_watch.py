@@ -75,11 +75,11 @@ class DirectoryWatch:
         kind = fcntl.F_RDLCK if command == _F_OFD_SETLK else fcntl.F_WRLCK
         try:
             answer = fcntl.fcntl(self._presence, command, _FILE_LOCK.pack(kind, 0, 0, 0, 0))
-        except OSError:
+        except (OSError, ValueError):
             return True
         return bool(_FILE_LOCK.unpack(answer)[0] != fcntl.F_UNLCK)
 
-    def has_neighbours(self) -> bool:
+    def _has_neighbours(self) -> bool:
         """Whether another process computes in this working directory. Each of them holds a shared lock on it."""
         return self._lock_directory(_F_OFD_GETLK)
 
@@ -141,11 +141,13 @@ class DirectoryWatch:
         if untraced.kind_of(path) == "file":
             directory, name = os.path.split(os.path.realpath(path))
             with suppress(FileNotFoundError, PermissionError):
-                self._file_links.setdefault((self._source.add(directory), name), set()).add(path)
+                watched = self._source.add(directory)
+                self._paths.setdefault(watched, [])
+                self._file_links.setdefault((watched, name), set()).add(path)
                 self._inodes.add(_inode(directory))
 
-    def _forget(self, root: str) -> None:
-        for path in [path for path in self._watched if path == root or path.startswith(root + os.sep)]:
+    def _forget(self, root: str, is_empty: bool = False) -> None:
+        for path in [root, *(() if is_empty else (path for path in self._watched if path.startswith(root + os.sep)))]:
             self._paths[self._watched.pop(path)[0]].remove(path)
 
     def _fail(self, reason: str) -> None:
@@ -173,12 +175,19 @@ class DirectoryWatch:
         own_reads.paths.clear()
         try:
             events, self._unread = [*self._unread, *self._source.read()], []
+            # Each system call lets the program's threads run for milliseconds. So a read costs none below.
+            if not all(event.is_own for event in events):
+                has_neighbours = any(event.mask & CHANGES for event in events) and self._has_neighbours()
+                for listener in self.listeners:
+                    listener.before_foreign_events(has_neighbours)
             for event in events:
                 directory, name, mask, is_own = event
                 paths = [parent + os.sep + name if name else parent for parent in self._paths.get(directory, ())]
                 links = self._file_links.get((directory, name), ())
                 if mask & OVERFLOW:
                     self._fail("files were opened faster than the kernel could report it")
+                elif name and directory not in self._paths:
+                    self._fail("the file system does not say in which directory they are")
                 elif ignored and is_own is not False and not mask & CHANGES and ignored.intersection([*paths, *links]):
                     continue
                 elif name:
@@ -198,7 +207,7 @@ class DirectoryWatch:
             listener.on_file([*paths, *self._file_links.get((directory, name), ())], mask, is_own)
         for path in paths if appears or disappears else ():
             if path in self._watched and (disappears or self._watched[path][1] != _inode(path)):
-                self._forget(path)
+                self._forget(path, is_empty=mask == REMOVED | OF_DIRECTORY)
             is_link = bool(appears) and os.path.islink(path)
             if is_link:
                 self._add_file_link(path)
@@ -220,7 +229,11 @@ class DirectoryWatch:
                     listeners = list(self.listeners)
                 if listeners and time.monotonic() > next_sample:
                     started = time.thread_time()
-                    paths = set(open_files())
+                    paths = set()
+                    for path in open_files():
+                        paths.add(path)
+                        with lock:
+                            self._unread += self._source.read()
                     next_sample = time.monotonic() + (time.thread_time() - started) / _SAMPLING_SHARE
                     with lock:
                         for listener in listeners:

@@ -81,7 +81,7 @@ def input_path(path: Any) -> Optional[Tuple[str, bool]]:
     absolute = os.path.abspath(text)
     if not is_system_path(absolute):
         return absolute, not os.path.isabs(text)
-    for trace in recording_traces() if "/refs/" in absolute else ():
+    for trace in recording_traces() if "s--" in absolute else ():
         trace.hub_paths.add(absolute)
     return None
 

@@ -34,7 +34,7 @@ In this list, a file is a pair of ``base, name``. See `ProjectPaths.relative`.
   working directory
 - ``start``: the working directory relative to the project. The kernel does not say to which of them a path was relative.
 - ``places of, scope``: see `argument_places.py`
-- ``version of, kind, reference`` and ``hub, repository, revision, cache, source``: see `versions.py`
+- ``version of``, ``hub`` and ``hub file``: see `versions.py`
 - ``occupied, number``: another result needed a free path for its output, and something else is there
 - `LRU_CACHE` and `CACHED_PROPERTY`: see `memoized_values.py`
 """
@@ -51,7 +51,6 @@ from ..code import docs_and_hints, library_settings, packages, project_sources, 
 from ..hashing.file_contents import content_digest
 from . import argument_places, random_generators, untraced, versions
 from .memoized_values import CACHED_PROPERTY, LRU_CACHE, digest_cached_property, digest_lru_cache
-from .pause import pause_tracing
 from .trace import READS_WORKING_DIRECTORY
 
 TYPE_CHECKING = False
@@ -122,17 +121,11 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
         return b""
     if kind == argument_places.PLACES:
         return argument_places.digest(name[1], project, key.paths)
-    if kind in (versions.VERSION, versions.HUB):
-        return _version_digest(name)
+    if kind in versions.KINDS:
+        return versions.current_digest(name)
     if kind == "times":
         return time_order_digest([project.absolute(*file, key.paths) for file in zip(name[1::2], name[2::2])])
     return _file_digest(name, project.absolute(name[1], name[2], key.paths), key)
-
-
-def _version_digest(name: Input) -> bytes:
-    with pause_tracing():
-        is_of_hub = name[0] == versions.HUB
-        return versions.digest_of(versions.current_commit(*name[1:]) if is_of_hub else versions.current_hash(*name[1:]))
 
 
 def _file_digest(name: Input, path: str, key: Any) -> bytes:
@@ -287,7 +280,7 @@ def to_part(name: Input) -> Tuple[str, str]:
         return "lru_cache", "{}.{}".format(name[1], name[2])
     if name[0] == versions.VERSION:
         return name[1], name[2]
-    if name[0] == versions.HUB:
+    if name[0] in (versions.HUB, versions.HUB_FILE):
         return kind, "{}@{}".format("/".join(name[1].split("--")[1:]), name[2])
     if "/" in name[1]:
         return kind, (name[1].partition("/")[2] + os.sep + name[2]).rstrip(os.sep)
@@ -320,8 +313,8 @@ def _add_to_trace(name: Input, project: ProjectPaths, paths: Dict[str, List[str]
         trace.record_read(paths[name[1]][int(name[2])], False)
     elif kind in (LRU_CACHE, "seeded", "distribution", "entry points", "start", argument_places.PLACES):
         trace.direct_inputs.add(name)
-    elif kind in (versions.VERSION, versions.HUB):
-        trace.versions.add((name, _version_digest(name)))
+    elif kind in versions.KINDS:
+        trace.versions.add((name, versions.current_digest(name)))
     elif kind == "random":
         random_generators.record_use(name[1], trace)
     elif kind == "package":

@@ -9,11 +9,12 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from . import untraced
-from .filters import is_system_path
+from .filters import is_system_path, start_of_text
 
 if TYPE_CHECKING:
     from ..key import CallKey
@@ -23,6 +24,8 @@ WORD = re.compile(r"[^\s\0;|&<>()\[\]'\"`=,:]+")
 # What follows is a pattern, or is filled in at run time.
 _VARIABLE_PART = re.compile(r"[*?{%$]")
 _TEXT_LENGTH_MAX = 4096
+_PATH_IN_BYTES = re.compile(rb"(?:/[\w.=+-]+){3,}")
+_END_BYTES = 1 << 15
 # Maximum number of relative names that are tried, and of directories in which they are tried.
 _NAMES_MAX, _BASES_MAX = 2000, 30
 # Code with one of these names may derive paths that are not below the given ones.
@@ -38,30 +41,38 @@ class NamedPaths:
         # Directories in which relative names are tried, too. ``ROOT / "data"`` consists of two strings.
         self.bases: list[str] = []
         self._names: set[str] = set()
+        self._added: list[str] = []
+        # The names in each base when it was first searched.
+        self._entries: dict[str, set[str]] = {}
 
     def add(self, texts: Iterable[str], directory: str = ".") -> list[str]:
         """Adds what the texts name. Returns the new paths."""
-        count, directory = len(self.paths), os.path.abspath(directory)
+        self._added, directory = [], os.path.abspath(directory)
         short = [text for text in texts if len(text) < _TEXT_LENGTH_MAX and "\0" not in text]
         words = {_VARIABLE_PART.split(word)[0] for text in short for word in (text, *WORD.findall(text))}
         relative: list[str] = []
+        words = set(filter(str.isprintable, words))
         for word in sorted(words - {"", os.sep, "//"}, key=lambda word: (os.sep not in word, len(word), word)):
             path = os.path.expanduser(word) if word.startswith("~/") or word == "~" else re.sub("^/+", "/", word)
             if path.startswith((os.sep, os.pardir)) or len(relative) < _NAMES_MAX:
                 self._add(os.path.normpath(os.path.join(directory, path)), not os.path.isabs(path))
                 relative.append(word.strip(os.sep))
         self._names.update(relative[: _NAMES_MAX - len(self._names)])
-        for base in self.bases if len(self.paths) > count else ():
-            entries = set(untraced.list_directory(base))
-            for name in self._names:
+        for base in self.bases:
+            names: Iterable[str] = relative
+            if base not in self._entries:
+                names, self._entries[base] = self._names, set(untraced.list_directory(base))
+            entries = self._entries[base]
+            for name in names:
                 if name.partition(os.sep)[0] in entries or (name.startswith(os.pardir) and base == self.bases[0]):
                     self._add(os.path.normpath(os.path.join(base, name)), self.paths.get(base, False))
-        return list(islice(self.paths, count, None))
+        return self._added
 
     def _add(self, path: str, is_relative: bool) -> None:
         if path not in self.paths and path != os.sep:
             self.paths[path] = is_relative
-            if is_too_wide(path) and path not in self.bases and len(self.bases) < _BASES_MAX:
+            self._added.append(path)
+            if os.path.isdir(path) and is_too_wide(path) and path not in self.bases and len(self.bases) < _BASES_MAX:
                 self.bases.append(path)
 
     def directories(self, paths: Iterable[str]) -> Iterator[tuple[str, bool]]:
@@ -71,11 +82,14 @@ class NamedPaths:
             parent, name = os.path.split(path)
             by_parent.setdefault(parent, []).append(name)
         for parent, names in by_parent.items():
-            entries = set() if is_system_path(parent + os.sep) else set(untraced.list_directory(parent))
+            if is_system_path(parent + os.sep):
+                continue
+            found = {name for name in names if os.path.exists(os.path.join(parent, name))}
             # The beginning of a name, as in f"/data/run_{number}".
             is_open = parent not in (os.sep, os.getcwd())
-            starts = tuple(name for name in names if name not in entries and is_open)[:_BASES_MAX]
-            found = entries.intersection(names).union(entry for entry in entries if entry.startswith(starts))
+            starts = tuple(name for name in names if name not in found and is_open)[:_BASES_MAX]
+            if any("." not in start for start in starts):
+                found.update(entry for entry in untraced.list_directory(parent) if entry.startswith(starts))
             inner = {path for path in (os.path.join(parent, name) for name in found) if os.path.isdir(path)}
             yield from ((path, not is_too_wide(path)) for path in sorted(inner))
             if starts or len(inner) < len(found):
@@ -92,14 +106,41 @@ class NamedPaths:
 def strings_of(key: CallKey) -> set[str]:
     """Returns the strings and paths in the code and the arguments of a call."""
     strings = {text for _, text in key.possible_file_names}.union(*(code.strings for code in key.code_digests))
-    for index in key.objects().arguments:
+    if any(text.partition(" ")[0] == "git" for text in strings):
+        strings.add(".git")
+    for index in (*key.objects().arguments, key.code_digest.objects):
         for value in index:
+            strings.update(_paths_in_columns(value))
             content = value if isinstance(value, (dict, list, tuple, set)) else getattr(value, "__dict__", None)
             if isinstance(content, (dict, list, tuple, set)):
                 items = dict.values(content) if isinstance(content, dict) else content
                 texts = (item for item in items if type(item) is str)
                 strings.update(text for text in texts if len(strings) < _NAMES_MAX or text.startswith(("/", "~", "..")))
     return strings.union(*key.paths.values())
+
+
+def _paths_in_columns(value: Any) -> list[str]:
+    """Returns one path for each directory that a table or an array names outside of the working directory."""
+    kind, found = type(value).__name__, {}
+    with suppress(Exception):
+        columns = [value[name] for name in value.columns] if kind == "DataFrame" else [value]
+        for column in columns if kind in ("DataFrame", "Series", "ndarray") else ():
+            if any(isinstance(text, str) and text.startswith(("/", "..")) for text in islice(column, 10)):
+                found.update({os.path.dirname(text): str(text) for text in column if isinstance(text, str)})
+    return list(found.values())
+
+
+def outer_paths_in(path: str) -> list[str]:
+    """Returns the paths in a file that may lead out of the working directory."""
+    text = start_of_text(path)
+    if text or not os.path.isfile(path):
+        return [word for word in WORD.findall(text if os.sep in text else "") if word.startswith(("/", "~/", "../"))]
+    with suppress(OSError), open(path, "rb") as file:
+        # Even a compressed table has the first and the last value of each column at its end.
+        file.seek(max(0, os.path.getsize(path) - _END_BYTES))
+        found = {os.path.dirname(name): name.decode() for name in _PATH_IN_BYTES.findall(file.read())}
+        return [name for directory, name in found.items() if os.path.isdir(directory)]
+    return []
 
 
 def ancestors(path: str) -> Iterator[str]:
@@ -112,7 +153,11 @@ def ancestors(path: str) -> Iterator[str]:
 
 def is_within(path: str, directories: Collection[str]) -> bool:
     """Returns whether a path is one of these paths, or is below one of them."""
-    return bool(directories) and any(map(directories.__contains__, ancestors(path)))
+    while directories and path:
+        if path in directories:
+            return True
+        path = path.rpartition(os.sep)[0]
+    return os.sep in directories
 
 
 def temporary_directories() -> tuple[str, ...]:
@@ -122,5 +167,6 @@ def temporary_directories() -> tuple[str, ...]:
 
 def is_too_wide(directory: str) -> bool:
     """Whether a directory is shared by unrelated work, as a home is. Only its named subdirectories are watched."""
-    inner = (os.path.dirname(os.getcwd()), untraced.variable("HOME") or "", "/usr", "/opt", *temporary_directories())
+    caches = (untraced.variable("HOME") or "") + "/.cache"
+    inner = (os.path.dirname(os.getcwd()), caches, "/usr", "/opt", *temporary_directories())
     return any((path + os.sep).startswith(directory.rstrip(os.sep) + os.sep) for path in inner)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from ..code import used_names
 from . import directory_watch, named_paths, untraced
 from .file_events import CHANGES, CLOSED_WRITABLE, CREATED, MODIFIED, MOVED_AWAY, MOVED_HERE, OPENED, READ, REMOVED
-from .filters import is_system_path, start_of_text
+from .filters import is_system_path
 from .named_paths import ancestors, is_too_wide, is_within
 from .pause import pause_tracing
 
@@ -43,7 +43,7 @@ _CLOCK_LAG_NS = 20_000_000
 class Use:
     """What has happened to one file during the call."""
 
-    __slots__ = ("mask", "is_new", "is_read", "is_certain", "stamp", "paths")
+    __slots__ = ("mask", "is_new", "is_read", "is_certain", "first_ns", "paths")
 
     def __init__(self, paths: list[str], mask: int) -> None:
         self.paths = paths
@@ -53,7 +53,7 @@ class Use:
         self.is_read = False
         # Whether the call itself has made all changes.
         self.is_certain = True
-        self.stamp = untraced.stamp(paths[0])
+        self.first_ns = time.time_ns()
 
 
 class NativeFiles:
@@ -73,6 +73,10 @@ class NativeFiles:
         self._watch: directory_watch.DirectoryWatch | None = None
         self._uses: dict[str, Use] = {}
         self._listed: set[str] = set()
+        # Whether it starts programs other than Python, and what these may have listed.
+        self._runs_tools = False
+        self._listed_by_tools: set[str] = set()
+        self._searched_files = 0
         self.listed_by_python: set[str] = set()
         self._touched: set[str] = set()
         self._changed_by_others: set[str] = set()
@@ -80,6 +84,11 @@ class NativeFiles:
         self._unwatched: set[str] = set()
         # The sizes and the last bytes of named files before the call.
         self._tails: dict[str, tuple[int, bytes]] = {}
+        # The places of the job, and whether only this package writes there.
+        self._job_paths = {
+            untraced.variable(name) or "": name != "FNODE_CHECKPOINT_DIR" and name not in key.code_digest.strings
+            for name in ("FNODE_TRACK", "FNODE_ARTIFACTS_DIR", "FNODE_CHECKPOINT_DIR")
+        }
 
     def begin(self) -> None:
         """The call begins."""
@@ -115,7 +124,7 @@ class NativeFiles:
             if "home" in identifiers or "HOME" in strings:
                 strings.add("~")
             for path in list(self._trace.read_files)[:_SEARCHED_FILES_MAX]:
-                strings.update(_outer_paths_in(path))
+                strings.update(named_paths.outer_paths_in(path))
             names.add([*strings, *(sys.argv[1:] if identifiers & {"argv", "parse_args"} else ()), os.curdir])
         return self._names
 
@@ -129,7 +138,7 @@ class NativeFiles:
             try:
                 self._open_before = set(directory_watch.open_files())
                 self._watch = directory_watch.listen(self)
-            except OSError as error:
+            except (OSError, RuntimeError) as error:
                 self.failure = str(error)
                 return
         with self._watching() as watch:
@@ -144,7 +153,11 @@ class NativeFiles:
     def _watching(self) -> Iterator[directory_watch.DirectoryWatch]:
         assert self._watch is not None
         with self._watch.unobserved():
-            yield self._watch
+            try:
+                yield self._watch
+            except (OSError, ValueError) as error:
+                # The program must go on.
+                self.failure = str(error)
 
     @contextmanager
     def unobserved(self) -> Iterator[None]:
@@ -168,6 +181,7 @@ class NativeFiles:
     def before_program(self, words: list[str], directory: str) -> None:
         """The call starts a program. The words are those of its command and its scripts."""
         self.starts_processes = True
+        self._runs_tools = self._runs_tools or (bool(words) and not any("python" in word for word in words))
         self.start()
         self.name([*words, os.curdir], directory)
         if self._is_watching():
@@ -193,9 +207,14 @@ class NativeFiles:
                     use = self._uses.get(path)
                     if use is not None and use.mask & CHANGES and (use.is_certain or self._is_output(path, ())):
                         self._add_change(path, self._uses.pop(path))
-            if len(self._trace.read_files) < _SEARCHED_FILES_MAX:
-                with self._watching():
-                    self.name(_outer_paths_in(path))
+            self.search(path)
+
+    def search(self, path: str) -> None:
+        """The call reads a file, which may name others."""
+        if self._searched_files < _SEARCHED_FILES_MAX and self._is_watching():
+            self._searched_files += 1
+            with self._watching():
+                self.name(named_paths.outer_paths_in(path))
 
     def before_write(self, path: str) -> None:
         """Python is about to change, move or remove a path. So what has happened to it belongs to the call."""
@@ -210,19 +229,24 @@ class NativeFiles:
                     elif use is not None:
                         self._add_read(other, use)
 
+    def before_foreign_events(self, has_neighbours: bool) -> None:
+        """The next events may come from other processes."""
+        self._has_processes()
+        self.has_company = self.has_company or has_neighbours
+
     def on_listing(self, paths: list[str], is_own: bool | None) -> None:
         """The kernel reports that a directory was listed."""
-        if is_own is not False or self._has_processes():
+        if is_own is not False or self.starts_processes:
             self._listed.update(paths)
+            if self._runs_tools and not is_own:
+                self._listed_by_tools.update(paths)
 
     def on_file(self, paths: list[str], mask: int, is_own: bool | None) -> None:
         """The kernel reports an event of a file, which has these paths."""
         trace, is_change = self._trace, mask & CHANGES
         if not paths or (not is_change and any(path in trace.read_files for path in paths)):
             return
-        if is_change and not is_own and self._watch is not None:
-            self.has_company = self.has_company or self._watch.has_neighbours()
-        if is_own is False and not self._has_processes():
+        if is_own is False and not self.starts_processes:
             self._changed_by_others.update(paths if is_change else ())
             return
         others = [other for other in self._watch.listeners if other._thread != self._thread] if self._watch else []
@@ -230,7 +254,7 @@ class NativeFiles:
         writers = [trace, *(other._trace for other in others if is_change)]
         if any(path in writer.written_files for writer in writers for path in paths):
             return
-        if not is_change and paths[0].endswith((".py", ".pyc")) and (is_own or not self._has_processes()):
+        if not is_change and paths[0].endswith((".py", ".pyc")) and (is_own or not self.starts_processes):
             return
         use = self._uses.get(paths[0])
         if use is None:
@@ -269,7 +293,7 @@ class NativeFiles:
         if self._watch is None:
             return
         uses = {
-            min(use.paths, key=lambda path: (not self._is_in_named(path), not self._is_relative(path))): use
+            self._preferred(use.paths): use
             for use in self._uses.values()
             if not any(path in trace.written_files for path in use.paths) and not is_system_path(use.paths[0])
         }
@@ -287,8 +311,13 @@ class NativeFiles:
                     "its path as an argument."
                 )
         self._add_listings(read)
-        self._add_missing_files()
+        self._add_unopened_files()
         self._check_unwatched()
+
+    def _preferred(self, paths: list[str]) -> str:
+        if len(paths) == 1:
+            return paths[0]
+        return min(paths, key=lambda path: (not self._is_in_named(path), not self._is_relative(path)))
 
     def _is_in_named(self, path: str) -> bool:
         return any(parent in self.names.paths and parent != os.getcwd() for parent in islice(ancestors(path), 3))
@@ -298,15 +327,17 @@ class NativeFiles:
         return next((named[parent] for parent in ancestors(path) if parent in named), False)
 
     def _add_read(self, path: str, use: Use) -> bool:
-        if use.stamp is None or is_system_path(path) or (not self._is_in_named(path) and self.is_scratch(path)):
+        stamp = untraced.stamp(path)
+        if stamp is None or is_system_path(path) or (not self._is_in_named(path) and self.is_scratch(path)):
             return False
-        if path in self._changed_by_others or (use.mask & CLOSED_WRITABLE and use.stamp[4] >= self._started_ns):
-            # A write through mapped memory has no event.
+        # A write through mapped memory, or from another machine, has no event.
+        since_ns = self._started_ns if use.mask & CLOSED_WRITABLE else use.first_ns
+        if path in self._changed_by_others or since_ns < stamp[3] <= time.time_ns():
             self._trace.refuse(f"the file {path} was changed while the function ran")
         if path.endswith((".py", ".pyc")):
             self._trace.imported_files.add((path, self._is_relative(path)))
         else:
-            self._trace.read_files.setdefault(path, (self._is_relative(path), use.stamp))
+            self._trace.read_files.setdefault(path, (self._is_relative(path), stamp))
         self._trace.direct_inputs.add(("start",))
         return True
 
@@ -361,7 +392,8 @@ class NativeFiles:
         imported.update(map(os.path.abspath, [*map(str, sys.path), os.curdir]))
         for directory in sorted(self._listed - trace.listed_directories.keys()):
             is_relative = self._is_relative(directory)
-            if directory in imported or directory in self.listed_by_python or is_too_wide(directory):
+            is_of_python = directory in imported or directory in self.listed_by_python
+            if (is_of_python and directory not in self._listed_by_tools) or is_too_wide(directory):
                 for suffix in suffixes.get(directory, set()) - {".py", ".pyc", ".sh", ""}:
                     matches = untraced.glob(directory, "*" + suffix)
                     trace.glob_results.setdefault((directory, "*" + suffix), (is_relative, matches))
@@ -371,8 +403,11 @@ class NativeFiles:
                 if directory not in imported:
                     trace.refuse(f"the directory {directory} was changed while the function ran")
 
-    def _add_missing_files(self) -> None:
-        """The kernel does not report that a file was not found."""
+    def _add_unopened_files(self) -> None:
+        """The kernel does not report that a file was not found, or that a program has only looked at it."""
+        for path in self._tails.keys() - self._uses.keys():
+            if not is_system_path(path) and not path.endswith(_EDITED_FORMATS) and not self.is_scratch(path):
+                self._trace.record_read(path, self._is_relative(path))
         for path, is_relative in list(self.names.paths.items()) if self._is_needed() else ():
             stem, suffix = os.path.splitext(os.path.basename(path))
             is_name = suffix[1:].isalnum() and not suffix[1:].isdigit() and " " not in stem
@@ -391,9 +426,8 @@ class NativeFiles:
 
     def is_scratch(self, path: str) -> bool:
         """Whether a path is a cache or a temporary file of some tool, which the call does not name."""
-        track = untraced.variable("FNODE_TRACK") or ""
-        if track and (path == track or is_within(path, [os.path.join(os.path.dirname(track), "artifacts")])):
-            return True
+        if is_within(path, self._job_paths):
+            return is_within(path, [root for root, is_internal in self._job_paths.items() if is_internal])
         for parent in ancestors(path):
             if parent in self.names.paths or parent == self._project.root:
                 return False
@@ -412,12 +446,6 @@ def _children_usage() -> tuple[int, float]:
 
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_minflt, usage.ru_utime + usage.ru_stime
-
-
-def _outer_paths_in(path: str) -> list[str]:
-    text = start_of_text(path)
-    words = named_paths.WORD.findall(text) if os.sep in text else []
-    return [word for word in words if word.startswith(("/", "~/", "../"))]
 
 
 def _tail(path: str, size: int) -> tuple[int, bytes]:

@@ -31,6 +31,8 @@ _FORWARDING_MODULES = frozenset(
     "os collections collections.abc _collections_abc genericpath posixpath pathlib pathlib._local pathlib._abc string "
     "configparser functools contextlib".split()
 )
+# These packages look for dozens of others, and no two colleagues have the same ones.
+_PROBING_PACKAGES = frozenset("torch transformers accelerate huggingface_hub datasets sentence_transformers".split())
 _COPY_FUNCTIONS = frozenset("copy copy2 copyfile copymode copystat _samefile _stat".split())
 
 
@@ -177,6 +179,7 @@ def _replace_expanduser() -> None:
         for trace in recording_traces():
             if _calling_package() in (None, "polars", "pyarrow", "pandas"):
                 trace.native.name([os.fsdecode(expanded)])
+                trace.native.search(os.path.abspath(os.fsdecode(expanded)))
         return expanded
 
     os.path.expanduser = expanduser
@@ -190,7 +193,8 @@ def _input_path_untraced(path: Any) -> Optional[Tuple[str, bool]]:
 
 def _on_readlink(target: Any, path: Any) -> None:
     location = _input_path_untraced(path)
-    if location is not None:
+    # Packages resolve the paths of their own files.
+    if location is not None and not (sys.prefix + os.sep).startswith(location[0] + os.sep):
         absolute, is_relative = location
         for trace in recording_traces():
             trace.record_link(absolute, is_relative, os.fsdecode(target))
@@ -286,6 +290,13 @@ def _default_argument(frame: Any) -> Optional[str]:
     return default if type(default) is str else None
 
 
+def _record_search(name: str) -> None:
+    for trace in recording_traces():
+        callers = (frame.f_globals.get("__name__", "").partition(".")[0] for frame in _frames())
+        if next((caller for caller in callers if caller not in ("importlib", packages.OWN)), "") not in _PROBING_PACKAGES:
+            trace.searched_modules.add(name)
+
+
 def _replace_import_functions() -> None:
     """Replaces the functions behind `importlib.import_module` and `importlib.util.find_spec`."""
     import importlib
@@ -298,8 +309,7 @@ def _replace_import_functions() -> None:
         try:
             module = original_import(name, package, level)
         except ImportError:
-            for trace in recording_traces():
-                trace.searched_modules.add(name)
+            _record_search(name)
             raise
         if traces_by_thread:
             full_name = getattr(module, "__name__", name)
@@ -318,8 +328,7 @@ def _replace_import_functions() -> None:
     original_find_spec = util._find_spec
 
     def find_spec(name: str, *arguments: Any) -> Any:
-        for trace in recording_traces():
-            trace.searched_modules.add(name)
+        _record_search(name)
         return original_find_spec(name, *arguments)
 
     util._find_spec = find_spec

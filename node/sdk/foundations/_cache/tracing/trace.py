@@ -77,7 +77,7 @@ class Trace:
         # Created paths, with is_relative, for which it is unknown what the call does if something is there.
         self.new_paths: Dict[str, bool] = {}
 
-        # The inputs for datasets and models with their digests, and the used references in the cache of the Hub.
+        # The inputs for datasets and models with their digests, and the used paths in the cache of the Hub.
         self.versions: Set[Tuple[Tuple[str, ...], bytes]] = set()
         self.hub_paths: Set[str] = set()
         # Why the result cannot be stored.

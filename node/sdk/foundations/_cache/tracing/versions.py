@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
@@ -16,19 +17,25 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from . import untraced
+from .pause import pause_tracing
 
 if TYPE_CHECKING:
     from ..key import CallKey
     from .trace import Trace
 
 # Kinds of inputs and effects. They are stored in cache entries.
-VERSION, HUB = "version of", "hub"
+KINDS = VERSION, HUB, HUB_FILE = "version of", "hub", "hub file"
 _OF_CLUSTER = r"/(?:linked|fnode/versions)/[0-9a-f]{64}[\w%.-]*"
 _REPOSITORY = r"/(?:models|datasets)--[\w.-]+"
 # The last part of a version's directory.
 _DIRECTORY = re.compile(rf"{_OF_CLUSTER}|{_REPOSITORY}/snapshots/[0-9a-f]{{40}}")
-_STORE = re.compile(rf"{_OF_CLUSTER}|{_REPOSITORY}(?:/|$)|/\.cache/huggingface(?:/|$)")
-_HUB_FILE = re.compile(rf"(.*)({_REPOSITORY})/refs/(.+)")
+_STORE = re.compile(
+    rf"{_OF_CLUSTER}|{_REPOSITORY}(?:/refs|/snapshots|/blobs|/trees|/\.|/\w+\.lock|/?$)"
+    r"|/\.cache/huggingface(?:/hub|/xet|/datasets|/download|/?$)"
+)
+_HUB_PATH = re.compile(rf"(.*)({_REPOSITORY})/(refs|snapshots)/(.+)")
+# People edit small files of a snapshot, such as its configuration. So these count by their content, too.
+_EDITED_BYTES_MAX = 1 << 20
 _HUB_TIMEOUT_S = 10
 _PATH_BYTES_MAX = 1024
 
@@ -69,7 +76,21 @@ def digest_of(content: str) -> bytes:
     return sha256(content.encode()).digest()
 
 
-def current_hash(kind: str, reference: str) -> str:
+def current_digest(name: tuple[str, ...]) -> bytes:
+    """Returns the digest that an input of one of the `KINDS` has now."""
+    with pause_tracing():
+        if name[0] == VERSION:
+            return digest_of(_current_hash(*name[1:]))
+        return digest_of(_current_commit(*name[1:]) if name[0] == HUB else _current_content(*name[1:]))
+
+
+def _current_content(repository: str, name: str, cache: str, if_missing: str) -> str:
+    with suppress(OSError), open(os.path.join(cache or _hub_cache(), repository, "snapshots", name), "rb") as file:
+        return sha256(file.read()).hexdigest()
+    return if_missing
+
+
+def _current_hash(kind: str, reference: str) -> str:
     """Returns the hash that a reference of the cluster has now. Without one, the call runs and gets the error."""
     from ..._errors import FoundationsError
     from ..._versions.assets import Assets
@@ -80,11 +101,23 @@ def current_hash(kind: str, reference: str) -> str:
         return ""
 
 
-def current_commit(repository: str, revision: str, cache: str, source: str) -> str:
+def record_lineage(inputs: Iterable[tuple[str, ...]]) -> None:
+    """After a hit, the job has used the same versions as the computation."""
+    for name in inputs:
+        if name[0] == VERSION:
+            from ..._errors import FoundationsError
+            from ..._versions.assets import Assets
+
+            # An older node refuses the request.
+            with pause_tracing(), suppress(FoundationsError):
+                Assets(name[1])._record_use(name[2])
+
+
+def _current_commit(repository: str, revision: str, cache: str, source: str) -> str:
     """Returns the commit that a revision has now. It asks the Hub if the call would do so."""
     with suppress(Exception):
         if source == "online" and not import_module("huggingface_hub.constants").HF_HUB_OFFLINE:
-            return _commit_on_hub(repository, revision) or current_commit(repository, revision, cache, "local")
+            return _commit_on_hub(repository, revision) or _current_commit(repository, revision, cache, "local")
     with suppress(OSError), open(os.path.join(cache or _hub_cache(), repository, "refs", revision)) as file:
         return file.read().strip()
     return ""
@@ -108,11 +141,16 @@ def _hub_cache() -> str:
 def add_hub_revisions(trace: Trace, key: CallKey) -> None:
     """Adds the branches and tags through which a finished call has found files of the Hub."""
     words = set().union(*(code.strings | code.identifiers for code in key.code_digests)) if trace.hub_paths else ()
-    for match in filter(None, map(_HUB_FILE.match, trace.hub_paths)):
-        cache, repository, revision = match.groups()
-        if untraced.kind_of(match[0]) == "file":
-            cache = "" if cache == _hub_cache() else os.path.relpath(cache) if cache.startswith(os.getcwd()) else cache
-            place = (repository[1:], revision, cache)
-            commit = current_commit(*place, "local")
-            is_online = "local_files_only" not in words and current_commit(*place, "online") == commit
+    for match in filter(None, map(_HUB_PATH.match, trace.hub_paths)):
+        cache, repository, folder, revision = match.groups()
+        if untraced.kind_of(match[0]) != "file":
+            continue
+        cache = "" if cache == _hub_cache() else os.path.relpath(cache) if cache.startswith(os.getcwd()) else cache
+        place = (repository[1:], revision, cache)
+        if folder == "refs":
+            commit = _current_commit(*place, "local")
+            is_online = "local_files_only" not in words and _current_commit(*place, "online") == commit
             trace.versions.add(((HUB, *place, "online" if is_online else "local"), digest_of(commit)))
+        elif os.path.getsize(match[0]) <= _EDITED_BYTES_MAX:
+            content = _current_content(*place, "")
+            trace.versions.add(((HUB_FILE, *place, content), digest_of(content)))
