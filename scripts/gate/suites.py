@@ -333,6 +333,18 @@ def environment_tests():
     yield with_nodes("environments, tools", [*test, "test_tools"], ["install poetry", "install build-wheels"], **more)
 
 
+def cache_tests():
+    """Files and colleagues. The differential test uses the libraries that its Python has."""
+    test, more = ["-B", "-m", "unittest", "-v"], {"directory": "node/tests/cache"}
+    yield with_nodes("cache, files", [SCIENCE, *test, "test_files", "test_differential"], ["install science"], **more)
+    jupyter = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
+    yield with_nodes("cache, sharing", [sys.executable, *test, "test_sharing"], ["install jupyter"], jupyter, **more)
+    yield tool("readers", tier=THOROUGH, needs=("install training",))
+    command = [TARGET / "training" / "bin" / "python", *test, "with_libraries", "test_differential"]
+    readers = {"PYTHONPATH": TARGET / "readers" / "site-packages"}
+    yield with_nodes("cache, libraries", command, ["install readers"], readers, tier=THOROUGH, timeout_s=3600, **more)
+
+
 def pool_tests():
     for name in ("slurm", "kubernetes"):
         yield tool(name, "it cannot be installed, so its pools are not tested", tier=THOROUGH)
@@ -397,6 +409,7 @@ def all_steps(tier):
         *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores"]),
         *environment_tests(),
         *pool_tests(),
+        *cache_tests(),
         *python_tests_without_a_node(),
         *python_tests(),
         *dependency_checks(),
