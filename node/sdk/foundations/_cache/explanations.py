@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 import time
 from contextlib import suppress
+from functools import lru_cache
 from hashlib import sha256
 from itertools import islice
 from typing import TYPE_CHECKING, Any
@@ -74,7 +75,9 @@ def why_computed(function: str, key: CallKey, seconds: float) -> str:
     if changed:
         more = f" and {len(changed) - _NAMED_CHANGES_MAX} more" * (len(changed) > _NAMED_CHANGES_MAX)
         return f"it differs from an earlier call in {', '.join(changed[:_NAMED_CHANGES_MAX])}{more}"
-    return "its files or other inputs have changed" if key.inputs else "no earlier call had this code and these arguments"
+    return (
+        "its files or other inputs have changed" if key.inputs else "no earlier call had this code and these arguments"
+    )
 
 
 def on_stored(function: str, reason: str, outcome: Outcome) -> None:
@@ -83,6 +86,12 @@ def on_stored(function: str, reason: str, outcome: Outcome) -> None:
     if outcome.seconds >= SLOW_S:
         _say(f"{function} computed for {_duration(outcome.seconds)}, because {reason} (fnode cache why {key[:12]})")
     note(function, "computed", reason, key)
+
+
+@lru_cache(maxsize=None)
+def on_outer_log(path: str) -> None:
+    """A call has added to a file outside of the project and of its arguments."""
+    _say(f"{path} counts as a log, so a cache hit does not add to it. Pass it as a pathlib.Path to change that.")
 
 
 def _is_new(function: str, outcome: str) -> bool:
@@ -126,4 +135,4 @@ class Waiting:
         """Another program computes the result."""
         if not self._has_named_node and busy["seconds"] >= SLOW_S:
             self._has_named_node = True
-            _say(f"{self._function} waits for an equal call that has run on {busy['node']} for {_duration(busy['seconds'])}")
+            _say(f"{self._function} waits for an equal call on {busy['node']}, begun {_duration(busy['seconds'])} ago")

@@ -18,7 +18,15 @@ from .effects.registrations import Registrations
 from .hashing.object_graph import UnhashableError
 from .result_contents import ResultContents
 from .storage import container, daemon, entry_files, hit_counter, writer
-from .tracing import argument_places, executed_code, native_reads, package_imports, random_generators, untraced, versions
+from .tracing import (
+    argument_places,
+    executed_code,
+    native_reads,
+    package_imports,
+    random_generators,
+    untraced,
+    versions,
+)
 from .tracing.collected_inputs import (
     ChangedDuringCallError,
     collect_inputs,

@@ -21,12 +21,12 @@ const LINES_MAX: usize = 10;
 #[derive(Serialize)]
 struct JobCalls {
     job: String,
-    calls: Vec<Call>,
+    calls: Vec<NotedCall>,
 }
 
 /// The first call of a function with one outcome, as `_cache/explanations.py` stores it.
 #[derive(Serialize)]
-struct Call {
+struct NotedCall {
     function: String,
     /// `reused`, `computed` or `not stored`.
     outcome: String,
@@ -52,7 +52,7 @@ async fn explain(client: &mut Client, name: &str) -> Result<CacheWhy, CliError> 
     client.get(&format!("/cache/entries/{}/why", segment(name))).await
 }
 
-async fn calls_of(client: &mut Client, job: &str) -> Result<Vec<Call>, CliError> {
+async fn calls_of(client: &mut Client, job: &str) -> Result<Vec<NotedCall>, CliError> {
     let path = format!("/cache/entries?function={}", segment(&format!("job {job} (inputs)")));
     let notes: CacheEntries = client.get(&path).await?;
     let mut calls = Vec::new();
@@ -60,7 +60,7 @@ async fn calls_of(client: &mut Client, job: &str) -> Result<Vec<Call>, CliError>
         let mut fields = explain(client, &note.key).await?.inputs;
         let [function, outcome, reason, key] =
             ["function", "outcome", "reason", "key"].map(|name| fields.remove(name).unwrap_or_default().concat());
-        calls.push(Call { function, outcome, reason, key });
+        calls.push(NotedCall { function, outcome, reason, key });
     }
     Ok(calls)
 }
@@ -69,7 +69,8 @@ fn calls_text(JobCalls { job, calls }: &JobCalls) -> String {
     if calls.is_empty() {
         return format!("no call of a cached function is known for job {job}");
     }
-    let line = |call: &Call| format!("{:12}  {} {}: {}", short(&call.key), call.function, call.outcome, call.reason);
+    let line =
+        |call: &NotedCall| format!("{:12}  {} {}: {}", short(&call.key), call.function, call.outcome, call.reason);
     let lines = list(calls.iter().map(line).collect());
     format!("cached calls of job {job}:{lines}\nfnode cache why KEY shows the inputs of a result")
 }

@@ -63,7 +63,7 @@ enum RequestKind {
     Purge(Key),
     /// Asks how much of a result has arrived. Any response shows that the daemon still works on earlier requests.
     Progress(Key),
-    Why(Why),
+    Why(WhyRequest),
 }
 
 #[derive(Debug, Deserialize)]
@@ -86,7 +86,7 @@ struct Ask {
 
 /// Asks why there was no result for a key.
 #[derive(Debug, Deserialize)]
-struct Why {
+struct WhyRequest {
     key: String,
     function: String,
     project: String,
@@ -378,7 +378,7 @@ impl Program {
         Ok(ResponseBody::Progress { bytes_done: progress.bytes_done, bytes_total: progress.bytes_total })
     }
 
-    async fn why(&self, why: Why) -> Result<ResponseBody, SocketError> {
+    async fn why(&self, why: WhyRequest) -> Result<ResponseBody, SocketError> {
         let (key, reader) = (key_of(&why.key)?, self.reader(&why.user));
         let known = self.cache.blocking(move |cache| Ok(cache.context.store.cache_entry(key)?)).await?;
         let refused = known.unwrap_or_default().values.into_values().next().map(|entry| {

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import pickle
 
-from ... import _console
+from .. import explanations
 from ..hashing.file_contents import content_digest
 from ..storage import entry_files
 from ..storage.container import NotStorableError
@@ -117,13 +117,13 @@ class FileChanges:
                 continue
             name = self._project.relative(path, is_relative)
             if name[0] and self._trace.native.has_company:
-                raise NotStorableError(f"other calls may have added to {path} at the same time. Give each its own file.")
+                raise NotStorableError(
+                    f"other calls may have added to {path} at the same time. Give each its own file."
+                )
             if name[0]:
                 yield (path, size), name
             elif not self._trace.native.is_scratch(path):
-                _console.warning_once(
-                    f"{path} counts as a log, so a cache hit does not add to it. Pass it as a pathlib.Path to change that."
-                )
+                explanations.on_outer_log(path)
 
     def free_paths(self, removes_trees: bool) -> List[Input]:
         """Returns the outputs, with their digests, that a hit must not replace.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import _abc
 import abc
 import os
-import os
 import sys
 import types
 

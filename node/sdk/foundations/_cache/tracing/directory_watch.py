@@ -16,7 +16,18 @@ from typing import TYPE_CHECKING
 
 from ..._system import register_at_fork
 from . import untraced
-from .file_events import CHANGES, CREATED, MOVED_AWAY, MOVED_HERE, OF_DIRECTORY, OVERFLOW, READ, REMOVED, Event, FileEvents
+from .file_events import (
+    CHANGES,
+    CREATED,
+    MOVED_AWAY,
+    MOVED_HERE,
+    OF_DIRECTORY,
+    OVERFLOW,
+    READ,
+    REMOVED,
+    Event,
+    FileEvents,
+)
 from .filters import is_system_path
 from .pause import pause_tracing
 

@@ -32,7 +32,7 @@ In this list, a file is a pair of ``base, name``. See `ProjectPaths.relative`.
 - ``seeded, module``: whether the program seeds a random generator
 - ``user``, ``place``, ``directory``: the user, the working directory with the project's directory, and the name of the
   working directory
-- ``start``: the working directory relative to the project. The kernel does not say to which of them a path was relative.
+- ``start``: the working directory relative to the project. A path from the kernel may be relative to either.
 - ``places of, scope``: see `argument_places.py`
 - ``version of``, ``hub`` and ``hub file``: see `versions.py`
 - ``occupied, number``: another result needed a free path for its output, and something else is there

@@ -221,7 +221,9 @@ class NativeFiles:
         self.touch(os.path.dirname(path))
         if self._is_watching():
             with self._watching():
-                below = [other for other in self._uses if other.startswith(path + os.sep)] if os.path.isdir(path) else []
+                below = (
+                    [other for other in self._uses if other.startswith(path + os.sep)] if os.path.isdir(path) else []
+                )
                 for other in [path, *below]:
                     use = self._uses.pop(other, None)
                     if use is not None and use.mask & CHANGES:
@@ -412,7 +414,12 @@ class NativeFiles:
             stem, suffix = os.path.splitext(os.path.basename(path))
             is_name = suffix[1:].isalnum() and not suffix[1:].isdigit() and " " not in stem
             # "/a.csv" is the end of f"{folder}/a.csv".
-            if is_name and path.count(os.sep) > 1 and os.path.isdir(os.path.dirname(path)) and not os.path.lexists(path):
+            if (
+                is_name
+                and path.count(os.sep) > 1
+                and os.path.isdir(os.path.dirname(path))
+                and not os.path.lexists(path)
+            ):
                 if not is_system_path(path) and not self.is_scratch(path):
                     self._trace.record_check(path, is_relative)
 

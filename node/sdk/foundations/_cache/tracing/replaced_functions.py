@@ -293,7 +293,10 @@ def _default_argument(frame: Any) -> Optional[str]:
 def _record_search(name: str) -> None:
     for trace in recording_traces():
         callers = (frame.f_globals.get("__name__", "").partition(".")[0] for frame in _frames())
-        if next((caller for caller in callers if caller not in ("importlib", packages.OWN)), "") not in _PROBING_PACKAGES:
+        if (
+            next((caller for caller in callers if caller not in ("importlib", packages.OWN)), "")
+            not in _PROBING_PACKAGES
+        ):
             trace.searched_modules.add(name)
 
 

@@ -68,7 +68,9 @@ def is_in_store(path: str) -> bool:
     home, names = getattr(hub, "HF_HOME", "\0"), ("token", "stored_tokens", "xet", "modules", "hub/", ".")
     cache = str(getattr(datasets, "HF_DATASETS_CACHE", "\0"))
     is_derived = path.startswith(cache) and (path.endswith((".arrow", ".lock")) or re.search("/[0-9a-f]{16}", path))
-    return bool(is_derived) or path in (home, cache, _hub_cache()) or path.startswith(tuple(f"{home}/{n}" for n in names))
+    return (
+        bool(is_derived) or path in (home, cache, _hub_cache()) or path.startswith(tuple(f"{home}/{n}" for n in names))
+    )
 
 
 def digest_of(content: str) -> bytes:
