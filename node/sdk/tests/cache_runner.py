@@ -116,7 +116,8 @@ class Server:
             text = file.read()
         if status.strip() != "0":
             raise AssertionError("main.py failed with status {}:\n{}".format(status.strip() or "none", text))
-        return text.splitlines()
+        # On a busy machine, any call may be slow enough for an explanation.
+        return [line for line in text.splitlines() if "(fnode cache why " not in line]
 
     def close(self):
         self._process.stdin.close()
