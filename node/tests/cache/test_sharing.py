@@ -51,9 +51,9 @@ class Sharing(unittest.TestCase):
                 person.write(f"data/{number}", "a")
         return people
 
-    def submit(self, person):
+    def submit(self, person, *options):
         command = ["--node", person.name, "--env", f"PYTHONPATH={ROOT}/node/sdk", "--", "python3", "-B", "main.py"]
-        job = self.lab.json(person.name, "submit", person.project, *command)["id"]
+        job = self.lab.json(person.name, "submit", person.project, *options, *command)["id"]
         self.lab.run(person.name, "wait", job)
         return job
 
@@ -89,8 +89,19 @@ class Sharing(unittest.TestCase):
         job = self.submit(bob)
         self.assertIn("rows reused: the result of ada", self.lab.run("bob", "cache", "why", job))
         self.assertIn(job, self.lab.run("bob", "--json", "dataset", "show", "rows"))
+        self.assertEqual(list(self.lab.home("bob").glob("blobs/linked/*")), [])
         done = bob.run("main.py", "all")
         self.assertEqual((done.stdout.split(), done.stderr.count("read uses the result of ada")), (["v2"] * 4, 2))
+
+    def test_the_programs_of_a_job_depend_on_its_dataset(self):
+        copy = "foundations.cache(lambda: os.system('cat datasets/rows/* > all'))"
+        ada, bob = self.start(f"import os\nprint({copy}.run((), {{}}).hit, open('all').read())")
+        for text in ("v1", "v2"):
+            ada.write("../rows/a", text)
+            self.lab.run("ada", "dataset", "add", "rows", ada.home / "rows")
+            for person in (ada, bob):
+                log = self.lab.run(person.name, "logs", self.submit(person, "--dataset", "rows"))
+                self.assertIn(f"{person is bob} {text}", log)
 
     def test_a_large_result_is_awaited_for_longer_than_the_timeout(self):
         code = "import os\nprint(hash(tuple(foundations.cache(lambda: os.urandom(12 << 20))()[-99:])))"

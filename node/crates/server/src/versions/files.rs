@@ -109,6 +109,9 @@ pub(crate) async fn open(
             node.write_all(lineage_events(id, Relation::Read, &input.link())).await?;
         }
     }
+    if request.record_only {
+        return Ok(Json(UseResponse { version: found.info(), name: found.name, ..UseResponse::default() }));
+    }
     let (progress, path) = split(node.versions().open(&input, WAIT).await?);
     let path = path.unwrap_or_default().display().to_string();
     Ok(Json(UseResponse { progress, path, version: found.info(), name: found.name }))
