@@ -103,6 +103,12 @@ class Sharing(unittest.TestCase):
                 log = self.lab.run(person.name, "logs", self.submit(person, "--dataset", "rows"))
                 self.assertIn(f"{person is bob} {text}", log)
 
+    def test_only_the_own_requests_of_a_call_prevent_storing(self):
+        ask = "lambda name: Pool(1, name).submit(lambda: foundations.datasets.list()).result()"
+        ada, _ = self.start(f"from concurrent.futures import ThreadPoolExecutor as Pool\nfoundations.cache({ask})(sys.argv[1])")
+        self.assertIn("it sends a request to the node", ada.run("main.py", "own").stdout)
+        self.assertEqual(ada.run("main.py", "foundations-part").stdout, "")
+
     def test_a_large_result_is_awaited_for_longer_than_the_timeout(self):
         code = "import os\nprint(hash(tuple(foundations.cache(lambda: os.urandom(12 << 20))()[-99:])))"
         ada, bob = self.start(f"explanations.daemon.RESPONSE_TIMEOUT_S = 5\n{code}", network=True)

@@ -273,6 +273,9 @@ def _on_import(arguments: Any) -> None:
 
 
 def _on_ask_node(arguments: Any) -> None:
+    # These threads follow other jobs, such as the other stages of a graph.
+    if threading.current_thread().name.startswith("foundations-"):
+        return
     for trace in recording_traces():
         trace.flags.add(ASKS_NODE)
 
