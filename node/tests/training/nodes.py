@@ -23,8 +23,13 @@ class NodesCase(unittest.TestCase):
         self.project = self.lab.base / "project"
         self.write("README", "a project")
         for name in names:
-            self.lab.start(name, "--cpus", "4", "--gpus", "0")
+            self.lab.start(name, "--cpus", "4", "--gpus", "0", prefix=self.own_host_name(name) if self.lab.network else ())
         self.lab.meet()
+
+    def own_host_name(self, node):
+        """On CPUs, JAX tells its peers the address of its host name. That of the test's machine leads to loopback."""
+        self.lab.inside(node)
+        return ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.lab.network.address(node)]
 
     def limit_room(self, node, mib):
         """Leaves a node this much room for stored files, beside its reserve. The first call precedes its start."""
