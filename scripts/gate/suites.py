@@ -322,6 +322,15 @@ def training_tests():
     yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=7200, **more)
 
 
+def comparisons_by_hand():
+    """Real frameworks as jobs and by hand. The gate has one case, with Orbax on two nodes."""
+    yield tool("jax")
+    for name, environment, tier in (("Jax", "jax", GATE), ("Torch", "training", THOROUGH)):
+        command = [TARGET / environment / "bin" / "python", "-B", "-m", "unittest", "-v", f"with_frameworks.{name}"]
+        more = {"tier": tier, "directory": "node/tests/same", "timeout_s": 3600}
+        yield with_nodes(f"the same as by hand, {name}", command, [f"install {environment}"], **more)
+
+
 def environment_tests():
     test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/environments"}
     # That step also installs uv.
@@ -405,6 +414,7 @@ def all_steps(tier):
         *web_tests(),
         *client_tests(tier == THOROUGH),
         *training_tests(),
+        *comparisons_by_hand(),
         *logger_tests(),
         *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores"]),
         *environment_tests(),
