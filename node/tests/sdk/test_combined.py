@@ -129,6 +129,21 @@ class SweepSteps(Case):
         self.ada.call("resume")
         self.assertIn("hello 2 1", self.log("report"))
 
+    def test_trials_count_that_were_added_in_time_and_a_rerun_gets_the_same_one(self):
+        self.ada.write("p/sweep.yaml", json.dumps({**SWEEP, "run_cap": 1, "parameters": {"x": {"values": [4, 3, 2]}}}))
+        self.ada.run("pipeline", "run", self.pipeline(self.tuning(env={"HOLD": 0, "GO": str(self.go)})))
+        read = ("--", "cat", "best/model", "best.params.json")
+        self.ada.run("submit", "p", "--name", "read", "--input", "best=flow.tune", *read)
+        self.ada.run("sweep", "extend", "flow.tune", "1")
+        self.go.touch()
+        self.assertIn("hello 3", self.log("report"))
+        self.assertIn("hello 3", self.ada.run("logs", "-f", "read"))
+        self.ada.run("sweep", "extend", "flow.tune", "1", "--wait")
+        for job in "read", "flow.report":
+            self.assertIn("hello 3", self.ada.run("job", "rerun", job, "--follow"))
+        for source in "flow.tune", "flow.tune/best":
+            self.assertEqual(self.ada.run("submit", "p", "-f", "--input", f"best={source}", *read).strip(), 'hello 2 1\n{"x":2}')
+
     def test_mistakes_submit_nothing(self):
         self.ada.write("p/blind.yaml", json.dumps({key: SWEEP[key] for key in SWEEP if key != "metric"}))
         for keys, text in (

@@ -13,12 +13,18 @@ use crate::error::ApiError;
 use crate::lookup::parts::rounds;
 use crate::lookup::{has_ended, job_id, job_records};
 
-/// Adds the values of `--input`. The job waits for the success of those that have not ended.
-pub(super) async fn add_inputs(node: &NodeHandle, spec: &mut GroupSpec, texts: &[String]) -> Result<(), ApiError> {
+/// Adds the values of `--input`. The job waits for the success of those that have not ended. Values that are `kept`
+/// from an earlier job mean what they meant for it.
+pub(super) async fn add_inputs(
+    node: &NodeHandle,
+    spec: &mut GroupSpec,
+    texts: &[String],
+    kept: &[String],
+) -> Result<(), ApiError> {
     for text in texts {
         let input = StepInput::parse(text).map_err(|why| ErrorBody::bad_input(why, ""))?;
         let named = job_id(node, &input.step).await?;
-        let on = rounds(node, named)?.pop().map_or(named, |(last, _)| last);
+        let on = rounds(node, named)?.pop().filter(|_| !kept.contains(text)).map_or(named, |(last, _)| last);
         let (group, job) = job_records(node, on).await?;
         group.submitted.iter().try_for_each(|it| check_source(&input.step, &it.spec, on.member))?;
         if !has_ended(on, &group, job.as_ref()) && spec.after.iter().all(|it| it.on != named) {

@@ -125,7 +125,8 @@ async fn derive(
         }
         None => crate::images::add_requested(node, &mut spec, request).await?,
     }
-    earlier::add_inputs(node, &mut spec, &request.job_inputs).await?;
+    let kept = earlier.map(|earlier| SubmitRequest::of_spec(earlier).job_inputs).unwrap_or_default();
+    earlier::add_inputs(node, &mut spec, &request.job_inputs, &kept).await?;
     fit_to_environment(node, &mut spec).await?;
     Ok(spec)
 }

@@ -10,8 +10,9 @@ use proto::job::StartFailure;
 use proto::job_options::Resume;
 use proto::pipeline::{Condition, INPUT_JOBS_MAX, Plan, StepInput, job_inputs};
 use proto::record::{GroupRecord, JobRecord};
-use proto::sweep::Definition;
 use proto::sweep::history::best_trial;
+use proto::sweep::trial::TrialResult;
+use proto::sweep::{Definition, round_group};
 use proto::version::Input;
 use proto::{ContentId, JobId, JobState, Manifest, Member, codec};
 
@@ -51,6 +52,9 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<EarlierOutputs,
     check(jobs, run, &plan).await?;
     for (job, input) in job_inputs(&run.spec) {
         let source = usable(jobs, job).await?;
+        if source.jobs.iter().any(|(_, job)| job.state() != JobState::Completed) {
+            layout::note_in_log(jobs, run, &format!("{} has the files of work that has not completed", input.path));
+        }
         for (member, record) in &source.jobs {
             earlier.inputs.push(linked(jobs, &input, *member, outputs(record))?);
         }
@@ -118,11 +122,25 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
 }
 
 async fn usable(jobs: &Arc<Jobs>, job: JobId) -> Result<Source, StartFailure> {
-    let jobs = jobs.clone();
-    let source = blocking(move || source(&jobs, job)).await.map_err(|_| NOT_YET)?;
+    let (last, jobs) = (last_round(jobs, job).map_err(|_| NOT_YET)?, jobs.clone());
+    wait_for(&jobs, Vec::from_iter((last != job).then_some(last)), true).await?;
+    let source = blocking(move || source(&jobs, last)).await.map_err(|_| NOT_YET)?;
     source
         .problem
         .map_or(Ok(source), |why| Err(StartFailure::System(format!("it needs the results of job {job}, {why}"))))
+}
+
+/// Trials that were added to a sweep before it ended count for those who have waited for it. Later ones do not, so every
+/// attempt and every rerun gets the same trial.
+fn last_round(jobs: &Jobs, mut job: JobId) -> Result<JobId, NodeError> {
+    let spec = |group| Ok::<_, NodeError>(jobs.context.group(group)?.and_then(|it| it.submitted).map(|it| it.spec));
+    while let Some(sweep) = spec(job.group)?.and_then(|it| Definition::of(&it))
+        && let next = round_group(sweep.sweep(job.group), sweep.continues.map_or(1, |it| it.round + 1))
+        && spec(next)?.is_some_and(|it| it.after.iter().any(|after| after.on == job))
+    {
+        job = JobId::only(next);
+    }
+    Ok(job)
 }
 
 /// Blocks.
@@ -130,7 +148,11 @@ fn source(jobs: &Jobs, job: JobId) -> Result<Source, NodeError> {
     let (group, mut source) = (jobs.group(job.group)?.unwrap_or_default(), Source::default());
     let mut single = Some(job);
     match group.submitted.as_ref().and_then(|it| Definition::of(&it.spec)) {
-        _ if job.member != Member::Only => {}
+        sweep if job.member != Member::Only => {
+            let params =
+                |(sweep, trial): (Definition, _)| Some(sweep.space.nest(&TrialResult::of(&sweep, &trial).params?));
+            source.params = sweep.zip(jobs.job(job)?).and_then(params).map(|it| proto::sweep::spelling::json(&it));
+        }
         Some(_) if !group.is_finished() => single = None,
         Some(sweep) => {
             (single, source.params) = best_trial(&StoredSweeps(jobs.context.store.clone()), job.group, &sweep)?.unzip()
@@ -174,7 +196,7 @@ pub(crate) fn needed_outputs(jobs: &Jobs, group: &GroupRecord) -> Result<Vec<Con
     let mut needed = Vec::new();
     let submitted = group.submitted.iter().filter(|_| !group.is_finished());
     for (earlier, _) in submitted.flat_map(|submitted| job_inputs(&submitted.spec)) {
-        needed.extend(source(jobs, earlier)?.jobs.iter().filter_map(|(_, job)| outputs(job)));
+        needed.extend(source(jobs, last_round(jobs, earlier)?)?.jobs.iter().filter_map(|(_, job)| outputs(job)));
     }
     Ok(needed)
 }
