@@ -144,6 +144,18 @@ class SweepSteps(Case):
         for source in "flow.tune", "flow.tune/best":
             self.assertEqual(self.ada.run("submit", "p", "-f", "--input", f"best={source}", *read).strip(), 'hello 2 1\n{"x":2}')
 
+    def test_later_rounds_are_kept_tagged_and_counted_with_the_sweep(self):
+        self.hold(2)
+        self.ada.run("job", "keep", "flow.tune")
+        self.ada.run("job", "tag", "flow.tune", "paper=yes")
+        self.ada.run("pipeline", "retry", "flow", "--env", "HOLD=9", "--env", "FAIL=3")
+        self.assertIn("1 failed", self.ended()["tune"]["reason"])
+        self.ada.run("sweep", "resume", "flow.tune", "--failed", "--env", "FAIL=9", "--wait")
+        for number in range(3):
+            trial = self.ada.json("job", "show", f"flow.tune/{number}")
+            self.assertEqual((trial["kept"], trial["tags"]["paper"]), (True, "yes"))
+        self.assertIn("3/3 completed", self.ada.run("job", "show", "flow.tune"))
+
     def test_mistakes_submit_nothing(self):
         self.ada.write("p/blind.yaml", json.dumps({key: SWEEP[key] for key in SWEEP if key != "metric"}))
         for keys, text in (

@@ -4,6 +4,7 @@ use api::error::ErrorBody;
 use api::job::names::{NameQuery, WorkInfo};
 use axum::Json;
 use daemon::{NodeError, NodeHandle};
+use proto::event::{Event, Mark};
 use proto::job::{Dependency, Trigger};
 use proto::names::{WorkKind, after_pipeline};
 use proto::pipeline::{Round, Step, collection};
@@ -25,6 +26,14 @@ pub(crate) fn rounds(node: &NodeHandle, id: JobId) -> Result<Vec<(JobId, GroupRe
 /// The rounds after the first one that have not ended.
 pub(crate) fn later_rounds(node: &NodeHandle, id: JobId) -> Result<Vec<JobId>, NodeError> {
     Ok(rounds(node, id)?.into_iter().skip(1).filter(|(_, round)| !round.is_finished()).map(|(id, _)| id).collect())
+}
+
+/// The events that give a new round the protection and the tags of its sweep.
+pub(crate) fn inherited_marks(node: &NodeHandle, sweep: GroupId, round: GroupId) -> Result<Vec<Event>, NodeError> {
+    let marks = node.group(sweep)?.unwrap_or_default().marks;
+    let tags = marks.tags.into_iter().filter_map(|(key, (_, value))| Some(Mark::Tagged { key, value: value? }));
+    let all = tags.chain(marks.kept.map(|(_, is_kept)| Mark::Kept(is_kept)));
+    Ok(all.map(|mark| Event::Marked { job: JobId::only(round), mark }).collect())
 }
 
 fn steps(node: &NodeHandle, pipeline: GroupId) -> Result<Vec<Step>, NodeError> {

@@ -348,6 +348,7 @@ impl Launch {
                 match self.rounds.remove(&job) {
                     Some((trials, definition)) => {
                         spec.array = trials;
+                        self.events.extend(crate::lookup::parts::inherited_marks(node, definition.sweep(job), job)?);
                         definition.write_to(&mut spec);
                     }
                     None => self.events.push(listing),

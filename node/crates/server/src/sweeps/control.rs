@@ -112,8 +112,11 @@ pub(crate) async fn resume(
     let numbers = to_repeat(shared, &sweep, request.failed).await?;
     if numbers.is_empty() && (!is_paused || !request.bundle.is_empty() || !request.options.is_empty()) {
         let what = if request.failed { "stopped or failed" } else { "stopped" };
-        let hint =
-            if request.failed { "add trials with: fnode sweep extend" } else { "repeat failed trials with --failed" };
+        let hint = match request.failed {
+            _ if is_paused => "waiting trials cannot be changed, so resume it as it is, or first use: fnode sweep stop",
+            true => "add trials with: fnode sweep extend",
+            false => "repeat failed trials with --failed",
+        };
         return Err(conflict(format!("sweep {} has no {what} trials to run again", sweep.label()), hint));
     }
     let mut from = "the beginning";
@@ -269,7 +272,7 @@ async fn add_round(
         ));
     }
     node.submit(Some(group), spec).await?;
-    Ok(())
+    Ok(node.write_all(crate::lookup::parts::inherited_marks(node, sweep.id, group)?).await?)
 }
 
 /// Whether this request may submit the round `group`. Of several requests at the same time, only one may.

@@ -21,6 +21,7 @@ const SEARCHED_MAX: usize = 1_000;
 
 pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<JobExplanation> {
     let id = job_id(&node, &id).await?;
+    let id = crate::lookup::parts::rounds(&node, id)?.iter().find(|(_, it)| !it.is_finished()).map_or(id, |it| it.0);
     let (group, job) = job_records(&node, id).await?;
     let (view, names) = view(&node).await?;
     let member = first_waiting(&node, id, &group).await?;

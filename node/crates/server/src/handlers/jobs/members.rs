@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use axum::Json;
-use proto::record::{GroupRecord, JobRecord};
-use proto::{GroupId, JobId, Member};
+use proto::record::{GroupRecord, JobRecord, Tally};
+use proto::{GroupId, JobId, JobState, Member};
 
 use super::current::with_latest_metrics;
 use super::record::RuntimeInfos;
@@ -128,4 +128,19 @@ pub(crate) fn each_member<E: From<NodeError>>(
         }
     }
     Ok(())
+}
+
+/// The number of trials in these rounds, and the states of their last runs. Blocks.
+pub(super) fn count_trials(node: &NodeHandle, rounds: &[(JobId, GroupRecord)]) -> Result<(u64, Tally), NodeError> {
+    let mut states = BTreeMap::new();
+    for (id, round) in rounds {
+        each_member(node, id.group, round, None, |member, job| {
+            states.insert(member, job.map(|job| job.state()));
+            Ok::<_, NodeError>(ControlFlow::Continue(()))
+        })?;
+    }
+    let [running, completed, failed, stopped] =
+        [JobState::Running, JobState::Completed, JobState::Failed, JobState::Stopped]
+            .map(|state| states.values().filter(|it| **it == Some(state)).count() as u32);
+    Ok((states.len() as u64, Tally { running, completed, failed, stopped, skipped: 0 }))
 }

@@ -34,7 +34,7 @@ use crate::auth::blocking::blocking;
 use crate::columns::order::{Cursor, SortOrder};
 use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
-use crate::lookup::parts::later_rounds;
+use crate::lookup::parts::{later_rounds, rounds};
 use crate::lookup::{has_ended, job_id, job_records, node_id, view};
 use crate::mlflow::linked_jobs;
 use crate::page_size::{LIMIT_MAX, limit};
@@ -377,6 +377,13 @@ async fn details(
     }
     if group.sweep_state.is_some() && !later_rounds(node, id)?.is_empty() {
         details.line.state = JobStatus::Running;
+    }
+    if job.is_none()
+        && let (all, node) = (rounds(node, id)?, node.clone())
+        && all.len() > 1
+    {
+        let (total, tally) = blocking(move || members::count_trials(&node, &all)).await?;
+        details.line.array = Some(describe::counts(total, tally, 0));
     }
     details.line.provisional = match job {
         Some(job) => describe::is_provisional(job, &view),
