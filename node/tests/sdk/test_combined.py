@@ -1,6 +1,7 @@
 """Features together: sweeps as steps, retries from checkpoints, outputs as inputs, and personal secrets."""
 
 import json
+import shlex
 import unittest
 
 import cases  # noqa: F401
@@ -155,6 +156,12 @@ class SweepSteps(Case):
             trial = self.ada.json("job", "show", f"flow.tune/{number}")
             self.assertEqual((trial["kept"], trial["tags"]["paper"]), (True, "yes"))
         self.assertIn("3/3 completed", self.ada.run("job", "show", "flow.tune"))
+
+    def test_the_copied_command_of_a_step_and_of_a_trial_has_their_inputs(self):
+        self.ada.run("pipeline", "run", self.pipeline(self.tuning()), "--wait")
+        for job in "flow.report", "flow.tune/best":
+            words = shlex.split(self.ada.json("job", "show", job)["submit_command"])
+            self.assertIn("hello 2 1", self.ada.call("submit", "--follow", *words[2:], cwd="p").stdout)
 
     def test_mistakes_submit_nothing(self):
         self.ada.write("p/blind.yaml", json.dumps({key: SWEEP[key] for key in SWEEP if key != "metric"}))

@@ -363,7 +363,8 @@ async fn details(
     let line = describe::job_line(id, group, job, preparing as u64, &names);
     let mut details = describe::job(line.unwrap_or_default(), id, group, job, &names);
     if let Some(submitted) = &group.submitted {
-        let spec = crate::trial_spec::spec_to_repeat(node, id, (&submitted.spec, group), job)?;
+        let mut spec = crate::trial_spec::spec_to_repeat(node, id, (&submitted.spec, group), job)?;
+        spec.options.job_inputs = Some(proto::pipeline::job_inputs(&spec));
         let options = api::options::Options::of(&api::submit::SubmitRequest::of_spec(&spec));
         details.options = options.words();
         // A script that was only tracked has no bundle, but needs its files.
