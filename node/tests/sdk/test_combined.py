@@ -277,6 +277,15 @@ class Rights(Case):
         self.ada.run("schedule", "run", "flow", **ada)
         self.assertIn("was removed", self.ended()["show"]["reason"])
 
+    def test_a_rerun_can_have_the_secret_of_its_user_and_secrets_go_with_their_user(self):
+        lab, ada, bob = self.lab, self.token("ada", "--secrets"), self.token("bob", "--secrets")
+        lab.run("a", "secret", "set", "KEY", input="of ada", **ada)
+        lab.run("a", "secret", "set", "KEY", input="of bob", **bob)
+        hers = lab.json("a", "submit", "--no-bundle", "--project", "p", "--secret", "KEY", "--", "printenv", "KEY", **ada)["id"]
+        self.assertEqual(lab.run("a", "job", "rerun", hers, "--follow", "--secret", "KEY", **bob), "of bob\n")
+        lab.run("a", "user", "remove", "ada")
+        self.assertEqual(lab.json("a", "secret", "list", **self.token("ada", "--secrets"))["names"], [])
+
     def test_a_backup_has_personal_secrets(self):
         lab, ada = self.lab, self.token("ada", "--secrets")
         lab.run("a", "secret", "set", "KEY", input="of ada", **ada)

@@ -401,7 +401,7 @@ fn people_routes() -> Vec<Route> {
         Route::new(M::POST, "/users", Admin, "Add a user", users::add).takes::<AddUserRequest>().gives::<Done>(),
         Route::new(M::GET, "/users/{name}", Reader, "Get a user", users::show).gives::<UserInfo>(),
         Route::new(M::PATCH, "/users/{name}", Admin, "Change the settings of a user", users::change).takes::<UserChange>().gives::<Done>(),
-        Route::new(M::DELETE, "/users/{name}", Admin, "Remove a user with all tokens and memberships", users::remove).gives::<Done>(),
+        Route::new(M::DELETE, "/users/{name}", Admin, "Remove a user with all tokens, secrets and memberships", users::remove).gives::<Done>(),
         Route::new(M::POST, "/recovery", Owner, "Make the owner of this node an admin", users::recover).gives::<Done>(),
         Route::new(M::GET, "/projects/{name}/members", Reader, "Get the members and the quota of a project", people::members::list).gives::<ProjectMembers>(),
         Route::new(M::DELETE, "/projects/{name}/members", ProjectAdmin, "Remove all members, and open the project to all users", people::members::open).gives::<Done>(),

@@ -59,7 +59,7 @@ pub(crate) enum UserCommand {
                             fnode user edit bob --cpus 16 --gpus none --queued 5000 --storage 200GiB\n  \
                             fnode user edit bob --disable")]
     Edit(UserArgs),
-    /// Remove a user with all tokens and memberships. Jobs and data stay, and an account can still use open projects
+    /// Remove a user with all tokens, secrets and memberships. Jobs and data stay, and an account can still use open projects
     #[command(
         after_help = "EXAMPLES:\n  fnode user remove ada\n  fnode user edit ada --disable    also refuses her account"
     )]

@@ -8,6 +8,7 @@ use api::error::{ErrorBody, ErrorCode};
 use api::people::{AddUserRequest, Identity, UserChange, UserInfo, UserList};
 use axum::Json;
 use daemon::NodeHandle;
+use proto::job_options::secret_parts;
 use proto::people::{Holder, Key, Policy, User, WEIGHT_MAX};
 use proto::version::to_text;
 
@@ -161,5 +162,8 @@ pub(crate) async fn remove(node: NodeHandle, rights: Arc<Rights>, Path(name): Pa
     if events.is_empty() {
         return Err(unknown(&name));
     }
-    edit.finish(events, "remove", format!("user {name} was removed, with all tokens and memberships")).await
+    for secret in node.replication().secret_names()?.iter().filter(|it| secret_parts(it).1 == Some(&name)) {
+        node.replication().remove_secret(secret).await?;
+    }
+    edit.finish(events, "remove", format!("user {name} was removed, with all tokens, secrets and memberships")).await
 }

@@ -32,7 +32,8 @@ pub(crate) fn full_name(node: &NodeHandle, name: &str) -> String {
 
 /// Call it before a request is checked or stored, so that its secrets stay the same whoever repeats it.
 pub(crate) fn name_secrets(node: &NodeHandle, job: &mut SubmitRequest) {
-    job.secrets = job.secrets.iter().map(|name| full_name(node, name)).collect();
+    let is_replaced = |name: &str| matches!(secret_parts(name), (plain, Some(_)) if job.secrets.contains(plain));
+    job.secrets = job.secrets.iter().filter(|name| !is_replaced(name)).map(|name| full_name(node, name)).collect();
 }
 
 pub(crate) fn may_use_secret(name: &str, caller: &Caller) -> Result<(), ApiError> {
