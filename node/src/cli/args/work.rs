@@ -17,6 +17,7 @@ pub(super) fn with_both_verbs(command: clap::Command) -> clap::Command {
     match command.get_name() {
         "delete" => command.alias("remove"),
         "remove" => command.alias("delete"),
+        "revoke" | "purge" => command.aliases(["delete", "remove"]),
         _ => command.mut_subcommands(with_both_verbs),
     }
 }
