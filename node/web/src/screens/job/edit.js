@@ -73,7 +73,10 @@ export function editAndRun(job) {
       placeholder="--timeout 3d --gpu-model a100"
       hint="Options of fnode submit. What you do not give stays as it was."
     />
-    ${job.checkpoint && html`<${Checkbox} name="resume">Continue from the last checkpoint<//>`}
+    ${
+      (job.checkpoint || job.options.some((word) => word.startsWith('--checkpoint='))) &&
+      html`<${Checkbox} name="resume">Continue from the last checkpoint<//>`
+    }
   `;
   const first = textsOf(job);
   const run = ({ name, command, params, options, resume, ...resources }) =>
