@@ -370,8 +370,11 @@ async fn details(
         // A script that was only tracked has no bundle, but needs its files.
         let is_tracked = spec.requirement.cpu_milli == 0;
         details.submit_command =
-            options.without(if is_tracked { "no-bundle node" } else { "" }).submit_command(&spec.command);
-        if is_sweep(&submitted.spec) && id.member != Member::Only {
+            options.clone().without(if is_tracked { "no-bundle node" } else { "" }).submit_command(&spec.command);
+        if is_sweep(&spec) {
+            details.submit_command =
+                options.without("array").submit_command(&[]).replacen("submit", "sweep start sweep.yaml", 1);
+        } else if is_sweep(&submitted.spec) {
             (details.line.command, details.params_json) = (spec.command, spec.params_json);
             crate::sweeps::mark_pauses(&mut details);
         }
