@@ -20,6 +20,7 @@ use daemon::{NodeError, NodeHandle, ViewSnapshot};
 use exec::environment::{is_conda_file, needs_project};
 use proto::blob::{FileKind, os_path};
 use proto::capacity::UnmetRequirement;
+use proto::checkpoint::moves::ancestors;
 use proto::explain::Explanation;
 use proto::feature::{CONDA_LABEL, Feature, user_labels};
 use proto::job::{BundleRef, GroupSpec};
@@ -135,9 +136,9 @@ async fn derive(
 /// unpack them.
 pub(crate) fn fit_to_files(spec: &mut GroupSpec, files: &Manifest) -> Result<(), ErrorBody> {
     Feature::AnyNames.require(&mut spec.requirement, files.check_portable().is_err());
-    let path = spec.options.checkpoint.as_deref().unwrap_or_default();
-    let mut on_the_way =
-        path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]).filter_map(|it| files.get(it));
+    spec.edit_options(|options| options.set_saved_paths(&options.given_paths(), files));
+    let directories = |(path, is_made): (_, bool)| ancestors(path).chain(is_made.then_some(path));
+    let mut on_the_way = spec.options.saved_paths().flat_map(directories).filter_map(|path| files.get(path));
     match on_the_way.find(|entry| entry.kind != FileKind::EmptyDirectory) {
         Some(entry) => {
             let hint = "give --checkpoint a directory of the project, or leave that one out with .fnodeignore";
