@@ -38,13 +38,12 @@ use crate::cache::trust::{CacheClient, CacheTrust};
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
+use crate::records::in_batches;
 use crate::spawn;
 use store::StoreError;
 
 /// Maximum number of changed keys that a waiting program can fall behind. If it misses some, it checks its key again.
 const CHANGES_MAX: usize = 1024;
-/// Number of records that are read from the store at a time.
-const BATCH: usize = 500;
 
 /// The state of the cache on this node.
 pub struct Cache {
@@ -534,19 +533,13 @@ pub(crate) fn millis(seconds: f64) -> u64 {
 /// [`StoreError`] if the store cannot be read.
 pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(KnownResult)) -> Result<(), StoreError> {
     let now = unix_ms();
-    let mut after = None;
-    loop {
-        let page = cache.context.store.cache_entries(after, BATCH)?;
-        for (key, record) in &page {
-            if let Some((maker, entry)) = record.canonical(now) {
-                visit(KnownResult { key: *key, maker, note: entry.clone(), is_kept: record.is_kept() });
-            }
-        }
-        match page.last() {
-            Some((last, _)) if page.len() == BATCH => after = Some(*last),
-            _ => return Ok(()),
+    for found in in_batches(None, |after, max| cache.context.store.cache_entries(after, max)) {
+        let (key, record) = found?;
+        if let Some((maker, entry)) = record.canonical(now) {
+            visit(KnownResult { key, maker, note: entry.clone(), is_kept: record.is_kept() });
         }
     }
+    Ok(())
 }
 
 /// Calls `visit` for each blob that a program of this node may load from the cache. Blocks.
@@ -554,13 +547,8 @@ pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(KnownResult)) -> Res
 /// # Errors
 /// [`StoreError`].
 pub(crate) fn for_each_content(cache: &Cache, mut visit: impl FnMut(ContentId)) -> Result<(), StoreError> {
-    let mut after = None;
-    loop {
-        let page = cache.context.store.cache_entries(after, BATCH)?;
-        page.iter().flat_map(|(_, record)| contents(cache, record)).for_each(&mut visit);
-        match page.last() {
-            Some((last, _)) if page.len() == BATCH => after = Some(*last),
-            _ => return Ok(()),
-        }
+    for found in in_batches(None, |after, max| cache.context.store.cache_entries(after, max)) {
+        contents(cache, &found?.1).into_iter().for_each(&mut visit);
     }
+    Ok(())
 }
