@@ -115,7 +115,7 @@ pub(crate) fn apply(args: &mut SubmitArgs) -> Result<Option<ScriptReport>, CliEr
         .then(&read)
         .then(&args.options.clone().without("nodes"));
     if options.has("signal") && !options.has("checkpoint") {
-        let text = "a requeued job keeps only the directory that --checkpoint names; let the script save there, as \
+        let text = "a requeued job needs a save in the directory that --checkpoint names; let the script save there, as \
                     with Lightning's default_root_dir, and give --retries";
         warnings.push(text.to_owned());
     }
