@@ -1,6 +1,6 @@
 //! Lists the jobs of an array.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use axum::Json;
