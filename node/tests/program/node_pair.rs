@@ -106,7 +106,7 @@ async fn a_reader_that_catches_up_finds_what_another_node_has_just_written() {
         let project = format!("p{number}");
         let description = "seen at once".to_owned();
         writer.write(Event::ProjectDescribed { project: project.clone(), description }).await.unwrap();
-        assert_eq!(reader.catch_up().await.unwrap(), []);
+        assert_eq!(reader.replication().catch_up().await.unwrap(), []);
         let found = reader.projects().unwrap().into_iter().any(|summary| summary.name == project);
         assert!(found, "{project} is not on the other node");
     }
