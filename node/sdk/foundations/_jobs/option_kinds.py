@@ -49,7 +49,7 @@ KINDS = {
     "priority": "single",
     "preemptible": "flag",
     "after": "repeated",
-    "checkpoint": "repeated",
+    "checkpoint": "single",
     "grace": "duration",
     "signal": "single",
 }
