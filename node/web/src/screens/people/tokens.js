@@ -12,7 +12,7 @@ import { ask, closeDialog, Command, Field, openDialog } from '../../ui/overlays.
 
 const DAY_S = 86_400;
 const LIFETIMES = Object.entries({ 1: '1 day', 7: '7 days', 30: '30 days', 90: '90 days', 365: '1 year' });
-const SECRETS = Object.entries({ no: 'It may neither set nor use secrets', yes: 'It may set and use those of its user' });
+const SECRETS = Object.entries({ no: 'It may not use any', yes: 'It may set and use those of its user' });
 export const LEVELS = Object.entries({
   read: 'Read: see everything, call services',
   write: 'Write: also create, and change own things',
