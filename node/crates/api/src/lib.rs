@@ -25,7 +25,6 @@ pub mod blob;
 pub mod cache;
 pub mod deprecated;
 pub mod directory;
-pub mod duration;
 pub mod ending;
 pub mod environment;
 pub mod error;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use api::duration::UNCLEAR_UNIT;
 use api::node::SettingInfo;
+use api::text::duration::UNCLEAR_UNIT;
 use toml::{Spanned, Value};
 
 use super::{Variables, parsers};

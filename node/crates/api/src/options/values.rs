@@ -11,12 +11,12 @@ use proto::version::{Pattern, Reference, VersionError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::duration::{CapitalM, UNCLEAR_UNIT};
 use crate::error::ErrorBody;
 use crate::submit::{
     CPU_MILLI_MAX, DependencyInfo, GPU_MEMORY_MAX, GPUS_MAX, MEMORY_MAX, PRIORITY_MAX, SignalInfo, TIMEOUT_MAX_S,
     check_label, check_project, check_variable, parse_array,
 };
+use crate::text::duration::{CapitalM, UNCLEAR_UNIT};
 use crate::version::{AssetKind, InputRequest, is_mlflow_reference};
 use objects::EndPoint;
 
@@ -140,7 +140,7 @@ pub fn period(text: &str) -> Result<Duration, String> {
 }
 
 fn bounded_duration(text: &str, capital_m: CapitalM, max_s: u64) -> Result<Duration, String> {
-    let length = crate::duration::parse(text, capital_m)?;
+    let length = crate::text::duration::parse(text, capital_m)?;
     if length.is_zero() {
         return Err("the duration must not be zero; write for example 90s, 15m, 2h or 3d".to_owned());
     }

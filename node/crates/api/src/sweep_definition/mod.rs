@@ -18,9 +18,9 @@ use proto::sweep::{Definition, Goal, Objective, Params, Scheduler, Search, comma
 
 use self::field::Field;
 pub use self::pinned::check_pinned;
-use crate::duration::{self, CapitalM, UNCLEAR_UNIT};
 use crate::error::ErrorBody;
 use crate::sweep::{PreviewRequest, SweepPreview, TrialSample};
+use crate::text::duration::{self, CapitalM, UNCLEAR_UNIT};
 
 /// Maximum size of a definition as JSON. It must fit into one log entry with the rest of the submission.
 pub const DEFINITION_BYTES_MAX: usize = 150 << 10;

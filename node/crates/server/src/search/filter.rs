@@ -171,7 +171,7 @@ impl FilterParser<'_> {
                 Some(number.or_else(|| unix_ms(&text)).ok_or_else(|| wrong("a date such as 2026-12-24"))?)
             }
             SearchColumn::Duration => {
-                let with_unit = api::duration::parse(&text, api::duration::CapitalM::Unclear);
+                let with_unit = api::text::duration::parse(&text, api::text::duration::CapitalM::Unclear);
                 let with_unit = with_unit.ok().map(|duration| duration.as_millis() as f64);
                 Some(number.or(with_unit).ok_or_else(|| wrong("a duration such as 90s or 2h"))?)
             }

@@ -1,5 +1,7 @@
 //! Rules for texts that users write and read, which several features share.
 
+pub mod duration;
+
 use std::time::UNIX_EPOCH;
 
 use crate::error::ErrorBody;
