@@ -14,7 +14,11 @@ pub(crate) fn since(text: &str) -> Result<u64, String> {
     let refuse = || {
         "neither a duration nor a time; write for example 15m, 15:04, 2026-11-21 or \"2026-11-21 15:04:05\"".to_owned()
     };
-    let time = if text.contains('-') { text.to_owned() } else { format!("{} {}", &date(now)[..10], text.trim()) };
+    let time = if text.contains('-') || !text.contains(':') {
+        text.to_owned()
+    } else {
+        format!("{} {}", &date(now)[..10], text.trim())
+    };
     let at = api::text::parse_time(&time).ok_or_else(refuse)?;
     if at > now { Err(format!("{} is in the future", date(at))) } else { Ok(at) }
 }
