@@ -1,6 +1,7 @@
 """Real nodes for the tests of erasure and backups. FNODE_BIN names a built program."""
 
 import json
+import os
 import pathlib
 import sys
 
@@ -42,11 +43,14 @@ class DataCase(NodesCase):
         self.assertEqual(done.returncode, 3, done)
         return json.loads(done.stdout)
 
-    def flip(self, directory, size):
+    def flip(self, directory, size, cut_to=None):
         """Changes the last bit of the file with this size, and returns its path."""
         (path,) = (path for path in directory.rglob("*") if path.is_file() and path.stat().st_size == size)
         content, mode = path.read_bytes(), path.stat().st_mode
         path.chmod(0o600)
-        path.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
-        path.chmod(mode)
+        # A node may set the file aside as soon as it has changed.
+        with path.open("r+b") as file:
+            os.fchmod(file.fileno(), mode)
+            file.write(content[:-1] + bytes([content[-1] ^ 1]))
+            file.truncate(cut_to)
         return path

@@ -132,9 +132,7 @@ class Restore(DataCase):
                 self.flip(self.lab.home(node) / "blobs", size + 1)
         self.add("model", "truncated", "x" * 3_000_001)
         for node in "ab":
-            path = self.flip(self.lab.home(node) / "blobs", 3_000_001)
-            path.chmod(0o600)
-            os.truncate(path, 2_000_000)
+            self.flip(self.lab.home(node) / "blobs", 3_000_001, cut_to=2_000_000)
         lacking = [f"model {name}@v1: {name}.txt" for name in (*sizes, "truncated")]
         self.assertEqual(self.incomplete("backup", self.place)["backup"]["affected"], lacking)
         self.assertEqual({it.stat().st_size for it in self.place.rglob("*") if it.stat().st_size > 50_000}, set(sizes.values()))
