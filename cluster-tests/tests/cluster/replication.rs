@@ -305,7 +305,11 @@ fn a_job_whose_machine_is_lost_goes_on_from_its_last_checkpoint() {
     }
     let record = lab.wait_ended(0, &job, LATE);
     assert_eq!(record["ending"]["exit_code"], 3, "{record}");
-    assert_eq!(lab.logs(0, &job), format!("attempt 1 goes on from 0\n{CONTINUING} 2 B\nattempt 2 goes on from 5\n6\n"));
+    let lost = "fnode: the last attempt has left no result, so all files are those of its checkpoint";
+    assert_eq!(
+        lab.logs(0, &job),
+        format!("attempt 1 goes on from 0\n{lost}\n{CONTINUING} 2 B\nattempt 2 goes on from 5\n6\n")
+    );
 }
 
 #[test]

@@ -245,7 +245,8 @@ mod tests {
         assert_eq!(names(json!({ "group": "user", "sort": ["metric:loss"] })), "dacb");
         let response = search(json!({ "group": "user", "describe": true, "limit": 1 })).unwrap();
         assert_eq!(json!(response.groups), json!([group("ada", 3), group("bob", 1)]));
-        let loss = json!({ "name": "metric:loss", "jobs": 4, "varies": true, "min": 0.2, "max": 0.5 });
+        let loss =
+            json!({ "name": "metric:loss", "jobs": 4, "varies": true, "min": 0.2, "max": 0.5, "summary": "last" });
         assert_eq!((response.counts.total, json!(response.columns[0])), (4, loss));
     }
 
