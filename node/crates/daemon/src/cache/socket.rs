@@ -526,6 +526,8 @@ mod tests {
             ("Stored", ResponseBody::Stored { bytes: 70_000 }),
             ("Dropped", ResponseBody::Dropped {}),
             ("Purged", ResponseBody::Purged {}),
+            ("Progress", ResponseBody::Progress { bytes_done: 1, bytes_total: 2 }),
+            ("Why", ResponseBody::Why { refused: None, changed: Some(vec!["code".to_owned()]) }),
             ("Error", ResponseBody::Error { code: "wrong_line", message: "inline is not base64".to_owned() }),
         ];
         let line = |(name, said)| {
