@@ -38,7 +38,7 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     run(&["submit", "-n", "x", "--", "true"], "there is no option -n; use: --name NAME; see fnode submit --help");
     run(&["node", "ls"], "there is no command \"ls\"; use: fnode node list");
     run(&["secret", "rm", "x"], "there is no command \"rm\"; use: fnode secret remove");
-    run(&["cache", "clear"], "there is no command \"clear\"; use: fnode cache purge");
+    run(&["cache", "clear"], "there is no command \"clear\"; use: fnode cache remove");
     run(&["project", "rm"], "there is no command \"rm\"; use: fnode project remove");
     run(
         &["job", "edit", "x", "--gpus"],
