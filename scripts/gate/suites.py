@@ -222,7 +222,8 @@ def modules_of(directory, title, in_gate):
     """A step for each module of a directory. The modules that are not named belong to the thorough run."""
     for path in sorted((ROOT / directory).glob("test_*.py")):
         name, command = path.stem.removeprefix("test_"), [sys.executable, "-B", "-m", "unittest", "-v", path.stem]
-        yield with_nodes(f"{title}, {name}", command, tier=GATE if name in in_gate else THOROUGH, directory=directory)
+        wants = ("earlier versions",) if "scripts/build-older" in path.read_text() else ()
+        yield with_nodes(f"{title}, {name}", command, tier=GATE if name in in_gate else THOROUGH, directory=directory, wants=wants)
 
 
 def web_tests():

@@ -9,9 +9,11 @@ import unittest
 from nodes import TWO, NodesCase
 
 # isort: split
+import tiers
 from lab import ROOT
 from lab_namespaces import obstacle
 
+RELEASE = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "older/7bb5898/fnode"
 PLACE = "/var/opt/job"
 PATHS = 'echo $(realpath . "$FNODE_JOB_DIR" "$FNODE_CHECKPOINT_DIR" "$FNODE_ARTIFACTS_DIR")'
 EXPECTED = f"{PLACE}/work {PLACE}/work {PLACE}/checkpoints {PLACE}/artifacts"
@@ -99,10 +101,14 @@ class Paths(NodesCase):
             log = self.ok("submit", "--node", node, "--checkpoint", "out", "--follow", "--", "pwd")
             self.assertEqual((WARNING in log, PLACE in log), (node == "b", node == "a"), log)
 
-    @unittest.skipUnless((ROOT / "target/older/7bb5898/fnode").exists(), "scripts/build-older builds it")
+
+@tiers.slow
+@unittest.skipIf(obstacle(), obstacle())
+class Upgrade(NodesCase):
+    @unittest.skipUnless(RELEASE.exists(), "scripts/build-older builds it")
     def test_the_runner_of_a_release_keeps_its_jobs_and_warns_new_ones(self):
         self.start()
-        self.lab.programs["a"] = ROOT / "target/older/7bb5898/fnode"
+        self.lab.programs["a"] = RELEASE
         self.lab.start("a", "--cpus", "4")
         job = self.submit("[ -e $C/state ] && exec cat $C/state; echo runs; gate end; echo saved >$C/state; exit 1", "--retries", "1")
         self.printed(job, "runs")
