@@ -11,10 +11,12 @@ pub const WHOLE: &str = ".";
 /// Among all files of a project, these look like saves.
 const SAVE_ENDINGS: [&str; 7] = [".pt", ".pth", ".pth.tar", ".ckpt", ".safetensors", ".keras", ".distcp"];
 
-/// Whether a name has an extension, as `last.pt` has, and `lr0.1` and `run.v2` have not.
+/// Other endings of files. Any other name is a directory, as in earlier releases, such as `whisper-small.en`.
+const FILE_ENDINGS: &str = ".bin .csv .db .gz .h5 .hdf5 .joblib .json .jsonl .log .msgpack .npy .npz .onnx \
+    .parquet .pickle .pkl .sqlite .tar .txt .yaml .yml .zip";
+
 fn looks_like_file(path: &str) -> bool {
-    let extension = std::path::Path::new(path).extension().and_then(|it| it.to_str()).unwrap_or_default();
-    !path.ends_with('/') && extension != "d" && extension.trim_start_matches('v').starts_with(char::is_alphabetic)
+    SAVE_ENDINGS.into_iter().chain(FILE_ENDINGS.split(' ')).any(|ending| path.ends_with(ending))
 }
 
 impl JobOptions {
@@ -89,7 +91,7 @@ mod tests {
 
     #[test]
     fn one_directory_is_stored_as_all_releases_read_it() {
-        for given in ["out", "runs/lr0.1", "run.v2", ".saves", "last.ckpt/"] {
+        for given in ["out", "runs/lr0.1", "run.v2", "whisper-small.en", ".saves", "last.ckpt/"] {
             let JobOptions { checkpoint, checkpoint_paths, .. } = options(given);
             assert_eq!((checkpoint.as_deref(), checkpoint_paths), (Some(given.trim_end_matches('/')), None));
         }
