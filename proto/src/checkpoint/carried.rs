@@ -108,7 +108,7 @@ pub fn with_rank(all: &Manifest, rank: usize, theirs: &Manifest, restored: &Mani
     let place = |file: &ManifestFile| {
         let (mut path, mut directory) = (file.path.clone(), format!("rank-{rank}"));
         // The job may itself write to such a directory.
-        while is_taken(&written, &path) || (path != file.path && is_taken(theirs, &path)) {
+        while is_taken(&written, &path) || (path != file.path && (is_taken(all, &path) || is_taken(theirs, &path))) {
             path = format!("{directory}/{}", file.path);
             directory.push('_');
         }
@@ -122,6 +122,20 @@ pub fn with_rank(all: &Manifest, rank: usize, theirs: &Manifest, restored: &Mani
 mod tests {
     use super::super::saves::FileVersion;
     use super::*;
+
+    #[test]
+    fn a_rank_keeps_its_earlier_file_that_it_did_not_get_back() {
+        let tree = |files: &[(&str, &str)]| {
+            let file =
+                |&(path, text): &(&str, &str)| ManifestFile { path: path.into(), kind: FileKind::Link(text.into()) };
+            Manifest { files: files.iter().map(file).collect(), removed: Vec::new() }
+        };
+        let (restored, all) = (tree(&[("p", "a"), ("rank-1/p", "b")]), tree(&[("p", "ac"), ("rank-1/p", "b")]));
+        assert_eq!(
+            with_rank(&all, 1, &tree(&[("p", "ad")]), &restored),
+            tree(&[("p", "ac"), ("rank-1/p", "b"), ("rank-1_/p", "ad")])
+        );
+    }
 
     #[test]
     fn a_directory_that_is_too_large_is_left_out_whole() {
