@@ -171,6 +171,13 @@ class Logs(ContinuingCase):
 
 @tiers.slow
 class SeparateDirectories(ContinuingCase):
+    def test_a_save_that_is_moved_out_of_the_checkpoint_keeps_all_shards(self):
+        self.start("a", "b")
+        script = f"""R=$NODE_RANK; for step in 1 2 3; do
+            mkdir $C/$step; echo $step > $C/$step/$R; [ $R$step = 02 ] && mv $C/1 best; {MARK}; done"""
+        files = self.result(self.submit(script, *TWO, "--checkpoint", "out"))
+        self.assertEqual((files["best/0"], files["rank-1/out/1/1"]), ("1\n", "1\n"))
+
     def test_replaced_saves_are_freed_and_no_other_file_is_lost(self):
         self.start("a", "b")
         script = f"""R=$NODE_RANK; mkdir $C/other; echo $R | tee $C/same $C/other/$R

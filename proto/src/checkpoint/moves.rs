@@ -35,6 +35,8 @@ pub(super) struct PartFile {
     /// The time of the last write of rank 0 before it was seen to have removed the directory.
     pub(super) removed_unix_ns: Option<i64>,
     pub(super) is_replaced: bool,
+    /// Whether rank 0 has moved its directory out of the checkpoint, to keep it.
+    is_moved_out: bool,
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +122,7 @@ impl PartMoves {
             is_overwritten: false,
             removed_unix_ns: None,
             is_replaced: false,
+            is_moved_out: false,
         }));
         for file in self.files.iter_mut().filter(|file| file.place == file.path) {
             if let Some(place) = final_place(file, &self.directories) {
@@ -128,6 +131,15 @@ impl PartMoves {
         }
         self.files.sort_by_key(|file| (file.rank, std::cmp::Reverse(file.changed_unix_ns)));
         self.find_replaced(own);
+    }
+
+    pub(super) fn find_moved_out(&mut self, saved: &Directories, of_job: impl FnOnce() -> Directories) {
+        let ids = |all: &Directories| BTreeSet::from_iter(all.values().map(|it| it.0));
+        let (saved, of_job) = (ids(saved), std::cell::LazyCell::new(|| ids(&of_job())));
+        for file in &mut self.files {
+            let directory = ancestors(&file.place).rev().find_map(|it| self.directories.get(it));
+            file.is_moved_out |= directory.is_some_and(|(id, _)| !saved.contains(id) && of_job.contains(id));
+        }
     }
 
     fn find_replaced(&mut self, own: &DirectoryListing) {
@@ -147,7 +159,8 @@ impl PartMoves {
         for file in &mut self.files {
             let role = (file.rank, file.path.replace(|it: char| it.is_ascii_digit(), ""));
             let is_copied = |removed| copies.range(file.changed_unix_ns..).next().is_some_and(|&at| at <= removed);
-            file.is_replaced = file.removed_unix_ns.is_some_and(|at| later.contains(&role) && !is_copied(at));
+            file.is_replaced =
+                !file.is_moved_out && file.removed_unix_ns.is_some_and(|at| later.contains(&role) && !is_copied(at));
             later.extend(file.removed_unix_ns.is_none().then_some(role));
         }
     }

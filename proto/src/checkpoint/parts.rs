@@ -104,6 +104,11 @@ pub struct JoinedListing {
 }
 
 impl PartJoiner {
+    /// Call it before [`Self::join`]. If a directory has left the `saved` ones, it looks among all those of the job.
+    pub fn find_moved_out(&mut self, saved: &Directories, of_job: impl FnOnce() -> Directories) {
+        self.moves.find_moved_out(saved, of_job);
+    }
+
     /// `own` is the directory of rank 0, and `restored` what it had at the start. Each of the `parts` has its rank,
     /// and a time on the clock of rank 0 that is not after its listing.
     pub fn join(

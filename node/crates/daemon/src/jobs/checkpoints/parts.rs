@@ -17,13 +17,13 @@ use proto::core_io::Run;
 use proto::round::round_number;
 use proto::{ContentId, Manifest, ManifestFile};
 
-use super::listing::{RESTORED, list, recall, unix_ns, version};
+use super::listing::{RESTORED, list, recall, unix_ns, version, walk};
 use super::store::collect;
 use super::{earlier, has_parts, keep_present, open};
 use crate::bundle;
 use crate::bundle::store_manifest;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, shared_dir};
+use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, shared_dir, work_dir};
 use crate::jobs::attempt::ranks::{ANSWER_BYTES_MAX, ask};
 use crate::jobs::attempt::{ranks, writers};
 use crate::peer_messages::payloads::RankQuestion;
@@ -213,6 +213,9 @@ impl RankParts {
         logs: &BTreeSet<String>,
     ) -> &JoinedListing {
         let own = list(jobs, run, dir);
+        self.joiner.find_moved_out(&own.1, || {
+            JobDirectory::open(&work_dir(&jobs.context.home, run)).map(|dir| walk(&dir, |_| true).1).unwrap_or_default()
+        });
         self.joined = match has_parts(jobs, run) {
             true => self.joiner.join(own, &recall(jobs, run, RESTORED), parts, logs),
             false => JoinedListing { all: own.0, ..JoinedListing::default() },
