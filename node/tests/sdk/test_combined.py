@@ -94,6 +94,8 @@ class SweepSteps(Case):
 
     def test_the_best_trial_of_an_earlier_round_counts_if_the_retried_ones_fail(self):
         self.hold(3)
+        for words in ("pipeline", "retry", "flow"), ("sweep", "resume", "flow.tune"):
+            self.assertIn("--restart", self.ada.refused(*words, "--checkpoint", "."))
         self.ada.run("pipeline", "retry", "flow", "--env", "HOLD=9", "--env", "FAIL=3")
         self.assertIn("hello 2 1", self.log("report"))
 

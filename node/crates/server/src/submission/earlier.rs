@@ -68,6 +68,21 @@ pub(crate) async fn continue_from(
         Ok::<_, NodeError>(has_saved.then_some(earlier))
     };
     let continues = blocking(read).await?;
+    if let Some(&newest) = continues.iter().flatten().next()
+        && let Some(earlier) = node.group(newest)?.and_then(|it| it.submitted)
+    {
+        check_continued(&earlier.spec, spec)
+            .map_err(|it| ErrorBody::bad_input(it.message, "keep the earlier paths, or add --restart"))?;
+    }
     spec.edit_options(|options| options.continues = continues);
+    Ok(())
+}
+
+/// The checkpoint of one directory can be restored into another one. Other checkpoints fit only their own paths.
+pub(crate) fn check_continued(earlier: &GroupSpec, new: &GroupSpec) -> Result<(), ErrorBody> {
+    if earlier.options.checkpoint_paths.is_some() != new.options.checkpoint_paths.is_some() {
+        let message = "the checkpoint of the earlier job does not fit the new paths of --checkpoint";
+        return Err(ErrorBody::bad_input(message, "leave out --checkpoint; its other outputs are restored too"));
+    }
     Ok(())
 }

@@ -49,17 +49,6 @@ async fn warn_about_saves(node: &NodeHandle, response: &mut SubmitResponse) {
     response.warning = warnings.join(". Also, ");
 }
 
-/// The checkpoint of one directory can be restored into another one. Other checkpoints fit only their own paths.
-fn check_resumed(earlier: &proto::GroupSpec, new: &proto::GroupSpec) -> Result<(), ErrorBody> {
-    if new.options.resume.is_some()
-        && earlier.options.checkpoint_paths.is_some() != new.options.checkpoint_paths.is_some()
-    {
-        let message = "the checkpoint of the earlier job does not fit the new paths of --checkpoint";
-        return Err(ErrorBody::bad_input(message, "leave out --checkpoint; its other outputs are restored too"));
-    }
-    Ok(())
-}
-
 /// The runtime information of the last attempt that had an environment. An array has that of its first job.
 async fn first_run(node: &NodeHandle, mut id: proto::JobId, spec: &proto::GroupSpec) -> Option<proto::ContentId> {
     if id.member == proto::Member::Only
@@ -116,7 +105,9 @@ pub(crate) async fn rerun(
     let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
     change(&node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
-    check_resumed(&submitted.spec, &spec)?;
+    if spec.options.resume.is_some() {
+        submission::earlier::check_continued(&submitted.spec, &spec)?;
+    }
     if spec.environment.is_some()
         && let Some(info) = first_run(&node, id, &submitted.spec).await
     {
