@@ -532,9 +532,16 @@ impl EnvironmentsInner {
         if self.table().entries.values().any(building) {
             return;
         }
-        // There is one cache per user. The node's user has a separate one for each tool.
+        // There is one cache per user. The node's user has a separate one for each tool. Each set of build
+        // variables has one too, so those share the limit.
+        let mut of_variables = 0;
         for cache in fs::read_dir(self.store.dir.join("cache")).into_iter().flatten().flatten() {
-            if store::size_of(&cache.path()) > keep_bytes {
+            let mut bytes = store::size_of(&cache.path());
+            if cache.file_name().to_string_lossy().starts_with("with-") {
+                of_variables += bytes;
+                bytes = of_variables;
+            }
+            if bytes > keep_bytes {
                 let _ = job_files::remove_tree(cache.path());
             }
         }
