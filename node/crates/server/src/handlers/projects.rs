@@ -128,8 +128,7 @@ fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, Node
         ..ProjectInfo::default()
     };
     let filter = GroupFilter { project: Some(summary.name), hidden: true, ..GroupFilter::default() };
-    for found in linked_jobs::groups(node, &filter).take(COUNTED_MAX) {
-        let (id, group) = found?;
+    for (id, group) in linked_jobs::batch(node, &filter, COUNTED_MAX)? {
         let Some(submitted) = &group.submitted else { continue };
         let mut tally = group.tally;
         info.queued += submitted.spec.len().saturating_sub(u64::from(tally.running) + u64::from(tally.ended()));

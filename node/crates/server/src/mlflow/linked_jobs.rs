@@ -66,7 +66,11 @@ pub(crate) fn groups(
     daemon::in_batches(filter.before, |before, max| batch(node, &GroupFilter { before, ..filter.clone() }, max))
 }
 
-fn batch(node: &NodeHandle, filter: &GroupFilter, limit: usize) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
+pub(crate) fn batch(
+    node: &NodeHandle,
+    filter: &GroupFilter,
+    limit: usize,
+) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
     let mut groups = node.groups(filter, limit)?;
     let Some(project) = filter.project.as_ref().filter(|_| !matches!(filter.parts, Parts::Of(_))) else {
         return Ok(groups);
