@@ -90,6 +90,11 @@ fn page_path(args: &ListArgs, above: &str, limit: u32, after: &str) -> String {
     }
 }
 
+/// Earlier releases send only one path.
+fn saved_paths(job: &JobDetails) -> String {
+    job.checkpoint_path.clone().filter(|_| job.checkpoint_paths.is_empty()).unwrap_or(job.checkpoint_paths.join(", "))
+}
+
 fn progress_text(progress: api::overview::Progress) -> String {
     let left = progress.left_ms.map(|ms| format!(", about {} left", length(ms))).unwrap_or_default();
     format!("{} %{left}", progress.per_mille / 10)
@@ -289,7 +294,7 @@ fn job_text(job: &JobDetails) -> String {
         ("ran with", runtime_info.map(record::runtime_info).unwrap_or_default()),
         ("outputs", job.outputs.as_ref().map(bundle_text).unwrap_or_default()),
         ("resumes", job.resumes.clone().unwrap_or_default()),
-        ("saves in", job.checkpoint_paths.join(", ")),
+        ("saves in", saved_paths(job)),
         ("checkpoint", job.checkpoint.as_ref().map(checkpoint_text).unwrap_or_default()),
         ("held by", job.held_by.as_deref().map(held_by).unwrap_or_default()),
         ("expired", job.expired_unix_ms.map(date).unwrap_or_default()),
