@@ -131,6 +131,6 @@ function edit(user) {
 
 function askToRemove(name) {
   const text =
-    'Their tokens, memberships and quota are removed. Their jobs and data stay. To lock them out, disable them.';
+    'Their tokens, secrets, memberships and quota are removed. Jobs and data stay. To lock them out, disable them.';
   confirmRemoval(name, 'the user', text, () => send('DELETE', path`/users/${name}`));
 }
