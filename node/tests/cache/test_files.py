@@ -55,6 +55,45 @@ class Files(unittest.TestCase):
         self.assertEqual(it.returncode, 0, output)
         return output.strip()
 
+    def test_a_text_counts_whole_if_it_only_contains_the_path_of_a_version(self):
+        self.write(f"../linked/{'a' * 64}/data", "")
+        code = f"for n in 1, 2: show(lambda text: text.split()[1], f'/bin/train {{n}} {self.base}/linked/{'a' * 64}')"
+        self.assertEqual(self.run_code(code), "ran 1\nran 2")
+
+    def test_a_hit_of_rmdir_removes_no_files(self):
+        code = """
+            def tidy():
+                try: os.rmdir("out")
+                except OSError: pass
+            show(tidy)"""
+        self.run_code(code)
+        self.write("out/model", "weights")
+        self.run_code(code)
+        self.assertEqual((self.project / "out/model").read_text(), "weights")
+
+    def test_a_download_into_the_project_is_there_after_each_call(self):
+        code = """
+            def download():
+                os.makedirs("model/.cache/huggingface/download")
+                Path("model/.cache/huggingface/download/part").write_text("weights")
+                os.rename("model/.cache/huggingface/download/part", "model/weights")
+            for _ in 1, 2:
+                cache(download)()
+                print(os.path.exists("model/weights"))
+                shutil.rmtree("model")"""
+        self.assertEqual(self.run_code(code).split().count("True"), 2)
+
+    def test_a_trial_that_writes_to_an_open_log_runs_again(self):
+        code = """
+            import logging
+            from foundations._sweeps import trial_cache
+            logging.basicConfig(filename="train.log", filemode="w")
+            def train(): logging.warning("trained")
+            trial_cache.call(train, (), {}, 1)"""
+        for _ in 1, 2:
+            self.run_code(code)
+            self.assertIn("trained", (self.project / "train.log").read_text())
+
     def test_a_file_counts_however_it_is_reached(self):
         self.write("../store/set_1/a.bin", "")
         (self.project / "link.bin").symlink_to(self.base / "store/set_1/a.bin")

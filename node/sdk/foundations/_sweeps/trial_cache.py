@@ -49,12 +49,37 @@ class _CachedTrial(Cached):
     def __init__(self, function: Callable[..., Any], options: CacheOptions) -> None:
         super().__init__(function, options)
         self.lines = TrackedLines()
+        self._directory = os.getcwd()
+        self._files_before: Dict[str, Tuple[int, int]] = {}
+
+    def _compute(self, *args: Any) -> Any:
+        self._files_before = _files(self._directory)
+        return super()._compute(*args)
 
     def _may_store(self, key: CallKey, trace: Trace) -> bool:
         if _has_checkpoint() or self.lines.read(_UNREPEATABLE_LINES):
             return False
-        return key.code_digest.strings.isdisjoint(_IDENTITY_VARIABLES)
+        if not key.code_digest.strings.isdisjoint(_IDENTITY_VARIABLES):
+            return False
+        # The trace misses files that were opened before the call, such as a log.
+        files = _files(self._directory)
+        changed = {path for path, stamp in files.items() if self._files_before.get(path, stamp) != stamp}
+        return changed <= trace.created_files.keys()
 
 
 def _has_checkpoint() -> bool:
     return bool(os.listdir(reports.checkpoint_dir()))
+
+
+def _files(directory: str) -> Dict[str, Tuple[int, int]]:
+    """The size and the time of each file below a directory."""
+    files = {}
+    for parent, _, names in os.walk(directory):
+        for path in (os.path.join(parent, name) for name in names if not name.endswith(".pyc")):
+            try:
+                status = os.lstat(path)
+            except OSError:
+                # A process of the trial has just removed it.
+                continue
+            files[path] = (status.st_size, status.st_mtime_ns)
+    return files

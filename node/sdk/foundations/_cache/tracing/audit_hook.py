@@ -13,7 +13,7 @@ import threading
 
 from ..._system import register_at_fork
 from ..code import packages
-from . import directory_watch, named_paths, replaced_functions, untraced
+from . import directory_watch, named_paths, replaced_functions, untraced, versions
 from .filters import input_path, is_location_variable, is_system_path, start_of_text, variable_names_in_file
 from .pause import pause_tracing, paused_threads
 from .replaced_functions import IMPORT_MODULES
@@ -142,6 +142,17 @@ def _on_remove(arguments: Any) -> None:
             trace.record_removal(*location)
 
 
+def _on_remove_directory(arguments: Any) -> None:
+    """Only an empty directory is removed, so its entries are an input."""
+    location = _input_path_at(*arguments[:2])
+    if location is not None:
+        for trace in recording_traces():
+            # `rmtree` has announced its directory, and names the inner ones by descriptors.
+            if arguments[1] < 0 and location[0] not in trace.written_files:
+                trace.record_listing(*location)
+            trace.record_removal(*location)
+
+
 def _on_remove_tree(arguments: Any) -> None:
     _on_remove((arguments[0], -1))
 
@@ -156,6 +167,8 @@ def _on_rename(arguments: Any) -> None:
             trace.record_write(old[0])
         elif new is not None:
             trace.record_write(new[0])
+            if versions.is_in_store(os.path.abspath(os.fsdecode(arguments[0]))):
+                trace.refuse("it downloads into a directory of its own. Download before the call.")
 
 
 def _on_create_directory(arguments: Any) -> None:
@@ -309,7 +322,7 @@ _HANDLERS = {
     "os.mkdir": _on_create_directory,
     "os.rename": _on_rename,
     "os.remove": _on_remove,
-    "os.rmdir": _on_remove,
+    "os.rmdir": _on_remove_directory,
     "shutil.rmtree": _on_remove_tree,
     "os.utime": _on_set_time,
     "os.truncate": _on_truncate,

@@ -43,7 +43,7 @@ _PATH_BYTES_MAX = 1024
 def portable(text: str) -> str | None:
     """Returns a path in a version without the part that depends on the machine, or None for any other text."""
     match = _DIRECTORY.search(text) if text[:1] == os.sep else None
-    return text[match.start() :] if match else None
+    return text[match.start() :] if match and untraced.kind_of(text[: match.end()]) == "directory" else None
 
 
 def directories_in(data: bytes) -> set[str]:
