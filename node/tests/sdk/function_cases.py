@@ -108,6 +108,11 @@ SEEN = {
     "by chance": ("RUN = os.urandom(8).hex()", "", "RUN"),
     "connection": ("", "settings.connection()", "settings.connection().execute('select 1').fetchone()"),
     "paths": ("", "data = os.path.abspath('data.txt')", "open(data).read(), (settings.ROOT / 'data.txt').read_text()"),
+    "hyperparameters": (
+        "pass",
+        "os.environ.update(LORA_RANK='64', MAX_TOKENS='9', TOKENIZER='bpe')",
+        "os.getenv('LORA_RANK'), os.getenv('MAX_TOKENS'), os.getenv('TOKENIZER')",
+    ),
     "variables": ("os.environ['TOP'] = 'a'", "os.environ['LATER'] = 'b'", "os.getenv('TOP'), os.getenv('LATER')"),
     "library": ("string.added = 1", "decimal.getcontext().prec = 3", "string.added, str(1 / decimal.Decimal(3))"),
     "submodule": ("", "", "xml.dom.minidom.parseString('<a/>').toxml()"),

@@ -31,11 +31,12 @@ _ATOMS = (str, bytes, int, float, complex, type(None), pathlib.PurePath, enum.En
 _LOCKS = {type(threading.Lock()): threading.Lock, type(threading.RLock()): threading.RLock}
 # With these, code can read an attribute whose name it does not contain.
 _DYNAMIC = {"getattr", "vars", "dir", "__dict__", "getmembers", "asdict"}
-_SECRET = re.compile("TOKEN|SECRET|PASSW|CREDENTIAL|(^|_|API)KEY")
+_SECRET = re.compile("TOKEN(?!IZER)|SECRET|PASSW|CREDENTIAL|(^|_|API)KEY")
 _SECRET_LENGTH_MIN = 8
 _SETS_VARIABLE = re.compile(r"environ(?:\[([^\]]*)\]\s*=[^=]|\.(?:update|setdefault)\(([^)]*))")
 _OF_MACHINE = re.compile(
-    r"(FNODE|FOUNDATIONS|MASTER)_.*|.*(_VISIBLE_DEVICES|RANK|WORLD_SIZE)|(PYTHON|LD_LIBRARY_)?PATH|HOME"
+    r"(FNODE|FOUNDATIONS|MASTER)_.*|.*(_VISIBLE_DEVICES|WORLD_SIZE)"
+    r"|(.*(LOCAL|NODE|GROUP|ROLE|GLOBAL|WORLD|PMIX?)_)?RANK|(PYTHON|LD_LIBRARY_)?PATH|HOME"
 )
 # Maximum size in bytes of a setting that travels only because corrected code may read it.
 _SETTING_MAX = 2048
@@ -468,11 +469,9 @@ def _is_setting(value: Any) -> bool:
 def _variables(code: str) -> Dict[str, str]:
     """The environment variables that this code sets."""
     names = set(re.findall(r"\w+", str(_SETS_VARIABLE.findall(code))))
-    return {
-        it: os.environ[it]
-        for it in sorted(names)
-        if it in os.environ and not (_SECRET.search(it) or _OF_MACHINE.fullmatch(it))
-    }
+    found = {it: os.environ[it] for it in sorted(names) if it in os.environ and not _OF_MACHINE.fullmatch(it)}
+    counts = {name for name, value in found.items() if "TOKENS" in name and value.isdigit()}
+    return {name: value for name, value in found.items() if name in counts or not _SECRET.search(name)}
 
 
 @functools.lru_cache(maxsize=1)
