@@ -143,13 +143,13 @@ def _on_remove(arguments: Any) -> None:
 
 
 def _on_remove_directory(arguments: Any) -> None:
-    """Only an empty directory is removed, so its entries are an input."""
+    """A hit would remove the directory even if it has files by then."""
     location = _input_path_at(*arguments[:2])
     if location is not None:
         for trace in recording_traces():
             # `rmtree` has announced its directory, and names the inner ones by descriptors.
             if arguments[1] < 0 and location[0] not in trace.written_files:
-                trace.record_listing(*location)
+                trace.refuse("it removes a directory only if that is empty. Do that outside of the call.")
             trace.record_removal(*location)
 
 
