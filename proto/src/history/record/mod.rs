@@ -578,6 +578,7 @@ impl Marks {
     }
 }
 
+mod arrival;
 mod merge;
 mod ranks;
 

@@ -511,3 +511,28 @@ fn the_two_newest_checkpoints_are_kept() {
     }
     assert_eq!(record.checkpoints.into_keys().collect::<Vec<_>>(), [(key, 2), (key, 3)]);
 }
+
+#[test]
+fn an_outcome_that_arrives_first_awaits_the_report_of_its_worker() {
+    let (worker, ending) = (crate::NodeId([1; 32]), Ending::Exited { code: 0 });
+    let attempt = AttemptId { job: JobId::only(GroupId([1; 16])), epoch: 1, number: 1 };
+    let (key, mut group, mut job) = (AttemptKey::of(attempt, worker), GroupRecord::default(), JobRecord::default());
+    assert!(!job.awaits_results(&group));
+    let position = crate::entry::Position { log: crate::entry::LogId { author: worker, incarnation: 1 }, seq: 1 };
+    let claim = super::Claim { epoch: 1, coordinator: worker };
+    job.outcome = Some(Outcome {
+        claim,
+        position,
+        hlc: Hlc::default(),
+        attempt: Some((attempt, worker)),
+        ending: ending.clone(),
+    });
+    assert!(job.awaits_results(&group));
+    job.attempts.insert(key, AttemptRecord::default());
+    assert!(job.awaits_results(&group));
+    group.marks.deleted = true;
+    assert!(!job.awaits_results(&group));
+    job.attempts.entry(key).or_default().finished =
+        Some(Box::new(any_finished(&mut StdRng::seed_from_u64(0), attempt, ending)));
+    assert!(!job.awaits_results(&GroupRecord::default()));
+}

@@ -4,6 +4,8 @@
 mod names;
 pub(crate) mod parts;
 
+use std::time::{Duration, Instant};
+
 use api::error::{ErrorBody, ErrorCode};
 use api::job::names::NameQuery;
 use daemon::{NodeHandle, ViewSnapshot};
@@ -18,6 +20,10 @@ use crate::auth::rights::Level;
 use crate::describe::Names;
 use crate::error::ApiError;
 pub(crate) use names::{missing, resolve};
+
+/// A failed exchange of log entries is repeated several times in this time.
+const RESULTS_WAIT: Duration = Duration::from_secs(8);
+const RESULTS_CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// The current state of the cluster, and the names of all nodes.
 pub(crate) async fn view(node: &NodeHandle) -> Result<(ViewSnapshot, Names), ApiError> {
@@ -55,8 +61,20 @@ pub(crate) fn no_job(text: &str) -> ApiError {
     missing(text, None)
 }
 
-/// The records of a job. Returns an error if the job does not exist or was deleted.
+/// The records of a job. Returns an error if the job does not exist or was deleted. Whoever sees its end must also see
+/// its results, so this waits a little for those that are on their way.
 pub(crate) async fn job_records(node: &NodeHandle, id: JobId) -> Result<(GroupRecord, Option<JobRecord>), ApiError> {
+    let began = Instant::now();
+    loop {
+        let (group, job) = stored_records(node, id).await?;
+        if !job.as_ref().is_some_and(|job| job.awaits_results(&group)) || began.elapsed() > RESULTS_WAIT {
+            return Ok((group, job));
+        }
+        tokio::time::sleep(RESULTS_CHECK_EVERY).await;
+    }
+}
+
+async fn stored_records(node: &NodeHandle, id: JobId) -> Result<(GroupRecord, Option<JobRecord>), ApiError> {
     let handle = node.clone();
     let records = blocking(move || Ok::<_, daemon::NodeError>((handle.group(id.group)?, handle.job(id)?)));
     let is_deleted = |job: &Option<JobRecord>| job.as_ref().is_some_and(|job| job.marks.deleted);

@@ -124,7 +124,15 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
 async fn usable(jobs: &Arc<Jobs>, job: JobId) -> Result<Source, StartFailure> {
     let (last, jobs) = (last_round(jobs, job).map_err(|_| NOT_YET)?, jobs.clone());
     wait_for(&jobs, Vec::from_iter((last != job).then_some(last)), true).await?;
-    let source = blocking(move || source(&jobs, last)).await.map_err(|_| NOT_YET)?;
+    let deadline = Instant::now() + RECORDS_WAIT;
+    let source = loop {
+        let jobs = jobs.clone();
+        match blocking(move || source(&jobs, last)).await.map_err(|_| NOT_YET)? {
+            Some(source) => break source,
+            None if Instant::now() >= deadline => return Err(NOT_YET),
+            None => tokio::time::sleep(RECORDS_CHECK_EVERY).await,
+        }
+    };
     source
         .problem
         .map_or(Ok(source), |why| Err(StartFailure::System(format!("it needs the results of job {job}, {why}"))))
@@ -143,10 +151,11 @@ fn last_round(jobs: &Jobs, mut job: JobId) -> Result<JobId, NodeError> {
     Ok(job)
 }
 
-/// Blocks.
-fn source(jobs: &Jobs, job: JobId) -> Result<Source, NodeError> {
+/// `None` while results are on their way. Blocks.
+fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
     let (group, mut source) = (jobs.group(job.group)?.unwrap_or_default(), Source::default());
     let mut single = Some(job);
+    let any_awaits = |all: &[(Member, JobRecord)]| all.iter().any(|(_, job)| job.awaits_results(&group));
     match group.submitted.as_ref().and_then(|it| Definition::of(&it.spec)) {
         sweep if job.member != Member::Only => {
             let params =
@@ -154,6 +163,7 @@ fn source(jobs: &Jobs, job: JobId) -> Result<Source, NodeError> {
             source.params = sweep.zip(jobs.job(job)?).and_then(params).map(|it| proto::sweep::spelling::json(&it));
         }
         Some(_) if !group.is_finished() => single = None,
+        Some(_) if any_awaits(&jobs.jobs_of(job.group, None, usize::MAX)?) => return Ok(None),
         Some(sweep) => {
             (single, source.params) = best_trial(&StoredSweeps(jobs.context.store.clone()), job.group, &sweep)?.unzip()
         }
@@ -170,7 +180,7 @@ fn source(jobs: &Jobs, job: JobId) -> Result<Source, NodeError> {
     } else if source.jobs.is_empty() && group.sweep_state == Some(JobState::Completed) {
         source.problem = Some("but no trial has logged the objective of that sweep; see fnode sweep show");
     }
-    Ok(source)
+    Ok((!any_awaits(&source.jobs)).then_some(source))
 }
 
 /// A job without outputs gives an empty directory, and each job of an array has its own.
