@@ -135,6 +135,13 @@ class EarlierAttempts(ContinuingCase):
         self.ended(stopped)
         self.assertEqual(sorted(changes.tree(self.get(stopped))), ["best.pt", "checkpoint/state", "worse.pt"])
 
+    def test_the_newest_output_is_still_the_newest(self):
+        self.start("a")
+        write = "for e in 9 10 11; do echo $e > best-$e.pt; touch -d @$((1700000000 + e)) best-$e.pt; done"
+        job = self.submit(f"[ -e $C/state ] && exec stat -c %Y best-*; {write}; echo 1 > $C/state; {MARK}; exit 1", "--retries", "1")
+        self.result(job)
+        self.assertEqual(self.lines(job), ["1700000010", "1700000011", "1700000009"])
+
     def test_a_paused_trial_keeps_its_files(self):
         self.start("a")
         epoch = 'echo $e | tee epoch.txt >> history; [ "$("$FNODE_BIN" sweep report $e $1)" = continue ] || exit 0'

@@ -22,6 +22,8 @@ const HISTORY: &str = ".fnode-history";
 pub const TRACK: &str = ".fnode-history/track";
 /// The times of the last writes, one for each entry of [`without_history`]. Frameworks find their newest save by them.
 pub const TIMES: &str = ".fnode-history/times";
+/// The same for each of the outputs beside the saves.
+pub const OUTPUT_TIMES: &str = ".fnode-history/output-times";
 /// The [`note`] with the paths of the saved files that are logs.
 pub const LOGS: &str = ".fnode-history/logs";
 /// The [`note`] with the files that higher ranks can remove.

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use exec::protocol::LOG_MODE;
 use proto::blob::{FileKind, os_path};
-use proto::checkpoint::files::{LOGS, TIMES, TRACK, read_note, saved_files, without_history};
+use proto::checkpoint::carried::CarriedFiles;
+use proto::checkpoint::files::{LOGS, OUTPUT_TIMES, TIMES, TRACK, read_note, saved_files, without_history};
 use proto::checkpoint::moves::ancestors;
 use proto::checkpoint::saves::SaveWatch;
 use proto::checkpoint::{INHERITED, known};
@@ -162,6 +163,10 @@ async fn restore_outputs(
     if outputs != Manifest::default() {
         let missing = StartFailure::BundleMissing(outputs.id());
         add_to_work(jobs, run, outputs, providers).await.map_err(|_| missing)??;
+        let (work, stored) = (work_dir(&jobs.context.home, run), CarriedFiles::of(checkpoint).outputs);
+        read_times(jobs, checkpoint, OUTPUT_TIMES)
+            .and_then(|times| times::apply(&work, &stored, &carried.outputs, &times))
+            .map_err(|error| system(&error))?;
     }
     earlier::note_restored(jobs, run, &carried).map_err(|error| system(&error))?;
     make_directory(jobs, run)
@@ -216,12 +221,14 @@ fn remove(dir: &Path) -> Result<(), StartFailure> {
     }
 }
 
-fn apply_times(jobs: &Jobs, run: &Run, manifest: &Manifest) -> std::io::Result<()> {
-    if let Some((content, size)) = bundle::file(manifest, TIMES) {
-        let times = jobs.context.blobs.read_small(content, size).map_err(std::io::Error::other)?;
-        times::apply(&checkpoint_dir(&jobs.context.home, run), &without_history(manifest), &times)?;
-    }
-    Ok(())
+fn apply_times(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -> std::io::Result<()> {
+    let saved = without_history(checkpoint);
+    times::apply(&checkpoint_dir(&jobs.context.home, run), &saved, &saved, &read_times(jobs, checkpoint, TIMES)?)
+}
+
+fn read_times(jobs: &Jobs, checkpoint: &Manifest, path: &str) -> std::io::Result<Vec<u8>> {
+    let Some((content, size)) = bundle::file(checkpoint, path) else { return Ok(Vec::new()) };
+    jobs.context.blobs.read_small(content, size).map_err(std::io::Error::other)
 }
 
 /// Starts the track file with the metrics in the checkpoint, and remembers what was restored. Blocks.

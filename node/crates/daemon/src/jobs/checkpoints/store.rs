@@ -8,8 +8,9 @@ use blobs::{Collecting, PackError};
 use job_files::JobDirectory;
 use proto::blob::FileKind;
 use proto::checkpoint::carried::CarriedFiles;
-use proto::checkpoint::files::{self, COMPLETE_MARKER, FREED, LOGS, STORED_MARKER, TIMES, TRACK};
+use proto::checkpoint::files::{self, COMPLETE_MARKER, FREED, LOGS, OUTPUT_TIMES, STORED_MARKER, TIMES, TRACK};
 use proto::checkpoint::known;
+use proto::checkpoint::parts::JoinedListing;
 use proto::checkpoint::saves::DirectoryListing;
 use proto::core_io::Run;
 use proto::job::BundleRef;
@@ -22,7 +23,9 @@ use crate::bundle::read_manifest;
 use crate::bundle::store_manifest;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, log_path, note_in_log, note_skipped, track_path};
+use crate::jobs::attempt::layout::{
+    attempt_dir, checkpoint_dir, log_path, note_in_log, note_skipped, track_path, work_dir,
+};
 use crate::jobs::tracks::{imports, tracking};
 use crate::spawn;
 use crate::spawn::lock;
@@ -235,6 +238,8 @@ pub(super) fn record(
     let mut history = carried(jobs, run, saving, goes_on.then(|| shown.total_bytes())).entries();
     history.files.extend(lost.map(|(_, file)| file.clone()));
     keep_present(jobs, &mut history);
+    let output_times = JobDirectory::open(&work_dir(&context.home, run))
+        .map(|dir| times::read(&dir, &CarriedFiles::of(&history).outputs, &JoinedListing::default()));
     history.files.extend([files::note(LOGS, saving.watch.logs()), files::note(FREED, &saving.parts.joined.freed)]);
     imports::before_checkpoint(jobs, run);
     let own = [
@@ -245,10 +250,11 @@ pub(super) fn record(
         let (content, size) = context.blobs.put_growing(&file)?;
         history.files.push(ManifestFile { path, kind: FileKind::File { content, size, executable: false } });
     }
-    if let Ok(times) = times {
+    for (path, times) in [(TIMES, times.ok()), (OUTPUT_TIMES, output_times.ok())] {
+        let Some(times) = times else { continue };
         let kind =
             FileKind::File { content: context.blobs.put_bytes(&times)?, size: times.len() as u64, executable: false };
-        history.files.push(ManifestFile { path: TIMES.to_owned(), kind });
+        history.files.push(ManifestFile { path: path.to_owned(), kind });
     }
     let manifest = store_manifest(&context.blobs, &files::merged(saved, &history))?.manifest;
     jobs.context.blobs.note_checkpoint(job, manifest);

@@ -24,10 +24,13 @@ pub(super) fn read(dir: &JobDirectory, files: &Manifest, joined: &JoinedListing)
     files.files.iter().flat_map(|file| unix_ns(&file.path).unwrap_or(0).to_le_bytes()).collect()
 }
 
-/// Sets the times of `files`, which this node has just unpacked into `dir`. A directory gets that of its newest file.
-pub(super) fn apply(dir: &Path, files: &Manifest, times: &[u8]) -> std::io::Result<()> {
+/// Sets the times of those `files` that this node has just `unpacked` into `dir`. A directory gets that of its newest file.
+pub(super) fn apply(dir: &Path, files: &Manifest, unpacked: &Manifest, times: &[u8]) -> std::io::Result<()> {
     let mut newest = BTreeMap::<&str, u64>::new();
     for (file, time) in files.files.iter().zip(times.as_chunks().0) {
+        if *time == [0; 8] || unpacked.get(&file.path) != Some(file) {
+            continue;
+        }
         let ends = file.path.match_indices('/').map(|(at, _)| at);
         let own = (!matches!(file.kind, FileKind::Link(_))).then_some(file.path.len());
         for end in ends.chain(own) {
