@@ -142,6 +142,13 @@ class EarlierAttempts(ContinuingCase):
         self.result(job)
         self.assertEqual(self.lines(job), ["1700000010", "1700000011", "1700000009"])
 
+    def test_submitted_files_that_were_moved_stay_where_they_are(self):
+        self.start("a")
+        for name in "123":
+            self.write(f"todo/{name}", name)
+        job = self.submit("mkdir -p done; set todo/*; cat $1 >> $C/all; mv $1 done; [ $# = 1 ]", "--retries", "2", "--checkpoint", "out")
+        self.assertEqual(self.result(job), {"out/all": "123", **{f"done/{name}": name for name in "123"}})
+
     def test_a_paused_trial_keeps_its_files(self):
         self.start("a")
         epoch = 'echo $e | tee epoch.txt >> history; [ "$("$FNODE_BIN" sweep report $e $1)" = continue ] || exit 0'

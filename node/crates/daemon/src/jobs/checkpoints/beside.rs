@@ -55,7 +55,10 @@ impl OtherOutputs {
         }
         outputs.files.retain(|file| submitted.get(&file.path) != Some(file));
         make_links_relative(&mut outputs, &path, "");
-        let known = submitted.files.iter().chain(&restored.files).map(|file| &file.path).chain(&restored.removed);
+        // Submitted files must come back if the checkpoint lacks what the job may have made of them.
+        let is_whole = run.spec.keep_outputs && !self.has_warned;
+        let removable = submitted.files.iter().filter(|file| is_whole || run.spec.options.is_saved(&file.path));
+        let known = removable.chain(&restored.files).map(|file| &file.path).chain(&restored.removed);
         let gone = known.filter(|path| outputs.get(path).is_none() && dir.metadata(&os_path(path)).is_err());
         outputs.removed = Vec::from_iter(gone.cloned().collect::<BTreeSet<_>>());
         self.stored.insert(outputs).clone()

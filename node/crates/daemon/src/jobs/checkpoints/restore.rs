@@ -156,10 +156,10 @@ async fn restore_outputs(
 ) -> Result<(), StartFailure> {
     let (carried, options) = (earlier::for_restore(jobs, run, checkpoint).await, &run.spec.options);
     let mut outputs = carried.outputs.clone();
-    // Other submitted files come back, because what the job has made of them may have been too large for the checkpoint.
-    outputs
-        .removed
-        .retain(|it| options.checkpoint_paths.is_some() && options.is_saved(it) && checkpoint.get(it).is_none());
+    outputs.removed.retain(|it| match options.is_saved(it) {
+        true => options.checkpoint_paths.is_some() && checkpoint.get(it).is_none(),
+        false => carried.outputs.get(it).is_none(),
+    });
     if outputs != Manifest::default() {
         let missing = StartFailure::BundleMissing(outputs.id());
         add_to_work(jobs, run, outputs, providers).await.map_err(|_| missing)??;
