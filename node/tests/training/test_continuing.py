@@ -192,6 +192,11 @@ class SeparateDirectories(ContinuingCase):
         files = self.result(self.submit(script, *TWO, "--checkpoint", "out"))
         self.assertEqual((files["best/0"], files["rank-1/out/1/1"]), ("1\n", "1\n"))
 
+    def test_an_artifact_of_a_higher_rank_gets_a_warning(self):
+        self.start("a", "b")
+        self.result(job := self.submit(ARTIFACT + "artifact part 1", *TWO))
+        self.assertEqual(["only the artifacts" in self.ok("logs", job, "--rank", rank) for rank in "01"], [False, True])
+
     def test_replaced_saves_are_freed_and_no_other_file_is_lost(self):
         self.start("a", "b")
         script = f"""R=$NODE_RANK; mkdir $C/other; echo $R | tee $C/same $C/other/$R

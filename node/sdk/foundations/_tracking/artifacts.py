@@ -51,6 +51,9 @@ def save_artifact(filepath: str, key: Optional[str] = None) -> None:
         raise IsADirectoryError(text.format(filepath))
     basename = os.path.basename(filepath)
     key = basename if key is None else str(key)
+    if "FNODE_NODES" in os.environ and os.environ.get("NODE_RANK", "0") != "0":
+        text = 'The job has only the artifacts of its first node; write "{}" into its directory to keep it as an output.'
+        _console.warning(text.format(key))
     previous = _artifacts.get(key)
     if previous is not None:
         _console.warning('Artifact "{}" already exists - overwriting.'.format(key))
