@@ -20,6 +20,7 @@ pub mod names;
 pub mod people;
 pub mod pipeline;
 pub mod pool;
+pub mod reuse;
 pub mod schedule;
 mod scheduling;
 pub mod service;

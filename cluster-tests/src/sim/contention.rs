@@ -42,6 +42,9 @@ pub(crate) fn add_options(spec: &mut GroupSpec, rng: &mut StdRng) {
         (spec.retries, spec.on_lost) = (1, OnLost::Rerun);
         Feature::Preemption.require(&mut spec.requirement, true);
     }
+    if spec.len() % 4 == 3 || spec.retries == 2 {
+        spec.edit_options(|options| options.cache = Some(true));
+    }
     if spec.len() > 1 && rng.random_bool(0.5) {
         spec.edit_options(|options| options.array_limit = Some(rng.random_range(1..4)));
     }
@@ -104,6 +107,14 @@ impl World {
         i16_preemption::check(host, with_spec(attempt.job), with_spec(for_job))?;
         self.halt(host, attempt);
         Ok(())
+    }
+
+    /// No job finds a result, and some wait for an equal one. All must still end, with their holds and limits.
+    pub(crate) fn screen(&mut self, host: usize, group: GroupId, attempts: &[AttemptId]) {
+        self.coverage.count("job looked for a result");
+        let must_run = attempts.iter().filter(|_| self.rng.random_bool(0.7)).map(|it| it.job.member).collect();
+        let (life, after) = (self.hosts[host].life, self.rng.random_range(50..200_000));
+        self.after(after, SimEvent::Feed { host, life, input: Box::new(Input::Screened { group, must_run }) });
     }
 
     /// The core has decided to start an attempt now.

@@ -69,6 +69,7 @@ impl World {
                 self.after(after, SimEvent::Feed { host, life, input });
             }
             Effect::LoadSweep { group, definition } => self.load_sweep(host, group, &definition),
+            Effect::Screen { group, attempts } => self.screen(host, group, &attempts),
             Effect::Reply { request, answer } => self.on_reply(host, request, answer)?,
             Effect::WakeAt(at) => {
                 let wake_us = self.hosts[host].clock.global_us(at).max(self.now_us + 1);

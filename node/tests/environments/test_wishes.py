@@ -40,6 +40,17 @@ class Wishes(ProjectCase):
                 entry.size = len(text)
                 archive.addfile(entry, io.BytesIO(text.encode()))
 
+    def test_a_job_is_reused_while_it_would_get_the_same_packages(self):
+        self.start("a", "uv")
+        for listed, later in (("tinya==1.0", "reused from"), ("tinya", "got 1.1")):
+            self.write({"requirements.txt": listed + "\n", "used.txt": ""})
+            self.assertNotIn("reused from", self.value("tinya", "--cache", "--files=used.txt"))
+            self.assertRegex(self.value("tinya", "--cache", "--files=used.txt"), "(?s)got 1.0.*reused from")
+            if listed == "tinya":
+                self.add_wheel("main", "tinya", "1.1")
+            self.lab.run("a", "env", "gc", "--older-than", "0s", "--yes")
+            self.assertIn(later, self.value("tinya", "--cache", "--files=used.txt"))
+
     def test_variables_reach_the_build_and_count_in_its_key(self):
         self.start("a", "uv")
         self.start("offline", "uv", UV_DEFAULT_INDEX=f"{self.url}/main/", PIP_NO_INDEX="1")

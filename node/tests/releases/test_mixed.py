@@ -65,6 +65,19 @@ class MixedClusters(unittest.TestCase):
         self.assertEqual(self.ended("new", "pipeline", "guarded")["counts"], {"completed": 1, "skipped": 1})
         self.assertFalse(mark.exists())
 
+    def test_an_older_node_gets_the_outputs_of_a_reused_job(self):
+        self.start("new", None)
+        self.start("old", "7bb5898")
+        submit = ["submit", "--cache", "--no-bundle", "--project=p", "--wait", "--", "sh", "-c", "echo made >out"]
+        first, second = (self.nodes.json("new", *submit) for _ in range(2))
+        self.assertEqual((first["node"]["name"], second["reused_from"]), ("new", first["id"]))
+        self.nodes.run("new", "job", "delete", first["id"], "--yes")
+        self.nodes.run("new", "gc")
+        self.nodes.run("old", "job", "get", second["id"], "--to", self.nodes.base / "got")
+        self.assertEqual((self.nodes.base / "got/out").read_text(), "made\n")
+        self.upgrade("old")
+        self.assertEqual(self.nodes.json("old", "job", "show", second["id"])["reused_from"], first["id"])
+
     def test_jobs_of_an_older_node_or_runner_cannot_be_entered(self):
         self.start("new", None)
         self.start("old", SECOND)

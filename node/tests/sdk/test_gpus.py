@@ -76,6 +76,16 @@ class Gpus(cases.Nodes):
         return job
 
     @tiers.gate
+    def test_a_reused_job_waits_for_no_card(self):
+        self.cards(1)
+        self.start(offers=1)
+        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "GPU-0")
+        busy = self.submit("--gpus", "1", script="sleep 1000")
+        until(lambda: self.job(busy)["state"] == "running")
+        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "GPU-0")
+        self.assertGreater(json.loads(self.fnode("usage", "--json"))["total"]["gpu_hours_saved"], 0)
+        self.assertEqual(self.cuda("--cache"), "")
+
     def test_jobs_get_the_cards_that_they_ask_for(self):
         self.machine.nvidia("GPU-d", bus=1, name="NVIDIA L4", total=24 * GIB)
         self.machine.nvidia("GPU-c", bus=2, switch="0000:00:02.0")

@@ -25,6 +25,7 @@ SETS = [
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
     "--packages=extras/pyproject.toml --extra=gpu --build-env=FORCE_CUDA=1",
+    "--cache --files=*.txt",
 ]
 COMMAND = ["echo", "$PORT"]
 # What a job shows of its options, in the fields that it had before `options`.
@@ -219,7 +220,7 @@ class Options(unittest.TestCase):
             words = [word for word in words if word != "."]
             return pipeline, self.json("pipeline", "retry", pipeline, "--from=only", *words)["steps"][0]["job"]["id"]
 
-        sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env")
+        sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env files")
         self.check_changes(sets, lambda words: self.pipeline(words)["id"], retry, "after", ["--fresh"])
 
     def test_schedules(self):
@@ -237,7 +238,7 @@ class Options(unittest.TestCase):
             self.check(self.python(code, words), words)
 
     LASTING = """name nodes processes engine shared-directory hang-timeout preemptible outside interruptible pool array after timeout signal
-        retries on-lost checkpoint no-outputs no-capture archive warm input"""
+        retries on-lost checkpoint no-outputs no-capture archive warm input cache files"""
 
     def test_services(self):
         def start(words):
@@ -277,7 +278,7 @@ class Options(unittest.TestCase):
             self.check(start(name, UNRELATED), [*words, UNRELATED], own)
 
     def test_shells(self):
-        refuses = "nodes processes engine shared-directory hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint warm"
+        refuses = "nodes processes engine shared-directory hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint warm cache"
         for words in self.taken("shell", refuses=refuses):
             command = self.lab.command("a", "shell", *self.files(words), *words)
             with subprocess.Popen(command, cwd=self.ada.home / "p", stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as shell:

@@ -215,7 +215,7 @@ impl Core {
     /// Makes sure that a second node copies the files of a finished job, or the newest checkpoint of a running one.
     /// `record` must not be in the view yet.
     fn replicate_artifacts(&mut self, now: Now, job: JobId, record: &JobRecord, out: &mut Out) {
-        if self.view.has_outcome(job) || !is_recent(now, record) {
+        if self.view.has_outcome(job) || !is_recent(now, record) || crate::reuse::origin(record).is_some() {
             return;
         }
         let known = self.view.groups.get(&job.group).and_then(|live| live.jobs.get(&job.member));

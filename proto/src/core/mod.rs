@@ -396,6 +396,7 @@ impl Core {
             Input::SweepLoaded { group, history } => {
                 self.coordinator.on_sweep_loaded(now, group, *history, &self.view, out);
             }
+            Input::Screened { group, must_run } => self.coordinator.on_screened(now, group, &must_run, &self.view),
             Input::Adopted { attempts } => self.worker.on_adopted(now, attempts, &self.view, out),
             Input::Started { attempt, started_unix_ms } => {
                 self.worker.on_started(now, attempt, started_unix_ms);

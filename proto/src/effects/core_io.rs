@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::capacity::{Capacity, Reservation};
 use crate::entry::{Position, VerifiedEntry};
 use crate::event::{AttemptFinished, Event, JobOutcome, LogRef};
-use crate::id::{AttemptId, GroupId, JobId, NodeId};
+use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::job::{BundleRef, Ending, GroupSpec, StartFailure};
 use crate::log::EntryRange;
 use crate::message::{Accepting, Message};
@@ -109,6 +109,8 @@ pub enum Input {
     },
     /// The result of an [`Effect::LoadSweep`].
     SweepLoaded { group: GroupId, history: Box<SweepHistory> },
+    /// The result of an [`Effect::Screen`]. It is repeated for the other jobs until they have ended.
+    Screened { group: GroupId, must_run: Vec<Member> },
     /// The runner reported its attempts. This happens once after the start. Until then, no offer is accepted.
     Adopted {
         /// Attempts whose process is running, and attempts whose end was not reported yet.
@@ -244,6 +246,8 @@ pub enum Effect {
     LookUp(JobId),
     /// Call [`SweepHistory::read`], then report [`Input::SweepLoaded`]. The effect is repeated if there is no result.
     LoadSweep { group: GroupId, definition: Box<Definition> },
+    /// Write the end of each attempt that can reuse an equal job, then report [`Input::Screened`].
+    Screen { group: GroupId, attempts: Vec<AttemptId> },
     /// Answer a request of a local user.
     Reply { request: RequestId, answer: Reply },
     /// Report [`Input::Tick`] at this time or earlier.

@@ -86,6 +86,10 @@ features! {
     EarlierJobs: "earlier-jobs", "the inputs or the checkpoints of this job",
     PersonalSecrets: "personal-secrets", "personal secrets",
     SharedDirectory: "shared-directory", "--shared-directory",
+    Reuse: "reuse", "--cache and --files",
+    /// It reads the metrics of a reused job from its origin.
+    ReusedValues: "reused-values", "the metrics of reused jobs",
+    Hub: "hub-models", "models of the Hub",
 }
 
 impl Feature {

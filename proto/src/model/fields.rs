@@ -24,6 +24,21 @@ pub const ROUND_CAUSE: FieldTag<(crate::AttemptId, String)> = FieldTag(28, Phant
 /// A rule has removed copies of the files of the job, at this time in milliseconds since 1970.
 pub const EXPIRED: FieldTag<u64> = FieldTag(29, PhantomData);
 
+/// The parts of a [`crate::reuse::JobKey`].
+pub(crate) const REUSE_KEY: FieldTag<BTreeMap<String, [u8; 16]>> = FieldTag(30, PhantomData);
+
+/// A [`crate::reuse::ReuseStage`]: a big-endian revision, whether the job runs, the job that it waits for, and a reason.
+pub(crate) const REUSE_NOTE: FieldTag<([u8; 4], bool, Option<crate::JobId>, String)> = FieldTag(31, PhantomData);
+
+/// See [`crate::reuse::origin`].
+pub(crate) const REUSED: FieldTag<(crate::JobId, u64)> = FieldTag(32, PhantomData);
+
+/// An attempt, and a hash of the packages in each Python environment that it had.
+pub const INSTALLED: FieldTag<(crate::AttemptId, BTreeMap<String, String>)> = FieldTag(33, PhantomData);
+
+/// Why no job may reuse this one. It continues a sentence about the job.
+pub const UNREUSABLE: FieldTag<String> = FieldTag(34, PhantomData);
+
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedFields(BTreeMap<u16, Vec<u8>>);

@@ -96,6 +96,12 @@ options! {
     step: Plan => EarlierJobs,
     /// Earlier groups, the newest first. Each job continues from the checkpoint that its index has there.
     continues: Vec<GroupId> => EarlierJobs,
+    /// Equal jobs may reuse its results. If it is true, the job also reuses theirs.
+    cache: bool => Reuse,
+    /// The other users whose results it takes, as the node that accepted it is set up. `None`: all.
+    cache_trust: BTreeSet<String> => Reuse,
+    /// The patterns that have chosen the files of its bundle.
+    files: BTreeSet<String> => Reuse,
 }
 
 /// The variable of a secret, and the user of a personal one. Such a secret is called `VARIABLE@USER`.

@@ -17,6 +17,8 @@ const MEASURED_MIN_MS: u64 = 1_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ResourceHours {
     pub reserved: f64,
+    /// What reused jobs would have reserved.
+    pub saved: f64,
     /// The part of `reserved` for which the use is known.
     measured: f64,
     used: f64,
@@ -31,7 +33,12 @@ pub struct JobHours {
 impl ResourceHours {
     fn new(reserved: f64, used_share: Option<f64>) -> Self {
         let known = used_share.filter(|share| share.is_finite());
-        Self { reserved, measured: known.map_or(0.0, |_| reserved), used: known.map_or(0.0, |share| share * reserved) }
+        Self {
+            reserved,
+            saved: 0.0,
+            measured: known.map_or(0.0, |_| reserved),
+            used: known.map_or(0.0, |share| share * reserved),
+        }
     }
 
     /// The part of the reserved hours that was really used. `None` if nothing was measured.
@@ -45,6 +52,7 @@ impl JobHours {
     pub fn add(&mut self, other: Self) {
         for (sum, more) in [(&mut self.cpu, other.cpu), (&mut self.gpu, other.gpu)] {
             sum.reserved += more.reserved;
+            sum.saved += more.saved;
             sum.measured += more.measured;
             sum.used += more.used;
         }
@@ -55,6 +63,15 @@ impl JobHours {
 #[must_use]
 pub fn week_of(unix_ms: u64) -> u64 {
     unix_ms.saturating_sub(unix_ms.saturating_add(MONDAY_SHIFT_MS) % WEEK_MS)
+}
+
+/// The hours that a job has saved because it has reused another one, with the start of their week.
+#[must_use]
+pub fn saved_hours(spec: &GroupSpec, job: &crate::record::JobRecord) -> Option<(u64, JobHours)> {
+    let hours = crate::reuse::origin(job)?.1 as f64 / HOUR_MS as f64;
+    let saved = |milli: f64| ResourceHours { saved: hours * milli / 1e3, ..ResourceHours::default() };
+    let (cpu, gpu) = (saved(spec.requirement.cpu_milli.into()), saved(spec.requirement.gpu_milli() as f64));
+    Some((week_of(job.outcome.as_ref()?.hlc.unix_ms), JobHours { cpu, gpu }))
 }
 
 /// The hours of an attempt between `since_unix_ms` and now, with the start of each week.

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use crate::assignment::Assignment;
 use crate::id::Member;
 use crate::members::MemberSet;
+use crate::time::Timestamp;
 
 /// What the coordinator is doing with a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,18 @@ pub(crate) struct JobTable {
     decided: MemberSet,
     /// The highest number of an attempt that was taken back. The log may not contain such an attempt.
     used_numbers: BTreeMap<Member, u32>,
+    pub(crate) screen: Option<Box<Screen>>,
+}
+
+/// The waiting jobs that may still find the result of an equal job. See `coordinator/screening.rs`.
+#[derive(Debug, Default)]
+pub(crate) struct Screen {
+    pub(crate) held: MemberSet,
+    pub(crate) unasked: MemberSet,
+    /// Until this time, a question is open.
+    pub(crate) answer_due: Timestamp,
+    /// When all held jobs are due again.
+    pub(crate) again_at: Timestamp,
 }
 
 impl JobTable {
@@ -43,12 +56,16 @@ impl JobTable {
         Self { queued, ..Self::default() }
     }
 
+    pub(crate) fn screened(held: MemberSet) -> Self {
+        Self { screen: Some(Box::new(Screen { held, ..Screen::default() })), ..Self::default() }
+    }
+
     pub(crate) fn phase(&self, member: Member) -> JobPhase {
         if self.decided.contains(member) {
             JobPhase::Decided
         } else if self.assignments.contains_key(&member) {
             JobPhase::Assigned
-        } else if self.queued.contains(member) {
+        } else if self.queued.contains(member) || self.is_screened(member) {
             JobPhase::Queued
         } else {
             JobPhase::Idle
@@ -82,16 +99,43 @@ impl JobTable {
 
     /// Queues an idle job. Returns false, and changes nothing, if the job is in another phase.
     pub(crate) fn enqueue(&mut self, member: Member) -> bool {
-        self.phase(member) == JobPhase::Idle && self.queued.insert(member)
+        self.phase(member) == JobPhase::Idle
+            && match &mut self.screen {
+                Some(screen) => screen.held.insert(member) && screen.unasked.insert(member),
+                None => self.queued.insert(member),
+            }
     }
 
     /// Takes a job out of the queue.
     pub(crate) fn dequeue(&mut self, member: Member) {
         self.queued.remove(member);
+        if let Some(screen) = &mut self.screen {
+            screen.held.remove(member);
+            screen.unasked.remove(member);
+        }
+    }
+
+    /// Lets a job be offered that was held back for the search of its result.
+    pub(crate) fn let_run(&mut self, member: Member) {
+        if self.is_screened(member) {
+            self.dequeue(member);
+            self.queued.insert(member);
+        }
+    }
+
+    /// Holds no job back any more.
+    pub(crate) fn end_screening(&mut self) {
+        if let Some(screen) = self.screen.take() {
+            self.queued = self.queued.iter().chain(screen.held.iter()).collect();
+        }
+    }
+
+    fn is_screened(&self, member: Member) -> bool {
+        self.screen.as_ref().is_some_and(|screen| screen.held.contains(member))
     }
 
     pub(crate) fn assign(&mut self, member: Member, assignment: Assignment) {
-        self.queued.remove(member);
+        self.dequeue(member);
         self.assignments.insert(member, assignment);
     }
 
@@ -109,13 +153,13 @@ impl JobTable {
 
     /// Notes that the job has an outcome. Returns false if it had one before.
     pub(crate) fn decide(&mut self, member: Member) -> bool {
-        self.queued.remove(member);
+        self.dequeue(member);
         self.decided.insert(member)
     }
 
     /// Forgets a job whose outcome is in the log. Returns an assignment that must be cancelled.
     pub(crate) fn settle(&mut self, member: Member) -> Option<Assignment> {
-        self.queued.remove(member);
+        self.dequeue(member);
         self.decided.remove(member);
         self.used_numbers.remove(&member);
         self.assignments.remove(&member)

@@ -75,7 +75,7 @@ impl TrialPlan {
         plan_text(spec)?.value()
     }
 
-    pub(crate) fn write_to(&self, spec: &mut GroupSpec) {
+    pub fn write_to(&self, spec: &mut GroupSpec) {
         if let JobRole::Sweep { plan, .. } = &mut spec.role {
             *plan = Some(JsonText::new(self));
         }

@@ -29,6 +29,7 @@ pub mod ending;
 pub mod environment;
 pub mod error;
 pub mod explain;
+pub mod forecast;
 pub mod image;
 pub mod job;
 pub mod journal;

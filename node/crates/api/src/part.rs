@@ -59,6 +59,7 @@ impl PartRequest {
         part.edit_options(|it| (it.checkpoint, it.checkpoint_paths, it.warning, it.resume) = (None, None, None, None));
         part.edit_options(|options| (options.array_limit, options.nodes, options.hang_s) = (None, None, None));
         part.edit_options(|options| (options.processes, options.engine, options.shared_directory) = (None, None, None));
+        part.edit_options(|options| (options.cache, options.cache_trust) = (None, None));
         part.env.extend(self.env.clone());
         let bytes: usize = part.variables().iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > SPEC_BYTES_MAX {

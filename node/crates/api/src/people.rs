@@ -179,6 +179,11 @@ pub struct UsageRow {
     pub cpu_hours: f64,
     /// The used part of the reserved CPU time. It is above 1 if jobs used more CPUs than they asked for.
     pub cpu_used: Option<f64>,
+    /// The hours that reused jobs would have needed.
+    #[serde(default)]
+    pub gpu_hours_saved: f64,
+    #[serde(default)]
+    pub cpu_hours_saved: f64,
 }
 
 /// `POST /tokens`.

@@ -102,6 +102,9 @@ impl Changes {
             if let Some(change) = change_of(key, record) {
                 let _ = self.all.send(change);
             }
+            if is_deleted_origin(record) {
+                *lock(&self.jobs) = None;
+            }
             match (key, record) {
                 (RecordKey::Job(job), Record::Job(_)) => self.note_job(*job),
                 (RecordKey::Trial(_), _) => self.trials.send_replace(()),
@@ -174,6 +177,15 @@ impl Changes {
             // Sending fails if nobody listens.
             let _ = self.transitions.send(transition);
         }
+    }
+}
+
+/// Whether other jobs may have shown the values of this record until now.
+fn is_deleted_origin(record: &Record) -> bool {
+    match record {
+        Record::Group(group) => group.marks.deleted && group.submitted.iter().any(|it| it.spec.options.cache.is_some()),
+        Record::Job(job) => job.marks.deleted && proto::reuse::JobKey::of(job).is_some(),
+        _ => false,
     }
 }
 

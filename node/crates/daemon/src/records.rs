@@ -1,5 +1,5 @@
 //! Reads records exactly as the log has them. `jobs/records.rs` adds what users see in addition: the latest metrics of
-//! running jobs, and the state of client runs.
+//! running jobs, and the state of client runs. Only a reused job gets more here: what its origin lends to it.
 
 use proto::people::PEOPLE;
 use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
@@ -83,10 +83,36 @@ impl Context {
     /// `None` if there are no events about the job yet.
     pub(crate) fn job(&self, job: JobId) -> Result<Option<JobRecord>, NodeError> {
         match self.store.record(&RecordKey::Job(job))? {
-            Some(Record::Job(record)) => Ok(Some(record)),
+            Some(Record::Job(mut record)) => {
+                add_lent(&self.store, &mut record)?;
+                Ok(Some(record))
+            }
             _ => Ok(None),
         }
     }
+}
+
+/// Gives a reused job the log and the values of its origin, unless that was deleted.
+pub(crate) fn add_lent(store: &Store, record: &mut JobRecord) -> Result<(), StoreError> {
+    if let Some((origin, _)) = proto::reuse::origin(record)
+        && let Some(Record::Group(group)) = store.record(&RecordKey::Group(origin.group))?
+        && let Some(Record::Job(theirs)) = store.record(&RecordKey::Job(origin))?
+        && !(group.marks.deleted || theirs.marks.deleted)
+    {
+        proto::reuse::lend(record, &theirs);
+    }
+    Ok(())
+}
+
+pub(crate) fn jobs_of(
+    store: &Store,
+    group: GroupId,
+    after: Option<Member>,
+    max: usize,
+) -> Result<Vec<(Member, JobRecord)>, StoreError> {
+    let mut jobs = store.jobs_of(group, after, max)?;
+    jobs.iter_mut().try_for_each(|(_, record)| add_lent(store, record))?;
+    Ok(jobs)
 }
 
 /// Calls `visit` for each job of a group that has a record.
@@ -95,7 +121,7 @@ pub(crate) fn for_each_job(
     group: GroupId,
     mut visit: impl FnMut(JobId, &JobRecord),
 ) -> Result<(), NodeError> {
-    visit_all(|after, max| store.jobs_of(group, after, max), &mut |member, job| visit(JobId { group, member }, &job))
+    visit_all(|after, max| jobs_of(store, group, after, max), &mut |member, job| visit(JobId { group, member }, &job))
 }
 
 /// Calls `visit` for each group, or for each unfinished one, the newest first. This includes deleted groups and parts.
@@ -124,7 +150,7 @@ impl TrialSource for StoredSweeps {
     }
 
     fn visit_jobs(&self, group: GroupId, visit: &mut dyn FnMut(Member, JobRecord)) -> Result<(), NodeError> {
-        visit_all(|after, max| self.0.jobs_of(group, after, max), visit)
+        visit_all(|after, max| jobs_of(&self.0, group, after, max), visit)
     }
 
     fn visit_trials(&self, group: GroupId, visit: &mut dyn FnMut(Member, TrialRecord)) -> Result<(), NodeError> {

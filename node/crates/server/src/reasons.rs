@@ -7,6 +7,7 @@ use daemon::{NodeError, NodeHandle, StorageNotices, ViewSnapshot};
 use proto::explain::Explanation;
 use proto::job::OnLost;
 use proto::record::{GroupRecord, JobRecord};
+use proto::reuse::ReuseStage;
 use proto::{JobId, Member, NodeId};
 
 use crate::auth::blocking::blocking;
@@ -106,11 +107,15 @@ pub(crate) fn held_back(
     }
 }
 
-/// The part of [`held_back`] that a hold or the limit of an array explains.
+/// The part of [`held_back`] that a hold, an equal job or the limit of an array explains.
 pub(crate) fn held_back_by_user(id: JobId, group: &GroupRecord, job: Option<&JobRecord>) -> Option<(String, String)> {
     if group.is_on_hold(job) {
         let held = if group.is_on_hold(None) { JobId::only(id.group) } else { id };
         return Some(("it is on hold".to_owned(), format!("release it: fnode job release {held}")));
+    }
+    if let Some((ReuseStage::WaitsFor(twin), _)) = job.and_then(ReuseStage::of) {
+        let help = "it takes that result, and runs only if that job does not succeed".to_owned();
+        return Some((format!("it waits for the equal job {twin}"), help));
     }
     let limit = group.array_limit().filter(|&limit| group.tally.running >= limit)?;
     let help = format!("to change that: fnode job edit {} --array-limit N", id.group);

@@ -250,7 +250,11 @@ pub fn described_routes() -> Vec<Route> {
         .chain(version_routes())
         .chain(workspace_routes())
         .chain(session_routes())
-        .chain(environment_routes().into_iter().chain([crate::lookup::parts::route()]))
+        .chain(
+            environment_routes()
+                .into_iter()
+                .chain([crate::lookup::parts::route(), crate::handlers::forecasts::route()]),
+        )
         .chain(image_routes().into_iter().chain(crate::handlers::storage::routes()))
         .chain(crate::laptops::routes().into_iter().chain(crate::pools::routes()))
         .chain(atlas_routes())

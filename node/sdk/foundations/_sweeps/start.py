@@ -133,6 +133,8 @@ def sweep(
     check_not_recursive()
     script.note_submission()
     is_command, command = not callable(target), _command(target)
+    # The trials of a function use the cache of functions.
+    options["cache"] = cache if is_command else None
     if reuse and (is_command or isinstance(target, Stage) or not warm or cache or image):
         raise ConfigurationError("reuse=True needs a function, and does not work with warm=False, cache=True or image")
     encoder = SpaceEncoder(search == "grid", allows_objects=not is_command)

@@ -96,7 +96,7 @@ pub(crate) struct PipelineRunArgs {
     /// Directory that the paths in the file are relative to [default: the file's directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// Check the file and show the steps, but submit nothing
+    /// Check the file and show the steps, but submit nothing. With the cache, also say what would run
     #[arg(long, conflicts_with_all = ["watch", "wait"])]
     pub(crate) dry_run: bool,
     #[command(flatten)]

@@ -15,6 +15,7 @@ EXAMPLES:
   fnode submit --gpus 1 --memory 16GiB --follow ~/mnist -- python train.py
   fnode submit --nodes 2 --gpus 4 --shared-directory -- torchrun train.py
   fnode submit --follow --sbatch train.sh --epochs 10
+  fnode submit --cache --files prepare.py --dataset images -- python prepare.py
   fnode submit --image pytorch/pytorch --gpus 1 -- python train.py
   fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
@@ -32,8 +33,8 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "SCRIPT", num_args = 1.., allow_hyphen_values = true,
           conflicts_with = "command")]
     pub(crate) sbatch: Vec<String>,
-    /// Only print the options that the headers of --sbatch mean, and submit nothing
-    #[arg(long, requires = "sbatch", conflicts_with = "command")]
+    /// Submit nothing. Say whether --cache would reuse a job, or which options the headers of --sbatch mean
+    #[arg(long)]
     pub(crate) dry_run: bool,
 
     #[command(flatten)]

@@ -120,7 +120,7 @@ pub(crate) struct SweepStartArgs {
     /// Seed for choosing the parameters of trials [default: `seed` in the file, else 0]
     #[arg(long, value_name = "N")]
     pub(crate) seed: Option<u64>,
-    /// Only check the file, and show the number of trials and the first ones. This needs no node
+    /// Only check the file, and show the number of trials and the first ones. Only with the cache does this need a node
     #[arg(long, conflicts_with_all = ["watch", "wait"])]
     pub(crate) dry_run: bool,
 

@@ -28,6 +28,8 @@ fn text(report: &UsageReport, by: &[String]) -> String {
             percent(row.gpu_used),
             format!("{:.2}", row.cpu_hours),
             percent(row.cpu_used),
+            format!("{:.2}", row.gpu_hours_saved),
+            format!("{:.2}", row.cpu_hours_saved),
         ];
         names.into_iter().map(Cell::new).chain(numbers.map(Cell::new)).collect()
     };
@@ -40,7 +42,10 @@ fn text(report: &UsageReport, by: &[String]) -> String {
         cells(names.collect(), row)
     });
     let total = cells((0..by.len()).map(|at| if at == 0 { "total" } else { "" }).collect(), &report.total);
-    let titles: Vec<&str> =
-        by.iter().map(String::as_str).chain(["gpu hours", "gpu used", "cpu hours", "cpu used"]).collect();
+    let titles: Vec<&str> = by
+        .iter()
+        .map(String::as_str)
+        .chain(["gpu hours", "gpu used", "cpu hours", "cpu used", "gpu hours saved", "cpu hours saved"])
+        .collect();
     table(&titles, rows.chain([total]))
 }

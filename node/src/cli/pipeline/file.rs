@@ -53,7 +53,7 @@ impl PipelineFile {
 
     fn of(path: &Path, mut content: Map, choices: &Choices<'_>) -> Result<Self, Mistake> {
         content.entries.retain(|entry| !entry.is_extension());
-        let keys = ["name", "project", "description", "params", "defaults", "steps"];
+        let keys = ["name", "project", "description", "params", "cache", "defaults", "steps"];
         if let Some(entry) = content.entries.iter().find(|entry| !keys.contains(&entry.key.as_str())) {
             return Err(Mistake::new(entry, &format!("this key is not known; use {}", keys.join(", "))));
         }
@@ -68,6 +68,7 @@ impl PipelineFile {
         let dir: PathBuf = choices.dir.or(path.parent()).unwrap_or(Path::new(".")).to_owned();
         let (name, project) = names(&content, choices, &path, &dir)?;
         let defaults = content.get("defaults").map(entries).transpose()?.unwrap_or_default();
+        let defaults = &content.get("cache").into_iter().chain(defaults).cloned().collect::<Vec<_>>();
         if let Some(entry) = defaults.iter().find(|entry| GRAPH_KEYS.contains(&entry.key.as_str())) {
             return Err(Mistake::new(entry, "this cannot be a default; move it into a step"));
         }

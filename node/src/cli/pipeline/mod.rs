@@ -77,7 +77,13 @@ async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Res
     let file =
         PipelineFile::read(&args.file, &Choices { params: &args.params, name, project, dir, ..Choices::default() })?;
     if args.dry_run {
-        return output.finish(&file.request, |_| show::preview_text(&file));
+        let (preview, text) = (file.request.clone(), show::preview_text(&file));
+        if preview.definition.steps.iter().all(|step| !step.job.cache) {
+            return output.finish(&preview, |_| text.clone());
+        }
+        let pipeline = Some(send_files(&mut client, file, output.is_json()).await?);
+        let request = api::forecast::ForecastRequest { pipeline, ..Default::default() };
+        return super::submit::forecast::finish(client, &request, (preview, text), output).await;
     }
     let request = send_files(&mut client, file, output.is_json()).await?;
     let mut repeats = 0;

@@ -15,9 +15,7 @@ use exec::inventory::command::{self, OUTPUT_MAX};
 
 /// Maximum time to wait for git.
 const GIT_MAX: Duration = Duration::from_secs(1);
-/// Path of the uncommitted changes in the bundle. As a part of the bundle, they are copied and deleted together with
-/// the code.
-pub(crate) const DIFF_FILE: &str = ".fnode.diff";
+pub(crate) use proto::reuse::DIFF_FILE;
 
 /// The information from git.
 #[derive(Debug, Default)]

@@ -6,6 +6,7 @@ pub(crate) mod bundle;
 pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
 pub(crate) mod files;
+pub(crate) mod forecast;
 mod launchers;
 pub(crate) mod sbatch;
 pub(crate) mod slips;
@@ -212,7 +213,10 @@ async fn finish(
 }
 
 pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
-    if !args.sbatch.is_empty() || args.dry_run {
+    if args.dry_run && args.sbatch.is_empty() {
+        return Err(CliError::usage("only fnode submit on a node makes a dry run", "leave out --dry-run"));
+    }
+    if !args.sbatch.is_empty() {
         let what = "only a job, a step or a schedule that is submitted on a node can be a batch script";
         return Err(CliError::usage(what, "submit it there, or give a command instead of --sbatch"));
     }

@@ -29,11 +29,15 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     let (command, options) = (args.command.clone(), file.options.clone().then(&args.options));
     let mut submission = SubmitArgs { dir: Some(args.dir.clone()), command, options, ..SubmitArgs::default() };
     let (definition, preview) = checked(&file, &mut submission, if args.dry_run { SAMPLES } else { 1 })?;
-    if args.dry_run {
+    if args.dry_run && submission.options.value("cache").is_none() {
         submit::request(&submission)?.check().map_err(CliError::Refused)?;
         return output.finish(&preview, preview_text);
     }
     let (job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
+    if args.dry_run {
+        let request = api::forecast::ForecastRequest { job: Some(job), sweep: Some(definition), pipeline: None };
+        return submit::forecast::finish(client, &request, (&preview, preview_text(&preview)), output).await;
+    }
     let request = SweepRequest { job, definition };
     let response = submit::post(&mut client, "/sweeps", &request, &request.job.id).await?;
     let submitted = submit::submitted(response, sent.as_ref());

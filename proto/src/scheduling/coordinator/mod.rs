@@ -11,6 +11,7 @@
 mod gathering;
 mod placing;
 mod recount;
+mod screening;
 mod sharing;
 mod sweeps;
 
@@ -71,6 +72,8 @@ pub(crate) struct Coordinator {
     /// Groups that are rounds of sweeps, and those of them whose controllers must act in this step.
     sweeps: BTreeSet<GroupId>,
     changed_sweeps: BTreeSet<GroupId>,
+    /// Groups with jobs that could start, but may still find the result of an equal job.
+    screening: BTreeSet<GroupId>,
     /// Groups that currently no node with free resources can prepare, and when to try them again.
     parked: BTreeMap<GroupId, Timestamp>,
     /// When a node was last connected. It may have files that were missing.
@@ -201,6 +204,8 @@ impl Coordinator {
         put(&mut self.active, state.is_some_and(GroupState::is_active));
         put(&mut self.followers, state.is_some_and(GroupState::follows_others));
         put(&mut self.sweeps, state.is_some_and(|state| state.sweep.is_some()));
+        let screen = state.filter(|state| state.is_open()).and_then(|state| state.jobs.screen.as_ref());
+        put(&mut self.screening, screen.is_some_and(|screen| !screen.held.is_empty()));
         if state.is_none() {
             self.parked.remove(&group);
             self.changed_sweeps.remove(&group);
@@ -400,6 +405,7 @@ impl Coordinator {
             self.place(now, planned, view, out);
         }
         if placing || ticked {
+            self.screen(now, view, out);
             self.announce(now, view, out);
         }
     }

@@ -98,6 +98,21 @@ fn a_workspace_waits_for_its_node_while_that_starts_again() {
 }
 
 #[test]
+fn a_job_with_the_cache_is_offered_only_after_the_search_for_its_result() {
+    let (mut view, mut cached) = (paused(&[TWO]), spec(1_000));
+    cached.options.cache = Some(true);
+    let mut coordinator = leading(&mut view, cached.clone());
+    let asks =
+        Did { effects: vec![Effect::Screen { group: group(7), attempts: vec![attempt(7, 1, 1)] }], ..Did::NOTHING };
+    assert_eq!(work(&mut coordinator, at(0), &view), asks);
+    coordinator.on_screened(at(1), group(7), &[], &view);
+    assert_eq!(work(&mut coordinator, at(1), &view), Did::NOTHING);
+    assert_eq!(did(|out| coordinator.work(at(501), true, Reservation::default, &view, out)), asks);
+    coordinator.on_screened(at(502), group(7), &[Member::Only], &view);
+    assert_eq!(work(&mut coordinator, at(502), &view), offers(TWO, 1, 1, &cached));
+}
+
+#[test]
 fn a_job_is_offered_to_a_node_with_room_until_it_replies() {
     let mut view = paused(&[TWO]);
     let mut coordinator = leading(&mut view, spec(1_000));

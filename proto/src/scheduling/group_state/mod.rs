@@ -137,7 +137,7 @@ impl GroupState {
         Self {
             claim,
             position: live.record.submitted.as_ref().map(|submitted| submitted.position),
-            jobs: JobTable::new(queue),
+            jobs: if spec.options.cache.is_some() { JobTable::screened(queue) } else { JobTable::new(queue) },
             rules: QueueRules::default(),
             closed: None,
             losing: BTreeSet::new(),
@@ -160,6 +160,7 @@ impl GroupState {
             return;
         }
         self.closed = Some(why);
+        self.jobs.end_screening();
         for (&member, _) in live.jobs.iter().filter(|(_, job)| live.record.is_on_hold(Some(job))) {
             if live.state(member) == JobState::Queued && spec.contains(member) {
                 self.jobs.enqueue(member);

@@ -85,6 +85,9 @@ pub struct JobLine {
     /// Id of the job that this job is a part of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
+    /// Id of the equal job whose results this one has. Absent if it has run itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reused_from: Option<String>,
     /// Program and arguments.
     pub command: Vec<String>,
     /// Node of the current or last attempt.

@@ -51,7 +51,7 @@ const NO_END: Refused = (
     "this work runs until it is stopped, and is replaced if it is lost; leave that out",
 );
 const NO_RESULTS: Refused =
-    ("checkpoint no-outputs no-capture archive warm", "it is for jobs that compute a result; leave it out");
+    ("checkpoint no-outputs no-capture archive warm cache files", "it is for jobs that compute a result; leave it out");
 const LASTING: Refused = ("input", "this work outlasts the outputs of a job; add them as a dataset or a model");
 const NAMED: Refused = ("name", "the name is the first argument; leave out the option");
 
@@ -61,7 +61,7 @@ pub const SHELL: Entrance = Entrance {
     refuses: &[
         ONE_NODE,
         (
-            "array retries on-lost preemptible outside interruptible pool checkpoint warm",
+            "array retries on-lost preemptible outside interruptible pool checkpoint warm cache",
             "a shell runs once, and cannot continue elsewhere; use fnode submit, and then fnode exec",
         ),
     ],
@@ -82,7 +82,7 @@ pub const PIPELINE_RETRY: Entrance = Entrance {
     refuses: &[
         SAME_WORK,
         (
-            "array no-outputs active-env",
+            "array no-outputs active-env files",
             "it changes the files of the steps; write it into the pipeline, and use --fresh",
         ),
     ],

@@ -204,6 +204,8 @@ options! {
         "secret" "NAME" => list!(secrets, values::secret_name, String::clone),
         /// Parameters for the job: a JSON file, or JSON text. The job can read them from a file
         "params" "FILE|JSON" => field!(params, text, String::clone),
+        /// Give the job only the files of DIR that match, for example train.py or src/; repeatable
+        "files" "PATTERN" => list!(files, file_pattern, String::clone),
         /// Run in an empty directory and send no files
         "no-bundle" => single!(
             |job, given| if given.is_some() { job.set_files(String::new(), None, None) },
@@ -262,6 +264,8 @@ options! {
         "after" "JOB[:TRIGGER]" => list!(after, values::after, |it| format!("{}:{}", it.job, word_text(&it.trigger))),
     }
     "Saving work" {
+        /// Reuse the results of a job with the same files, command, inputs and packages, and offer the own ones
+        "cache" => flag!(cache = true),
         /// Directory or file of the project in which the job saves, for example outputs, last.pt or . for all. It is copied to a
         /// second node after each save, and restored if the job runs again. Can be repeated [default: $FNODE_CHECKPOINT_DIR]
         "checkpoint" "PATH" => repeatable!(
@@ -281,4 +285,9 @@ options! {
 /// Whether the variable belongs to `--env`, and not to the node or to another option.
 fn is_users(name: &str, value: &str) -> bool {
     check_variable(name).is_ok() && name != crate::submit::CHOICES && (name, value) != (WARM_START, "1")
+}
+
+fn file_pattern(given: &str) -> Result<String, String> {
+    proto::version::Pattern::parse(given).map_err(|error| error.to_string())?;
+    if given.is_empty() { Err("it is empty; name a file or a directory".to_owned()) } else { Ok(given.to_owned()) }
 }

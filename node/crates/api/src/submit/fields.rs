@@ -6,6 +6,7 @@ use objects::{EndPoint, VARIABLES};
 use proto::ByteSize;
 use proto::job::IndexRanges;
 use proto::job_options::secret_parts;
+use proto::reuse::CACHE_MODE;
 
 use super::{
     AFTER_MAX, CPU_MILLI_MAX, GPU_MEMORY_MAX, GPUS_MAX, MEMORY_MAX, NAME_MAX, PRIORITY_MAX, RETRIES_MAX,
@@ -229,8 +230,6 @@ pub fn check_places(env: &BTreeMap<String, String>) -> Result<(), ErrorBody> {
     Ok(())
 }
 
-/// Variable with the cache mode of a job. Jobs that a job submits inherit it.
-pub const CACHE_MODE: &str = "FNODE_CACHE";
 /// The variable that requests a warm start, with the value `1`.
 pub const WARM_START: &str = "FNODE_WARM";
 /// Variables that users may set although their names begin with `FNODE_`. The Python package or the runner reads them.

@@ -28,13 +28,12 @@ use super::version::InputRequest;
 pub use choices::{ACTIVE_PACKAGES, CHOICES, Choices, Packages};
 pub use editing::EditRequest;
 use fields::check_python;
-pub use fields::{
-    CACHE_MODE, WARM_START, check_label, check_places, check_project, check_secret, check_variable, parse_array,
-};
+pub use fields::{WARM_START, check_label, check_places, check_project, check_secret, check_variable, parse_array};
 pub(crate) use fields::{check_command, check_text};
 pub use gpus::{check_gpu_model, check_gpu_vendor};
 pub use nodes::{EngineOption, NodeCountInfo, RankInfo};
 
+pub use proto::reuse::CACHE_MODE;
 pub use rerun::RerunRequest;
 pub use saving::{SignalInfo, signal_name};
 
@@ -189,6 +188,12 @@ pub struct SubmitRequest {
     /// Whether all nodes of the job must have one working directory.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shared_directory: bool,
+    /// Whether the job reuses the results of an equal one, and offers its own.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cache: bool,
+    /// Patterns of the files in the bundle that the job gets. Empty: all.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub files: BTreeSet<String>,
 }
 
 /// What happens to a job whose node is lost.
@@ -393,6 +398,8 @@ impl SubmitRequest {
             engine: options.engine.map(Into::into),
             hang_timeout_s: options.hang_s,
             shared_directory: options.shared_directory.is_some(),
+            cache: options.cache.is_some(),
+            files: options.files.clone().unwrap_or_default(),
         }
     }
 

@@ -86,6 +86,8 @@ impl SubmitRequest {
             return Err(ErrorBody::bad_input("--checkpoint names too many paths", "name a directory that has them"));
         }
         let mut options = JobOptions {
+            cache: self.cache.then_some(true),
+            files: Some(self.files.clone()).filter(|all| !all.is_empty()),
             grace_s: self.grace_s,
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
             extras: Some(self.extras.clone()).filter(|all| !all.is_empty()),

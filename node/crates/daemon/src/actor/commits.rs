@@ -48,9 +48,15 @@ impl LoopActor {
 
     pub(super) fn on_stored(&mut self, ticket: StoreTicket, result: Result<Committed, StoreError>) {
         match result {
-            Ok(committed) => {
+            Ok(mut committed) => {
                 self.state.commits.on_success(ticket);
                 self.note_changes(&committed.changed);
+                for (_, record) in &mut committed.changed {
+                    // A sweep learns from the objective of a reused trial.
+                    if let proto::record::Record::Job(job) = record {
+                        let _ = crate::records::add_lent(&self.context.store, job);
+                    }
+                }
                 // Changed records are reported as soon as they change. The ticket stays before the first batch that
                 // failed.
                 let ticket = self.state.commits.durable().unwrap_or(StoreTicket(0));

@@ -79,10 +79,20 @@ impl LoopActor {
                     loaded.into_iter().for_each(|input| drop(reports.send(TaskReport::Input(input))));
                 });
             }
+            Effect::Screen { group, attempts } => self.screen(group, attempts),
             Effect::Reply { request, answer } => self.reply(request, answer),
             Effect::WakeAt(at) => self.state.wake = Some(at),
             Effect::News(news) => self.on_news(&news),
         }
+    }
+
+    fn screen(&self, group: GroupId, attempts: Vec<proto::AttemptId>) {
+        let (jobs, reports) = (self.jobs.clone(), self.reports.0.clone());
+        spawn::task(async move {
+            let found = crate::jobs::reuse::screen(&jobs, group, attempts).await;
+            let found = found.inspect_err(|error| tracing::warn!(%group, %error, "cannot look for equal jobs yet"));
+            let _ = reports.send(TaskReport::Input(Input::Screened { group, must_run: found.unwrap_or_default() }));
+        });
     }
 
     fn send_entries(&self, to: NodeId, ranges: Vec<EntryRange>) {

@@ -120,7 +120,7 @@ impl OpenBackup<'_> {
         let mut item = BackupItem::new(job_label(JobId { group: *id, member: wanted }, first), Vec::new());
         item.paths.extend(code_of(first));
         for (id, group) in &rounds {
-            for (member, job) in self.store.jobs_of(*id, None, usize::MAX)? {
+            for (member, job) in crate::records::jobs_of(&self.store, *id, None, usize::MAX)? {
                 let dir = match member {
                     _ if member == wanted && job.marks.deleted => {
                         return Err(self.unknown(&format!("job {text:?}"), []));

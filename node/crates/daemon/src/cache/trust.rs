@@ -76,6 +76,18 @@ impl CacheTrust {
     }
 }
 
+impl super::Cache {
+    /// The users whose results all others take. `None`: everyone.
+    #[must_use]
+    pub fn trusted_users(&self) -> Option<BTreeSet<String>> {
+        match &self.trust {
+            CacheTrust::Everyone => None,
+            CacheTrust::SameUser => Some([].into()),
+            CacheTrust::Users(names) => Some(names.clone()),
+        }
+    }
+}
+
 impl FromStr for CacheTrust {
     type Err = String;
 

@@ -20,6 +20,7 @@ pub(crate) mod prepare;
 mod records;
 pub(crate) mod requests;
 pub mod results;
+pub(crate) mod reuse;
 pub(crate) mod rounds;
 pub mod running;
 pub(crate) mod storing;

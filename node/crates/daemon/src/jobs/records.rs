@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use proto::core_io::Run;
+use proto::event::Event;
+use proto::fields::{TaggedFields, UNREUSABLE};
 use proto::pipeline::is_skipped;
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, GroupSpec, JobId, JobRole, Member};
@@ -33,6 +35,14 @@ impl Jobs {
         edited.unwrap_or(run.spec.timeout_s)
     }
 
+    /// Notes that no job may reuse `job`. `why` continues a sentence about it.
+    pub(crate) async fn forbid_reuse(&self, job: JobId, why: String) -> Result<(), NodeError> {
+        if self.context.job(job)?.is_some_and(|it| matches!(it.fields.get(&UNREUSABLE), Ok(Some(_)))) {
+            return Ok(());
+        }
+        self.context.event_loop.write(Event::JobFields { job, fields: TaggedFields::of(&UNREUSABLE, &why) }).await
+    }
+
     /// Up to `limit` job records of a group, ordered by index, starting after `after`.
     pub fn jobs_of(
         &self,
@@ -42,6 +52,7 @@ impl Jobs {
     ) -> Result<Vec<(Member, JobRecord)>, NodeError> {
         let mut jobs = self.context.store.jobs_of(group, after, limit)?;
         for (member, record) in &mut jobs {
+            crate::records::add_lent(&self.context.store, record)?;
             self.present(JobId { group, member: *member }, record);
         }
         Ok(jobs)

@@ -307,6 +307,7 @@ pub(crate) fn bare_line(
                 reason.unwrap_or_else(|| "its condition is false, or a step that it needs did not succeed".to_owned());
         }
         line.ending = Some(ending);
+        line.reused_from = proto::reuse::origin(job).map(|(origin, _)| origin.to_string());
         line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));
     }
     Some(line)
@@ -326,6 +327,8 @@ fn ending_info(job: &JobRecord, attempt: Option<AttemptKey>, ending: &Ending) ->
         && *ending != Ending::Lost(proto::job::LostReason::CrashLimit)
     {
         info.text = cause;
+    } else if let Some((origin, _)) = proto::reuse::origin(job).filter(|_| *ending == Ending::Exited { code: 0 }) {
+        info.text = format!("reused from job {origin}");
     }
     info
 }

@@ -8,6 +8,7 @@ pub(crate) mod cache;
 pub(crate) mod cluster;
 pub(crate) mod environments;
 pub(crate) mod events;
+pub(crate) mod forecasts;
 pub(crate) mod jobs;
 pub(crate) mod journals;
 pub(crate) mod nodes;

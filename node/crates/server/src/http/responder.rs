@@ -218,10 +218,12 @@ impl Responder {
     ) -> Response {
         let (head, body) = request.into_parts();
         let (mlflow, body) = (self.mlflow.clone(), Body::new(body));
-        let known = self.mlflow_caller(caller, local, &head).await.and_then(|(caller, person)| {
-            Ok((Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?), caller))
-        });
-        match known {
+        let known = async {
+            let (caller, person) = self.mlflow_caller(caller, local, &head).await?;
+            self.note_request(&caller, &head).await?;
+            Ok::<_, ApiError>((Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?), caller))
+        };
+        match known.await {
             Ok((rights, caller)) => {
                 visit.action = visit.action.replacen("/api/2.0/", "", 1);
                 (visit.is_change, visit.rights) = (mlflow::is_audited(&head), Some(rights.clone()));
@@ -295,6 +297,12 @@ impl Responder {
         Ok((caller, person))
     }
 
+    /// What a job asks of the cluster decides whether it can be reused.
+    async fn note_request(&self, caller: &Caller, head: &Parts) -> Result<(), ApiError> {
+        let Caller::Job(job) = caller else { return Ok(()) };
+        Ok(self.shared.api.node.jobs().note_request(job.id, head.method.as_str(), head.uri.path()).await?)
+    }
+
     /// Checks the rights for a request, and returns its route.
     async fn authorize(
         &self,
@@ -328,6 +336,7 @@ impl Responder {
         let names = name_context(&head.headers).unwrap_or_default();
         let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?.with_names(names));
         let found = self.authorize((&caller, &rights), &mut head, visit).await?;
+        self.note_request(&caller, &head).await?;
         let is_anonymous = matches!(caller, Caller::Anonymous { .. });
         let mut request = Request::from_parts(head, body);
         request.extensions_mut().insert(caller);

@@ -7,8 +7,8 @@ use api::people::{UsageQuery, UsageReport, UsageRow};
 use axum::Json;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::GroupSpec;
-use proto::people::hours::{JobHours, WEEK_MS, hours_by_week, week_of};
-use proto::record::AttemptRecord;
+use proto::people::hours::{JobHours, WEEK_MS, hours_by_week, saved_hours, week_of};
+use proto::record::JobRecord;
 use store::{GroupFilter, Parts};
 
 use crate::auth::blocking::blocking;
@@ -38,9 +38,10 @@ pub(crate) async fn show(node: NodeHandle, ValidQuery(query): ValidQuery<UsageQu
     let filter = GroupFilter { user, project, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
     let sums = blocking(move || {
         let mut sums: BTreeMap<(Option<u64>, String, String), JobHours> = BTreeMap::new();
-        each_attempt(&node, filter, |spec, attempt| {
+        each_job(&node, filter, |spec, job| {
             let name = |is_wanted: bool, name: &str| if is_wanted { name.to_owned() } else { String::new() };
-            for (week, hours) in hours_by_week(spec, attempt, since, now) {
+            let used = job.attempts.values().flat_map(|attempt| hours_by_week(spec, attempt, since, now));
+            for (week, hours) in used.chain(saved_hours(spec, job).filter(|(week, _)| *week >= since)) {
                 let key = (by_week.then_some(week), name(by_user, &spec.user), name(by_project, &spec.project));
                 sums.entry(key).or_default().add(hours);
             }
@@ -58,11 +59,11 @@ pub(crate) async fn show(node: NodeHandle, ValidQuery(query): ValidQuery<UsageQu
     Ok(Json(UsageReport { since: day(since), rows, total: row(total) }))
 }
 
-/// Visits the attempts of all jobs that the caller can read. An old job may have run recently. Blocks.
-fn each_attempt(
+/// Visits all jobs that the caller can read. An old job may have run recently. Blocks.
+fn each_job(
     node: &NodeHandle,
     filter: GroupFilter,
-    mut visit: impl FnMut(&GroupSpec, &AttemptRecord),
+    mut visit: impl FnMut(&GroupSpec, &JobRecord),
 ) -> Result<(), NodeError> {
     let visible = crate::auth::rights::visible();
     for found in node.all_groups(filter) {
@@ -70,7 +71,7 @@ fn each_attempt(
         let submitted = record.submitted.as_ref().filter(|it| it.spec.requirement.cpu_milli > 0);
         let Some(submitted) = submitted.filter(|_| visible.allows_group(&record)) else { continue };
         for job in daemon::in_batches(None, |after, max| node.jobs().jobs_of(group, after, max)) {
-            job?.1.attempts.values().for_each(|attempt| visit(&submitted.spec, attempt));
+            visit(&submitted.spec, &job?.1);
         }
     }
     Ok(())
@@ -78,7 +79,15 @@ fn each_attempt(
 
 fn row(JobHours { cpu, gpu }: JobHours) -> UsageRow {
     let (gpu_used, cpu_used) = (gpu.used_share(), cpu.used_share());
-    UsageRow { gpu_hours: gpu.reserved, gpu_used, cpu_hours: cpu.reserved, cpu_used, ..UsageRow::default() }
+    UsageRow {
+        gpu_hours: gpu.reserved,
+        gpu_used,
+        cpu_hours: cpu.reserved,
+        cpu_used,
+        gpu_hours_saved: gpu.saved,
+        cpu_hours_saved: cpu.saved,
+        ..UsageRow::default()
+    }
 }
 
 fn day(unix_ms: u64) -> String {

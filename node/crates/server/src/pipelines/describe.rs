@@ -221,7 +221,10 @@ fn state(step: &Step, job: Option<&JobLine>, blocker: Option<&Step>, earlier: &[
         }
         (JobStatus::Queued, _) => (StepStatus::Queued, String::new()),
         (JobStatus::Preparing | JobStatus::Running, _) => (StepStatus::Running, String::new()),
-        (JobStatus::Completed, _) => (StepStatus::Completed, String::new()),
+        (JobStatus::Completed, _) => (
+            StepStatus::Completed,
+            job.reused_from.as_ref().and(job.ending.clone()).map(|it| it.text).unwrap_or_default(),
+        ),
         (JobStatus::Stopped, _) => (StepStatus::Stopped, String::new()),
     }
 }

@@ -108,6 +108,17 @@ async fn start(node: &NodeHandle, caller: &Caller, request: PipelineRequest) -> 
     Launch::new(stored).checked(node, caller).await?.finish(node, turn).await
 }
 
+/// Checks a pipeline, and returns the name, the id and the specification of each step that would get a job.
+pub(crate) async fn planned(
+    node: &NodeHandle,
+    caller: &Caller,
+    id: GroupId,
+    request: &PipelineRequest,
+) -> Result<Vec<(String, GroupId, GroupSpec)>, ApiError> {
+    let jobs = Launch::first(node, caller, id, request).await?.jobs;
+    Ok(jobs.into_iter().filter_map(|(step, spec)| Some((step.name, step.job?, spec))).collect())
+}
+
 /// Checks a pipeline that a schedule will start. Returns the specification of one of its jobs.
 pub(crate) async fn check_scheduled(
     node: &NodeHandle,
@@ -116,7 +127,8 @@ pub(crate) async fn check_scheduled(
 ) -> Result<GroupSpec, ApiError> {
     let launch = Launch::first(node, caller, GroupId::v7(unix_ms(), rand::random()), request).await?;
     launch.documents()?;
-    let first = launch.jobs.into_iter().next().map(|(_, spec)| spec);
+    // A step with the cache knows whom this node trusts.
+    let first = launch.jobs.into_iter().map(|(_, spec)| spec).min_by_key(|spec| spec.options.cache.is_none());
     Ok(first.ok_or_else(|| ErrorBody::bad_input("the pipeline has no step that runs", "check its conditions"))?)
 }
 
@@ -125,7 +137,7 @@ pub(crate) async fn start_scheduled(
     node: &NodeHandle,
     id: GroupId,
     mut request: PipelineRequest,
-    origin: &JobOrigin,
+    (origin, trusted): (&JobOrigin, Option<BTreeSet<String>>),
 ) -> Result<(), ApiError> {
     let steps = request.definition.steps.iter_mut();
     let secrets: BTreeMap<_, _> =
@@ -138,6 +150,7 @@ pub(crate) async fn start_scheduled(
     for (step, spec) in &mut launch.jobs {
         spec.secrets = secrets.get(&step.name).cloned().unwrap_or_default();
         spec.origin.adopt(origin);
+        spec.edit_options(|options| options.cache_trust = options.cache.and(trusted.clone()));
     }
     // The jobs of a retry come from the node that retries.
     launch.origin = JobOrigin { submitted_on: Vec::new(), ..origin.clone() };
@@ -168,7 +181,7 @@ pub(crate) async fn retry(
         crate::submission::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
     }
     if let Some(definition) = &request.definition {
-        let (old, unchanged) = (launch.requests.clone(), launch.define(node, definition)?);
+        let (old, unchanged) = (launch.requests.clone(), launch.define(node, definition).await?);
         reusable.retain(|name, _| unchanged.contains(name));
         interrupted.retain(|name, _| {
             old.get(name).map(SavedRequest::work) == launch.requests.get(name).map(SavedRequest::work)
@@ -210,8 +223,11 @@ pub(crate) async fn retry(
     let kept = round.steps.iter().map(|step| super::groups_of(node, step)).collect::<Result<Vec<_>, _>>()?.concat();
     launch.events = stops(unfinished.into_iter().filter(|job| !kept.contains(job))).collect();
     let mut launch = launch.checked(node, &caller).await?;
-    for (step, spec) in launch.jobs.iter_mut().filter(|_| !request.restart) {
-        continue_step(node, spec, interrupted.get(&step.name).copied()).await?;
+    for (step, spec) in &mut launch.jobs {
+        spec.edit_options(|options| options.cache = options.cache.map(|_| !request.from.contains(&step.name)));
+        if !request.restart {
+            continue_step(node, spec, interrupted.get(&step.name).copied()).await?;
+        }
     }
     Ok(Json(launch.finish(node, turn).await?))
 }
@@ -288,13 +304,18 @@ impl Launch {
         let pipeline = Pipeline { name: request.name.clone(), project: request.project.clone(), user };
         let round = Round { unix_ms: id.unix_ms(), ..Round::default() };
         let mut launch = Self::new(StoredPipeline { id, pipeline, round, earlier: Vec::new(), documents: Vec::new() });
-        launch.define(node, &request.definition)?;
+        launch.define(node, &request.definition).await?;
         launch.stored.round.assign(id, &Round::default(), &BTreeMap::new());
         launch.checked(node, caller).await
     }
 
-    /// Replaces the steps. Returns those whose jobs differ from the earlier ones at most in their files.
-    fn define(&mut self, node: &NodeHandle, definition: &PipelineDefinition) -> Result<BTreeSet<String>, ApiError> {
+    /// Replaces the steps. Returns those whose jobs differ from the earlier ones at most in their files. With the
+    /// cache, the files count too.
+    async fn define(
+        &mut self,
+        node: &NodeHandle,
+        definition: &PipelineDefinition,
+    ) -> Result<BTreeSet<String>, ApiError> {
         let StoredPipeline { pipeline, round, .. } = &mut self.stored;
         round.steps = definition.graph()?;
         round.file.clone_from(&definition.file);
@@ -309,9 +330,11 @@ impl Launch {
             }
             job.check().map_err(|error| in_step(&step.name, error.into()))?;
             name_secrets(node, &mut job);
+            crate::submission::reuse::narrow(node, &mut job).await.map_err(|error| in_step(&step.name, error))?;
+            let is_stale = job.cache && earlier.get(&step.name).is_some_and(|it| it.job.bundle != job.bundle);
             let (saved, is_unchanged) =
                 earlier.get(&step.name).cloned().unwrap_or_default().redefined(job, step.sweep.clone());
-            unchanged.extend(is_unchanged.then(|| step.name.clone()));
+            unchanged.extend((is_unchanged && !is_stale).then(|| step.name.clone()));
             self.requests.insert(step.name.clone(), saved);
         }
         Ok(unchanged)
@@ -358,6 +381,9 @@ impl Launch {
                 }
             }
             round.connect(*id, step, &mut spec);
+            if step.needs.iter().any(|need| self.requests.get(need).is_some_and(|it| it.job.cache)) {
+                proto::feature::Feature::ReusedValues.require(&mut spec.requirement, true);
+            }
             crate::versions::check_inputs(node, &spec).await.map_err(|error| in_step(&step.name, error))?;
             spec.origin.adopt(&self.origin);
             self.jobs.push((step.clone(), spec));

@@ -57,6 +57,7 @@ impl Work {
             (None, None) => return Ok(None),
             (Some(mut job), None) => {
                 submission::name_secrets(node, &mut job);
+                submission::reuse::narrow(node, &mut job).await?;
                 let job = SubmitRequest { id: String::new(), user: owner.unwrap_or(job.user), ..job };
                 Self { spec: check_job(node, caller, &job).await?, request: WorkRequest::Job(Box::new(job)) }
             }
@@ -268,7 +269,8 @@ async fn submit(node: &NodeHandle, stored: &StoredSchedule, start: &Start, work:
             }
             let origin = proto::JobOrigin { token: None, bundle_from: None, ..spec.origin };
             let pipeline = PipelineRequest { user: spec.user, ..*pipeline };
-            let started = pipelines::submit::start_scheduled(node, start.id, pipeline, &origin);
+            let started =
+                pipelines::submit::start_scheduled(node, start.id, pipeline, (&origin, spec.options.cache_trust));
             rights::with_rights(rights, started).await
         }
     }

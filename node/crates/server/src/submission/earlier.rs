@@ -27,6 +27,9 @@ pub(super) async fn add_inputs(
         let on = rounds(node, named)?.pop().filter(|_| !kept.contains(text)).map_or(named, |(last, _)| last);
         let (group, job) = job_records(node, on).await?;
         group.submitted.iter().try_for_each(|it| check_source(&input.step, &it.spec, on.member))?;
+        if group.submitted.iter().any(|it| it.spec.options.cache.is_some() && proto::sweep::is_sweep(&it.spec)) {
+            proto::feature::Feature::ReusedValues.require(&mut spec.requirement, true);
+        }
         if !has_ended(on, &group, job.as_ref()) && spec.after.iter().all(|it| it.on != named) {
             spec.after.push(Dependency { on, trigger: Trigger::AllSucceeded });
         }

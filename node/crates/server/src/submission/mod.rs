@@ -3,6 +3,7 @@
 
 pub(crate) mod earlier;
 pub(crate) mod package_files;
+pub(crate) mod reuse;
 pub(crate) mod secrets;
 pub(crate) mod work;
 
@@ -92,6 +93,8 @@ async fn derive(
     (group, user): (Option<GroupId>, String),
     earlier: Option<&GroupSpec>,
 ) -> Result<GroupSpec, ApiError> {
+    let request = &mut request.clone();
+    reuse::narrow(node, request).await?;
     let mut after = Vec::with_capacity(request.after.len());
     for dependency in &request.after {
         // The only possible cycle is a job that depends on its own id, because the id of a new job is not known to
@@ -129,6 +132,7 @@ async fn derive(
     let kept = earlier.map(|earlier| SubmitRequest::of_spec(earlier).job_inputs).unwrap_or_default();
     earlier::add_inputs(node, &mut spec, &request.job_inputs, &kept).await?;
     fit_to_environment(node, &mut spec).await?;
+    reuse::fit_to_cache(node, &mut spec, bundle.as_ref().map(|(_, files)| files))?;
     Ok(spec)
 }
 
@@ -203,6 +207,9 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: Rer
     for feature in [Feature::ExactValues, Feature::Retraining] {
         feature.require(&mut new.requirement, feature.is_required(&spec.requirement));
     }
+    if Feature::ReusedValues.is_required(&spec.requirement) {
+        Feature::ReusedValues.require(&mut new.requirement, true);
+    }
     if new.project != spec.project && new.bundle.is_some() && new.bundle == spec.bundle {
         rights::foreign::add_sources(spec, [spec.project.clone()]);
     }
@@ -251,6 +258,7 @@ pub(crate) async fn accept(
     rights::check_submission(node, &spec).await?;
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
+    let (of_cache, may_reuse) = (reuse::warning(&spec), spec.options.cache == Some(true));
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.
     let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };
@@ -267,16 +275,23 @@ pub(crate) async fn accept(
     let record = node.group(accepted.group)?.unwrap_or_default();
     let explanation = reported.as_ref().map(|reported| explain::explanation(id, reported, &record, names));
     let state = explanation.as_ref().map_or_else(|| ended_state(node, id), |explanation| explanation.state);
+    let of_place = match warning(explanation.as_ref()) {
+        text if text.is_empty() => held_warning(accepted.held_by.len(), view),
+        text if may_reuse => format!("unless it finds a result, {text}"),
+        text => text,
+    };
     Ok(Json(SubmitResponse {
         id: accepted.group.to_string(),
         jobs,
         held_by: accepted.held_by.iter().map(|&node| names.of(node)).collect(),
         state,
         node: explanation.as_ref().and_then(|explanation| explanation.worker.clone()),
-        warning: match warning(explanation.as_ref()) {
-            text if text.is_empty() => held_warning(accepted.held_by.len(), view),
-            text => text,
-        },
+        warning: Some(of_place)
+            .filter(|text| !text.is_empty())
+            .into_iter()
+            .chain(of_cache)
+            .collect::<Vec<_>>()
+            .join(". Also, "),
         explanation: explanation.filter(|explanation| explanation.state == JobStatus::Queued),
     }))
 }

@@ -63,18 +63,24 @@ impl ScriptReport {
 }
 
 /// `fnode submit`, with or without a script.
-pub(crate) async fn submit(client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, CliError> {
-    if let Some(report) = apply(&mut args)? {
-        let is_dry_run = std::mem::take(&mut args.dry_run);
+pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+    let (report, is_dry_run) = (apply(&mut args)?, std::mem::take(&mut args.dry_run));
+    if let Some(report) = report {
         let request = super::request(&args)?;
         request.check().map_err(CliError::Refused)?;
-        if !is_dry_run {
+        if !is_dry_run || request.cache {
             say(&format!("fnode: {}", report.summary()));
         }
         report.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
-        if is_dry_run {
+        if is_dry_run && !request.cache {
             return output.finish(&DryRun { report, request }, |run| run.report.options_text());
         }
+    }
+    if is_dry_run {
+        let (job, _) = super::prepare_job(&mut client, &args, output.is_json()).await?;
+        let preview = (serde_json::json!({ "request": job }), "nothing was submitted".to_owned());
+        let request = api::forecast::ForecastRequest { job: Some(job), ..Default::default() };
+        return super::forecast::finish(client, &request, preview, output).await;
     }
     super::submit(client, &args, output).await
 }

@@ -64,6 +64,7 @@ export default function Job({ parts }) {
     ${job.state === 'running' && job.reason && html`<${Notice} kind="warning">${sentence(job.reason)}<//>`}
     ${job.state === 'failed' && job.ending && html`<${Failure} ...${job} />`}
     ${job.array?.failed > 0 && html`<${FailureCauses} total=${job.array.failed} noun="job" filter="id ~ ${job.id}" />`}
+    ${job.reused_from && html`<${Notice}><${WithJobNames} text=${sentence(job.ending.text)} /><//>`}
     ${job.state === 'skipped' && html`<${Notice}>It was skipped. ${sentence(job.ending?.text)}<//>`}
     <${Tabs} label="Job" tabs=${tabs} current=${current} hrefOf=${(tab) => jobHref(job.id, { tab })} />
     <${Tab} job=${job} />

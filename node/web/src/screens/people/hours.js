@@ -26,6 +26,8 @@ const NUMBERS = [
   ['GPUs used', (row) => used(row.gpu_used), 'number'],
   ['CPU hours', (row) => hours(row.cpu_hours), 'number'],
   ['CPUs used', (row) => used(row.cpu_used), 'number wide'],
+  ['GPU hours saved', (row) => hours(row.gpu_hours_saved), 'number wide'],
+  ['CPU hours saved', (row) => hours(row.cpu_hours_saved), 'number wide'],
 ];
 
 export function Hours() {

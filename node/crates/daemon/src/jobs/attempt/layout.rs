@@ -113,6 +113,7 @@ pub(crate) fn is_plain(spec: &GroupSpec) -> bool {
         && spec.environment.is_none()
         && spec.options.checkpoint.is_none()
         && spec.options.resume.is_none()
+        && spec.options.cache.is_none()
         && !proto::feature::Feature::EarlierJobs.is_required(&spec.requirement)
         && spec.options.nodes.is_none()
         && spec.options.unknown.is_empty()

@@ -197,6 +197,9 @@ pub(crate) async fn open(
     let draft = match drafts.get(attempt) {
         Some(draft) => draft,
         None => {
+            if let Some((origin, _)) = proto::reuse::origin(&stored(jobs, attempt.job)?) {
+                return Err(NodeError::Invalid(format!("the job shows the values of job {origin}; add to that one")));
+            }
             let manifest = fetch_base(jobs, known.tracked.as_deref()).await?;
             let (jobs, known) = (jobs.clone(), known.clone());
             Arc::new(Mutex::new(blocking(move || load(&jobs, attempt, known, manifest)).await?))

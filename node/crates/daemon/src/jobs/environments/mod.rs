@@ -3,6 +3,7 @@
 //! environments: who wants to know asks the nodes.
 
 mod fetch;
+pub(crate) mod installed;
 mod rerun;
 mod serve;
 pub(super) mod uv;
@@ -51,6 +52,8 @@ pub(crate) struct Transfers {
     /// The manifest of each packed environment, by its key and the time of its build. Locked while one is packed.
     packed: tokio::sync::Mutex<BTreeMap<(String, u64), ContentId>>,
     latest: Mutex<Option<Instant>>,
+    /// What the interpreters of this node have said about themselves, and when.
+    pythons: Mutex<BTreeMap<std::path::PathBuf, (Instant, String)>>,
 }
 
 impl Transfers {
@@ -160,6 +163,7 @@ pub(super) async fn build(
                 EnvironmentError::Build { tail, .. } => api::ending::installer_error(tail),
                 error => error.to_string(),
             };
+            forbid_reuse(jobs, run).await;
             // Users look into the job's log first.
             let file = &wanted.path;
             say(&log, &format!("{file} could not be installed ({why}); the job goes on with the node's own packages"));
@@ -171,6 +175,12 @@ pub(super) async fn build(
         }
         Err(EnvironmentError::Build { tail, .. }) => Err(StartFailure::Environment(tail)),
         Err(error) => Err(StartFailure::Environment(error.to_string())),
+    }
+}
+
+async fn forbid_reuse(jobs: &Jobs, run: &Run) {
+    if run.spec.options.cache.is_some() {
+        let _ = jobs.forbid_reuse(run.attempt.job, "had other packages than its files ask for".to_owned()).await;
     }
 }
 
@@ -188,6 +198,7 @@ async fn ensure_as_first_run(
     if !built.as_ref().is_ok_and(|built| built.as_ref().is_none_or(|built| first.agrees_with(built))) {
         say(log, "looking for the versions that the first run had");
         request.wishes.pins = first.pins();
+        forbid_reuse(jobs, run).await;
         built = ensure(jobs, run, &request, (log, failure_kept)).await.or(built);
     }
     if let Ok(Some(built)) = &built

@@ -214,6 +214,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     if let Some(workspace) = workspace {
         workspace.begin(|attempt| jobs.running().iter().any(|run| run.attempt == attempt)).await?;
     }
+    super::environments::installed::record(jobs, run, environment.clone()).await;
     let (shared_jobs, noted) = (jobs.clone(), run.clone());
     let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
     // If this fails, only the runtime information is missing in the job's record.

@@ -35,11 +35,11 @@ pub(super) struct EarlierOutputs {
 }
 
 /// The jobs that an input stands for and that have ended. For a sweep, that is its best trial.
-#[derive(Default)]
-struct Source {
+#[derive(Clone, Default)]
+pub(crate) struct Source {
     /// Only the jobs of a whole array have an index here.
-    jobs: Vec<(Member, JobRecord)>,
-    params: Option<String>,
+    pub(crate) jobs: Vec<(Member, JobRecord)>,
+    pub(crate) params: Option<String>,
     /// Why its results cannot be used.
     problem: Option<&'static str>,
 }
@@ -81,12 +81,16 @@ pub(super) async fn continuing(jobs: &Jobs, run: &Run) -> Result<Run, StartFailu
     Ok(run)
 }
 
+pub(crate) fn has_ended(jobs: &Jobs, job: JobId) -> bool {
+    match job.member {
+        Member::Only => jobs.group(job.group).ok().flatten().is_some_and(|group| group.is_finished()),
+        Member::Index(_) => jobs.job(job).ok().flatten().is_some_and(|job| job.outcome.is_some()),
+    }
+}
+
 /// Waits until this node knows how the `earlier` jobs have ended. Without `must_end`, some may still run.
 async fn wait_for(jobs: &Jobs, earlier: Vec<JobId>, must_end: bool) -> Result<(), StartFailure> {
-    let has_ended = |job: &JobId| match job.member {
-        Member::Only => jobs.group(job.group).ok().flatten().is_some_and(|group| group.is_finished()),
-        Member::Index(_) => jobs.job(*job).ok().flatten().is_some_and(|job| job.outcome.is_some()),
-    };
+    let has_ended = |job: &JobId| has_ended(jobs, *job);
     if !earlier.iter().all(has_ended) {
         jobs.replication.catch_up().await.map_err(|_| NOT_YET)?;
     }
@@ -121,7 +125,7 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
     Err(StartFailure::Dependency(JobId::only(group)))
 }
 
-async fn usable(jobs: &Arc<Jobs>, job: JobId) -> Result<Source, StartFailure> {
+pub(crate) async fn usable(jobs: &Arc<Jobs>, job: JobId) -> Result<Source, StartFailure> {
     let (last, jobs) = (last_round(jobs, job).map_err(|_| NOT_YET)?, jobs.clone());
     wait_for(&jobs, Vec::from_iter((last != job).then_some(last)), true).await?;
     let deadline = Instant::now() + RECORDS_WAIT;
@@ -197,7 +201,7 @@ fn linked(jobs: &Jobs, input: &StepInput, member: Member, outputs: Option<Conten
     Ok(linked)
 }
 
-fn outputs(job: &JobRecord) -> Option<ContentId> {
+pub(crate) fn outputs(job: &JobRecord) -> Option<ContentId> {
     Some(job.counted()?.1.finished.as_ref()?.outputs?.manifest)
 }
 
@@ -206,7 +210,13 @@ pub(crate) fn needed_outputs(jobs: &Jobs, group: &GroupRecord) -> Result<Vec<Con
     let mut needed = Vec::new();
     let submitted = group.submitted.iter().filter(|_| !group.is_finished());
     for (earlier, _) in submitted.flat_map(|submitted| job_inputs(&submitted.spec)) {
-        needed.extend(source(jobs, last_round(jobs, earlier)?)?.jobs.iter().filter_map(|(_, job)| outputs(job)));
+        needed.extend(
+            source(jobs, last_round(jobs, earlier)?)?
+                .unwrap_or_default()
+                .jobs
+                .iter()
+                .filter_map(|(_, job)| outputs(job)),
+        );
     }
     Ok(needed)
 }

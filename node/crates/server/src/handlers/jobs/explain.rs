@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use proto::record::{GroupRecord, JobRecord};
+use proto::reuse::ReuseStage;
 use proto::{JobId, Member};
 
 use crate::auth::blocking::blocking;
@@ -27,7 +28,7 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
     let member = first_waiting(&node, id, &group).await?;
     let job = if member == id { job } else { node.job(member)? };
     let id = member;
-    match explanation_of(&node, id, &group).await? {
+    let mut explanation = match explanation_of(&node, id, &group).await? {
         Some(explanation) if !has_ended(id, &group, job.as_ref()) => {
             let mut explanation = explain::explanation(id, &explanation, &group, &names);
             let line = describe::job_line(id, &group, job.as_ref(), 0, &names).unwrap_or_default();
@@ -43,10 +44,17 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
             {
                 (explanation.summary, explanation.help) = reason;
             }
-            Ok(Json(explanation))
+            explanation
         }
-        _ => Ok(Json(ended_explanation(id, &group, job.as_ref(), &names))),
+        _ => ended_explanation(id, &group, job.as_ref(), &names),
+    };
+    if let Some((ReuseStage::Runs, why)) = job.as_ref().and_then(ReuseStage::of) {
+        explanation.summary = format!("{}; it is not reused, because {why}", explanation.summary);
     }
+    if let Some(Ok(Some(why))) = job.map(|job| job.fields.get(&proto::fields::UNREUSABLE)) {
+        explanation.summary = format!("{}; no job will reuse it, because it {why}", explanation.summary);
+    }
+    Ok(Json(explanation))
 }
 
 /// Selects the job for which the explanation of an array is given: the first one that has not started, or else the

@@ -108,7 +108,11 @@ pub(crate) async fn rerun(
     if spec.options.resume.is_some() {
         submission::earlier::check_continued(&submitted.spec, &spec)?;
     }
+    // A rerun really runs, unless it is given --cache anew.
+    let may_reuse = options.value("cache").is_some();
+    spec.edit_options(|options| options.cache = options.cache.and(Some(may_reuse)));
     if spec.environment.is_some()
+        && !may_reuse
         && let Some(info) = first_run(&node, id, &submitted.spec).await
     {
         Choices::edit(&mut spec.env, |choices| choices.first_run = Some(info.to_string()));

@@ -1,0 +1,150 @@
+//! The Python and the packages that a job with the option `cache` really had. Its result is reused while a node that
+//! could run the new job still has the same ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use exec::environment::{Environment, packages, versions_in};
+use futures::future::join_all;
+use proto::capacity::{Reservation, UnmetRequirement};
+use proto::core_io::Run;
+use proto::event::Event;
+use proto::fields::{INSTALLED, TaggedFields};
+use proto::job::EnvironmentRule;
+use proto::record::JobRecord;
+use proto::{ContentId, GroupSpec, NodeId};
+
+use crate::error::{NodeError, blocking};
+use crate::jobs::Jobs;
+use crate::spawn::lock;
+
+/// The start of a key that means the node's own Python, and no built environment.
+pub(super) const OF_NODE: &str = "node\n";
+const ASK: &str =
+    "import site, sys; print('\\n'.join([sys.version.split()[0], site.getusersitepackages()] + sys.path))";
+const ASK_MAX: Duration = Duration::from_secs(20);
+/// The answer of an interpreter is used for this time. Its directories are read each time.
+const ANSWER_KEPT: Duration = Duration::from_secs(60);
+
+fn digest(lines: &[String]) -> String {
+    ContentId::of(lines.join("\n").as_bytes()).short()
+}
+
+/// The key with which nodes are asked what they would give to a job.
+fn key_of(spec: &GroupSpec) -> String {
+    let is_exact = spec.environment.as_ref().is_some_and(|it| it.rule == EnvironmentRule::Exact);
+    let program = spec.command.first().filter(|program| program.starts_with('/'));
+    format!("{OF_NODE}{}\n{is_exact}\n{}", spec.requirement.python, program.map_or("", String::as_str))
+}
+
+/// The version of an interpreter, and then the directories of its packages. Empty if there is none. Blocks.
+fn ask_python(jobs: &Jobs, python: PathBuf) -> String {
+    let mut known = lock(&jobs.transfers.pythons);
+    known.retain(|_, (at, _)| at.elapsed() < ANSWER_KEPT);
+    let ask = |python: &PathBuf| {
+        let mut command = Command::new(python);
+        command.args(["-c", ASK]).current_dir("/").env_clear().envs(&jobs.programs.variables);
+        command.envs(jobs.own_home.iter().map(|home| ("HOME", home)));
+        let answer = exec::inventory::command::run(&mut command, ASK_MAX).ok().and_then(|done| done.success());
+        (Instant::now(), answer.unwrap_or_default())
+    };
+    known.entry(python).or_insert_with_key(ask).1.clone()
+}
+
+/// Answers the question of [`key_of`]. Blocks.
+pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
+    let [_, version, is_exact, program] = key.splitn(4, '\n').collect::<Vec<_>>()[..] else { return Vec::new() };
+    let pythons = match version {
+        "" => vec!["python3".into(), "python".into()],
+        version => Vec::from_iter(jobs.environments.interpreter(version, jobs.accounts.are_used())),
+    };
+    let mut found = BTreeSet::from([std::env::consts::ARCH.to_owned()]);
+    for answer in pythons.into_iter().map(|python| ask_python(jobs, python)) {
+        found.extend(answer.lines().next().map(str::to_owned));
+        let entries = answer.lines().skip(1).filter(|_| is_exact == "false").flat_map(std::fs::read_dir).flatten();
+        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        found.extend(names.filter(|name| name.ends_with(".dist-info") || name.ends_with(".egg-info")));
+    }
+    // The program may be in an environment of its user, so the node must not run it.
+    found.extend(Path::new(program).ancestors().nth(2).into_iter().flat_map(packages::packages));
+    vec![digest(&Vec::from_iter(found))]
+}
+
+/// Whether the job's list of packages allows no other versions than the `installed` ones. Blocks.
+fn is_pinned(jobs: &Jobs, spec: &GroupSpec, installed: &[String]) -> bool {
+    let Some(list) = &spec.environment else { return true };
+    let bytes = jobs.context.blobs.read_small(list.content, 16 << 20).unwrap_or_default();
+    let words: Vec<String> = String::from_utf8_lossy(&bytes).split_whitespace().map(str::to_owned).collect();
+    let (pins, is_lock) = (versions_in(&words), list.path.ends_with(".lock") || list.path.contains("pylock."));
+    is_lock || versions_in(installed).iter().all(|(name, version)| pins.get(name) == Some(version))
+}
+
+/// Records what an attempt is about to run with. Without this record, its result is not reused.
+pub(crate) async fn record(jobs: &Arc<Jobs>, run: &Run, built: Option<Arc<Environment>>) {
+    if run.spec.options.cache.is_none() || run.attempt.node_rank() > 0 {
+        return;
+    }
+    let (shared, spec, attempt) = (jobs.clone(), run.spec.clone(), run.attempt);
+    let look = move || {
+        let mut digests = BTreeMap::new();
+        if spec.image.is_none() {
+            digests.insert(key_of(&spec), digest(&of_node(&shared, &key_of(&spec))));
+        }
+        if let Some(built) = built
+            && let installed = packages::packages(&built.root)
+            && !is_pinned(&shared, &spec, &installed)
+        {
+            digests.insert(built.id.clone(), digest(&installed));
+        }
+        Ok(TaggedFields::of(&INSTALLED, &(attempt, digests)))
+    };
+    if let Ok(fields) = blocking(look).await {
+        let _ = jobs.context.event_loop.write(Event::JobFields { job: attempt.job, fields }).await;
+    }
+}
+
+/// What the nodes have answered for the jobs of one group, by key. `None` if no node could be asked.
+#[derive(Default)]
+pub(crate) struct InstalledSurvey(BTreeMap<String, Option<BTreeSet<String>>>);
+
+impl InstalledSurvey {
+    /// Whether a job of `spec` could get the packages that the job `earlier` had.
+    pub(crate) async fn agrees(
+        &mut self,
+        jobs: &Arc<Jobs>,
+        spec: &GroupSpec,
+        earlier: &JobRecord,
+    ) -> Result<bool, NodeError> {
+        let Ok(Some((attempt, digests))) = earlier.fields.get(&INSTALLED) else { return Ok(false) };
+        for (key, had) in digests {
+            if !self.0.contains_key(&key) {
+                // Built environments travel, so any node may have them.
+                let nodes = connected(jobs, key.starts_with(OF_NODE).then_some(spec)).await?;
+                let answers = join_all(nodes.iter().map(|&node| jobs.packages_of_environment(node, &key))).await;
+                let digests = answers.iter().flatten().map(|lines| digest(lines)).collect();
+                self.0.insert(key.clone(), (!nodes.is_empty()).then_some(digests));
+            }
+            if self.0[&key].as_ref().is_some_and(|now| !now.contains(&had)) {
+                return Ok(false);
+            }
+        }
+        Ok(earlier.counted().is_some_and(|(key, _)| key.id(attempt.job) == attempt))
+    }
+}
+
+/// The reachable nodes. With `spec`, only those that could run its jobs if they were idle.
+async fn connected(jobs: &Jobs, spec: Option<&GroupSpec>) -> Result<Vec<NodeId>, NodeError> {
+    let mut view = jobs.context.event_loop.view().await?;
+    view.nodes.retain(|&node, seen| {
+        let is_called = |name: &String| seen.advert.as_ref().is_some_and(|advert| advert.is_called(node, name));
+        let fits = spec.map(|spec| &spec.requirement).is_none_or(|wanted| {
+            (wanted.nodes.is_empty() || wanted.nodes.iter().any(is_called))
+                && seen.capacity.lacks(wanted, &Reservation::default()).iter().all(UnmetRequirement::is_passing)
+        });
+        fits && (seen.connected || node == view.me)
+    });
+    Ok(view.nodes.into_keys().collect())
+}

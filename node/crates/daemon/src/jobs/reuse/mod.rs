@@ -1,0 +1,125 @@
+//! Finds the results of equal jobs for the coordinator. `keys.rs` computes what must be equal, `search.rs` looks for
+//! such jobs, and `forecast.rs` does both for a dry run. The rules are in `proto::reuse`.
+
+mod forecast;
+mod keys;
+mod search;
+
+use std::sync::Arc;
+
+use proto::record::{Record, RecordKey};
+use proto::reuse::{ReuseStage, completion};
+use proto::sweep::TrialPlan;
+use proto::{AttemptId, GroupId, JobId, Member};
+
+use crate::context::unix_ms;
+use crate::error::NodeError;
+use crate::jobs::Jobs;
+use keys::{GroupKeys, NoKey};
+use search::{Finding, ResultSearch};
+
+/// Completes the attempts for which there are results, and returns the jobs that must run. The coordinator asks again
+/// about all others.
+pub(crate) async fn screen(
+    jobs: &Arc<Jobs>,
+    group: GroupId,
+    attempts: Vec<AttemptId>,
+) -> Result<Vec<Member>, NodeError> {
+    let Some(submitted) = jobs.context.group(group)?.and_then(|it| it.submitted) else { return Ok(Vec::new()) };
+    let (spec, stage) = (&submitted.spec, |job| jobs.context.job(job).map(|it| Some(ReuseStage::of(&it?)?.0)));
+    let mut open = Vec::new();
+    for &attempt in &attempts {
+        match stage(attempt.job)? {
+            Some(ReuseStage::Runs) => {}
+            Some(ReuseStage::WaitsFor(twin))
+                if search::stage_of_twin(jobs, spec, twin).await? == Some(ReuseStage::Runs) => {}
+            _ => open.push(attempt),
+        }
+    }
+    if !open.is_empty() {
+        match GroupKeys::read(jobs, (group, spec), submitted.position.log.author, &Default::default()).await {
+            Ok(keys) => {
+                // A job that finds nothing claims in the first pass, and learns in the second whether it is alone.
+                let claiming = advance(jobs, &keys, open).await?;
+                advance(jobs, &keys, claiming).await?;
+            }
+            Err(NoKey::NotYet) => {}
+            Err(NoKey::Never(why) | NoKey::Skipped(why)) => {
+                let event = |it: &AttemptId| {
+                    Ok(ReuseStage::Runs.event(it.job, &jobs.context.job(it.job)?.unwrap_or_default(), why.clone()))
+                };
+                jobs.context.event_loop.write_all(open.iter().map(event).collect::<Result<_, NodeError>>()?).await?;
+            }
+        }
+    }
+    let must_run = attempts.iter().filter(|it| matches!(stage(it.job), Ok(Some(ReuseStage::Runs))));
+    Ok(must_run.map(|it| it.job.member).collect())
+}
+
+/// Takes each job one stage further. Returns those that claim.
+async fn advance(
+    jobs: &Arc<Jobs>,
+    keys: &GroupKeys<'_>,
+    attempts: Vec<AttemptId>,
+) -> Result<Vec<AttemptId>, NodeError> {
+    let (mut events, mut claiming) = (Vec::new(), Vec::new());
+    if attempts.is_empty() {
+        return Ok(claiming);
+    }
+    let mut search = ResultSearch::begin(jobs, keys.spec).await?;
+    for attempt in attempts {
+        let (job, record) = (attempt.job, jobs.context.job(attempt.job)?.unwrap_or_default());
+        let (key, own) = (keys.of(job.member, plan(jobs, job)?), ReuseStage::of(&record).map(|it| it.0));
+        let (twins, why) = match search.find(job, &key).await? {
+            Finding::Result(origin, theirs) => {
+                events.extend(completion(attempt, (origin, &theirs), unix_ms()));
+                continue;
+            }
+            Finding::Nothing { twins, why } => (twins, why),
+        };
+        let next = ReuseStage::next(job, own, &twins);
+        events.extend(own.is_none().then(|| search::listing(job, &key)).into_iter().flatten());
+        events.extend((own != Some(next)).then(|| next.event(job, &record, why)));
+        events.extend((next == ReuseStage::Runs).then(|| search::as_latest(job, keys.spec)).into_iter().flatten());
+        claiming.extend((next == ReuseStage::Claims).then_some(attempt));
+    }
+    jobs.context.event_loop.write_all(events).await.map(|()| claiming)
+}
+
+fn plan(jobs: &Jobs, job: JobId) -> Result<Option<TrialPlan>, NodeError> {
+    Ok(if let Some(Record::Trial(trial)) = jobs.context.store.record(&RecordKey::Trial(job))? {
+        trial.plan
+    } else {
+        None
+    })
+}
+
+impl Jobs {
+    /// Notes a request of a running job. If it reads or changes something that its key lacks, the job is never reused.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn note_request(&self, job: JobId, method: &str, path: &str) -> Result<(), NodeError> {
+        const OF_OTHERS: [&str; 7] = ["jobs", "sweeps", "pipelines", "projects", "services", "schedules", "journals"];
+        let Some(run) =
+            self.running().into_iter().find(|run| run.attempt.job == job && run.spec.options.cache.is_some())
+        else {
+            return Ok(());
+        };
+        // Only a hash always means the same version.
+        let inputs = proto::version::inputs(&run.spec);
+        let is_input = |reference: &str| inputs.iter().any(|it| reference.contains(&it.manifest.short()));
+        // The prefix of each API has three parts.
+        let what = match path.split('/').skip(4).collect::<Vec<_>>()[..] {
+            ["jobs", id, ..] if id.starts_with(&job.group.to_string()) && !path.ends_with("/parts") => return Ok(()),
+            ["datasets" | "models", reference, ..] if is_input(reference) && matches!(method, "GET" | "POST") => {
+                return Ok(());
+            }
+            ["datasets" | "models" | "registered-models" | "model-versions", ..] => search::USES_VERSIONS.to_owned(),
+            ["runs", "search"] => "has searched the runs of the cluster".to_owned(),
+            [area, ..] if OF_OTHERS.contains(&area) => format!("has read or changed {area} of the cluster"),
+            _ => return Ok(()),
+        };
+        self.forbid_reuse(job, what).await
+    }
+}

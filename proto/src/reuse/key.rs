@@ -1,0 +1,149 @@
+//! Everything that can change the result of a job. Each part has its own hash, so that users learn which one differs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use crate::blob::FileKind;
+use crate::codec::encode_body;
+use crate::event::Event;
+use crate::feature::user_labels;
+use crate::fields::{REUSE_KEY, TaggedFields};
+use crate::record::JobRecord;
+use crate::sweep::Definition;
+use crate::{ContentId, GroupSpec, JobId, JobRole, Manifest, Member};
+
+/// The file of a bundle with the uncommitted changes. It only repeats what the other files say.
+pub const DIFF_FILE: &str = ".fnode.diff";
+/// The variable that turns the cache off, or lets it check its results.
+pub const CACHE_MODE: &str = "FNODE_CACHE";
+/// Variables of the node that differ between jobs which are otherwise equal. They count if the code names them.
+#[rustfmt::skip]
+pub const CIRCUMSTANCES: [&str; 12] = [
+    "FNODE_STEP", "FNODE_TRIAL", "FNODE_ARRAY_INDEX", "SLURM_ARRAY_TASK_ID", "FNODE_SCHEDULE", "FNODE_SCHEDULE_TICK",
+    "FNODE_USER", "FOUNDATIONS_USER", "FNODE_PROJECT", "FOUNDATIONS_PROJECT_NAME", "FNODE_JOB_CPUS", "FNODE_NODE",
+];
+/// Options that do not change a result, or that count by their content. All others count, also future ones.
+#[rustfmt::skip]
+const IGNORED_OPTIONS: [&str; 10] = [
+    "cache", "cache_trust", "files", "grace_s", "warning", "array_limit", "hang_s", "round", "job_inputs", "step",
+];
+/// Parts beyond this number share one hash.
+const PARTS_MAX: usize = 100;
+
+/// The hash of each part, by its name for people.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobKey(BTreeMap<String, [u8; 16]>);
+
+impl JobKey {
+    pub const CODE: &str = "the files";
+
+    /// The parts that a specification has. That of a trial must be specialized. `named` are the [`CIRCUMSTANCES`]
+    /// that its files name. The caller adds the files, the secrets and the outputs of other jobs.
+    #[must_use]
+    pub fn new(spec: &GroupSpec, member: Member, named: &BTreeSet<&str>) -> Self {
+        let (mut key, required) = (Self::default(), &spec.requirement);
+        key.add("the command", &spec.command);
+        key.add("the parameters", &spec.params_json);
+        key.add("the packages", &(&spec.environment, &required.python));
+        key.add("the GPUs", &(required.gpus, required.gpu_model(), required.gpu_vendor(), required.gpu_share()));
+        key.add("the labels", &user_labels(&required.labels));
+        let mut options = spec.options.texts();
+        options.retain(|name, _| !IGNORED_OPTIONS.contains(&name.as_str()));
+        key.add("the options", &(options, spec.capture, spec.keep_outputs));
+        crate::image::of(spec).iter().for_each(|image| key.add("the image", image));
+        for it in crate::version::inputs(spec) {
+            key.add(&format!("the {} {}", it.kind, it.name), &(it.path, it.manifest, it.pattern));
+        }
+        match (&spec.role, member) {
+            (JobRole::Trial(trial), _) => key.add("the seed or the objective", &(trial.seed, &trial.objective)),
+            (_, Member::Index(index)) => key.add("the index", &index),
+            (_, Member::Only) => {}
+        }
+        let texts = spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]);
+        let in_texts: BTreeSet<&str> = texts.flat_map(|text| Self::circumstances_in(text)).collect();
+        // The code in an image or in a pickled function cannot be searched.
+        let is_hidden = spec.image.is_some() || spec.env.contains_key("FOUNDATIONS_CALL_FORMAT");
+        let suspected = ["FNODE_STEP", "FNODE_SCHEDULE_TICK"].into_iter().filter(|_| is_hidden).collect();
+        for name in &(named | &in_texts) | &suspected {
+            let value = match name {
+                "FNODE_USER" | "FOUNDATIONS_USER" => Some(spec.user.clone()),
+                "FNODE_PROJECT" | "FOUNDATIONS_PROJECT_NAME" => Some(spec.project.clone()),
+                "FNODE_NODE" => Some(crate::codec::to_text(&required.nodes)),
+                "FNODE_JOB_CPUS" => Some(required.cpu_milli.div_ceil(1_000).to_string()),
+                "FNODE_ARRAY_INDEX" | "SLURM_ARRAY_TASK_ID" if let Member::Index(at) = member => Some(at.to_string()),
+                _ => spec.variables().remove(name),
+            };
+            key.add(&format!("the variable {name}"), &value);
+        }
+        for (name, value) in spec.env.iter().filter(|it| ![CACHE_MODE, "FOUNDATIONS_CHOICES"].contains(&it.0.as_str()))
+        {
+            key.add(&format!("the variable {name}"), value);
+        }
+        key
+    }
+
+    /// The [`CIRCUMSTANCES`] that a text names.
+    pub fn circumstances_in(text: &str) -> impl Iterator<Item = &'static str> {
+        let ends_word = |rest: &str| !rest.starts_with(|c: char| c == '_' || c.is_ascii_alphanumeric());
+        CIRCUMSTANCES.into_iter().filter(move |name| text.split(name).skip(1).any(ends_word))
+    }
+
+    /// Adds a part, or a further value to a part.
+    pub fn add(&mut self, name: &str, value: &impl Serialize) {
+        let part = if self.0.len() < PARTS_MAX { format!("{name:.100}") } else { "further inputs".to_owned() };
+        let hash = self.0.entry(part).or_default();
+        let new = ContentId::of(&encode_body(&(*hash, name, value)));
+        hash.copy_from_slice(&new.0[..16]);
+    }
+
+    #[must_use]
+    pub fn of(record: &JobRecord) -> Option<Self> {
+        record.fields.get(&REUSE_KEY).ok()?.map(Self)
+    }
+
+    #[must_use]
+    pub fn event(&self, job: JobId) -> Event {
+        Event::JobFields { job, fields: TaggedFields::of(&REUSE_KEY, &self.0) }
+    }
+
+    /// A short hash under which jobs are listed. Different keys can have the same one.
+    #[must_use]
+    pub fn shelf(&self) -> String {
+        ContentId::of(&encode_body(&self.0)).short()
+    }
+
+    /// The names of the parts that differ.
+    #[must_use]
+    pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
+        let names = self.0.keys().chain(other.0.keys());
+        names.filter(|name| self.0.get(*name) != other.0.get(*name)).map(String::as_str).collect()
+    }
+}
+
+/// Why the jobs of a group neither take nor give results, although they ask for the cache.
+#[must_use]
+pub fn obstacle(spec: &GroupSpec) -> Option<&'static str> {
+    if spec.env.get(CACHE_MODE).is_some_and(|mode| !["", "on"].contains(&mode.as_str())) {
+        Some("FNODE_CACHE is set")
+    } else if spec.options.resume.is_some() || spec.options.continues.is_some() {
+        Some("it continues from the checkpoint of another job")
+    } else if Definition::of(spec).is_some_and(|sweep| sweep.scheduler.is_some()) {
+        Some("the scheduler of its sweep makes a trial depend on the others")
+    } else {
+        spec.check_readable().err().map(|_| "a newer fnode has submitted it")
+    }
+}
+
+/// The path of a link whose target may be outside of `files`.
+#[must_use]
+pub fn leaving_link(files: &Manifest) -> Option<&str> {
+    let leaves = |path: &str, target: &str| {
+        let parts = || target.split('/').filter(|part| !["", "."].contains(part));
+        let up = parts().take_while(|part| *part == "..").count();
+        // After a name, which may be a link, `..` can lead anywhere.
+        target.starts_with('/') || up > path.matches('/').count() || parts().skip(up).any(|part| part == "..")
+    };
+    let link = files.files.iter().find(|it| matches!(&it.kind, FileKind::Link(target) if leaves(&it.path, target)));
+    link.map(|it| it.path.as_str())
+}
