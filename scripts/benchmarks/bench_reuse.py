@@ -8,6 +8,7 @@ import statistics
 import subprocess
 from typing import Any
 
+import bench_reused_pipeline
 from lab import ROOT, Lab
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
@@ -41,7 +42,7 @@ else:
 def measure(bench: Any) -> None:
     subprocess.run([ROOT / "scripts/test-tools", "readers"], check=True)
     colleagues = runpy.run_path(str(ROOT / "node/tests/cache/colleagues.py"))
-    for figure in (steps, first_call):
+    for figure in (steps, pipeline, first_call):
         lab = Lab(bench.program)
         lab.environment["PYTHONPATH"] = str(TARGET / "readers" / "site-packages")
         try:
@@ -57,6 +58,10 @@ def steps(bench: Any, lab: Lab, colleagues: dict[str, Any]) -> None:
     bench.report.add("typical steps with a wrong value or file", len(wrong), "", "0", not wrong, " ".join(wrong))
     note = " ".join(f"not {name}" for name in computed)
     bench.report.add("typical steps that a colleague gets", shared, f"of {len(verdicts)}", "≥ 32", shared >= 32, note)
+
+
+def pipeline(bench: Any, lab: Lab, _: dict[str, Any]) -> None:
+    bench_reused_pipeline.measure(bench, lab)
 
 
 def first_call(bench: Any, lab: Lab, colleagues: dict[str, Any]) -> None:
