@@ -53,7 +53,9 @@ class OrdinaryNode(SessionCase):
 
     def test_a_job_of_an_array_has_a_name_without_a_slash(self):
         self.running("--name", "Seeds", "--array", "4", "--cpus", "0.1", **self.submitter)
-        self.assertEqual(self.ssh("Seeds_4.fnode", "echo $FNODE_ARRAY_INDEX"), "4\n")
+        # The name of another user's job also gets a note.
+        done = self.call(["ssh", "-F", self.settings, "Seeds_4.fnode", "echo $FNODE_ARRAY_INDEX"])
+        self.assertEqual((done.returncode, done.stdout), (0, b"4\n"), done.stderr)
 
 
 @unittest.skipUnless(IS_ROOT, "needs root")
