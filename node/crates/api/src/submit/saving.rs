@@ -107,6 +107,12 @@ pub(super) fn requested_paths(options: &JobOptions) -> impl Iterator<Item = Stri
 
 /// The path as a manifest has it, or `.`. A `/` at its end stays, because it shows a directory.
 fn checkpoint_path(given: &str) -> Result<String, ErrorBody> {
+    if given.contains('*') {
+        return Err(ErrorBody::bad_input(
+            "--checkpoint takes no patterns",
+            "name the directory of the saves, or give --checkpoint .",
+        ));
+    }
     let parts: Vec<&str> = given.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let is_inside = !given.starts_with(['/', '~']) && !given.is_empty() && !parts.contains(&"..");
     if is_inside && given.len() <= PATH_MAX && !given.contains(char::is_control) {
@@ -132,7 +138,7 @@ mod tests {
         for given in ["runs/a", "./runs/a", "runs//a/."] {
             assert_eq!(checkpoint_path(given).unwrap(), "runs/a");
         }
-        for given in ["", "/tmp/x", "../x", "a/../..", "~/x", "a\0"] {
+        for given in ["", "/tmp/x", "../x", "a/../..", "~/x", "*.pt", "a\0"] {
             assert!(checkpoint_path(given).is_err(), "{given:?}");
         }
     }
