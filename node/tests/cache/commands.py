@@ -1,10 +1,13 @@
 """Two colleagues who submit commands with the cache. Each run of `work.py` leaves a line where the test counts it."""
 
+import contextlib
+import http.client
 import itertools
 import json
 import pathlib
 import sys
 import unittest
+from urllib.parse import quote
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
@@ -79,11 +82,20 @@ class CommandCase(unittest.TestCase):
         self.assertIn(reason, self.why(who, job["id"]))
         return job["id"]
 
+    def get(self, route):
+        api = self.lab.api("a")
+        with contextlib.closing(http.client.HTTPConnection(api["addr"])) as connection:
+            connection.request("GET", "/api/fnode/v1" + route, headers={"Authorization": f"Bearer {api['token']}"})
+            return connection.getresponse().read().decode()
+
     def results(self, who, job):
         """All that a job has made."""
         to, details = who.home / f"got-{next(self.numbers)}", self.ended(who, job)
         who.run("job", "get", job, "--to", to)
         files = {str(path.relative_to(to)): path.read_text() for path in to.rglob("*.txt")}
+        route = f"/jobs/{quote(job, safe='')}/artifacts"
+        if "plot.txt" in self.get(route):
+            files["plot.txt"] = self.get(route + "/plot.txt")
         rows = map(json.loads, who.run("export", "--series", "--format", "json").splitlines())
         curve = [row["value"] for row in rows if row["key"] == "loss" and job in row.values()]
         return {"files": files, "log": who.run("logs", job), "curve": curve, "params": details.get("params")}

@@ -9,6 +9,18 @@ from commands import CommandCase
 from lab import until
 from tiers import gate, sample, slow
 
+MLFLOW_RUNS = """
+import http.client, json, os, sys
+def post(route, **body):
+    connection = http.client.HTTPConnection(os.environ["MLFLOW_TRACKING_URI"].split("//")[1])
+    headers = {"Authorization": "Bearer " + os.environ["MLFLOW_TRACKING_TOKEN"], "Content-Type": "application/json"}
+    connection.request("POST", "/api/2.0/mlflow/runs/" + route, json.dumps(body), headers)
+    return json.load(connection.getresponse())
+for number in range(int(sys.argv[1])):
+    run = post("create", experiment_id="0", start_time=number + 1)["run"]["info"]["run_id"]
+    post("log-metric", run_id=run, key="loss", value=1, timestamp=1)
+"""
+
 
 @slow
 class Jobs(CommandCase):
@@ -101,7 +113,9 @@ class Jobs(CommandCase):
             self.assertEqual(self.runs(), [state])
 
     def test_no_job_waits_for_a_twin_that_cannot_start(self):
-        stuck = self.submit(self.ada, "--cpus=99")
+        busy = self.ada.json("submit", "--no-bundle", "--node=a", "--cpus=2", "--", "sleep", "1000")["id"]
+        until(lambda: self.bob.json("job", "show", busy)["state"] == "running")
+        stuck = self.submit(self.ada, "--node=a")
         until(lambda: "not reused" in self.why(self.bob, stuck))
         self.runs_because(f"{stuck} cannot start", self.bob)
 
@@ -155,6 +169,8 @@ class Jobs(CommandCase):
         (self.lab.disk("b") / "packages/tiny-2.0.dist-info").mkdir(parents=True)
         self.runs_because("other packages", self.bob, "--node=b")
         self.assertEqual(self.done(self.bob, "--node=a")["reused_from"], first)
+        (self.lab.disk("a") / "home/.local/lib/python3/site-packages/own-1.dist-info").mkdir(parents=True)
+        self.runs_because("other packages", self.bob, "--node=a")
         for value in ("one", "two"):
             self.ada.run("secret", "set", "DATABASE", input=value)
             job = self.runs_because("in the secret DATABASE", self.ada, "--secret=DATABASE")
@@ -169,6 +185,9 @@ class Jobs(CommandCase):
         ]:
             self.assertIn(reason, self.ada.refused("submit", "--cache", *words.split()))
         self.assertIn("changes of /mnt/rows", self.ada.call("submit", "--cache", "p", "--", "sh", "-c", "wc </mnt/rows").stderr)
+        self.assertIn("(in work.py)", self.ada.call("submit", "--cache", "p", "--", "true").stderr)
+        sweep = self.ada.write("s.yaml", "{cache: true, command: [echo], method: grid, parameters: {d: {values: [/mnt/a]}}}")
+        self.assertIn("changes of /mnt/a", self.ada.call("sweep", "start", sweep, "p").stderr)
         (self.ada.home / "p/rows").symlink_to("/mnt/rows")
         self.assertIn("the link rows", self.ada.refused("submit", "--cache", "p", "--", "true"))
         self.done(self.ada, "--files=work.py")
@@ -185,6 +204,12 @@ class Jobs(CommandCase):
             self.runs_because(reason, self.ada)
         self.ada.write("p/work.py", "import foundations; print(open(foundations.datasets.get('rows') / 'work.py').read())")
         self.assertEqual(self.done(self.ada, "--dataset=rows")["id"], self.done(self.ada, "--dataset=rows")["reused_from"])
+
+    def test_a_job_with_several_runs_of_mlflow_is_not_reused(self):
+        self.ada.write("p/work.py", MLFLOW_RUNS)
+        self.assertEqual(self.done(self.ada, word="1")["id"], self.done(self.ada, word="1")["reused_from"])
+        self.done(self.ada, word="2")
+        self.runs_because("several MLflow runs", self.ada, word="2")
 
     def test_a_rerun_runs_and_replaces_the_result(self):
         first = self.done(self.ada)["id"]
@@ -274,7 +299,7 @@ class PipelinesAndSweeps(CommandCase):
         self.assertEqual(cached, self.sweep(self.bob, [3, 4, 2], cache=False))
 
     def test_a_search_learns_from_reused_trials_and_a_scheduler_reuses_none(self):
-        search = {"method": "bayes", "max_trials": 16, "max_concurrent": 1}
+        search = {"method": "bayes", "max_trials": 13, "max_concurrent": 1}
         cached = self.sweep(self.ada, [1, 2, 3, 4], **search)
         self.assertLessEqual(len(self.runs()), 4)
         self.assertEqual(cached, self.sweep(self.ada, [1, 2, 3, 4], cache=False, **search))

@@ -42,11 +42,11 @@ class Wishes(ProjectCase):
 
     def test_a_job_is_reused_while_it_would_get_the_same_packages(self):
         self.start("a", "uv")
-        for listed, later in (("tinya==1.0", "reused from"), ("tinya", "got 1.1")):
-            self.write({"requirements.txt": listed + "\n", "used.txt": ""})
+        for listed, later in (("tinya==1.0", "reused from"), ("-r base.txt", "got 1.1")):
+            self.write({"requirements.txt": listed + "\n", "base.txt": "tinya\n", "used.txt": ""})
             self.assertNotIn("reused from", self.value("tinya", "--cache", "--files=used.txt"))
             self.assertRegex(self.value("tinya", "--cache", "--files=used.txt"), "(?s)got 1.0.*reused from")
-            if listed == "tinya":
+            if "base" in listed:
                 self.add_wheel("main", "tinya", "1.1")
             self.lab.run("a", "env", "gc", "--older-than", "0s", "--yes")
             self.assertIn(later, self.value("tinya", "--cache", "--files=used.txt"))

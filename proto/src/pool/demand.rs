@@ -9,6 +9,7 @@ use super::{Pool, PoolState};
 use crate::capacity::{Capacity, Gpu, Requirement, Reservation, UnmetRequirement};
 use crate::id::{GroupId, NodeId};
 use crate::job::GroupSpec;
+use crate::reuse::ReuseStage;
 use crate::temporary::usable_time;
 use crate::view::{NodeView, Presence, View};
 
@@ -41,7 +42,10 @@ pub fn waiting_groups(view: &View) -> Vec<WaitingGroup> {
             && spec.after.iter().all(|dependency| view.has_outcome(dependency.on));
         let jobs = spec.len().saturating_sub(u64::from(record.tally.running) + u64::from(record.tally.ended()));
         let allowed = record.array_limit().map_or(jobs, |limit| limit.saturating_sub(record.tally.running).into());
-        let jobs = jobs.min(allowed);
+        // A job that may still find a result needs no machine.
+        let queued = live.jobs.values().filter(|job| job.state() == crate::JobState::Queued);
+        let must_run = queued.filter_map(ReuseStage::of).filter(|it| it.0 == ReuseStage::Runs);
+        let jobs = if is_ready && spec.options.cache.is_some() { must_run.count() as u64 } else { jobs }.min(allowed);
         (is_ready && jobs > 0).then(|| WaitingGroup { group, spec: spec.clone(), jobs })
     });
     waiting.take(GROUPS_MAX).collect()

@@ -51,7 +51,7 @@ impl JobKey {
         let mut options = spec.options.texts();
         options.retain(|name, _| !IGNORED_OPTIONS.contains(&name.as_str()));
         key.add("the options", &(options, spec.capture, spec.keep_outputs));
-        crate::image::of(spec).iter().for_each(|image| key.add("the image", image));
+        spec.image.iter().for_each(|image| key.add("the image", &image.text()));
         for it in crate::version::inputs(spec) {
             key.add(&format!("the {} {}", it.kind, it.name), &(it.path, it.manifest, it.pattern));
         }
@@ -113,11 +113,14 @@ impl JobKey {
         ContentId::of(&encode_body(&self.0)).short()
     }
 
-    /// The names of the parts that differ.
+    /// The names of the parts that differ. Those that only `other` has may be private, and are not named.
     #[must_use]
     pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
         let names = self.0.keys().chain(other.0.keys());
-        names.filter(|name| self.0.get(*name) != other.0.get(*name)).map(String::as_str).collect()
+        names
+            .filter(|name| self.0.get(*name) != other.0.get(*name))
+            .map(|name| if self.0.contains_key(name) { name.as_str() } else { "further inputs" })
+            .collect()
     }
 }
 

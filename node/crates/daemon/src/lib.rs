@@ -80,7 +80,7 @@ pub use keeper::KeeperConfig;
 pub use net::AdvertisedAddr;
 pub use peer_messages::payloads::{Cursor, JournalAppend, StorageNotices};
 pub use private_files::write_private;
-pub use records::in_batches;
+pub use records::{add_lent, in_batches};
 pub use replication::Replication;
 pub use secrets::{SECRET_MAX, SecretError, Secrets};
 pub use start::{Running, StartError, start};

@@ -93,7 +93,10 @@ impl Context {
 }
 
 /// Gives a reused job the log and the values of its origin, unless that was deleted.
-pub(crate) fn add_lent(store: &Store, record: &mut JobRecord) -> Result<(), StoreError> {
+///
+/// # Errors
+/// The store cannot be read.
+pub fn add_lent(store: &Store, record: &mut JobRecord) -> Result<(), StoreError> {
     if let Some((origin, _)) = proto::reuse::origin(record)
         && let Some(Record::Group(group)) = store.record(&RecordKey::Group(origin.group))?
         && let Some(Record::Job(theirs)) = store.record(&RecordKey::Job(origin))?

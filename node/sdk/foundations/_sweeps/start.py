@@ -101,7 +101,8 @@ def sweep(
     :param warm: whether trials start from a process that has already imported their modules.
     :param reuse: whether one process may run many trials of a function, one after another. This is for trials that
         take milliseconds. They share the state of installed packages, and they do not use the cache.
-    :param cache: whether a function gets the result of an identical earlier trial. By default it does, unless the
+    :param cache: for a command, as ``fnode submit --cache``.
+        Otherwise, whether a function gets the result of an identical earlier trial. By default it does, unless the
         trials take less than half a second. With a scheduler it never does.
     :param dry_run: only check the target and the search, print the number of trials and some samples, and return the
         parameters of up to 1,000 trials.

@@ -45,7 +45,7 @@ impl Coordinator {
         let Some(screen) = state.jobs.screen.as_mut() else { return };
         (screen.answer_due, screen.again_at) = (now.at, now.at + AGAIN_AFTER);
         must_run.iter().for_each(|&member| state.jobs.let_run(member));
-        self.urgent = true;
+        self.urgent |= !must_run.is_empty();
         self.index(group, view);
     }
 }

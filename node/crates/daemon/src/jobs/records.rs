@@ -36,8 +36,14 @@ impl Jobs {
     }
 
     /// Notes that no job may reuse `job`. `why` continues a sentence about it.
-    pub(crate) async fn forbid_reuse(&self, job: JobId, why: String) -> Result<(), NodeError> {
-        if self.context.job(job)?.is_some_and(|it| matches!(it.fields.get(&UNREUSABLE), Ok(Some(_)))) {
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn forbid_reuse(&self, job: JobId, why: String) -> Result<(), NodeError> {
+        let submitted = self.context.group(job.group)?.and_then(|group| group.submitted);
+        if submitted.is_some_and(|it| it.spec.options.cache.is_none())
+            || self.context.job(job)?.is_some_and(|it| matches!(it.fields.get(&UNREUSABLE), Ok(Some(_))))
+        {
             return Ok(());
         }
         self.context.event_loop.write(Event::JobFields { job, fields: TaggedFields::of(&UNREUSABLE, &why) }).await

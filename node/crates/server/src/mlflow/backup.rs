@@ -28,6 +28,7 @@ pub async fn find_model_in_backup(backup: &OpenBackup<'_>, text: &str) -> Result
     let (name, number, run, path) = locate(backup, &address).map_err(|Error(_, why)| missing(&why))?;
     let record = run::job_id(&run).map(|id| backup.store.record(&RecordKey::Job(id))).transpose()?;
     let Some(Record::Job(mut job)) = record.flatten() else { return Err(missing("there is no such run")) };
+    daemon::add_lent(&backup.store, &mut job)?;
     loop {
         if let Some(files) = files_at(backup, &backup.artifacts(&job).await?, &path) {
             let name = number.map_or(address, |number| format!("{name}@{}", label(number)));

@@ -71,6 +71,16 @@ impl MlflowCall {
         &self.mlflow.node
     }
 
+    /// A job that uses another run than its own is never reused.
+    pub(super) async fn note_run(&self, run: Option<&str>) -> Result<()> {
+        if let Caller::Job(job) = &self.caller
+            && run.and_then(super::run::job_id).is_some_and(|other| other != job.id)
+        {
+            self.node().jobs().forbid_reuse(job.id, "has used another MLflow run".to_owned()).await?;
+        }
+        Ok(())
+    }
+
     /// The user to whom new objects belong.
     pub(super) async fn user(&self) -> Result<String> {
         Ok(crate::auth::acting_user::user(&self.caller, "").await?)

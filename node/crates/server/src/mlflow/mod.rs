@@ -124,12 +124,14 @@ impl Mlflow {
         rights::require_scope(level)?;
         let mut call = MlflowCall::new(self, caller, &head.uri)?;
         if let Some(file) = path.strip_prefix(artifacts::PREFIX) {
+            call.note_run(file.split('/').filter(|part| !part.is_empty()).nth(1)).await?;
             return artifacts::handle(&call, method, file, body).await;
         }
         let route = PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix)).unwrap_or_default();
         if method != "GET" && !route.is_empty() {
             call.read_body(&head.headers, std::mem::take(body)).await?;
         }
+        call.note_run(call.fields().0["run_id"].as_str()).await?;
         // These routes write a whole document. It must contain what the client has just changed on another node.
         let is_edit =
             ["registered-models/", "model-versions/", "experiments/"].iter().any(|kind| route.starts_with(kind));

@@ -193,6 +193,7 @@ pub(super) async fn create_client_run(
     call.node().write_all(events.concat()).await?;
     if let Caller::Job(job) = &call.caller {
         call.mlflow.further_runs.add(job.id, id);
+        call.node().jobs().forbid_reuse(job.id, "has made several MLflow runs".to_owned()).await?;
     }
     Ok(id)
 }

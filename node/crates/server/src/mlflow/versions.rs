@@ -332,7 +332,8 @@ pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), Api
     let needs_job = |version: &&Version| {
         let path = version.location.strip_prefix("mlflow-artifacts:");
         let job = path.and_then(|path| super::run::job_id(&super::artifacts::resolve(node, path).ok()?.0));
-        job.is_some_and(|job| job == id || JobId::only(job.group) == id)
+        let origin = job.and_then(|job| Some(proto::reuse::origin(&node.job(job).ok()??)?.0));
+        job.into_iter().chain(origin).any(|job| job == id || JobId::only(job.group) == id)
     };
     for model in registry::all(node)? {
         let mut versions = version_collection(&model).values(node)?;

@@ -258,7 +258,7 @@ pub(crate) async fn accept(
     rights::check_submission(node, &spec).await?;
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
-    let (of_cache, may_reuse) = (reuse::warning(&spec), spec.options.cache == Some(true));
+    let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.
     let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };

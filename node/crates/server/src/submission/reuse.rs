@@ -3,6 +3,7 @@
 use api::error::ErrorBody;
 use api::submit::{Packages, SubmitRequest};
 use daemon::{NodeError, NodeHandle};
+use proto::blob::FileKind;
 use proto::reuse::{DIFF_FILE, leaving_link, obstacle};
 use proto::version::Pattern;
 use proto::{GroupSpec, Manifest};
@@ -14,7 +15,15 @@ use crate::error::ApiError;
 const OF_PROJECT: [&str; 6] = ["pyproject.toml", "uv.lock", "poetry.lock", "setup.py", "setup.cfg", ".python-version"];
 /// The starts of the files that clients add to a bundle.
 const GENERATED: [&str; 2] = [".fnode.", "foundations_function-"];
+
 const AS_DATASET: &str = "add the data with fnode dataset add and use --dataset, or leave out --cache";
+/// Directories that have programs or devices, and no data.
+const OF_SYSTEM: [&str; 6] = ["/dev/", "/proc/", "/sys/", "/bin/", "/usr/bin/", "/usr/local/bin/"];
+/// In code, a path below one of these is no route of a server, even if this node lacks the directory.
+const USUAL_MOUNTS: [&str; 8] = ["data", "datasets", "scratch", "nfs", "gpfs", "lustre", "shared", "Users"];
+/// The files that are searched for paths, and the maximum of their number and of each size.
+const SEARCHED: [&str; 8] = [".py", ".sh", ".R", ".jl", ".yaml", ".yml", ".toml", ".json"];
+const SEARCHED_MAX: (usize, u64) = (500, 256 << 10);
 
 /// Replaces the bundle of a request by the part that its `files` name. The files that list its packages stay.
 pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Result<(), ApiError> {
@@ -32,11 +41,9 @@ pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Re
     }
     let chosen = if let Packages::File(path) = request.packages() { Some(path) } else { None };
     let list = request.environment.as_ref().map(|it| it.path.clone()).or(chosen).unwrap_or_default();
-    let (dir, name) = list.split_at(list.rfind('/').map_or(0, |at| at + 1));
-    let is_of_project =
-        |path: &str| OF_PROJECT.contains(&name) && path.strip_prefix(dir).is_some_and(|it| OF_PROJECT.contains(&it));
+    let lists = with_includes(node, &files, list);
     let is_implied =
-        |path: &str| path == list || is_of_project(path) || GENERATED.iter().any(|start| path.starts_with(start));
+        |path: &str| lists.iter().any(|it| it == path) || GENERATED.iter().any(|start| path.starts_with(start));
     files.files.retain(|it| {
         it.path != DIFF_FILE && (is_implied(&it.path) || patterns.iter().any(|pattern| pattern.matches(&it.path)))
     });
@@ -45,6 +52,36 @@ pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Re
         blocking(move || blobs.put_bytes(&proto::codec::encode(&files)).map_err(NodeError::from)).await?.to_string();
     request.checkout.iter_mut().for_each(|checkout| checkout.diff = None);
     Ok(())
+}
+
+/// Empty if the file is missing or large.
+fn text_of(node: &NodeHandle, files: &Manifest, path: &str) -> String {
+    let Some(&FileKind::File { content, .. }) = files.get(path).map(|it| &it.kind) else { return String::new() };
+    String::from_utf8_lossy(&node.blobs().read_small(content, SEARCHED_MAX.1).unwrap_or_default()).into_owned()
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c.is_whitespace() || "\"'=<>;,()[]|&".contains(c))
+}
+
+/// A list of packages, and the files that its tool reads with it.
+fn with_includes(node: &NodeHandle, files: &Manifest, list: String) -> Vec<String> {
+    let (mut found, mut open) = (Vec::new(), vec![list]);
+    while let Some(path) = open.pop() {
+        if found.contains(&path) || files.get(&path).is_none() {
+            continue;
+        }
+        let ((dir, name), text) = (path.split_at(path.rfind('/').map_or(0, |at| at + 1)), text_of(node, files, &path));
+        let is_project = OF_PROJECT.contains(&name) || words(&text).any(|word| word == ".");
+        let is_included =
+            |word: &&str| [".txt", ".in", ".whl", ".md", ".rst", "LICENSE"].iter().any(|end| word.ends_with(end));
+        let others = words(&text).filter(is_included).chain(OF_PROJECT.into_iter().filter(|_| is_project));
+        open.extend(others.map(|other| {
+            other.strip_prefix("../").map_or_else(|| format!("{dir}{}", other.trim_start_matches("./")), str::to_owned)
+        }));
+        found.push(path);
+    }
+    found
 }
 
 /// Refuses a job with `--cache` whose inputs cannot be seen, and notes whom this node trusts.
@@ -77,22 +114,45 @@ pub(super) fn fit_to_cache(node: &NodeHandle, spec: &mut GroupSpec, files: Optio
     Ok(())
 }
 
-/// Whether a word looks like the path of data on a node. Programs and devices are no data.
+/// Whether a word looks like the path of data on a node.
 fn is_outside(word: &str) -> bool {
-    let rest = ["/", "~/", "$HOME/"].iter().find_map(|start| word.strip_prefix(start));
-    rest.is_some_and(|rest| rest.starts_with(|c: char| c.is_alphabetic() || c == '.'))
-        && !["/dev/", "/proc/", "/sys/"].iter().any(|start| word.starts_with(start))
-        && !word.contains("/bin/")
+    let in_home =
+        word.split_once('/').filter(|(first, _)| first.starts_with('~') || ["$HOME", "${HOME}"].contains(first));
+    let rest = word.strip_prefix('/').or(in_home.map(|it| it.1));
+    rest.is_some_and(|rest| {
+        rest.starts_with(|c: char| c.is_alphanumeric() || c == '.') && rest.contains(char::is_alphabetic)
+    }) && !OF_SYSTEM.iter().any(|start| word.starts_with(start))
+}
+
+/// The first path outside of a job that its code names. Blocks.
+fn path_in_code(node: &NodeHandle, files: &Manifest) -> Option<String> {
+    let is_directory = |top: &str| USUAL_MOUNTS.contains(&top) || std::path::Path::new("/").join(top).is_dir();
+    let is_path =
+        |word: &&str| is_outside(word) && (!word.starts_with('/') || word.split('/').nth(1).is_some_and(is_directory));
+    let code = files.files.iter().filter(|it| SEARCHED.iter().any(|end| it.path.ends_with(end)));
+    code.take(SEARCHED_MAX.0).find_map(|file| {
+        let text = text_of(node, files, &file.path);
+        let path = text.lines().filter(|line| !line.trim_start().starts_with('#')).flat_map(words).find(is_path)?;
+        Some(format!("{path:.200} (in {})", file.path))
+    })
 }
 
 /// What the user of `--cache` must know about a job that is accepted.
-pub(super) fn warning(spec: &GroupSpec) -> Option<String> {
+pub(super) async fn warning(node: &NodeHandle, spec: &GroupSpec) -> Option<String> {
     spec.options.cache?;
     if let Some(why) = obstacle(spec) {
         return Some(format!("--cache has no effect, because {why}"));
     }
-    let texts = spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]);
-    let mut words = texts.flat_map(|text| text.split(|c: char| c.is_whitespace() || "\"'=<>;,()|&".contains(c)));
-    let unseen = words.find(|word| (spec.image.is_none() && is_outside(word)) || word.contains("://"))?;
-    Some(format!("--cache does not notice changes of {unseen}, and a reused job writes nothing there"))
+    let sweep = proto::sweep::Definition::of(spec).map(|it| proto::version::to_text(&it));
+    // The packages beside the program count.
+    let is_surveyed = spec.command.first().is_some_and(|program| program.contains("/bin/python"));
+    let texts =
+        spec.command.iter().skip(is_surveyed.into()).chain(spec.env.values()).chain([&spec.params_json]).chain(&sweep);
+    let is_unseen = |word: &&str| (spec.image.is_none() && is_outside(word)) || word.contains("://");
+    let mut unseen = texts.flat_map(|text| words(text)).find(is_unseen).map(str::to_owned);
+    if unseen.is_none() && spec.image.is_none() {
+        let (files, node) = (node.replication().fetch_manifest(spec.bundle?.manifest).await.ok()?, node.clone());
+        unseen = daemon::spawn::blocking(move || path_in_code(&node, &files)).await.ok()?;
+    }
+    Some(format!("--cache does not notice changes of {}, and a reused job writes nothing there", unseen?))
 }

@@ -23,8 +23,7 @@ use crate::spawn::lock;
 
 /// The start of a key that means the node's own Python, and no built environment.
 pub(super) const OF_NODE: &str = "node\n";
-const ASK: &str =
-    "import site, sys; print('\\n'.join([sys.version.split()[0], site.getusersitepackages()] + sys.path))";
+const ASK: &str = "import sys; print('\\n'.join([sys.version.split()[0]] + sys.path))";
 const ASK_MAX: Duration = Duration::from_secs(20);
 /// The answer of an interpreter is used for this time. Its directories are read each time.
 const ANSWER_KEPT: Duration = Duration::from_secs(60);
@@ -37,7 +36,7 @@ fn digest(lines: &[String]) -> String {
 fn key_of(spec: &GroupSpec) -> String {
     let is_exact = spec.environment.as_ref().is_some_and(|it| it.rule == EnvironmentRule::Exact);
     let program = spec.command.first().filter(|program| program.starts_with('/'));
-    format!("{OF_NODE}{}\n{is_exact}\n{}", spec.requirement.python, program.map_or("", String::as_str))
+    format!("{OF_NODE}{}\n{is_exact}\n{}\n{}", spec.requirement.python, spec.user, program.map_or("", String::as_str))
 }
 
 /// The version of an interpreter, and then the directories of its packages. Empty if there is none. Blocks.
@@ -46,8 +45,7 @@ fn ask_python(jobs: &Jobs, python: PathBuf) -> String {
     known.retain(|_, (at, _)| at.elapsed() < ANSWER_KEPT);
     let ask = |python: &PathBuf| {
         let mut command = Command::new(python);
-        command.args(["-c", ASK]).current_dir("/").env_clear().envs(&jobs.programs.variables);
-        command.envs(jobs.own_home.iter().map(|home| ("HOME", home)));
+        command.args(["-s", "-c", ASK]).current_dir("/").env_clear().envs(&jobs.programs.variables);
         let answer = exec::inventory::command::run(&mut command, ASK_MAX).ok().and_then(|done| done.success());
         (Instant::now(), answer.unwrap_or_default())
     };
@@ -56,7 +54,7 @@ fn ask_python(jobs: &Jobs, python: PathBuf) -> String {
 
 /// Answers the question of [`key_of`]. Blocks.
 pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
-    let [_, version, is_exact, program] = key.splitn(4, '\n').collect::<Vec<_>>()[..] else { return Vec::new() };
+    let [_, version, is_exact, user, program] = key.splitn(5, '\n').collect::<Vec<_>>()[..] else { return Vec::new() };
     let pythons = match version {
         "" => vec!["python3".into(), "python".into()],
         version => Vec::from_iter(jobs.environments.interpreter(version, jobs.accounts.are_used())),
@@ -68,6 +66,10 @@ pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
         let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         found.extend(names.filter(|name| name.ends_with(".dist-info") || name.ends_with(".egg-info")));
     }
+    let account = jobs.accounts.of(user);
+    let home = account.as_ref().map_or(&jobs.own_home, |it| &it.home).clone();
+    let home = home.or_else(|| crate::jobs::attempt::homes::kept(&jobs.context.home, user, account.as_ref()));
+    found.extend(home.iter().filter(|_| is_exact == "false").flat_map(|home| packages::packages(&home.join(".local"))));
     // The program may be in an environment of its user, so the node must not run it.
     found.extend(Path::new(program).ancestors().nth(2).into_iter().flat_map(packages::packages));
     vec![digest(&Vec::from_iter(found))]
@@ -120,6 +122,8 @@ impl InstalledSurvey {
     ) -> Result<bool, NodeError> {
         let Ok(Some((attempt, digests))) = earlier.fields.get(&INSTALLED) else { return Ok(false) };
         for (key, had) in digests {
+            // The new job may have another user.
+            let key = if key.starts_with(OF_NODE) { key_of(spec) } else { key };
             if !self.0.contains_key(&key) {
                 // Built environments travel, so any node may have them.
                 let nodes = connected(jobs, key.starts_with(OF_NODE).then_some(spec)).await?;

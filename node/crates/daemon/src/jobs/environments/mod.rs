@@ -179,9 +179,7 @@ pub(super) async fn build(
 }
 
 async fn forbid_reuse(jobs: &Jobs, run: &Run) {
-    if run.spec.options.cache.is_some() {
-        let _ = jobs.forbid_reuse(run.attempt.job, "had other packages than its files ask for".to_owned()).await;
-    }
+    let _ = jobs.forbid_reuse(run.attempt.job, "had other packages than its files ask for".to_owned()).await;
 }
 
 type Ensured = Result<Option<Arc<Environment>>, EnvironmentError>;

@@ -159,7 +159,8 @@ fn last_round(jobs: &Jobs, mut job: JobId) -> Result<JobId, NodeError> {
 fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
     let (group, mut source) = (jobs.group(job.group)?.unwrap_or_default(), Source::default());
     let mut single = Some(job);
-    let any_awaits = |all: &[(Member, JobRecord)]| all.iter().any(|(_, job)| job.awaits_results(&group));
+    let any_awaits =
+        |all: &[(Member, JobRecord)]| all.iter().any(|(_, job)| job.awaits_results(&group) || awaits_origin(jobs, job));
     match group.submitted.as_ref().and_then(|it| Definition::of(&it.spec)) {
         sweep if job.member != Member::Only => {
             let params =
@@ -185,6 +186,14 @@ fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
         source.problem = Some("but no trial has logged the objective of that sweep; see fnode sweep show");
     }
     Ok((!any_awaits(&source.jobs)).then_some(source))
+}
+
+/// Whether a reused job lacks its values, because the records of its origin are on their way.
+fn awaits_origin(jobs: &Jobs, job: &JobRecord) -> bool {
+    proto::reuse::origin(job).is_some_and(|(origin, _)| match (jobs.group(origin.group), jobs.job(origin)) {
+        (Ok(Some(group)), Ok(Some(theirs))) => theirs.outcome.is_none() || theirs.awaits_results(&group),
+        _ => true,
+    })
 }
 
 /// A job without outputs gives an empty directory, and each job of an array has its own.

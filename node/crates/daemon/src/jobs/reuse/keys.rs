@@ -30,7 +30,10 @@ pub(super) enum NoKey {
 
 impl From<NodeError> for NoKey {
     fn from(error: NodeError) -> Self {
-        Self::Never(format!("its inputs could not be compared: {error}"))
+        match error {
+            NodeError::Timeout | NodeError::Closing => Self::NotYet,
+            error => Self::Never(format!("its inputs could not be compared: {error}")),
+        }
     }
 }
 
@@ -62,7 +65,7 @@ impl<'a> GroupKeys<'a> {
             jobs.replication.publish_secrets().await?;
             let all = named_secrets(&jobs.context.store)?.into_iter().filter(|it| it.name == *name);
             let ids: Vec<_> = all.map(|it| (it.root.id, it.node == submitter && !it.is_inherited)).collect();
-            keys.add(format!("the secret {name}"), &ids);
+            keys.add(format!("the secret {name}"), &(&ids, (ids.len() > 1).then_some(&spec.requirement.nodes)));
         }
         for (job, input) in job_inputs(spec) {
             let (source, name) = (source(jobs, job, foreseen).await?, format!("the input {}", input.path));
@@ -105,6 +108,15 @@ async fn manifest(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest, NodeEr
 pub(super) async fn code(jobs: &Jobs, spec: &GroupSpec) -> Result<Manifest, NodeError> {
     let mut files = manifest(jobs, spec.bundle.map(|it| it.manifest)).await?;
     files.files.retain(|file| file.path != DIFF_FILE);
+    // As for an environment, the last tag counts, and not the commits after it.
+    let description = files.files.iter_mut().find(|file| file.path == exec::environment::DESCRIPTION_FILE);
+    if let Some(FileKind::File { content, size, .. }) = description.map(|file| &mut file.kind) {
+        jobs.replication.fetch_blob(*content, *size).await?;
+        let text = jobs.context.blobs.read_small(*content, CODE_BYTES_MAX)?;
+        if let [_, distance, tag] = text.rsplitn(3, |&byte| byte == b'-').collect::<Vec<_>>()[..] {
+            (*content, *size) = (ContentId::of(tag), u64::from(distance == b"0"));
+        }
+    }
     Ok(files)
 }
 

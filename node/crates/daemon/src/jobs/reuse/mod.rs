@@ -109,14 +109,16 @@ impl Jobs {
         // Only a hash always means the same version.
         let inputs = proto::version::inputs(&run.spec);
         let is_input = |reference: &str| inputs.iter().any(|it| reference.contains(&it.manifest.short()));
-        // The prefix of each API has three parts.
-        let what = match path.split('/').skip(4).collect::<Vec<_>>()[..] {
+        let prefix_parts = if path.starts_with("/api/v2beta/") { 3 } else { 4 };
+        let what = match path.split('/').skip(prefix_parts).collect::<Vec<_>>()[..] {
             ["jobs", id, ..] if id.starts_with(&job.group.to_string()) && !path.ends_with("/parts") => return Ok(()),
             ["datasets" | "models", reference, ..] if is_input(reference) && matches!(method, "GET" | "POST") => {
                 return Ok(());
             }
             ["datasets" | "models" | "registered-models" | "model-versions", ..] => search::USES_VERSIONS.to_owned(),
-            ["runs", "search"] => "has searched the runs of the cluster".to_owned(),
+            ["runs" | "logged-models", "search"] | ["search" | "curves", ..] => {
+                "has searched the runs of the cluster".to_owned()
+            }
             [area, ..] if OF_OTHERS.contains(&area) => format!("has read or changed {area} of the cluster"),
             _ => return Ok(()),
         };

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::capacity::UnmetRequirement;
 use proto::codec::encode_body;
 use proto::event::Event;
-use proto::fields::UNREUSABLE;
+use proto::fields::{INSTALLED, UNREUSABLE};
 use proto::output_replication::JobArtifacts;
 use proto::people::{Actor, Level, PEOPLE, Policy};
 use proto::record::{JobRecord, Record, RecordKey};
@@ -65,20 +64,34 @@ pub(super) async fn stage_of_twin(jobs: &Jobs, spec: &GroupSpec, twin: JobId) ->
     if proto::verdict::visible_state(theirs, twin, &record) == JobState::Queued {
         let sweep = jobs.context.store.record(&RecordKey::Sweep(twin.group))?;
         let is_paused = matches!(sweep, Some(Record::Sweep(sweep)) if sweep.is_paused());
-        let is_busy = |it: &UnmetRequirement| {
-            it.is_passing() && !matches!(it, UnmetRequirement::NotAlive | UnmetRequirement::NotAccepting)
-        };
-        let can_start = jobs.explain(twin).await?.is_none_or(|it| {
-            (it.quota.is_none() || theirs.user == spec.user)
-                && (theirs.requirement == spec.requirement
-                    || it.worker.is_some()
-                    || it.nodes.iter().any(|(_, lacks)| lacks.iter().all(is_busy)))
-        });
-        if is_paused || group.is_on_hold(Some(&record)) || !can_start {
+        if is_paused || group.is_on_hold(Some(&record)) || is_slower(jobs, (twin, theirs), spec).await? {
             return Ok(None);
         }
     }
     Ok(ReuseStage::of(&record).map(|it| it.0))
+}
+
+/// Whether a queued job waits for something that a job of `spec` would not wait for.
+async fn is_slower(jobs: &Jobs, (twin, theirs): (JobId, &GroupSpec), spec: &GroupSpec) -> Result<bool, NodeError> {
+    let Some(why) = jobs.explain(twin).await?.filter(|it| it.worker.is_none()) else { return Ok(false) };
+    let is_as_urgent = theirs.priority >= spec.priority;
+    if (why.quota.is_none() || theirs.user == spec.user)
+        && (why.nodes.iter().any(|(_, lacks)| lacks.is_empty())
+            || (is_as_urgent && theirs.requirement == spec.requirement))
+    {
+        return Ok(false);
+    }
+    let mut view = jobs.context.event_loop.view().await?;
+    let has_room = view.nodes.values().any(|it| it.connected && it.capacity.fits(&spec.requirement, &it.used()));
+    let fits_later = why.nodes.iter().any(|(_, lacks)| lacks.iter().all(proto::capacity::UnmetRequirement::is_passing));
+    if is_as_urgent && fits_later && why.quota.is_none() && !has_room {
+        return Ok(false);
+    }
+    // It may itself have taken the room that it seems to lack.
+    jobs.add_preparing(&mut view).await;
+    jobs.replication.catch_up().await?;
+    let is_prepared = jobs.context.job(twin)?.is_some_and(|it| matches!(it.fields.get(&INSTALLED), Ok(Some(_))));
+    Ok(!is_prepared && !view.preparing.contains_key(&twin))
 }
 
 /// A search for the jobs of one group.
@@ -159,9 +172,14 @@ impl<'a> ResultSearch<'a> {
             return Ok(Some("had another Python or other packages than the nodes have now"));
         }
         let roots = JobArtifacts::of(job, record).map(|files| files.roots()).unwrap_or_default();
-        let held = self.jobs.replication.all_holdings(&roots, HOLDINGS_MAX).await?;
-        let is_held = |at: usize| held.iter().any(|(_, held)| held.get(at).is_some_and(|it| it.is_complete()));
-        Ok((!(0..roots.len()).all(is_held)).then_some("has its files on no node that can be reached"))
+        // A slow node is only awaited if no other one has the files.
+        for limit in [HOLDINGS_MAX / 100, HOLDINGS_MAX] {
+            let held = self.jobs.replication.all_holdings(&roots, limit).await?;
+            if (0..roots.len()).all(|at| held.iter().any(|(_, held)| held.get(at).is_some_and(|it| it.is_complete()))) {
+                return Ok(None);
+            }
+        }
+        Ok(Some("has its files on no node that can be reached"))
     }
 
     /// How `key` differs from that of the most similar job.
