@@ -17,8 +17,8 @@ def demonstrate(lab: Lab, say: Callable[[str], None]) -> None:
         lab.start(node, "--cpus", "1", "--gpus", "0")
         people[name] = lab.colleague(name, node)
         project = shutil.copytree(DEMOS / "demo-project-share", people[name].home / "iris")
-        for file in ("train.py", "iris.csv"):
-            shutil.copy(DEMOS / "demo-project" / file, project)
+        for file, copy in (("train.py", "network.py"), ("iris.csv", "iris.csv")):
+            shutil.copy(DEMOS / "demo-project" / file, project / copy)
     lab.meet()
     print((project / "pipeline.yaml").read_text(), end="")
 

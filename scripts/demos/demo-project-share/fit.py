@@ -4,7 +4,7 @@ import json
 import random
 from pathlib import Path
 
-from train import Network
+from network import Network
 
 sets, rng = json.loads(Path("inputs/prepare/sets.json").read_text()), random.Random(1)
 network = Network(rng, 4, len(sets["names"]))

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from train import load, standardize
+from network import load, standardize
 
 rows, labels, names = load("datasets/flowers/iris.csv")
 train, test = standardize(rows[::2], rows[1::2])
