@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use object_store::local::LocalFileSystem;
 use object_store::path::{Path as Key, PathPart};
-use object_store::{Error, GetOptions, GetRange, ObjectStoreExt as _, PutPayload, WriteMultipart};
+use object_store::{Error, GetOptions, GetRange, ObjectMeta, ObjectStoreExt as _, PutPayload, WriteMultipart};
 use proto::ContentId;
 use tokio::sync::Semaphore;
 
@@ -95,14 +95,14 @@ impl Objects {
     }
 
     /// Adds what the node knows to an error about missing credentials.
-    fn explain(&self, mut error: StorageError) -> StorageError {
+    pub(super) fn explain(&self, mut error: StorageError) -> StorageError {
         if let Why::NoCredentials(ignored) = &mut error.why {
             *ignored = clouds::ignored(&self.stores.credentials, error.place.kind);
         }
         error
     }
 
-    fn open(&self, place: &Place, retries: Retries) -> Result<Opened, StorageError> {
+    pub(super) fn open(&self, place: &Place, retries: Retries) -> Result<Opened, StorageError> {
         let mut open = self.stores.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = open.get(&(place.clone(), retries)) {
             return Ok(known.clone());
@@ -229,7 +229,7 @@ impl Objects {
     /// [`StorageError`]. If the object is larger, the reason is [`Why::Altered`].
     pub async fn get(&self, place: &Place, path: &str, max: u64) -> Result<Vec<u8>, StorageError> {
         let mut bytes = Vec::new();
-        self.stream(place, path, 0, |part| {
+        self.stream(place, path, None, 0, |part| {
             bytes.extend_from_slice(part);
             if bytes.len() as u64 > max { Err(Why::Altered(path.to_owned())) } else { Ok(()) }
         })
@@ -257,7 +257,7 @@ impl Objects {
         hasher.update_reader(&file).map_err(disk)?;
         loop {
             let start = hasher.count();
-            self.stream(place, path, start, |part| match hasher.update(part).count() > size {
+            self.stream(place, path, None, start, |part| match hasher.update(part).count() > size {
                 true => Err(Why::Altered(path.to_owned())),
                 false => file.write_all(part).map_err(Why::Disk),
             })
@@ -274,17 +274,19 @@ impl Objects {
         }
     }
 
-    /// Gives each byte from `offset` on to `take` once, also if connections break.
-    async fn stream(
+    /// Gives each byte from `offset` on to `take` once, also if connections break. An object that was `listed` must
+    /// not have changed since.
+    pub(super) async fn stream(
         &self,
         place: &Place,
         path: &str,
+        listed: Option<&ObjectMeta>,
         mut offset: u64,
         mut take: impl FnMut(&[u8]) -> Result<(), Why>,
     ) -> Result<(), StorageError> {
         let mut tries = self.tries();
         loop {
-            let streamed = self.stream_once(place, path, offset, |part| {
+            let streamed = self.stream_once(place, path, listed, offset, |part| {
                 offset += part.len() as u64;
                 tries.note_progress();
                 take(part)
@@ -298,11 +300,13 @@ impl Objects {
         &self,
         place: &Place,
         path: &str,
+        listed: Option<&ObjectMeta>,
         offset: u64,
         mut take: impl FnMut(&[u8]) -> Result<(), Why>,
     ) -> Result<(), StorageError> {
         let (store, key) = self.existing(place, path)?;
         let reported = |error: Error| self.explain(StorageError::of_reading(place, path, &error));
+        let key = listed.map_or(key, |listed| listed.location.clone());
         let options = GetOptions { range: (offset > 0).then_some(GetRange::Offset(offset)), ..GetOptions::default() };
         let found = match store.get_opts(&key, options).await.map_err(reported) {
             // Some proxies do not support ranges.
@@ -311,6 +315,13 @@ impl Objects {
             }
             found => found?,
         };
+        let content = |meta: &ObjectMeta| (meta.size, meta.e_tag.as_ref().map(|tag| tag.replace('"', "")));
+        if listed.is_some_and(|listed| listed.e_tag.is_some() && content(listed) != content(&found.meta)) {
+            return Err(StorageError::new(
+                place,
+                Why::Setting(format!("{key} has changed during the download; repeat the command")),
+            ));
+        }
         let (mut known, mut parts) = (offset.saturating_sub(found.range.start), found.into_stream());
         let broken = || StorageError::new(place, Why::Unreachable(format!("no more data of {path} arrived")));
         while let Some(part) = tokio::time::timeout(STALL_MAX, parts.next()).await.map_err(|_| broken())? {
