@@ -1,6 +1,6 @@
 """Python imports this module at its start in every process of a job, because the node adds it to ``PYTHONPATH``.
 
-It only waits for the import of a logger, which `foundations._loggers` then connects to the job. Every process pays for
+It only waits for the import of a logger or the Hub's client, and then connects it to the job. Every process pays for
 this module, so it imports nothing that Python has not loaded yet. It is not installed with the package.
 """
 
@@ -11,12 +11,14 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# The modules of loggers, and the modules of `foundations._loggers` that connect them.
+# The modules of libraries, and the modules of `foundations` that connect them.
 _CONNECTORS = {
-    "wandb": "wandb_calls",
-    "tensorboard.summary.writer.record_writer": "event_files",
-    "tensorboardX.record_writer": "event_files",
+    "wandb": "_loggers.wandb_calls",
+    "tensorboard.summary.writer.record_writer": "_loggers.event_files",
+    "tensorboardX.record_writer": "_loggers.event_files",
 }
+if "FNODE_HUB_CACHE" in os.environ or "FNODE_WARM_HUB" in os.environ:
+    _CONNECTORS["huggingface_hub"] = "_versions.hub"
 
 
 class _LoggerFinder:
@@ -41,7 +43,7 @@ class _LoggerLoader:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
         try:
-            __import__("foundations._loggers." + _CONNECTORS[name], fromlist=["connect"]).connect(module)
+            __import__("foundations." + _CONNECTORS[name], fromlist=["connect"]).connect(module)
         except Exception as error:
             # The project may have a module `foundations` of its own.
             sys.stderr.write(f"fnode: {name} is not connected to the job: {error!r}\n")
@@ -62,6 +64,6 @@ def _run_hidden_module() -> None:
 
 
 # A server for warm starts imports the packages for its jobs.
-if "FNODE_TRACK" in os.environ or "FNODE_WARM_SERVER" in os.environ:
+if "FNODE_TRACK" in os.environ or "FNODE_WARM_SERVER" in os.environ or "FNODE_HUB_CACHE" in os.environ:
     sys.meta_path.insert(0, _LoggerFinder())
 _run_hidden_module()

@@ -18,6 +18,8 @@ SKIPS = [
     # Mixed clusters need the programs of earlier releases, which only the thorough run builds.
     ("releases", "needs FNODE_TEST_TIER=thorough"),
     ("Python package, test_functions", "the history of the repository is missing"),
+    # No test may fail for lack of internet.
+    ("hub, Transformers", "it needs the Hub .*"),
     # Each scenario runs with one of the three engines.
     ("Python package, test_containers", "another engine runs this scenario.*"),
 ]

@@ -355,6 +355,21 @@ def cache_tests():
     yield with_nodes("cache, libraries", command, ["install readers"], readers, tier=THOROUGH, timeout_s=3600, **more)
 
 
+def hub_tests():
+    """Models of the Hub and files in S3. Only the last step leaves this machine."""
+    test, more = ["-B", "-m", "unittest", "-v"], {"directory": "node/tests/hub"}
+    yield tool("hub")
+    yield tool("hub-0", tier=THOROUGH)
+    client, some = [TARGET / "hub/bin/python", *test], "-k Formats -k ask_together -k all_calls -k restricted".split()
+    yield with_nodes("hub", [*client, *some, "test_formats", "test_hub"], ["install hub"], **more)
+    yield with_nodes("hub, S3", [TARGET / "moto/bin/python", *test, "test_s3"], ["install moto"], **more)
+    more["tier"] = THOROUGH
+    yield with_nodes("hub, all cases", [*client, "test_hub", "test_entrances"], ["install hub"], **more)
+    yield with_nodes("hub, old client", [TARGET / "hub-0/bin/python", *test, "test_hub"], ["install hub-0"], **more)
+    command = [TARGET / "training/bin/python", *test, "with_transformers"]
+    yield with_nodes("hub, Transformers", command, ["install training"], **more)
+
+
 def pool_tests():
     for name in ("slurm", "kubernetes"):
         yield tool(name, "it cannot be installed, so its pools are not tested", tier=THOROUGH)
@@ -421,6 +436,7 @@ def all_steps(tier):
         *environment_tests(),
         *pool_tests(),
         *cache_tests(),
+        *hub_tests(),
         *python_tests_without_a_node(),
         *python_tests(),
         *dependency_checks(),

@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::error::CliError;
+use super::versions::pinning;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
 use api::job::names::{CONTEXT_HEADER, NOTE_HEADER};
 use server::is_proof;
@@ -183,7 +184,7 @@ impl Client {
             None => Bytes::new(),
             Some(body) => {
                 let bytes = serde_json::to_vec(body).map_err(|error| self.broken(format!("was sent {error}")))?;
-                Bytes::from(bytes)
+                Bytes::from(pinning::pinned(self, path, bytes).await?)
             }
         };
         let response = self.send_bytes(method, path, "application/json", bytes).await?;

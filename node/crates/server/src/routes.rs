@@ -503,7 +503,7 @@ fn version_routes() -> Vec<Route> {
         ]};
     }
     let lineage = Route::new(M::GET, "/jobs/{id}/lineage", Reader, "Get the versions that a job has read and made", describe::lineage).gives::<LineageJob>();
-    below!("/datasets").into_iter().chain(below!("/models")).chain([lineage]).collect()
+    below!("/datasets").into_iter().chain(below!("/models")).chain([lineage]).chain(crate::versions::hub::routes()).collect()
 }
 
 #[rustfmt::skip]

@@ -10,7 +10,7 @@ from typing import Any, Sequence
 from .. import _client, _console
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, listing, plans, slips, text, upload
+from . import checkout, hub, listing, plans, slips, text, upload
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -63,6 +63,7 @@ class Submission:
             self._say("warning: " + warning)
         if self._entries:
             request["checkout"] = checkout.add_checkout(root, self._entries)
+        hub.provide(self._client, request, self._say)
         self._transport.repeat(self._send_files)
         self._transport.senders[request["bundle"][:10]] = lambda: upload.send_bundle(self._transport, self._entries)
         return request

@@ -96,15 +96,17 @@ class Assets:
         aliases: Names = (),
         metadata: Optional[Mapping[str, Any]] = None,
         project: Optional[str] = None,
+        share: bool = False,
     ) -> Version:
         """Adds a file, a directory or a URL as a version. If the latest version has this content, it is returned.
 
-        In a job, the version records the job as its maker.
+        The URL may be ``hf://OWNER/NAME[@REVISION]`` or ``s3://BUCKET/PATH``. In a job, the version records the job as its maker.
 
         :param aliases: names such as ``champion`` that then point to the version.
         :param metadata: JSON values that describe the version.
         :param project: the project of the name. The default is that of the job. A name of another project is refused,
             unless this is left out and the job's project is open.
+        :param share: lets all users of an open project read a gated or private repository of the Hub.
         :raises CommandError: the source cannot be read, or the node refused the version.
         """
         options = _program.options(
@@ -114,6 +116,7 @@ class Assets:
             metadata=json_text(dict(metadata), "metadata") if metadata else None,
             project=project or (None if self._job or _context.job_id() else _context.project_name()),
         )
+        options += ["--share"] if share else []
         variables = {"FNODE_JOB_ID": self._job} if self._job else None
         added = _program.run(self._kind, "add", *options, "--", name, os.fspath(source), variables=variables)
         return _version(name, added["version"])
@@ -241,10 +244,18 @@ class Assets:
         _client.default().request("PATCH", self._route(reference), change)
 
     def _submitted_input(self, reference: str) -> str:
-        for given in json.loads(os.environ.get("FNODE_INPUTS") or "[]"):
-            if (given["kind"], given["name"]) == (self._kind, reference):
-                return _pinned(reference, given["label"], given["manifest"])
-        return reference
+        inputs = [it for it in json.loads(os.environ.get("FNODE_INPUTS") or "[]") if it["kind"] == self._kind]
+        meant = [it for it in inputs if it["name"] == reference]
+        if inputs and reference.startswith("hf://"):
+            address, _, pattern = reference[len("hf://") :].partition(":")
+            copies = _client.default().request("GET", self._route(reference) + "/hub-copies")["copies"]
+            hashes = {it["hash"] for it in copies if address.partition("@")[2] in ("", it["revision"], it["commit"])}
+            meant = [it for it in inputs if it["manifest"] in hashes and pattern in ("", it["pattern"])]
+            meant.sort(key=lambda it: not it["path"].startswith(self._kind + "s/"))
+        elif "--" in reference:
+            # The copy of a repository may have another name than its directory.
+            meant += [it for it in inputs if it["path"] == "{}s/{}".format(self._kind, reference)]
+        return _pinned(meant[0]["name"], meant[0]["label"], meant[0]["manifest"]) if meant else reference
 
     def _use(self, reference: str, pattern: str) -> Dict[str, Any]:
         """Waits until the node has the files. Each request waits for a few seconds."""

@@ -145,7 +145,7 @@ pub(crate) struct RevisionOptions {
     /// Id or name of a completed job. Replicas get its files, its outputs and its Python environment
     #[arg(long, value_name = "JOB", conflicts_with = "--no-bundle", help_heading = "Source")]
     pub(crate) job: Option<String>,
-    /// Model such as digits, digits@v3, digits@champion or models:/digits/3; repeatable
+    /// Model such as digits, digits@v3, digits@champion, models:/digits/3 or hf://OWNER/NAME; repeatable
     #[arg(long = "model", value_name = "MODEL", help_heading = "Source")]
     pub(crate) models: Vec<String>,
     /// Port on which the server listens in its container [default: $PORT]

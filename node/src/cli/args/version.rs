@@ -23,6 +23,7 @@ models:/NAME/3, models:/NAME@ALIAS or runs:/RUN/PATH.
 
 EXAMPLES:
   fnode model add digits --from-job train model.pkl
+  fnode model add hf://distilbert/distilgpt2
   fnode model alias digits@v2 champion
   fnode model show digits@champion
   fnode submit --model digits@champion -- python evaluate.py models/digits/model.pkl";
@@ -31,6 +32,8 @@ EXAMPLES:
 const VERB_EXAMPLES: &[&str] = &[
     "add NAME ./NAME --description 'March 2026'",
     "add NAME --from-job train output --alias champion",
+    "add NAME hf://OWNER/REPOSITORY@main",
+    "add NAME s3://lab-bucket/NAME",
     "list",
     "list --project vision --search NAME",
     "show NAME",
@@ -117,11 +120,12 @@ pub(crate) enum VersionCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// Name, such as images
+    /// Name, such as images. A repository hf://OWNER/NAME can stand alone, and is then called OWNER--NAME
     #[arg(value_parser = name)]
     pub(crate) name: String,
-    /// A file, a directory, an http or https URL, or a model of MLflow. With --from-job, a path in the job's directory
-    #[arg(value_name = "SOURCE", required_unless_present = "from_job")]
+    /// A file, a directory, an http or https URL, hf://OWNER/NAME[@REVISION], s3://BUCKET/PATH, or a model of MLflow.
+    /// With --from-job, a path in the job's directory
+    #[arg(value_name = "SOURCE")]
     pub(crate) source: Option<String>,
     /// Take the files that this job has left, without copying them
     #[arg(long, value_name = "JOB")]
@@ -135,6 +139,9 @@ pub(crate) struct AddArgs {
     /// Project of the name. A name of another project is refused [default: the job's project, or default]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
+    /// Let all users of an open project read a gated or private repository of the Hub
+    #[arg(long)]
+    pub(crate) share: bool,
     #[command(flatten)]
     pub(crate) notes: Notes,
 }
@@ -168,6 +175,9 @@ pub(crate) struct GetVersionArgs {
 }
 
 fn name(text: &str) -> Result<String, String> {
+    if text.starts_with(api::version::hub::SCHEME) {
+        return Ok(text.to_owned());
+    }
     check_name(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 

@@ -29,7 +29,7 @@ use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::{say, write_out};
 use crate::cli::small_runtime;
-use api::submit::SubmitRequest;
+use crate::cli::versions::pinning;
 use yaml::read_map;
 
 /// Answers a request of the Python package. `args` are the name of the request and a path.
@@ -49,7 +49,7 @@ pub fn sdk_request(args: impl Iterator<Item = OsString>) -> ExitCode {
             .map(|config| (config.parallel_stages == Some(true)).to_string())
             .map_err(AtlasError::from),
         "submit" | "prepare" => match serde_json::from_reader(std::io::stdin().lock()) {
-            Ok(submission) if name == "prepare" => prepare(submission, path).map(|job| json!(job).to_string()),
+            Ok(submission) if name == "prepare" => prepare(submission, path).map(|job| job.to_string()),
             Ok(submission) => submit(submission, path).map(|job| json!(job).to_string()),
             Err(error) => return unknown(&format!("the submission is invalid: {error}")),
         },
@@ -79,9 +79,13 @@ fn submit(submission: Submission, directory: &Path) -> Result<SubmittedJob, Atla
     small_runtime()?.block_on(submission.submit(&mut client, directory, Console::json()))
 }
 
-fn prepare(submission: Submission, directory: &Path) -> Result<SubmitRequest, AtlasError> {
+fn prepare(submission: Submission, directory: &Path) -> Result<serde_json::Value, AtlasError> {
     let mut client = crate::cli::client(&server::home()?, &|name| std::env::var(name).ok());
-    small_runtime()?.block_on(submission.prepare(&mut client, directory, Console::json()))
+    small_runtime()?.block_on(async {
+        let mut job = json!(submission.prepare(&mut client, directory, Console::json()).await?);
+        pinning::pin(&mut client, &mut job, false).await?;
+        Ok(job)
+    })
 }
 
 fn error_line(error: &AtlasError) -> serde_json::Value {

@@ -7,7 +7,8 @@ use std::path::Path;
 use hyper::Method;
 use proto::version::{AssetKind, Pattern};
 
-use super::{advance, calling_job, download, route, show};
+use super::download::Staging;
+use super::{advance, bucket, calling_job, download, hub, route, show};
 use crate::cli::args::AddArgs;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
@@ -19,13 +20,22 @@ use crate::cli::submit::bundle::bar;
 use api::blob::BundleResponse;
 use api::error::ErrorCode;
 use api::node::NodeInfo;
+use api::version::hub::{HubAddress, SCHEME};
 use api::version::{
     AddVersionRequest, AddVersionResponse, CopyResponse, ImportRequest, ImportResponse, is_mlflow_reference,
 };
 use blobs::{PackError, PackProgress, survey_data};
 
 pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, output: Printer) -> Result<(), CliError> {
-    let AddArgs { name, source, from_job, pattern, aliases, project, notes } = args;
+    let AddArgs { name, source, from_job, pattern, aliases, project, share, notes } = args;
+    let is_unnamed = name.starts_with(SCHEME);
+    if is_unnamed == (source.is_some() || from_job.is_some()) {
+        return Err(CliError::usage(
+            "give a name and a source",
+            "write NAME SOURCE, NAME --from-job JOB, or hf://OWNER/NAME",
+        ));
+    }
+    let source = if is_unnamed { Some(name.clone()) } else { source };
     let (source, pattern, is_quiet) = (source.unwrap_or_default(), pattern.unwrap_or_default(), output.is_json());
     let of_name = route(kind, &name);
     let mut request = AddVersionRequest {
@@ -41,31 +51,68 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     let mut downloaded = None;
     if let Some(job) = from_job {
         (request.job, request.path) = (find_job(client, &job).await?, source);
+    } else if source.starts_with(SCHEME) {
+        let address = HubAddress::parse(&source).map_err(CliError::Wrong)?;
+        let address = if pattern.is_empty() { address } else { HubAddress { pattern, ..address } };
+        let to =
+            hub::Destination { name: (!is_unnamed).then_some(name), request, is_shared: share, ..Default::default() };
+        let added = hub::add(client, kind, &address, to).await?;
+        return print(kind, &added.name, &added, output);
     } else if is_mlflow_reference(&source) {
         request.source = source;
     } else if source.contains("://") {
         // Check that the daemon runs before a large file is downloaded.
         let _: NodeInfo = client.get("/node").await?;
-        let file = download::download(&source, is_quiet).await?;
-        request.bundle = store(client, &of_name, &file, &pattern, is_quiet).await?;
-        (request.source, request.is_file, downloaded) = (download::without_secrets(&source), true, Some(file));
+        let staging = downloaded.insert(Staging::open(&source)?);
+        let path = if source.starts_with("s3://") {
+            let place = objects::Place::parse(&source).map_err(CliError::Wrong)?;
+            bucket::download(&place, &pattern, client.home().join("storage.env"), staging, is_quiet).await?
+        } else {
+            download::download(&source, staging, is_quiet).await?
+        };
+        request.bundle = store(client, &of_name, &path, &pattern, is_quiet).await?;
+        (request.source, request.is_file) = (download::without_secrets(&source), path.is_file());
     } else {
         request.bundle = store(client, &of_name, Path::new(&source), &pattern, is_quiet).await?;
         request.is_file = Path::new(&source).is_file();
     }
-    let mut added: AddVersionResponse = loop {
-        match client.post(&format!("{of_name}/versions"), &request).await {
-            Err(error) if error.has_code(ErrorCode::Timeout) && request.bundle.is_empty() => {}
-            response => break response?,
+    let added = register(client, &of_name, &request).await?;
+    downloaded.into_iter().for_each(Staging::remove);
+    print(kind, &name, &second_copy(client, kind, &name, added, is_quiet).await?, output)
+}
+
+/// Adds a version. It waits for files that come from other nodes.
+pub(super) async fn register(
+    client: &mut Client,
+    of_name: &str,
+    request: &AddVersionRequest,
+) -> Result<AddVersionResponse, CliError> {
+    let may_be_elsewhere = request.bundle.is_empty() || request.source.starts_with(SCHEME);
+    loop {
+        match client.post(&format!("{of_name}/versions"), request).await {
+            Err(error) if error.has_code(ErrorCode::Timeout) && may_be_elsewhere => {}
+            response => return response,
         }
-    };
-    downloaded.as_deref().into_iter().for_each(download::forget);
+    }
+}
+
+pub(super) async fn second_copy(
+    client: &mut Client,
+    kind: AssetKind,
+    name: &str,
+    mut added: AddVersionResponse,
+    is_quiet: bool,
+) -> Result<AddVersionResponse, CliError> {
     let (bar, of_version) = (bar("second copy", is_quiet), route(kind, &format!("{name}@{}", added.version.hash)));
     while added.is_copying {
         let copy: CopyResponse = client.post(&format!("{of_version}/copies"), &()).await?;
         (added.is_copying, added.held_by) = (!advance(&bar, copy.progress), copy.held_by);
     }
-    output.print(&added, |added| {
+    Ok(added)
+}
+
+fn print(kind: AssetKind, name: &str, added: &AddVersionResponse, output: Printer) -> Result<(), CliError> {
+    output.print(added, |added| {
         let note = if added.is_new { "" } else { " (it already has this content)" };
         let alone = if added.held_by.len() == 1 { " (no other node could make a copy)" } else { "" };
         fields(&[
@@ -77,7 +124,7 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
 }
 
 /// Gives the files to the node, and returns the id of their manifest.
-async fn store(
+pub(super) async fn store(
     client: &mut Client,
     route: &str,
     path: &Path,

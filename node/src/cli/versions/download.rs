@@ -22,6 +22,44 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The file beside a download that identifies the version of its content.
 const VALIDATOR: &str = ".validator";
 
+/// The directory of one download. Only its user can enter it, and only one command works in it at a time.
+pub(super) struct Staging {
+    pub(super) dir: PathBuf,
+    lock: Option<fs::File>,
+}
+
+impl Staging {
+    pub(super) fn open(source: &str) -> Result<Self, CliError> {
+        let dir = cache_file(Path::new(&ContentId::of(source.as_bytes()).to_string())).with_extension("download");
+        let mut staging = Self { dir, lock: None };
+        // Some network file systems have no locks.
+        staging.lock = fs::File::create(staging.dir.with_extension("lock")).ok().filter(|file| {
+            if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+                crate::cli::output::say("fnode: another command of yours downloads this; waiting until it ends");
+            }
+            file.lock().is_ok()
+        });
+        super::get::make_private(&staging.dir).map_err(|source| staging.unwritable(source))?;
+        Ok(staging)
+    }
+
+    /// An empty directory in it.
+    pub(super) fn empty(&self, name: &str) -> Result<PathBuf, CliError> {
+        let dir = self.dir.join(name);
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir(&dir).map(|()| dir).map_err(|source| self.unwritable(source))
+    }
+
+    pub(super) fn unwritable(&self, source: std::io::Error) -> CliError {
+        let remedy = "free some space, or set XDG_CACHE_HOME to another disk";
+        CliError::File { verb: "write to", path: self.dir.clone(), source, remedy }
+    }
+
+    pub(super) fn remove(self) {
+        let _ = fs::remove_dir_all(&self.dir);
+    }
+}
+
 /// A URL without password and query, because all members of the cluster can read it.
 pub(super) fn without_secrets(url: &str) -> String {
     let url = url.split(['?', '#']).next().unwrap_or(url);
@@ -31,17 +69,17 @@ pub(super) fn without_secrets(url: &str) -> String {
 }
 
 /// Returns the path of the downloaded file.
-pub(super) async fn download(url: &str, is_quiet: bool) -> Result<PathBuf, CliError> {
+pub(super) async fn download(url: &str, staging: &Staging, is_quiet: bool) -> Result<PathBuf, CliError> {
     let failed = |why: String| {
         let message = format!("cannot download {}: {why}", without_secrets(url));
         CliError::Refused(ErrorBody::new(ErrorCode::Unreachable, message, "check the URL, or repeat the command"))
     };
     let uri = url.parse::<Url>().ok().filter(|uri| matches!(uri.scheme(), "http" | "https"));
-    let uri = uri.ok_or_else(|| CliError::usage("the source is not an http or https URL", "download it first"))?;
-    let dir = cache_file(Path::new(&ContentId::of(url.as_bytes()).to_string())).with_extension("download");
+    let uri =
+        uri.ok_or_else(|| CliError::usage("the source is not an http, https, hf or s3 URL", "download it first"))?;
+    let dir = &staging.dir;
     let path = dir.join(file_name(uri.path()).unwrap_or_else(|| "data".to_owned()));
-    let remedy = "free some space, or set XDG_CACHE_HOME to another disk";
-    let unwritable = |source| CliError::File { verb: "write", path: path.clone(), source, remedy };
+    let unwritable = |source| staging.unwritable(source);
     let have = path.metadata().map_or(0, |meta| meta.len());
     let validator = fs::read_to_string(dir.join(VALIDATOR)).ok().filter(|text| have > 0 && !text.is_empty());
     let mut response = follow(uri.clone(), validator.as_deref().map(|text| (have, text))).await.map_err(failed)?;
@@ -53,7 +91,6 @@ pub(super) async fn download(url: &str, is_quiet: bool) -> Result<PathBuf, CliEr
     if !is_resumed && response.status() != StatusCode::OK {
         return Err(failed(format!("the server returned {}", response.status())));
     }
-    fs::create_dir_all(&dir).map_err(unwritable)?;
     let mut file = fs::OpenOptions::new().create(true).append(true).open(&path).map_err(unwritable)?;
     let start = if is_resumed { have } else { 0 };
     if !is_resumed {
@@ -79,11 +116,6 @@ fn file_name(path: &str) -> Option<String> {
     let name = percent_encoding::percent_decode_str(path.rsplit('/').next()?).decode_utf8().ok()?.into_owned();
     let is_plain = !name.starts_with('.') && !name.contains(|c: char| c == '/' || c == '\\' || c.is_control());
     (is_plain && (1..256).contains(&name.len())).then_some(name)
-}
-
-/// Removes a download that is no longer needed.
-pub(super) fn forget(file: &Path) {
-    let _ = file.parent().map(fs::remove_dir_all);
 }
 
 fn header(response: &Response, name: HeaderName) -> Option<&str> {

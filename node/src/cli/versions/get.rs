@@ -26,7 +26,7 @@ use api::version::{UseRequest, UseResponse, VersionInfo};
 
 /// The output of the command.
 #[derive(Serialize)]
-struct Got {
+pub(super) struct Got {
     name: String,
     version: VersionInfo,
     dir: String,
@@ -41,10 +41,22 @@ pub(super) async fn get(
     args: &GetVersionArgs,
     output: Printer,
 ) -> Result<(), CliError> {
+    output.print(&fetch(client, kind, args, output.is_json()).await?, |got| {
+        let (verb, files) = (if got.is_link { "linked" } else { "copied" }, counted(got.files, "file"));
+        format!("{verb} {files}, {} of {}@{} to {}", ByteSize(got.total_bytes), got.name, got.version.label, got.dir)
+    })
+}
+
+pub(super) async fn fetch(
+    client: &mut Client,
+    kind: AssetKind,
+    args: &GetVersionArgs,
+    is_quiet: bool,
+) -> Result<Got, CliError> {
     args.to.as_deref().map(check_free).transpose()?;
     let request =
         UseRequest { pattern: args.pattern.clone().unwrap_or_default(), job: calling_job(), record_only: false };
-    let (fetching, mut reference) = (bar("from other nodes", output.is_json()), args.reference.clone());
+    let (fetching, mut reference) = (bar("from other nodes", is_quiet), args.reference.clone());
     let (UseResponse { path, name, version, .. }, dest) = loop {
         let response: UseResponse = client.post(&format!("{}/uses", route(kind, &reference)), &request).await?;
         let dest = args.to.clone().unwrap_or_else(|| PathBuf::from(&response.name));
@@ -67,7 +79,7 @@ pub(super) async fn get(
         let key = format!("{} {} {}", version.hash, request.pattern, dest.display());
         let aside = parent.join(format!(".fnode-get-{}", ContentId::of(key.as_bytes()).short()));
         make_private(&aside).map_err(unwritable)?;
-        let copying = bar("copying", output.is_json());
+        let copying = bar("copying", is_quiet);
         let failures = copy(client, &files, Path::new(&path), &aside.join("files"), &copying).await?;
         copying.finish_and_clear();
         fs::rename(aside.join("files"), &dest).map_err(unwritable)?;
@@ -75,10 +87,7 @@ pub(super) async fn get(
         failures.check(&dest)?;
     }
     let (dir, total_bytes) = (dest.display().to_string(), files.total_bytes());
-    output.print(&Got { name, version, dir, files: files.files.len(), total_bytes, is_link }, |got| {
-        let (verb, files) = (if is_link { "linked" } else { "copied" }, counted(got.files, "file"));
-        format!("{verb} {files}, {} of {}@{} to {}", ByteSize(total_bytes), got.name, got.version.label, got.dir)
-    })
+    Ok(Got { name, version, dir, files: files.files.len(), total_bytes, is_link })
 }
 
 /// The verified list of files.
@@ -92,7 +101,7 @@ async fn manifest(client: &mut Client, hash: &str, pattern: &str) -> Result<Mani
 }
 
 /// The name of the directory is predictable, so another user could have made it.
-fn make_private(dir: &Path) -> io::Result<()> {
+pub(super) fn make_private(dir: &Path) -> io::Result<()> {
     let is_own = |meta: fs::Metadata| meta.is_dir() && meta.uid() == rustix::process::geteuid().as_raw();
     match fs::DirBuilder::new().mode(0o700).create(dir) {
         Err(_) if dir.symlink_metadata().is_ok_and(is_own) => Ok(()),

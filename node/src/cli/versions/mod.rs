@@ -1,8 +1,11 @@
 //! `fnode dataset` and `fnode model`. `add.rs` and `get.rs` move files, and `show.rs` has the texts.
 
 mod add;
+mod bucket;
 mod download;
 mod get;
+mod hub;
+pub(crate) mod pinning;
 mod show;
 
 use hyper::Method;

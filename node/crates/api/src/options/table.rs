@@ -180,7 +180,7 @@ options! {
         "no-entrypoint" => flag!(no_entrypoint = true),
         /// Dataset that the job finds in datasets/NAME or at PATH, for example images@v3; repeatable
         "dataset" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Dataset),
-        /// Model that the job finds in models/NAME or at PATH, for example digits@champion; repeatable
+        /// Model that the job finds in models/NAME or at PATH, for example digits@champion or hf://OWNER/NAME; repeatable
         "model" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Model),
         /// Job whose outputs this one finds in inputs/JOB or at PATH. It waits for that job. A sweep gives the outputs of its
         /// best trial; repeatable

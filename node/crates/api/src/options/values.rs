@@ -289,9 +289,16 @@ pub fn python(text: &str) -> Result<String, String> {
 /// Parses `[PATH=]REFERENCE[:PATTERN]`. A pattern may contain `=`, as in `year=2026`.
 pub(super) fn input(kind: AssetKind, text: &str) -> Result<InputRequest, String> {
     let (path, rest) = text.split_once('=').filter(|(path, _)| !path.contains(':')).unwrap_or(("", text));
-    let colon = rest.match_indices(':').nth(usize::from(is_mlflow_reference(rest)));
+    let colon = rest.match_indices(':').nth(usize::from(is_mlflow_reference(rest) || rest.contains("://")));
     let (reference, selected) = colon.map_or((rest, ""), |(at, _)| (&rest[..at], &rest[at + 1..]));
-    if !is_mlflow_reference(reference) {
+    if reference.starts_with(crate::version::hub::SCHEME) {
+        crate::version::hub::HubAddress::parse(reference)?;
+    } else if reference.contains("://") {
+        return Err(format!(
+            "a job takes no such URL; add it first with: fnode {} add NAME URL",
+            proto::version::AssetKind::from(kind)
+        ));
+    } else if !is_mlflow_reference(reference) {
         Reference::parse(kind.into(), reference).map_err(|error| error.to_string())?;
     }
     let path = path.trim_start_matches("./").trim_end_matches('/').to_owned();

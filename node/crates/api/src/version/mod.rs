@@ -1,7 +1,9 @@
 //! Requests and responses about datasets and models. Both are names for series of versions, and have the same routes
 //! below `/datasets` and `/models`.
 //!
-//! A *reference* names one version: `NAME`, `NAME@v3`, `NAME@ALIAS` or `NAME@HASH`.
+//! A *reference* names one version: `NAME`, `NAME@v3`, `NAME@ALIAS`, `NAME@HASH` or `hf://OWNER/NAME@REVISION`.
+
+pub mod hub;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,6 +165,9 @@ pub struct AddVersionRequest {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddVersionResponse {
+    /// Name of the dataset or model.
+    #[serde(default)]
+    pub name: String,
     pub version: VersionInfo,
     /// False if the latest version already had this content.
     pub is_new: bool,
@@ -236,9 +241,10 @@ pub struct InputRequest {
 impl InputRequest {
     /// Its path in the job's directory.
     pub(crate) fn place(&self) -> String {
+        let of_hub = hub::HubAddress::parse(&self.reference).ok().map(|address| address.name());
         let name = match self.reference.strip_prefix("models:/") {
             Some(registered) => registered.split(['/', '@']).next(),
-            None => self.reference.split('@').next(),
+            None => of_hub.as_deref().or(self.reference.split('@').next()),
         };
         if self.path.is_empty() {
             proto::version::collection(self.kind.into(), name.unwrap_or_default()).name().to_owned()

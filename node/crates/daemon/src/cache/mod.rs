@@ -14,6 +14,7 @@ pub mod queries;
 pub(crate) mod single_flight;
 pub(crate) mod socket;
 pub(crate) mod trust;
+pub mod turn;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -6,6 +6,7 @@
 mod chunks;
 mod copies;
 mod files;
+mod hub;
 mod lineage;
 mod peers;
 mod tasks;
@@ -23,6 +24,7 @@ use crate::context::Context;
 use crate::error::NodeError;
 pub use crate::peer_messages::versions::Progress;
 use crate::replication::Replication;
+pub use hub::hub_event;
 pub use lineage::{Lineage, Relation, lineage_events};
 pub use tasks::Polled;
 pub(crate) use tasks::{ProgressSink, Tasks};

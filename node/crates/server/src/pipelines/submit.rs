@@ -468,6 +468,10 @@ fn in_step(step: &str, ApiError(mut error): ApiError) -> ApiError {
 /// The requested datasets and models, each with the hash of the version in `spec`.
 fn by_hash(mut requests: Vec<InputRequest>, spec: &GroupSpec) -> Vec<InputRequest> {
     for (request, input) in requests.iter_mut().zip(inputs(spec)) {
+        if request.reference.starts_with(api::version::hub::SCHEME) {
+            // The copy may have any name.
+            *request = (&input).into();
+        }
         if !is_mlflow_reference(&request.reference) {
             request.reference = format!("{}@{}", input.name, input.manifest);
         }

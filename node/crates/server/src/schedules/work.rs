@@ -12,6 +12,7 @@ use api::submit::SubmitRequest;
 use daemon::versions::Polled;
 use daemon::{NodeError, NodeHandle};
 use proto::event::Event;
+use proto::feature::Feature;
 use proto::job::{Dependency, Trigger};
 use proto::schedule::{RunState, Schedule, Start};
 use proto::version::{PINS, pin_changes, to_text};
@@ -69,6 +70,17 @@ impl Work {
             }
             _ => return Err(ErrorBody::bad_input("a schedule cannot run both a job and a pipeline", "give one").into()),
         };
+        // Any permanent node may fire the schedule.
+        let names_hub = work
+            .request
+            .jobs()
+            .into_iter()
+            .flat_map(|job| &job.inputs)
+            .any(|input| input.reference.starts_with(api::version::hub::SCHEME));
+        if names_hub && node.view().await?.nodes.values().any(|seen| seen.connected && !seen.has(Feature::Hub)) {
+            let (message, hint) = ("a schedule with hf:// needs this release on all nodes", "upgrade the others");
+            return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+        }
         work.spec.near.clear();
         // Other nodes will submit it, but it comes from this one.
         work.spec.origin.submitted_on.insert(0, node.me());
@@ -179,11 +191,12 @@ impl Work {
 async fn check_job(node: &NodeHandle, caller: &Caller, job: &SubmitRequest) -> Result<GroupSpec, ApiError> {
     api::options::entrances::SCHEDULE.check_request(job, "")?;
     let (view, names) = view(node).await?;
-    if !job.inputs.is_empty() {
-        checked_spec(node, caller, job, &view, &names).await?;
-    }
+    let needs_hub = !job.inputs.is_empty()
+        && Feature::Hub.is_required(&checked_spec(node, caller, job, &view, &names).await?.1.requirement);
     let without_inputs = SubmitRequest { inputs: Vec::new(), ..job.clone() };
-    Ok(checked_spec(node, caller, &without_inputs, &view, &names).await?.1)
+    let (_, mut spec) = checked_spec(node, caller, &without_inputs, &view, &names).await?;
+    Feature::Hub.require(&mut spec.requirement, needs_hub);
+    Ok(spec)
 }
 
 fn pin_owner(name: &str) -> String {

@@ -215,7 +215,7 @@ pub(crate) async fn add(
 
     let copy = second_copy(node, series.name(), manifest).await?;
     let version = version_info(&history, history.with_content(manifest).unwrap_or(&version));
-    Ok(Json(AddVersionResponse { version, is_new, held_by: copy.held_by, is_copying: !copy.progress.is_ready }))
+    Ok(Json(AddVersionResponse { name, version, is_new, held_by: copy.held_by, is_copying: !copy.progress.is_ready }))
 }
 
 /// The files of a new version, and where they come from.

@@ -5,6 +5,7 @@ pub(crate) mod change;
 pub(crate) mod describe;
 pub(crate) mod files;
 mod hints;
+pub(crate) mod hub;
 mod registered;
 mod users;
 
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::error::{ErrorBody, ErrorCode};
+use api::version::hub::SCHEME;
 use api::version::{InputRequest, VersionInfo, is_mlflow_reference};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -77,6 +79,9 @@ impl Found {
     }
 
     async fn here(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+        if text.starts_with(SCHEME) {
+            return hub::find(node, kind, &hub::parse(text)?).await;
+        }
         if let Some(registered) = registered::find(node, kind, text).await? {
             let (found, listed) =
                 (Self::of_mlflow(node, kind, &registered.address).await?, registered.model.asset.name);
@@ -218,8 +223,19 @@ pub(crate) struct ResolvedInput {
 pub(crate) async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> Result<ResolvedInput, ApiError> {
     // An alias that was just moved on another node must have its new meaning.
     node.replication().catch_up().await?;
-    let found = Found::here(node, request.kind.into(), &request.reference).await?;
-    let (mut input, mut version) = (Input { pattern: request.pattern.clone(), ..found.input() }, found.info());
+    let (kind, mut pattern) = (request.kind.into(), request.pattern.clone());
+    let (found, path) = if request.reference.starts_with(SCHEME) {
+        let mut address = hub::parse(&request.reference)?;
+        if pattern.is_empty() {
+            pattern.clone_from(&address.pattern);
+        }
+        address.pattern.clone_from(&pattern);
+        (hub::find(node, kind, &address).await?, Some(collection(kind, &address.name()).name().to_owned()))
+    } else {
+        (Found::here(node, kind, &request.reference).await?, None)
+    };
+    let (mut input, mut version) = (Input { pattern, ..found.input() }, found.info());
+    input.path = path.unwrap_or(input.path);
     if !request.path.is_empty() {
         input.path.clone_from(&request.path);
     }
@@ -258,10 +274,12 @@ pub(crate) async fn add_inputs(
     spec: &mut GroupSpec,
     added: &[ResolvedInput],
 ) -> Result<(), ApiError> {
+    let all: Vec<Input> = inputs(spec).into_iter().chain(added.iter().map(|it| it.input.clone())).collect();
+    let origins: Vec<_> = all.iter().map(|input| node.versions().hub_origins(input)).collect::<Result<_, _>>()?;
+    proto::feature::Feature::Hub.require(&mut spec.requirement, origins.iter().any(|it| !it.is_empty()));
     if added.is_empty() {
         return Ok(());
     }
-    let all: Vec<Input> = inputs(spec).into_iter().chain(added.iter().map(|it| it.input.clone())).collect();
     set_inputs(spec, &all);
     check_inputs(node, spec).await?;
     let sizes: BTreeMap<_, _> = added.iter().map(|it| (it.input.manifest, it.version.total_bytes)).collect();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api::version::hub::{HubAddress, HubCopy};
 use daemon::{NodeError, NodeHandle};
 use proto::ContentId;
 use proto::service::SERVICES;
@@ -29,10 +30,17 @@ pub(super) async fn of_removed(
             true => text.push_str(&format!("; {noun} {user} {effect}")),
             false => text.push_str(&format!("; a {noun} in a closed project {effect}")),
         };
+        let copies = node.versions().hub_copies(kind, &name)?;
         for (schedule, project, request) in scheduled_work::all(&node)? {
             let inputs = request.jobs().into_iter().flat_map(|job| &job.inputs);
             let of_kind = inputs.filter(|input| AssetKind::from(input.kind) == kind);
-            let references = of_kind.filter_map(|input| Reference::parse(kind, &input.reference).ok());
+            let references = of_kind.filter_map(|input| {
+                let of_hub = HubAddress::parse(&input.reference).ok().and_then(|address| {
+                    let address = HubAddress { pattern: input.pattern.clone(), ..address };
+                    address.choose(&copies).filter(|copy| copy.repository == address.repository).map(HubCopy::reference)
+                });
+                Reference::parse(kind, of_hub.as_ref().unwrap_or(&input.reference)).ok()
+            });
             let effects = references.filter(|it| it.name == name).filter_map(|Reference { selector, .. }| {
                 let version = history.resolve(&selector).ok().filter(|version| keys.contains(&version.key()))?;
                 match selector {

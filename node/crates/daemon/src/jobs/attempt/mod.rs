@@ -2,6 +2,7 @@
 
 pub(crate) mod frameworks;
 pub(crate) mod homes;
+pub(crate) mod hub;
 pub(crate) mod layout;
 pub mod processes;
 pub(crate) mod ranks;

@@ -15,7 +15,7 @@ use rustix::process::{getegid, geteuid, getgroups};
 use crate::error::system;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, work_dir};
-use crate::jobs::attempt::{homes, layout};
+use crate::jobs::attempt::{homes, hub, layout};
 use exec::container::{ContainerPlan, Engine, LocalImage, Mount};
 use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};
 
@@ -138,11 +138,13 @@ fn variables(
     let is_given = |name: &str| given.contains_key(name) || spec.secret_variables().any(|secret| secret == name);
     let is_mounted =
         |path: &str| jobs.programs.containers.config.mounts.iter().any(|dir| Path::new(path).starts_with(dir));
+    hub::remove_variables(&mut env);
     env.retain(|name, value| {
         let is_missing_path =
             jobs.programs.variables.contains_key(name) && value.starts_with('/') && !is_mounted(value);
         is_given(name) || !(OF_MACHINE.contains(&name.as_str()) || is_missing_path)
     });
+    hub::add_variables(&mut env);
     // The image does not know the user. Many packages need a name, and a home in which they can write.
     env.entry("USER".to_owned()).or_insert_with(|| spec.user.clone());
     let home = home.map_or_else(|| TEMPORARY.to_owned(), |home| home.display().to_string());

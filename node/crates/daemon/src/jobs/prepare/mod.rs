@@ -30,7 +30,7 @@ use crate::jobs::accounts::{self, User};
 use crate::jobs::attempt::layout::{
     NOTE_FILE, PARAMS_FILE, attempt_dir, checkpoint_dir, is_bare, is_plain, signed_note, work_dir,
 };
-use crate::jobs::attempt::{layout, trials};
+use crate::jobs::attempt::{hub, layout, trials};
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
 use crate::jobs::rounds::{meeting, sharing};
@@ -196,6 +196,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     write_params(spec, &work)?;
     env.extend(meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await?);
     provide_inputs(jobs, run, [proto::version::inputs(spec), earlier.inputs].concat(), &work).await?;
+    env.extend(hub::make_cache(jobs, run).await?);
     for (path, text) in earlier.params {
         write_anew(&work.join(path), &text)?;
     }

@@ -12,7 +12,7 @@ use proto::sweep::command::{PARAMS_FILE, PARAMS_VARIABLE};
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
 use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, is_bare};
-use crate::jobs::attempt::{frameworks, homes, layout};
+use crate::jobs::attempt::{frameworks, homes, hub, layout};
 
 /// All environment variables of the job, which runs in the directory `work`. Later values replace earlier ones.
 pub(crate) fn variables(
@@ -75,6 +75,7 @@ pub(crate) fn variables(
     env.extend(spec.variables().into_iter().filter(|variable| !chooses_cards(variable)));
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
+    hub::add_variables(&mut env);
     let given = with_that_of_node(jobs, env.remove("PYTHONPATH").unwrap_or_default());
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);

@@ -30,7 +30,8 @@ use crate::routes::{Right, Route, described_routes};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
 /// only if they are refused.
-const QUIET: [&str; 11] = [
+const QUIET: [&str; 12] = [
+    "/hub-turns",
     "/forecasts",
     "/bundles",
     "/blobs",
