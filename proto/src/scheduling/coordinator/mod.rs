@@ -497,6 +497,10 @@ impl Coordinator {
             Gate::Open => {
                 // Dependents start only after a second node has stored the outcome, because one disk may be lost. If
                 // there is no other node, one copy is enough.
+                if state.jobs.screen.is_some() && state.waits_for[0].held_seq.is_none() {
+                    // For a chain of reused steps, a late tick would be most of the time.
+                    self.replies_due_until = self.replies_due_until.max(now.at + screening::AGAIN_AFTER);
+                }
                 let needed = *state.waits_for[0].held_seq.get_or_insert(own_seq);
                 let held = view.peers().any(|peer| view.nodes[&peer].acked_seq >= needed);
                 if held || view.permanent_peers().next().is_none() {

@@ -14,7 +14,7 @@ const ASKED_MAX: usize = 64;
 /// Time after which a question without an answer is repeated.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
 /// Interval between questions about jobs that wait for equal ones.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+pub(super) const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 impl Coordinator {
     pub(super) fn screen(&mut self, now: Now, view: &View, out: &mut Out) {
@@ -44,6 +44,9 @@ impl Coordinator {
         let Some(state) = self.groups.get_mut(&group) else { return };
         let Some(screen) = state.jobs.screen.as_mut() else { return };
         (screen.answer_due, screen.again_at) = (now.at, now.at + AGAIN_AFTER);
+        if !screen.unasked.is_empty() {
+            self.replies_due_until = self.replies_due_until.max(screen.again_at);
+        }
         must_run.iter().for_each(|&member| state.jobs.let_run(member));
         self.urgent |= !must_run.is_empty();
         self.index(group, view);
