@@ -249,12 +249,8 @@ pub fn described_routes() -> Vec<Route> {
         .chain(schedule_routes())
         .chain(version_routes())
         .chain(workspace_routes())
-        .chain(session_routes())
-        .chain(
-            environment_routes()
-                .into_iter()
-                .chain([crate::lookup::parts::route(), crate::handlers::forecasts::route()]),
-        )
+        .chain(session_routes().into_iter().chain([crate::handlers::forecasts::route()]))
+        .chain(environment_routes().into_iter().chain([crate::lookup::parts::route()]))
         .chain(image_routes().into_iter().chain(crate::handlers::storage::routes()))
         .chain(crate::laptops::routes().into_iter().chain(crate::pools::routes()))
         .chain(atlas_routes())

@@ -181,11 +181,9 @@ pub(crate) async fn retry(
         crate::submission::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
     }
     if let Some(definition) = &request.definition {
-        let (old, unchanged) = (launch.requests.clone(), launch.define(node, definition).await?);
+        let (old, unchanged, new) = (launch.requests.clone(), launch.define(node, definition).await?, &launch.requests);
         reusable.retain(|name, _| unchanged.contains(name));
-        interrupted.retain(|name, _| {
-            old.get(name).map(SavedRequest::work) == launch.requests.get(name).map(SavedRequest::work)
-        });
+        interrupted.retain(|name, _| old.get(name).map(SavedRequest::work) == new.get(name).map(SavedRequest::work));
     }
     let StoredPipeline { id, round, earlier: rounds, .. } = &mut launch.stored;
     for name in &request.from {

@@ -81,9 +81,7 @@ pub(crate) fn variables(
     super::warm::add_variables(spec, sdk, &mut env);
     env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), text(sdk))));
     let path = python_path(&given, work, sdk);
-    if !path.is_empty() {
-        env.insert("PYTHONPATH".to_owned(), path);
-    }
+    env.extend((!path.is_empty()).then(|| ("PYTHONPATH".to_owned(), path)));
     env
 }
 
