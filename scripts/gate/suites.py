@@ -349,6 +349,8 @@ def cache_tests():
     yield with_nodes("cache, files", [SCIENCE, *test, "test_files", "test_differential"], ["install science"], **more)
     jupyter = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
     yield with_nodes("cache, sharing", [sys.executable, *test, "test_sharing"], ["install jupyter"], jupyter, **more)
+    yield with_nodes("cache, commands", [sys.executable, *test, "test_commands"], **more)
+    yield with_nodes("demonstration of a shared pipeline", ["scripts/demo", "--share"])
     yield tool("readers", tier=THOROUGH, needs=("install training",))
     command = [TARGET / "training" / "bin" / "python", *test, "with_libraries", "test_differential"]
     readers = {"PYTHONPATH": TARGET / "readers" / "site-packages"}

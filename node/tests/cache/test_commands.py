@@ -303,7 +303,7 @@ class PipelinesAndSweeps(CommandCase):
         cached = self.sweep(self.ada, [1, 2, 3, 4], **search)
         self.assertLessEqual(len(self.runs()), 4)
         self.assertEqual(cached, self.sweep(self.ada, [1, 2, 3, 4], cache=False, **search))
-        self.runs(), self.sweep(self.ada, [1, 2], scheduler={"type": "median"})
+        self.runs(), self.sweep(self.ada, [1, 2], early_terminate={"type": "median"})
         self.assertEqual(self.runs(), ["1", "2"])
 
     def test_a_step_after_a_reused_sweep(self):

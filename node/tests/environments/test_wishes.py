@@ -48,7 +48,7 @@ class Wishes(ProjectCase):
             self.assertRegex(self.value("tinya", "--cache", "--files=used.txt"), "(?s)got 1.0.*reused from")
             if "base" in listed:
                 self.add_wheel("main", "tinya", "1.1")
-            self.lab.run("a", "env", "gc", "--older-than", "0s", "--yes")
+            until(lambda: self.fnode("env", "gc", "--older-than", "1s", "--yes") and not self.lab.json("a", "env", "list")["environments"])
             self.assertIn(later, self.value("tinya", "--cache", "--files=used.txt"))
 
     def test_variables_reach_the_build_and_count_in_its_key(self):

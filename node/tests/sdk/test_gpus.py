@@ -79,10 +79,10 @@ class Gpus(cases.Nodes):
     def test_a_reused_job_waits_for_no_card(self):
         self.cards(1)
         self.start(offers=1)
-        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "GPU-0")
+        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "0")
         busy = self.submit("--gpus", "1", script="sleep 1000")
         until(lambda: self.job(busy)["state"] == "running")
-        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "GPU-0")
+        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "0")
         self.assertGreater(json.loads(self.fnode("usage", "--json"))["total"]["gpu_hours_saved"], 0)
         self.assertEqual(self.cuda("--cache"), "")
 
