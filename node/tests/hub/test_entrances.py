@@ -76,6 +76,7 @@ class Entrances(HubCase):
         newer = self.push()
         self.assertEqual([first[1], submit("--follow", "--cache").split()[-1]], [self.loaded[1], newer[1]])
         self.assertEqual(submit("--follow", "--node", "b", revision="@" + self.loaded[0]).split()[-2:], first)
+        self.assertNotEqual(submit("--follow", revision=f"@{self.loaded[0]}:*").split()[-2], first[0])
 
     def test_python_submit(self):
         self.ada.python(f"import foundations; foundations.submit(command=['load.py'], models=[{self.address!r}])", cwd="p")
