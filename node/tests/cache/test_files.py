@@ -1,6 +1,10 @@
 """What the cache does with files that Python does not report, and when it cannot know them. No node runs."""
 
+import contextlib
+import gzip
+import importlib.util
 import os
+import sqlite3
 import subprocess
 import sys
 import tempfile
@@ -116,6 +120,76 @@ class Files(unittest.TestCase):
             self.write("../store/set_1/a.bin", text)
             self.assertEqual(self.run_code(code).splitlines(), [f"{how} {text}"] * 7)
 
+    def test_a_file_counts_wherever_its_path_comes_from(self):
+        sources = {
+            "a.db": "read(sqlite3.connect('a.db').execute('select * from t').fetchone()[0])",
+            "a.gz": "read(gzip.open('a.gz').read())",
+            "long.txt": "read(open('long.txt').read().split()[-1])",
+            "native.txt": "read(read('native.txt'))",
+            "list.txt": "subprocess.getoutput('cat lis?.txt | xargs cat')",
+            "coded.txt": "read(path := open('coded.txt').read()[::-1])",
+        }
+        paths = {name: f"{self.base}/store/{number}/a.bin" for number, name in enumerate(sources)}
+        for name in ("native.txt", "list.txt", "long.txt"):
+            self.write(name, "word " * 100_000 * (name == "long.txt") + paths[name])
+        self.write("coded.txt", paths["coded.txt"][::-1])
+        (self.project / "a.gz").write_bytes(gzip.compress(paths["a.gz"].encode()))
+        with contextlib.closing(sqlite3.connect(self.project / "a.db")) as base:
+            base.executescript(f"create table t as select '{paths['a.db']}', 'cat'; create table u as select zeroblob(99999)")
+        code = "import gzip, sqlite3\n" + "\n".join(f"show(lambda: {it})" for it in sources.values())
+        for text, how in (("a", "ran"), ("a", "hit"), ("b", "ran")):
+            for path in paths.values():
+                self.write(path, text)
+            self.assertEqual(self.run_code(code).splitlines(), [f"{how} {text}"] * len(sources))
+
+    def test_a_write_outside_of_the_watch_prevents_storing(self):
+        self.write("../store/other", "")
+        code = f"show(lambda: write(path := {f'{self.base}/store/a.bin'[::-1]!r}[::-1], 'a'))"
+        self.assertIn("store, which was not watched", self.run_code(code))
+
+    def test_a_directory_that_is_made_again_is_watched_again(self):
+        code = """
+            for n, text in enumerate("aab"):
+                os.system(f"rm -rf ../store; mkdir ../store; printf {text} > ../store/a.bin")
+                show(lambda _: read("../store/a.bin"), n > 0)
+            """
+        self.assertEqual(self.run_code(code), "ran a\nran a\nran b")
+
+    def test_what_has_no_event_gives_the_same_as_without_the_cache(self):
+        commands = ["test -e d/b && echo y", "du -sb d", "find d -size +2c -type f", "chmod +x d/a", "mkdir -p d/o"]
+        uses = [f"subprocess.getoutput({it!r})" for it in (*commands, "grep -rh h d")]
+        changes = ["touch b", "echo 22 > a", "echo 22 > a", "", "rmdir o", "echo hh > .h/a", "echo 22 > a", ""]
+        for use, change in zip([*uses, "os.link('d/a', 'd/l')", "os.chmod('d/a', 0o755)"], changes):
+            code = f"""
+                for change, wrap in ("", cache), ({change!r}, cache), ({change!r}, lambda it: it):
+                    os.system("rm -rf d; mkdir -p d/o d/.h; cd d; echo 1 > a; echo h > .h/a; " + change)
+                    print([wrap(lambda: {use})(), subprocess.getoutput("stat -c '%n %a %s' d/*")])
+                """
+            self.assertEqual(*self.run_code(code).splitlines()[-2:], use)
+
+    def test_a_program_that_gets_a_dataset_prevents_storing(self):
+        self.write("tool.py", "import foundations\ndef rows(): return foundations.datasets.get('rows')")
+        for command in (f"{sys.executable} tool.py", "true || fnode dataset get rows"):
+            self.assertIn("sends a request to the node", self.run_code(f"show(lambda: os.system({command!r}))"))
+
+    def test_equal_files_outside_of_the_project_differ_if_the_call_reads_their_path(self):
+        for name in ("cat", "dog"):
+            self.write(f"../{name}/a", "equal")
+        for use in ("'/dog/' in str(it)", "f'{it}'.split('/')[-2] == 'dog'"):
+            code = f"for name in 'cat', 'dog': show(lambda it: {use}, Path('..', name, 'a').resolve())"
+            self.assertEqual(self.run_code(code), "ran False\nran True")
+
+    @unittest.skipUnless(importlib.util.find_spec("cv2"), "OpenCV is not installed")
+    def test_an_image_that_opencv_does_not_find_counts(self):
+        code = """
+            import cv2, numpy
+            os.mkdir("masks")
+            for _ in 1, 2:
+                show(lambda n: cv2.imread(f"masks/{n}.png") is None, 1)
+                cv2.imwrite("masks/1.png", numpy.ones((1, 1), "u1"))
+            """
+        self.assertEqual(self.run_code(code), "ran True\nran False")
+
     def test_a_missing_file_counts(self):
         code = "show(lambda: read('mask.bin'))"
         self.assertEqual(self.run_code(code), "ran")
@@ -140,12 +214,12 @@ class Files(unittest.TestCase):
             from foundations._cache.tracing.trace import active_traces
 
             def hold(path):
-                ctypes.CDLL(None).open(path, os.O_RDONLY)
+                ctypes.CDLL(None).open(path[::-1], os.O_RDONLY)
                 deadline = time.monotonic() + 60
                 while not active_traces()[0].native._unwatched and time.monotonic() < deadline:
                     time.sleep(0.01)
 
-            show(hold, b"{self.base}/store/a.bin")
+            show(hold, b"{self.base}/store/a.bin"[::-1])
             """
         self.assertIn("a.bin, whose directory was not watched", self.run_code(code))
 

@@ -25,6 +25,7 @@ from .tracing import versions
 from .tracing.inputs import add_to_traces
 from .tracing.pause import pause_tracing
 from .tracing.trace import Trace, active_traces
+from .tracing.unwatched_files import LocalVariables
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -203,6 +204,7 @@ class Cached:
         trace = Trace(recorder.key, self._keys.project)
         try:
             with trace:
+                trace.native.variables = LocalVariables()
                 value = self.__wrapped__(*args, **kwargs)
         except BaseException as error:
             seconds = time.perf_counter() - start

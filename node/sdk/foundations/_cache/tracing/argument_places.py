@@ -6,8 +6,11 @@ looks at the rest of a path, derives other paths from it, or keeps it in its res
 
 from __future__ import annotations
 
+import dis
 import os
+from functools import lru_cache
 from hashlib import sha256
+from types import CodeType
 from typing import TYPE_CHECKING
 
 from .named_paths import PARENT_NAMES, is_within
@@ -18,15 +21,24 @@ if TYPE_CHECKING:
     from .project_paths import ProjectPaths
     from .trace import Trace
 
-# The kind of the input and its two scopes. A path in the project has the same place for all colleagues.
+# The kind of the input and its scopes. A path in the project has the same place for all colleagues.
 PLACES, IN_PROJECT, ALL = "places of", "paths in the project", "all paths"
+TEXTS = "paths as texts"
 _TEXT_NAMES = frozenset("str repr fspath as_posix match relative_to is_relative_to".split())
+_TEXT_TESTS = frozenset(
+    "split rsplit partition rpartition find rfind startswith endswith search match findall encode is_relative_to "
+    "CONTAINS_OP".split()
+)
 _SEARCHED_PATHS_MAX = 100
 
 
 def digest(scope: str, project: ProjectPaths, paths: dict[str, list[str]]) -> bytes:
     """Returns the digest of the places."""
     places = [project.relative(path, False) for _, same_name in sorted(paths.items()) for path in same_name]
+    if scope == TEXTS:
+        # Colleagues keep their data at the same place in different homes.
+        home = os.path.expanduser("~").rstrip(os.sep) + os.sep
+        places = [(TEXTS, "~/" + name[len(home) :] if name.startswith(home) else name) for _, name in places]
     return sha256(ascii([name if base or scope == ALL else "" for base, name in places]).encode()).digest()
 
 
@@ -55,11 +67,28 @@ def needed_scope(trace: Trace, key: CallKey, project: ProjectPaths, result: Pick
     strings = (text for code in key.code_digests for text in code.strings if text and "\0" not in text)
     if any(is_within(os.path.abspath(text), given) for text in strings):
         return ALL
+    if any(os.sep not in name for name in key.paths) and _examines_text(key, identifiers):
+        return TEXTS
     # The names above a directory often say what it is, as in `train/images`. `File` and `Directory` promise otherwise.
     has_directory = any(os.path.isdir(path) for name in key.paths if os.sep not in name for path in key.paths[name])
     if others or is_nested or has_directory or not _TEXT_NAMES.isdisjoint(identifiers):
         return IN_PROJECT
     return IN_PROJECT if _mentions(result, set(map(os.path.basename, given - outer))) else None
+
+
+def _examines_text(key: CallKey, identifiers: set[str]) -> bool:
+    """Whether the code may convert a path to a text and look into it, as in ``"cat" in str(path)``."""
+    steps = (step for codes in key.code_objects for code in codes for step in _steps(code))
+    names = identifiers.union(steps)
+    converts = not names.isdisjoint((*_TEXT_NAMES, "format", "FORMAT_VALUE", "FORMAT_SIMPLE"))
+    return converts and not names.isdisjoint(_TEXT_TESTS)
+
+
+@lru_cache(maxsize=4096)
+def _steps(code: CodeType) -> frozenset[str]:
+    # Python 3.8 has no instruction of its own for `in`.
+    own = ("CONTAINS_OP" if step.argrepr in ("in", "not in") else step.opname for step in dis.get_instructions(code))
+    return frozenset(own).union(*(_steps(inner) for inner in code.co_consts if isinstance(inner, CodeType)))
 
 
 def _mentions(result: PickledValue, texts: set[str]) -> bool:

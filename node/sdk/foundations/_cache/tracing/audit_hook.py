@@ -191,8 +191,22 @@ def _on_create_link(arguments: Any) -> None:
         # `os.link` has four arguments. It gives an existing file another name, so the result is an ordinary file.
         if len(arguments) == 4:
             trace.created_files[path] = is_relative
+            source = _input_path_at(arguments[0], arguments[2])
+            if source is not None:
+                trace.record_read(*source)
+                trace.linked_files.add(source[0])
         else:
             trace.created_directories_and_links[path] = is_relative
+
+
+def _on_set_rights(arguments: Any) -> None:
+    location = _input_path_at(arguments[0], arguments[2])
+    for trace in recording_traces():
+        if location is not None and untraced.kind_of(location[0]) == "file":
+            trace.native.before_write(location[0])
+            with pause_tracing():
+                if location[0] not in trace.written_files and not trace.native.is_scratch(location[0]):
+                    trace.refuse(f"it changes the rights of {location[0]}. Do that outside of the call.")
 
 
 def _on_set_time(arguments: Any) -> None:
@@ -325,6 +339,7 @@ _HANDLERS = {
     "os.rmdir": _on_remove_directory,
     "shutil.rmtree": _on_remove_tree,
     "os.utime": _on_set_time,
+    "os.chmod": _on_set_rights,
     "os.truncate": _on_truncate,
     "os.symlink": _on_create_link,
     "os.link": _on_create_link,

@@ -111,7 +111,8 @@ def _add_file(inputs: Any, path: str, file_name: FileName, stamp: Any, trace: Tr
         if stamp is not None and digest_before is not None:
             inputs[("file", *file_name)] = sha256(digest_before).digest()
         return
-    if untraced.stamp(path) != stamp:
+    now = untraced.stamp(path)
+    if now != stamp and not (path in trace.linked_files and now and stamp and now[:-1] == stamp[:-1]):
         raise ChangedDuringCallError(path)
     inputs[("file", *file_name)] = None
 

@@ -25,6 +25,7 @@ from .file_events import (
     OVERFLOW,
     READ,
     REMOVED,
+    WATCH_REMOVED,
     Event,
     FileEvents,
 )
@@ -74,7 +75,9 @@ class DirectoryWatch:
         # Links can give a directory or a file several paths.
         self._paths: dict[Hashable, list[str]] = {}
         self._file_links: dict[tuple[Hashable, str], set[str]] = {}
-        self._inodes: set[tuple[int, ...]] = set()
+        self._inodes: dict[tuple[int, ...], Hashable] = {}
+        # A new directory often gets the inode of a removed one.
+        self._removed: set[Hashable] = set()
         self._working_directory = _inode(".")
         self._presence = os.open(".", os.O_RDONLY)
         self._lock_directory(_F_OFD_SETLK)
@@ -101,7 +104,8 @@ class DirectoryWatch:
 
     def covers(self, directory: str) -> bool:
         """Whether the files of a directory are watched, under any path."""
-        return _inode(directory) in self._inodes
+        name = self._inodes.get(_inode(directory))
+        return name is not None and name not in self._removed
 
     def add(self, root: str, is_deep: bool) -> list[str]:
         """Watches a directory, or its whole tree. Returns the paths in the directories that are new to the watch."""
@@ -111,7 +115,7 @@ class DirectoryWatch:
         while pending:
             directory, parents = pending.pop()
             inode, known = _inode(directory), self._watched.get(directory)
-            if known and known[1] != inode:
+            if known and (known[1] != inode or known[0] in self._removed):
                 self._forget(directory)
             elif inode in parents or (known and known[2] >= is_deep) or is_system_path(directory + os.sep):
                 continue
@@ -124,7 +128,7 @@ class DirectoryWatch:
                 break
             found += [entry.path for entry in entries]
             if is_deep and (directory == root or _FOREIGN_MARKS.isdisjoint(entry.name for entry in entries)):
-                below = [entry.path for entry in entries if _is_directory(entry) and not _is_skipped(entry.name)]
+                below = [entry.path for entry in entries if _is_directory(entry) and not is_skipped(entry.name)]
                 pending += [(path, (*parents, inode)) for path in below]
         if self._reusable_until and found:
             self._reusable_until += 10 * (time.monotonic() - started)
@@ -137,7 +141,7 @@ class DirectoryWatch:
         if directory not in self._watched:
             self._paths.setdefault(name, []).append(directory)
         self._watched[directory] = (name, inode, is_deep)
-        self._inodes.add(inode)
+        self._inodes[inode] = name
         if own_reads.paths is not None:
             # The audit hook rests between two calls.
             own_reads.paths.add(directory)
@@ -155,7 +159,7 @@ class DirectoryWatch:
                 watched = self._source.add(directory)
                 self._paths.setdefault(watched, [])
                 self._file_links.setdefault((watched, name), set()).add(path)
-                self._inodes.add(_inode(directory))
+                self._inodes[_inode(directory)] = watched
 
     def _forget(self, root: str, is_empty: bool = False) -> None:
         for path in [root, *(() if is_empty else (path for path in self._watched if path.startswith(root + os.sep)))]:
@@ -195,6 +199,8 @@ class DirectoryWatch:
                 directory, name, mask, is_own = event
                 paths = [parent + os.sep + name if name else parent for parent in self._paths.get(directory, ())]
                 links = self._file_links.get((directory, name), ())
+                if mask & WATCH_REMOVED and not name:
+                    self._removed.add(directory)
                 if mask & OVERFLOW:
                     self._fail("files were opened faster than the kernel could report it")
                 elif name and directory not in self._paths:
@@ -314,7 +320,8 @@ def _is_directory(entry: os.DirEntry[str]) -> bool:
         return False
 
 
-def _is_skipped(name: str) -> bool:
+def is_skipped(name: str) -> bool:
+    """Whether the watch of a tree leaves out a directory with this name."""
     return name.startswith(".") or name in _SKIPPED_NAMES
 
 

@@ -30,8 +30,9 @@ _SYSTEM_DIRECTORIES = (
     "/run/",
     "/usr/lib",
     "/usr/share/",
-    "/var/lib/",
-    "/var/cache/",
+    # The rest of `/var` has homes of services, and data.
+    *(f"/var/lib/{name}/" for name in ("fnode", "dpkg", "rpm", "sss", "dbus", "ca-certificates", "texmf")),
+    *(f"/var/cache/{name}/" for name in ("fontconfig", "ldconfig", "nscd")),
 )
 # The files of jobs, removable disks and data in memory are inputs, although they lie in these directories.
 _DATA_DIRECTORIES = (*SHORT_PATHS, SYSTEM_HOME + "/jobs/", "/run/media/", "/dev/shm/")

@@ -10,9 +10,12 @@ import os
 import re
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
+from functools import lru_cache
+from importlib import import_module
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from ..code import packages
 from . import untraced
 from .filters import is_system_path, start_of_text
 
@@ -24,8 +27,10 @@ WORD = re.compile(r"[^\s\0;|&<>()\[\]'\"`=,:]+")
 # What follows is a pattern, or is filled in at run time.
 _VARIABLE_PART = re.compile(r"[*?{%$]")
 _TEXT_LENGTH_MAX = 4096
-_PATH_IN_BYTES = re.compile(rb"(?:/[\w.=+-]+){3,}")
-_END_BYTES = 1 << 15
+# How much of a file is searched for paths: of its beginning, and of its end.
+_START_BYTES, _END_BYTES = 4 << 20, 1 << 16
+_COMPRESSIONS = {".gz": "gzip", ".bz2": "bz2", ".xz": "lzma"}
+_SEARCHED_VALUES_MAX, _SEARCHED_ITEMS_MAX = 20_000, 1000
 # Maximum number of relative names that are tried, and of directories in which they are tried.
 _NAMES_MAX, _BASES_MAX = 2000, 30
 # Code with one of these names may derive paths that are not below the given ones.
@@ -48,7 +53,12 @@ class NamedPaths:
     def add(self, texts: Iterable[str], directory: str = ".") -> list[str]:
         """Adds what the texts name. Returns the new paths."""
         self._added, directory = [], os.path.abspath(directory)
-        short = [text for text in texts if len(text) < _TEXT_LENGTH_MAX and "\0" not in text]
+        short = [
+            part
+            for text in texts
+            for part in ([text] if len(text) < _TEXT_LENGTH_MAX else _paths_in_bytes(text.encode(errors="replace")))
+            if "\0" not in part
+        ]
         words = {_VARIABLE_PART.split(word)[0] for text in short for word in (text, *WORD.findall(text))}
         relative: list[str] = []
         words = set(filter(str.isprintable, words))
@@ -121,26 +131,74 @@ def strings_of(key: CallKey) -> set[str]:
 
 def _paths_in_columns(value: Any) -> list[str]:
     """Returns one path for each directory that a table or an array names outside of the working directory."""
-    kind, found = type(value).__name__, {}
+    kind, found = type(value).__name__, []
     with suppress(Exception):
         columns = [value[name] for name in value.columns] if kind == "DataFrame" else [value]
         for column in columns if kind in ("DataFrame", "Series", "ndarray") else ():
             if any(isinstance(text, str) and text.startswith(("/", "..")) for text in islice(column, 10)):
-                found.update({os.path.dirname(text): str(text) for text in column if isinstance(text, str)})
-    return list(found.values())
+                found += _examples(str(text) for text in column if isinstance(text, str))
+    return found
+
+
+def outer_paths_of(values: Iterable[Any]) -> list[str]:
+    """Returns the paths in values that may lead out of the working directory. Of long lists, it reads the beginning."""
+    pending, seen, found = list(values), set(), []
+    for value in islice(pending, _SEARCHED_VALUES_MAX):
+        cls = type(value)
+        if id(value) in seen or callable(value):
+            continue
+        seen.add(id(value))
+        with suppress(Exception):
+            if issubclass(cls, (str, bytes)) or cls.__name__ == "PosixPath":
+                text = os.fsdecode(os.fspath(value)[:_TEXT_LENGTH_MAX])
+                found += [text] if text.startswith(("/", "../")) else _paths_in_bytes(os.fsencode(text))
+            elif issubclass(cls, (dict, list, tuple, set)):
+                items = dict.values(value) if issubclass(cls, dict) else value
+                pending += islice(items, _SEARCHED_ITEMS_MAX if len(pending) < _SEARCHED_VALUES_MAX else 0)
+            elif cls.__name__.endswith("Namespace") or packages.of_module(cls.__module__) is None:
+                pending.append(vars(value))
+            else:
+                found += _paths_in_columns(value)
+    return [_VARIABLE_PART.split(text)[0] for text in found]
 
 
 def outer_paths_in(path: str) -> list[str]:
     """Returns the paths in a file that may lead out of the working directory."""
     text = start_of_text(path)
-    if text or not os.path.isfile(path):
-        return [word for word in WORD.findall(text if os.sep in text else "") if word.startswith(("/", "~/", "../"))]
-    with suppress(OSError), open(path, "rb") as file:
+    found = [word for word in WORD.findall(text if os.sep in text else "") if word.startswith(("/", "~/", "../"))]
+    if not os.path.isfile(path):
+        return []
+    # Each format of compression has its own errors.
+    with suppress(Exception), open(path, "rb") as file:
+        compression = _COMPRESSIONS.get(os.path.splitext(path)[1])
+        data = (import_module(compression).open(file) if compression else file).read(_START_BYTES)
         # Even a compressed table has the first and the last value of each column at its end.
-        file.seek(max(0, os.path.getsize(path) - _END_BYTES))
-        found = {os.path.dirname(name): name.decode() for name in _PATH_IN_BYTES.findall(file.read())}
-        return [name for directory, name in found.items() if os.path.isdir(directory)]
-    return []
+        file.seek(max(file.tell(), os.path.getsize(path) - _END_BYTES))
+        data += file.read()
+        # NumPy has four bytes for each letter.
+        found += _paths_in_bytes(data.replace(b"\0\0\0", b"") if b"'<U" in data else data)
+    return found
+
+
+def _paths_in_bytes(data: bytes) -> list[str]:
+    """Returns absolute paths in existing directories. In binary data, other letters may follow their names."""
+    found = _examples(map(os.fsdecode, _absolute_path().findall(data)))
+    return [path for path in found if os.path.isdir(os.path.dirname(path))]
+
+
+def _examples(paths: Iterable[str]) -> list[str]:
+    """Returns one file of each directory, and the paths that may be directories themselves."""
+    found: dict[str, str] = {}
+    for path in paths:
+        directory, _, name = path.rpartition(os.sep)
+        found[directory + os.sep if "." in name or len(found) > _SEARCHED_VALUES_MAX else path] = path
+    return list(found.values())
+
+
+@lru_cache(maxsize=1)
+def _absolute_path() -> re.Pattern[bytes]:
+    roots = b"|".join(re.escape(os.fsencode(name)) for name in untraced.list_directory(os.sep))
+    return re.compile(rb"/(?:%b)/[\w./=+@-]+" % roots)
 
 
 def ancestors(path: str) -> Iterator[str]:

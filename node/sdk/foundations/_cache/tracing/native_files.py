@@ -7,20 +7,23 @@ later hits, so it must be certain that it belongs to the call. Otherwise, the re
 from __future__ import annotations
 
 import os
+import re
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import TYPE_CHECKING
 
 from ..code import used_names
-from . import directory_watch, named_paths, untraced
+from . import directory_watch, named_paths, untraced, unwatched_files
 from .file_events import CHANGES, CLOSED_WRITABLE, CREATED, MODIFIED, MOVED_AWAY, MOVED_HERE, OPENED, READ, REMOVED
 from .filters import is_system_path
 from .named_paths import ancestors, is_too_wide, is_within
 from .pause import pause_tracing
+from .trace import ASKS_NODE
 
 if TYPE_CHECKING:
     from ..key import CallKey
@@ -34,7 +37,11 @@ _NATIVE_FORMATS = ("parquet", "hdf", "HDFStore", "feather", "_orc", "spss", "mmr
 _WHOLE_FORMATS = (".pt", ".pth", ".ckpt", ".safetensors", ".parquet", ".feather", ".arrow", ".onnx", ".png", ".jpg")
 # People save these files while a call runs.
 _EDITED_FORMATS = (".py", ".ipynb", ".md", ".swp", "~")
+# Maximum number of files with one suffix that are searched for paths. Images, sounds and weights contain none.
 _SEARCHED_FILES_MAX = 30
+_UNSEARCHED_FORMATS = frozenset("jpg jpeg JPEG png tif tiff wav flac mp3 mp4 safetensors so".split())
+# Commands that use the sizes of the files that they list.
+_READS_SIZES = re.compile(r"(^|[ /])(du|stat|rsync|-size|-empty|-printf|ls -\w*[lsS]\w*)( |$)")
 _TAIL_BYTES = 4096
 # The times of files come from a clock that lags.
 _CLOCK_LAG_NS = 20_000_000
@@ -76,7 +83,13 @@ class NativeFiles:
         # Whether it starts programs other than Python, and what these may have listed.
         self._runs_tools = False
         self._listed_by_tools: set[str] = set()
-        self._searched_files = 0
+        self._searched: set[str] = set()
+        self._searched_formats: Counter[str] = Counter()
+        # The words of its commands, and the paths among them with their stamps at that time.
+        self._words: list[str] = []
+        self._command_paths: dict[str, untraced.Stamp] = {}
+        self.variables: unwatched_files.LocalVariables | None = None
+        self._late_paths: list[str] = []
         self.listed_by_python: set[str] = set()
         self._touched: set[str] = set()
         self._changed_by_others: set[str] = set()
@@ -123,7 +136,7 @@ class NativeFiles:
                 names.bases += {parent for path in given for parent in islice(ancestors(path), 1, 4)} - {os.sep}
             if "home" in identifiers or "HOME" in strings:
                 strings.add("~")
-            for path in list(self._trace.read_files)[:_SEARCHED_FILES_MAX]:
+            for path in filter(self._must_search, list(self._trace.read_files)):
                 strings.update(named_paths.outer_paths_in(path))
             names.add([*strings, *(sys.argv[1:] if identifiers & {"argv", "parse_args"} else ()), os.curdir])
         return self._names
@@ -182,11 +195,17 @@ class NativeFiles:
         """The call starts a program. The words are those of its command and its scripts."""
         self.starts_processes = True
         self._runs_tools = self._runs_tools or (bool(words) and not any("python" in word for word in words))
+        self._words += words
         self.start()
         self.name([*words, os.curdir], directory)
         if self._is_watching():
             with self._watching():
                 paths = {os.path.abspath(os.path.join(directory, word)) for word in words} - self._uses.keys()
+                is_test = not {"test", "-e", "-f", "-d", "-s"}.isdisjoint(words)
+                for word in filter(named_paths.WORD.fullmatch, words):
+                    path = os.path.abspath(os.path.join(directory, word))
+                    if os.sep in word or (is_test and word[0] != "-") or os.path.exists(path):
+                        self._command_paths.setdefault(path, untraced.stamp(path))
                 paths = {path for path in paths - self._tails.keys() if os.path.isfile(path)}
                 self._tails.update({path: _tail(path, os.path.getsize(path)) for path in paths})
 
@@ -211,10 +230,20 @@ class NativeFiles:
 
     def search(self, path: str) -> None:
         """The call reads a file, which may name others."""
-        if self._searched_files < _SEARCHED_FILES_MAX and self._is_watching():
-            self._searched_files += 1
+        if self._is_watching() and self._must_search(path):
             with self._watching():
                 self.name(named_paths.outer_paths_in(path))
+
+    def _must_search(self, path: str) -> bool:
+        suffix = path.rpartition(".")[2]
+        suffix = "" if os.sep in suffix or suffix.isdigit() else suffix
+        if suffix in _UNSEARCHED_FORMATS or self._searched_formats[suffix] >= _SEARCHED_FILES_MAX:
+            return False
+        if path in self._searched or "/.git/" in path:
+            return False
+        self._searched.add(path)
+        self._searched_formats[suffix] += 1
+        return True
 
     def before_write(self, path: str) -> None:
         """Python is about to change, move or remove a path. So what has happened to it belongs to the call."""
@@ -280,6 +309,8 @@ class NativeFiles:
 
     def end(self) -> None:
         """The call has ended."""
+        if self.variables is not None:
+            self._late_paths = self.variables.take_paths(self._watch is not None)
         self._has_processes()
         if self._is_watching():
             with self._watching() as watch:
@@ -315,6 +346,11 @@ class NativeFiles:
         self._add_listings(read)
         self._add_unopened_files()
         self._check_unwatched()
+        if is_needed:
+            self._add_late_paths(self._watch)
+            self._add_missing_images(read)
+        if self.starts_processes:
+            self._add_looks_of_programs()
 
     def _preferred(self, paths: list[str]) -> str:
         if len(paths) == 1:
@@ -422,6 +458,55 @@ class NativeFiles:
             ):
                 if not is_system_path(path) and not self.is_scratch(path):
                     self._trace.record_check(path, is_relative)
+
+    def _scripts(self) -> list[str]:
+        from .collected_inputs import source_path
+
+        return [source_path(path) for path, _ in self._trace.imported_files] if self._words else []
+
+    def _add_late_paths(self, watch: directory_watch.DirectoryWatch) -> None:
+        files = filter(self._must_search, [*self._trace.read_files, *self._scripts()])
+        paths = [*self._late_paths, *(path for file in files for path in named_paths.outer_paths_in(file))]
+        # A program may have removed a named directory and made it again, which ends its watch.
+        paths += filter(os.path.isdir, self._command_paths)
+        above = {parent for path in self.names.paths for parent in ancestors(os.path.dirname(path))}
+        roots = unwatched_files.directories_of(paths)
+        found = [(root, is_deep and root not in above) for root, is_deep in roots if not self.is_scratch(root)]
+        for directory in self._listed_by_tools - {os.getcwd(), self._project.root}:
+            names = () if is_too_wide(directory) or self.is_scratch(directory) else untraced.list_directory(directory)
+            found += [(os.path.join(directory, name), True) for name in filter(directory_watch.is_skipped, names)]
+        unwatched_files.add(self._trace, found, watch.covers, self._started_ns)
+
+    def _add_missing_images(self, read: Iterable[str]) -> None:
+        """OpenCV returns None for a missing file. So the names count wherever the call may have looked for one."""
+        trace, named = self._trace, self.names.paths
+        if "cv2" in self._key.packages and any("imread" in code.identifiers for code in self._key.code_digests):
+            folders = {path.rpartition(os.sep)[0] for path in read if path not in named}
+            folders.update(filter(os.path.isdir, named))
+            folders -= {parent for path in trace.written_files for parent in ancestors(path)}
+            folders -= {os.path.dirname(path) for path in read if path in named}
+            for folder in folders - self.listed_by_python - {os.getcwd(), self._project.root}:
+                if not is_too_wide(folder) and not is_system_path(folder + os.sep):
+                    trace.record_listing(folder, self._is_relative(folder))
+
+    def _add_looks_of_programs(self) -> None:
+        """A program can ask whether a path exists and how large a file is, or change its rights, without an event."""
+        trace = self._trace
+        if unwatched_files.asks_node(self._words, self._scripts()):
+            trace.flags.add(ASKS_NODE)
+        used = {parent for path in (*trace.read_files, *trace.written_files) for parent in ancestors(path)}
+        for path, stamp in self._command_paths.items():
+            if is_system_path(path + os.sep) or self.is_scratch(path) or is_too_wide(path):
+                continue
+            is_kept = path in self._tails and path not in trace.written_files and not path.endswith(_EDITED_FORMATS)
+            if is_kept and stamp != untraced.stamp(path):
+                trace.refuse(f"the file {path} was changed while the function ran")
+            elif path not in used and not os.path.isfile(path):
+                trace.record_check(path, self._is_relative(path))
+        for directory in self._listed_by_tools if _READS_SIZES.search(" ".join(self._words)) else ():
+            for name in trace.listed_directories.get(directory, (False, ()))[1]:
+                if os.path.isfile(os.path.join(directory, name)):
+                    trace.record_read(os.path.join(directory, name), self._is_relative(directory))
 
     def _check_unwatched(self) -> None:
         trace = self._trace

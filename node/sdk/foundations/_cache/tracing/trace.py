@@ -70,6 +70,8 @@ class Trace:
         # Paths that existed before the call and were removed, and what was created. Also with is_relative.
         self.removed_paths: Dict[str, bool] = {}
         self.created_directories_and_links: Dict[str, bool] = {}
+        # Files that got a further name, which changes the last part of their stamp.
+        self.linked_files: Set[str] = set()
         # Files whose modification time was set, with is_relative.
         self.dated_files: Dict[str, bool] = {}
         # Files that were opened to add to their end: is_relative, and their size before.

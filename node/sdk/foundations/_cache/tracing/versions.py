@@ -9,9 +9,9 @@ from __future__ import annotations
 import os
 import re
 import sys
+import time
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import lru_cache
 from hashlib import sha256
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -37,7 +37,12 @@ _HUB_PATH = re.compile(rf"(.*)({_REPOSITORY})/(refs|snapshots)/(.+)")
 # People edit small files of a snapshot, such as its configuration. So these count by their content, too.
 _EDITED_BYTES_MAX = 1 << 20
 _HUB_TIMEOUT_S = 10
+# How long an answer of the Hub counts, and its silence.
+_ANSWER_S, _SILENCE_S = 2, 300
 _PATH_BYTES_MAX = 1024
+
+# By repository and revision: the answer of the Hub, and until when it counts.
+_commits: dict[tuple[str, str], tuple[str, float]] = {}
 
 
 def portable(text: str) -> str | None:
@@ -125,8 +130,15 @@ def _current_commit(repository: str, revision: str, cache: str, source: str) -> 
     return ""
 
 
-@lru_cache(maxsize=None)
 def _commit_on_hub(repository: str, revision: str) -> str:
+    commit, until = _commits.get((repository, revision), ("", 0.0))
+    if time.monotonic() >= until:
+        commit = _ask_hub(repository, revision)
+        _commits[repository, revision] = commit, time.monotonic() + (_ANSWER_S if commit else _SILENCE_S)
+    return commit
+
+
+def _ask_hub(repository: str, revision: str) -> str:
     kind, *name = repository.split("--")
     with suppress(Exception):
         ask = import_module("huggingface_hub").repo_info
