@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 _DIRECTORIES_MAX = 50_000
 # The kernel's queue holds 16,384 events.
-_READ_INTERVAL_S = 0.02
+_READ_INTERVAL_S = 0.05
 # Share of the time that the search for open files may take.
 _SAMPLING_SHARE = 0.01
 # A watch does not see new directories of other machines on a network file system. So later calls get a new one.

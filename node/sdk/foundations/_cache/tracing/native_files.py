@@ -258,7 +258,7 @@ class NativeFiles:
                     if use is not None and use.mask & CHANGES:
                         self._add_change(other, use)
                     elif use is not None:
-                        self._add_read(other, use)
+                        self._add_read(other, use, {})
 
     def before_foreign_events(self, has_neighbours: bool) -> None:
         """The next events may come from other processes."""
@@ -275,16 +275,16 @@ class NativeFiles:
     def on_file(self, paths: list[str], mask: int, is_own: bool | None) -> None:
         """The kernel reports an event of a file, which has these paths."""
         trace, is_change = self._trace, mask & CHANGES
-        if not paths or (not is_change and any(path in trace.read_files for path in paths)):
+        if not paths or (not is_change and not trace.read_files.keys().isdisjoint(paths)):
             return
         if is_own is False and not self.starts_processes:
             self._changed_by_others.update(paths if is_change else ())
             return
         others = [other for other in self._watch.listeners if other._thread != self._thread] if self._watch else []
         self.has_company = self.has_company or bool(others)
-        writers = [trace, *(other._trace for other in others if is_change)]
-        if any(path in writer.written_files for writer in writers for path in paths):
-            return
+        for writer in (self, *others) if is_change else (self,):
+            if not writer._trace.written_files.keys().isdisjoint(paths):
+                return
         if not is_change and paths[0].endswith((".py", ".pyc")) and (is_own or not self.starts_processes):
             return
         use = self._uses.get(paths[0])
@@ -328,11 +328,14 @@ class NativeFiles:
         uses = {
             self._preferred(use.paths): use
             for use in self._uses.values()
-            if not any(path in trace.written_files for path in use.paths) and not is_system_path(use.paths[0])
+            if trace.written_files.keys().isdisjoint(use.paths)
+            and not (use.mask & CHANGES and is_system_path(use.paths[0]))
         }
         read = {path: use for use in uses.values() if not use.mask & CHANGES for path in use.paths}
-        read = {path: use for path, use in read.items() if self._add_read(path, use)}
-        sources = {parent for path in {*map(os.path.dirname, trace.read_files)} for parent in ancestors(path)}
+        places: dict[str, tuple[bool, bool]] = {}
+        read = {path: use for path, use in read.items() if self._add_read(path, use, places)}
+        folders = {path.rpartition(os.sep)[0] for path in trace.read_files}
+        sources = {parent for path in folders for parent in ancestors(path)}
         for path, use in sorted(uses.items()):
             if not use.mask & CHANGES or (use.is_new and not os.path.lexists(path)):
                 continue
@@ -364,18 +367,23 @@ class NativeFiles:
         named = self.names.paths
         return next((named[parent] for parent in ancestors(path) if parent in named), False)
 
-    def _add_read(self, path: str, use: Use) -> bool:
+    def _add_read(self, path: str, use: Use, places: dict[str, tuple[bool, bool]]) -> bool:
+        """:param places: remembers for each directory whether its files are named, and relative."""
+        place = path if path in self.names.paths else path[: path.rfind(os.sep) + 1]
+        if place not in places:
+            places[place] = self._is_in_named(path), self._is_relative(path)
+        is_named, is_relative = places[place]
         stamp = untraced.stamp(path)
-        if stamp is None or is_system_path(path) or (not self._is_in_named(path) and self.is_scratch(path)):
+        if stamp is None or is_system_path(path) or (not is_named and self.is_scratch(path)):
             return False
         # A write through mapped memory, or from another machine, has no event.
         since_ns = self._started_ns if use.mask & CLOSED_WRITABLE else use.first_ns
         if path in self._changed_by_others or since_ns < stamp[3] <= time.time_ns():
             self._trace.refuse(f"the file {path} was changed while the function ran")
         if path.endswith((".py", ".pyc")):
-            self._trace.imported_files.add((path, self._is_relative(path)))
+            self._trace.imported_files.add((path, is_relative))
         else:
-            self._trace.read_files.setdefault(path, (self._is_relative(path), stamp))
+            self._trace.read_files.setdefault(path, (is_relative, stamp))
         self._trace.direct_inputs.add(("start",))
         return True
 

@@ -80,6 +80,9 @@ def glob(directory: str, pattern: str) -> List[str]:
     """Returns the files below a directory that match a pattern, as relative paths."""
     from pathlib import Path
 
+    if pattern[:2] == "*." and pattern[2:].isalnum():
+        return [name for name in list_directory(directory) if name.endswith(pattern[1:]) and "__pycache__" not in name]
+
     with pause_tracing():
         try:
             names = [str(path)[len(directory.rstrip(os.sep)) + 1 :] or "." for path in Path(directory).glob(pattern)]
