@@ -59,6 +59,30 @@ class Functions(function_cases.Programs):
         self.assertEqual((lines, self.read(files[0])), (["(True, 'job', None, 'HERE')"], "ran"))
         self.assertIn("secret='MY_TOKEN'", output)
 
+    def test_a_secret_variable_that_stays_behind_is_named(self):
+        script = """
+            import foundations, os
+            if __name__ == "__main__":
+                os.environ.update(DB_PASS="made-up", BASE="db://a:made-up@b", KEYPOINTS="17", USE_AUTH="1")
+                look = lambda: [os.getenv(it) for it in ("DB_PASS", "BASE", "KEYPOINTS", "USE_AUTH")]
+                print(foundations.Executor().submit(look).result())
+        """
+        lines, output = self.run_text(script)
+        self.assertEqual(lines, ["[None, None, '17', '1']"])
+        self.assertRegex(output, "secret='BASE'.*\n.*secret='DB_PASS'")
+
+    def test_each_call_gets_a_large_global_as_it_is_then(self):
+        script = """
+            import foundations
+            def look(): return rows[-1]["n"], last is rows[-1]
+            if __name__ == "__main__":
+                rows = [{"n": n} for n in range(50_000)]
+                last, pool = rows[-1], foundations.Executor()
+                for last["n"] in (1, 1, 2, 1):
+                    print(*pool.submit(look).result())
+        """
+        self.assertEqual(self.run_text(script)[0], [f"{n} True" for n in (1, 1, 2, 1)])
+
     def test_what_cannot_travel_is_an_error_at_the_submission(self):
         script = """
             import foundations, sqlite3

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import binascii
 import functools
+import hashlib
 import itertools
 import os
 import pickle
@@ -95,6 +96,7 @@ class Submitter:
         if self.job["env"].get("PYTHONPATH") == ".":
             del self.job["env"]["PYTHONPATH"]
         self.arguments = ArgumentStore(self.job["project"])
+        self._last_state: Tuple[List[bytes], Packed] = [], Packed(b"", [])
 
     def pack(self, function: Any, batches: Sequence[Sequence[Any]], memo: Optional[Memo] = None) -> List[Task]:
         """Returns a task for each batch of calls. Later changes of the values have no effect on them.
@@ -108,12 +110,27 @@ class Submitter:
         shared = self._pack(shipment, function, memo)
         packed = [self._pack_apart(shipment, batch, memo) for batch in batches]
         shipment.pickle(self._initializer)
-        state = self._pack(shipment, (shipment.state(), self._initializer), memo)
+        state = self._pack_state(shipment, memo)
         header = pickle.dumps(shipment.header(), 4)
         streams = itertools.accumulate(map(len, batches), initial=shipment.first_stream(sum(map(len, batches))))
         for file in (shared.files + state.files) * (len(batches) - 1):
             self.arguments.use(file)
         return [Task(name, shared, calls, header, state, stream) for calls, stream in zip(packed, streams)]
+
+    def _pack_state(self, shipment: Shipment, memo: Memo) -> Packed:
+        state = shipment.state(), self._initializer
+        if shipment.object_bytes <= max(_PICKLE_MAX, shipment.array_bytes):
+            return self._pack(shipment, state, memo)
+        # Only a pickle shows whether the globals have changed. It takes less time than the search for large values.
+        pickled = shipment.pickle(state)
+        digests = [hashlib.sha256(part).digest() for part in (memoryview(pickled.data), *pickled.buffers)]
+        earlier, packed = self._last_state
+        held = list(filter(self.arguments.use, packed.files))
+        if digests != earlier or held != packed.files:
+            self.arguments.release(held)
+            packed = self._pack(shipment, state, memo)
+            self._last_state = digests, packed
+        return packed
 
     def _pack_apart(self, shipment: Shipment, batch: Sequence[Any], memo: Memo) -> Packed:
         """A call may change its arguments. So unless they are plain, it is a pickle of its own within the batch."""

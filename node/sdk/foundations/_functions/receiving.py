@@ -91,12 +91,24 @@ def restore(state: Dict[str, Any]) -> None:
         if slot in replaced:
             _replace(rebuild.find(*function), place, *replaced[slot])
     if not _only_adds:
+        for slot, attribute, value in state.get("patches", ()):
+            _patch(slot, attribute, value, is_edited)
         for name, text in state["variables"].items():
             if os.environ.get(name) != text:
                 os.environ[name] = text
         for generator in state["generators"]:
             libraries.diverge(generator)
         libraries.restore(*state["libraries"])
+
+
+def _patch(slot: Tuple[str, str], attribute: str, value: Any, is_edited: bool) -> None:
+    if attribute == "registry":
+        for cls, function in value.items():
+            rebuild.find(*slot).register(cls, function)
+    elif is_edited:
+        _console.warning(f"`{slot[1]}` has the defaults of its corrected file, without the changes of the main block.")
+    else:
+        setattr(rebuild.find(*slot), attribute, value)
 
 
 def _owner(slot: Tuple[str, str], is_edited: bool) -> Any:

@@ -22,6 +22,7 @@ from .. import _console
 from .._cache.code import packages
 from .._cache.storage import container
 from .._errors import SubmissionError
+from .._secrets import is_secret
 from . import libraries, pickler, rebuild, receiving, script
 from .pickler import Later
 from .project import Moment, Project, Slot, absolute, namespace
@@ -31,9 +32,11 @@ _ATOMS = (str, bytes, int, float, complex, type(None), pathlib.PurePath, enum.En
 _LOCKS = {type(threading.Lock()): threading.Lock, type(threading.RLock()): threading.RLock}
 # With these, code can read an attribute whose name it does not contain.
 _DYNAMIC = {"getattr", "vars", "dir", "__dict__", "getmembers", "asdict"}
-_SECRET = re.compile("TOKEN(?!IZER)|SECRET|PASSW|CREDENTIAL|(^|_|API)KEY")
 _SECRET_LENGTH_MIN = 8
 _SETS_VARIABLE = re.compile(r"environ(?:\[([^\]]*)\]\s*=[^=]|\.(?:update|setdefault)\(([^)]*))")
+_SETS_ANY_VARIABLE = re.compile(
+    r"""environ(\[[^"'].*\]\s*=[^=]|\.(update|setdefault)\((?!\s*(\{?\s*["']|\w+=))|\s*\|=)|load_dotenv\("""
+)
 _OF_MACHINE = re.compile(
     r"(FNODE|FOUNDATIONS|MASTER)_.*|.*(_VISIBLE_DEVICES|WORLD_SIZE)"
     r"|(.*(LOCAL|NODE|GROUP|ROLE|GLOBAL|WORLD|PMIX?)_)?RANK|(PYTHON|LD_LIBRARY_)?PATH|HOME"
@@ -79,12 +82,16 @@ class Shipment:
         # For each slot, whether the call needs it for certain.
         self._slots: Dict[Slot, bool] = {}
         self._aliases: List[Any] = []
+        # What later code has changed in functions that travel by name: function, attribute and value.
+        self._patches: List[Tuple[Slot, str, Any]] = []
         # The objects of the script that the job must make completely.
         self._left_to_job: List[str] = []
         # The slot whose value is being examined, and what such values contain, by identity.
         self.examined: Optional[Slot] = None
         self.in_globals: Dict[int, Any] = {}
         self.random_states: List[Any] = []
+        # The size of the globals that travel: of their buffers, and of the rest.
+        self.array_bytes = self.object_bytes = 0
 
     @functools.cached_property
     def moment(self) -> Moment:
@@ -92,7 +99,7 @@ class Shipment:
 
     @functools.cached_property
     def _secrets(self) -> Dict[str, str]:
-        found = {name: os.environ[name] for name in os.environ if _SECRET.search(name)}
+        found = {name: value for name, value in os.environ.items() if is_secret(name, value)}
         return {name: it for name, it in found.items() if len(it) >= _SECRET_LENGTH_MIN and not os.path.exists(it)}
 
     def pickle(self, value: Any, reference_to: Optional[Callable[[Any], Any]] = None) -> container.PickledValue:
@@ -117,6 +124,11 @@ class Shipment:
 
         outer, _current.shipment = getattr(_current, "shipment", None), self
         try:
+            if reference_to is None:
+                # A pickler that asks about each part is many times slower.
+                pickled = container.PickledValue(_CallPickler, value, None)
+                if directory.encode("utf-8", "surrogatepass") not in pickled.data:
+                    return pickled
             return container.PickledValue(_CallPickler, value, reference)
         finally:
             _current.shipment = outer
@@ -192,10 +204,28 @@ class Shipment:
                 for place in [at for at, it in held.items() if it is namespace(slot[0]).get(name, _MISSING)]:
                     self._aliases.append((slot, (slot[0], name), place))
                     self.want((slot[0], name))
+            for kind in ("__defaults__", "__kwdefaults__"):
+                aliases = [place for owner, _, place in self._aliases if owner == slot]
+                own = [it for place, it in held.items() if place[0] == kind and place not in aliases]
+                may_be_filled = slot in self.moment.called and any(type(it) in (list, dict, set) for it in own)
+                if may_be_filled or (slot in self.moment.used and kind in self.moment.later_text):
+                    self._patch(slot, kind, getattr(function, kind))
             # `functools.singledispatch` keeps further functions there.
             if type(vars(function).get("registry")) is types.MappingProxyType:
+                if slot in self.moment.used and "register" in self.moment.later_text:
+                    self._patch(
+                        slot, "registry", {cls: it for cls, it in function.registry.items() if cls is not object}
+                    )
                 return [*held.values(), *function.registry.values()]
         return list(held.values())
+
+    def _patch(self, slot: Slot, attribute: str, value: Any) -> None:
+        try:
+            self._pickle(value)
+        except Exception as error:
+            _console.warning_once(f"`{slot[1]}.{attribute}` cannot be pickled ({error}). Each job makes its own.")
+        else:
+            self._patches.append((slot, attribute, value))
 
     def want(self, *slots: Slot) -> None:
         """Sends these values if they can be pickled."""
@@ -234,9 +264,9 @@ class Shipment:
         self.random_states += [seeded, *map(libraries.state_of, generators)]
         state: Dict[str, Any] = {"values": sent, "aliases": self._aliases, "generators": generators}
         state["files"] = moment.files() if sent else {}
-        state["left_to_job"] = self._left_to_job
+        state["left_to_job"], state["patches"] = self._left_to_job, self._patches
         state["libraries"] = libraries.settings(code), seeded, self._kind == "calls"
-        state["variables"] = _variables(moment.later_text if self._runs_set_up() else code)
+        state["variables"] = _variables(moment.later_text if self._runs_set_up() else code, self._names)
         return Later(receiving.restore, state)
 
     def _warn_of_settings(self) -> None:
@@ -277,7 +307,10 @@ class Shipment:
             try:
                 if type(value) in _LOCKS:
                     raise TypeError("a lock belongs to its process")
-                self._check_secrets(slot, self._pickle(value))
+                pickled = self._pickle(value)
+                self._check_secrets(slot, pickled)
+                self.object_bytes += len(pickled.data)
+                self.array_bytes += pickled.bytes - len(pickled.data)
                 return value
             except Exception as error:
                 failures[slot] = error
@@ -466,12 +499,23 @@ def _is_setting(value: Any) -> bool:
     return False
 
 
-def _variables(code: str) -> Dict[str, str]:
-    """The environment variables that this code sets."""
+def _variables(code: str, read: Set[str]) -> Dict[str, str]:
+    """The environment variables that this code sets. `read` are the names and words in the code that travels."""
     names = set(re.findall(r"\w+", str(_SETS_VARIABLE.findall(code))))
+    if _SETS_ANY_VARIABLE.search(code):
+        at_start = script.read("/proc/self/environ").split(b"\0")
+        names.update(it for it in read & os.environ.keys() if os.fsencode(f"{it}={os.environ[it]}") not in at_start)
+        _console.warning_once(
+            "The program sets environment variables under computed names. Jobs get only those that the function "
+            "names. Pass others with env=."
+        )
     found = {it: os.environ[it] for it in sorted(names) if it in os.environ and not _OF_MACHINE.fullmatch(it)}
-    counts = {name for name, value in found.items() if "TOKENS" in name and value.isdigit()}
-    return {name: value for name, value in found.items() if name in counts or not _SECRET.search(name)}
+    for name in [name for name, value in found.items() if is_secret(name, value)]:
+        del found[name]
+        _console.warning_once(
+            f"${name} looks like a secret, so its value does not travel. Pass secret={name!r}, or env= if it is none."
+        )
+    return found
 
 
 @functools.lru_cache(maxsize=1)

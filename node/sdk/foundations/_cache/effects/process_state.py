@@ -7,6 +7,7 @@ import os
 import sys
 import time
 
+from ..._secrets import is_secret
 from ..code import library_settings
 from ..storage.container import NotStorableError
 from ..tracing.pause import pause_tracing
@@ -19,8 +20,6 @@ if TYPE_CHECKING:
 
 # Kinds of effects. They are stored in cache entries.
 VARIABLE, DIRECTORY, PATH, SETTINGS = "environment", "working directory", "sys.path", "settings"
-# A variable with one of these words in its name is not stored, because the cache is shared with other users.
-_SECRET_WORDS = frozenset("SECRET SECRETS TOKEN PASSWORD PASSWD PASS KEY CREDENTIAL CREDENTIALS AUTH".split())
 # Variables of this package. They only configure it.
 # torch sets the last one to a directory of the user whenever it needs it.
 _OWN_PREFIXES = ("FNODE_", "FOUNDATIONS_", "TORCHINDUCTOR_CACHE_DIR")
@@ -56,7 +55,7 @@ class ProcessState:
         variables = _read_variables()
         for name in sorted(variables.keys() | self._variables.keys()):
             if variables.get(name) != self._variables.get(name) and not name.startswith(_OWN_PREFIXES):
-                if name in variables and not _SECRET_WORDS.isdisjoint(name.upper().split("_")):
+                if name in variables and is_secret(name, variables[name]):
                     raise NotStorableError(
                         "the function sets the environment variable {}, which looks like a secret".format(name)
                     )

@@ -19,6 +19,7 @@ import io
 import pickle
 import struct
 import sys
+from functools import lru_cache
 from json import dumps, loads
 
 TYPE_CHECKING = False
@@ -84,7 +85,8 @@ class PickledValue:
         # Whether it contains no code of functions. `cloudpickle` stores code.
         self.is_plain = True
         file = io.BytesIO()
-        cls = pickler_class if reference_to is None else self._with_references(pickler_class, reference_to)
+        cls = _with_tables(pickler_class) if "datasets.table" in sys.modules else pickler_class
+        cls = cls if reference_to is None else self._with_references(cls, reference_to)
         cls(file, protocol=5, buffer_callback=self._add_buffer).dump(value)
         self.data = file.getvalue()
 
@@ -98,12 +100,6 @@ class PickledValue:
                 reference = reference_to(value)
                 pickled.has_references = pickled.has_references or reference is not None
                 return reference
-
-            def reducer_override(self, value: Any) -> Any:
-                # The pickle of such a table of Hugging Face has only the path of its file.
-                if type(value).__name__ == "MemoryMappedTable" and type(value).__module__ == "datasets.table":
-                    return sys.modules["datasets.table"].InMemoryTable, (value.table,)
-                return NotImplemented if pickler_class is pickle.Pickler else super().reducer_override(value)
 
         return PicklerWithReferences
 
@@ -136,6 +132,18 @@ class PickledValue:
 
         # These objects only remember where they came from.
         return set() if b"transformers." in self.data else {path for it in self._texts() for path in directories_in(it)}
+
+
+@lru_cache(maxsize=None)
+def _with_tables(pickler_class: Any) -> Any:
+    class PicklerWithTables(pickler_class):  # type: ignore[misc]
+        def reducer_override(self, value: Any) -> Any:
+            # The pickle of such a table of Hugging Face has only the path of its file.
+            if type(value).__name__ == "MemoryMappedTable" and type(value).__module__ == "datasets.table":
+                return sys.modules["datasets.table"].InMemoryTable, (value.table,)
+            return NotImplemented if pickler_class is pickle.Pickler else super().reducer_override(value)
+
+    return PicklerWithTables
 
 
 def to_pickle(value: Any, reference_to: Optional[ReferenceTo] = None, bytes_max: Optional[int] = None) -> PickledValue:
