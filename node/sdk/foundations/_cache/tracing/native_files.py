@@ -208,6 +208,9 @@ class NativeFiles:
                         self._command_paths.setdefault(path, untraced.stamp(path))
                 paths = {path for path in paths - self._tails.keys() if os.path.isfile(path)}
                 self._tails.update({path: _tail(path, os.path.getsize(path)) for path in paths})
+                for path in sorted(paths):
+                    if not os.access(path, os.X_OK):
+                        self.search(path)
 
     def touch(self, directory: str) -> None:
         """Python uses a directory, so native code may use it, too."""
@@ -348,12 +351,12 @@ class NativeFiles:
                 )
         self._add_listings(read)
         self._add_unopened_files()
-        self._check_unwatched()
         if is_needed:
             self._add_late_paths(self._watch)
             self._add_missing_images(read)
         if self.starts_processes:
             self._add_looks_of_programs()
+        self._check_unwatched()
 
     def _preferred(self, paths: list[str]) -> str:
         if len(paths) == 1:
