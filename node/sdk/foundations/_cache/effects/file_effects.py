@@ -214,11 +214,15 @@ def write_file(key: CallKey, project: ProjectPaths, name: Input, digest: bytes, 
         path = os.path.realpath(path) if os.path.islink(path) else path
     _create_parent(path)
     temporary = "{}.{}".format(path, os.urandom(8).hex())
-    with open(temporary, "wb") as file:
-        file.write(_bytes_of(content))
-    if permissions:
-        os.chmod(temporary, os.stat(temporary).st_mode & 0o666 | permissions)
-    os.replace(temporary, path)
+    try:
+        with open(temporary, "wb") as file:
+            file.write(_bytes_of(content))
+        if permissions:
+            os.chmod(temporary, os.stat(temporary).st_mode & 0o666 | permissions)
+        os.replace(temporary, path)
+    except BaseException:
+        remove(key, project, ("", temporary))
+        raise
 
 
 def restore_order(key: CallKey, project: ProjectPaths, names: List[Input]) -> None:
