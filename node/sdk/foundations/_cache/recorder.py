@@ -16,7 +16,7 @@ from .effects.namespaces import Namespaces
 from .effects.process_state import ProcessState
 from .effects.registrations import Registrations
 from .hashing.object_graph import UnhashableError
-from .result_contents import ResultContents
+from .result_contents import ResultContents, check_graph
 from .storage import container, daemon, entry_files, hit_counter, writer
 from .tracing import (
     argument_places,
@@ -105,6 +105,7 @@ class CallRecorder:
 
     def _store(self, value: Any, seconds: float, trace: Trace, is_exception: bool, track: Sequence[Any]) -> None:
         container.check_reusable(value)
+        check_graph(value)
         result = lru_cache(None)(lambda: container.to_pickle(value, self.key.objects().reference_to))
         trace.native.add_to_trace(lambda text: result().contains(text))
         inputs = self._inputs(trace)

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import enum
 import pickle
+import sys
 from functools import lru_cache
 
 from .code import packages
 from .hashing import added_state, arrays
 from .hashing.traversal import Traversal
-from .hashing.type_traits import names_with_packages
+from .hashing.type_traits import is_tensor, names_with_packages
 from .hashing.values import has_default_pickling
 from .storage.container import NotStorableError, to_pickle
 
@@ -21,6 +22,18 @@ if TYPE_CHECKING:
     from typing import Any, Callable
 
 _PICKLING_METHODS = frozenset(("__reduce_ex__", "__reduce__", "__getstate__"))
+
+
+def check_graph(value: Any, depth: int = 3) -> None:
+    """Raises `NotStorableError` for a tensor from which ``backward()`` leads to others. A pickle loses that way."""
+    cls: Any = type(value)
+    if "torch" not in sys.modules:
+        return
+    if is_tensor(cls) and value.grad_fn is not None:
+        raise NotStorableError("it returns a tensor with a grad_fn. Use torch.no_grad(), or return tensor.detach().")
+    if depth and issubclass(cls, (dict, list, tuple)):
+        for item in dict.values(value) if issubclass(cls, dict) else value:
+            check_graph(item, depth - 1)
 
 
 class ResultContents:

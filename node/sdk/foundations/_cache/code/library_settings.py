@@ -35,7 +35,7 @@ SETTERS = {
     "numpy": frozenset(("seterr", "errstate")),
     "pandas": frozenset(("set_option", "option_context", ".options.")),
     "sklearn": frozenset(("set_config", "config_context")),
-    "torch": frozenset(("no_grad", "inference_mode", *(setter for _, setter in _TORCH_FUNCTIONS))),
+    "torch": frozenset(("no_grad", "inference_mode", "autocast", *(setter for _, setter in _TORCH_FUNCTIONS))),
 }
 _DECIMAL_ATTRIBUTES = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
 _CSV_DIALECT_ATTRIBUTES = (
@@ -58,7 +58,18 @@ _ABSENT = object()
 
 
 def _read_torch(torch: Any) -> Any:
-    return {setter: getattr(torch, getter)() for getter, setter in _TORCH_FUNCTIONS if hasattr(torch, getter)}
+    settings = {setter: getattr(torch, getter)() for getter, setter in _TORCH_FUNCTIONS if hasattr(torch, getter)}
+    for device, name, infix in (("cpu", "cpu", "_cpu"), ("cuda", "gpu", "")):
+        # Since version 2.4, the functions take the device, and the earlier ones warn.
+        if hasattr(torch, "get_autocast_dtype"):
+            dtype = torch.is_autocast_enabled(device) and torch.get_autocast_dtype(device)
+        else:
+            dtype = (
+                getattr(torch, f"is_autocast{infix}_enabled", bool)() and getattr(torch, f"get_autocast_{name}_dtype")()
+            )
+        settings[f"set_autocast{infix}_enabled"] = bool(dtype)
+        settings.update({f"set_autocast_{name}_dtype": dtype} if dtype else {})
+    return settings
 
 
 def _write_torch(torch: Any, settings: Any) -> None:

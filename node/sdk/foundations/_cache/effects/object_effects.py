@@ -6,7 +6,7 @@ import copy
 import types
 
 from ..code.code_digest import digest_code
-from ..hashing.type_traits import is_mutable
+from ..hashing.type_traits import is_mutable, is_tensor
 from ..hashing.watcher import MISSING, cell_value
 from ..storage.container import NotStorableError, to_pickle
 from . import object_state
@@ -63,8 +63,10 @@ def argument_effects(key: CallKey, key_builder: KeyBuilder) -> List[Effect]:
             raise NotStorableError(_NOT_REPEATABLE.format(type(value).__qualname__))
     result = list(effects.values())
     if result:
+        gradients = [it.grad for _, it, *_ in result if is_tensor(type(it)) and it.grad is not None]
         try:
-            to_pickle(result, call_objects.reference_to, _STORED_BYTES_MAX)
+            limit = _STORED_BYTES_MAX + sum(it.numel() * it.element_size() for it in gradients)
+            to_pickle(result, call_objects.reference_to, limit)
         except NotStorableError as error:
             raise _not_storable_argument(error) from None
     return result
@@ -184,12 +186,13 @@ def _copy(value: Any) -> List[Any]:
 def _is_storable(effect: Effect, reference_to: ReferenceTo) -> bool:
     """Returns False for an object that the next call creates again, for example a lock or a very large table.
 
-    :raises NotStorableError: the effect contains a function that cannot be stored. Nothing would create it again.
+    :raises NotStorableError: the effect has a function or changes an array, and cannot be stored. Nothing repeats it.
     """
     try:
         to_pickle(effect, reference_to, _STORED_BYTES_MAX)
     except NotStorableError as error:
-        if error.is_caused_by_code:
+        is_array = is_tensor(type(effect[1])) or type(effect[1]).__name__ in ("ndarray", "DataFrame")
+        if error.is_caused_by_code or is_array:
             raise NotStorableError(
                 "the function changes a global, and the new content cannot be stored ({})".format(error)
             ) from None

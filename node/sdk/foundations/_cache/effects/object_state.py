@@ -38,7 +38,7 @@ _WHOLE_TYPES: Dict[Any, Accessors] = {
         (("builtins", "ContextVar"), ("_contextvars", "ContextVar")),
         (lambda variable: variable.get(), lambda variable, content: variable.set(content)),
     ),
-    ("torch", "Tensor"): (lambda tensor: tensor.detach(), lambda tensor, content: _write_tensor(tensor, content)),
+    ("torch", "Tensor"): (lambda tensor: _read_tensor(tensor), lambda tensor, content: _write_tensor(tensor, *content)),
     ("pandas", "DataFrame"): (
         lambda frame: frame.copy(deep=False),
         lambda frame, content: _write_frame(frame, content),
@@ -98,11 +98,18 @@ def _write_array(array: Any, content: Any) -> None:
     array[...] = content
 
 
-def _write_tensor(tensor: Any, content: Any) -> None:
-    if tensor.shape == content.shape:
+def _read_tensor(tensor: Any) -> Tuple[Any, bool, Any]:
+    if not tensor.is_leaf:
+        raise UnreadableStateError("Tensor with a grad_fn")
+    return tensor.detach(), tensor.requires_grad, None if tensor.grad is None else tensor.grad.detach()
+
+
+def _write_tensor(tensor: Any, content: Any, requires_grad: bool, gradient: Any) -> None:
+    if (tensor.shape, tensor.dtype, tensor.device) == (content.shape, content.dtype, content.device):
         tensor.data.copy_(content)
     else:
         tensor.data = content
+    tensor.requires_grad, tensor.grad = requires_grad, gradient
 
 
 def _write_frame(frame: Any, content: Any) -> None:

@@ -65,6 +65,9 @@ def is_value(cls: type) -> bool:
         return True
     if ("pandas", "Index") in names_with_packages(cls):
         return True
+    if is_tensor(cls):
+        # It is compared by content, but its hash is its identity.
+        return False
     # Objects that are compared by content and can be keys of a dict. Classes of the project may break this rule.
     is_comparable = cls.__eq__ is not object.__eq__ and cls.__hash__ is not None and cls is not memoryview
     return is_comparable and packages.of_module(cls.__module__) is not None
@@ -78,6 +81,12 @@ def is_mutable(cls: type) -> bool:
     return names_with_packages(cls).isdisjoint(OUTPUT_TYPES) and not any(
         (base.__module__, base.__name__) in CONTENTLESS_TYPES for base in cls.__mro__
     )
+
+
+@functools.lru_cache(maxsize=4096)
+def is_tensor(cls: type) -> bool:
+    """Returns whether the objects of a class are tensors of torch."""
+    return ("torch", "Tensor") in names_with_packages(cls)
 
 
 def names_with_packages(cls: type) -> Set[Tuple[str, str]]:
