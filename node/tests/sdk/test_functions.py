@@ -83,6 +83,35 @@ class Functions(function_cases.Programs):
         """
         self.assertEqual(self.run_text(script)[0], [f"{n} True" for n in (1, 1, 2, 1)])
 
+    def test_a_call_has_the_modules_and_the_directory_of_its_caller(self):
+        for name in ("first", "second", "vendor/first", "vendor/second"):
+            self.write(f"project/{name}.py", f"NAME = {name!r}\ndef name(): return {name!r}")
+        script = """
+            import foundations, os, sys, first
+            sys.path.insert(0, os.path.abspath("vendor"))
+            import second
+            def look(): return first.name(), second.name(), open("first.py").read()
+            if __name__ == "__main__":
+                pool = foundations.Executor()
+                os.chdir("vendor")
+                print(look(), pool.submit(look).result(), sep="\\n")
+        """
+        self.assertEqual(*self.run_text(script)[0])
+
+    def test_an_argument_and_a_global_share_their_parameters(self):
+        script = """
+            import foundations
+            class Parameter: pass
+            def train(model): return model[0] is optimizer[0]
+            if __name__ == "__main__":
+                optimizer, pool = [Parameter()], foundations.Executor()
+                print(*pool.map(train, [optimizer[:]] * 2))
+                list(pool.map(train, [optimizer[:]] * 2, chunksize=2))
+        """
+        lines, output = self.run_text(script)
+        self.assertEqual(lines, ["True True"])
+        self.assertIn("Pass chunksize=1", output)
+
     def test_what_cannot_travel_is_an_error_at_the_submission(self):
         script = """
             import foundations, sqlite3

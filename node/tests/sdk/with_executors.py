@@ -61,6 +61,14 @@ class AllEntrances(function_cases.Programs):
     def test_the_adapters_follow_the_same_rule(self):
         self.compare(function_cases.KINDS, ["optuna", "joblib", "submitit"])
 
+    def test_joblib_names_a_file_that_stays_in_its_job(self):
+        script = """
+            import foundations.joblib, joblib, pathlib
+            with joblib.parallel_config("fnode"):
+                joblib.Parallel(2)([joblib.delayed(pathlib.Path("a.out").write_text)("a")])
+        """
+        self.assertIn("For a.out, run: fnode job get", self.run_text(script)[1])
+
     def test_numpy_draws_other_numbers_in_each_call(self):
         script = """
             import foundations, numpy

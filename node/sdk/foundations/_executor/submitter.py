@@ -110,15 +110,32 @@ class Submitter:
         shared = self._pack(shipment, function, memo)
         packed = [self._pack_apart(shipment, batch, memo) for batch in batches]
         shipment.pickle(self._initializer)
-        state = self._pack_state(shipment, memo)
-        header = pickle.dumps(shipment.header(), 4)
+        values = shipment.state(), self._initializer
+        header = pickle.dumps(dict(shipment.header(), working=self._working_directory()), 4)
+        if shipment.shares_parameters and all(len(batch) == 1 for batch in batches):
+            # Only in one pickle does a global optimizer still train a model that is an argument.
+            states = [self._pack(shipment, (*values, (function, batch[0])), memo) for batch in batches]
+            repeated = shared.files
+        else:
+            if shipment.shares_parameters:
+                _console.warning_once(
+                    "An argument and a global share parameters of torch, but each gets its own copy. Pass chunksize=1."
+                )
+            states = [self._pack_state(shipment, values, memo)] * len(batches)
+            repeated = shared.files + [file for state in states[:1] for file in state.files]
         streams = itertools.accumulate(map(len, batches), initial=shipment.first_stream(sum(map(len, batches))))
-        for file in (shared.files + state.files) * (len(batches) - 1):
+        for file in repeated * (len(batches) - 1):
             self.arguments.use(file)
-        return [Task(name, shared, calls, header, state, stream) for calls, stream in zip(packed, streams)]
+        return [Task(name, shared, calls, header, state, at) for calls, state, at in zip(packed, states, streams)]
 
-    def _pack_state(self, shipment: Shipment, memo: Memo) -> Packed:
-        state = shipment.state(), self._initializer
+    def _working_directory(self) -> Optional[str]:
+        path = self._project.relative(os.getcwd())
+        if path is None:
+            text = "Calls run in a copy of {}, and not in {}. Create the executor after the change of directory."
+            _console.warning_once(text.format(self._project.directory, os.getcwd()))
+        return path
+
+    def _pack_state(self, shipment: Shipment, state: Any, memo: Memo) -> Packed:
         if shipment.object_bytes <= max(_PICKLE_MAX, shipment.array_bytes):
             return self._pack(shipment, state, memo)
         # Only a pickle shows whether the globals have changed. It takes less time than the search for large values.

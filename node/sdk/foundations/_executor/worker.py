@@ -74,9 +74,15 @@ def _receive() -> Iterator[Tuple[Any, Any]]:
     if more:
         header, state, libraries.stream = more
         script.enter(pickle.loads(header))
-        _, initializer = _load(state, versions)
+        _, initializer, *joined = _load(state, versions)
+        if script.header.get("working"):
+            os.makedirs(os.path.join(_directory, script.header["working"]), exist_ok=True)
+            os.chdir(os.path.join(_directory, script.header["working"]))
         if initializer is not None:
             initializer()
+        if joined:
+            yield from joined
+            return
     function = None
     for call in _load(calls, versions):
         # A partial, a method or a closure carries values. A plain function keeps its globals, as in any process.

@@ -153,6 +153,10 @@ class Pickler(pickle.Pickler):
         if isinstance(value, type):
             return NotImplemented if type(value) in sys.modules["copyreg"].dispatch_table else _reduce_class(value)
         if isinstance(value, types.FunctionType):
+            if value.__globals__ is vars(functools) and "registry" in vars(value):
+                # The registry comes second, because its functions may refer to this one.
+                registry = dict(vars(value)["registry"])
+                return functools.singledispatch, (wrapped(value),), registry, None, None, rebuild.register
             return self._function(value)
         if type(value).__name__ == "_lru_cache_wrapper":
             options = getattr(value, "cache_parameters", lambda: {"maxsize": value.cache_info().maxsize})()

@@ -150,3 +150,9 @@ def imported(name: str, submodules: List[str]) -> Any:
     for submodule in submodules:
         script.module(submodule)
     return script.module(name)
+
+
+def register(function: Any, registry: Dict[type, Any]) -> None:
+    """Adds the cases of a `functools.singledispatch` function."""
+    for cls, case in registry.items():
+        function.register(cls, case)

@@ -103,8 +103,7 @@ def restore(state: Dict[str, Any]) -> None:
 
 def _patch(slot: Tuple[str, str], attribute: str, value: Any, is_edited: bool) -> None:
     if attribute == "registry":
-        for cls, function in value.items():
-            rebuild.find(*slot).register(cls, function)
+        rebuild.register(rebuild.find(*slot), value)
     elif is_edited:
         _console.warning(f"`{slot[1]}` has the defaults of its corrected file, without the changes of the main block.")
     else:

@@ -131,6 +131,18 @@ def set_up(main: Any) -> None:
 
 
 def _run(main: Any) -> None:
+    """The imports before ``sys.path.insert`` must not prefer that directory."""
+    inserted = [os.path.normpath(os.path.join(directory, path)) for path in header.get("inserted", ())]
+    # The script may name them by a path that this machine lacks. With the slash, it does not take them for added.
+    last = [path + os.sep for path in inserted]
+    sys.path[:] = [path for path in sys.path if path not in inserted] + last
+    try:
+        _execute(main)
+    finally:
+        sys.path[:] = inserted + [path for path in sys.path if path not in (*inserted, *last)]
+
+
+def _execute(main: Any) -> None:
     with open(main.__file__, "rb") as file:
         text = file.read()
     is_edited = zlib.crc32(text) != header["checksum"]

@@ -89,6 +89,9 @@ class Shipment:
         # The slot whose value is being examined, and what such values contain, by identity.
         self.examined: Optional[Slot] = None
         self.in_globals: Dict[int, Any] = {}
+        # The parameters of torch in the values, and whether a global has one of them, too.
+        self.parameters: Dict[int, Any] = {}
+        self.shares_parameters = False
         self.random_states: List[Any] = []
         # The size of the globals that travel: of their buffers, and of the rest.
         self.array_bytes = self.object_bytes = 0
@@ -410,10 +413,14 @@ class Shipment:
     def header(self) -> Dict[str, Any]:
         """What `script.enter` needs."""
         project, source = self.project, self.project.source("__main__")
+        path = _own_path(project, tuple(path for path in sys.path if isinstance(path, str)))
+        start = "" if namespace("__main__").get("__package__") else os.path.dirname(project.script or "")
         return {
             "format": 2,
             "directory": project.directory,
-            "path": _own_path(project, tuple(path for path in sys.path if isinstance(path, str))),
+            "path": path,
+            # What the program has put before the entry with which Python has started it.
+            "inserted": [it for at, it in enumerate(path) if start in path[at + 1 :] and it not in path[at + 1 :]],
             "script": project.script,
             "package": project.script and namespace("__main__").get("__package__"),
             # A notebook has the arguments of its kernel.
@@ -462,6 +469,10 @@ class _CallPickler(pickler.Pickler):
     def reducer_override(self, value: Any) -> Any:
         shipment: Shipment = _current.shipment
         cls = type(value)
+        if cls.__name__ == "Parameter" and shipment.examined:
+            shipment.shares_parameters |= id(value) in shipment.parameters
+        elif cls.__name__ == "Parameter":
+            shipment.parameters[id(value)] = value
         if shipment.examined and (cls in _LOCKS or libraries.is_generator(value)):
             shipment.in_globals[id(value)] = value
         if cls in _LOCKS and id(value) in shipment.in_globals:
