@@ -67,7 +67,7 @@ def needed_scope(trace: Trace, key: CallKey, project: ProjectPaths, result: Pick
     strings = (text for code in key.code_digests for text in code.strings if text and "\0" not in text)
     if any(is_within(os.path.abspath(text), given) for text in strings):
         return ALL
-    if any(os.sep not in name for name in key.paths) and _examines_text(key, identifiers):
+    if outer and any(os.sep not in name for name in key.paths) and _examines_text(key, identifiers):
         return TEXTS
     # The names above a directory often say what it is, as in `train/images`. `File` and `Directory` promise otherwise.
     has_directory = any(os.path.isdir(path) for name in key.paths if os.sep not in name for path in key.paths[name])
