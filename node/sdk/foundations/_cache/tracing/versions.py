@@ -122,6 +122,13 @@ def record_lineage(inputs: Iterable[tuple[str, ...]]) -> None:
 
 def _current_commit(repository: str, revision: str, cache: str, source: str) -> str:
     """Returns the commit that a revision has now. It asks the Hub if the call would do so."""
+    # The models of a job come first, whichever cache the call names.
+    of_job = os.path.join(os.environ.get("FNODE_HUB_CACHE", os.devnull), repository)
+    if source == "files":
+        found = os.walk(os.path.join(of_job, "snapshots", revision))
+        return repr(sorted((folder[len(of_job) :], sorted(names)) for folder, _, names in found))
+    with suppress(OSError), open(os.path.join(of_job, "refs", revision)) as file:
+        return file.read()
     with suppress(Exception):
         if source == "online" and not import_module("huggingface_hub.constants").HF_HUB_OFFLINE:
             return _commit_on_hub(repository, revision) or _current_commit(repository, revision, cache, "local")
@@ -157,6 +164,12 @@ def add_hub_revisions(trace: Trace, key: CallKey) -> None:
     words = set().union(*(code.strings | code.identifiers for code in key.code_digests)) if trace.hub_paths else ()
     for match in filter(None, map(_HUB_PATH.match, trace.hub_paths)):
         cache, repository, folder, revision = match.groups()
+        if cache.endswith("/tmp/.hub"):
+            # A job may have only some files of a commit.
+            cache, commit = _hub_cache(), revision.partition("/")[0]
+            commit = _current_commit(repository[1:], revision, "", "local") if folder == "refs" else commit
+            names = (repository[1:], commit, "", "files")
+            trace.versions.add(((HUB, *names), digest_of(_current_commit(*names))))
         if untraced.kind_of(match[0]) != "file":
             continue
         cache = "" if cache == _hub_cache() else os.path.relpath(cache) if cache.startswith(os.getcwd()) else cache
