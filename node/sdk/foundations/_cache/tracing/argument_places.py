@@ -52,7 +52,9 @@ def needed_scope(trace: Trace, key: CallKey, project: ProjectPaths, result: Pick
     only_prepares = PARENT_NAMES & identifiers == {"parent"} and "mkdir" in identifiers and "name" not in identifiers
     if not PARENT_NAMES.isdisjoint(identifiers) and not only_prepares:
         return ALL
-    used = {*trace.read_files, *trace.checked_paths, *trace.listed_directories, *trace.written_files}
+    # A missing file that only the cache has looked for does not come from an argument.
+    checked = trace.checked_paths.keys() - trace.native.guessed_paths
+    used = {*trace.read_files, *checked, *trace.listed_directories, *trace.written_files}
     used.update(directory for directory, _ in trace.glob_results)
     others = [path for path in used if not is_within(path, given)]
     siblings = {os.path.dirname(path) for path in given}

@@ -91,6 +91,8 @@ class NativeFiles:
         self.variables: unwatched_files.LocalVariables | None = None
         self._late_paths: list[str] = []
         self.listed_by_python: set[str] = set()
+        self.guessed_paths: set[str] = set()
+        self._named_at_start: set[str] = set()
         self._touched: set[str] = set()
         self._changed_by_others: set[str] = set()
         self._open_before: set[str] = set()
@@ -139,6 +141,7 @@ class NativeFiles:
             for path in filter(self._must_search, list(self._trace.read_files)):
                 strings.update(named_paths.outer_paths_in(path))
             names.add([*strings, *(sys.argv[1:] if identifiers & {"argv", "parse_args"} else ()), os.curdir])
+            self._named_at_start = set(names.paths)
         return self._names
 
     def start(self) -> None:
@@ -468,6 +471,8 @@ class NativeFiles:
                 and not os.path.lexists(path)
             ):
                 if not is_system_path(path) and not self.is_scratch(path):
+                    if path not in self._trace.checked_paths and path in self._named_at_start:
+                        self.guessed_paths.add(path)
                     self._trace.record_check(path, is_relative)
 
     def _scripts(self) -> list[str]:
