@@ -306,6 +306,15 @@ class PipelinesAndSweeps(CommandCase):
         self.runs(), self.sweep(self.ada, [1, 2], early_terminate={"type": "median"})
         self.assertEqual(self.runs(), ["1", "2"])
 
+    def test_an_edit_of_the_definition_repeats_only_what_it_changes(self):
+        for last, expected in (("2", ["1", "2"]), ("3", ["3"])):
+            steps = {"a": {"command": "python3 work.py 1"}, "b": {"command": f"python3 work.py {last}", "inputs": ["a"]}}
+            self.ada.run("pipeline", "run", self.ada.write("p/all.yaml", json.dumps({"cache": True, "steps": steps})), "--wait")
+            self.assertEqual(self.runs(), expected)
+            grid = {"cache": True, "command": "python3 work.py ${x}", "method": "grid", "parameters": {"x": {"values": ["1", last]}}}
+            self.bob.run("sweep", "start", self.bob.write("p/grid.yaml", json.dumps(grid)), "p", "--wait")
+            self.assertEqual(self.runs(), expected)
+
     def test_a_step_after_a_reused_sweep(self):
         steps = {"search": {"sweep": "../sweep.yaml", "command": "python3 work.py $${x}"}, "last": {"inputs": ["search"]}}
         self.definition(self.ada, [1, 2]), self.definition(self.bob, [2, 1])

@@ -126,6 +126,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
         let SubmitRequest { bundle, checkout, environment, python, .. } = sent[&key].clone();
         job.python = python;
         job.set_files(bundle, environment, checkout);
+        super::submit::files::leave_out_definition(job, args.dir.as_deref(), Path::new(&request.definition.file));
     }
     request.id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
     request.user = super::named_user();

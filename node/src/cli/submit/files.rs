@@ -119,3 +119,12 @@ async fn blob(client: &mut Client, id: &str) -> Option<bytes::Bytes> {
     let response = client.open(&format!("/blobs/{id}")).await;
     Some(response.ok()?.into_body().collect().await.ok()?.to_bytes())
 }
+
+/// A cached job does not get the file that defines its pipeline or sweep, so that an edit of one step repeats no other.
+pub(crate) fn leave_out_definition(job: &mut SubmitRequest, dir: Option<&Path>, definition: &Path) {
+    let (Ok(dir), Ok(file)) = (dir.unwrap_or(Path::new(".")).canonicalize(), definition.canonicalize()) else { return };
+    let path = file.strip_prefix(dir).ok().and_then(Path::to_str).filter(|path| !path.contains(['*', '?', '[', '\\']));
+    if job.cache && job.files.is_empty() && !job.bundle.is_empty() {
+        job.files.extend(path.map(|path| format!("!/{path}")));
+    }
+}

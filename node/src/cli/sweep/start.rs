@@ -33,7 +33,8 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
         submit::request(&submission)?.check().map_err(CliError::Refused)?;
         return output.finish(&preview, preview_text);
     }
-    let (job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
+    let (mut job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
+    submit::files::leave_out_definition(&mut job, Some(&args.dir), &args.file);
     if args.dry_run {
         let request = api::forecast::ForecastRequest { job: Some(job), sweep: Some(definition), pipeline: None };
         return submit::forecast::finish(client, &request, (&preview, preview_text(&preview)), output).await;

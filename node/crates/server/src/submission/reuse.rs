@@ -31,7 +31,10 @@ pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Re
         return Ok(());
     }
     let (mut files, mut patterns) = (super::bundle_of(node, &request.bundle).await?.1, Vec::new());
-    for text in &request.files {
+    let excluded = request.files.iter().filter_map(|text| text.strip_prefix('!')).map(Pattern::parse);
+    let excluded = excluded.collect::<Result<Vec<_>, _>>().map_err(NodeError::from)?;
+    files.files.retain(|it| !excluded.iter().any(|pattern| pattern.matches(&it.path)));
+    for text in request.files.iter().filter(|text| !text.starts_with('!')) {
         let pattern = Pattern::parse(text).map_err(NodeError::from)?;
         if !files.files.iter().any(|file| pattern.matches(&file.path)) {
             let hint = "correct it; to give earlier work further files, add --fresh";
@@ -44,13 +47,15 @@ pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Re
     let lists = with_includes(node, &files, list);
     let is_implied =
         |path: &str| lists.iter().any(|it| it == path) || GENERATED.iter().any(|start| path.starts_with(start));
-    files.files.retain(|it| {
-        it.path != DIFF_FILE && (is_implied(&it.path) || patterns.iter().any(|pattern| pattern.matches(&it.path)))
-    });
+    if !patterns.is_empty() {
+        request.checkout.iter_mut().for_each(|checkout| checkout.diff = None);
+        files.files.retain(|it| {
+            it.path != DIFF_FILE && (is_implied(&it.path) || patterns.iter().any(|pattern| pattern.matches(&it.path)))
+        });
+    }
     let blobs = node.blobs().clone();
     request.bundle =
         blocking(move || blobs.put_bytes(&proto::codec::encode(&files)).map_err(NodeError::from)).await?.to_string();
-    request.checkout.iter_mut().for_each(|checkout| checkout.diff = None);
     Ok(())
 }
 
