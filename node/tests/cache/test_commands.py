@@ -315,6 +315,14 @@ class PipelinesAndSweeps(CommandCase):
             self.bob.run("sweep", "start", self.bob.write("p/grid.yaml", json.dumps(grid)), "p", "--wait")
             self.assertEqual(self.runs(), expected)
 
+    def test_a_deleted_origin_does_not_silently_change_the_best_trial(self):
+        for who, values, name in ((self.ada, [1], "first"), (self.bob, [1, 2], "second")):
+            who.run("sweep", "start", self.definition(who, values), "p", "--name", name, "--wait")
+        self.ada.run("job", "delete", "first", "--yes")
+        until(lambda: "was deleted" in self.bob.run("sweep", "show", "second"))
+        self.assertIn("was deleted", self.why(self.bob, "second/0"))
+        self.assertIn("was deleted", self.ended(self.bob, self.submit(self.bob, "--input", "second"), "failed")["ending"]["text"])
+
     def test_a_step_after_a_reused_sweep(self):
         steps = {"search": {"sweep": "../sweep.yaml", "command": "python3 work.py $${x}"}, "last": {"inputs": ["search"]}}
         self.definition(self.ada, [1, 2]), self.definition(self.bob, [2, 1])

@@ -16,6 +16,15 @@ use crate::jobs::Jobs;
 use crate::jobs::clients::client_runs;
 
 impl Jobs {
+    /// Whether a reused job lacks its log and its values, because its origin was deleted.
+    #[must_use]
+    pub fn has_lost_origin(&self, record: &JobRecord) -> bool {
+        proto::reuse::origin(record).is_some_and(|(origin, _)| {
+            self.group(origin.group).ok().flatten().is_some_and(|it| it.marks.deleted)
+                || self.job(origin).ok().flatten().is_some_and(|it| it.marks.deleted)
+        })
+    }
+
     pub(crate) fn group(&self, group: GroupId) -> Result<Option<GroupRecord>, NodeError> {
         let Some(mut record) = self.context.group(group)? else { return Ok(None) };
         self.present_group(group, &mut record)?;

@@ -198,6 +198,11 @@ impl<'a> Described<'a> {
     }
 
     fn objective_warning(&self, line: &SweepLine) -> String {
+        if let Some((number, _)) = self.recorded().find(|(_, trial)| trial.has_lost_origin) {
+            return format!(
+                "trial {number} has lost its values, because the job that it reused was deleted; start the sweep again"
+            );
+        }
         let Some(objective) = line.objective.as_ref().filter(|_| line.trials.completed > 0) else {
             return String::new();
         };

@@ -34,6 +34,7 @@ pub(super) struct Trial {
     pub(super) objective: Option<(f64, i64)>,
     pub(super) statistic: Statistic,
     pub(super) has_restarted_from_zero: bool,
+    pub(super) has_lost_origin: bool,
     pub(super) worker: Option<NodeId>,
     pub(super) attempts: u32,
     pub(super) started_unix_ms: Option<u64>,
@@ -88,7 +89,8 @@ fn read(node: &NodeHandle, round: &Round) -> Result<Trials, NodeError> {
     let (source, mut trials) = (node.sweeps().stored(), Trials::new());
     source.visit_jobs(round.id, &mut |member, record| {
         if let Member::Index(number) = member {
-            trials.insert(number, Box::new(Trial::of(&round.definition, &record)));
+            trials
+                .insert(number, Box::new(Trial::of(&round.definition, &record, node.jobs().has_lost_origin(&record))));
         }
     })?;
     source.visit_trials(round.id, &mut |member, record| {
@@ -100,7 +102,7 @@ fn read(node: &NodeHandle, round: &Round) -> Result<Trials, NodeError> {
 }
 
 impl Trial {
-    fn of(definition: &Definition, job: &JobRecord) -> Self {
+    fn of(definition: &Definition, job: &JobRecord, has_lost_origin: bool) -> Self {
         let result = TrialResult::of(definition, job);
         let finished = || job.rounds().filter_map(|(_, attempt)| attempt.finished.as_deref());
         let ran = || finished().filter(|finished| finished.started_unix_ms > 0);
@@ -117,6 +119,7 @@ impl Trial {
             objective: result.objective,
             statistic: result.statistic,
             has_restarted_from_zero: job.marks.tags.get(FROM_ZERO_TAG).is_some_and(|(_, value)| value.is_some()),
+            has_lost_origin,
             worker: job.counted().map(|(key, _)| key.worker),
             attempts: u32::try_from(job.rounds().count()).unwrap_or(u32::MAX),
             started_unix_ms: starts.chain(ran().map(|finished| finished.started_unix_ms)).min(),

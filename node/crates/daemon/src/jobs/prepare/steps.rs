@@ -111,6 +111,10 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
         return Err(StartFailure::System(format!("this node cannot read the condition {text}")));
     };
     let job = usable(jobs, JobId::only(group)).await?.jobs.pop().map(|(_, job)| job).unwrap_or_default();
+    if jobs.has_lost_origin(&job) {
+        let text = format!("step {step} has reused a job that was deleted; use fnode pipeline retry --from {step}");
+        return Err(StartFailure::System(text));
+    }
     let Some(found) = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.value(&metric)) else {
         return Err(StartFailure::System(format!("step {step} has not logged the metric {metric:?} of the condition")));
     };
@@ -168,8 +172,14 @@ fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
             source.params = sweep.zip(jobs.job(job)?).and_then(params).map(|it| proto::sweep::spelling::json(&it));
         }
         Some(_) if !group.is_finished() => single = None,
-        Some(_) if any_awaits(&jobs.jobs_of(job.group, None, usize::MAX)?) => return Ok(None),
         Some(sweep) => {
+            let trials = jobs.jobs_of(job.group, None, usize::MAX)?;
+            if any_awaits(&trials) {
+                return Ok(None);
+            }
+            if trials.iter().any(|(_, trial)| jobs.has_lost_origin(trial)) {
+                source.problem = Some("but one of its trials has reused a job that was deleted; start the sweep again");
+            }
             (single, source.params) = best_trial(&StoredSweeps(jobs.context.store.clone()), job.group, &sweep)?.unzip()
         }
         None => (single, source.jobs) = (None, jobs.jobs_of(job.group, None, INPUT_JOBS_MAX)?),
@@ -183,7 +193,7 @@ fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
     if source.jobs.iter().any(|(_, job)| is_erased(job)) || (group.marks.deleted && source.jobs.is_empty()) {
         source.problem = Some("which was deleted; use fnode pipeline retry, or another --input");
     } else if source.jobs.is_empty() && group.sweep_state == Some(JobState::Completed) {
-        source.problem = Some("but no trial has logged the objective of that sweep; see fnode sweep show");
+        source.problem.get_or_insert("but no trial has logged the objective of that sweep; see fnode sweep show");
     }
     Ok((!any_awaits(&source.jobs)).then_some(source))
 }

@@ -51,6 +51,9 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
     if let Some((ReuseStage::Runs, why)) = job.as_ref().and_then(ReuseStage::of) {
         explanation.summary = format!("{}; it is not reused, because {why}", explanation.summary);
     }
+    if job.as_ref().is_some_and(|job| node.jobs().has_lost_origin(job)) {
+        explanation.summary += "; that job was deleted with its log and its values, which fnode job rerun makes again";
+    }
     if let Some(Ok(Some(why))) = job.map(|job| job.fields.get(&proto::fields::UNREUSABLE)) {
         explanation.summary = format!("{}; no job will reuse it, because it {why}", explanation.summary);
     }
