@@ -139,6 +139,12 @@ class Jobs(CommandCase):
         self.assertFalse([word for word in words if word in repr(after) + self.bob.run("--json", "jobs")])
         self.runs_because("no equal job", self.bob)
 
+    def test_a_reused_job_continues_from_the_checkpoint_of_its_origin(self):
+        submit = ["submit", "--cache", "--checkpoint", "out", "p", "--", "sh", "-c", "echo 1 >> out/c; cat out/c"]
+        _, reused = [self.ended(who, who.json(*submit)["id"]) for who in (self.ada, self.bob)]
+        self.assertIn("reused_from", reused)
+        self.assertIn("1\n1\n", self.bob.run("job", "rerun", reused["id"], "--resume", "--follow"))
+
     def test_a_job_runs_if_the_outputs_are_gone(self):
         first = self.done(self.ada)["id"]
         expected = self.results(self.bob, first)

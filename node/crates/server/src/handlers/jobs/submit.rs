@@ -177,7 +177,12 @@ async fn resume_of(
     if !has_ended {
         return Err(refuse("has not ended", format!("stop it first: fnode stop {id}")));
     }
-    let record = record.unwrap_or_default();
+    let (mut id, mut record) = (id, record.unwrap_or_default());
+    if let Some((origin, _)) = proto::reuse::origin(&record)
+        && let Ok((_, Some(theirs))) = job_records(node, origin).await
+    {
+        (id, record) = (origin, theirs);
+    }
     let mut checkpoints = proto::checkpoint::known(spec, &record);
     if record.state() == proto::JobState::Completed {
         checkpoints.truncate(1);
