@@ -1,3 +1,5 @@
+//! Tests of what the key of a job contains, and of which of several equal jobs runs.
+
 use std::collections::BTreeSet;
 
 use super::*;
