@@ -194,7 +194,7 @@ class SeparateDirectories(ContinuingCase):
 
     def test_an_artifact_of_a_higher_rank_gets_a_warning(self):
         self.start("a", "b")
-        self.result(job := self.submit(ARTIFACT + "artifact part 1", *TWO))
+        self.ended(job := self.submit(ARTIFACT + "artifact part 1", *TWO))
         self.assertEqual(["only the artifacts" in self.ok("logs", job, "--rank", rank) for rank in "01"], [False, True])
 
     def test_replaced_saves_are_freed_and_no_other_file_is_lost(self):
