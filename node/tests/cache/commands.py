@@ -18,7 +18,7 @@ WORK = """
 import hashlib, os, pathlib, sys, time, foundations
 control = pathlib.Path({control!r})
 with open(control / "runs", "a") as runs:
-    print(*sys.argv[1:], file=runs)
+    runs.write(" ".join(sys.argv[1:]) + "\\n")
 while (control / "hold").exists():
     time.sleep(0.05)
 if (control / "fail").exists():
@@ -43,7 +43,7 @@ class CommandCase(unittest.TestCase):
 
     def setUp(self):
         self.lab, self.numbers = Lab.of(self), itertools.count()
-        self.control = self.lab.shared
+        self.control, self.counted = self.lab.shared, 0
         self.ada, self.bob = self.person("ada", "a"), self.person("bob", "b")
 
     def person(self, name, node, config=""):
@@ -57,8 +57,8 @@ class CommandCase(unittest.TestCase):
     def runs(self):
         """The arguments of the runs since the last call."""
         path = self.control / "runs"
-        lines = path.read_text().splitlines() if path.exists() else []
-        path.unlink(missing_ok=True)
+        lines = path.read_text().split("\n")[self.counted : -1] if path.exists() else []
+        self.counted += len(lines)
         return sorted(lines)
 
     def submit(self, who, *options, word="x"):
