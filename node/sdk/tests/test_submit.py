@@ -297,5 +297,16 @@ class WithProgram(support.Case):
         self.fails(foundations.deploy, error, message)
 
 
+class Lists(unittest.TestCase):
+    def test_no_option_gets_a_list_as_its_text(self):
+        self.assertEqual(submit_options.words({"checkpoint": ["out", "best.pt"]}), ["--checkpoint=out", "--checkpoint=best.pt"])
+        for name in submit_options.NAMES:
+            try:
+                words = submit_options.words({name: ["1", "2"]})
+            except TypeError:
+                continue
+            self.assertNotIn("[", " ".join(words))
+
+
 if __name__ == "__main__":
     unittest.main()

@@ -81,8 +81,14 @@ def _converter(name: str) -> Callable[[Any], Any]:
 
         return reference_texts
     converters: Dict[str, Callable[[Any], Any]] = {"flag": bool, "duration": _duration, "repeated": _items}
-    converters.update(array=_array, nodes=_nodes)
-    return converters.get(name) or converters.get(KINDS.get(name, ""), str)
+    converters.update(array=_array, nodes=_nodes, checkpoint=_items)
+    return converters.get(name) or converters.get(KINDS.get(name, ""), lambda value: _single(name, value))
+
+
+def _single(name: str, value: Any) -> str:
+    if isinstance(value, (list, tuple, set)):
+        raise TypeError(f"{name} takes one value, not a {type(value).__name__}; see fnode submit --help")
+    return str(value)
 
 
 def _is_several(value: Any) -> bool:
