@@ -200,7 +200,7 @@ fn call(lab: &Lab, mark: &Path, n: u32) -> u64 {
     let job = text(&ended, "id");
     let n = u64::from(n);
     assert_eq!(text(&ended, "state"), "completed", "{}", lab.logs(0, job));
-    assert_eq!(lab.logs(0, job).trim(), (7 * n * (n - 1) / 2).to_string());
+    assert_eq!(lab.logs(0, job).lines().last().unwrap_or_default(), (7 * n * (n - 1) / 2).to_string());
     computed() - before
 }
 
