@@ -219,7 +219,8 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     // One value is large, and the other is stored inline in the log.
     assert_eq!((call(&one, 50_000), call(&one, 10)), (1, 1));
     // The function reads a variable, so each call has two keys: one for the names of its inputs, one for its result.
-    wait_for("both results are in the bucket", SOON, || (names(&bucket, "x/keys/").len() == 4).then_some(()));
+    // A third one says why the job has computed it.
+    wait_for("both results are in the bucket", SOON, || (names(&bucket, "x/keys/").len() == 6).then_some(()));
     let two = caching(&bucket);
     assert_eq!((call(&two, 50_000), call(&two, 10)), (0, 0), "{}", bucket.list("x/"));
     assert_eq!(call(&two, 50_000), 0, "it is a value of this cluster now");
@@ -240,10 +241,12 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     // A purge also removes the keys from the bucket.
     let keys: Vec<String> =
         list(&three.json(0, &["cache", "list"]), "entries").iter().map(|value| text(value, "key").to_owned()).collect();
+    let stored = || names(&bucket, "x/keys/").iter().filter(|name| keys.iter().any(|key| name.contains(key))).count();
+    assert_eq!(stored(), 2, "{keys:?}");
     for key in &keys {
         three.fnode(0, &["cache", "purge", key]).ok();
     }
-    wait_for("the keys are gone", SOON, || names(&bucket, "x/keys/").is_empty().then_some(()));
+    wait_for("the keys are gone", SOON, || (stored() == 0).then_some(()));
 
     // If the bucket is unreachable, the values are computed.
     bucket.stop();
