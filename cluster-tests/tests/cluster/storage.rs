@@ -200,7 +200,9 @@ fn call(lab: &Lab, mark: &Path, n: u32) -> u64 {
     let job = text(&ended, "id");
     let n = u64::from(n);
     assert_eq!(text(&ended, "state"), "completed", "{}", lab.logs(0, job));
-    assert_eq!(lab.logs(0, job).lines().last().unwrap_or_default(), (7 * n * (n - 1) / 2).to_string());
+    let log = lab.logs(0, job);
+    let printed: Vec<&str> = log.lines().filter(|line| !line.starts_with("Foundations INFO:")).collect();
+    assert_eq!(printed, [(7 * n * (n - 1) / 2).to_string()]);
     computed() - before
 }
 
@@ -241,8 +243,11 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     // A purge also removes the keys from the bucket.
     let keys: Vec<String> =
         list(&three.json(0, &["cache", "list"]), "entries").iter().map(|value| text(value, "key").to_owned()).collect();
-    let stored = || names(&bucket, "x/keys/").iter().filter(|name| keys.iter().any(|key| name.contains(key))).count();
-    assert_eq!(stored(), 2, "{keys:?}");
+    let is_explanation = |entry: &Vec<u8>| String::from_utf8_lossy(entry).contains("job ");
+    let stored = || {
+        names(&bucket, "x/keys/").iter().filter_map(|name| bucket.get(name)).filter(|it| !is_explanation(it)).count()
+    };
+    assert_eq!(stored(), 4, "two results and their lists of inputs");
     for key in &keys {
         three.fnode(0, &["cache", "purge", key]).ok();
     }
