@@ -1,6 +1,8 @@
 //! The `fnode` binary. It acts as `foundations` or `atlas-server` when it is started under these names. Internal
 //! commands are dispatched first, because the runner needs a process in which nothing is initialised.
 
+mod hypot;
+
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
