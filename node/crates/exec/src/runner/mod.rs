@@ -26,7 +26,7 @@ mod orphans;
 mod respawn;
 mod serve;
 mod spawn;
-mod ssh_settings;
+pub(crate) mod ssh_settings;
 mod sys;
 mod tags;
 mod waiting;
@@ -208,6 +208,9 @@ fn detach() -> Result<(), RunnerFailure> {
     // Jobs inherit this limit and may raise it again. A core dump of a training job can fill a disk.
     let cores = Rlimit { current: Some(0), ..getrlimit(Resource::Core) };
     setrlimit(Resource::Core, cores).map_err(|errno| system("turn core dumps off")(errno.into()))?;
+    // NCCL locks its buffers for InfiniBand.
+    let locked = getrlimit(Resource::Memlock).maximum;
+    let _ = setrlimit(Resource::Memlock, Rlimit { current: locked, maximum: locked });
     limit_processes();
     Ok(())
 }

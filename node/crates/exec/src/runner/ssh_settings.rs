@@ -8,13 +8,13 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 /// The settings for all users. OpenSSH does not check the owner of this file itself.
-pub(super) const SYSTEM_SETTINGS: &str = "/etc/ssh/ssh_config";
+pub(crate) const SYSTEM_SETTINGS: &str = "/etc/ssh/ssh_config";
 /// Maximum number of copies. It also ends a cycle of files that include each other.
 const FILES_MAX: usize = 64;
 
 /// Copies `settings` and all files that it includes into the new directory `to`, and returns the copy of `settings`.
 /// `None` if it includes no file, so that the original works.
-pub(super) fn copy(settings: &Path, to: &Path) -> io::Result<Option<PathBuf>> {
+pub(crate) fn copy(settings: &Path, to: &Path) -> io::Result<Option<PathBuf>> {
     let base = settings.parent().unwrap_or(settings);
     let (mut files, mut copies) = (vec![settings.to_owned()], Vec::new());
     while let Some(file) = files.get(copies.len()).cloned() {

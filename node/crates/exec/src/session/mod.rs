@@ -4,6 +4,7 @@
 //! command with `process.rs`, and talk to the client in the frames of `frame.rs`. `sshd.rs` is the command for `ssh`.
 
 mod agent;
+mod editors;
 mod frame;
 mod login;
 mod process;

@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{COMMAND, exit_code, login};
+use super::{COMMAND, editors, exit_code, login, plain};
 
 /// The arguments after `fnode session` for [`serve`] and for [`log_in`].
 pub(super) const SERVER: &str = "sshd";
@@ -96,8 +96,29 @@ pub(super) fn log_in(server: &str) -> io::Error {
         if let Some(wanted) = std::env::var_os("SSH_ORIGINAL_COMMAND") {
             command.arg("-c").arg(wanted).env_remove("SSH_ORIGINAL_COMMAND");
         }
-        Err(command.env("SHELL", shell).current_dir(process.join("cwd")).exec())
+        std::env::set_current_dir(process.join("cwd"))?;
+        separate_editors(&command);
+        Err(command.env("SHELL", shell).exec())
     };
     let Err(error) = become_shell();
     error
+}
+
+/// `command` has the variables of the job.
+fn separate_editors(command: &Command) {
+    let variable = |name: &str| command.get_envs().find(|(key, _)| *key == name).and_then(|(_, value)| value);
+    let [Some(home), Some(temporary), Some(job)] = ["HOME", "TMPDIR", "FNODE_JOB_ID"].map(variable) else { return };
+    // Users may give several jobs the same `TMPDIR`.
+    let own = Path::new(temporary).join(format!(".editors-{}", job.to_string_lossy().replace('/', "_")));
+    let has_terminal = std::env::var_os("SSH_TTY").is_some();
+    // An editor sends its script to a shell without a terminal.
+    let wanted = std::env::var("SSH_ORIGINAL_COMMAND").unwrap_or_default();
+    let may_be_editor = !has_terminal && matches!(wanted.rsplit(' ').next(), Some("" | "sh" | "bash"));
+    if let Some(error) = editors::separate(Path::new(home), &own, has_terminal).err().filter(|_| may_be_editor) {
+        eprintln!(
+            "fnode: warning: VS Code may get the server of another job ({}); set remote.SSH.serverInstallPath to {}",
+            plain(&error),
+            temporary.display()
+        );
+    }
 }
