@@ -1,7 +1,7 @@
 """Python imports this module at its start in every process of a job, because the node adds it to ``PYTHONPATH``.
 
-It only waits for the import of a logger or the Hub's client, and then connects it to the job. Every process pays for
-this module, so it imports nothing that Python has not loaded yet. It is not installed with the package.
+It only waits for the import of a logger, the Hub's client or torch, and then connects it to the job. Every process pays
+for this module, so it imports nothing that Python has not loaded yet. It is not installed with the package.
 """
 
 import os
@@ -19,6 +19,10 @@ _CONNECTORS = {
 }
 if "FNODE_HUB_CACHE" in os.environ or "FNODE_WARM_HUB" in os.environ:
     _CONNECTORS["huggingface_hub"] = "_versions.hub"
+if "FNODE_GPU_SHARE_BYTES" in os.environ or "FNODE_WARM_SERVER" in os.environ:
+    _CONNECTORS["torch.cuda"] = ""
+# What a process needs for CUDA itself, as in the node's rule for JAX.
+_CONTEXT_BYTES = 768 << 20
 
 
 class _LoggerFinder:
@@ -43,13 +47,32 @@ class _LoggerLoader:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
         try:
-            __import__("foundations." + _CONNECTORS[name], fromlist=["connect"]).connect(module)
+            if name == "torch.cuda":
+                module._lazy_call(lambda: _limit_torch(module))
+            else:
+                __import__("foundations." + _CONNECTORS[name], fromlist=["connect"]).connect(module)
         except Exception as error:
             # The project may have a module `foundations` of its own.
             sys.stderr.write(f"fnode: {name} is not connected to the job: {error!r}\n")
 
     def __getattr__(self, name: str) -> "Any":
         return getattr(object.__getattribute__(self, "_loader"), name)
+
+
+def _limit_torch(cuda: "Any") -> None:
+    """Runs when torch starts CUDA. Without a limit, torch keeps freed memory, which counts for the job's share."""
+    share, count = int(os.environ.get("FNODE_GPU_SHARE_BYTES", 0)), cuda.device_count()
+    if not share or any("memory_fraction" in os.environ.get(f"PYTORCH_{it}ALLOC_CONF", "") for it in ("", "CUDA_")):
+        return
+    processes, rank = int(os.environ.get("LOCAL_WORLD_SIZE") or count), int(os.environ.get("LOCAL_RANK") or -1)
+    # A rank may have hidden the cards of the others.
+    cards = int(os.environ.get("FNODE_JOB_GPUS") or count)
+    own = share // ((processes + cards - 1) // cards)
+    pool = own - min(_CONTEXT_BYTES, own // 2)
+    # The call can take memory on its card and make it the current one, so a rank leaves the other cards alone.
+    for card in [rank % count] if rank >= 0 and processes >= count else range(count):
+        with cuda.device(card):
+            cuda.set_per_process_memory_fraction(min(1.0, pool / cuda.get_device_properties(card).total_memory), card)
 
 
 def _run_hidden_module() -> None:
@@ -64,6 +87,6 @@ def _run_hidden_module() -> None:
 
 
 # A server for warm starts imports the packages for its jobs.
-if "FNODE_TRACK" in os.environ or "FNODE_WARM_SERVER" in os.environ or "FNODE_HUB_CACHE" in os.environ:
+if any("FNODE_" + name in os.environ for name in ("TRACK", "WARM_SERVER", "HUB_CACHE", "GPU_SHARE_BYTES")):
     sys.meta_path.insert(0, _LoggerFinder())
 _run_hidden_module()

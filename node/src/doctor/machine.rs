@@ -60,6 +60,26 @@ pub(super) fn open_files(_: &Context) -> CheckResult {
     }
 }
 
+pub(super) fn locked_memory(context: &Context) -> CheckResult {
+    if !Path::new("/dev/infiniband").exists() {
+        return CheckResult::skipped("this machine has no InfiniBand");
+    }
+    // Jobs get the hard limit of the runner, which may be a part of a service.
+    let runner = RunnerFiles::new(&daemon::Home::new(&context.home).run()).ok().and_then(|files| files.live_runner());
+    let process = runner.map_or_else(|| "self".to_owned(), |runner| runner.process.pid.to_string());
+    let limits = std::fs::read_to_string(format!("/proc/{process}/limits")).unwrap_or_default();
+    let hard = limits.lines().find_map(|line| line.strip_prefix("Max locked memory")?.split_whitespace().nth(1));
+    match hard.map(str::parse) {
+        None => CheckResult::skipped("the limits of the runner cannot be read"),
+        Some(Err(_)) => CheckResult::ok("unlimited"),
+        Some(Ok(bytes)) => CheckResult::warn(
+            format!("jobs may lock only {}, which is too little for NCCL over InfiniBand", ByteSize(bytes)),
+            "set LimitMEMLOCK=infinity in the systemd unit, or memlock in /etc/security/limits.conf; when no job runs, \
+             stop the node with fnode shutdown --jobs, and start it again",
+        ),
+    }
+}
+
 pub(super) fn cgroup(context: &Context) -> CheckResult {
     // The runner of the system service is in another cgroup than this command.
     let runner = RunnerFiles::new(&daemon::Home::new(&context.home).run()).ok().and_then(|files| files.live_runner());

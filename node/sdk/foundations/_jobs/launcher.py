@@ -28,6 +28,8 @@ async def dask_teardown(scheduler):
         if scheduler.workers:
             await asyncio.sleep(0.1)
 """
+# Ray refuses a smaller object store.
+RAY_STORE_MIN = 80 << 20
 WAIT_FOR_RAY = "import ray, time; ray.init()\nwhile sum(node['Alive'] for node in ray.nodes()) < {}: time.sleep(0.2)"
 
 children: List[subprocess.Popen[bytes]] = []
@@ -131,18 +133,26 @@ def start_dask(is_first: bool) -> str:
     return WAIT_FOR_DASK.format(workers * number("FNODE_NODES"))
 
 
-def start_ray(is_first: bool) -> str:
+def start_ray(is_first: bool, driver: Sequence[str]) -> str:
     """Returns the program that waits for all workers."""
     with open(os.environ["FNODE_ENGINE_KEY"], "rb") as key:
         os.environ.update(RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=hashlib.sha256(key.read()).hexdigest())
     command = ["ray", "start", "--block", "--disable-usage-stats", "--node-ip-address", os.environ["FNODE_NODE_ADDR"]]
     command += ["--num-cpus", os.environ["FNODE_JOB_CPUS"], "--num-gpus", os.environ["FNODE_JOB_GPUS"]]
-    command += ["--memory", os.environ["FNODE_JOB_MEMORY_BYTES"]] * (number("FNODE_JOB_MEMORY_BYTES") > 0)
+    if memory := number("FNODE_JOB_MEMORY_BYTES"):
+        # Ray would take its usual part from the memory of the whole machine.
+        part = float(os.environ.get("RAY_DEFAULT_OBJECT_STORE_MEMORY_PROPORTION", 0.3))
+        command += ["--memory", str(memory), "--object-store-memory", str(max(RAY_STORE_MIN, int(part * memory)))]
+    # Workers get the absolute paths of the driver, which their node may not have.
+    scripts = [os.path.dirname(os.path.abspath(word)) for word in " ".join(driver).split() if word.endswith(".py")]
+    path = ":".join(filter(None, [*scripts[:1], os.getcwd(), os.environ.get("PYTHONPATH")]))
     if is_first:
-        start([*command, "--head", "--port", os.environ["MASTER_PORT"], "--include-dashboard", "false"])
+        # All nodes use this path. It leads into their own directory of the job, and is short enough for sockets.
+        command += ["--temp-dir", os.path.join(os.environ.get("RAY_TMPDIR") or os.environ["TMPDIR"], "ray")]
+        start([*command, "--head", "--port", os.environ["MASTER_PORT"], "--include-dashboard", "false"], PYTHONPATH=path)
     wait_until(lambda: signals or has_lost_child() or is_head_there())
     if not is_first:
-        start([*command, "--address", head_address()])
+        start([*command, "--address", head_address()], PYTHONPATH=path)
     os.environ["RAY_ADDRESS"] = head_address()
     return WAIT_FOR_RAY.format(number("FNODE_NODES"))
 
@@ -154,7 +164,7 @@ def has_lost_child() -> bool:
 def run_engine(engine: str, command: Sequence[str]) -> NoReturn:
     """Rank 0 runs the command. The other ranks end without an error when its head has ended."""
     is_first = number("NODE_RANK") == 0
-    waiting = start_dask(is_first) if engine == "dask" else start_ray(is_first)
+    waiting = start_dask(is_first) if engine == "dask" else start_ray(is_first, command)
     if is_first:
         for step in ([sys.executable, "-c", waiting], command):
             process = start(step)

@@ -1,4 +1,4 @@
-//! Warns about commands that would train alone on each node of a job, or would never meet.
+//! Warns about commands that would train alone on each node of a job, would never meet, or would meet another job.
 
 use std::path::{Path, PathBuf};
 
@@ -15,19 +15,29 @@ pub(super) fn warn(dir: Option<&Path>, request: &SubmitRequest) {
         let is_script = |path: &PathBuf| path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() < SCRIPT_MAX);
         std::fs::read_to_string(Some(Path::join(dir?, word)).filter(is_script)?).ok()
     };
-    if request.node_count.is_some_and(|count| count.max > 1)
-        && request.engine.is_none()
-        && !super::sbatch::is_batch(&request.command)
-    {
+    if request.engine.is_none() && !super::sbatch::is_batch(&request.command) {
         let line = request.command.join(" ");
         let scripts = |text: &str, ending: &str| -> String {
             text.split_whitespace().filter(|word| word.ends_with(ending)).filter_map(read).collect()
         };
         let line = format!("{line}\n{}", scripts(&line, ".sh"));
-        if let Some(slip) = find(&line, &scripts(&line, ".py"), request.processes.is_some()) {
+        let has_nodes = request.node_count.is_some_and(|count| count.max > 1);
+        let slip = has_nodes.then(|| find(&line, &scripts(&line, ".py"), request.processes.is_some())).flatten();
+        if let Some(slip) = slip.or_else(|| find_fixed_port(&line)) {
             say(&format!("fnode: warning: {slip}"));
         }
     }
+}
+
+/// The launcher of DeepSpeed ignores `MASTER_PORT`.
+fn find_fixed_port(line: &str) -> Option<&'static str> {
+    let is_prefix = |word: &&str| word.contains('=') || ["sh", "bash", "-c", "env", "exec", "uv", "run"].contains(word);
+    let mut programs =
+        line.split(['\n', ';', '&']).filter_map(|part| part.split_whitespace().find(|it| !is_prefix(it)));
+    (programs.any(|program| Path::new(program).ends_with("deepspeed")) && !line.contains("--master_port")).then_some(
+        "the launcher of DeepSpeed always takes port 29500, so two such jobs on one node collide; use torchrun, or \
+         sh -c 'deepspeed --master_port $MASTER_PORT …'",
+    )
 }
 
 /// `line` is the command with its shell scripts, and `code` the Python files that they name.

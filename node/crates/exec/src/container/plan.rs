@@ -173,6 +173,11 @@ impl ContainerPlan {
             let all = std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64);
             options.push(format!("--cpus={}", (f64::from(self.cpu_milli) / 1_000.0).clamp(0.01, all)));
         }
+        // The daemon of rootless Docker has its own limit, which it cannot raise.
+        if self.engine.kind == EngineKind::Podman || !self.engine.is_rootless {
+            let bytes = getrlimit(Resource::Memlock).maximum.map_or(-1, i128::from);
+            options.push(format!("--ulimit=memlock={bytes}:{bytes}"));
+        }
         // Podman's default of 2,048 threads is too low for large machines.
         options.extend(limits("pids").then(|| format!("--pids-limit={}", processes_max())));
         options.extend((!self.gpus.is_empty()).then(|| format!("--gpus=\"device={}\"", self.gpus.join(","))));

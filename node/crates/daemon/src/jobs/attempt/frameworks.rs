@@ -1,5 +1,5 @@
 //! Variables that make frameworks fit into their job: the number of threads, a port for distributed training, and the
-//! exception from proxies for calls to the node. `variables.rs` adds them last.
+//! exception from proxies for calls to the node and between ranks. `variables.rs` adds them last.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -19,6 +19,8 @@ const THREAD_VARIABLES: [&str; 6] = [
     "POLARS_MAX_THREADS",
     "TF_NUM_INTRAOP_THREADS",
 ];
+/// The variable with the addresses of the ranks that this node reaches directly, with commas between them.
+pub(crate) const RANK_ADDRESSES: &str = "FNODE_RANK_ADDRS";
 /// The values of `MASTER_PORT`. They are below PyTorch's default, and below the ports of outgoing connections.
 const PORTS: Range<u16> = 20_000..29_400;
 /// Maximum number of ports that are tried for one job.
@@ -51,8 +53,11 @@ pub(crate) fn next_port(must_be_free: bool) -> u16 {
 /// Programs differ in the spelling that they prefer, so both get the hosts of both. They are set even without a
 /// proxy, because the job or a container engine may still choose one.
 fn bypass_proxies(node: IpAddr, env: &mut BTreeMap<String, String>) {
-    let (names, node) = (["no_proxy", "NO_PROXY"], node.to_string());
-    let given = names.iter().filter_map(|name| env.get(*name)).flat_map(|hosts| hosts.split(','));
+    let (mut names, node) = (vec!["no_proxy", "NO_PROXY"], node.to_string());
+    // With this variable, gRPC ignores the others.
+    names.extend(Some("no_grpc_proxy").filter(|name| env.contains_key(*name)));
+    let lists = names.iter().chain(&["MASTER_ADDR", RANK_ADDRESSES]).filter_map(|name| env.get(*name));
+    let given = lists.flat_map(|hosts| hosts.split(','));
     let mut hosts = Vec::new();
     for host in given.map(str::trim).chain(["localhost", "127.0.0.1", &node]) {
         if !host.is_empty() && !hosts.contains(&host) {
@@ -61,5 +66,5 @@ fn bypass_proxies(node: IpAddr, env: &mut BTreeMap<String, String>) {
     }
     // Most programs understand the star only if it stands alone.
     let hosts = if hosts.contains(&"*") { "*".to_owned() } else { hosts.join(",") };
-    env.extend(names.map(|name| (name.to_owned(), hosts.clone())));
+    env.extend(names.into_iter().map(|name| (name.to_owned(), hosts.clone())));
 }

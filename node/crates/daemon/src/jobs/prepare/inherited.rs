@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Variables of the daemon that jobs inherit.
-const NAMES: [&str; 26] = [
+const NAMES: [&str; 25] = [
     "PATH",
     "USER",
     "LOGNAME",
@@ -29,10 +29,10 @@ const NAMES: [&str; 26] = [
     "LD_LIBRARY_PATH",
     "CUDA_HOME",
     "HSA_OVERRIDE_GFX_VERSION",
-    "GLOO_SOCKET_IFNAME",
 ];
-/// Jobs also inherit the variables with these prefixes, except credentials.
-const PREFIXES: [&str; 3] = ["HF_", "NCCL_", "TORCH_NCCL_"];
+/// Jobs also inherit the variables with these prefixes, except credentials. All but the first are for fast networks.
+const PREFIXES: &str =
+    "HF_ NCCL_ TORCH_NCCL_ RCCL_ GLOO_ NVSHMEM_ FI_ OFI_NCCL_ UCX_ UCC_ RDMAV_ IBV_ MLX5_ PSM2_ PSM3_ SLINGSHOT_";
 /// `PATH` of jobs if the daemon has none.
 const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
 
@@ -46,7 +46,7 @@ pub(crate) fn variables(configured: &BTreeMap<String, String>) -> BTreeMap<Strin
 }
 
 fn is_inherited(name: &str) -> bool {
-    NAMES.contains(&name) || (PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && !is_credential(name))
+    NAMES.contains(&name) || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && !is_credential(name))
 }
 
 /// Whether the name of a variable suggests that its value is secret.

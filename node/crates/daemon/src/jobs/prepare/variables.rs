@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use proto::Member;
 use proto::core_io::Run;
 use proto::gpus::USABLE_GPU;
 use proto::job::StartFailure;
 use proto::sweep::command::{PARAMS_FILE, PARAMS_VARIABLE};
+use proto::{GroupSpec, Member};
 
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
@@ -97,20 +97,24 @@ pub(super) async fn of_gpus(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, S
     if let Some(share) = run.spec.requirement.gpu_share() {
         let (cards, all) = (run.reservation.cards(), jobs.machine.capacity().gpus);
         let card_bytes = all.iter().filter(|gpu| cards.contains(&gpu.uuid)).map(|gpu| gpu.memory.0).max();
-        variables.extend(of_share(share.0, card_bytes.unwrap_or(0), &run.spec.env));
+        variables.extend(of_share(share.0, card_bytes.unwrap_or(0), &run.spec));
     }
     Ok(variables)
 }
 
 /// JAX and TensorFlow take most of a card at their start, unless these variables say otherwise.
-fn of_share(bytes: u64, card_bytes: u64, given: &BTreeMap<String, String>) -> Vec<(String, String)> {
+/// `sitecustomize.py` limits PyTorch.
+fn of_share(bytes: u64, card_bytes: u64, spec: &GroupSpec) -> Vec<(String, String)> {
     /// What a process needs for CUDA itself, outside of the pool of its framework.
     const CONTEXT_BYTES: u64 = 768 << 20;
-    let pool = bytes - CONTEXT_BYTES.min(bytes / 2);
+    // Each process of JAX takes all cards, unless the launcher has one for each.
+    let processes = spec.options.processes.filter(|&count| count != spec.requirement.gpus).unwrap_or(1);
+    let own = bytes / u64::from(processes.max(1));
+    let pool = own - CONTEXT_BYTES.min(own / 2);
     let mut variables =
         vec![("FNODE_GPU_SHARE_BYTES", bytes.to_string()), ("TF_FORCE_GPU_ALLOW_GROWTH", "true".to_owned())];
     // JAX refuses to start if it finds both names.
-    if !given.contains_key("XLA_CLIENT_MEM_FRACTION") {
+    if !spec.env.contains_key("XLA_CLIENT_MEM_FRACTION") {
         variables
             .push(("XLA_PYTHON_CLIENT_MEM_FRACTION", format!("{:.4}", pool as f64 / card_bytes.max(bytes) as f64)));
     }

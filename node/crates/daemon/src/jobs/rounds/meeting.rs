@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use exec::protocol::LOG_MODE;
 use proto::core_io::Run;
@@ -22,6 +23,9 @@ use crate::jobs::attempt::layout::attempt_dir;
 use crate::jobs::attempt::ranks::{ask, until};
 use crate::jobs::checkpoints::restore::restore;
 use crate::peer_messages::payloads::RankQuestion;
+
+/// Nodes that use a relay try a direct connection every 30 s.
+const DIRECT_WITHIN: Duration = Duration::from_secs(40);
 
 /// What rank 0 chooses for its round.
 #[derive(Clone, Serialize, Deserialize)]
@@ -59,6 +63,27 @@ async fn addresses(jobs: &Jobs, node: NodeId) -> Option<(IpAddr, IpAddr)> {
     Some((theirs.ip(), socket.local_addr().ok()?.ip()))
 }
 
+/// Waits for [`addresses`]. Fails if only a relay connects the nodes. The core ends the round if `node` is gone.
+async fn direct_addresses(jobs: &Jobs, node: NodeId) -> Result<(IpAddr, IpAddr), StartFailure> {
+    let began = Instant::now();
+    until(|| async move {
+        let view = jobs.context.event_loop.view().await.ok()?;
+        if let Some(found) = addresses(jobs, node).await {
+            return Some(Ok(found));
+        }
+        let other = view.nodes.get(&node).filter(|seen| seen.connected)?.advert.as_ref()?;
+        let has_no_port = other.addrs.is_empty() && jobs.context.dialable_addrs().is_empty();
+        (has_no_port || began.elapsed() > DIRECT_WITHIN).then(|| {
+            Err(StartFailure::System(format!(
+                "{} reaches {} only through a relay, but ranks need a direct connection; start one of them without \
+                 --dial-only and open its ports, or give them different values of the label site",
+                jobs.context.name, other.name
+            )))
+        })
+    })
+    .await
+}
+
 /// Restores the checkpoint of an attempt, and returns its variables as a rank. They are empty for other attempts.
 pub(crate) async fn restore_and_meet(
     jobs: &Arc<Jobs>,
@@ -66,6 +91,10 @@ pub(crate) async fn restore_and_meet(
     sharing: Option<SharingMethod>,
 ) -> Result<BTreeMap<String, String>, StartFailure> {
     let (nodes, rank) = (run.spec.round(), run.attempt.node_rank());
+    let (theirs, own) = match nodes.get(usize::from(rank == 0)) {
+        Some(&other) => direct_addresses(jobs, other).await?,
+        None => (Ipv4Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()),
+    };
     let meeting = if rank > 0 {
         let meeting = until(|| ask::<Meeting>(jobs, run, 0, RankQuestion::Meeting)).await;
         meeting.sharing.map(|method| super::sharing::begin(jobs, run, method)).transpose()?;
@@ -79,12 +108,11 @@ pub(crate) async fn restore_and_meet(
         let chosen = Meeting { sharing, ..choose(&run.spec, checkpoint)? };
         jobs.storing.of(run.attempt).rank.meeting.get_or_init(|| chosen).clone()
     };
-    let (theirs, own) = match nodes.get(usize::from(rank == 0)) {
-        Some(&other) => until(|| addresses(jobs, other)).await,
-        None => (Ipv4Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()),
-    };
     let mut env = of_round(&run.spec, rank, (if rank == 0 { own } else { theirs }, meeting.port));
     env.insert("FNODE_NODE_ADDR".to_owned(), own.to_string());
+    let others = futures::future::join_all(nodes.iter().map(|&node| addresses(jobs, node))).await;
+    let all: Vec<String> = others.iter().flatten().map(|pair| pair.0).chain([own]).map(|it| it.to_string()).collect();
+    env.insert(frameworks::RANK_ADDRESSES.to_owned(), all.join(","));
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let is_own = |it: &&if_addrs::Interface| it.ip() == own || (own.is_loopback() && it.is_loopback());
     // NCCL takes any interface otherwise, also that of a VPN. The owner of the node may have chosen a faster one.
