@@ -122,7 +122,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
             small_runtime()?.block_on(cluster::config::show(client, next, output))
         }
         Command::Sdk(SdkCommand::Install(args)) => sdk::install(&args, output),
-        Command::Doctor => {
+        Command::Doctor(args) if !args.cluster => {
             let settings = Settings::read(home.clone(), &StartArgs::default(), &variables)?;
             small_runtime()?.block_on(cluster::doctor(Client::new(&home.value), &settings, output))
         }
@@ -222,12 +222,12 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Gc(args) => cluster::gc::gc(client, &args, output).await,
         Command::Storage(args) => cluster::storage::storage(client, args, output).await,
         Command::Backup(args) => cluster::backup::backup(client, &args, output).await,
+        Command::Doctor(args) => cluster::doctor::check_cluster(client, &args, output).await,
         Command::Version => cluster::version(client, output).await,
         // The other commands do not need the daemon and were executed before.
         Command::Start(_)
         | Command::Config(_)
         | Command::Completion(_)
-        | Command::Doctor
         | Command::Restore(_)
         | Command::Sdk(_)
         | Command::Leave(_)

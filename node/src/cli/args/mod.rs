@@ -4,6 +4,7 @@
 
 mod backup;
 mod cache;
+mod doctor;
 mod environment;
 mod hosts;
 mod image;
@@ -30,6 +31,7 @@ use clap::{Args, Parser, Subcommand};
 
 pub(crate) use backup::{BackupArgs, RestoreArgs};
 pub(crate) use cache::{CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs, CacheVerifyArgs};
+pub(crate) use doctor::DoctorArgs;
 pub(crate) use environment::{EnvCommand, EnvGcArgs};
 pub(crate) use hosts::{AddNodeArgs, InitNodeArgs, NewTicketArgs};
 pub(crate) use image::ImageCommand;
@@ -139,12 +141,9 @@ pub(crate) enum Command {
             fnode limit --gpus 0\n  \
             fnode limit --reset                 the limits with which the node was started")]
     Limit(LimitArgs),
-    /// Check this machine for problems: network, clock, disk, GPU driver, cgroup, Python
-    #[command(after_help = "\
-            EXAMPLES:\n  \
-            fnode doctor           show all results and how to solve problems; exit code 1 if there is an error\n  \
-            fnode doctor --json")]
-    Doctor,
+    /// Check this machine for problems, or the GPUs and links of all nodes with --cluster
+    #[command(after_help = doctor::EXAMPLES)]
+    Doctor(DoctorArgs),
     /// Submit a directory and a command as a job
     #[command(after_help = submit::EXAMPLES, args = super::options::arguments(&api::options::entrances::SUBMIT))]
     Submit(Box<SubmitArgs>),

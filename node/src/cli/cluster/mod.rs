@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod config;
+pub(crate) mod doctor;
 pub(crate) mod gc;
 pub(crate) mod join;
 pub(crate) mod people;
@@ -36,7 +37,7 @@ use api::node::{
     AcceptingState, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, SettingsInfo, Status,
 };
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
-use api::{Done, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
+use api::{Done, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest};
 use proto::ByteSize;
 
 /// Maximum time between two updates of `status --watch`. Events cause additional updates.
@@ -129,25 +130,7 @@ pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer)
         findings.findings.extend(nodes.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding));
         findings.findings.extend(crate::doctor::network::unreachable(&nodes.nodes));
     }
-    let is_bad = findings.findings.iter().any(|finding| finding.verdict == Verdict::Bad);
-    output.print(&findings, |findings| {
-        let rows = findings.findings.iter().map(|finding| {
-            let verdict = match finding.verdict {
-                Verdict::Good => output.cell("good", Color::Green),
-                Verdict::Skipped => output.cell("skipped", Color::DarkGrey),
-                Verdict::Warning => output.cell("warning", Color::Yellow),
-                Verdict::Bad => output.cell("bad", Color::Red),
-            };
-            let text = if finding.remedy.is_empty() {
-                finding.text.clone()
-            } else {
-                format!("{}; {}", finding.text, finding.remedy)
-            };
-            vec![Cell::new(&finding.subject), verdict, Cell::new(text)]
-        });
-        table(&["what", "verdict", "finding"], rows)
-    })?;
-    Ok(if is_bad { Exit::Failed } else { Exit::Done })
+    doctor::report::print(&findings.findings, None, output)
 }
 
 pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Printer) -> Result<Exit, CliError> {
