@@ -19,7 +19,7 @@ from .. import __version__, _client, _home, _system
 from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError
 from .._jobs.deployment import _LogReader, _retry
 from .._jobs.metric_values import statistics
-from . import download, login, submit, text, tracking, transport
+from . import download, login, sessions, submit, text, tracking, transport
 from .text import counted, printable, size_text
 
 _ENDED = ("completed", "failed", "stopped", "skipped")
@@ -31,6 +31,8 @@ _EXAMPLES = """EXAMPLES:
   fnode logs 0193c2 --tail 20 -f
   fnode job get 0193c2 --to results
   fnode secret set HF_TOKEN < token.txt
+  fnode ssh-config >> ~/.ssh/config
+  fnode forward 0193c2 6006
 
 This machine has no node. All other commands of fnode work on the machines of the lab."""
 _SUBMIT_HELP = """Usage: fnode submit [OPTIONS] [DIR] -- COMMAND...
@@ -141,7 +143,19 @@ def _parser() -> argparse.ArgumentParser:
         one.add_argument("name", metavar="NAME", help="The variable in which jobs get it with --secret NAME")
         one.set_defaults(method=method)
     add(verbs, "list", "List the names of your secrets", _secrets)
+    _add_sessions(lambda *arguments: add(commands, *arguments))
     return top
+
+
+def _add_sessions(add: Any) -> None:
+    one = add("forward", "Make ports of a running job reachable on localhost, for all users of this machine", _forward, None)
+    one.add_argument("ports", nargs="+", type=sessions.port_pair, metavar="[LOCAL:]PORT", help="Port of the job")
+    add("ssh-config", "Print the settings with which ssh, scp and VS Code reach the host JOB.fnode", _ssh_config)
+    one = add("ssh-proxy", "Connect ssh to a running job. The settings of ssh-config call this", _ssh_proxy)
+    one.add_argument("--key", required=True, metavar="PATH", help="Private key of ssh. It is created if it is missing")
+    one.add_argument("--config-home", metavar="DIR", help="The XDG_CONFIG_HOME of fnode login")
+    one.add_argument("host", metavar="HOST", help="The job, with or without .fnode at its end")
+    one.add_argument("user", metavar="USER", help="Name with which ssh logs in")
 
 
 def _seconds(given: str) -> int:
@@ -507,3 +521,27 @@ def _get(options: argparse.Namespace) -> None:
     got = download.get(transport.shared(), job, options.paths, options.whole, options.to or job.replace("/", "."), _say)
     what = f"{counted(got['files'], 'file')}, {size_text(got['total_bytes'])}"
     _print(options.json, got, f"copied {what} of {'running ' * bool(got['attempt'])}job {job} to {got['dir']}")
+
+
+def _ssh_config(options: argparse.Namespace) -> None:
+    if not login.saved():
+        _say("warning: an editor needs a stored login; run fnode login URL")
+    config = sessions.ssh_config()
+    # ssh reads UTF-8, also on Windows.
+    sys.stdout.buffer.write(os.fsencode(json.dumps({"config": config}) + "\n" if options.json else config))
+
+
+def _ssh_proxy(options: argparse.Namespace) -> int:
+    if options.config_home:
+        os.environ["XDG_CONFIG_HOME"] = options.config_home
+    return sessions.ssh_proxy(_connect(), options.host, options.user, options.key)
+
+
+def _forward(options: argparse.Namespace) -> None:
+    job = sessions.find_started(_connect(), options.job)
+    is_here, job_id = sessions.runs_here(job), job["id"]
+    for wanted, port in options.ports:
+        local = sessions.forward(job_id, wanted, port, is_here, _say)
+        as_json = json.dumps({"job": job_id, "port": port, "local_port": local})
+        print(as_json if options.json else f"localhost:{local} leads to port {port} of job {job_id}", flush=True)
+    _exit_code(_ended(_connect(), job_id), False)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import http.client
+import io
 import itertools
 import json
 import os
@@ -23,6 +25,7 @@ from .._errors import DaemonError, DaemonTimeoutError, NoDaemonError, RefusedErr
 from . import login as logins
 from . import text
 from .login import Login, Port
+from .stream import TlsStream
 
 T = TypeVar("T")
 Connection = http.client.HTTPSConnection
@@ -71,6 +74,38 @@ class HttpsTransport(_client.Transport):
         if response.status >= 400:
             raise _client._refused_error(response)
         return json.loads(response.read())
+
+    def switch(self, protocol: str, path: str, request: Any) -> io.BufferedReader:
+        """Posts a request that takes over its connection. `raw` of the result is a `TlsStream`."""
+        return self.repeat(lambda: self._switch(protocol, path, json.dumps(request)))
+
+    def _switch(self, protocol: str, path: str, body: str) -> io.BufferedReader:
+        # An ordinary connection finds the node and checks its certificate. The stream must then see the same one.
+        checked, port = self._connect(_client.TIMEOUT_S)
+        head = [f"POST {_client.API_PREFIX}{path} HTTP/1.1", f"Host: {urlsplit(port.url).netloc}"]
+        head += [f"Authorization: Bearer {self.login.token}", "Connection: upgrade", f"Upgrade: {protocol}"]
+        head += ["Content-Type: application/json", f"Content-Length: {len(body)}"]
+        try:
+            with contextlib.closing(checked), contextlib.ExitStack() as unless_open:
+                first: Any = checked.sock
+                channel = socket.create_connection(first.getpeername()[:2], _client.TIMEOUT_S)
+                stream = TlsStream(channel, _without_authority(), checked.host)
+                reader = unless_open.enter_context(io.BufferedReader(stream))
+                channel.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                _keep_alive(channel)
+                if stream.shake_hands() != first.getpeercert(binary_form=True):
+                    raise OSError("its certificate has changed")
+                stream.send("\r\n".join([*head, "", body]).encode())
+                status = int(reader.readline(1024)[9:12])
+                names = {name.lower(): value for name, value in http.client.parse_headers(reader).items()}
+                if status == 101:
+                    channel.settimeout(None)
+                    unless_open.pop_all()
+                    return reader
+                answer = reader.read(int(names.get("content-length", 0)))
+        except (OSError, http.client.HTTPException, ValueError) as error:
+            raise self._failure(port, error) from None
+        raise _client._refused_error(self._explained(port, _client.Response(status, names, iter([answer]))))
 
     def repeat(self, work: Callable[[], T]) -> T:
         """Calls `work` again if its node fails meanwhile. Its requests then go to the next node."""
@@ -225,11 +260,7 @@ def _try(port: Port, timeout_s: float) -> Connection | str:
 
 def connect(url: str, needs_authority: bool, timeout_s: float = _CONNECT_MAX_S) -> tuple[Connection, str]:
     """Opens a connection without sending anything. Returns it with the fingerprint of the certificate."""
-    if needs_authority:
-        context = ssl.create_default_context()
-    else:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context = ssl.create_default_context() if needs_authority else _without_authority()
     parts = urlsplit(url)
     connection = Connection(parts.hostname or "", parts.port, timeout=timeout_s, context=context)
     try:
@@ -237,16 +268,26 @@ def connect(url: str, needs_authority: bool, timeout_s: float = _CONNECT_MAX_S) 
         # Otherwise `http.client` would replace a closed connection by one that nobody has checked.
         connection.auto_open = 0
         channel: Any = connection.sock
-        channel.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        # macOS has another name for the first option.
-        idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"
-        for name, value in (idle, _SILENCE_S), ("TCP_KEEPINTVL", _SILENCE_S // 4), ("TCP_KEEPCNT", 4):
-            if hasattr(socket, name):
-                channel.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        _keep_alive(channel)
         return connection, hashlib.sha256(channel.getpeercert(binary_form=True)).hexdigest()
     except BaseException:
         connection.close()
         raise
+
+
+def _without_authority() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+def _keep_alive(channel: socket.socket) -> None:
+    channel.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    # macOS has another name for the first option.
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"
+    for name, value in (idle, _SILENCE_S), ("TCP_KEEPINTVL", _SILENCE_S // 4), ("TCP_KEEPCNT", 4):
+        with contextlib.suppress(AttributeError, OSError):
+            channel.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def _has_ended(connection: Connection) -> bool:
