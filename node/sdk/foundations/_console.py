@@ -72,10 +72,19 @@ def _print(level: str, text: str) -> None:
         _write_line(level, text)
 
 
+def write(text: str) -> None:
+    """Prints at once. Pipes of Windows have an encoding that lacks most characters, so these are replaced."""
+    try:
+        sys.stdout.write(text)
+    except UnicodeEncodeError:
+        encoding = getattr(sys.stdout, "encoding", None) or "ascii"
+        sys.stdout.write(text.encode(encoding, "replace").decode(encoding))
+    sys.stdout.flush()
+
+
 def _write_line(level: str, text: str) -> None:
     try:
-        sys.stdout.write("Foundations {}: {}\n".format(level, text))
-        sys.stdout.flush()
+        write("Foundations {}: {}\n".format(level, text))
     except (OSError, ValueError, AttributeError):
         # Standard output is a closed pipe, a closed file, or None. The job continues without the message.
         return

@@ -1,4 +1,4 @@
-"""What Windows lacks. Nodes run only on Linux, but this package also runs on laptops without a node."""
+"""What Windows and macOS lack. Nodes run only on Linux, but this package also runs on laptops without a node."""
 
 from __future__ import annotations
 
@@ -18,3 +18,14 @@ def register_at_fork(**functions: Any) -> None:
     """Like `os.register_at_fork`, on systems that can fork."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(**functions)
+
+
+def path_of_descriptor(descriptor: int) -> str:
+    """The path of an open file or directory."""
+    try:
+        return os.readlink(f"/proc/self/fd/{descriptor}")
+    except OSError:
+        import fcntl
+
+        # Python 3.8 has no name for this call of macOS.
+        return os.fsdecode(fcntl.fcntl(descriptor, getattr(fcntl, "F_GETPATH", 50), bytes(1024)).partition(b"\0")[0])

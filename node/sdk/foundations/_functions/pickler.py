@@ -223,6 +223,9 @@ def _reduce_builtin(value: Any) -> Any:
         return cls, (value.__func__, value.__self__)
     if cls is types.MappingProxyType:
         return cls, (dict(value),)
+    if cls.__name__ in ("PosixPath", "WindowsPath") and cls.__module__.startswith("pathlib"):
+        # Windows and Linux cannot create the class of each other.
+        return rebuild.call, (Later(getattr, Later(__import__, "pathlib"), "Path"), (value.as_posix(),), {})
     if cls is memoryview:
         return bytes, (value.tobytes(),)
     if cls.__module__ == "builtins" and cls.__name__.endswith(("dict_keys", "dict_values", "dict_items")):

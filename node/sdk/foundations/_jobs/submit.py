@@ -181,8 +181,7 @@ def print_log(job: Deployment) -> None:
     """Prints the output of a job until the job ends. The job continues after Ctrl-C."""
     _console.info("Job queued. Ctrl-C to stop streaming - job will not be interrupted or cancelled.")
     for line in job._stream_lines(lambda: _console.info("Job running, streaming logs.")):
-        sys.stdout.write(line + "\n")
-        sys.stdout.flush()
+        _console.write(line + "\n")
     result = "failed" if job.get_true_job_status() == "failed" else "completed"
     _console.info("Job '{}' has {}.".format(job.job_name(), result))
 

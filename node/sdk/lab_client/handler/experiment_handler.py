@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Callable, Dict, Iterator, List, Mapping, Optional, Sequence, Set, Union
 
-from foundations import __version__, _console
+from foundations import __version__, _console, _system
 from foundations._errors import DaemonError, MissingPackageError, NoDaemonError
 from foundations._json_values import scalar
 from foundations._process import runtime_info
@@ -674,4 +674,4 @@ def _end_all() -> None:
 
 
 # A forked child must not end the experiments of its parent.
-os.register_at_fork(after_in_child=_running.clear)
+_system.register_at_fork(after_in_child=_running.clear)

@@ -11,7 +11,7 @@ import re
 import sys
 import threading
 
-from ..._system import register_at_fork
+from ..._system import path_of_descriptor, register_at_fork
 from ..code import packages
 from . import directory_watch, named_paths, replaced_functions, untraced, versions
 from .filters import input_path, is_location_variable, is_system_path, start_of_text, variable_names_in_file
@@ -130,8 +130,7 @@ def _input_path_at(path: Any, directory_descriptor: int) -> Optional[Tuple[str, 
     """Returns the same as `input_path`, for a path that can be relative to an open directory."""
     if directory_descriptor >= 0 and not os.path.isabs(os.fsdecode(path)):
         with pause_tracing():
-            directory = os.readlink("/proc/self/fd/{}".format(directory_descriptor))
-            path = os.path.join(directory, os.fsdecode(path))
+            path = os.path.join(path_of_descriptor(directory_descriptor), os.fsdecode(path))
     return input_path(path)
 
 
