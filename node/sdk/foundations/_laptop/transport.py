@@ -75,11 +75,11 @@ class HttpsTransport(_client.Transport):
             raise _client._refused_error(response)
         return json.loads(response.read())
 
-    def switch(self, protocol: str, path: str, request: Any) -> io.BufferedReader:
-        """Posts a request that takes over its connection. `raw` of the result is a `TlsStream`."""
+    def switch(self, protocol: str, path: str, request: Any) -> io.BufferedReader[TlsStream]:
+        """Posts a request that takes over its connection."""
         return self.repeat(lambda: self._switch(protocol, path, json.dumps(request)))
 
-    def _switch(self, protocol: str, path: str, body: str) -> io.BufferedReader:
+    def _switch(self, protocol: str, path: str, body: str) -> io.BufferedReader[TlsStream]:
         # An ordinary connection finds the node and checks its certificate. The stream must then see the same one.
         checked, port = self._connect(_client.TIMEOUT_S)
         head = [f"POST {_client.API_PREFIX}{path} HTTP/1.1", f"Host: {urlsplit(port.url).netloc}"]

@@ -92,7 +92,7 @@ def check_card() -> None:
         multiply(torch, kind)
         count, card = getattr(torch, kind).device_count(), getattr(torch, kind).get_device_properties(0)
         require(count == 1, f"the job was assigned one card, but sees {count}")
-        address = [getattr(card, f"pci_{part}_id", None) for part in ("domain", "bus", "device")]
+        address: Any = [getattr(card, f"pci_{part}_id", None) for part in ("domain", "bus", "device")]
         pci = "" if None in address else "{:04x}:{:02x}:{:02x}.0".format(*address)
         report("GPU", "good", f"{card.name} computes", uuid=uuid_of_driver() or str(getattr(card, "uuid", "")), pci=pci)
     # The other jobs must get the other cards.
