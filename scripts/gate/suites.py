@@ -264,9 +264,12 @@ def client_tests(is_thorough):
     yield from modules_of("node/tests/outside", "outside machines", ["dial_only"])
     yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
     yield tool("sshd", "it cannot be installed, so ssh is not tested", tier=THOROUGH)
-    for step in modules_of("node/tests/sessions", "sessions", ["commands"]):
+    for step in modules_of("node/tests/sessions", "sessions", ["commands", "laptop"]):
         step.wants = ("install sshd",) * step.name.endswith("ssh")
         yield step
+    yield tool("windows", tier=THOROUGH)
+    command, needs = [sys.executable, "-B", "-m", "unittest", "-v", "with_windows"], ["install windows", "install sshd"]
+    yield with_nodes("the client with Python for Windows", command, needs, tier=THOROUGH, directory="node/tests/sessions")
     needs = (*BUILT, "install science")
     yield sdk_tests("the MNIST package", SCIENCE, ["test_services.ModelPackage"], needs=needs, strict=False, tier=THOROUGH)
     yield sdk_tests("data contracts", SCIENCE, ["test_orbit"], needs=needs, strict=False)
@@ -307,7 +310,7 @@ def logger_tests():
 
 def training_tests():
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "place", "ranks", "sbatch", "shared", "temporary"])
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "hardware", "place", "ranks", "sbatch", "shared", "temporary"])
     yield tool("training", tier=THOROUGH)
     lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
     more = {"needs": ["install training"], "tier": THOROUGH}

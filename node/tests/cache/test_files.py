@@ -289,6 +289,29 @@ class Files(unittest.TestCase):
         self.run_code(code)
         self.assertRegex(self.run_code(code), "^hit a\n.*cannot be seen: only Linux reports them\nran a$")
 
+    def test_forks_and_temporary_directories_as_on_macos(self):
+        code = """
+            import fcntl, tempfile
+            del os.memfd_create
+            readlink = os.readlink
+            os.readlink = lambda path, **more: readlink(str(path).replace("/proc/", "/missing/"), **more)
+            fcntl.fcntl = lambda file, call, room: os.fsencode(readlink(f"/proc/self/fd/{file}")) + room
+
+            def forked():
+                with multiprocessing.get_context("fork").Pool(1) as pool:
+                    return pool.apply(Path("a").read_text)
+
+            def scratch():
+                with tempfile.TemporaryDirectory() as directory:
+                    return Path(directory, "b").write_text("b")
+
+            show(forked), show(scratch)
+            """
+        for text in ("old", "newer"):
+            self.write("a", text)
+            printed = self.run_code(code)
+        self.assertEqual(printed.splitlines()[-2:], ["ran newer", "hit 1"])
+
     def test_too_many_events_prevent_storing(self):
         code = """
             def fill():

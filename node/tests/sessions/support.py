@@ -1,21 +1,39 @@
 """Real nodes for the tests of sessions. Commands go to the node `desk`, and jobs run on `worker`."""
 
+import json
 import os
 import pathlib
 import shlex
 import shutil
+import socket
 import subprocess
 import sys
+import threading
 import unittest
+import zipfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "scripts/testing"))
 
+import tiers  # noqa: E402, F401
 from lab import Lab, until  # noqa: E402
 
 PATIENCE_S = 300
 IS_ROOT = os.geteuid() == 0
 NOBODY = 65534
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+PATH = f"{os.environ['PATH']}:/usr/sbin:{TARGET / 'sshd/bin'}"
+# It speaks first, and again after the end of its input.
+ECHO = """import socketserver
+class Echo(socketserver.BaseRequestHandler):
+    def handle(self):
+        self.request.sendall(b"<")
+        while data := self.request.recv(1 << 16):
+            self.request.sendall(data)
+        self.request.sendall(b">")
+server = socketserver.ThreadingTCPServer(("127.0.0.1", 0), Echo)
+print(server.server_address[1])
+server.serve_forever()"""
 
 
 class SessionCase(unittest.TestCase):
@@ -23,6 +41,7 @@ class SessionCase(unittest.TestCase):
 
     is_ordinary = False
     variables = {}
+    config = ""
 
     @classmethod
     def setUpClass(cls):
@@ -39,7 +58,7 @@ class SessionCase(unittest.TestCase):
             lab.program.write_text(f'#!/bin/sh\nexec setpriv {user} {real} "$@"\n')
             lab.program.chmod(0o755)
         for name in ("desk", "worker"):
-            lab.start(name, "--cpus", "16", "--gpus", "0")
+            lab.start(name, "--cpus", "16", "--gpus", "0", config=cls.config)
         lab.meet()
 
     def command(self, *argv, node="desk"):
@@ -62,9 +81,10 @@ class SessionCase(unittest.TestCase):
         self.assertNotEqual(done.returncode, 0, done.stdout)
         self.assertRegex(done.stderr.decode().splitlines()[-1], pattern)
 
-    def background(self, *argv):
+    def background(self, *argv, program=()):
         pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
-        process = self.enterContext(subprocess.Popen(self.command(*argv), env=self.lab.environment, **pipes))
+        command = [*program, *argv] if program else self.command(*argv)
+        process = self.enterContext(subprocess.Popen(command, env=self.lab.environment, **pipes))
         self.addCleanup(process.kill)
         return process
 
@@ -84,6 +104,53 @@ class SessionCase(unittest.TestCase):
 
     def gone(self, pid):
         until(lambda: not os.path.exists(f"/proc/{int(pid)}/fd/1"), f"the end of process {pid}")
+
+
+class LaptopCase(SessionCase):
+    """Ada has only the wheel for laptops, and has logged in to the node `desk`."""
+
+    config = 'page = "127.0.0.1:0"\n'
+    submitter = {"FNODE_USER": "ada"}
+    python = [sys.executable]
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.packages = cls.lab.base / "100% packages"
+        wheel = subprocess.check_output([sys.executable, ROOT / "scripts/package", "client", "--output", cls.lab.base], text=True)
+        with zipfile.ZipFile(wheel.split(" (")[0]) as archive:
+            archive.extractall(cls.packages)
+        cls.prepare_laptop()
+        cls.client = ["env", f"PYTHONPATH={cls.packages}", *cls.python, "-m", "foundations._laptop"]
+        cls.lab.run("desk", "user", "add", "ada")
+        cls().log_in("laptop")
+
+    @classmethod
+    def prepare_laptop(cls):
+        """Only her shell has this variable."""
+        cls.python = [f"XDG_CONFIG_HOME={cls.lab.base / 'settings'}", *cls.python]
+
+    def log_in(self, token):
+        made = self.fnode("token", "create", token, "--user", "ada")
+        self.laptop("login", *made.stderr.split()[-3:], input=made.stdout)
+
+    def laptop(self, *argv, **more):
+        done = self.call([*self.client, *argv], **more)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout.decode()
+
+    def forwarded(self):
+        """Returns a job with a server, the process of `fnode forward`, and its port."""
+        job = self.running(script=f"exec python3 -c '{ECHO}'", **self.submitter)
+        process = self.background("forward", "--json", job, until(lambda: self.ok("logs", job).strip()), program=self.client)
+        return job, process, json.loads(process.stdout.readline() or self.fail(process.stderr.read()))["local_port"]
+
+    def echoed(self, port, data):
+        with socket.create_connection(("127.0.0.1", port), PATIENCE_S) as connection, connection.makefile("rb") as answer:
+            threading.Thread(target=lambda: (connection.sendall(data), connection.shutdown(socket.SHUT_WR))).start()
+            received = answer.read()
+        self.assertEqual(received[:1] + received[-1:], b"<>")
+        return received[1:-1]
 
 
 class Terminal:

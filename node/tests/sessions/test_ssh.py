@@ -1,14 +1,10 @@
 """OpenSSH and rsync reach a job through another node. `scripts/test-tools sshd` installs the server."""
 
-import os
 import random
 import shutil
 import unittest
 
-from support import IS_ROOT, ROOT, SessionCase, Terminal
-
-TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "sshd"
-PATH = f"{os.environ['PATH']}:/usr/sbin:{TOOLS / 'bin'}"
+from support import IS_ROOT, PATH, LaptopCase, SessionCase, Terminal
 
 
 @unittest.skipUnless(all(shutil.which(name, path=PATH) for name in ("ssh", "sshd", "rsync")), "needs OpenSSH and rsync")
@@ -22,7 +18,10 @@ class OrdinaryNode(SessionCase):
     def setUp(self):
         self.job = self.running("--env", "WORD=two\nlines", **self.submitter)
         self.host, self.settings = f"{self.job}.fnode", self.lab.base / "ssh_config"
-        self.settings.write_text(self.ok("ssh-config"))
+        self.settings.write_text(self.ssh_config())
+
+    def ssh_config(self):
+        return self.ok("ssh-config")
 
     def ssh(self, *words, program="ssh"):
         done = self.call([program, "-F", self.settings, *words])
@@ -45,6 +44,17 @@ class OrdinaryNode(SessionCase):
         self.ok("exec", self.job, "cmp", "one", "two")
         self.assertEqual(self.call([*rsync, f"{self.host}:two", here / "back"]).stderr, b"")
         self.assertTrue((here / "back").read_bytes() == data)
+
+    def test_each_job_has_its_own_editor_server_and_all_have_the_extensions(self):
+        other = f"{self.running(**self.submitter)}.fnode"
+        self.ssh(self.host, "mkdir ~/.cursor-server")
+        self.ssh(self.host, "cd; touch .vscode-server/pid .cursor-server/pid .vscode-server/extensions/python")
+        found = [sorted(self.ssh(host, "cd; find .*-server -type f").split()) for host in (self.host, other)]
+        extension = ".vscode-server/extensions/python"
+        self.assertEqual(found, [[".cursor-server/pid", extension, ".vscode-server/pid"], [extension]])
+        self.ok("stop", self.job)
+        self.in_state(self.job, "stopped")
+        self.ssh(other, f"test -e ~/{extension} && ssh -TG localhost")
 
     def test_a_login_has_a_terminal(self):
         terminal = Terminal(self)
@@ -70,3 +80,14 @@ class UnknownUser(OrdinaryNode):
 @unittest.skipUnless(IS_ROOT, "needs root")
 class RootJob(OrdinaryNode):
     is_ordinary = False
+
+
+class FromLaptop(LaptopCase, OrdinaryNode):
+    is_ordinary = False
+
+    def ssh_config(self):
+        return self.laptop("ssh-config")
+
+    def test_a_session_is_audited(self):
+        self.ssh(self.host, "true")
+        self.assertRegex(self.ok("audit"), f"ada.*{self.job} ssh")
