@@ -12,6 +12,7 @@ from lab import until
 SAVE = 'save() { echo $1 > $C/part-$NODE_RANK; touch $C/.fnode-complete; while [ -e $C/.fnode-complete ]; do sleep 0.05; done; }\n'
 RAY = """#!{python}
 import json, os, socket, sys, time
+import own_model, own_layers
 with open("ray-" + os.environ["NODE_RANK"], "w") as file:
     json.dump([sys.argv[1:], os.environ["RAY_AUTH_TOKEN"]], file)
 if "--head" in sys.argv:
@@ -196,9 +197,13 @@ class Faults(RanksCase):
         (self.project / "bin/ray").chmod(0o755)
         joined = f"os.path.exists('{self.lab.shared}/joined')"
         self.write("ray.py", f"import os\ninit = lambda: None\nnodes = lambda: [{{'Alive': True}}, {{'Alive': {joined}}}]")
-        job = self.submit("echo $RAY_ADDRESS", *TWO, "--engine", "ray", "--cpus", "2", "--env", f"PATH=bin:{os.environ['PATH']}")
+        self.write("own_model.py", ""), self.write("src/own_layers.py", "")
+        options = ["--engine", "ray", "--cpus", "2", "--memory", "1000MiB", "--env", f"PATH=bin:{os.environ['PATH']}"]
+        job = self.submit("python3 src/own_layers.py && echo $RAY_ADDRESS", *TWO, *options)
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
         got = self.get(job)
         (head, token), (worker, same) = (json.loads((got / f"ray-{rank}").read_text()) for rank in "01")
         self.assertEqual((worker[-2:], same), (["--address", *self.lines(job)], token))
         self.assertEqual((head[head.index("--num-cpus") + 1], "--head" in head, len(token)), ("2", True, 64))
+        self.assertEqual([words[words.index("--object-store-memory") + 1] for words in (head, worker)], [str(300 << 20)] * 2)
+        self.assertRegex(head[head.index("--temp-dir") + 1], "/tmp/ray$")
