@@ -410,6 +410,9 @@ def random_faults(is_thorough):
 def installations():
     # They compile the program, which would slow down every test that waits for a node.
     yield Step("installations from git", discover("node/tests/install"), THOROUGH, cpus=CPUS + 1, timeout_s=3 * 3600)
+    yield tool("old-systems", tier=THOROUGH)
+    more = {"tier": THOROUGH, "cpus": CPUS + 1, "timeout_s": BUILD_TIMEOUT_S}
+    yield with_nodes("old systems", discover("node/tests/old_systems"), ["install old-systems"], **more)
 
 
 def dependency_checks():
