@@ -1,9 +1,13 @@
 """Scripts for W&B log to their job. It needs the packages of `scripts/test-tools loggers`. Nothing reaches W&B."""
 
 import csv
+import http.server
 import json
+import pathlib
+import threading
 
 from logger_case import LoggerCase
+from lab import until
 
 EVERYTHING = """
     import argparse, tempfile, numpy, wandb
@@ -58,6 +62,37 @@ class Calls(LoggerCase):
         files = self.assert_everything(self.train(EVERYTHING, "--env=WANDB_MODE=offline"))
         (record,) = files.rglob("*.wandb")
         self.assertIn(b"test/loss", record.read_bytes())
+
+    def test_calls_without_an_account_give_what_they_give_offline(self):
+        script = pathlib.Path(__file__).with_name("wandb_calls.py").read_text()
+        jobs = [self.train(script, *options) for options in ([], ["--env=WANDB_MODE=offline"])]
+        ours, theirs = ([line for line in self.lines(job) if line.startswith("= ")] for job in jobs)
+        self.assertEqual(ours, theirs)
+        self.assertEqual((len(ours), sum("raises" in line for line in ours)), (41, 4))
+        for job in map(self.job, jobs):
+            tags = {"a": "", "b": "", "group": "g", "job_type": "j", "wandb.name": "other"}
+            self.assertEqual((job["name"], job["note"], job["tags"]), ("other", "more", tags))
+            self.assertNotIn("not stored", self.ok("logs", job["id"]))
+
+    def test_an_alert_reaches_the_webhooks_once_and_a_given_name_stays(self):
+        received = []
+
+        class Receiver(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                received.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+                self.send_response_only(204)
+                self.end_headers()
+
+        server = http.server.HTTPServer(("127.0.0.1", 0), Receiver)
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        for name, *options in (["all"], ["other", "--on=alert", "--project=other"]):
+            self.ok("webhook", "add", name, f"http://127.0.0.1:{server.server_port}", *options)
+        job = self.train("import wandb\nwandb.init(name='run')\nfor _ in 1, 2: wandb.alert('NaN', 'at 3', 'ERROR')", "--name=mine")
+        until(lambda: received[-1:] and received[-1]["event"] == "completed", "the last message")
+        self.assertEqual([it.get("alert") for it in received], [{"title": "NaN", "text": "at 3", "level": "ERROR"}, None])
+        self.assertEqual((received[0]["job"]["id"], self.job(job)["name"]), (job, "mine"))
 
     def test_an_account_is_recognized(self):
         self.train("""

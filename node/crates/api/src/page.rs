@@ -127,6 +127,18 @@ pub enum WebhookEvent {
     Stopped,
     /// A risk of the stored files
     Storage,
+    /// A message from a running job, as from wandb.alert. Webhooks for failed jobs get it too
+    Alert,
+}
+
+/// A message from a job for the webhooks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct JobAlert {
+    pub title: String,
+    pub text: String,
+    /// For example `INFO`, `WARN` or `ERROR`.
+    pub level: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::job::{JobLine, JobStatus};
-use api::page::{Webhook, WebhookEvent, WebhookFormat};
+use api::page::{JobAlert, Webhook, WebhookEvent, WebhookFormat};
 use daemon::{NodeHandle, Transition, spawn, unix_ms};
-use serde_json::json;
+use proto::JobId;
+use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 
@@ -25,12 +26,18 @@ const ASKED_PAUSES_MAX: Duration = Duration::from_secs(3_600);
 
 /// Calls the webhooks until the node shuts down. Each has its own queue, so that a slow one does not delay the others.
 pub(crate) async fn run(node: NodeHandle) {
-    let mut transitions = node.transitions();
+    let (mut transitions, mut alerts) = (node.transitions(), node.alerts().subscribe());
     let mut queues = BTreeMap::new();
     let (mut risks, mut looks) = (KnownRisks::default(), tokio::time::interval(RISKS_EVERY));
     loop {
         let next = tokio::select! {
             next = transitions.recv() => next,
+            Ok((job, alert)) = alerts.recv() => {
+                if let Err(error) = enqueue_alert(&node, job, &alert, &mut queues).await {
+                    tracing::warn!(error = error.0.message, "cannot send the alert of a job");
+                }
+                continue;
+            }
             _ = looks.tick() => {
                 enqueue_risks(&node, &mut risks, &mut queues);
                 continue;
@@ -59,7 +66,7 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
         return Ok(());
     }
     let (Transition::Started(group) | Transition::Ended(group)) = transition;
-    let Some((name, job)) = submitted_job(node, group).await? else { return Ok(()) };
+    let Some((name, job)) = submitted_job(node, JobId::only(group), false).await? else { return Ok(()) };
     let event = match (transition, job.state) {
         (Transition::Started(_), _) => WebhookEvent::Started,
         (_, JobStatus::Completed) => WebhookEvent::Completed,
@@ -67,13 +74,34 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
         (_, JobStatus::Skipped) => return Ok(()),
         _ => WebhookEvent::Failed,
     };
-    let text = sentence(event, &name, &job);
+    let message = (sentence(event, &name, &job), json!({ "event": event, "job": job }));
+    push_about(node, queues, &job, &[event], &message)
+}
+
+/// Whoever wants to hear of failures also gets alerts, so the default events include them.
+async fn enqueue_alert(node: &NodeHandle, id: JobId, alert: &JobAlert, queues: &mut Queues) -> Result<(), ApiError> {
+    let Some((name, job)) = submitted_job(node, id, true).await? else { return Ok(()) };
+    let text = about(&name, &job, &format!("reports: {}: {}", alert.title, alert.text.trim_end_matches('.')));
+    let message = (text, json!({ "event": WebhookEvent::Alert, "alert": alert, "job": job }));
+    push_about(node, queues, &job, &[WebhookEvent::Alert, WebhookEvent::Failed], &message)
+}
+
+/// Gives a message to the webhooks that follow the job and have one of the events.
+fn push_about(
+    node: &NodeHandle,
+    queues: &mut Queues,
+    job: &JobLine,
+    events: &[WebhookEvent],
+    (text, details): &(String, Value),
+) -> Result<(), ApiError> {
+    let webhooks = actions::webhooks(node)?;
     let fits = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
     // Anybody with a node can add a webhook, so a closed project is reported only to one that names it.
     let is_closed = node.policy()?.closed.contains(&job.project);
     for (name, webhook) in webhooks.into_iter().filter(|(_, webhook)| !(is_closed && webhook.project.is_empty())) {
-        if webhook.events.contains(&event) && fits(&webhook.project, &job.project) && fits(&webhook.user, &job.user) {
-            let body = webhook_body(webhook.format, &text, json!({ "event": event, "job": job }));
+        let is_wanted = events.iter().any(|event| webhook.events.contains(event));
+        if is_wanted && fits(&webhook.project, &job.project) && fits(&webhook.user, &job.user) {
+            let body = webhook_body(webhook.format, text, details.clone());
             push(node, queues, name, webhook, body);
         }
     }
@@ -153,5 +181,9 @@ fn sentence(event: WebhookEvent, name: &str, job: &JobLine) -> String {
             format!("has failed{after}: {}", job.ending.as_ref().map_or("", |ending| &ending.text))
         }
     };
+    about(name, job, &what)
+}
+
+fn about(name: &str, job: &JobLine, what: &str) -> String {
     format!("Job \"{name}\" of {} in project {} {what}. Details: fnode job show {}", job.user, job.project, job.id)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use api::page::JobAlert;
 use proto::erasure::RUN_DOCUMENTS;
 use proto::record::{GroupRecord, Record, RecordKey, Tally};
 use proto::service::ReplicaOrigin;
@@ -83,6 +84,8 @@ pub(crate) struct Changes {
     jobs: Mutex<Option<BTreeSet<JobId>>>,
     #[default(broadcast::Sender::new(TRANSITIONS_MAX))]
     transitions: broadcast::Sender<Transition>,
+    #[default(broadcast::Sender::new(TRANSITIONS_MAX))]
+    pub(crate) alerts: broadcast::Sender<(JobId, JobAlert)>,
     recent: Mutex<VecDeque<Transition>>,
     /// Wakes the trials that wait for their next plan.
     pub(crate) trials: watch::Sender<()>,

@@ -335,6 +335,12 @@ impl NodeHandle {
         self.context.changes.watch()
     }
 
+    /// Carries the alerts that this node receives to its webhooks.
+    #[must_use]
+    pub fn alerts(&self) -> &broadcast::Sender<(JobId, api::page::JobAlert)> {
+        &self.context.changes.alerts
+    }
+
     /// The transitions from now on.
     #[must_use]
     pub fn transitions(&self) -> broadcast::Receiver<Transition> {

@@ -4,7 +4,7 @@ use api::job::JobLine;
 use api::page::Webhook;
 use api::service::UpdateServiceRequest;
 use daemon::NodeHandle;
-use proto::{GroupId, GroupSpec, JobId};
+use proto::{GroupSpec, JobId};
 use serving::StoredService;
 use std::collections::BTreeMap;
 
@@ -24,11 +24,14 @@ pub fn webhooks(node: &NodeHandle) -> Result<BTreeMap<String, Webhook>, ApiError
     crate::webhooks::WEBHOOKS.list(node)
 }
 
-/// The name of a job or an array, and its line in lists. `None` for the part of another job.
-pub async fn submitted_job(node: &NodeHandle, group: GroupId) -> Result<Option<(String, JobLine)>, ApiError> {
-    let id = JobId::only(group);
+/// The name of a job or an array, and its line in lists. The part of another job is only found `with_parts`.
+pub async fn submitted_job(
+    node: &NodeHandle,
+    id: JobId,
+    with_parts: bool,
+) -> Result<Option<(String, JobLine)>, ApiError> {
     let ((group, record), (_, names)) = (lookup::job_records(node, id).await?, lookup::view(node).await?);
-    let submitted = group.submitted.as_ref().filter(|submitted| submitted.spec.parent.is_none());
+    let submitted = group.submitted.as_ref().filter(|submitted| with_parts || submitted.spec.parent.is_none());
     let line = || describe::job_line(id, &group, record.as_ref(), 0, &names).unwrap_or_default();
     Ok(submitted.map(|submitted| (describe::brief(id, &submitted.spec).name, line())))
 }

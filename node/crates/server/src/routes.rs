@@ -253,7 +253,7 @@ pub fn described_routes() -> Vec<Route> {
         .chain(environment_routes().into_iter().chain([crate::lookup::parts::route()]))
         .chain(image_routes().into_iter().chain(crate::handlers::storage::routes()))
         .chain(crate::laptops::routes().into_iter().chain(crate::pools::routes()))
-        .chain(atlas_routes())
+        .chain(atlas_routes().into_iter().chain([webhooks::alert_route()]))
         .chain(crate::deprecated::routes(cache_routes()))
         .collect()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
-use api::page::{Webhook, WebhookFormat, Webhooks};
+use api::page::{JobAlert, Webhook, WebhookFormat, Webhooks};
 use axum::Json;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -14,7 +14,9 @@ use objects::http;
 use serde_json::{Value, json};
 
 use crate::documents::UserCollection;
+use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson};
+use crate::routes::{Right, Route};
 
 pub(crate) static WEBHOOKS: UserCollection<Webhook> = UserCollection::new("webhook", 50);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -91,6 +93,21 @@ pub(crate) async fn test(node: NodeHandle, Path(name): Path<String>) -> ApiResul
         done: format!("webhook {name} has received a message"),
         ..Done::default()
     }))
+}
+
+pub(crate) fn alert_route() -> Route {
+    let summary = "Send an alert about a job to the webhooks";
+    Route::new(axum::http::Method::POST, "/jobs/{id}/alerts", Right::JobUser, summary, alert)
+        .takes::<JobAlert>()
+        .at_most(64 << 10)
+        .gives::<Done>()
+}
+
+async fn alert(node: NodeHandle, Path(id): Path<String>, ValidJson(alert): ValidJson<JobAlert>) -> ApiResult<Done> {
+    let id = crate::lookup::job_id(&node, &id).await?;
+    // Nobody listens while the node shuts down.
+    let _ = node.alerts().send((id, alert));
+    Ok(done("alert", To::Job(id), format!("the webhooks will get the alert of job {id}")))
 }
 
 /// `details` is an object that only the JSON format contains.

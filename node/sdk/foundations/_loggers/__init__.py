@@ -5,6 +5,8 @@
 - `wandb_calls`: replaces functions of the package wandb and of its runs.
 - `wandb_account`: finds out whether the user has set up the real W&B.
 - `wandb_values`: writes what a run logs to the track file.
+- `wandb_job`: names and tags the job like its run, and sends alerts.
+- `wandb_summary`: the summary of a run without an account.
 - `media`: stores images, tables and files as artifacts.
 - `event_files`: lets the node see the files of TensorBoard at once, wherever they are.
 

@@ -1,7 +1,7 @@
 """Replaces functions of the package wandb and of its runs, so that the job gets what they log.
 
-Without an account, the package runs in its mode ``disabled``. It then does nothing, and this module adds what scripts
-expect: the directory, the step and the summary of a run. In other modes, the package works as it always does.
+Without an account, the package runs in its mode ``disabled``. It then does nothing, and this module adds what works in
+the mode ``offline``, such as the step and the summary of a run. In other modes, the package works as it always does.
 """
 
 from __future__ import annotations
@@ -10,20 +10,28 @@ import functools
 import glob
 import os
 import pathlib
+import re
 import sys
+import time
 from collections.abc import Mapping
 from typing import Any, Callable
 
 from .. import _console
 from .._process.end import before_end
 from .._tracking.parameters import load_parameters
-from . import media
+from . import media, wandb_job
 from .wandb_account import needs_missing_account
+from .wandb_summary import Statistics, Summary
 from .wandb_values import RunValues, guarded
 
 # A larger file that `save` names is no artifact if the node stores it anyway.
 _COPIED_OUTPUT_MAX = 100_000_000
 _KEY_LENGTH_MIN = 40
+# What the module `wandb` has of its active run.
+_OF_ACTIVE_RUN = (
+    *("config", "summary", "log", "define_metric", "save", "alert", "mark_preempting", "watch", "unwatch"),
+    *("log_artifact", "use_artifact", "log_model", "use_model", "link_model"),
+)
 
 # The connected runs by their `id()`. They stay alive, so the numbers are not used again.
 _runs: dict[int, _ConnectedRun] = {}
@@ -53,21 +61,40 @@ def _wrapped(original: Callable[..., Any], replacement: Callable[..., Any], *fir
 
 
 def _init(wandb: Any, original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    active = _runs.get(id(getattr(wandb, "run", None)))
-    lacks_account = not _has_logged_in and needs_missing_account(kwargs)
+    lacks_account, kept = not _has_logged_in and needs_missing_account(kwargs), {}
     if lacks_account:
-        # With an account, W&B also returns the active run.
-        if active and not active.is_finished and not any(kwargs.get(name) for name in ("reinit", "config", "id")):
-            return active.run
+        # The mode `disabled` ignores `reinit`, and always replaces the active run.
+        reinit = _reinit(wandb, kwargs)
+        active = [it.run for it in _runs.values() if not it.is_finished and it.process == os.getpid()]
+        if reinit == "create_new":
+            kept = {name: getattr(wandb, name) for name in ("run", *_OF_ACTIVE_RUN) if hasattr(wandb, name)}
+        elif reinit in (True, "finish_previous") or (reinit == "default" and "ipykernel" in sys.modules):
+            for run in active:
+                run.finish()
+        elif active:
+            return active[-1]
         kwargs["mode"] = "disabled"
         if not _runs:
             _console.info("W&B has no account here, so only the job gets its values.")
     run = original(*args, **kwargs)
+    vars(wandb).update(kept)
     if id(run) not in _runs:
         if _reads_own_file or "FNODE_PARAMS_FILE" in os.environ:
             _lock_parameters(run.config, load_parameters(log_parameters=False))
         guarded(_ConnectedRun, wandb, run, kwargs.get("dir") or os.environ.get("WANDB_DIR") or ".", lacks_account)
     return run
+
+
+def _reinit(wandb: Any, arguments: dict[str, Any]) -> Any:
+    """The setting from the call, from ``wandb.setup`` or from its variable."""
+    given, setup = arguments.get("settings"), getattr(wandb.sdk.wandb_setup, "_singleton", None)
+    choices = (
+        arguments.get("reinit"),
+        given.get("reinit") if isinstance(given, dict) else getattr(given, "reinit", None),
+        getattr(getattr(setup, "_settings", None), "reinit", None),
+        os.environ.get("WANDB_REINIT"),
+    )
+    return next((it for it in choices if it not in (None, "default")), "default")
 
 
 def _login(wandb: Any, original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -121,6 +148,8 @@ class _ConnectedRun:
         self._is_disabled = run.disabled is True or getattr(run._settings, "mode", None) == "disabled"
         # The arguments of `save`. Their files are stored again at the end.
         self._saved: dict[tuple[str, str], None] = {}
+        self.process, self._began, self._statistics = os.getpid(), time.time(), Statistics()
+        self._described: tuple[dict[str, str], str] = ({}, "")
         _runs[id(run)] = self
         before_end(self.finish)
         if self._is_disabled:
@@ -131,11 +160,13 @@ class _ConnectedRun:
             guarded(pathlib.Path(run._settings.sync_dir, ".fnode-connected").touch)
         self._watch_config(run.config)
         _watch_exit(type(run))
-        for name in ("log", "define_metric", "save", "finish", *(["log_artifact", "log_model"] * self._is_disabled)):
+        guarded(self._describe)
+        imitated = ["log_artifact", "log_model", "log_code", "status"] * self._is_disabled
+        for name in ("log", "define_metric", "save", "alert", "finish", *imitated):
             if hasattr(run, name):
                 setattr(run, name, _wrapped(getattr(run, name), getattr(self, "_" + name)))
         if wandb.run is run:
-            for name in ("log", "define_metric", "save", "summary", "log_artifact", "log_model"):
+            for name in _OF_ACTIVE_RUN:
                 if hasattr(run, name):
                     setattr(wandb, name, getattr(run, name))
 
@@ -144,9 +175,19 @@ class _ConnectedRun:
         if not self.is_finished:
             self.is_finished = True
             guarded(self.values.flush)
+            guarded(self._describe)
             guarded(self.values.configure, dict(self.run.config.items()))
             for pattern, base in self._saved:
                 guarded(self._store_files, pattern, base)
+
+    def _describe(self) -> None:
+        """The script may assign a name, tags or notes at any time."""
+        settings, (old_tags, old_notes) = self.run._settings, self._described
+        tags, notes = self._described = wandb_job.description(settings), settings.run_notes or ""
+        if (tags, notes) != (old_tags, old_notes) and not self.values.rank:
+            self.values.tag(tags, old_tags)
+            if notes or "wandb.name" in tags:
+                wandb_job.name_job(tags.get("wandb.name", ""), notes)
 
     def _imitate(self, top: str, lacks_account: bool) -> None:
         """Gives a disabled run a directory among the outputs, a step, a summary, and a way into other processes."""
@@ -163,11 +204,12 @@ class _ConnectedRun:
             "step": property(lambda _: values.step),
             # A script may log nothing to a run that its user has disabled.
             "disabled": not lacks_account,
+            "offline": lacks_account,
             "__reduce_ex__": lambda *_: (_unpickle, (run.id, dict(run.config.items()), top)),
             "__module__": type(run).__module__,
         }
         object.__setattr__(run, "__class__", type(type(run).__name__, (type(run),), members))
-        run.summary = _Summary(lambda data: guarded(values.summarize, data))
+        run.summary = Summary(lambda data: guarded(values.summarize, data))
 
     def _watch_config(self, config: Any) -> None:
         original = config._callback
@@ -194,8 +236,18 @@ class _ConnectedRun:
         if not self._is_disabled:
             original(data, step, commit, *args, **kwargs)
         elif isinstance(data, Mapping):
-            dict.update(self.run.summary, data)
+            now, at = time.time(), self.values.step if step is None else step
+            guarded(self._statistics.add, self.run.summary, data)
+            dict.update(self.run.summary, _step=at, _timestamp=now, _runtime=now - self._began)
+        guarded(self._describe)
         guarded(self.values.log, data, step, commit)
+
+    def _alert(self, original: Any, *args: Any, **kwargs: Any) -> None:
+        original(*args, **kwargs)
+        guarded(lambda: wandb_job.alert(*args, **kwargs))
+
+    def _status(self, original: Any) -> Any:
+        return sys.modules["wandb.sdk.wandb_run"].RunStatus()
 
     def _define_metric(self, original: Any, name: str, step_metric: Any = None, *args: Any, **kwargs: Any) -> Any:
         metric = original(name, step_metric, *args, **kwargs)
@@ -205,6 +257,7 @@ class _ConnectedRun:
             self.values.define_axis(name, str(getattr(step_metric, "name", step_metric)))
         options = {**dict(zip(("step_sync", "hidden", "summary", "goal"), args)), **kwargs}
         if options.get("summary"):
+            guarded(self._statistics.define, name, options["summary"])
             guarded(self.values.define_summary, name, options["summary"], options.get("goal"))
         return metric
 
@@ -229,12 +282,21 @@ class _ConnectedRun:
             if not (needs_no_copy and media.is_inside_job(path)):
                 media.store_file(path, os.path.relpath(path, base))
 
-    def _log_artifact(self, original: Any, artifact_or_path: Any, name: Any = None, *args: Any, **kwargs: Any) -> Any:
+    def _log_artifact(self, _: Any, artifact_or_path: Any, name: Any = None, type: Any = None, *args: Any, **kwargs: Any) -> Any:
         guarded(_store_artifact, artifact_or_path, name)
-        return original(artifact_or_path, name, *args, **kwargs)
+        if not isinstance(artifact_or_path, (str, os.PathLike)):
+            return artifact_or_path
+        name = re.sub(r"[^\w.-]", "-", name or f"run-{self.run.id}-{os.path.basename(artifact_or_path)}", flags=re.ASCII)
+        artifact = sys.modules["wandb"].Artifact(name[:128], type or "unspecified")
+        artifact.wait = lambda *_, **__: artifact
+        return artifact
 
-    def _log_model(self, original: Any, path: Any, name: Any = None, *args: Any, **kwargs: Any) -> Any:
-        return self._log_artifact(original, path, name, *args, **kwargs)
+    def _log_model(self, original: Any, path: Any, name: Any = None, *args: Any, **kwargs: Any) -> None:
+        guarded(_store_artifact, path, name)
+
+    def _log_code(self, original: Any, root: Any = ".", name: Any = None, *args: Any, **kwargs: Any) -> Any:
+        """The job has its code already."""
+        return sys.modules["wandb"].Artifact(f"code-{self.run.id}", "code")
 
     def _finish(self, original: Any, *args: Any, **kwargs: Any) -> Any:
         self.finish()
@@ -277,40 +339,3 @@ def _watch_exit(run_class: Any) -> None:
             run.finish()
 
     run_class.__exit__ = leave
-
-
-class _Summary(dict):  # type: ignore[type-arg]
-    """The summary of a disabled run. It reports assignments, also those to nested dicts."""
-
-    def __init__(self, on_change: Callable[[dict[str, Any]], None]) -> None:
-        object.__setattr__(self, "_on_change", on_change)
-
-    def update(self, *args: Any, **kwargs: Any) -> None:
-        data = dict(*args, **kwargs)
-        dict.update(self, data)
-        self._on_change(data)
-
-    def __setitem__(self, key: str, value: Any) -> None:
-        self.update({key: value})
-
-    __setattr__ = __setitem__
-
-    def __getitem__(self, key: str) -> Any:
-        value = dict.__getitem__(self, key)
-        if type(value) is dict:
-            nested = _Summary(lambda data: self._on_change({key: data}))
-            dict.update(nested, value)
-            dict.__setitem__(self, key, nested)
-            return nested
-        return value
-
-    def __getattr__(self, key: str) -> Any:
-        if key not in self:
-            raise AttributeError(key)
-        return self[key]
-
-    def __reduce__(self) -> Any:
-        return dict, (self._as_dict(),)
-
-    def _as_dict(self) -> dict[str, Any]:
-        return dict(self)

@@ -34,8 +34,8 @@ class RunValues:
     counted."""
 
     def __init__(self, run_id: str) -> None:
-        self._rank = _rank()
-        directory = f"rank{self._rank}" if self._rank else ""
+        self.rank = _rank()
+        directory = f"rank{self.rank}" if self.rank else ""
         self._source = zlib.crc32(f"{run_id} {directory}".encode()) + 2
         self._lock = threading.RLock()
         # The step that the next call gets, and that of the last call.
@@ -111,7 +111,13 @@ class RunValues:
                 _console.warning_once(f"`{name}` of wandb.config has more than 4 KiB, so it is no parameter of the job.")
             elif self._parameters.get(name) != text:
                 self._parameters[name] = text
-                lines.append(track_file.encode_line('"h"' if self._rank else '"p"', quote(name), text))
+                lines.append(track_file.encode_line('"h"' if self.rank else '"p"', quote(name), text))
+        _write(b"".join(lines))
+
+    def tag(self, tags: dict[str, str], before: dict[str, str]) -> None:
+        """Replaces the tags that the run has given to the job."""
+        lines = [track_file.encode_line('"T"', quote(key)) for key in before if key not in tags]
+        lines += [track_file.encode_line('"t"', quote(key), quote(it)) for key, it in tags.items() if before.get(key) != it]
         _write(b"".join(lines))
 
     def _axis(self, name: str) -> str | None:
@@ -133,7 +139,7 @@ class RunValues:
 
     def _store(self, values: dict[str, Any], is_history: bool) -> None:
         objective = values.get(reports.objective_name())
-        asks = is_history and not self._rank and isinstance(objective, (int, float)) and "FNODE_TRIAL_UNTIL" in os.environ
+        asks = is_history and not self.rank and isinstance(objective, (int, float)) and "FNODE_TRIAL_UNTIL" in os.environ
         if asks:
             reports.current().end_if_decided()
         texts = {name: single_text(it[:_TEXT_MAX] if isinstance(it, str) else it) for name, it in values.items()}
@@ -149,7 +155,7 @@ class RunValues:
             history = _with_objective(self._step_of(reports.objective_name())[0], float(objective or 0))
         _write("".join(lines).encode("utf-8", "replace"))
         for name in (name for name, text in texts.items() if text is None):
-            folder = f"rank{self._rank}/{name}" if self._rank else name
+            folder = f"rank{self.rank}/{name}" if self.rank else name
             guarded(media.store_media, folder, self._step_of(name)[0], values[name])
         if asks:
             reports.current().ask_after(history)

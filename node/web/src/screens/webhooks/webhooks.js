@@ -8,7 +8,7 @@ import { useTitle } from '../../core/route.js';
 import { Button, Empty, PageHead, Pending, Table } from '../../ui/basics.js';
 import { act, ask, Command, Field } from '../../ui/overlays.js';
 
-const EVENTS = ['started', 'completed', 'failed', 'stopped', 'storage'];
+const EVENTS = ['started', 'completed', 'failed', 'stopped', 'storage', 'alert'];
 const FORMATS = { slack: 'Slack', teams: 'Teams', json: 'JSON' };
 
 const put = ({ name, ...hook }) => send('PUT', path`/webhooks/${name}`, hook);
