@@ -1,5 +1,6 @@
 """CSV logs become metrics. These tests need no package; `with_torch.py` and `with_keras.py` have the real writers."""
 
+import itertools
 import json
 import os
 import pathlib
@@ -8,8 +9,47 @@ import signal
 from logger_case import LoggerCase
 from lab import until
 
+# In each of these, the column `@` has the value 1.5 at step 0, and 0.25 at step 1.
+FORMS = [
+    "epoch,@,time\n0,1.5,00:03\n1,0.25,00:03\n",
+    ",Epoch,@\n7,0,1.5\n8,1,0.25\n",
+    ",@\n0,1.5\n0,0.25\n",
+    "@,lr\n1.5,None\n0.25,None\n",
+    '"@","Global_Step","best"\n1.5,0,True\n0.25,1,False',
+    "Loss per epoch\nseed,3\n\niteration,@\n-----\n0,1.5\n# saved\n1,0.25\n",
+    "# step,@\n0.0e+00,1.5e+00\n1.0e+00,2.5e-01\n",
+    "\ufeffepoch,@,optimizer,\r\n0/2,tensor(1.5),adam,\r\n1/2,0.25%,adam,\r\n",
+]
+
 
 class Tables(LoggerCase):
+    def logged(self, files, *options):
+        return self.train(f"for name, text in {files!r}.items(): open(name, 'wb').write(text.encode())", *options)
+
+    def test_all_usual_forms_give_the_same_curve(self):
+        pairs = itertools.product(FORMS, [",", ", ", ";", "\t", " | ", "   "])
+        texts = [form.replace(",", separator) for form, separator in pairs if (form[0], separator) != (",", "   ")]
+        texts += ["epoch;@\n0;1,5\n1;0,25\n", "epoch,@,val_loss\n0,1.5\n1,0.25,\n"]
+        job = self.logged({f"{at}.csv": text.replace("@", f"Loss{at}") for at, text in enumerate(texts)})
+        curves = self.curves(job)
+        wrong = [text for at, text in enumerate(texts) if curves.pop(f"Loss{at}", None) != [(0, 1.5), (1, 0.25)]]
+        self.assertEqual((wrong, curves, self.ok("logs", job)), ([], {}, ""))
+
+    def test_rows_of_different_curves_are_kept_apart(self):
+        files = {"a.csv": "epoch,phase,loss\n0,train,4\n1,train,3\n1,val,5\n", "b.csv": "step,metric,value\n0,x,1\n0,y,2\n"}
+        expected = {"train/loss": [(0, 4), (1, 3)], "val/loss": [(1, 5)], "x": [(0, 1)], "y": [(0, 2)]}
+        self.assertEqual(self.curves(self.logged(files)), expected)
+
+    def test_what_is_passed_over_is_named_and_can_be_asked_for(self):
+        files = {"eeg.csv": "epoch,volts\n3,1\n", "fit.dat": "a title\nx y\n5 6\n", "odd.csv": 'step,loss\n0,"1,234"\n', "bare": "1,2\n"}
+        job = self.logged(files)
+        self.assertEqual(self.curves(job), {})
+        self.assertRegex(self.ok("logs", job), "odd.csv: cells such as 1,234.*\n.*eeg.csv gives no metrics.*--metrics eeg.csv\n$")
+        job = self.logged(files, *(f"--metrics={name}" for name in ("./eeg.csv", "*.dat", "bare", "typo.csv")))
+        self.assertEqual(self.curves(job), {"volts": [(3, 1)], "x": [(0, 5)], "y": [(0, 6)]})
+        self.assertRegex(self.ok("logs", job), "typo.csv matches no file.*\n.*bare gives no metrics")
+        self.assertIn("outside of the job", self.fnode("submit", "--metrics=/tmp/a.csv", "--", "true").stderr)
+
     def test_a_log_that_gets_a_column_is_read_once_while_the_job_runs(self):
         job = self.begin("""
             os.makedirs("logs/version_0")
@@ -37,7 +77,7 @@ class Tables(LoggerCase):
         job = self.submit(first + r"; gate more; printf '3,2,7\niter,loss,acc\n3,3,3\n' >> fit.log")
         until(lambda: self.curves(job).get("acc") == [(0, 1), (1, 2)], "two points")
         self.open_gate("more")
-        expected = {"loss": [(0, 9), (1, 8), (2, 7)], "acc": [(0, 1), (1, 2), (2, 3)]}
+        expected = {"loss": [(0, 9), (1, 8), (2, 7), (3, 3)], "acc": [(0, 1), (1, 2), (2, 3), (3, 3)]}
         self.assertEqual(self.curves(self.completed(job)), expected)
 
     def test_each_row_of_fractional_epochs_is_a_step(self):
@@ -48,7 +88,7 @@ class Tables(LoggerCase):
     def test_data_and_submitted_logs_are_no_metrics(self):
         self.write("old/metrics.csv", "loss,step\n9,0\n")
         self.write("history.csv", "epoch,loss\n0,9\n")
-        script = r"printf 'epoch,volts\n0,1\n' > eeg.csv; printf 'epoch,phase,loss\n0,val,1\n' > phases.csv"
+        script = r"printf 'id,volts\n0,1\n' > eeg.csv; printf 'epoch 1 loss 2\n2 3 4 5\n' > prose.log"
         script += "; mkdir -p other/a; touch other/.fnode-no-metrics; cp history.csv other/a"
         job = self.completed(self.submit(script))
         self.assertEqual((self.curves(job), self.ok("logs", job)), ({}, ""))

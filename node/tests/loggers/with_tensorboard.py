@@ -26,6 +26,19 @@ class EventFiles(LoggerCase):
         self.open_gate("more")
         self.assertEqual(self.curves(self.completed(job)), {"loss": [(5, 0.2), (6, 0.1)]})
 
+    def test_tensors_of_16_bits_are_read(self):
+        values = [0.5, -3.25, 65504, 2**-24]
+        job = self.train(f"""{WRITER}
+            import numpy
+            from tensorboard.util.tensor_util import make_tensor_proto
+            writer = EventFileWriter("runs")
+            for step, value in enumerate({values}):
+                summary = dict(value=[dict(tag="half", tensor=make_tensor_proto(numpy.float16(value)))])
+                writer.add_event(Event(step=step, wall_time=time.time(), summary=summary))
+            writer.close()
+        """)
+        self.assertEqual(self.curves(job), {"half": list(enumerate(values))})
+
     def test_damage_costs_its_own_records(self):
         job = self.train(f"""{WRITER}
             from tensorboard.summary.writer.record_writer import RecordWriter

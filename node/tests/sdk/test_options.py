@@ -25,7 +25,7 @@ SETS = [
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
     "--packages=extras/pyproject.toml --extra=gpu --build-env=FORCE_CUDA=1",
-    "--cache --files=*.txt",
+    "--cache --files=*.txt --metrics=scores.dat",
 ]
 COMMAND = ["echo", "$PORT"]
 # What a job shows of its options, in the fields that it had before `options`.

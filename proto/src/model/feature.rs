@@ -90,6 +90,10 @@ features! {
     /// It reads the metrics of a reused job from its origin.
     ReusedValues: "reused-values", "the metrics of reused jobs",
     Hub: "hub-models", "models of the Hub",
+    NamedLogs: "named-logs", "--metrics",
+    /// A job that requires one of these two reserves all CPUs, or all memory, of its node.
+    AllCpus: "all-cpus", "#SBATCH --exclusive",
+    AllMemory: "all-memory", "#SBATCH --mem=0",
 }
 
 impl Feature {

@@ -102,6 +102,8 @@ options! {
     cache_trust: BTreeSet<String> => Reuse,
     /// The patterns that have chosen the files of its bundle.
     files: BTreeSet<String> => Reuse,
+    /// Patterns of files that are read as CSV logs, whatever their names and columns are.
+    metrics: BTreeSet<String> => NamedLogs,
 }
 
 /// The variable of a secret, and the user of a personal one. Such a secret is called `VARIABLE@USER`.

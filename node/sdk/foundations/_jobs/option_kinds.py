@@ -38,6 +38,7 @@ KINDS = {
     "build_env": "repeated",
     "active_env": "flag",
     "environment": "single",
+    "metrics": "repeated",
     "no_capture": "flag",
     "no_outputs": "flag",
     "warm": "flag",

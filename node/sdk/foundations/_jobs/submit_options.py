@@ -22,7 +22,7 @@ AFTER_SUBMISSION = ("follow", "wait", "propagate")
 _OTHER_NAMES = {
     "project_name": "project",
     "num_gpus": "gpus",
-    **{name + "s": name for name, kind in KINDS.items() if kind == "repeated" and name not in ("node", "data", "files")},
+    **{name + "s": name for name, kind in KINDS.items() if kind == "repeated" and name not in ("node", "data", "files", "metrics")},
 }
 
 

@@ -50,8 +50,10 @@ const NO_END: Refused = (
     "array after timeout signal retries on-lost",
     "this work runs until it is stopped, and is replaced if it is lost; leave that out",
 );
-const NO_RESULTS: Refused =
-    ("checkpoint no-outputs no-capture archive warm cache files", "it is for jobs that compute a result; leave it out");
+const NO_RESULTS: Refused = (
+    "checkpoint no-outputs no-capture archive warm cache files metrics",
+    "it is for jobs that compute a result; leave it out",
+);
 const LASTING: Refused = ("input", "this work outlasts the outputs of a job; add them as a dataset or a model");
 const NAMED: Refused = ("name", "the name is the first argument; leave out the option");
 

@@ -205,7 +205,7 @@ options! {
         /// Parameters for the job: a JSON file, or JSON text. The job can read them from a file
         "params" "FILE|JSON" => field!(params, text, String::clone),
         /// Give the job only the files of DIR that match, for example train.py or src/; repeatable
-        "files" "PATTERN" => list!(files, file_pattern, String::clone),
+        "files" "PATTERN" => list!(files, values::file_pattern, String::clone),
         /// Run in an empty directory and send no files
         "no-bundle" => single!(
             |job, given| if given.is_some() { job.set_files(String::new(), None, None) },
@@ -227,6 +227,8 @@ options! {
             |job, given| job.set_rule(values::word(given.unwrap_or("exact"), "exact or lenient")?),
             (job.rule() != EnvironmentRuleOption::Exact).then(|| word_text(&job.rule()))
         ),
+        /// CSV log whose columns become metrics, for example out/scores.dat or '*.tsv'. Usual logs are found without it; repeatable
+        "metrics" "FILE" => list!(metrics, values::log_pattern, String::clone),
         /// Do not store standard output and standard error
         "no-capture" => flag!(capture = false),
         /// Do not store the files that the job creates or changes
@@ -285,9 +287,4 @@ options! {
 /// Whether the variable belongs to `--env`, and not to the node or to another option.
 fn is_users(name: &str, value: &str) -> bool {
     check_variable(name).is_ok() && name != crate::submit::CHOICES && (name, value) != (WARM_START, "1")
-}
-
-fn file_pattern(given: &str) -> Result<String, String> {
-    proto::version::Pattern::parse(given).map_err(|error| error.to_string())?;
-    if given.is_empty() { Err("it is empty; name a file or a directory".to_owned()) } else { Ok(given.to_owned()) }
 }

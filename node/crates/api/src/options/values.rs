@@ -405,6 +405,18 @@ fn line(body: ErrorBody) -> String {
     if body.hint.is_empty() { body.message } else { format!("{}; {}", body.message, body.hint) }
 }
 
+pub(super) fn file_pattern(given: &str) -> Result<String, String> {
+    proto::version::Pattern::parse(given).map_err(|error| error.to_string())?;
+    if given.is_empty() { Err("it is empty; name a file or a directory".to_owned()) } else { Ok(given.to_owned()) }
+}
+
+pub(crate) fn log_pattern(given: &str) -> Result<String, String> {
+    if given.starts_with(['/', '~']) || given.split('/').any(|part| part == "..") {
+        return Err("the file is outside of the job; give its path in the job's directory".to_owned());
+    }
+    file_pattern(given)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -194,6 +194,9 @@ pub struct SubmitRequest {
     /// Patterns of the files in the bundle that the job gets. Empty: all.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub files: BTreeSet<String>,
+    /// Patterns of files that the job writes and that are read as CSV logs, whatever their names and columns are.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub metrics: BTreeSet<String>,
 }
 
 /// What happens to a job whose node is lost.
@@ -400,6 +403,7 @@ impl SubmitRequest {
             shared_directory: options.shared_directory.is_some(),
             cache: options.cache.is_some(),
             files: options.files.clone().unwrap_or_default(),
+            metrics: options.metrics.clone().unwrap_or_default(),
         }
     }
 

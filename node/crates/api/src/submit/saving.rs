@@ -80,6 +80,10 @@ impl SubmitRequest {
             ));
         }
         self.check_build()?;
+        for pattern in &self.metrics {
+            crate::options::values::log_pattern(pattern)
+                .map_err(|why| ErrorBody::bad_input(format!("--metrics: {why}"), ""))?;
+        }
         let paths = self.checkpoint.iter().chain(&self.more_checkpoints).map(|given| checkpoint_path(given));
         let paths = paths.collect::<Result<Vec<_>, _>>()?;
         if paths.iter().map(String::len).sum::<usize>() > 4 * PATH_MAX {
@@ -88,6 +92,7 @@ impl SubmitRequest {
         let mut options = JobOptions {
             cache: self.cache.then_some(true),
             files: Some(self.files.clone()).filter(|all| !all.is_empty()),
+            metrics: Some(self.metrics.clone()).filter(|all| !all.is_empty()),
             grace_s: self.grace_s,
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
             extras: Some(self.extras.clone()).filter(|all| !all.is_empty()),

@@ -125,7 +125,7 @@ pub(crate) async fn collect(
     let is_replaced = crate::workspaces::finish(&jobs.workspaces, run).await;
     let reported = finished(ended.clone());
     let decide = move |jobs: &Jobs, run: &Run| {
-        imports::at_end(jobs, run, reported.started_unix_ms)?;
+        imports::at_end(jobs, run, reported.started_unix_ms, &reported.ending)?;
         Ok(decide_ending(jobs, run, reported.clone(), is_replaced))
     };
     let (result, last) = until_stored(jobs, run, &ended, decide).await?;

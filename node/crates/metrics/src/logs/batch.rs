@@ -1,5 +1,6 @@
 //! Collects the lines for the track file that one read of a log gives, and writes its images to the artifacts.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
@@ -28,6 +29,8 @@ pub(super) struct LineBatch {
     pub(super) lines: Vec<u8>,
     /// Messages for the log of the job.
     pub(super) notes: Vec<String>,
+    /// The sources about which a doubt was noted.
+    pub(super) doubted: BTreeSet<u64>,
     /// The source that these lines have declared last.
     declared: Option<u64>,
     images: u32,

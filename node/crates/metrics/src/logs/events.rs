@@ -81,6 +81,9 @@ struct TensorMessage {
     strings: Vec<Vec<u8>>,
     #[prost(int64, repeated, tag = "10")]
     longs: Vec<i64>,
+    /// The bits of numbers with 16 bits.
+    #[prost(int32, repeated, tag = "13")]
+    halves: Vec<i32>,
 }
 
 #[derive(Message)]
@@ -258,6 +261,10 @@ impl ValueMessage {
         };
         let Some(tensor) = &self.tensor else { return self.simple_value.map(widen) };
         let content = &tensor.content[..];
+        let half = || match tensor.halves[..] {
+            [bits] => u16::try_from(bits).ok(),
+            _ => content.try_into().ok().map(u16::from_le_bytes),
+        };
         match (tensor.dtype, &tensor.floats[..], &tensor.doubles[..], &tensor.ints[..], &tensor.longs[..]) {
             (_, &[number], ..) => Some(widen(number)),
             (_, _, &[number], ..) => Some(number),
@@ -267,9 +274,22 @@ impl ValueMessage {
             (2, ..) => content.try_into().ok().map(f64::from_le_bytes),
             (3, ..) => content.try_into().ok().map(i32::from_le_bytes).map(f64::from),
             (9, ..) => content.try_into().ok().map(i64::from_le_bytes).map(|number| number as f64),
+            (14, ..) => half().map(|bits| f32::from_bits(u32::from(bits) << 16).into()),
+            (19, ..) => half().map(float16),
             _ => None,
         }
     }
+}
+
+/// The value of a number in the format binary16 of IEEE 754.
+fn float16(bits: u16) -> f64 {
+    let size = match (i32::from((bits >> 10) & 31), bits & 1023) {
+        (31, 0) => f64::INFINITY,
+        (31, _) => f64::NAN,
+        (0, fraction) => f64::from(fraction) * 2f64.powi(-24),
+        (exponent, fraction) => f64::from(1024 + fraction) * 2f64.powi(exponent - 25),
+    };
+    if bits >> 15 == 0 { size } else { -size }
 }
 
 impl HparamMessage {

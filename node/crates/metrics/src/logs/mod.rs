@@ -1,14 +1,15 @@
 //! Copies values from the files of loggers into the track file of their job: TensorBoard's event files (`events.rs`),
-//! and the CSV logs of Lightning and Keras (`table.rs`). `search.rs` finds the files.
+//! and CSV logs (`table.rs`, `columns.rs`). `search.rs` finds the files.
 //!
 //! Each batch of lines ends with the position in its file. A new daemon reads these positions and continues there.
 
 mod batch;
+mod columns;
 mod events;
 mod search;
 mod table;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -17,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use job_files::JobDirectory;
+use proto::version::Pattern;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,6 +32,8 @@ use search::{LogFile, LogFormat, LogVersion};
 const PAUSE_FACTOR: u32 = 100;
 /// Maximum number of messages for the log of a job. A repository may have hundreds of old event files.
 const NOTES_MAX: usize = 20;
+/// Maximum number of files that are named because they were passed over.
+const PASSED_OVER_MAX: usize = 5;
 /// Maximum size of Lightning's `hparams.yaml`.
 const YAML_MAX: usize = 256 << 10;
 /// Number of bytes before a position by which a file is recognized.
@@ -48,6 +52,8 @@ pub struct LogPlaces<'a> {
     pub artifacts: &'a Path,
     /// The directories to search, each with the name that users see for it.
     pub roots: &'a [(&'static str, PathBuf)],
+    /// The patterns of `--metrics`.
+    pub named: &'a BTreeSet<String>,
     /// Files that were written before this time do not belong to the attempt.
     pub since_unix_ms: u64,
     /// Whether the node has put a file there, given its path and the time of its last change.
@@ -65,6 +71,15 @@ pub enum ImportReason {
     Checkpoint,
     /// The job has ended, so the incomplete end of a file is damage.
     End,
+    /// The job has ended without an error, so the last row of a table needs no line end.
+    Success,
+}
+
+impl ImportReason {
+    #[must_use]
+    pub fn is_last(self) -> bool {
+        matches!(self, Self::End | Self::Success)
+    }
 }
 
 /// How far a file was read.
@@ -93,6 +108,8 @@ pub struct LogImporter {
     /// The directories that contain event files.
     event_directories: BTreeSet<String>,
     versions: HashMap<String, LogVersion>,
+    /// The files that may be meant as logs and are not read, each with the cause and the remedy.
+    passed_over: BTreeMap<String, &'static str>,
     /// `None` until the track file was read.
     positions: Option<HashMap<String, LogPosition>>,
     next_search: Option<Instant>,
@@ -111,7 +128,8 @@ impl LogImporter {
         self.write(places)?;
         let began = Instant::now();
         let mut files = if reason != ImportReason::Routine || self.next_search.is_none_or(|at| at <= began) {
-            let found = search::find(places.roots);
+            let named: Vec<Pattern> = places.named.iter().filter_map(|it| Pattern::parse(it).ok()).collect();
+            let found = search::find(places.roots, &named);
             self.next_search = Some(began + began.elapsed() * PAUSE_FACTOR);
             let events = found.iter().filter(|file| file.format == LogFormat::Events);
             self.event_directories = events.map(|file| file.directory().to_owned()).collect();
@@ -131,16 +149,42 @@ impl LogImporter {
                 || self.event_directories.contains(file.directory())
         });
         let was_followed: BTreeSet<String> = self.followed.drain(..).map(|file| file.shown).collect();
-        for file in files {
+        for file in &files {
             let is_followed = was_followed.contains(&file.shown);
             let is_known = self.versions.get(&file.shown) == Some(&file.version);
-            let is_due = !is_known || (is_followed && reason == ImportReason::End);
-            let is_log = if is_due { self.import_file(places, &file, reason)? } else { is_followed };
+            let is_due = !is_known || (reason.is_last() && (is_followed || self.passed_over.contains_key(&file.shown)));
+            let is_log = if is_due { self.import_file(places, file, reason)? } else { is_followed };
             if is_log {
-                self.followed.push(file);
+                self.followed.push(file.clone());
             }
         }
+        if reason.is_last() {
+            self.note_unread(places, &files);
+        }
         Ok(())
+    }
+
+    fn note_unread(&mut self, places: &LogPlaces<'_>, files: &[LogFile]) {
+        let unread: Vec<_> = files.iter().filter_map(|file| Some((file, self.passed_over.get(&file.shown)?))).collect();
+        for given in places.named {
+            let Ok(pattern) = Pattern::parse(given) else { continue };
+            let mut written = self.followed.iter().chain(unread.iter().map(|it| it.0));
+            if !written.any(|file| pattern.matches(&file.path.to_string_lossy())) {
+                self.batch
+                    .notes
+                    .push(format!("--metrics {given} matches no file that the job has written; check the path"));
+            }
+        }
+        for (file, why) in unread.iter().take(PASSED_OVER_MAX) {
+            self.batch.notes.push(format!(
+                "{} gives no metrics, because {}",
+                file.shown,
+                why.replace("FILE", &file.path.to_string_lossy())
+            ));
+        }
+        if unread.len() > PASSED_OVER_MAX {
+            self.batch.notes.push(format!("{} tables in all give no metrics", unread.len()));
+        }
     }
 
     /// Takes the messages for the log of the job.
@@ -156,13 +200,14 @@ impl LogImporter {
         let is_old = changed_unix_ms < places.since_unix_ms || (places.is_given)(&log.shown, changed_unix_ms);
         if is_old {
             // The job may append to a table, so its end is noted.
-            if log.format != LogFormat::Table || reason == ImportReason::End || !(places.is_restored)(&log.shown) {
+            if log.format != LogFormat::Table || reason.is_last() || !(places.is_restored)(&log.shown) {
                 self.versions.insert(log.shown.clone(), log.version);
                 return Ok(false);
             }
         }
         let opened = JobDirectory::open(&places.roots[log.root].1).and_then(|root| root.read(&log.path));
         let Ok(file) = opened else { return Ok(false) };
+        self.passed_over.remove(&log.shown);
         let is_log = match log.format {
             LogFormat::Hyperparameters => {
                 self.batch.add_hyperparameters("", &hyperparameters(&file));
@@ -171,13 +216,16 @@ impl LogImporter {
             }
             LogFormat::WandbRun => {
                 let is_connected = places.roots[log.root].1.join(log.path.with_file_name(CONNECTED_FILE)).exists();
-                if reason == ImportReason::End && !is_connected {
+                if reason.is_last() && !is_connected {
                     self.batch.notes.push(format!("the values of {} {NOT_CONNECTED}", log.shown));
                 }
                 true
             }
-            LogFormat::Table if !table::is_log(&file, log.name()) => false,
-            _ => self.follow(places, log, &file, (is_old, reason == ImportReason::End))?,
+            LogFormat::Table if let Err(why) = table::check(&file, log, reason) => {
+                self.passed_over.extend(why.filter(|_| !is_old).map(|why| (log.shown.clone(), why)));
+                false
+            }
+            _ => self.follow(places, log, &file, (is_old, reason))?,
         };
         self.versions.insert(log.shown.clone(), log.version);
         Ok(is_log && !is_old)
@@ -189,7 +237,7 @@ impl LogImporter {
         places: &LogPlaces<'_>,
         log: &LogFile,
         file: &File,
-        (is_old, has_ended): (bool, bool),
+        (is_old, reason): (bool, ImportReason),
     ) -> io::Result<bool> {
         let positions = self.positions.get_or_insert_with(|| read_positions(places.track));
         let Some(key) = key_of(log, file, positions) else { return Ok(true) };
@@ -204,9 +252,13 @@ impl LogImporter {
             let read = match log.format {
                 LogFormat::Events => {
                     let directories = &self.event_directories;
-                    events::EventFile { file, log, places, directories }.read(&mut next, &mut self.batch, has_ended)
+                    events::EventFile { file, log, places, directories }.read(
+                        &mut next,
+                        &mut self.batch,
+                        reason.is_last(),
+                    )
                 }
-                _ => table::read(file, log, &mut next, &mut self.batch, has_ended),
+                _ => table::read(file, log, &mut next, &mut self.batch, reason),
             };
             if read.is_err() || is_old {
                 self.batch.discard();

@@ -4,6 +4,8 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use proto::version::Pattern;
+
 /// Directories that contain many files and no logs.
 const SKIPPED: [&str; 5] = [".git", "__pycache__", "site-packages", "node_modules", "conda-meta"];
 /// A directory with this file is not searched.
@@ -38,6 +40,8 @@ pub(super) struct LogFile {
     /// The path for users.
     pub(super) shown: String,
     pub(super) version: LogVersion,
+    /// Whether `--metrics` names it.
+    pub(super) is_named: bool,
 }
 
 impl LogVersion {
@@ -69,7 +73,7 @@ impl LogFile {
 
 /// The files below `roots`, with the older ones of a format first. A job may replace a directory with a link during
 /// the search, so the files must be opened with care.
-pub(super) fn find(roots: &[(&str, PathBuf)]) -> Vec<LogFile> {
+pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern]) -> Vec<LogFile> {
     let mut files = Vec::new();
     for (root, (title, top)) in roots.iter().enumerate().filter(|(_, (_, top))| !top.is_symlink()) {
         let mut pending = vec![PathBuf::new()];
@@ -78,18 +82,20 @@ pub(super) fn find(roots: &[(&str, PathBuf)]) -> Vec<LogFile> {
             for entry in fs::read_dir(top.join(&below)).into_iter().flatten().flatten() {
                 let (Ok(kind), name) = (entry.file_type(), entry.file_name()) else { continue };
                 let text = name.to_string_lossy();
+                let is_named = named.iter().any(|pattern| pattern.matches(&below.join(&name).to_string_lossy()));
                 if text == EXCLUDING_FILE {
                     files.truncate(before.0);
                     pending.truncate(before.1);
                     break;
                 } else if kind.is_dir() && !SKIPPED.contains(&&*text) && below.as_os_str().len() < PATH_LEN_MAX {
                     pending.push(below.join(&name));
-                } else if let Some(format) = format_of(&text).filter(|_| kind.is_file())
+                } else if let Some(format) =
+                    format_of(&text).or(is_named.then_some(LogFormat::Table)).filter(|_| kind.is_file())
                     && let Ok(meta) = entry.metadata()
                 {
                     let path = below.join(&name);
                     let shown = Path::new(title).join(&path).to_string_lossy().into_owned();
-                    files.push(LogFile { format, root, path, shown, version: LogVersion::of(&meta) });
+                    files.push(LogFile { format, root, path, shown, version: LogVersion::of(&meta), is_named });
                 }
             }
         }
@@ -112,6 +118,6 @@ fn format_of(name: &str) -> Option<LogFormat> {
     } else if name == "hparams.yaml" {
         Some(LogFormat::Hyperparameters)
     } else {
-        TABLE_ENDINGS.contains(&ending).then_some(LogFormat::Table)
+        TABLE_ENDINGS.iter().any(|known| known.eq_ignore_ascii_case(ending)).then_some(LogFormat::Table)
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the CSV logs of Lightning and Keras. Each line is parsed alone, so damage costs only its own row.
+//! Reads CSV logs. Each line is parsed alone, so damage costs only its own row.
 //!
 //! Lightning writes its file again when it gets a new column, and Keras replaces its file in each `fit`. A hash of the
 //! rows that were read tells these cases apart.
@@ -11,8 +11,9 @@ use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::batch::LineBatch;
+use super::columns::{self, Columns, number};
 use super::search::LogFile;
-use super::{LogPosition, read_at, tail};
+use super::{ImportReason, LogPosition, read_at, tail};
 use crate::line::Logger;
 
 pub(super) const OF_LIGHTNING: &str = "metrics.csv";
@@ -20,8 +21,15 @@ pub(super) const OF_LIGHTNING: &str = "metrics.csv";
 const BLOCK: u64 = 1 << 20;
 /// A file is read up to the first longer line.
 const ROW_MAX: u64 = 4 << 20;
-/// A table of epochs is a log if the name of a column contains one of these.
-const METRIC_WORDS: [&str; 3] = ["loss", "acc", "val_"];
+/// The header begins within this many lines and bytes. What precedes it is a title.
+const TITLE_LINES_MAX: usize = 100;
+const TITLE_MAX: u64 = 16 << 10;
+/// A space stands for any number of them.
+const DELIMITERS: [u8; 5] = *b",;\t| ";
+const UNKNOWN_COLUMNS: &str =
+    "it has no header with a step and a usual metric; if it is a log, submit with --metrics FILE";
+const NO_ROWS: &str =
+    "it has no header with rows of numbers that fit it; write lines such as step,loss and 1,0.5 in UTF-8";
 
 /// What was read of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +46,7 @@ pub(super) struct TablePosition {
     last_step: Option<i64>,
     /// Whether the first two rows have the same step, as in a log with a row for each batch.
     repeats_steps: Option<bool>,
-    /// Whether a step was a fraction, such as the epoch 0.5. From then on, each row is one step.
+    /// Whether a step was a fraction, such as the epoch 0.5, or an index has not grown. From then on, each row is one step.
     has_fractions: bool,
 }
 
@@ -46,16 +54,42 @@ struct LogTable<'a> {
     lines: BufReader<&'a File>,
     /// The number of bytes in the complete lines that were read.
     offset: u64,
+    /// The bytes up to the end of the first header.
     header: Vec<u8>,
-    parser: Reader,
-    columns: Vec<String>,
+    delimiter: u8,
+    parser: Option<Reader>,
+    columns: Columns,
     columns_at: u64,
-    step_column: Option<usize>,
+    /// Whether the last line is complete without a line end.
+    is_complete: bool,
 }
 
-/// Whether the file is a log, as far as its first line tells.
-pub(super) fn is_log(file: &File, name: &str) -> bool {
-    LogTable::open(file, name).is_some()
+/// Fails if the start of the file is not that of a log. The error has a cause and a remedy if it may be meant as one.
+pub(super) fn check(file: &File, log: &LogFile, reason: ImportReason) -> Result<(), Option<&'static str>> {
+    let table = LogTable::open(file, log, reason);
+    let has_step = table.as_ref().is_some_and(|table| table.columns.step.is_some());
+    if table.is_some_and(|table| log.is_named || table.columns.is_of_log() || (has_step && log.name() == OF_LIGHTNING))
+    {
+        return Ok(());
+    } else if log.is_named {
+        return Err(Some(NO_ROWS));
+    }
+    let is_likely = || {
+        let start = String::from_utf8_lossy(&read_at(file, 0, 1 << 10).unwrap_or_default()).replace('\0', "");
+        start.contains(char::is_numeric) && columns::suggests_log(log.name(), start.lines().next().unwrap_or_default())
+    };
+    Err((has_step || (is_csv(log) && is_likely())).then_some(UNKNOWN_COLUMNS))
+}
+
+/// Other files are mostly prose, so only a column of steps makes them a table.
+fn is_csv(log: &LogFile) -> bool {
+    log.is_named
+        || log.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv") || it.eq_ignore_ascii_case("tsv"))
+}
+
+/// An empty line, a rule or a comment.
+fn is_filler(line: &[u8]) -> bool {
+    line.starts_with(b"#") || line.iter().all(|byte| b" \t\r\n,;|-=+:\"".contains(byte))
 }
 
 /// Reads some rows. Returns whether there are more. Fails if the file was replaced meanwhile.
@@ -64,18 +98,18 @@ pub(super) fn read(
     log: &LogFile,
     position: &mut LogPosition,
     batch: &mut LineBatch,
-    has_ended: bool,
+    reason: ImportReason,
 ) -> io::Result<bool> {
-    let mut table = LogTable::open(file, log.name()).ok_or(io::ErrorKind::InvalidData)?;
+    let mut table = LogTable::open(file, log, reason).ok_or(io::ErrorKind::InvalidData)?;
     if !table.seek(file, position)? {
         return Ok(false);
     }
     let (start, before) = (table.offset, tail(file, table.offset)?);
-    let unix_s = log.version.changed_unix_ms() as f64 / 1e3;
+
     let mut has_more = true;
     while has_more && table.offset < start + BLOCK {
         match table.next_row()? {
-            Some(cells) => table.add(&cells, position, (log.directory(), unix_s), batch),
+            Some(cells) => table.add(&cells, position, log, batch),
             None => has_more = false,
         }
     }
@@ -84,60 +118,105 @@ pub(super) fn read(
     }
     // A line without an end may have only the first digits of its last number.
     position.is_damaged |=
-        has_ended && !has_more && table.offset < log.version.len && position.table.last_step.is_some();
+        reason.is_last() && !has_more && table.offset < log.version.len && position.table.last_step.is_some();
     (position.offset, position.tail) = (table.offset, tail(file, table.offset)?);
     (position.table.header, position.table.columns_at) = (crc32_iscsi(&table.header), table.columns_at);
     Ok(has_more)
 }
 
-fn find_step(columns: &[String]) -> Option<usize> {
-    ["step", "epoch"].into_iter().find_map(|name| columns.iter().position(|column| column == name))
-}
-
-fn has_metric(columns: &[String]) -> bool {
-    columns.iter().any(|column| METRIC_WORDS.iter().any(|word| column.contains(word)))
-}
-
 impl<'a> LogTable<'a> {
-    fn open(mut file: &'a File, name: &str) -> Option<Self> {
-        let start = read_at(file, 0, 64).ok()?;
-        let start = String::from_utf8_lossy(&start);
-        let after_epoch = start.trim_start_matches(['\u{feff}', ' ', '"']).strip_prefix("epoch");
-        let delimiter = match after_epoch.and_then(|rest| rest.trim_start_matches('"').bytes().next()) {
-            Some(delimiter @ (b',' | b';' | b'\t' | b'|')) => delimiter,
-            _ if name == OF_LIGHTNING => b',',
-            _ => return None,
-        };
+    fn open(mut file: &'a File, log: &LogFile, reason: ImportReason) -> Option<Self> {
         file.rewind().ok()?;
-        let parser = ReaderBuilder::new().delimiter(delimiter).build();
-        let lines = BufReader::new(file);
-        let mut table = Self {
-            lines,
-            offset: 0,
-            header: Vec::new(),
-            parser,
-            columns: Vec::new(),
-            columns_at: 0,
-            step_column: None,
-        };
-        table.header = table.next_line().ok()??;
-        let columns = table.cells(&table.header.clone());
-        table.set_columns(columns, 0);
-        (table.step_column.is_some() && (has_metric(&table.columns) || name == OF_LIGHTNING)).then_some(table)
+        let (header, parser, columns) = Default::default();
+        let (lines, is_complete) = (BufReader::new(file), reason == ImportReason::Success);
+        let mut table = Self { lines, offset: 0, header, delimiter: b',', parser, columns, columns_at: 0, is_complete };
+        let mut start = Vec::new();
+        while start.len() < TITLE_LINES_MAX
+            && (table.offset < TITLE_MAX || start.len() < 2)
+            && let Some(line) = table.next_line().ok()?
+        {
+            start.push(line);
+        }
+        let at =
+            table.find_header(&start, true).or_else(|| is_csv(log).then(|| table.find_header(&start, false))?)?;
+        table.header = start[..=at].concat();
+        table.offset = table.lines.seek(SeekFrom::Start(table.header.len() as u64)).ok()?;
+        table.columns_at = table.offset - start[at].len() as u64;
+        Some(table)
     }
 
-    fn set_columns(&mut self, columns: Vec<String>, offset: u64) {
-        self.step_column = find_step(&columns);
-        (self.columns, self.columns_at) = (columns, offset);
+    /// Chooses the delimiter and the columns, and returns the number of their line. A title can have the same words as
+    /// a header, but no row fits it.
+    fn find_header(&mut self, lines: &[Vec<u8>], needs_step: bool) -> Option<usize> {
+        for (at, line) in
+            lines.iter().enumerate().filter(|(_, line)| line.iter().any(u8::is_ascii_alphabetic) && !line.contains(&0))
+        {
+            if needs_step && !columns::may_name_step(line) {
+                continue;
+            }
+            let mut delimiters: Vec<u8> =
+                DELIMITERS.into_iter().filter(|it| line.contains(it) || (at == 0 && *it == b' ')).collect();
+            delimiters.sort_by_key(|it| (*it == b' ', std::cmp::Reverse(line.split(|byte| byte == it).count())));
+            let Some(&delimiter) = delimiters.first() else { continue };
+            self.set_delimiter(delimiter);
+            self.columns = Columns::new(self.cells(line));
+            let names = &self.columns.names;
+            let after_step = names.iter().skip(self.columns.step.map_or(0, |step| step + 1));
+            let has_values = after_step
+                .take(if needs_step && delimiter != b' ' { 1 } else { usize::MAX })
+                .any(|name| number(name, delimiter).is_some());
+            if has_values || (needs_step && (self.columns.step.is_none() || names.len() < 2)) {
+                continue;
+            }
+            // Units or a damaged row may follow a clear header.
+            let tries = if needs_step && delimiter != b' ' { usize::MAX } else { 1 };
+            for row in lines[at + 1..].iter().filter(|line| !is_filler(line)).take(tries) {
+                let cells = self.cells(row);
+                if self.is_header(&cells) {
+                    break;
+                } else if self.is_row(&cells) {
+                    return Some(at);
+                }
+            }
+        }
+        None
     }
 
+    fn set_delimiter(&mut self, delimiter: u8) {
+        // Building a parser takes far longer than reading a line.
+        if std::mem::replace(&mut self.delimiter, delimiter) != delimiter {
+            self.parser = None;
+        }
+    }
+
+    /// The step may be written as `3/10`.
     fn step(&self, cells: &[String]) -> Option<f64> {
-        cells.get(self.step_column?)?.parse::<f64>().ok().filter(|step| step.is_finite())
+        let cell = cells.get(self.columns.step.or(self.columns.has_index.then_some(0))?)?;
+        number(cell.split('/').next()?, self.delimiter).filter(|step| step.is_finite())
+    }
+
+    /// The last cells may be missing, unless spaces hide which ones are.
+    fn is_row(&self, cells: &[String]) -> bool {
+        let width = self.columns.names.len();
+        let is_numbered = self.columns.step.is_some() || self.columns.has_index;
+        cells.iter().skip(width).all(String::is_empty)
+            && cells.len() >= if self.delimiter == b' ' || !is_numbered { width } else { 2 }
+            && if is_numbered { self.step(cells).is_some() } else { self.has_number(cells) }
+    }
+
+    fn has_number(&self, cells: &[String]) -> bool {
+        cells.iter().any(|cell| number(cell, self.delimiter).is_some())
     }
 
     fn is_header(&self, cells: &[String]) -> bool {
-        let has_only_names = || cells.len() == self.columns.len() && cells.iter().all(|it| it.parse::<f64>().is_err());
-        self.step(cells).is_none() && (find_step(cells).is_some() || (has_only_names() && has_metric(cells)))
+        if self.has_number(cells) {
+            return false;
+        }
+        let (new, is_as_wide) = (Columns::new(cells.to_vec()), cells.len() == self.columns.names.len());
+        match self.delimiter {
+            b' ' => new.step.is_some() && new.has_metric() && is_as_wide,
+            _ => (new.step.is_some() && cells.len() > 1) || (is_as_wide && new.has_metric()),
+        }
     }
 
     /// Goes to the first row that was not read yet. Returns false if the file is being written again, and lacks rows.
@@ -145,11 +224,12 @@ impl<'a> LogTable<'a> {
         let (known, mut found) = (position.table.clone(), TablePosition::default());
         let is_same = known.header == crc32_iscsi(&self.header)
             && tail(file, position.offset).is_ok_and(|tail| tail == position.tail);
-        let (mut offset, mut columns_at) = if is_same { (position.offset, known.columns_at) } else { (self.offset, 0) };
+        let (mut offset, mut columns_at) =
+            if is_same { (position.offset, known.columns_at) } else { (self.offset, self.columns_at) };
         if !is_same && known.rows > 0 {
             while found.rows < known.rows && (found.rows == 0 || found.first_row == known.first_row) {
                 let Some(cells) = self.next_row()? else { return Ok(false) };
-                found.count(&self.columns, &cells);
+                found.count(&self.columns.names, &cells);
             }
             if (found.rows, found.all_rows) == (known.rows, known.all_rows) {
                 (offset, columns_at) = (self.offset, self.columns_at);
@@ -160,8 +240,7 @@ impl<'a> LogTable<'a> {
         if columns_at != self.columns_at {
             self.lines.seek(SeekFrom::Start(columns_at))?;
             let line = self.next_line()?.ok_or(io::ErrorKind::InvalidData)?;
-            let columns = self.cells(&line);
-            self.set_columns(columns, columns_at);
+            (self.columns, self.columns_at) = (Columns::new(self.cells(&line)), columns_at);
         }
         self.offset = self.lines.seek(SeekFrom::Start(offset))?;
         Ok(true)
@@ -170,7 +249,8 @@ impl<'a> LogTable<'a> {
     fn next_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
         self.lines.by_ref().take(ROW_MAX).read_until(b'\n', &mut line)?;
-        if line.last() != Some(&b'\n') {
+        let is_last = self.is_complete && (line.len() as u64) < ROW_MAX;
+        if !line.last().is_some_and(|last| *last == b'\n' || (is_last && *last != b'.')) {
             return Ok(None);
         }
         self.offset += line.len() as u64;
@@ -182,8 +262,8 @@ impl<'a> LogTable<'a> {
         while let Some(line) = self.next_line()? {
             let cells = self.cells(&line);
             if self.is_header(&cells) {
-                self.set_columns(cells, self.offset - line.len() as u64);
-            } else if !line.trim_ascii().is_empty() {
+                (self.columns, self.columns_at) = (Columns::new(cells), self.offset - line.len() as u64);
+            } else if !is_filler(&line) {
                 return Ok(Some(cells));
             }
         }
@@ -192,9 +272,18 @@ impl<'a> LogTable<'a> {
 
     /// Empty if the line is no complete row.
     fn cells(&mut self, line: &[u8]) -> Vec<String> {
+        if self.delimiter == b' ' {
+            return String::from_utf8_lossy(line)
+                .trim_start_matches(['\u{feff}', '#'])
+                .split_whitespace()
+                .map(|cell| cell.trim_matches('"').to_owned())
+                .collect();
+        }
+        let line = &[line, b"\n"].concat();
         let (mut text, mut ends) = (vec![0; line.len()], vec![0; line.len() + 1]);
-        self.parser.reset();
-        let (ReadRecordResult::Record, _, _, count) = self.parser.read_record(line, &mut text, &mut ends) else {
+        let parser = self.parser.get_or_insert_with(|| ReaderBuilder::new().delimiter(self.delimiter).build());
+        parser.reset();
+        let (ReadRecordResult::Record, _, _, count) = parser.read_record(line, &mut text, &mut ends) else {
             return Vec::new();
         };
         let starts = std::iter::once(0).chain(ends.iter().copied());
@@ -204,36 +293,44 @@ impl<'a> LogTable<'a> {
             .collect()
     }
 
-    fn add(
-        &self,
-        cells: &[String],
-        position: &mut LogPosition,
-        (directory, unix_s): (&str, f64),
-        batch: &mut LineBatch,
-    ) {
-        position.table.count(&self.columns, cells);
-        // Keras writes NA for a missing value, and lists in brackets.
-        let is_value = |cell: &String| {
-            ["", "NA"].contains(&cell.as_str()) || cell.starts_with(['"', '[']) || cell.parse::<f64>().is_ok()
-        };
-        let is_valid = cells.len() == self.columns.len() && cells.iter().all(is_value);
-        let Some((step, step_column)) = self.step(cells).zip(self.step_column).filter(|_| is_valid) else {
-            // A table that has had no valid row is not a log. One with a column of texts may mix different curves.
-            position.is_damaged |= position.table.last_step.is_some();
+    fn add(&self, cells: &[String], position: &mut LogPosition, log: &LogFile, batch: &mut LineBatch) {
+        let (columns, table) = (&self.columns, &mut position.table);
+        table.count(&columns.names, cells);
+        if !self.is_row(cells) {
+            position.is_damaged |= table.last_step.is_some() || self.has_number(cells);
             return;
-        };
-        position.table.has_fractions |= step.fract() != 0.0;
-        let has_fractions = position.table.has_fractions;
-        let step =
-            if has_fractions { position.table.last_step.map_or(0, |last| last.saturating_add(1)) } else { step as i64 };
-        if position.table.goes_back_to(step) && self.columns[step_column] == "epoch" {
+        }
+        let (given, last) = (self.step(cells), table.last_step);
+        table.has_fractions |=
+            given.is_none_or(|step| step.fract() != 0.0 || (columns.step.is_none() && Some(step as i64) <= last));
+        let next = last.map_or(0, |last| last.saturating_add(1));
+        let step = given.filter(|_| !table.has_fractions).map_or(next, |step| step as i64);
+        let phase = cells.iter().find(|cell| columns::is_phase(cell));
+        let (is_repeated, has_own_curve) = (last == Some(step), phase.is_some() || columns.pair.is_some());
+        if table.goes_back_to(step) && columns.counts_epochs && !has_own_curve {
             position.source += 1;
         }
-        for (at, (column, cell)) in self.columns.iter().zip(cells).enumerate() {
-            let is_metric = (at != step_column || has_fractions) && !column.is_empty();
-            if let Some(value) = cell.parse().ok().filter(|_| is_metric) {
-                batch.add_point((position.source, Logger::Csv, directory), column, value, step, unix_s);
+        let mut doubt = (is_repeated && !has_own_curve && cells.iter().any(|cell| columns::is_word(cell))).then(|| {
+            format!("several rows have the step {step}, and share their curves; give each curve its own column")
+        });
+        let (source, unix_s) =
+            ((position.source, Logger::Csv, log.directory()), log.version.changed_unix_ms() as f64 / 1e3);
+        for (at, (column, cell)) in columns.names.iter().zip(cells).enumerate().skip(columns.has_index.into()) {
+            let name = columns.pair.filter(|pair| pair.1 == at).and_then(|pair| cells.get(pair.0)).unwrap_or(column);
+            match (number(cell, self.delimiter), phase) {
+                _ if name.is_empty() || (columns.step == Some(at) && !table.has_fractions) => {}
+                (Some(value), Some(phase)) => batch.add_point(source, &format!("{phase}/{name}"), value, step, unix_s),
+                (Some(value), None) => batch.add_point(source, name, value, step, unix_s),
+                _ if columns::is_unclear(cell) => {
+                    doubt.get_or_insert_with(|| {
+                        format!("cells such as {cell:.40} in the column {name:.40} are skipped; write plain numbers")
+                    });
+                }
+                _ => {}
             }
+        }
+        if let Some(doubt) = doubt.filter(|_| batch.doubted.insert(position.source)) {
+            batch.notes.push(format!("{}: {doubt}", log.shown));
         }
     }
 }

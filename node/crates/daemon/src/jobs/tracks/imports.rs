@@ -11,6 +11,7 @@ use blobs::{BlobError, PackError};
 use exec::protocol::LOG_MODE;
 use metrics::{ImportReason, LogImporter, LogPlaces};
 use proto::core_io::Run;
+use proto::job::Ending;
 use proto::sweep::trial::is_trial;
 use proto::workspace::WorkspaceOrigin;
 use proto::{AttemptId, JobRole};
@@ -98,8 +99,9 @@ fn while_running(jobs: &Jobs, run: &Run, reason: ImportReason) {
 ///
 /// # Errors
 /// The disk is full. A later call can succeed.
-pub(crate) fn at_end(jobs: &Jobs, run: &Run, started_unix_ms: u64) -> Result<(), PackError> {
-    match import(jobs, run, started_unix_ms, ImportReason::End) {
+pub(crate) fn at_end(jobs: &Jobs, run: &Run, started_unix_ms: u64, ending: &Ending) -> Result<(), PackError> {
+    let reason = if *ending == (Ending::Exited { code: 0 }) { ImportReason::Success } else { ImportReason::End };
+    match import(jobs, run, started_unix_ms, reason) {
         Err(source) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
             return Err(
                 BlobError::Io { verb: "write", path: track_path(&jobs.context.home, run.attempt), source }.into()
@@ -141,6 +143,7 @@ fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) ->
         track_mode: LOG_MODE,
         artifacts: &artifacts_dir(home, run.attempt),
         roots: &roots,
+        named: &run.spec.options.metrics.clone().unwrap_or_default(),
         since_unix_ms: known_unix_ms
             .saturating_sub(FILE_CLOCK_LAG_MS)
             .max(started_unix_ms.saturating_sub(START_DELAY_MAX_MS)),
@@ -148,7 +151,7 @@ fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) ->
         is_restored: &is_restored,
     };
     let result = imports.importer.import(&places, reason);
-    imports.has_ended = reason == ImportReason::End && result.is_ok();
+    imports.has_ended = reason.is_last() && result.is_ok();
     imports.importer.take_notes().iter().for_each(|note| note_in_log(jobs, run, note));
     result
 }

@@ -1,0 +1,124 @@
+//! What the names and the cells of a table mean: which column has the step, whether the table is a log, and which
+//! number a cell holds.
+
+/// Names of the column with the step, without capitals and punctuation. The first one that a table has is used.
+const STEPS: &str = "step epoch globalstep steps epochs trainstep iteration iterations iter itr totaltimesteps \
+    timesteps timestep update updates episode round generation batch";
+/// What pandas calls its index.
+const INDEXES: [&str; 3] = ["", "unnamed0", "index"];
+/// Parts of the names of metrics, and whole words in them.
+const METRIC_PARTS: &str = "loss acc val_ reward perplexity precision recall";
+const METRIC_WORDS: &str = "train val valid validation test eval lr auc auroc f1 r2 mse mae rmse nll elbo err error \
+    score ppl bleu wer dice iou miou map psnr ssim fid top1 top5 return fitness metric";
+/// A cell with one of these says to which curve its row belongs.
+const PHASES: &str = "train training val valid validation dev eval evaluation test testing";
+
+/// The header of a table.
+#[derive(Default)]
+pub(super) struct Columns {
+    pub(super) names: Vec<String>,
+    pub(super) step: Option<usize>,
+    pub(super) counts_epochs: bool,
+    /// Whether the first column only numbers the rows.
+    pub(super) has_index: bool,
+    /// In a table with one value in each row: the columns of the metric's name and of its value.
+    pub(super) pair: Option<(usize, usize)>,
+}
+
+impl Columns {
+    pub(super) fn new(mut names: Vec<String>) -> Self {
+        // NumPy writes the header as a comment.
+        names.iter_mut().take(1).for_each(|name| *name = name.trim_start_matches(['#', ' ']).to_owned());
+        while names.pop_if(|name| name.is_empty()).is_some() {}
+        let plain: Vec<String> = names.iter().map(|name| plain(name)).collect();
+        let find = |list: &str| list.split(' ').find_map(|wanted| plain.iter().position(|name| name == wanted));
+        let step = find(STEPS);
+        Self {
+            step,
+            counts_epochs: step.is_some_and(|at| plain[at].starts_with("epoch")),
+            has_index: plain.first().is_some_and(|name| INDEXES.contains(&name.as_str())),
+            pair: find("metric tag key name").zip(find("value")),
+            names,
+        }
+    }
+
+    pub(super) fn has_metric(&self) -> bool {
+        self.names.iter().any(|name| is_metric(name))
+    }
+
+    /// Without a step, any column but a metric may mean that the rows are samples or models.
+    pub(super) fn is_of_log(&self) -> bool {
+        let mut values = self.names.iter().skip(self.has_index.into());
+        match self.step {
+            Some(_) => self.has_metric(),
+            None => {
+                self.names.iter().any(|name| plain(name).contains("loss"))
+                    && values.all(|name| is_metric(name) || has("learningrate time", &plain(name)))
+            }
+        }
+    }
+}
+
+fn has(list: &str, word: &str) -> bool {
+    list.split(' ').any(|known| known.eq_ignore_ascii_case(word))
+}
+
+/// `trainer/Global Step` becomes `globalstep`, but `loss/step` is no step.
+fn plain(name: &str) -> String {
+    let rest = name.split_once('/').filter(|(group, _)| has("train trainer time", group)).map_or(name, |it| it.1);
+    rest.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_alphanumeric())
+}
+
+fn is_metric(name: &str) -> bool {
+    let name = name.to_lowercase().replace("acce", "").replace("acco", "");
+    METRIC_PARTS.split(' ').any(|part| name.contains(part)) || words(&name).any(|word| has(METRIC_WORDS, word))
+}
+
+/// Whether somebody may expect curves of a table with this name and this first line.
+pub(super) fn suggests_log(file: &str, line: &str) -> bool {
+    let file = file.to_lowercase();
+    "log hist metric result progress curve stat score loss monitor".split(' ').any(|part| file.contains(part))
+        || is_metric(line)
+        || words(line).any(|word| has(STEPS, word) || has("t time", word))
+}
+
+/// A quick test that spares most lines of prose the parser.
+pub(super) fn may_name_step(line: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(line).to_ascii_lowercase();
+    STEPS.split(' ').any(|name| line.contains(name))
+}
+
+pub(super) fn is_phase(cell: &str) -> bool {
+    has(PHASES, cell)
+}
+
+/// Also reads `85%`, `tensor(0.5, device='cpu')` and `0,5`. It does not guess what `1,234` means.
+pub(super) fn number(cell: &str, delimiter: u8) -> Option<f64> {
+    cell.parse().ok().or_else(|| {
+        let call =
+            cell.split_once('(').filter(|(name, _)| has("tensor tf.tensor array", name) || name.starts_with("np."));
+        let text = call.and_then(|(_, rest)| rest.split([',', ')']).next()).unwrap_or(cell);
+        let text = text.trim_end_matches(['%', ' ']).replace('\u{2212}', "-");
+        let may_be_thousands = text
+            .split_once(',')
+            .is_some_and(|(whole, rest)| rest.len() == 3 && !whole.trim_start_matches('-').starts_with('0'));
+        text.replace(',', ".").parse().ok().filter(|_| delimiter == b';' || !may_be_thousands)
+    })
+}
+
+/// Whether a cell that is no number may be meant as one. Times and dates are not.
+pub(super) fn is_unclear(cell: &str) -> bool {
+    cell.trim_start_matches(|letter: char| !letter.is_alphanumeric() && !"[{\"".contains(letter))
+        .starts_with(char::is_numeric)
+        && !cell.contains(':')
+        && cell.matches(['-', '/']).count() < 2
+}
+
+/// Whether a cell is a word, and not a flag or a missing value.
+pub(super) fn is_word(cell: &str) -> bool {
+    cell.starts_with(char::is_alphabetic) && number(cell, b',').is_none() && !has("na n/a none null true false", cell)
+}
