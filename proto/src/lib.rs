@@ -42,8 +42,8 @@ use effects::outbox;
 pub use history::{cache_entry, collection, document, entry, erasure, event, log, project, record, snapshot};
 use history::{congestion, pace, sweep_record, vector_digests};
 pub use model::{
-    blob, capacity, codec, feature, fields, gpus, id, job, job_options, members, ranking, role, round, sharing, size,
-    statistic, stored_spec, time, track,
+    batch, blob, capacity, codec, feature, fields, gpus, id, job, job_options, members, ranking, role, round, sharing,
+    size, statistic, stored_spec, time, track,
 };
 use model::{indices, input, temporary_labels};
 use scheduling::{advert, assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};

@@ -24,6 +24,37 @@ srun sh -c 'exit $SLURM_PROCID' 2> /dev/null || echo code $?
 
 
 class Scripts(BatchCase):
+    def test_a_script_of_another_cluster_runs_with_notes(self):
+        self.start("a")
+        self.write("lib.sh", "declare kept=$1; shift; source /opt/none/bin/activate")
+        self.write("own/bin/activate", "own=active")
+        script = """set -eu; set -- one two; before=$(type -P python3)
+            source ~/.bashrc; source "$(conda info --base)/etc/profile.d/conda.sh"; eval "$(conda shell.bash hook)"
+            conda activate none; source activate none; micromamba activate none; . .venv/bin/activate; deactivate
+            source lib.sh; source own/bin/activate; test "$(type -P python3)" = "$before"
+            srun bash -ec 'source venv/bin/activate; echo task'; srun conda run -n none echo $kept $1 $own
+            source missing.sh 2> /dev/null || echo failed"""
+        job = self.sbatch("-p gpu -C 'a100|h100' -w far -x old[1-2] --reservation=lab --gres=scratch:9 -o logs/%x.out", script)
+        self.assertEqual(self.completed(job), ["task", "one two active", "failed"])
+        self.assertRegex(self.ok("logs", job), "(?s)no node far.*no node old1.*constraint gpu.*no environment .venv")
+        self.assertIn("one two active\n", (self.get(job) / "logs/job.sh.out").read_text())
+
+    def test_a_job_gets_all_of_a_node_that_is_not_excluded(self):
+        self.start("a")
+        for name, cpus in ("b", "2"), ("c", "3"):
+            self.lab.start(name, "--cpus", cpus, "--gpus", "0")
+        self.lab.meet()
+        script = "echo on $FNODE_NODE $SLURM_CPUS_ON_NODE $OMP_NUM_THREADS; gate go"
+        jobs = []
+        for headers in "--exclusive -x a", "--exclusive -x a", "--mem=0":
+            jobs.append(self.sbatch(headers, script))
+            self.printed(jobs[-1], "on ")
+        waiting = [self.sbatch(headers, "true") for headers in ("-x a", "--mem=100M", "-d singleton")]
+        self.completed(self.sbatch("-n1", "true"))
+        self.assertEqual([self.job(job)["state"] for job in waiting], ["queued"] * 3)
+        self.open_gate("go")
+        self.assertEqual(sorted(line for job in jobs + waiting for line in self.completed(job)), ["on a 1 1", "on b 2 2", "on c 3 3"])
+
     def test_a_script_from_windows_runs_once_and_its_tasks_on_all_nodes(self):
         self.start("a", "b")
         (self.project / "job.sh").write_bytes(TWO_NODES.replace("\n", "\r\n").encode("utf-8-sig"))
@@ -31,7 +62,7 @@ class Scripts(BatchCase):
         self.assertEqual(options, "--nodes=2 --cpus=2 --timeout=10m --env=GREETING=hello\n")
         job = json.loads(self.ok("--json", "submit", "--sbatch", "job.sh", "--fast"))["id"]
         tasks = [f"task {rank} {rank // 2} {rank % 2} hello" for rank in range(4)]
-        self.assertEqual(self.completed(job), ["script --fast none 4 127.0.0.1 127.0.0.2", *tasks, "0: input", "code 3"])
+        self.assertEqual(self.completed(job), ["script --fast 0 4 127.0.0.1 127.0.0.2", *tasks, "0: input", "code 3"])
         self.assertEqual(self.curve(job, "loss"), [(1, 0)])
         self.assertEqual((self.get(job) / "second").read_text(), "127.0.0.2\n")
         self.assertEqual(len(self.lab.json("a", "jobs")["jobs"]), 1)
@@ -39,6 +70,14 @@ class Scripts(BatchCase):
 
 @tiers.slow
 class Details(BatchCase):
+    def test_an_activation_leads_to_the_environment_that_the_node_has_built(self):
+        self.start("a")
+        self.write("requirements.txt", "pip\n")
+        check = "python -c 'import os, sys; print(os.path.samefile(sys.prefix, sys.argv[1]), sys.prefix != sys.base_prefix)'"
+        self.write("job.sh", f"#!/bin/sh\nset -eu\nPATH=/usr/bin:/bin\nconda activate none\nsrun {check} $CONDA_PREFIX\n")
+        job = json.loads(self.ok("--json", "submit", "--sbatch", "job.sh"))["id"]
+        self.assertEqual(self.completed(job)[-1], "True True")
+
     def test_the_python_package_submits_a_script_with_arguments(self):
         self.start("a")
         logs = "import foundations, os; foundations.log_metric('loss', int(os.environ['SLURM_PROCID']), step=1)"
@@ -65,13 +104,13 @@ class Details(BatchCase):
         self.start("a", "b")
         script = """for i in 1 2 3; do srun -n1 bash -c 'echo on $SLURMD_NODENAME; gate go' & done; wait
             srun -K sh -c '[ $SLURM_PROCID = 1 ] && exit 7; sleep 1000'; echo code $?
-            srun -N3 -n3 true; srun --pty true; srun nothing; echo code $?; srun seq 300000 | wc -l"""
+            srun -N3 -n3 true; srun --multi-prog true; srun nothing; echo code $?; srun seq 300000 | wc -l"""
         job = self.sbatch("-N 2-4", script)
         self.printed(job, "waiting for the CPUs")
         self.assertEqual(sorted(self.lines(job)[:2]), ["on 127.0.0.1", "on 127.0.0.2"])
         self.open_gate("go")
         log = "\n".join(self.completed(job))
-        self.assertRegex(log, "(?s)code 7.*do not fit.*cannot honour --pty.*cannot run nothing.*code 127\n600000")
+        self.assertRegex(log, "(?s)code 7.*do not fit.*cannot honour --multi-prog.*cannot run nothing.*code 2\n600000")
 
     def test_a_step_fails_if_its_output_cannot_be_written(self):
         self.start("a")

@@ -30,6 +30,46 @@ done
 echo = $(echo hi | srun -l cat | sort)
 srun sh -c 'exit $SLURM_PROCID'; echo = $?
 """
+# Each script begins with this. `note NAME` writes the variables of the script or of a task to a file.
+PRELUDE = """note() { env | grep ^SLURM > "$1-$SLURM_PROCID.env"; }; export -f note
+note script; srun bash -c 'note task' < /dev/null 2> /dev/null
+"""
+IDIOMS = {
+    "-J plain": "set -e; echo $# $1 > arguments; false; touch never",
+    "-c2 --mem=100M -A lab -p all -o %x.out -e %x.err": "echo out; echo err >&2; srun echo task; exit 3",
+    "-N2 --ntasks-per-node=2 --mem-per-cpu=100M": """srun -o part-%2t-%n-%s.txt sh -c 'echo $SLURM_LOCALID; echo err >&2'
+        srun -l -o all.txt echo hello; sort -o all.txt all.txt; srun -N1 -n1 -c2 bash -c 'note one'
+        srun sh -c 'exit $SLURM_PROCID'""",
+    "-N1 -n3": "for i in 1 2 3; do srun --exclusive -n1 sh -c \"echo $i > step$i\" & done; wait; srun nothing",
+    "-N2 -n3 -m cyclic": "scontrol show hostnames $SLURM_JOB_NODELIST | wc -l > hosts; srun -n1 -N1 sh -c 'kill -9 $$'",
+    "-a 7 -o task_%3a.log --open-mode=append": "sed -n ${SLURM_ARRAY_TASK_COUNT}p README; echo err >&2",
+    "--exclusive --mem=0 -x s0": "echo ${FNODE_NODE-$SLURMD_NODENAME} > node; srun -n4 bash -c 'note four'",
+    "-N2 --exclusive -c2": "cd $SLURM_SUBMIT_DIR; mkdir out; srun -D out sh -c 'echo $SLURM_NODEID > $SLURM_PROCID'",
+    "-N1 -n6 -O -i README --export=ALL,WORD=given": "cat > input; srun --export=ALL,MORE=too sh -c 'echo $WORD $MORE' > words",
+    "-w s1 -d singleton --ntasks-per-core=1": """trap 'echo $? > trapped' EXIT; set -euo pipefail
+        python3 -m venv --without-pip env; source env/bin/activate; srun python -c 'import sys; print(sys.prefix[-4:])' > prefix
+        deactivate; rm -r env; cp /bin/true beside; srun beside; rm beside; source missing.sh""",
+}
+
+
+def documented(row):
+    """Matches the variables in a row of the manual's table of differences."""
+    page = (Path(__file__).resolve().parents[3] / "docs/slurm.md").read_text()
+    names = re.findall("`(.+?)`", re.search(rf"(?m)^\| {row} \|(.*)", page)[1])
+    return re.compile(f"(SLURM_)?({'|'.join(names).replace('*', '.*')})").fullmatch
+
+
+def results(directory, left_out):
+    """The content of each file that a script has written, and each variable that it has noted."""
+    found, differs = {}, documented("other values")
+    for path in directory.rglob("*"):
+        name = str(path.relative_to(directory))
+        if path.suffix == ".env":
+            pairs = (line.split("=", 1) for line in path.read_text().splitlines())
+            found.update({f"{name} {key}": bool(differs(key)) or value for key, value in pairs if not left_out(key)})
+        elif path.is_file() and not re.fullmatch(r"README|job.sh|slurm-\d+.out", name):
+            found[name] = path.read_text()
+    return found
 
 
 def of_slurm(shown):
@@ -69,6 +109,25 @@ def of_fnode(request):
 
 @unittest.skipUnless(slurm.is_available(), "it needs root and Slurm")
 class Comparison(BatchCase):
+    maxDiff = None
+
+    def test_variables_files_and_exit_codes_agree(self):
+        self.start("a", "s0", "s1")
+        self.ok("node", "drain", "a")
+        missing, added = documented("only in Slurm"), documented("only here")
+        with slurm.start(self.lab.base / "slurm", cpus=4) as real:
+            for number, (headers, script) in enumerate(IDIOMS.items()):
+                with self.subTest(headers):
+                    self.write("job.sh", f"#!/bin/bash\n#SBATCH {headers}\n{PRELUDE}{script}\n")
+                    there = shutil.copytree(self.project, real.directory / str(number))
+                    job = json.loads(self.ok("--json", "submit", "--sbatch", "job.sh", "a b"))["id"] + "/7" * ("-a 7" in headers)
+                    code = real.run("sbatch", "--wait", "job.sh", "a b", cwd=there).returncode
+                    self.assertEqual(self.fnode("job", "wait", "--propagate", job).returncode, code, self.ok("logs", job))
+                    ours, theirs = (results(it, lambda key: missing(key) or added(key)) for it in (self.get(job), there))
+                    self.assertIn("task-0.env SLURM_STEP_ID", theirs)
+                    pairs = {key: (ours.get(key), theirs.get(key)) for key in {*ours, *theirs}}
+                    self.assertEqual({key: pair for key, pair in pairs.items() if pair[0] != pair[1]}, {})
+
     def test_headers_and_steps_mean_the_same(self):
         self.start("a", "b")
         with slurm.start(self.lab.base / "slurm", cpus=8, memory_mb=16000, gpus=4) as real:

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::feature::Feature;
 use crate::job::GroupSpec;
 use crate::size::ByteSize;
 
@@ -185,21 +186,29 @@ impl UnmetRequirement {
 }
 
 impl Capacity {
+    /// The CPUs and the memory that a job takes on this node.
+    fn taken_by(&self, requirement: &Requirement) -> (u32, ByteSize) {
+        let cpu_milli = if Feature::AllCpus.is_required(requirement) { self.cpu_milli } else { 0 };
+        let memory = if Feature::AllMemory.is_required(requirement) { self.memory } else { ByteSize(0) };
+        (cpu_milli.max(requirement.cpu_milli), memory.max(requirement.memory))
+    }
+
     /// The requirements that this node does not meet when `used` is reserved. Empty if the job fits now. The caller
     /// must check the names of nodes and whether the node is alive.
     #[must_use]
     pub fn lacks(&self, requirement: &Requirement, used: &Reservation) -> Vec<UnmetRequirement> {
         let mut lacks = Vec::new();
+        let (cpu_milli, memory) = self.taken_by(requirement);
         let cpu_free = self.cpu_milli.saturating_sub(used.cpu_milli);
-        if self.cpu_milli < requirement.cpu_milli {
+        if self.cpu_milli < cpu_milli {
             lacks.push(UnmetRequirement::Cpu { total: self.cpu_milli });
-        } else if cpu_free < requirement.cpu_milli {
+        } else if cpu_free < cpu_milli {
             lacks.push(UnmetRequirement::CpuBusy { free: cpu_free });
         }
         let memory_free = ByteSize(self.memory.0.saturating_sub(used.memory.0));
-        if self.memory < requirement.memory {
+        if self.memory < memory {
             lacks.push(UnmetRequirement::Memory { total: self.memory });
-        } else if memory_free < requirement.memory {
+        } else if memory_free < memory {
             lacks.push(UnmetRequirement::MemoryBusy { free: memory_free });
         }
         lacks.extend(self.lacks_gpu(requirement, used));
@@ -247,11 +256,8 @@ impl Capacity {
             return None;
         }
         let gpus = self.best_gpus(requirement, used).into_iter();
-        Some(Reservation {
-            cpu_milli: requirement.cpu_milli,
-            memory: requirement.memory,
-            gpus: gpus.map(|gpu| used.entry_for(gpu, requirement)).collect(),
-        })
+        let (cpu_milli, memory) = self.taken_by(requirement);
+        Some(Reservation { cpu_milli, memory, gpus: gpus.map(|gpu| used.entry_for(gpu, requirement)).collect() })
     }
 
     /// Whether `job` fits now, and takes nothing of which `waiting` then has too little. Any number of such jobs cannot
@@ -311,6 +317,25 @@ mod tests {
             gpus: vec![gpu("slow", 10, 80), gpu("fast", 20, 80), gpu("used by another process", 30, 5)],
             labels: BTreeMap::from([("rack".to_owned(), "b".to_owned())]),
             ..Capacity::default()
+        }
+    }
+
+    #[test]
+    fn a_job_for_a_whole_node_runs_alone() {
+        let node = Capacity {
+            cpu_milli: 8_000,
+            memory: ByteSize(64),
+            labels: Feature::labels().collect(),
+            ..Capacity::default()
+        };
+        let (small, idle) = (Requirement { memory: ByteSize(1), ..Requirement::default() }, Reservation::default());
+        for feature in [Feature::AllCpus, Feature::AllMemory] {
+            let mut whole = Requirement::default();
+            feature.require(&mut whole, true);
+            for (first, second) in [(&whole, &small), (&small, &whole), (&whole, &whole)] {
+                let used = node.reserve(first, &idle).unwrap();
+                assert!(!node.fits(second, &used) && node.lacks(second, &used)[0].is_passing());
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! The data types that all features share: ids, jobs, resources, files and times.
 
+pub mod batch;
 pub mod blob;
 pub mod capacity;
 pub mod codec;

@@ -40,6 +40,9 @@ pub struct Choices {
     /// In a rerun: the content id of the runtime information whose versions of packages it wants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_run: Option<String>,
+    /// What the headers of a batch script ask for and the job does not get.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 impl Choices {

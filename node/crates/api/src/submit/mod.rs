@@ -423,6 +423,9 @@ impl SubmitRequest {
         requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
         requirement.share_gpus(self.gpu_share());
         self.allow_outside(&mut requirement);
+        if proto::sharing::is_batch(&self.command) {
+            proto::batch::require_whole(&mut requirement, &self.env);
+        }
         proto::feature::Feature::Preemption.require(&mut requirement, self.preemptible);
         proto::feature::Feature::Sessions.require(&mut requirement, crate::job::session::is_shell(&self.command));
         requirement

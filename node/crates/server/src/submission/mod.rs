@@ -1,6 +1,7 @@
 //! Checks a request for a job, converts it to a specification, and lets the node accept it. Every feature that starts
 //! jobs uses it. `work.rs` limits the rights of jobs that are made from stored ones.
 
+mod batch;
 pub(crate) mod earlier;
 pub(crate) mod package_files;
 pub(crate) mod reuse;
@@ -77,10 +78,12 @@ pub(crate) async fn spec_for_any_project(
 ) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
     request.check()?;
     node.membership().check_member()?;
+    let request = &batch::adapted(request, view, names)?;
     check_places(request, view, names)?;
     let group = requested_id(request, node).await?;
     check_secrets(&request.secrets, node, caller)?;
     let mut spec = derive(node, request, (group, user(caller, &request.user).await?), None).await?;
+    batch::wait_for_namesakes(node, &mut spec)?;
     set_lineage(node, &mut spec, caller)?;
     Ok((group, spec))
 }
@@ -259,6 +262,7 @@ pub(crate) async fn accept(
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));
+    let of_script = Choices::of(&spec.env).notes;
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.
     let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };
@@ -290,6 +294,7 @@ pub(crate) async fn accept(
             .filter(|text| !text.is_empty())
             .into_iter()
             .chain(of_cache)
+            .chain(of_script)
             .collect::<Vec<_>>()
             .join(". Also, "),
         explanation: explanation.filter(|explanation| explanation.state == JobStatus::Queued),

@@ -21,6 +21,10 @@ pub(super) fn read(script: &str, warnings: &mut Vec<String>) -> Result<SlurmOpti
         }
     }
     match (foreign, headers.remove("ignore-pbs")) {
+        (Some(number), None) if !headers.is_empty() => {
+            warnings.push(format!("ignoring line {number} and all other headers that do not begin with #SBATCH"));
+            Ok(headers)
+        }
         (Some(number), None) => {
             Err(format!("line {number}: only #SBATCH lines are read; rewrite this one, or add #SBATCH --ignore-pbs"))
         }

@@ -158,8 +158,8 @@ fn interpreter(script: &str) -> Result<Vec<&str>, String> {
 fn slips(script: &str, arguments: &[String]) -> Vec<String> {
     let mut warnings = Vec::new();
     let has = |starts: &[&str]| script.lines().any(|line| starts.iter().any(|it| line.trim_start().starts_with(it)));
-    if has(&["module load", "module add", "conda activate", "source activate"]) {
-        let text = "nodes may lack your modules and environments; list the packages in requirements.txt or \
+    if has(&["module load", "module add"]) {
+        let text = "nodes may lack your modules; list the packages in requirements.txt or \
                     environment.yml, or use --image";
         warnings.push(text.to_owned());
     }

@@ -17,7 +17,8 @@ pub(super) const SBATCH: &str = "account/A= acctg-freq= array/a= batch= bb= bbf=
     ntasks-per-gpu= ntasks-per-node= ntasks-per-socket= open-mode= output/o= overcommit/O oversubscribe/s parsable \
     partition/p= power= prefer= priority= profile= propagate? qos/q= quiet/Q reboot requeue reservation= signal= \
     sockets-per-node= spread-job switches= tasks-per-node= test-only thread-spec= threads-per-core= time/t= time-min= \
-    tmp= uid= usage use-min-nodes verbose/v version/V wait/W wait-all-nodes= wckey= wrap=";
+    tmp= uid= usage use-min-nodes verbose/v version/V wait/W wait-all-nodes= wckey= wrap= \
+    container-image= extra= oom-kill-step? quotatype= resv-ports? segment= stepmgr tres-bind=";
 /// What `srun` has in addition, or with another meaning.
 pub(super) const SRUN: &str = "cpu-bind= cpu_bind= exact jobid= kill-on-bad-exit/K? label/l mpi= multi-prog overlap \
     preserve-env/E pty relative/r= unbuffered/u wait/W= whole";

@@ -5,6 +5,7 @@ use super::options::{SlurmOptions, take, take_count};
 use super::translation::Translation;
 use super::values;
 use api::options::Options;
+use proto::batch;
 
 /// The model of GPUs, and their number.
 type Gpus = (Option<String>, u64);
@@ -38,17 +39,22 @@ pub(super) fn translate(headers: &mut SlurmOptions, given: &Options, out: &mut T
     };
     layout.tasks_per_node = per_gpu.map(|each| for_gpus("ntasks-per-gpu", each)).transpose()?.or(layout.tasks_per_node);
     let per_task = take_count(headers, "cpus-per-task")?;
-    let cpus = match (per_task, take_count(headers, "cpus-per-gpu")?) {
+    let (cpus_per_gpu, overcommits) = (take_count(headers, "cpus-per-gpu")?, headers.remove("overcommit").is_some());
+    out.variable("SLURM_CPUS_PER_GPU", cpus_per_gpu);
+    out.variable("SLURM_NTASKS_PER_GPU", per_gpu);
+    out.variable("SLURM_OVERCOMMIT", overcommits.then_some(1));
+    let abreast = if overcommits { 1 } else { layout.local_tasks() };
+    let cpus = match (per_task, cpus_per_gpu) {
         (Some(_), Some(_)) => return Err("the script has --cpus-per-task and --cpus-per-gpu; keep one".to_owned()),
-        (None, Some(each)) => for_gpus("cpus-per-gpu", each)?.max(layout.local_tasks()),
-        (each, None) => each.unwrap_or(1).saturating_mul(layout.local_tasks()),
+        (None, Some(each)) => for_gpus("cpus-per-gpu", each)?.max(abreast),
+        (each, None) => each.unwrap_or(1).saturating_mul(abreast),
     };
     let mut cpus = cpus.max(take_count(headers, "mincpus")?.unwrap_or(1));
     match given.value("cpus").map(|_| given.request().cpu_milli) {
         Some(milli) => cpus = milli.div_ceil(1_000).into(),
         None => out.option("cpus", cpus),
     }
-    let per_task = per_task.map(|each| each.min(cpus / layout.local_tasks()).max(1));
+    let per_task = per_task.map(|each| each.min(cpus / abreast).max(1));
     out.variable("SLURM_CPUS_ON_NODE", Some(cpus));
     out.variable("SLURM_CPUS_PER_TASK", per_task);
     out.variable("SLURM_NTASKS", layout.tasks);
@@ -61,9 +67,13 @@ pub(super) fn translate(headers: &mut SlurmOptions, given: &Options, out: &mut T
     } else if kinds.iter().filter(|name| headers.contains_key(**name)).count() > 1 {
         return Err(format!("the script has several of --{}; keep one", kinds.join(", --")));
     }
-    let remedy = "write a whole number above 0, such as 32G, or give --memory before --sbatch";
+    let remedy = "write a whole number, such as 32G, or give --memory before --sbatch";
     for (name, variable) in kinds.into_iter().zip(["SLURM_MEM_PER_NODE", "SLURM_MEM_PER_CPU", "SLURM_MEM_PER_GPU"]) {
         let Some(each) = take(headers, name, values::mebibytes, remedy)? else { continue };
+        if each == 0 {
+            out.pass(batch::ALL_MEMORY, 1);
+            continue;
+        }
         let all = match name {
             "mem" => each,
             "mem-per-cpu" => each.saturating_mul(cpus),
@@ -86,6 +96,7 @@ fn layout(headers: &mut SlurmOptions, given: &Options, out: &mut Translation) ->
         }
         nodes = Some((count, count));
         names.iter().for_each(|name| out.option("node", name));
+        out.variable(batch::NODES, Some(names.join(",")));
     }
     let needed = tasks.zip(tasks_per_node).map_or(1, |(tasks, each)| tasks.div_ceil(each));
     if let Some(tasks @ 2..) = tasks.filter(|_| nodes.is_none() && tasks_per_node.is_none()) {
@@ -107,6 +118,11 @@ fn layout(headers: &mut SlurmOptions, given: &Options, out: &mut Translation) ->
 
 /// Returns the GPUs of each node.
 fn gpus(headers: &mut SlurmOptions, layout: &Layout, given: &Options, out: &mut Translation) -> Result<u64, String> {
+    if let Some(list) = headers.remove("gres") {
+        let (of_gpus, others) = values::split_gres(&list);
+        headers.extend(of_gpus.map(|it| ("gres", it)));
+        out.warnings.extend(others.map(|it| format!("ignoring --gres={it}; nodes count only GPUs")));
+    }
     let remedy = "write gpu:2 or gpu:a100:2; for a part of a GPU, remove it and give --gpu-share before --sbatch";
     let mut asked: Vec<Gpus> = take(headers, "gres", values::gres, remedy)?.into_iter().collect();
     let mut read = |name| take(headers, name, values::gpus, "write 2 or a100:2");

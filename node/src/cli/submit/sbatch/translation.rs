@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use api::submit::{parse_array, signal_name};
+use proto::batch;
 
 use super::job::{DIRECTORY_VARIABLE, SIGNAL_VARIABLE};
 use super::options::{SlurmOptions, take};
@@ -12,24 +13,27 @@ use api::options::Options;
 
 /// Headers without which the script computes the same, and what to use instead.
 const IGNORED: [(&str, &str); 5] = [
-    ("output error open-mode", "read the output with fnode logs"),
+    (
+        "reservation licenses clusters cluster-constraint mcs-label bb bbf quotatype",
+        "only a cluster with Slurm has that",
+    ),
     ("mail-type mail-user", "fnode webhook sends notifications"),
     ("account qos nice priority wckey comment", "see --project, --priority and --preemptible"),
     (
         "hint threads-per-core ntasks-per-core ntasks-per-socket sockets-per-node cores-per-socket cpu-freq gpu-freq \
-         mem-bind gpu-bind gres-flags",
+         mem-bind gpu-bind gres-flags core-spec thread-spec extra-node-info tres-bind",
         "tasks are not bound to parts of a node",
     ),
     (
         "acctg-freq contiguous get-user-env kill-on-invalid-dep network no-kill oversubscribe parsable power prefer \
-         profile propagate quiet spread-job switches time-min tmp use-min-nodes verbose wait-all-nodes",
+         profile propagate quiet spread-job switches time-min tmp use-min-nodes verbose wait-all-nodes batch deadline \
+         delay-boot extra oom-kill-step reboot resv-ports segment stepmgr",
         "fnode has no such setting",
     ),
 ];
 /// Remedies for common headers that are refused.
-const REFUSED: [(&str, &str); 5] = [
-    ("exclusive", "remove it, or give all CPUs of a node with --cpus before --sbatch"),
-    ("exclude", "remove it, or name the allowed nodes with --node before --sbatch"),
+const REFUSED: [(&str, &str); 4] = [
+    ("container-image", "remove it, and give --image before --sbatch"),
     ("begin", "remove it; fnode schedule starts jobs at a time"),
     ("hold", "remove it; fnode job hold holds a waiting job"),
     ("container", "remove it, and give --image before --sbatch"),
@@ -50,6 +54,7 @@ impl Translation {
         let replaced = [
             ("name", "job-name"),
             ("cpus", "exclusive"),
+            ("image", "container container-image"),
             ("node", "nodelist exclude"),
             ("label", "partition constraint"),
             ("after", "dependency"),
@@ -80,6 +85,11 @@ impl Translation {
 
     pub(super) fn variable(&mut self, name: &str, value: Option<impl Display>) {
         self.variables.extend(value.map(|value| (name.to_owned(), value.to_string())));
+    }
+
+    /// Passes a header to the accepting node, and shows it among the options.
+    pub(super) fn pass(&mut self, variable: &str, value: impl Display) {
+        self.option("env", format!("{variable}={value}"));
     }
 
     fn add_limits(&mut self, headers: &mut SlurmOptions, given: &Options) -> Result<(), String> {
@@ -130,13 +140,25 @@ impl Translation {
         match name {
             "job-name" => self.option("name", value),
             "account" => self.variable("SLURM_JOB_ACCOUNT", Some(value)),
-            "partition" | "constraint" => {
-                if value.contains([',', '|', '[', '(', '*', '=', '$']) {
-                    return Err(bad("name one label of nodes, or give --label before --sbatch"));
-                }
-                value.split('&').for_each(|label| self.option("label", label));
-                self.variable("SLURM_JOB_PARTITION", Some(value).filter(|_| name == "partition"));
+            "qos" => self.variable("SLURM_JOB_QOS", Some(value)),
+            "reservation" => self.variable("SLURM_JOB_RESERVATION", Some(value)),
+            "ntasks-per-core" | "ntasks-per-socket" | "threads-per-core" | "hint" => {
+                self.variable(&format!("SLURM_{}", name.to_uppercase().replace('-', "_")), Some(value))
             }
+            "output" | "error" | "input" => self.variable(&format!("SBATCH_{}", name.to_uppercase()), Some(value)),
+            "open-mode" => self.variable("SLURM_OPEN_MODE", value.to_lowercase().get(..1)),
+            "partition" => {
+                self.add_labels(&value.replace(',', "|"));
+                self.variable("SLURM_JOB_PARTITION", value.split(',').next());
+            }
+            "constraint" => self.add_labels(value),
+            "exclusive" => self.pass(batch::EXCLUSIVE, 1),
+            "exclude" if value.is_empty() => {}
+            "exclude" => {
+                let names = values::hosts(value).ok_or_else(|| bad("write names such as alpha,gpu[1-2]"))?;
+                self.pass(batch::EXCLUDED, names.join(","));
+            }
+            "begin" if matches!(value, "now" | "now+0") => {}
             "dependency" => self.add_dependencies(value).map_err(bad)?,
             "export" => self.add_exports(value),
             "chdir" => {
@@ -154,13 +176,31 @@ impl Translation {
             "no-requeue" => self.option("on-lost", "fail"),
             "wait" => self.options.push("--propagate".to_owned()),
             "test-only" => self.options.push("--dry-run".to_owned()),
-            _ if IGNORED.iter().any(|(names, _)| has(names, name)) => {}
+            _ if is_ignored(name) => {}
             _ => {
                 let remedy = REFUSED.iter().find(|refused| refused.0 == name).map_or("remove it", |refused| refused.1);
                 return Err(format!("fnode cannot honour --{name}; {remedy}"));
             }
         }
         Ok(())
+    }
+
+    /// The accepting node drops the labels that no node has, and chooses among alternatives.
+    fn add_labels(&mut self, text: &str) {
+        let is_nested =
+            text.split('(').skip(1).any(|rest| rest.split(')').next().is_some_and(|inner| inner.contains('&')));
+        if is_nested || text.contains(['*', '!']) {
+            self.warnings.push(format!("ignoring the constraint {text}; choose the nodes with --label or --node"));
+            return;
+        }
+        for choice in text.replace(['[', ']', '(', ')'], "").split(['&', ',']).filter(|choice| !choice.is_empty()) {
+            if choice.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter)) {
+                self.option("label", choice);
+            }
+            let all =
+                self.variables.get(batch::LABELS).map_or(choice.to_owned(), |others| format!("{others}&{choice}"));
+            self.variable(batch::LABELS, Some(all));
+        }
     }
 
     fn add_dependencies(&mut self, value: &str) -> Result<(), &'static str> {
@@ -171,6 +211,10 @@ impl Translation {
         }
         for part in value.split([',', '?']) {
             let (trigger, jobs) = match part.split_once(':') {
+                None if part == "singleton" => {
+                    self.pass(batch::SINGLETON, 1);
+                    continue;
+                }
                 Some(("afterok", jobs)) => ("succeeded", jobs),
                 Some(("afterany", jobs)) => ("done", jobs),
                 Some(("afternotok", jobs)) => ("failed", jobs),
@@ -200,6 +244,10 @@ impl Translation {
             }
         }
     }
+}
+
+pub(super) fn is_ignored(name: &str) -> bool {
+    IGNORED.iter().any(|(names, _)| has(names, name))
 }
 
 fn has(names: &str, name: &str) -> bool {
@@ -234,6 +282,7 @@ mod tests {
             ("-n 8 --ntasks-per-node=4 -G 4", "--nodes=2 --gpus=2 --cpus=4"),
             ("-w n[1-2] --no-requeue", "--node=n1 --node=n2 --nodes=2 --cpus=1 --on-lost=fail"),
             ("-t 1-12 -a 0-15:4%2 --sig=B:10", "--cpus=1 --timeout=2160m --signal=USR1@60s --array=0,4,8,12%2"),
+            ("--gres=gpu:1,scratch:9 -p a,b -x n[1-2]", "--gpus=1 --cpus=1 --env=SBATCH_EXCLUDE=n1,n2"),
             ("-d afterok:a,afterany:b", "--cpus=1 --after=a:all_succeeded --after=b:all_done"),
             ("--export=NONE,A=1 -p big -A lab", "--cpus=1 --env=A=1 --label=big"),
         ] {
@@ -243,7 +292,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_honoured_is_refused() {
-        let wrong = "--mem=0|--gres=gpu:1,fpga:1|--exclusive|-p a,b|-c $N|-N2 -G3|-N2 -w a|-d afterok:7|-d singleton";
+        let wrong = "--gres=shard:1|-x a[|--hold|-c $N|-N2 -G3|-N2 -w a|-d afterok:7";
         for headers in wrong.split('|') {
             assert!(options(headers, &Options::default()).unwrap_err().contains("; "), "{headers}");
         }

@@ -24,7 +24,7 @@ pub(super) fn mebibytes(text: &str) -> Option<u64> {
         "T" | "TB" => 30,
         _ => return None,
     };
-    Some((count(number)? << shift).div_ceil(1024))
+    Some((u64::from(number.parse::<u32>().ok()?) << shift).div_ceil(1024))
 }
 
 /// `2` or `a100:2`. Returns the model and the number.
@@ -32,6 +32,17 @@ pub(super) fn gpus(text: &str) -> Option<(Option<String>, u64)> {
     let (model, number) = text.split_once(':').map_or((None, text), |(model, number)| (Some(model), number));
     let number = number.parse::<u32>().ok().filter(|_| !text.contains(','))?;
     Some((model.map(str::to_owned), number.into()))
+}
+
+/// The parts of `--gres` that are about GPUs or parts of them, and the others, such as a site's scratch space.
+pub(super) fn split_gres(text: &str) -> (Option<String>, Option<String>) {
+    let is_gpu = |part: &&str| {
+        part.contains('$')
+            || matches!(part.to_lowercase().split([':', '=']).next(), Some("gpu" | "gpus" | "shard" | "mps" | "none"))
+    };
+    let (gpus, others): (Vec<_>, Vec<_>) =
+        text.split(',').map(|part| part.trim_start_matches("gres:").trim_start_matches("gres/")).partition(is_gpu);
+    [gpus, others].map(|parts| (!parts.is_empty()).then(|| parts.join(","))).into()
 }
 
 /// The GPUs in a value of `--gres`. Other resources are not understood.

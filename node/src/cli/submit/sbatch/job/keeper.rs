@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use exec::process::raw_pid;
@@ -24,8 +25,9 @@ use tokio::time::sleep;
 use super::link::{self, KeeperRequest};
 use super::tasks::Step;
 use super::{DIRECTORY_VARIABLE, IMAGE_VARIABLE, MISSING, SIGNAL_VARIABLE, VariableMap};
-use super::{exit_code, number, own_variables, text, variables};
+use super::{exit_code, files, number, own_variables, text, variables};
 use crate::cli::error::plain;
+use crate::cli::output::say;
 
 /// Number of ended steps whose last output is kept, for an `srun` that has lost its connection just then.
 const ENDED_MAX: usize = 8;
@@ -33,6 +35,8 @@ const ENDED_MAX: usize = 8;
 /// task gets two of them while it saves.
 const TERM_DELAY: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Maximum time to wait for the last output. A process that the script has left behind may keep its pipe open.
+const COPY_WAIT: Duration = Duration::from_secs(2);
 const BY_TERM: u8 = 143;
 
 struct Keeper {
@@ -55,12 +59,15 @@ struct Steps {
 pub(super) async fn run(words: &[String]) -> Result<u8, String> {
     let failed = |error: io::Error| format!("cannot prepare the batch script: {}; see fnode doctor", plain(&error));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    let (variables, listener) = prepare().map_err(failed)?;
+    let (variables, listener) = prepare(words).map_err(failed)?;
     let (steps, is_stopping, code, ended) = Default::default();
     let keeper = Arc::new(Keeper { variables, steps, is_stopping, exit_code: code, ended });
     tokio::spawn(accept(keeper.clone(), listener));
     let (is_first, script) = (number(&keeper.variables, link::RANK) == Some(0), OnceLock::new());
-    let work = async { if is_first { keeper.run_script(words, &script).await } else { std::future::pending().await } };
+    let mut copiers = Vec::new();
+    let work = async {
+        if is_first { keeper.run_script(words, &script, &mut copiers).await } else { std::future::pending().await }
+    };
     let stop = async {
         terminate.recv().await;
         keeper.is_stopping.store(true, Ordering::Relaxed);
@@ -86,11 +93,13 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
         }
         sleep(3 * LOOK_EVERY).await;
     }
+    let copied = tokio::task::spawn_blocking(|| copiers.into_iter().try_for_each(JoinHandle::join));
+    let _ = tokio::time::timeout(COPY_WAIT, copied).await;
     Ok(code)
 }
 
 /// Writes the commands of Slurm, and opens the socket.
-fn prepare() -> io::Result<(VariableMap, UnixListener)> {
+fn prepare(words: &[String]) -> io::Result<(VariableMap, UnixListener)> {
     let mut all = own_variables();
     let directory = link::directory(&all);
     let tools = directory.join("bin");
@@ -101,16 +110,21 @@ fn prepare() -> io::Result<(VariableMap, UnixListener)> {
         std::fs::write(tools.join(name), format!("#!{shell}\nexec {line} \"$@\"\n"))?;
         std::fs::set_permissions(tools.join(name), std::fs::Permissions::from_mode(0o755))
     };
-    for name in ["srun", "scontrol", "module"].into_iter().chain(MISSING.map(|missing| missing.0)) {
+    for name in ["srun", "scontrol", "module", "ml"].into_iter().chain(MISSING.map(|missing| missing.0)) {
         write(name, &format!("\"$FNODE_BIN\" batch {name}"))?;
     }
     if !std::env::split_paths(text(&all, "PATH")).any(|dir| dir.join("python").exists()) {
         write("python", "python3")?;
     }
+    // Functions do not reach `srun conda run`, or shells other than bash.
+    let script = words.first().and_then(|name| std::fs::read(name).ok()).unwrap_or_default();
+    let script = String::from_utf8_lossy(&script);
+    for name in ["conda", "mamba", "micromamba"].into_iter().filter(|name| script.contains(&format!("{name} "))) {
+        write(name, &format!("bash -c '. \"$FNODE_BATCH_DIR/bashrc\"; fnode_conda \"$@\"' bash {name}"))?;
+    }
     let path = format!("{}:{}", tools.display(), text(&all, "PATH"));
-    // The profile that `#!/bin/bash -l` reads may replace the path. Bash reads this file afterwards.
-    let restore = format!("case $PATH in *\"${}\"*) ;; *) PATH=$FNODE_BATCH_PATH:$PATH ;; esac\n", link::DIRECTORY);
-    std::fs::write(directory.join("bashrc"), restore)?;
+    std::fs::write(directory.join("bashrc"), include_str!("bashrc.sh"))?;
+    std::fs::write(directory.join("source"), include_str!("source.sh"))?;
     all.entry("BASH_ENV".to_owned()).or_insert_with(|| directory.join("bashrc").display().to_string());
     let own = [
         ("PATH", path.clone()),
@@ -134,16 +148,22 @@ async fn accept(keeper: Arc<Keeper>, listener: UnixListener) {
 }
 
 impl Keeper {
-    async fn run_script(&self, words: &[String], pid: &OnceLock<u32>) -> Result<u8, String> {
+    async fn run_script(
+        &self,
+        words: &[String],
+        pid: &OnceLock<u32>,
+        copiers: &mut Vec<JoinHandle<()>>,
+    ) -> Result<u8, String> {
         let ranks = 0..number(&self.variables, "FNODE_NODES").unwrap_or(1);
-        let describe = |rank| link::variables_of(rank, Some(&["FNODE_NODE", "FNODE_NODE_ADDR"]));
+        let describe = |rank| link::variables_of(rank, Some(&["FNODE_NODE", "FNODE_NODE_ADDR", "SLURM_CPUS_ON_NODE"]));
         let nodes = try_join_all(ranks.clone().map(describe)).await?;
         let mut all = self.variables.clone();
         variables::add_those_of_job(&mut all, &nodes);
         if nodes.len() > 1 {
             touch_port(text(&all, "MASTER_PORT"));
         }
-        let mut script = start_script(words, &all)?;
+        api::submit::Choices::of(&all).notes.iter().for_each(|note| say(&format!("fnode: warning: {note}")));
+        let mut script = start_script(words, &all, copiers)?;
         let _ = script.id().map(|id| pid.set(id));
         let code = exit_code(script.wait().await.map_err(|error| plain(&error))?);
         // If the node stops the job, the script may have got the signal before this process.
@@ -229,7 +249,7 @@ fn touch_port(port: &str) -> Option<()> {
     Some(())
 }
 
-fn start_script(words: &[String], all: &VariableMap) -> Result<Child, String> {
+fn start_script(words: &[String], all: &VariableMap, copiers: &mut Vec<JoinHandle<()>>) -> Result<Child, String> {
     let (name, arguments) = words.split_first().ok_or("there is no script; use fnode submit --sbatch")?;
     let root = Path::new(text(all, "SLURM_SUBMIT_DIR"));
     let mut path = root.join(name);
@@ -241,13 +261,19 @@ fn start_script(words: &[String], all: &VariableMap) -> Result<Child, String> {
         path = link::directory(all).join("script");
         std::fs::write(&path, &script).map_err(|error| format!("cannot copy {name}: {}", plain(&error)))?;
     }
-    let interpreter = super::super::interpreter(&script)?;
+    let mut interpreter = super::super::interpreter(&script)?;
+    // On most clusters, `sh` is bash. Only that can activate environments here.
+    if ["activate", "source "].iter().any(|word| script.contains(word)) && Path::new("/bin/bash").exists() {
+        interpreter.iter_mut().filter(|word| Path::new(word).ends_with("sh")).for_each(|word| *word = "/bin/bash");
+    }
     let directory: PathBuf = root.join(text(all, DIRECTORY_VARIABLE)).components().collect();
     if !directory.is_dir() {
         return Err(format!("there is no directory {}; correct #SBATCH --chdir", directory.display()));
     }
     let mut command = Command::new(interpreter[0]);
     command.args(&interpreter[1..]).arg(path).args(arguments).env_clear().envs(all).env("PWD", &directory);
+    let [output, errors] = files::of_script(&directory, all, copiers).map_err(|error| plain(&error))?;
+    command.stdin(files::input_of_script(&directory, all)?).stdout(output).stderr(errors);
     let spawned = command.current_dir(directory).spawn();
     spawned
         .map_err(|error| format!("cannot run {}: {}; correct the first line of {name}", interpreter[0], plain(&error)))

@@ -3,6 +3,7 @@
 //! `keeper.rs` is the main process on each node. It runs the script on the first one, and starts tasks (`tasks.rs`) for
 //! `srun.rs`, which reaches it through `link.rs`.
 
+mod files;
 mod keeper;
 mod link;
 mod placement;
@@ -47,7 +48,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             "relay" => link::relay().await,
             "srun" => srun::run(words).await,
             "scontrol" => scontrol::run(words).await,
-            "module" => {
+            "module" | "ml" => {
                 say(&format!("fnode: warning: ignoring module {}; the job has its own packages", words.join(" ")));
                 Ok(0)
             }

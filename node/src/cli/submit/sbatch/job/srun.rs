@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::time::Duration;
@@ -17,18 +18,18 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::super::options::{self, SBATCH, SRUN, SlurmOptions, take, take_count};
-use super::super::values;
+use super::super::{translation, values};
 use super::link::{self, KeeperRequest};
 use super::placement::{Allocation, Part, StepRequest, place};
 use super::tasks::{StepOrder, TaskOrder};
 use super::variables::{HOSTS, NAMES, PLACES, StepVariables};
-use super::{SIGNAL_VARIABLE, VariableMap, number, own_variables, text};
+use super::{SIGNAL_VARIABLE, VariableMap, files, number, own_variables, text};
 use crate::cli::error::{CliError, plain};
 use crate::cli::output::{say, write_out};
 
-/// Options that change nothing here.
-const HARMLESS: &str = "account cpu-bind cpu_bind cpus-per-gpu exact exclusive gres-flags hint job-name mem mem-bind \
-    mem-per-cpu mem-per-gpu oversubscribe partition preserve-env qos quiet threads-per-core unbuffered verbose whole";
+/// Options that change nothing here, beside those that are ignored in headers.
+const HARMLESS: &str = "constraint cpu-bind cpu_bind cpus-per-gpu exact exclusive job-name mem mem-per-cpu mem-per-gpu \
+    partition preserve-env pty unbuffered whole";
 const INPUT_MAX: u64 = 4 << 20;
 const TASKS_MAX: u64 = 1_024;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -63,9 +64,17 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
     let (job, step) = request(&mut given, &mut own, &hosts)?;
     let (limits, overlaps) = (limits(&mut given)?, given.remove("overlap").is_some());
     let binds_gpus = given.remove("gpu-bind").as_deref().unwrap_or(text(&own, "SLURM_GPU_BIND")) != "none";
-    let mut order = order(&mut given, command, own, &base)?;
+    // Without the interface, each process of an MPI program would compute everything alone.
+    let remedy = "fnode starts no ranks of MPI, so remove it, or use mpirun on one node";
+    take(&mut given, "mpi", |kind| (kind == "none" || step.tasks == 1).then_some(()), remedy)?;
+    own.extend(given.remove("open-mode").map(|mode| ("SLURM_OPEN_MODE".to_owned(), format!("{mode:.1}"))));
+    let mut order = order(&mut given, command, own.clone(), &base)?;
     let (id, parts) = reserve(&job, &step, overlaps, &base).await?;
     let variables = StepVariables { id, hosts: &hosts, parts: &parts, command };
+    own.extend(variables.of_slurm(0, 0));
+    // Only this process writes a file that all tasks share.
+    let shared = order.files.each_mut().map(|it| it.take_if(|pattern| !files::has_symbol(pattern, &['t', 'n', 'N'])));
+    let files = shared.map(|pattern| files::open(&pattern?, order.directory.as_ref(), &own, true));
     let mut requests = Vec::new();
     for (node, part) in parts.iter().enumerate() {
         let task = |(local, &rank): (usize, &u64)| {
@@ -82,7 +91,7 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
         order.tasks = part.ranks.iter().enumerate().map(task).collect();
         requests.push(KeeperRequest::Start(Box::new(order.clone())));
     }
-    follow(order.id, &parts, &requests, &limits, text(&base, SIGNAL_VARIABLE)).await
+    follow(order.id, &parts, &requests, (&limits, &files), text(&base, SIGNAL_VARIABLE)).await
 }
 
 /// Reads the options about nodes and tasks. Like Slurm's, this `srun` has its defaults from the variables.
@@ -105,6 +114,8 @@ fn request(
     for (name, value) in [("SLURM_NTASKS_PER_NODE", each), ("SLURM_CPUS_PER_TASK", cpus_per_task)] {
         own.extend(value.map(|value| (name.to_owned(), value.to_string())));
     }
+    let of_gpus = given.remove("gres").and_then(|list| values::split_gres(&list).0);
+    given.extend(of_gpus.map(|it| ("gres", it)));
     let mut gpus = |name: &str| {
         let read = if name == "gres" { values::gres } else { values::gpus };
         take(given, name, read, "ask only for a number of GPUs").map(|gpus| gpus.map(|gpus| gpus.1))
@@ -115,8 +126,10 @@ fn request(
     let read = |text: &str| ["block", "*", "cyclic"].iter().position(|&it| text.split(':').next() == Some(it));
     let distribution = take(given, "distribution", read, "write block or cyclic")?;
     let is_cyclic = distribution.or(read(text(own, "SLURM_DISTRIBUTION"))) == Some(2);
-    let (cpus_per_task, overcommits) =
-        (number(own, "SLURM_CPUS_PER_TASK").unwrap_or(1), given.remove("overcommit").is_some());
+    let (cpus_per_task, overcommits) = (
+        number(own, "SLURM_CPUS_PER_TASK").unwrap_or(1),
+        given.remove("overcommit").is_some() || own.contains_key("SLURM_OVERCOMMIT"),
+    );
     let step = StepRequest {
         tasks,
         nodes,
@@ -184,18 +197,13 @@ fn order(
         own.extend(assigned.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
     take(given, "jobid", |id| (id == text(&own, "SLURM_JOB_ID")).then_some(()), "use fnode exec for other jobs")?;
-    take(
-        given,
-        "mpi",
-        |kind| (kind == "none").then_some(()),
-        "fnode starts no ranks of MPI, so use mpirun on one node",
-    )?;
     let (has_labels, directory) = (given.remove("label").is_some(), given.remove("chdir").unwrap_or_default());
-    for name in given.keys().filter(|name| !HARMLESS.split(' ').any(|harmless| harmless == **name)) {
-        match *name {
-            "output" | "error" | "open-mode" => say(&format!("srun: warning: ignoring --{name}; use > FILE instead")),
-            _ => return Err(format!("fnode cannot honour --{name}; remove it")),
-        }
+    let output = given.remove("output");
+    let files = [output.clone(), given.remove("error").or(output)].map(|it| it.filter(|it| it != "all"));
+    if let Some(name) =
+        given.keys().find(|name| !translation::is_ignored(name) && !HARMLESS.split(' ').any(|it| it == **name))
+    {
+        return Err(format!("fnode cannot honour --{name}; remove it"));
     }
     let mut changes: BTreeMap<_, _> =
         base.keys().filter(|name| !own.contains_key(*name)).map(|name| (name.clone(), None)).collect();
@@ -207,7 +215,7 @@ fn order(
         std::env::current_dir().map_err(|error| format!("the working directory: {}; change it", plain(&error)))?;
     let directory = here.join(directory).components().collect::<std::path::PathBuf>().display().to_string();
     let (id, command, input) = (rand::random(), command.to_vec(), input()?);
-    Ok(StepOrder { id, command, directory, changes, places, input, has_labels, tasks: Vec::new() })
+    Ok(StepOrder { id, command, directory, changes, places, input, has_labels, files, tasks: Vec::new() })
 }
 
 /// The standard input, which every task gets.
@@ -261,12 +269,17 @@ async fn reserve(
     }
 }
 
+fn write_to(file: Option<&File>, bytes: &[u8]) -> Result<(), CliError> {
+    let Some(mut file) = file else { return write_out(bytes) };
+    file.write_all(bytes).map_err(|error| CliError::Wrong(format!("cannot write the output: {}", plain(&error))))
+}
+
 /// Starts the tasks, and returns their highest exit code. The node itself sends the signal `warning` to the tasks.
 async fn follow(
     step: u64,
     parts: &[Part],
     requests: &[KeeperRequest],
-    limits: &Limits,
+    (limits, files): (&Limits, &[Option<File>; 2]),
     warning: &str,
 ) -> Result<u8, String> {
     let (worst, is_ending, first_exit, must_end) = (Cell::new(0), Cell::new(false), Notify::new(), Notify::new());
@@ -276,7 +289,7 @@ async fn follow(
         link::call(part.node as u64, request, move |frame| {
             match frame {
                 SessionFrame::Output(bytes) => {
-                    if let Err(error) = write_out(&bytes) {
+                    if let Err(error) = write_to(files[0].as_ref(), &bytes) {
                         // A reader such as `head` may end early. Any other error loses output.
                         if !matches!(error, CliError::OutputClosed) && worst.replace(worst.get().max(1)) == 0 {
                             say(&format!("srun: {error}"));
@@ -284,6 +297,7 @@ async fn follow(
                         must_end.notify_one();
                     }
                 }
+                SessionFrame::Errors(bytes) if files[1].is_some() => drop(write_to(files[1].as_ref(), &bytes)),
                 SessionFrame::Errors(bytes) => drop(io::stderr().write_all(&bytes)),
                 SessionFrame::Exit(code) => {
                     left -= 1;

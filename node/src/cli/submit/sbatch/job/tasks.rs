@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc};
 
 use super::variables::{self, JobPaths};
-use super::{VariableMap, exit_code, link, text};
+use super::{VariableMap, exit_code, files, link, text};
 use crate::cli::error::plain;
 
 /// Number of frames that wait for `srun`. Then the tasks have to wait.
@@ -28,7 +28,8 @@ const KEPT_MAX: usize = 8 << 20;
 const FRAME_COST: usize = 64;
 /// Time after which an incomplete line is sent.
 const LINE_WAIT: Duration = Duration::from_millis(200);
-const NOT_FOUND: u8 = 127;
+/// The exit code of a task that cannot start. Slurm gives the number of the error, which is mostly this one.
+const NOT_FOUND: u8 = 2;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct StepOrder {
@@ -41,6 +42,9 @@ pub(super) struct StepOrder {
     pub(super) places: VariableMap,
     pub(super) input: Vec<u8>,
     pub(super) has_labels: bool,
+    /// The patterns of the files to which each task writes its output and its errors itself.
+    #[serde(default)]
+    pub(super) files: [Option<String>; 2],
     pub(super) tasks: Vec<TaskOrder>,
 }
 
@@ -136,10 +140,21 @@ fn spawn(order: &StepOrder, task: &TaskOrder, base: &VariableMap) -> Result<Chil
     }
     let words: Vec<String> = order.command.iter().map(|word| places.translate(word)).collect();
     let (program, arguments) = words.split_first().ok_or("there is no command")?;
+    let open = |pattern: &Option<String>| {
+        let Some(pattern) = pattern else { return Stdio::piped() };
+        let is_first = files::has_symbol(pattern, &['t']) || text(&all, "SLURM_LOCALID") == "0";
+        files::open(&places.translate(pattern), Path::new(&directory), &all, is_first)
+            .map_or_else(Stdio::piped, Stdio::from)
+    };
+    let (output, errors) = (open(&order.files[0]), open(&order.files[1]));
+    // Unlike a shell, Slurm also looks in the working directory.
+    let is_in_path = || std::env::split_paths(text(&all, "PATH")).any(|dir| dir.join(program).is_file());
+    let beside =
+        Some(Path::new(&directory).join(program)).filter(|it| !program.contains('/') && it.is_file() && !is_in_path());
     let start = || {
-        let mut command = Command::new(program);
+        let mut command = Command::new(beside.unwrap_or_else(|| program.into()));
         command.args(arguments).env_clear().envs(&all).env("PWD", &directory).current_dir(&directory);
-        command.stdin(input(&order.input, base)?).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdin(input(&order.input, base)?).stdout(output).stderr(errors);
         command.process_group(0).spawn()
     };
     let remedy = "check the command, and that the submitted directory or its packages have it";

@@ -1,5 +1,6 @@
 //! The variables of Slurm for a script and its tasks, and the paths that differ between the nodes of a job.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
@@ -35,9 +36,21 @@ pub(super) fn add_those_of_node(all: &mut VariableMap, directory: &Path) {
         ("SLURM_SUBMIT_DIR", directory.display().to_string()),
         ("SLURM_CLUSTER_NAME", "fnode".to_owned()),
         ("SLURM_JOB_USER", text(all, "FNODE_USER").to_owned()),
+        ("SLURM_JOB_UID", rustix::process::getuid().as_raw().to_string()),
+        ("SLURM_JOB_GID", rustix::process::getgid().as_raw().to_string()),
+        ("SLURM_SUBMIT_HOST", text(all, "FNODE_NODE").to_owned()),
         ("SLURM_TMPDIR", text(all, "TMPDIR").to_owned()),
         ("SLURM_JOB_GPUS", text(all, "CUDA_VISIBLE_DEVICES").to_owned()),
     ];
+    if all.contains_key(proto::batch::EXCLUSIVE) {
+        new.push(("SLURM_CPUS_ON_NODE", text(all, "FNODE_JOB_CPUS").to_owned()));
+        let cards = ["CUDA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK"]
+            .map(|name| text(all, name).split_terminator(',').count());
+        new.extend(
+            cards.into_iter().max().filter(|&count| count > 0).map(|count| ("SLURM_GPUS_ON_NODE", count.to_string())),
+        );
+    }
+    all.entry("SLURM_JOB_PARTITION".to_owned()).or_insert_with(|| "all".to_owned());
     if let Some(index) = index {
         new.extend([("SLURM_ARRAY_JOB_ID", group.to_string()), ("SLURM_ARRAY_TASK_ID", index.to_string())]);
     }
@@ -59,7 +72,10 @@ pub(super) fn add_those_of_job(all: &mut VariableMap, nodes: &[VariableMap]) {
     let names: Vec<&str> = nodes.iter().map(|node| text(node, "FNODE_NODE")).collect();
     let count = nodes.len() as u64;
     let tasks = number(all, "SLURM_NTASKS").or(number(all, "SLURM_NTASKS_PER_NODE").map(|each| each * count));
-    let cpus = vec![number(all, "SLURM_CPUS_ON_NODE").unwrap_or(1); nodes.len()];
+    let cpus: Vec<u64> = nodes.iter().map(|node| number(node, "SLURM_CPUS_ON_NODE").unwrap_or(1)).collect();
+    let possible =
+        || cpus.iter().map(|cpus| (cpus / number(all, "SLURM_CPUS_PER_TASK").unwrap_or(1).max(1)).max(1)).collect();
+    let per_node = tasks.map_or_else(possible, |tasks| spread(tasks, count));
     set(all, [HOSTS, "SLURM_JOB_NODELIST", "SLURM_NODELIST"].map(|name| (name, hosts.join(","))));
     set(all, ["SLURM_NNODES", "SLURM_JOB_NUM_NODES"].map(|name| (name, count.to_string())));
     set(
@@ -68,16 +84,12 @@ pub(super) fn add_those_of_job(all: &mut VariableMap, nodes: &[VariableMap]) {
     );
     let others = [
         (NAMES, names.join(",")),
-        ("SLURM_TASKS_PER_NODE", repeated(&spread(tasks.unwrap_or(count), count))),
+        ("SLURM_TASKS_PER_NODE", repeated(&per_node)),
         ("SLURM_JOB_CPUS_PER_NODE", repeated(&cpus)),
         ("SLURMD_NODENAME", hosts[0].clone()),
-        ("SLURM_NODEID", "0".to_owned()),
     ];
     set(all, others);
-    // A script with one task often leaves out `srun`, and is that task itself. Lightning then reads these.
-    if tasks.unwrap_or(count) == 1 {
-        set(all, ["SLURM_PROCID", "SLURM_LOCALID"].map(|name| (name, "0".to_owned())));
-    }
+    set(all, ["SLURM_NODEID", "SLURM_PROCID", "SLURM_LOCALID", "SLURM_GTIDS"].map(|name| (name, "0".to_owned())));
 }
 
 /// What a step adds to the variables of its tasks.
@@ -172,7 +184,22 @@ pub(super) fn of_task(base: &VariableMap, order: &StepOrder, task: &TaskOrder, p
                 positions.iter().enumerate().filter_map(card).copied().collect::<Vec<_>>().join(","),
             );
         }
+        set(
+            &mut all,
+            [(
+                "SLURM_GPUS_ON_NODE",
+                order
+                    .tasks
+                    .iter()
+                    .flat_map(|task| task.gpus.iter().flatten())
+                    .collect::<BTreeSet<_>>()
+                    .len()
+                    .to_string(),
+            )],
+        );
     }
+    let cards = text(&all, "CUDA_VISIBLE_DEVICES").to_owned();
+    set(&mut all, (!cards.is_empty()).then_some(("SLURM_STEP_GPUS", cards)));
     all
 }
 

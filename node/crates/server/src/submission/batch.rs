@@ -1,0 +1,41 @@
+//! The headers of a batch script whose meaning depends on the cluster. The rules are in [`proto::batch`].
+
+use api::error::ErrorBody;
+use api::submit::{AFTER_MAX, Choices, SubmitRequest};
+use daemon::{NodeHandle, ViewSnapshot};
+use proto::job::{Dependency, GroupSpec, Trigger};
+use proto::sharing::is_batch;
+use proto::{JobId, batch};
+use store::GroupFilter;
+
+use crate::describe::Names;
+use crate::error::ApiError;
+
+pub(super) fn adapted(request: &SubmitRequest, view: &ViewSnapshot, names: &Names) -> Result<SubmitRequest, ErrorBody> {
+    let mut request = request.clone();
+    if is_batch(&request.command) {
+        let nodes: Vec<_> = view.nodes.iter().map(|(&id, seen)| (names.name(id), &seen.capacity)).collect();
+        let of_pools = names.pools.iter().flat_map(|(pool, _)| pool.labels.keys().map(String::as_str)).collect();
+        let mut required = request.requirement();
+        let notes = batch::adapt(&mut required, &request.env, &nodes, &of_pools)
+            .map_err(|why| ErrorBody::bad_input(why, "change these headers, or give --node before --sbatch"))?;
+        request.labels = proto::feature::user_labels(&required.labels);
+        (request.nodes, request.cpu_milli, request.gpus) = (required.nodes, required.cpu_milli, required.gpus);
+        Choices::edit(&mut request.env, |it| it.notes = notes);
+    }
+    Ok(request)
+}
+
+/// Implements `--dependency=singleton`.
+pub(super) fn wait_for_namesakes(node: &NodeHandle, spec: &mut GroupSpec) -> Result<(), ApiError> {
+    if is_batch(&spec.command) && spec.env.contains_key(batch::SINGLETON) {
+        let (user, project) = (Some(spec.user.clone()), Some(spec.project.clone()));
+        for found in node.all_groups(GroupFilter { user, project, unfinished: true, ..GroupFilter::default() }) {
+            let (group, record) = found?;
+            if spec.after.len() < AFTER_MAX && record.submitted.is_some_and(|it| it.spec.name == spec.name) {
+                spec.after.push(Dependency { on: JobId::only(group), trigger: Trigger::AllDone });
+            }
+        }
+    }
+    Ok(())
+}
