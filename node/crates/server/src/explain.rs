@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use proto::capacity::{Requirement, UnmetRequirement};
 use proto::explain::{AwayNode, Explanation};
+use proto::feature::Feature;
 use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL};
 use proto::record::GroupRecord;
 use proto::view::Presence;
@@ -270,6 +271,12 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
 /// A sentence for an unmet requirement. `required` are the requirements of the job.
 fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
     match unmet {
+        UnmetRequirement::CpuBusy { free } if Feature::AllCpus.is_required(required) => {
+            format!("{} CPUs free, all required", cpus(*free))
+        }
+        UnmetRequirement::MemoryBusy { free } if Feature::AllMemory.is_required(required) => {
+            format!("{free} memory free, all required")
+        }
         UnmetRequirement::CpuBusy { free } => {
             format!("{} CPUs free, {} required", cpus(*free), cpus(required.cpu_milli))
         }
@@ -292,7 +299,7 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
             let engine = required.labels.get(key).filter(|value| !value.is_empty());
             format!("has no container engine that works ({})", engine.map_or("Podman or Docker", String::as_str))
         }
-        UnmetRequirement::Label(key) if let Some(purpose) = proto::feature::Feature::purpose_of(key) => {
+        UnmetRequirement::Label(key) if let Some(purpose) = Feature::purpose_of(key) => {
             format!("{NEEDS_UPGRADE} for {purpose}")
         }
         UnmetRequirement::Label(key) if key == proto::feature::SHARING_LABEL => {

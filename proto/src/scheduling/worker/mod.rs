@@ -293,8 +293,11 @@ impl Worker {
         let position = slot.position.expect("an offered attempt has a position");
         let coordinator = self.fences.get(&attempt.job.group).map(|claim| claim.coordinator);
         let providers = providers(coordinator, position.log.author, &slot.spec, view);
-        let (spec, checkpoint) =
+        let (mut spec, checkpoint) =
             for_attempt(attempt.job, &slot.spec, slot.definition.as_deref(), &slot.checkpoints, view);
+        if crate::feature::Feature::AllCpus.is_required(&spec.requirement) {
+            spec.requirement.cpu_milli = reservation.cpu_milli;
+        }
         Box::new(Run { attempt, spec, reservation, position, providers, checkpoint })
     }
 
