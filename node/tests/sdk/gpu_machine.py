@@ -13,7 +13,7 @@ NVIDIA, AMD = "0x10de", "0x1002"
 # Return codes of NVML.
 GPU_IS_LOST, VERSION_MISMATCH = 15, 18
 # The columns of a device in the file of gpu_nvml.c, after its UUID and address. A total of 0 is "not supported".
-COLUMNS = dict(link="-", error=0, percent=0, parent=0, total=80 * GIB, used=0, held=0, ecc=0)
+COLUMNS = dict(link="-", error=0, percent=0, parent=0, total=80 * GIB, used=0, held=0, ecc=0, mode=0)
 # `held` belongs to a process that is no job. `holders` names further ones, each as "PID:BYTES,".
 COLUMNS.update(holders="-", name="NVIDIA A100-PCIE")
 # Without its capabilities for files, root also cannot open a closed device.
@@ -33,7 +33,7 @@ def is_possible():
 
 
 class GpuMachine:
-    def __init__(self, root):
+    def __init__(self, root, compiler=("cc",)):
         self.root = pathlib.Path(root)
         self.devices, self.error, self.delay_ms, self.amd_cards = {}, 0, 0, 0
         for name in ("dev/shm", "sys/class/drm", "sys/bus/pci/devices", "bin", "lib"):
@@ -45,7 +45,7 @@ class GpuMachine:
         self.program("nvidia-modprobe", '[ "$*" = "-u -c 0" ] && touch /dev/nvidia-uvm')
         self.library = self.root / "lib/libnvidia-ml.so.550.54"
         source, state = pathlib.Path(__file__).with_name("gpu_nvml.c"), f'-DSTATE="{self.root}/nvml"'
-        subprocess.run(["cc", "-shared", "-fPIC", state, "-o", self.library, source], check=True)
+        subprocess.run([*compiler, "-shared", "-fPIC", state, "-o", self.library, source], check=True)
         (self.root / "lib/libnvidia-ml.so.1").symlink_to(self.library)
         self.save()
 
@@ -91,6 +91,11 @@ class GpuMachine:
     def change(self, uuid, **columns):
         self.devices[uuid].update(columns)
         self.save()
+
+    def sessions(self):
+        """The number of times that NVML was opened and not closed."""
+        calls = (self.root / "nvml.sessions").read_text()
+        return calls.count("+") - calls.count("-")
 
     def amd(self, bus, memory=24 * GIB):
         """Adds a card that is the next one for ROCm. Returns its render node."""

@@ -7,7 +7,7 @@ enum { SUCCESS, NOT_SUPPORTED = 3, NOT_FOUND = 6, TOO_SMALL = 7, GPU_IS_LOST = 1
 typedef unsigned long long u64;
 
 // An instance has the handle of its card as its parent. Handles count from 1.
-struct device { char uuid[64], pci[32], link[32], name[96], holders[256]; int error, percent; long parent; u64 total, used, held, ecc; };
+struct device { char uuid[64], pci[32], link[32], name[96], holders[256]; int error, percent, mode; long parent; u64 total, used, held, ecc; };
 struct state { int error, delay_ms, count; struct device all[DEVICES_MAX + 1]; };
 struct pci { char legacy[16]; unsigned domain, bus, device, id, subsystem; char address[32]; };
 struct memory { unsigned version; u64 total, reserved, free, used; };
@@ -18,8 +18,8 @@ static struct state load(void) {
     FILE *file = fopen(STATE, "r");
     if (fscanf(file, "%d %d", &state.error, &state.delay_ms) != 2) state.error = 999;
     for (struct device *it = state.all + 1; state.count < DEVICES_MAX; it++, state.count++)
-        if (fscanf(file, "%63s %31s %31s %d %d %ld %llu %llu %llu %llu %255s %95[^\n]", it->uuid, it->pci, it->link, &it->error,
-                   &it->percent, &it->parent, &it->total, &it->used, &it->held, &it->ecc, it->holders, it->name) != 12) break;
+        if (fscanf(file, "%63s %31s %31s %d %d %ld %llu %llu %llu %llu %d %255s %95[^\n]", it->uuid, it->pci, it->link, &it->error,
+                   &it->percent, &it->parent, &it->total, &it->used, &it->held, &it->ecc, &it->mode, it->holders, it->name) != 13) break;
     fclose(file);
     return state;
 }
@@ -41,8 +41,14 @@ static int address(const char *text, struct pci *out) {
     return SUCCESS;
 }
 
-int nvmlInit_v2(void) { return load().error; }
-int nvmlShutdown(void) { return SUCCESS; }
+static int record(char sign) {
+    FILE *file = fopen(STATE ".sessions", "a");
+    if (file) fputc(sign, file), fclose(file);
+    return SUCCESS;
+}
+
+int nvmlInit_v2(void) { int error = load().error; return error ? error : record('+'); }
+int nvmlShutdown(void) { return record('-'); }
 int nvmlSystemGetDriverVersion(char *out, unsigned size) { strcpy(out, "550.54"); return SUCCESS; }
 int nvmlSystemGetCudaDriverVersion_v2(int *out) { *out = 12040; return SUCCESS; }
 int nvmlDeviceGetCount_v2(unsigned *out) { for (*out = 0; find(0, *out);) ++*out; return load().error; }
@@ -59,6 +65,7 @@ int nvmlDeviceGetHandleByIndex_v2(unsigned index, long *out) {
 
 int nvmlDeviceGetUUID(long handle, char *out, unsigned size) { DEVICE; strcpy(out, it.uuid); return SUCCESS; }
 int nvmlDeviceGetName(long handle, char *out, unsigned size) { DEVICE; strcpy(out, it.name); return SUCCESS; }
+int nvmlDeviceGetComputeMode(long handle, int *out) { DEVICE; *out = it.mode; return SUCCESS; }
 int nvmlDeviceGetPciInfo_v3(long handle, struct pci *out) { DEVICE; return address(it.pci, out); }
 int nvmlDeviceGetTotalEccErrors(long handle, int kind, int counter, u64 *out) { DEVICE; *out = it.ecc; return SUCCESS; }
 int nvmlDeviceGetNvLinkState(long handle, unsigned link, int *out) { *out = link == 0; return SUCCESS; }

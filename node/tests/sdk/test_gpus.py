@@ -164,6 +164,40 @@ class Gpus(cases.Nodes):
         self.assertEqual([self.variables(job)["CUDA"] for job in (modest, third, whole)], ["0", "0", "0"])
         self.assertIn("for example 6GiB", self.refused("submit", "--gpu-share", "0.5", "--", "true"))
 
+    def test_a_share_that_cannot_be_enforced_gives_a_warning(self):
+        self.cards(1)
+        self.start(offers=1)
+        for name, holders in [("foreign", f"1:{70 * GIB},"), ("sizeless", "{}:0,")]:
+            job = self.resident(name, "--gpu-share", "2GiB")
+            self.machine.change("GPU-0", holders=holders.format(self.pid(name)), used=70 * GIB)
+            until(lambda job=job: "70.0 GiB of its GPU were in use" in self.job(job).get("warning", ""))
+            self.machine.change("GPU-0", holders="-", used=0)
+            self.write(f"{name}.end", "")
+            self.variables(job)
+            self.assertEqual(self.fnode("logs", job).count("cannot be enforced"), 1)
+
+    @tiers.gate
+    def test_the_compute_mode_limits_the_jobs_of_a_card(self):
+        self.machine.nvidia("GPU-exclusive", bus=1, mode=3)
+        self.machine.nvidia("GPU-prohibited", bus=2, mode=2)
+        self.start(offers=1)
+        self.resident("first", "--gpu-share", "2GiB")
+        self.pid("first")
+        second = self.waits("GPU 0 takes one job", "--gpu-share", "2GiB")
+        self.write("first.end", "")
+        self.assertEqual(self.variables(second)["CUDA"], "GPU-exclusive")
+
+    def test_the_driver_is_free_for_a_reset_while_a_card_has_failed_or_is_drained(self):
+        self.cards(2)
+        self.start("--when-idle", offers=2)
+        self.machine.change("GPU-0", ecc=1)
+        until(lambda: self.machine.sessions() == 0)
+        self.machine.change("GPU-0", ecc=0)
+        until(lambda: self.machine.sessions() == 2 and len(self.node()["gpus"]) == 2)
+        self.fnode("node", "drain", "rig", "--gpu", "0")
+        until(lambda: self.machine.sessions() == 0)
+        self.assertEqual(self.cuda("--gpus", "1"), "1")
+
     def test_an_idle_card_gives_a_warning_and_only_all_idle_cards_stop_a_job(self):
         self.cards(2)
         self.start(offers=2, FNODE_GPU_IDLE_WARN="1s", FNODE_GPU_IDLE_STOP="10s")

@@ -61,13 +61,16 @@ pub struct GpuPlace {
     pub path: String,
     /// PCI addresses of the cards to which it has a direct link, such as NVLink.
     pub links: Vec<String>,
+    /// Whether its compute mode allows only one process, so that jobs cannot share it.
+    pub is_exclusive: bool,
 }
 
 impl GpuPlace {
     fn read(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let (number, path) = (words.next()?.parse().ok()?, words.next()?.to_owned());
-        Some(Self { number, path, links: words.next()?.split_terminator(',').map(str::to_owned).collect() })
+        let links = words.next()?.split_terminator(',').map(str::to_owned).collect();
+        Some(Self { number, path, links, is_exclusive: words.next() == Some("exclusive") })
     }
 
     /// Larger is closer. A direct link is faster than any way over the bus.
@@ -179,8 +182,9 @@ impl Capacity {
     /// problem counts as busy.
     pub fn describe_gpus(&mut self, places: &[(String, GpuPlace)], problems: &[(String, String)]) {
         self.facts.retain(|key, _| !is_gpu_key(key));
-        for (address, GpuPlace { number, path, links }) in places {
-            self.facts.insert(format!("{PLACE}{address}"), format!("{number} {path} {}", links.join(",")));
+        for (address, GpuPlace { number, path, links, is_exclusive }) in places {
+            let mode = if *is_exclusive { " exclusive" } else { "" };
+            self.facts.insert(format!("{PLACE}{address}"), format!("{number} {path} {}{mode}", links.join(",")));
         }
         self.facts.extend(problems.iter().map(|(address, text)| (format!("{PROBLEM}{address}"), text.clone())));
     }
@@ -209,7 +213,14 @@ impl Capacity {
             let number = self.gpu_numbers().find(|(_, known)| *known == address);
             format!("GPU {} is drained", number.map_or_else(|| address.to_owned(), |(number, _)| number.to_string()))
         });
-        below(&self.facts, PROBLEM).map(|(_, text)| text.to_owned()).chain(drained).collect()
+        let exclusive = self.gpus.iter().map(|gpu| self.place(gpu)).filter(|place| place.is_exclusive);
+        let exclusive =
+            exclusive.map(|it| format!("GPU {} takes one job, because its compute mode is exclusive", it.number));
+        below(&self.facts, PROBLEM).map(|(_, text)| text.to_owned()).chain(drained).chain(exclusive).collect()
+    }
+
+    fn place(&self, gpu: &Gpu) -> GpuPlace {
+        self.facts.get(&format!("{PLACE}{}", gpu.address())).and_then(|text| GpuPlace::read(text)).unwrap_or_default()
     }
 
     fn free_kinds(&self, requirement: &Requirement, used: &Reservation) -> Vec<Vec<&Gpu>> {
@@ -217,6 +228,7 @@ impl Capacity {
             used.leaves_room(gpu, requirement)
                 && gpu.memory_free >= requirement.gpu_memory
                 && self.is_gpu_available(gpu)
+                && (used.promised(&gpu.uuid) == 0 || !self.place(gpu).is_exclusive)
         };
         requirement.kinds(self.gpus.iter().filter(is_free))
     }
@@ -241,12 +253,11 @@ impl Capacity {
         if count == 0 {
             return Vec::new();
         }
-        let place = |gpu: &Gpu| GpuPlace::read(self.facts.get(&format!("{PLACE}{}", gpu.address()))?);
         let rank = |gpu: &Gpu| (gpu.is_instance(), gpu.memory.0.saturating_sub(gpu.memory_free.0) >> 30);
         let promised = |gpu: &Gpu| used.promised(&gpu.uuid);
         let mut choices = Vec::new();
         for kind in self.free_kinds(requirement, used).into_iter().filter(|kind| kind.len() >= count) {
-            let placed: Vec<_> = kind.into_iter().map(|gpu| (gpu, place(gpu).unwrap_or_default())).collect();
+            let placed: Vec<_> = kind.into_iter().map(|gpu| (gpu, self.place(gpu))).collect();
             for (first, at) in &placed {
                 let others = placed.iter().filter(|(gpu, _)| gpu.uuid != first.uuid);
                 let mut others: Vec<_> = others.map(|(gpu, place)| (at.closeness(gpu, place), *gpu)).collect();

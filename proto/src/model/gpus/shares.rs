@@ -13,6 +13,9 @@ use crate::size::ByteSize;
 const SHARE_LABEL: &str = "fnode.gpu/share";
 pub(crate) const FRACTION_LABEL: &str = "fnode.gpu/fraction";
 
+/// What a driver may use beside the memory of processes.
+const DRIVER_BYTES: u64 = 256 << 20;
+
 /// The part of a card that one attempt has.
 #[derive(Clone, Copy, Debug)]
 struct GpuShare {
@@ -62,6 +65,16 @@ impl Reservation {
     #[must_use]
     pub fn promised(&self, id: &str) -> u64 {
         self.shares_of(id).fold(0, |sum, share| sum.saturating_add(share.bytes))
+    }
+
+    /// Whether more of the card `id` is in use than its shares allow, and the processes of jobs, which hold `known`
+    /// bytes, do not explain that.
+    #[must_use]
+    pub fn has_unexplained_use(&self, id: &str, used: u64, known: u64) -> bool {
+        let before = self.shares_of(id).map(|share| share.outside).max();
+        before.is_some_and(|before| {
+            used.saturating_sub(before).saturating_sub(DRIVER_BYTES) > self.promised(id).max(known)
+        })
     }
 
     fn shares_of<'a>(&'a self, id: &'a str) -> impl Iterator<Item = GpuShare> + 'a {

@@ -94,7 +94,7 @@ fn linked_cards_come_before_those_on_one_switch() {
     let places = [("0/a/x", "4"), ("0/b/y", ""), ("1/c/z", ""), ("1/c/z", ""), ("1/d/w", "0")];
     let place = |(number, (path, link)): (u32, (&str, &str))| {
         let links = link.split_terminator(',').map(str::to_owned).collect();
-        (number.to_string(), GpuPlace { number, path: path.to_owned(), links })
+        (number.to_string(), GpuPlace { number, path: path.to_owned(), links, is_exclusive: false })
     };
     node.describe_gpus(&Vec::from_iter((0..).zip(places).map(place)), &[]);
     let two = wants(2, None, None);

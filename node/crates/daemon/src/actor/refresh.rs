@@ -1,6 +1,7 @@
 //! Looks for changes of the machine that have causes outside of this program.
 
 use proto::Input;
+use proto::message::Accepting;
 
 use super::LoopActor;
 use crate::spawn;
@@ -11,6 +12,10 @@ impl LoopActor {
     pub(super) fn refresh(&mut self) {
         self.refresh_capacity();
         self.context.clones.lock().unwrap_or_else(std::sync::PoisonError::into_inner).on_tick(self.now().at);
+        let own = self.core.view().nodes.get(&self.context.me);
+        exec::inventory::gpu::set_drained(
+            own.is_some_and(|it| it.accepting() == Accepting::Draining || it.capacity.drained_gpus().next().is_some()),
+        );
         // GPU drivers can take seconds to respond. The node accepts jobs before that.
         let machine = self.machine.clone();
         spawn::blocking(move || machine.watch_gpus());

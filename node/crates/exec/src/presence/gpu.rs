@@ -3,10 +3,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use nvml_wrapper::Device;
 use nvml_wrapper::error::NvmlError;
-use nvml_wrapper::{Device, Nvml};
 
 use super::{Owners, user_of};
+use crate::inventory::gpu::NvmlSession;
 
 /// A desktop needs a few percent to draw its clock.
 const BUSY_PERCENT: u32 = 10;
@@ -14,11 +15,15 @@ const SAMPLES_OF: Duration = Duration::from_secs(1);
 
 /// A function that says whether an owner uses a GPU. `None` without a driver.
 pub(super) fn open(owners: Owners) -> Option<impl FnMut() -> Option<bool>> {
-    let nvml = Nvml::init().ok()?;
+    let mut session = NvmlSession::default();
+    session.read(|_| Ok(())).ok()?;
     Some(move || {
-        let devices = (0..nvml.device_count().ok()?).filter_map(|index| nvml.device_by_index(index).ok());
-        let mut pids = devices.flat_map(|device| busy_processes(&device));
-        Some(pids.any(|pid| user_of(pid).is_some_and(|uid| owners.uids.contains(&uid)) && !(owners.is_job)(pid)))
+        let is_used = session.read(|nvml| {
+            let devices = (0..nvml.device_count()?).filter_map(|index| nvml.device_by_index(index).ok());
+            let mut pids = devices.flat_map(|device| busy_processes(&device));
+            Ok(pids.any(|pid| user_of(pid).is_some_and(|uid| owners.uids.contains(&uid)) && !(owners.is_job)(pid)))
+        });
+        is_used.ok()
     })
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use exec::client::RunnerHandle;
 use exec::inventory::gpu::GpuUsage;
 use exec::protocol::LOG_MODE;
+use proto::capacity::Reservation;
 use proto::core_io::Run;
 use proto::edits::warning_event;
 use proto::event::Event;
@@ -26,6 +27,8 @@ use crate::spawn;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A file in the attempt's directory. It survives a restart of the daemon.
 const EXCEEDED_FILE: &str = "gpu-share-exceeded";
+/// Likewise: the attempt was warned that its share cannot be enforced.
+const UNENFORCED_FILE: &str = "gpu-share-unenforced";
 
 /// Whether the attempt was stopped because it held more memory than its share.
 pub(crate) fn has_exceeded_share(home: &Home, run: &Run) -> bool {
@@ -47,6 +50,7 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, runner: RunnerHandle, rules: IdleGpuR
         let look = move || {
             let usage = shared.machine.gpu_usage();
             let (now, mut events) = (Timestamp(millis(began.elapsed())), Vec::new());
+            events.extend(usage.iter().flat_map(|gpu| warn_of_unknown_holder(&shared, &runs, gpu)));
             for run in &runs {
                 events.extend(enforce_share(&shared, &runner, run, &usage));
                 let news =
@@ -86,6 +90,31 @@ fn enforce_share(jobs: &Jobs, runner: &RunnerHandle, run: &Run, usage: &[GpuUsag
     is_news.then(|| explain_stop(jobs, run, format!("it held {held} of a GPU, more than its --gpu-share of {share}")))
 }
 
+/// Warns the jobs on a shared card once if nobody can be stopped for its excess. In a container, some drivers report
+/// the process ids of the host, or no sizes. Blocks.
+fn warn_of_unknown_holder(jobs: &Jobs, runs: &[Arc<Run>], gpu: &GpuUsage) -> Vec<Event> {
+    let (home, mut all) = (&jobs.context.home, Reservation::default());
+    let sharing = Vec::from_iter(runs.iter().filter(|run| run.reservation.promised(&gpu.uuid) > 0));
+    for run in &sharing {
+        all.add(&run.reservation);
+    }
+    let used = gpu.memory_bytes.max(gpu.holders.iter().map(|(_, bytes)| bytes).sum());
+    let known = gpu.holders.iter().filter(|(pid, _)| jobs.processes.attempt_of(*pid, home.dir()).is_some());
+    if sharing.is_empty() || !all.has_unexplained_use(&gpu.uuid, used, known.map(|(_, bytes)| bytes).sum()) {
+        return Vec::new();
+    }
+    let (used, promised) = (ByteSize(used), ByteSize(all.promised(&gpu.uuid)));
+    let text = format!(
+        "{used} of its GPU were in use, but the shares are {promised}; they cannot be enforced, because the driver \
+         names no job as the holder; see nvidia-smi on the host"
+    );
+    let once = |run: &Arc<Run>| {
+        let mark = Some(attempt_dir(home, run.attempt).join(UNENFORCED_FILE)).filter(|mark| !mark.exists())?;
+        job_files::append_to(&mark, LOG_MODE).ok().map(|_| warn(jobs, run, &text))
+    };
+    sharing.into_iter().filter_map(once).collect()
+}
+
 /// The utilization of each card of `run`. Its cards count as busy if it waits for people, or is paused for the owner.
 fn percents(jobs: &Jobs, run: &Run, usage: &[GpuUsage]) -> Vec<(String, Option<u32>)> {
     let is_paused = jobs.machine.capacity().facts.get(ACTIVE_FACT).is_some_and(|owners| pauses(owners, &run.spec));
@@ -118,16 +147,19 @@ fn on_idle_news(jobs: &Jobs, run: &Run, rules: IdleGpuRules, news: IdleGpuNews) 
             let stop = rules
                 .stop_after
                 .map(|time| format!("; a job is stopped when all have been idle for {}", length(Some(time))));
-            let text = idle(cards, rules.warn_after) + &stop.unwrap_or_default();
-            note_in_log(jobs, run, &format!("warning: {text}"));
-            jobs.context.notice(format!("job {}: {text}", run.attempt.job));
-            vec![warning_event(run.attempt, Some(&text))]
+            vec![warn(jobs, run, &(idle(cards, rules.warn_after) + &stop.unwrap_or_default()))]
         }
         IdleGpuNews::Stop => {
             let reason = idle(run.reservation.gpus.len(), rules.stop_after);
             vec![explain_stop(jobs, run, reason), Event::StopRequested { job: run.attempt.job }]
         }
     }
+}
+
+fn warn(jobs: &Jobs, run: &Run, text: &str) -> Event {
+    note_in_log(jobs, run, &format!("warning: {text}"));
+    jobs.context.notice(format!("job {}: {text}", run.attempt.job));
+    warning_event(run.attempt, Some(text))
 }
 
 fn explain_stop(jobs: &Jobs, run: &Run, reason: String) -> Event {

@@ -44,6 +44,7 @@ pub struct FoundGpu {
     /// See [`proto::gpus::GpuPlace`].
     pub path: String,
     pub links: Vec<String>,
+    pub is_exclusive: bool,
     /// Why jobs cannot use it, with the remedy.
     pub fault: Option<String>,
     /// Why the owner of the node keeps it from jobs.
@@ -130,6 +131,7 @@ fn from_nvml(sources: GpuSources<'_>) -> Vec<FoundGpu> {
                 .map(|card| card.path.clone())
                 .unwrap_or_default(),
             links: seen.links.iter().filter(|end| devices.iter().any(|other| other.pci == **end)).cloned().collect(),
+            is_exclusive: seen.is_exclusive,
             fault: seen.fault.clone().or(sources.nvidia_problem.map(str::to_owned)),
             withheld: is_hidden.then(|| "the node was started with a CUDA_VISIBLE_DEVICES that hides it".to_owned()),
             is_in_use: is_filled || seen.process_memory > DESKTOP_MEMORY_MAX || (seen.processes > 0 && is_busy),
@@ -199,6 +201,7 @@ fn from_card(card: &Card, sources: GpuSources<'_>) -> Option<FoundGpu> {
         adapter: adapter.cloned(),
         path: card.path.clone(),
         links: Vec::new(),
+        is_exclusive: false,
         withheld: (is_named == Some(false))
             .then(|| "the node was started with a ROCR_VISIBLE_DEVICES that hides it".to_owned()),
         is_in_use: is_computing || card.memory_used > card.memory / 2,

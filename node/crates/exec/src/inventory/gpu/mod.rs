@@ -19,7 +19,8 @@ use std::time::Duration;
 
 pub use self::child::{Adapter, AdapterKind, ProbeError, ProbeProgram, ProbeReport};
 pub use self::join::{FoundGpu, GpuSources, join};
-pub use self::nvml::{NvmlClient, NvmlError, NvmlGpu};
+pub(crate) use self::nvml::NvmlSession;
+pub use self::nvml::{NvmlClient, NvmlError, NvmlGpu, set_drained};
 pub use self::probe::{ProbeArgs, probe_main};
 pub use self::report::GpuReport;
 pub use self::scores::{Score, Scores};

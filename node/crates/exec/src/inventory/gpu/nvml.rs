@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nvml_wrapper::enum_wrappers::device::{EccCounter, MemoryError};
+use nvml_wrapper::enum_wrappers::device::{ComputeMode, EccCounter, MemoryError};
 use nvml_wrapper::enums::device::UsedGpuMemory;
 use nvml_wrapper::error::NvmlError as LibraryError;
 use nvml_wrapper::{Device, Nvml};
@@ -18,6 +19,33 @@ use crate::inventory::machine::{memory_available, memory_total};
 
 /// Maximum number of NVLinks of a card.
 const LINKS_MAX: u32 = 18;
+
+// The library counts its users in the whole process, so all sessions follow these two.
+static IS_DRAINED: AtomicBool = AtomicBool::new(false);
+static HAS_FAULT: AtomicBool = AtomicBool::new(false);
+
+/// Says whether this node or one of its cards is drained.
+pub fn set_drained(is_drained: bool) {
+    IS_DRAINED.store(is_drained, Ordering::Relaxed);
+}
+
+fn awaits_repair() -> bool {
+    IS_DRAINED.load(Ordering::Relaxed) || HAS_FAULT.load(Ordering::Relaxed)
+}
+
+/// Keeps the library open, because its start can take seconds. But that blocks resets and changes of MIG, so it is
+/// closed between readings while a card has failed or is drained.
+#[derive(Debug, Default)]
+pub(crate) struct NvmlSession(Option<Nvml>);
+
+impl NvmlSession {
+    pub(crate) fn read<T>(&mut self, read: impl FnOnce(&Nvml) -> Result<T, LibraryError>) -> Result<T, LibraryError> {
+        let nvml = self.0.take().map_or_else(Nvml::init, Ok)?;
+        let result = read(&nvml);
+        self.0 = (!awaits_repair()).then_some(nvml);
+        result
+    }
+}
 
 /// An NVIDIA device for jobs. It is either a whole card, or one MIG instance of a card.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +76,8 @@ pub struct NvmlGpu {
     pub holders: Vec<(u32, u64)>,
     /// PCI addresses at the other ends of its NVLinks.
     pub links: Vec<String>,
+    /// Whether its compute mode allows only one process.
+    pub is_exclusive: bool,
     /// Why it does not work.
     pub fault: Option<String>,
 }
@@ -105,7 +135,7 @@ impl NvmlClient {
     /// [`NvmlError::Unavailable`] is normal on a machine without an NVIDIA driver.
     pub fn ask(&self, limit: Duration) -> GpuResult {
         let mut slot = self.slot();
-        let first = slot.is_none();
+        let first = slot.is_none() || awaits_repair();
         let worker = slot.get_or_insert_with(NvmlWorker::start);
         let answer = worker.ask(if first { limit * 3 } else { limit });
         if matches!(answer, Err(NvmlError::Unavailable(_))) {
@@ -120,19 +150,20 @@ impl NvmlWorker {
         let (requests, received) = mpsc::sync_channel::<()>(1);
         let (result, results) = mpsc::sync_channel(1);
         thread::spawn(move || {
-            let nvml = match Nvml::init() {
-                Ok(nvml) => nvml,
-                Err(error) => {
-                    let _ = result.send(Err(NvmlError::Unavailable(error.to_string())));
-                    return;
-                }
-            };
-            let (library, mut links) = (loaded_library(), BTreeMap::new());
+            let (mut session, mut library, mut links) = (NvmlSession::default(), None::<PathBuf>, BTreeMap::new());
             // The loop ends when the `NvmlClient` is dropped.
             while received.recv().is_ok() {
-                let seen = match &library {
-                    Some(path) if !path.exists() => Err(NvmlError::Replaced),
-                    _ => devices(&nvml, &mut links).map_err(|error| NvmlError::Unavailable(error.to_string())),
+                let is_replaced = library.as_ref().is_some_and(|path| !path.exists());
+                let read = |nvml: &Nvml| {
+                    library = library.take().or_else(loaded_library);
+                    let found = devices(nvml, &mut links)?;
+                    HAS_FAULT.store(found.iter().any(|gpu| gpu.fault.is_some()), Ordering::Relaxed);
+                    Ok(found)
+                };
+                let seen = if is_replaced {
+                    Err(NvmlError::Replaced)
+                } else {
+                    session.read(read).map_err(|error| NvmlError::Unavailable(error.to_string()))
                 };
                 if result.send(seen).is_err() {
                     return;
@@ -150,7 +181,6 @@ impl NvmlWorker {
                 Ok(_) | Err(mpsc::RecvTimeoutError::Disconnected) => self.pending_since = None,
             }
         }
-        // If the thread has exited, `results` contains the reason.
         let _ = self.requests.try_send(());
         let asked = Instant::now();
         match self.results.recv_timeout(limit) {
@@ -241,7 +271,10 @@ fn describe(part: &Device<'_>, index: u32, card: NvmlGpu) -> NvmlGpu {
     let is_fatal = |error: &&LibraryError| matches!(error, LibraryError::GpuLost | LibraryError::ResetRequired);
     let fatal = [memory.as_ref().err(), rates.as_ref().err()].into_iter().flatten().find(is_fatal);
     let nameless = uuid.as_ref().err().filter(|error| !matches!(error, LibraryError::NotSupported));
-    let fault = fatal.or(nameless).map(fault_text).or(card.fault);
+    let mode = part.compute_mode().unwrap_or(ComputeMode::Default);
+    let prohibited = (mode == ComputeMode::Prohibited)
+        .then(|| "its compute mode allows no process; run `nvidia-smi --compute-mode=DEFAULT`".to_owned());
+    let fault = fatal.or(nameless).map(fault_text).or(card.fault).or(prohibited);
     // Cards that use the memory of the machine (DGX Spark, Jetson) do not report their own.
     let shares_memory = matches!(memory, Err(LibraryError::NotSupported));
     let (memory, memory_free) = match memory {
@@ -264,6 +297,7 @@ fn describe(part: &Device<'_>, index: u32, card: NvmlGpu) -> NvmlGpu {
         processes: processes.len(),
         process_memory: held.clone().fold(0, |sum: u64, (_, bytes)| sum.saturating_add(bytes)),
         holders: held.collect(),
+        is_exclusive: mode != ComputeMode::Default,
         fault,
         ..card
     }

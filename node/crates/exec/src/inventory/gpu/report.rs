@@ -43,7 +43,8 @@ impl GpuReport {
             } else if found.is_in_use && !reserved.contains(&found.gpu.uuid) {
                 problems.push((address.clone(), format!("{title} is used by a program outside of fnode")));
             }
-            places.push((address, GpuPlace { number, path: found.path.clone(), links: found.links.clone() }));
+            let (path, links) = (found.path.clone(), found.links.clone());
+            places.push((address, GpuPlace { number, path, links, is_exclusive: found.is_exclusive }));
         }
         capacity.describe_gpus(&places, &problems);
         let offered = self.gpus.iter().filter(|found| found.not_offered().is_none());
