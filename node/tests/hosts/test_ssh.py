@@ -71,13 +71,23 @@ class SshHosts(NetworkTest):
         self.assertEqual(len(self.fnode("node", "list")["nodes"]), 1)
         self.assertNotIn("far home", self.call("ps", "-eww", "-o", "args").stdout)
 
-    def test_a_node_that_fails_after_joining_is_removed(self):
-        stand_ins = {"loginctl": "echo Linger=yes", "systemctl": '[ "$2" != enable ] || { echo no space; exit 1; }'}
+    def stand_in(self, **stand_ins):
         (self.dir / "bin").mkdir()
         for name, script in stand_ins.items():
             (self.dir / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
             (self.dir / "bin" / name).chmod(0o755)
         (self.home / ".bashrc").write_text(f"PATH={self.dir}/bin:$PATH\n")
+
+    def test_a_service_in_a_home_on_the_network_gets_a_warning(self):
+        starts = '[ "$2" != start ] || sh "$HOME/.local/share/fnode/machines/beta/start" --detach'
+        self.stand_in(loginctl="echo Linger=yes", systemctl=starts, stat="echo nfs")
+        add = [PROGRAM, "node", "add", "-F", "ssh", "beta"]
+        self.assertIn(f'RequiresMountsFor="{self.home}"', self.call(*add).stderr)
+        (self.dir / "bin/stat").unlink()
+        self.assertNotIn("RequiresMountsFor", self.call(*add).stderr)
+
+    def test_a_node_that_fails_after_joining_is_removed(self):
+        self.stand_in(loginctl="echo Linger=yes", systemctl='[ "$2" != enable ] || { echo no space; exit 1; }')
         self.assertIn("cannot start fnode-beta.service: no space", self.add("beta", code=1)[0]["error"])
         self.assertEqual([path.name for path in self.home.rglob("*")], [".bashrc"])
         self.assertEqual(len(self.fnode("node", "list")["nodes"]), 1)

@@ -61,11 +61,23 @@ Environment=FNODE_RESPAWN=0
 ExecStart=/bin/sh "%h/.local/share/fnode/machines/$machine/start"
 Restart=on-failure
 KillMode=process
+LimitMEMLOCK=infinity
 
 [Install]
 WantedBy=default.target
 UNIT
 }
+
+# At a boot, systemd may look for the units of a user before a home on the network is mounted.
+warn_of_late_home() {
+    kind=$(stat -f -c %T "$HOME") manager=user@$(id -u).service
+    case $kind in nfs* | cifs | smb* | *afs | ceph | lustre | gpfs | fhgfs | panfs | autofs | fuse*) ;; *) return ;; esac
+    systemctl show --property=RequiresMountsFor "$manager" | grep -qF "$HOME" && return
+    report step "warning: the home is on $kind, so the service may not start after a reboot. Ask an administrator for this file:"
+    for line in "# /etc/systemd/system/$manager.d/home.conf" "[Unit]" "RequiresMountsFor=\"$HOME\"" "After=remote-fs.target autofs.service"; do
+        report step "  $line"
+    done
+} 2>/dev/null </dev/null
 
 trap undo EXIT
 trap 'exit 1' HUP INT TERM PIPE
@@ -133,7 +145,7 @@ until "$program" --home "$home" node show "$member" 2>/dev/null | grep -q '^stat
     [ "$(date +%s)" -lt "$end" ] || fail "its node does not reach this one; run fnode doctor here, and check the firewall"
     sleep 0.2
 done
-[ ! -e "$unit_file" ] || report "service $unit"
+[ ! -e "$unit_file" ] || { report "service $unit"; warn_of_late_home; }
 report "node $("$program" --home "$home" node show | sed -n 's/^id  *//p')"
 read -r verdict && [ "$verdict" = keep ] || exit 1
 trap - EXIT
