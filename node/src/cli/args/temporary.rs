@@ -24,6 +24,9 @@ pub(crate) struct TemporaryArgs {
     /// The id by which the pool knows the node
     #[arg(long, value_name = "ID", requires = "pool", help_heading = "Temporary nodes")]
     pub(crate) allocation: Option<String>,
+    /// A variable of this process that all jobs get; repeatable
+    #[arg(long, value_name = "NAME")]
+    pub(crate) pass_env: Vec<String>,
     /// The data directory was made for this node, and is removed when it has left
     #[arg(long, hide = true, requires = "is_on")]
     pub(crate) remove_home: bool,

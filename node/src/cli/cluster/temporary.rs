@@ -135,6 +135,6 @@ impl TemporaryArgs {
             self.allocation.as_ref().map(|id| format!("--allocation={id}")),
             self.remove_home.then(|| "--remove-home".to_owned()),
         ];
-        words.into_iter().flatten()
+        words.into_iter().flatten().chain(self.pass_env.iter().map(|name| format!("--pass-env={name}")))
     }
 }

@@ -128,7 +128,10 @@ impl<'a> SettingSources<'a> {
         let read = |(name, value): (&String, _)| {
             parsers::job_variable(name, value).map_err(|why| refuse(&format!("env.{name}"), why))
         };
-        let variables: BTreeMap<_, _> = table.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
+        let mut variables: BTreeMap<_, _> = table.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
+        // A variable that each job has for itself, such as TMPDIR, only applies to the node.
+        let passed = |name: &String| parsers::job_variable(name, &std::env::var(name).ok()?.into()).ok();
+        variables.extend(self.args.temporary.pass_env.iter().filter_map(passed));
         self.known.push("env");
         self.note("env", Vec::from_iter(variables.keys().cloned()).join(","), table.map_or("default", |_| &path));
         Ok(variables)
