@@ -20,3 +20,13 @@ storageClass: ""
 options: []
 nodeSelector: {}
 tolerations: []
+runtimeClassName: ""
+# Variables of the nodes and their jobs, such as {NCCL_DEBUG: INFO}.
+env: {}
+# As in a Pod.
+volumes: []
+volumeMounts: []
+# Maximum time for jobs to save when their pod is deleted. It must exceed their --grace.
+graceSeconds: 3600
+# RuntimeDefault usually forbids the user namespaces that isolate jobs. Unconfined allows them.
+seccomp: RuntimeDefault

@@ -24,6 +24,11 @@ spec:
         fsGroup: 4680
         # Otherwise each mount would open the private files of the node to its group.
         fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: {{ .Values.seccomp | quote }}}
+      terminationGracePeriodSeconds: {{ int .Values.graceSeconds }}
+      {{- with .Values.runtimeClassName }}
+      runtimeClassName: {{ quote . }}
+      {{- end }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -52,6 +57,9 @@ spec:
             - --cpus={{ .Values.cpus }}
             - --memory={{ .Values.memoryGiB }}GiB
             - --gpus={{ .Values.gpus }}
+            {{- range $name, $_ := .Values.env }}
+            - --pass-env={{ $name }}
+            {{- end }}
             {{- range .Values.options }}
             - {{ quote . }}
             {{- end }}
@@ -61,6 +69,9 @@ spec:
             - {name: FNODE_RESPAWN, value: "0"}
             - {name: TICKET_FILE, value: /etc/fnode/ticket}
             - {name: FIRST_POD, value: "{{ if .Values.newCluster }}{{ .Release.Name }}-0{{ end }}"}
+            {{- range $name, $value := .Values.env }}
+            - {name: {{ quote $name }}, value: {{ ternary $value (toJson $value) (kindIs "string" $value) | quote }}}
+            {{- end }}
           ports:
             - {name: peers, containerPort: {{ .Values.port }}}
           readinessProbe:
@@ -68,6 +79,11 @@ spec:
             timeoutSeconds: 10
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          # The kernel kills all jobs when the first process of the pod ends, so they save before.
+          lifecycle:
+            preStop:
+              exec: {command: [fnode, shutdown, --jobs]}
           resources:
             requests:
               cpu: {{ .Values.cpus | quote }}
@@ -81,6 +97,9 @@ spec:
             - {name: data, mountPath: /var/lib/fnode}
             - {name: ticket, mountPath: /etc/fnode, readOnly: true}
             - {name: shm, mountPath: /dev/shm}
+            {{- range .Values.volumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - name: ticket
           secret:
@@ -88,6 +107,9 @@ spec:
             defaultMode: 288 # 0440
         - name: shm
           emptyDir: {medium: Memory, sizeLimit: {{ .Values.sharedMemory | quote }}}
+        {{- range .Values.volumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
