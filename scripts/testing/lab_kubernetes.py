@@ -1,6 +1,6 @@
 """A real Kubernetes API server with etcd on loopback, for tests. `scripts/test-tools kubernetes` installs them.
 
-It validates and stores objects. There is no kubelet and no controller, so no pod is created or started.
+It validates and stores objects. With `controllers`, Jobs get pods. There is no kubelet, so no pod starts.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def client_config(directory: Path, port: int, token: str) -> str:
 
 
 @contextlib.contextmanager
-def start(directory: Path) -> Iterator[Kubernetes]:
+def start(directory: Path, controllers: bool = False) -> Iterator[Kubernetes]:
     directory.mkdir()
     (port, etcd_port, peer_port), token, cluster = free_ports(3), secrets.token_hex(16), Kubernetes(directory)
     (directory / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
@@ -82,11 +82,23 @@ def start(directory: Path) -> Iterator[Kubernetes]:
         --token-auth-file=tokens.csv --authorization-mode=RBAC --disable-admission-plugins=ServiceAccount
         --service-account-issuer=https://localhost --service-account-key-file=accounts.key
         --service-account-signing-key-file=accounts.key"""
+    client = f"--kubeconfig={cluster.config} --secure-port=0 --leader-elect=false"
     with contextlib.ExitStack() as daemons:
-        for name, *options in (etcd.split(), server.split()):
+
+        def launch(command: str) -> None:
+            name, *options = command.split()
             with open(directory / f"{name}.log", "w") as log:
                 daemon = subprocess.Popen([TOOLS / name, *options], cwd=directory, stdout=log, stderr=log)
             daemons.callback(daemon.wait)
             daemons.callback(daemon.kill)
+
+        launch(etcd)
+        launch(server)
         until(lambda: cluster.run("kubectl", "get", "namespace", "default").returncode == 0, "the start of Kubernetes", 300)
+        if controllers:
+            until(lambda: cluster.run("kubectl", "get", "--raw=/healthz").returncode == 0, "a healthy server", every=1)
+            launch(f"kube-controller-manager {client} --controllers=job,garbagecollector,resourcequota")
+            launch(f"kube-scheduler {client}")
+            cluster("kubectl", "create", "job", "first", "--image=none", "--namespace=kube-public")
+            until(lambda: cluster.get("pods", "--namespace=kube-public")["items"], "the controllers", every=1)
         yield cluster

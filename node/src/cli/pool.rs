@@ -1,5 +1,6 @@
 //! `fnode pool`: manages the pools that ask Slurm, Kubernetes or a cloud for machines.
 
+use std::path::Path;
 use std::time::Duration;
 
 use api::pool::{AddPoolRequest, AllocationInfo, PoolEngine, PoolInfo, PoolScript, Pools};
@@ -14,12 +15,15 @@ use super::exit::Exit;
 use super::output::time::{ago, exact, now_unix_ms};
 use super::output::{Printer, fields, print_done, say, table};
 
+const POD_MAX: u64 = 24 << 10;
+
 pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Printer) -> Result<Exit, CliError> {
     let path = |name: &str, rest: &str| format!("/pools/{}{rest}", segment(name));
     let pool: PoolInfo = match command {
         PoolCommand::Add(args) => {
+            let request = request(*args)?;
             say("checking the pool with its engine");
-            client.post("/pools", &request(*args)).await?
+            client.post("/pools", &request).await?
         }
         PoolCommand::Show(pool) => client.get(&path(&pool.name, "")).await?,
         PoolCommand::Pause(pool) => client.json(Method::POST, &path(&pool.name, "/pause"), None::<&()>).await?,
@@ -34,17 +38,28 @@ pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Print
             return output.finish(&script, |it| it.script.trim_end().to_owned());
         }
     };
+    if let Some(warning) = &pool.warning {
+        say(&format!("fnode: warning: {warning}"));
+    }
     output.finish(&pool, details)
 }
 
-fn request(args: PoolAddArgs) -> AddPoolRequest {
+fn read_pod(path: &Path) -> Result<serde_json::Value, CliError> {
+    let remedy = "give --pod a YAML file with a part of a Pod";
+    let text = super::text_file::read(path, POD_MAX, remedy)?;
+    yaml::parse_to_json(text.as_bytes(), &path.display().to_string()).map_err(|error| CliError::usage(error.0, remedy))
+}
+
+fn request(args: PoolAddArgs) -> Result<AddPoolRequest, CliError> {
+    let program =
+        args.program.map(|path| if args.kubernetes { path } else { std::path::absolute(&path).unwrap_or(path) });
     let engine = match (args.image, args.start, args.list.zip(args.stop)) {
         (Some(image), ..) => PoolEngine::Kubernetes { image },
-        (_, Some(start), Some((list, stop))) => PoolEngine::Commands { start, list, stop },
+        (_, Some(start), Some((list, stop))) => PoolEngine::Commands { start, list, stop, log: args.log },
         _ if args.slurm => PoolEngine::Slurm { ssh: args.ssh },
         _ => PoolEngine::Skypilot,
     };
-    AddPoolRequest {
+    Ok(AddPoolRequest {
         name: args.name,
         engine,
         options: args.options,
@@ -55,7 +70,10 @@ fn request(args: PoolAddArgs) -> AddPoolRequest {
         memory_bytes: args.memory.map_or(u64::from(args.cpus.div_ceil(1_000)) << 31, |memory| memory.0),
         gpus: args.gpus,
         labels: args.labels.into_iter().collect(),
-    }
+        env: args.env.into_iter().collect(),
+        program: program.map(|path| path.display().to_string()),
+        pod: args.pod.as_deref().map(read_pod).transpose()?,
+    })
 }
 
 fn machine(pool: &PoolInfo) -> String {
@@ -87,11 +105,13 @@ fn details(pool: &PoolInfo) -> String {
             format!("{} at a time, each for {}, or {} idle", pool.max_nodes, time(pool.time_s), time(pool.idle_exit_s)),
         ),
     ]);
+    let log = pool.log.as_ref().map(|it| format!("\n\nlog of {}:\n  {}", it.allocation, it.text.replace('\n', "\n  ")));
+    let log = log.unwrap_or_default();
     if pool.allocations.is_empty() {
-        return head;
+        return head + &log;
     }
     let row = |it: &AllocationInfo| {
         [&it.id, &it.state, &ago(it.asked_unix_ms, now_unix_ms()), &it.reason].map(Cell::new).into()
     };
-    format!("{head}\n\n{}", table(&["allocation", "state", "asked", "reason"], pool.allocations.iter().map(row)))
+    format!("{head}\n\n{}{log}", table(&["allocation", "state", "asked", "reason"], pool.allocations.iter().map(row)))
 }

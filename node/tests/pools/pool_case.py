@@ -48,6 +48,19 @@ class PoolCase(unittest.TestCase):
 
         return until(poll, lambda: self.fnode("pool", "list"))[0]
 
+    def shows(self, text):
+        """Waits until `pool show` prints `text`, and returns all that it prints."""
+
+        def show():
+            return self.lab.run("owner", "pool", "show", "p")
+
+        return until(lambda: text in (shown := show()) and shown, show, every=0.5)
+
+    def program(self, name, script):
+        (path := self.base / name).write_text(f"#!/bin/sh\n{script}\n")
+        path.chmod(0o755)
+        return path
+
     def completes(self, job):
         until(lambda: self.fnode("job", "explain", job)["state"] == "completed", "the end of the job")
 

@@ -19,19 +19,31 @@ class Commands(PoolCase):
         self.assertIn("no pool", self.refusal(self.submit, "--", "true"))
         self.assertIn("No such file", self.refusal(self.add, *COMMANDS, "--", machines))
         machines.mkdir()
-        self.add(*COMMANDS, "--", machines)
+        self.add(*COMMANDS, "--env", "SITE=it's $HOME", "--env", f"TMPDIR={self.base}/home", "--", machines)
         self.fnode("pool", "pause", "p")
-        job = self.submit("--", "true")
+        job = self.submit("--", "printenv", "SITE")
         self.assertEqual(job["explanation"]["summary"], "it waits for pool p, which is paused")
         self.assertFalse(job.get("warning"))
         long = self.submit("--timeout", "1h", "--", "true")
         self.assertIn("--timeout below 540s", long["warning"])
         self.fnode("pool", "resume", "p")
         self.completes(job["id"])
+        self.assertEqual(self.lab.run("owner", "logs", job["id"]).strip(), "it's $HOME")
+        self.assertTrue(list(self.base.glob("home/fnode-temporary-*")))
         self.assertEqual(self.allocations("joined"), [path.name for path in machines.iterdir()])
         self.remove()
         self.assertEqual(list(machines.iterdir()), [])
         until(lambda: "is gone" in self.fnode("job", "explain", long["id"])["summary"], "the reason")
+
+    @tiers.gate
+    def test_a_machine_that_fails_shows_the_reason_and_the_end_of_its_log(self):
+        self.lab.start("owner")
+        start = '"$FNODE_PROGRAM" > log; echo $FNODE_ALLOCATION failed no disk > machines'
+        engine = ["--start", start, "--list", "touch machines; cat machines", "--stop", "rm machines log", "--log", "cat log"]
+        self.assertIn("has no file", self.refusal(self.add, *engine, "--program", "missing"))
+        self.add(*engine, "--program", self.program("other", "seq 1000"))
+        self.submit("--", "true")
+        self.assertIn("  999\n  1000", self.shows("ended before its node joined (no disk): 1000"))
 
     def test_a_job_that_outlives_its_machine_goes_on_only_with_a_checkpoint(self):
         self.lab.start("owner")

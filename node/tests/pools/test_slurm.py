@@ -9,6 +9,8 @@ import slurm
 from lab import until
 
 SSHD = shutil.which("sshd", path=slurm.PATH)
+# A user may have these in the profile of the shell.
+FILTERS = {"SQUEUE_STATES": "all", "SQUEUE_PARTITION": "all", "SCANCEL_PARTITION": "all"}
 
 
 @unittest.skipUnless(slurm.is_available(), "needs root and Slurm")
@@ -19,13 +21,13 @@ class Slurm(PoolCase):
 
     def setUp(self):
         super().setUp()
-        self.slurm = self.enter(slurm.start(self.base / "slurm", more="PartitionName=short Nodes=ALL MaxTime=1"))
+        self.slurm = self.enter(slurm.start(self.base / "slurm", gpus=1, more="PartitionName=short Nodes=ALL MaxTime=1"))
         self.lab.program = self.slurm.wrap(self.lab.program)
         self.prepare()
         self.lab.start("owner")
 
     def prepare(self):
-        self.lab.environment.update(self.slurm.variables)
+        self.lab.environment.update(self.slurm.variables, **FILTERS)
 
     def queue(self):
         return self.slurm("squeue", "-h", "-o", "%j").split()
@@ -41,6 +43,26 @@ class Slurm(PoolCase):
         self.completes(self.submit("--nodes", "2", "--", "true")["id"])
         self.allocations("joined", "joined")
         self.remove()
+
+    def test_the_options_of_a_site_replace_those_of_the_pool(self):
+        small = self.program("small", "echo fnode 1")
+        for options, left_out in [
+            ("--mem-per-cpu=1G --gpus-per-node=1", "--mem=|--gres"),
+            ("--mem-per-gpu 1G -G 1 --cpus-per-gpu=1", "--mem=|--gres|--cpus-per-task"),
+            ("--mem none --gres=none", "--mem[= ]|--gres"),
+        ]:
+            self.add(*self.engine, "--program", small, "--gpus", "1", "--", *options.split())
+            self.assertNotRegex(self.fnode("pool", "script", "p")["script"], left_out)
+            self.remove()
+
+    def test_a_program_that_does_not_run_is_refused_or_shows_its_log(self):
+        dies = "echo version GLIBC_9 not found >&2; exit 1"
+        self.assertRegex(self.refusal(self.add, *self.engine, "--program", self.program("new", dies)), "GLIBC_9.*--program")
+        self.assertIn("is not fnode", self.refusal(self.add, *self.engine, "--program", "/bin/true"))
+        on_login_only = self.program("new", f'[ "$1" != --version ] || exec echo fnode 1; {dies}')
+        self.add(*self.engine, "--program", on_login_only, "--", "--output=own-%j.txt")
+        self.submit("--", "true")
+        self.assertIn("FAILED NonZeroExitCode", self.shows("ended before its node joined: version GLIBC_9 not found"))
 
     def test_a_waiting_allocation_shows_its_reason_survives_a_crash_and_is_cancelled(self):
         self.assertIn("invalid partition", self.refusal(self.add, *self.engine, "--", "--partition=nowhere"))
@@ -75,6 +97,7 @@ class ThroughSsh(Slurm):
         self.slurm("ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", f"{base}/key")
         self.slurm("mkdir", "-p", "/run/sshd", f"{base}/bin")
         variables = f"HOME={base}/home TMPDIR={base} FNODE_JOBS_AS=node SLURM_CONF={self.slurm.variables['SLURM_CONF']}"
+        variables += "".join(f" {name}={value}" for name, value in FILTERS.items())
         server = f"HostKey {base}/key\nAuthorizedKeysFile {base}/key.pub\nStrictModes no\nSetEnv {variables}\n"
         (base / "sshd_config").write_text(server)
         client = f"ProxyCommand {SSHD} -i -f {base}/sshd_config\nIdentityFile {base}/key\nIdentitiesOnly yes\n"

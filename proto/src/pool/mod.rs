@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::collection::{Collection, Documents};
 use crate::id::NodeId;
 use crate::size::ByteSize;
-pub use controller::{FAILURES_MAX, ListedMachine, PoolOrders, START_MAX_MS};
+pub use controller::{FAILURES_MAX, ListedMachine, ListedState, PoolOrders, START_MAX_MS};
 pub use demand::{Demand, WaitingGroup, pool_for, waiting_groups};
 
 /// The collection of [`Pool`] documents, by name.
@@ -71,6 +71,13 @@ pub struct PoolState {
     pub retry_unix_ms: u64,
     /// Why the last list or stop command failed. Empty if it worked.
     pub engine_error: String,
+    /// Why the engine gives no further machine for now. That is no failure.
+    pub refusal: String,
+    pub refused_until_unix_ms: u64,
+    /// The allocation that [`Self::log`] is about.
+    pub log_of: String,
+    /// What the engine says about a machine that has ended or is slow to join, and the end of its output.
+    pub log: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +154,9 @@ impl Pool {
             }
             _ if count(AllocationPhase::Starting) > 0 => {
                 format!("is starting {}", machines(count(AllocationPhase::Starting)))
+            }
+            _ if !state.refusal.is_empty() => {
+                format!("has {}, and its engine gives no more for now: {}", machines(joined), state.refusal)
             }
             _ if state.failures > 0 => format!("will try again after a failure: {}", state.failure),
             _ if joined > 0 => format!("has {} of at most {}", machines(joined), self.max_nodes),

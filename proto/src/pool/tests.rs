@@ -63,7 +63,7 @@ fn a_machine_whose_start_has_failed_does_not_end_the_back_off() {
     let busy = Demand { machines: 1, nodes: [(id.clone(), true)].into() };
     assert_eq!(
         state.step(&pool(), &busy, Some(&ListedMachine::parse(&id)), 1),
-        PoolOrders { start: vec![], stop: vec![id] }
+        PoolOrders { start: vec![], stop: vec![id], read_log: None }
     );
 }
 
@@ -78,6 +78,55 @@ fn a_pool_backs_off_and_pauses_until_it_is_resumed() {
     assert_eq!(starts, [0, 15, 75, 315, 1_275]);
     assert_eq!(pool().status(&state, true), "is paused after 5 failures: no");
     assert_eq!(state.step(&Pool { generation: 1, ..pool() }, &needs(1), Some(&[]), 10_000_000).start.len(), 1);
+}
+
+#[test]
+fn a_full_engine_never_pauses_a_pool_and_is_asked_again_when_a_machine_ends() {
+    for (running, message) in [("", "QOSMaxSubmitJobPerUserLimit"), ("fnode-1-1", "a rule of this site")] {
+        let (mut state, listed) = (PoolState::default(), ListedMachine::parse(running));
+        let pool = Pool { time_s: 86_400, ..pool() };
+        let demand = Demand { machines: 1, nodes: listed.iter().map(|it| (it.id.clone(), true)).collect() };
+        for now in (0..=36_000_000).step_by(10_000) {
+            let start = state.step(&pool, &demand, Some(&listed), now).start;
+            state.on_started(start.into_iter().map(|id| (id, Err(message.to_owned()))).collect(), now);
+            assert!(state.failures == 0 && pool.status(&state, true).ends_with(message), "{state:?}");
+        }
+        assert!((120..=601).contains(&state.serial), "{state:?}");
+        assert_eq!(state.step(&pool, &needs(1), Some(&[]), 36_000_001).start.len(), listed.len());
+    }
+}
+
+#[test]
+fn a_failed_machine_is_stopped_and_explained_by_the_last_log_that_was_read() {
+    let (mut state, id) = (PoolState::default(), "fnode-1-1");
+    let step =
+        |state: &mut PoolState, line, now| state.step(&pool(), &needs(1), Some(&ListedMachine::parse(line)), now);
+    assert_eq!(step(&mut state, id, 0).read_log, None);
+    assert_eq!(step(&mut state, id, 10_000).read_log.unwrap(), id);
+    state.on_log(id, "first\nno route\n\n");
+    let orders = step(&mut state, "fnode-1-1 failed STOPPED", 20_000);
+    assert_eq!(orders, PoolOrders { start: vec![], stop: vec![id.into()], read_log: Some(id.into()) });
+    state.on_log(id, "");
+    step(&mut state, "", 90_000);
+    assert_eq!((state.failures, &*state.failure), (1, "fnode-1-1 ended before its node joined (STOPPED): no route"));
+}
+
+#[test]
+fn a_node_that_never_joins_is_a_failure_also_on_a_machine_with_a_short_time() {
+    let mut state = PoolState::default();
+    for now in [0, 700_000] {
+        state.step(&pool(), &needs(1), Some(&ListedMachine::parse("fnode-1-1")), now);
+    }
+    assert_eq!(state.failures, 1);
+}
+
+#[test]
+fn the_largest_state_fits_into_a_document() {
+    let (mut state, long) = (PoolState::default(), "\"".repeat(1_000));
+    let lines = Vec::from_iter((0..NODES_MAX).map(|serial| format!("fnode-1-{serial} pending {long}"))).join("\n");
+    state.step(&pool(), &needs(0), Some(&ListedMachine::parse(&lines)), 1 << 41);
+    state.on_log("fnode-1-1", &lines);
+    assert!(crate::version::to_text(&state).len() < crate::document::DOCUMENT_MAX - 8_000);
 }
 
 /// The engine fails, answers wrongly after it has acted, and lists late. Nodes are cut off, and the owner crashes.
@@ -105,7 +154,7 @@ fn no_fault_exceeds_the_maximum_or_loses_a_machine() {
             let line = |(id, &(listed, runs)): (&String, &(u64, u64))| {
                 (listed <= now).then(|| ListedMachine {
                     id: id.clone(),
-                    is_running: runs <= now,
+                    state: if runs <= now { ListedState::Running } else { ListedState::Pending },
                     reason: String::new(),
                 })
             };

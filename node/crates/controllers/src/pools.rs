@@ -137,6 +137,9 @@ impl PoolController {
             self.state = old;
             return Err(error);
         }
+        if let Some(id) = &orders.read_log {
+            self.state.on_log(id, &self.local.run(PoolAction::Log, id).await.unwrap_or_default());
+        }
         let stopped = join_all(orders.stop.iter().map(|id| self.local.run(PoolAction::Stop, id))).await;
         let waits = self.state.allocations.iter().any(|it| it.phase < AllocationPhase::Joined);
         let mut prepared = Ok(());

@@ -1,5 +1,6 @@
 //! Arguments and help texts of `fnode pool`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
@@ -9,9 +10,11 @@ use crate::cli::values::{self, Pair};
 
 const ADD_EXAMPLES: &str = "\
 This node runs the commands of the engine, with its own account and environment.
+Options of sbatch for memory or GPUs replace those of the pool. --mem=none and --gres=none send none.
 
 EXAMPLES:
   fnode pool add hpc --slurm --time 4h --max-nodes 8 --gpus 1 -- --partition=gpu
+  fnode pool add hpc --slurm --time 4h --max-nodes 8 --env UCX_TLS=rc -- --mem-per-cpu=2G
   fnode pool add k8s --kubernetes --image registry.example/fnode --time 8h --max-nodes 20 -- --namespace=ml
   fnode pool add aws --skypilot --time 2h --max-nodes 2 --gpus 1 -- --infra aws --gpus L4:1";
 
@@ -23,7 +26,7 @@ pub(crate) enum PoolCommand {
     /// List the pools, and what each waits for
     #[command(after_help = "EXAMPLES:\n  fnode pool list\n  fnode pool list --json")]
     List,
-    /// Show a pool and the machines that it has asked for
+    /// Show a pool, why its machines wait, and the log of the last one that has ended
     #[command(after_help = "EXAMPLES:\n  fnode pool show hpc\n  fnode pool show hpc --json")]
     Show(PoolName),
     /// Ask for no more machines, and cancel those that wait. Running ones continue
@@ -70,6 +73,9 @@ pub(crate) struct PoolAddArgs {
     /// Container image of the Jobs. It must have fnode on its PATH
     #[arg(long, value_name = "IMAGE", conflicts_with_all = ["slurm", "skypilot", "start"])]
     pub(crate) image: Option<String>,
+    /// YAML file with a part of a Pod that is merged into each pod, such as tolerations and volumes
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["slurm", "skypilot", "start"])]
+    pub(crate) pod: Option<PathBuf>,
     /// Launch cloud machines with SkyPilot
     #[arg(long)]
     pub(crate) skypilot: bool,
@@ -82,6 +88,15 @@ pub(crate) struct PoolAddArgs {
     /// Shell command that gives the machine $FNODE_ALLOCATION back
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["slurm", "kubernetes", "skypilot"])]
     pub(crate) stop: Option<String>,
+    /// Shell command that prints the output of the machine $FNODE_ALLOCATION
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["slurm", "kubernetes", "skypilot"])]
+    pub(crate) log: Option<String>,
+    /// Build of fnode for the machines: a file here, or with --kubernetes in the image [default: that of this node]
+    #[arg(long, value_name = "PATH")]
+    pub(crate) program: Option<PathBuf>,
+    /// Variable of the nodes and their jobs; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = values::variable)]
+    pub(crate) env: Vec<Pair>,
     /// Maximum lifetime of a machine
     #[arg(long, value_name = "DURATION", value_parser = values::lifetime)]
     pub(crate) time: Duration,

@@ -28,6 +28,15 @@ pub struct AddPoolRequest {
     pub gpus: u32,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// Variables of the nodes and their jobs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
+    /// The program for the machines: an absolute path on this node, or for Kubernetes a path in the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program: Option<String>,
+    /// For Kubernetes: a part of a Pod, which is merged into each pod.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<serde_json::Value>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -36,7 +45,7 @@ pub enum PoolEngine {
     Slurm { ssh: Option<String> },
     Kubernetes { image: String },
     Skypilot,
-    Commands { start: String, list: String, stop: String },
+    Commands { start: String, list: String, stop: String, log: Option<String> },
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -70,6 +79,19 @@ pub struct PoolInfo {
     pub gpus: u32,
     pub labels: BTreeMap<String, String>,
     pub allocations: Vec<AllocationInfo>,
+    /// About the last machine that has ended, or one that is slow to join.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<AllocationLog>,
+    /// What could not be checked when the pool was added. Only that response has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AllocationLog {
+    pub allocation: String,
+    /// What the engine says about the machine, and the last lines that it has printed.
+    pub text: String,
 }
 
 /// A machine that a pool has asked for.

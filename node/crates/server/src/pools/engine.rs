@@ -1,6 +1,7 @@
 //! Runs the commands of a pool. They and the limits come from a file that only the owner of the pool has, because any
 //! member can write a document.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -15,7 +16,7 @@ use proto::version::{from_text, to_text};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 
-use super::manifests;
+use super::{manifests, skypilot};
 
 const COMMAND_MAX: Duration = Duration::from_secs(300);
 const TICKET_LIFE: Duration = Duration::from_secs(24 * 3_600);
@@ -27,6 +28,10 @@ pub enum Action {
     Check,
     /// Brings the ticket and the program to where the machines find them.
     Prepare,
+    /// Runs the program on the target. Like `Check`, it may print a line `unchecked: WHY`.
+    Try,
+    /// Prints what the engine knows about a machine, and then the end of its output.
+    Log,
     Script,
     Start,
     List,
@@ -34,20 +39,31 @@ pub enum Action {
     Clean,
 }
 
+/// What the machines of a pool get. It may be private, so no document has it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct MachineSetup {
+    pub(super) env: BTreeMap<String, String>,
+    pub(super) program: Option<String>,
+    /// `None` in a Kubernetes pool of an earlier release, whose pods keep the user of their image.
+    pub(super) pod: Option<serde_json::Value>,
+}
+
 /// A pool that was added on this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LocalPool {
     pub pool: Pool,
     pub(super) engine: PoolEngine,
+    #[serde(default)]
+    pub(super) setup: MachineSetup,
     #[serde(skip)]
     pub(super) directory: PathBuf,
 }
 
 impl LocalPool {
-    pub(super) fn create(node: &NodeHandle, pool: Pool, engine: PoolEngine) -> io::Result<Self> {
+    pub(super) fn create(node: &NodeHandle, pool: Pool, engine: PoolEngine, setup: MachineSetup) -> io::Result<Self> {
         let directory = node.home().dir().join("pools").join(&pool.id);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        let local = Self { pool, engine, directory };
+        let local = Self { pool, engine, setup, directory };
         local.write("pool.json", &to_text(&local))?;
         Ok(local)
     }
@@ -99,18 +115,26 @@ impl LocalPool {
             (PoolEngine::Commands { start, .. }, Action::Start) => start,
             (PoolEngine::Commands { list, .. }, Action::List | Action::Check) => list,
             (PoolEngine::Commands { stop, .. }, Action::Stop) => stop,
+            (PoolEngine::Commands { log: Some(log), .. }, Action::Log) => log,
             (PoolEngine::Commands { .. }, Action::Script) => {
-                return Ok(manifests::node_command(&self.pool, allocation));
+                return Ok(manifests::node_command(self, allocation));
             }
-            (PoolEngine::Commands { .. }, Action::Prepare | Action::Clean) => return Ok(String::new()),
+            (PoolEngine::Commands { .. }, _) => return Ok(String::new()),
         };
         let name = format!("{action:?}").to_lowercase();
         let limit = if action == Action::Start { Duration::from_millis(START_MAX_MS) } else { COMMAND_MAX };
-        let result = self.execute(&format!("action={name}; {script}"), allocation, limit).await;
-        result.unwrap_or_else(|error| Err(format!("the {name} command failed: {error}")))
+        let result = self.execute(&format!("action={name}; {script}"), action, allocation, limit).await;
+        let text = result.map_err(|error| format!("the {name} command failed: {error}"))??;
+        Ok(if self.engine == PoolEngine::Skypilot && action == Action::List { skypilot::machines(&text) } else { text })
     }
 
-    async fn execute(&self, script: &str, allocation: &str, limit: Duration) -> io::Result<Result<String, String>> {
+    async fn execute(
+        &self,
+        script: &str,
+        action: Action,
+        allocation: &str,
+        limit: Duration,
+    ) -> io::Result<Result<String, String>> {
         // A process that the command leaves in the background would keep a pipe open.
         let (out, errors) = (tempfile::tempfile_in(&self.directory)?, tempfile::tempfile_in(&self.directory)?);
         let mut command = tokio::process::Command::new("sh");
@@ -118,7 +142,7 @@ impl LocalPool {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"FNODE_")) {
             command.env_remove(name);
         }
-        command.envs(manifests::variables(self, allocation)?);
+        command.envs(manifests::variables(self, action, allocation)?);
         let mut child = command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(errors.try_clone()?).spawn()?;
         let Ok(status) = tokio::time::timeout(limit, child.wait()).await else {
             if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {

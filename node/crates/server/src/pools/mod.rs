@@ -1,18 +1,22 @@
 //! The routes about pools. They write the settings. The crate `controllers` starts and stops the machines.
 
 pub(crate) mod engine;
+mod kubernetes;
 mod manifests;
+mod skypilot;
 
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
-use api::pool::{AddPoolRequest, AllocationInfo, PoolEngine, PoolInfo, PoolScript, Pools, RemovePoolQuery};
+use api::pool::{
+    AddPoolRequest, AllocationInfo, AllocationLog, PoolEngine, PoolInfo, PoolScript, Pools, RemovePoolQuery,
+};
 use axum::Json;
 use axum::http::Method;
 use daemon::NodeHandle;
 use proto::ByteSize;
 use proto::pool::{Allocation, Mode, NODES_MAX, POOL_STATES, POOLS, Pool, PoolState};
 
-use self::engine::{Action, LocalPool};
+use self::engine::{Action, LocalPool, MachineSetup};
 use crate::auth::rights;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
@@ -29,7 +33,7 @@ pub(crate) fn routes() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(M::GET, "/pools", Reader, "List the pools", list).gives::<Pools>(),
-        Route::new(M::POST, "/pools", Owner, "Check a pool with its engine, and add it on this node", add).takes::<AddPoolRequest>().at_most(16 << 10).gives::<PoolInfo>(),
+        Route::new(M::POST, "/pools", Owner, "Check a pool with its engine, and add it on this node", add).takes::<AddPoolRequest>().at_most(32 << 10).gives::<PoolInfo>(),
         Route::new(M::GET, "/pools/{name}", Reader, "Get a pool with its allocations", show).gives::<PoolInfo>(),
         Route::new(M::DELETE, "/pools/{name}", Admin, "Stop the machines of a pool, and then remove it", remove).asks::<RemovePoolQuery>().gives::<Done>(),
         Route::new(M::POST, "/pools/{name}/pause", Admin, "Ask for no more machines", pause).gives::<PoolInfo>(),
@@ -62,6 +66,9 @@ fn info(pool: &Pool, state: &PoolState, names: &Names) -> PoolInfo {
         gpus: pool.gpus,
         labels: pool.labels.clone(),
         allocations: state.allocations.iter().map(allocation).collect(),
+        log: (!state.log.is_empty())
+            .then(|| AllocationLog { allocation: state.log_of.clone(), text: state.log.clone() }),
+        warning: None,
     }
 }
 
@@ -99,11 +106,26 @@ fn check(request: &AddPoolRequest) -> Result<(), ErrorBody> {
     Err(ErrorBody::bad_input(message, hint))
 }
 
+fn setup(request: &AddPoolRequest) -> Result<MachineSetup, ErrorBody> {
+    let AddPoolRequest { env, program, mut pod, .. } = request.clone();
+    env.keys().try_for_each(|name| api::submit::check_variable(name))?;
+    let is_file = |path: &str| path.starts_with('/') && std::path::Path::new(path).is_file();
+    if matches!(request.engine, PoolEngine::Kubernetes { .. }) {
+        pod = Some(kubernetes::checked_pod(pod)?);
+    } else if pod.is_some() {
+        return Err(ErrorBody::bad_input("only a Kubernetes pool has pods", "leave --pod out"));
+    } else if let Some(path) = program.as_deref().filter(|path| !is_file(path)) {
+        return Err(ErrorBody::bad_input(format!("this node has no file {path:?}"), "give --program a build of fnode"));
+    }
+    Ok(MachineSetup { env, program, pod })
+}
+
 async fn add(node: NodeHandle, ValidJson(request): ValidJson<AddPoolRequest>) -> ApiResult<PoolInfo> {
     if let Some(rights) = rights::to_check()? {
         rights.policy.check_admin(&rights.actor)?;
     }
     check(&request)?;
+    let setup = setup(&request)?;
     let (node, _only_one) = (&node, turns::take(&node, &format!("pool {}", request.name)).await?);
     let (_, names) = view(node).await?;
     if names.pool(&request.name).is_ok() || names.pools.len() >= POOLS_MAX {
@@ -134,22 +156,31 @@ async fn add(node: NodeHandle, ValidJson(request): ValidJson<AddPoolRequest>) ->
         gpus,
         labels,
     };
-    let local = LocalPool::create(node, pool, engine).map_err(|error| {
+    let local = LocalPool::create(node, pool, engine, setup).map_err(|error| {
         ErrorBody::new(ErrorCode::Internal, format!("cannot store the pool: {error}"), "check the data directory")
     })?;
-    if let Err(error) = try_out(node, &local).await {
+    let tried = try_out(node, &local).await;
+    if tried.is_err() {
         local.delete().await;
-        return Err(error);
     }
-    Ok(Json(info(&local.pool, &PoolState::default(), &names)))
+    Ok(Json(PoolInfo { warning: tried?, ..info(&local.pool, &PoolState::default(), &names) }))
 }
 
-/// Stores the pool if its engine accepts it.
-async fn try_out(node: &NodeHandle, local: &LocalPool) -> Result<(), ApiError> {
+/// Stores the pool if its engine accepts it, and the program runs there. Returns what could not be checked.
+async fn try_out(node: &NodeHandle, local: &LocalPool) -> Result<Option<String>, ApiError> {
+    let trial = format!("{}-0", local.pool.id);
     local.renew_ticket(node).await.map_err(refused)?;
-    local.run(Action::Check, &format!("{}-0", local.pool.id)).await.map_err(refused)?;
+    let checked = local.run(Action::Check, &trial).await.map_err(refused)?;
     local.prepare(node).await.map_err(refused)?;
-    Ok(node.write(POOLS.put(&local.pool.name, &local.pool)).await?)
+    let tried = local.run(Action::Try, &trial).await.map_err(|why| {
+        let hint = match local.engine {
+            PoolEngine::Kubernetes { .. } => "check --image, --program and --pod",
+            _ => "give --program a build of fnode for that system",
+        };
+        ErrorBody::bad_input(format!("the program does not run there: {why}"), hint)
+    })?;
+    node.write(POOLS.put(&local.pool.name, &local.pool)).await?;
+    Ok(tried.lines().chain(checked.lines()).find_map(|line| line.strip_prefix("unchecked: ")).map(str::to_owned))
 }
 
 fn refused(message: String) -> ErrorBody {
