@@ -1,9 +1,9 @@
 //! The gate decides which peers pass the handshake. See `docs/design/network.md`.
 //!
-//! Each handshake uses the cluster's secret as the noise prologue. Without the secret, a peer fails the handshake and
-//! never gets a connection.
+//! Each handshake uses the cluster's secret: as the prologue of noise, or for the proof in `tls.rs`. Without the secret, a
+//! peer fails the handshake and never gets a connection.
 //!
-//! This wrapper around libp2p's noise also supports the rotation of the secret. Each known secret has its own protocol
+//! The gate also supports the rotation of the secret. Each known secret has its own protocol
 //! name, and both sides agree on one that they share. A peer that knows only an earlier secret is rejected, unless it
 //! is a known member. A removed member is informed immediately after the handshake, and gets no connection either. Both
 //! swarms use the gate, for incoming and outgoing connections. It stores no connections and starts none.
@@ -12,14 +12,17 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use libp2p::core::Endpoint;
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade, UpgradeInfo};
+use libp2p::futures::future::Either;
 use libp2p::futures::{AsyncRead, AsyncWrite};
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, noise};
 use proto::NodeId;
 use proto::ticket::Secret;
 
-use super::identity::node_id_of;
+use super::identity::{NetIdentity, node_id_of};
+use super::tls::{self, NodeTls, TlsOutput};
 
 /// Every node offers this name last. The handshake always fails if both sides agree on it. It only distinguishes a node
 /// of another cluster from other software, which is useful for a user who wants to join.
@@ -32,6 +35,12 @@ pub(super) const REMOVED: &str = "/fnode/removed/1";
 /// Used in place of a multiplexer name. It means that the dialling node joined with an earlier secret after the secret
 /// was changed.
 pub(super) const TICKET_NEEDED: &str = "/fnode/ticket-needed/1";
+
+/// The beginnings of the protocol names.
+const NOISE: &str = "/fnode/noise/";
+const TLS: &str = "/fnode/tls/";
+
+type Secured<T> = (PeerId, Either<noise::Output<T>, TlsOutput<T>>);
 
 /// Rules about the peers that may connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,12 +68,15 @@ pub(super) enum GateError {
     EarlierSecret(PeerId),
     #[error("handshake failed")]
     Handshake(#[source] noise::Error),
+    #[error("TLS handshake failed")]
+    Tls(#[source] std::io::Error),
 }
 
 /// The security upgrade of both swarms. Clones share their rules.
 #[derive(Clone)]
 pub(super) struct Gate {
     noise: noise::Config,
+    tls: Option<NodeTls>,
     rules: Arc<RwLock<GateRules>>,
 }
 
@@ -123,7 +135,12 @@ impl GateRules {
 
 impl Gate {
     pub(super) fn new(keys: &Keypair, rules: GateRules) -> Result<Self, noise::Error> {
-        Ok(Self { noise: noise::Config::new(keys)?, rules: Arc::new(RwLock::new(rules)) })
+        Ok(Self { noise: noise::Config::new(keys)?, tls: None, rules: Arc::new(RwLock::new(rules)) })
+    }
+
+    /// A gate with the same rules that prefers TLS. Earlier releases know only noise.
+    pub(super) fn for_bulk(&self, identity: &NetIdentity) -> Self {
+        Self { tls: tls::is_fast().then(|| NodeTls::new(identity)), ..self.clone() }
     }
 
     /// Replaces the rules. Existing connections are not affected.
@@ -146,13 +163,25 @@ impl Gate {
         self.rules.read().unwrap_or_else(PoisonError::into_inner).check(peer, kind)
     }
 
-    fn noise_for(&self, kind: &SecretKind) -> Result<noise::Config, GateError> {
-        match kind {
-            SecretKind::Current { prologue } | SecretKind::Earlier { prologue } => {
-                Ok(self.noise.clone().with_prologue(prologue.to_vec()))
-            }
-            SecretKind::NoneShared => Err(GateError::NoCommonSecret),
+    /// Proves the secret and the identities. The caller checks whether the peer is welcome.
+    async fn secure<T>(&self, socket: T, offer: &OfferedSecret, side: Endpoint) -> Result<Secured<T>, GateError>
+    where
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let (SecretKind::Current { prologue } | SecretKind::Earlier { prologue }) = &offer.kind else {
+            return Err(GateError::NoCommonSecret);
+        };
+        if let Some(tls) = self.tls.as_ref().filter(|_| offer.name.starts_with(TLS)) {
+            return match tls.secure(socket, side, prologue).await {
+                Ok((peer, io)) => Ok((peer, Either::Right(io))),
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Err(GateError::WrongSecret),
+                Err(error) => Err(GateError::Tls(error)),
+            };
         }
+        let noise = self.noise.clone().with_prologue(prologue.to_vec());
+        let handshake =
+            if side.is_dialer() { noise.upgrade_outbound(socket, "") } else { noise.upgrade_inbound(socket, "") };
+        handshake.await.map(|(peer, io)| (peer, Either::Left(io))).map_err(explain)
     }
 }
 
@@ -161,7 +190,7 @@ impl Gate {
 /// use an earlier one. This happens after a rotation on both sides of a network partition.
 fn protocol_name(secret: &Secret) -> String {
     let print = blake3::derive_key("fnode 2026 cluster secret name v1", &secret.key);
-    format!("/fnode/noise/{}-{}", secret.number, blake3::Hash::from_bytes(print).to_hex().split_at(8).0)
+    format!("{NOISE}{}-{}", secret.number, blake3::Hash::from_bytes(print).to_hex().split_at(8).0)
 }
 
 /// The data that both sides mix into the handshake.
@@ -191,7 +220,14 @@ impl UpgradeInfo for Gate {
     type InfoIter = std::vec::IntoIter<OfferedSecret>;
 
     fn protocol_info(&self) -> Self::InfoIter {
-        self.rules.read().unwrap_or_else(PoisonError::into_inner).offered_secrets().into_iter()
+        let mut offers = Vec::new();
+        for offer in self.rules.read().unwrap_or_else(PoisonError::into_inner).offered_secrets() {
+            if self.tls.is_some() && offer.name != NO_COMMON_SECRET {
+                offers.push(OfferedSecret { name: offer.name.replace(NOISE, TLS), kind: offer.kind.clone() });
+            }
+            offers.push(offer);
+        }
+        offers.into_iter()
     }
 }
 
@@ -199,14 +235,13 @@ impl<T> InboundConnectionUpgrade<T> for Gate
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    type Output = (PeerId, noise::Output<T>);
+    type Output = Secured<T>;
     type Error = GateError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Output, GateError>> + Send>>;
 
     fn upgrade_inbound(self, socket: T, offer: OfferedSecret) -> Self::Future {
         Box::pin(async move {
-            let noise = self.noise_for(&offer.kind)?;
-            let (peer, io) = noise.upgrade_inbound(socket, "").await.map_err(explain)?;
+            let (peer, io) = self.secure(socket, &offer, Endpoint::Listener).await?;
             let Err(error) = self.check(peer, &offer.kind) else { return Ok((peer, io)) };
             // The peer now proposes a multiplexer, and then each reason. It learns the reason, and the connection ends here.
             let reason = if matches!(error, GateError::ShutOut(_)) { REMOVED } else { TICKET_NEEDED };
@@ -220,14 +255,13 @@ impl<T> OutboundConnectionUpgrade<T> for Gate
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    type Output = (PeerId, noise::Output<T>);
+    type Output = Secured<T>;
     type Error = GateError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Output, GateError>> + Send>>;
 
     fn upgrade_outbound(self, socket: T, offer: OfferedSecret) -> Self::Future {
         Box::pin(async move {
-            let noise = self.noise_for(&offer.kind)?;
-            let (peer, io) = noise.upgrade_outbound(socket, "").await.map_err(explain)?;
+            let (peer, io) = self.secure(socket, &offer, Endpoint::Dialer).await?;
             self.check(peer, &offer.kind)?;
             Ok((peer, io))
         })
@@ -237,7 +271,8 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::NetIdentity;
+    use tokio_util::compat::TokioAsyncReadCompatExt as _;
+
     use fixtures::golden::{Sample, check};
 
     fn secret(number: u32, byte: u8) -> Secret {
@@ -282,13 +317,12 @@ mod tests {
 
     #[tokio::test]
     async fn each_of_several_handshakes_of_a_peer_gets_its_own_verdict() {
-        use tokio_util::compat::TokioAsyncReadCompatExt as _;
         let rules = GateRules { earlier: vec![secret(1, 1)], ..GateRules::new(secret(2, 2)) };
         let [member, peer] = [(); 2].map(|()| Gate::new(&Keypair::generate_ed25519(), rules.clone()).unwrap());
         let handshake = async |which: usize| {
             let ((near, far), offer) = (tokio::io::duplex(4_096), rules.offered_secrets().remove(which));
             let dial = async {
-                let (_, io) = peer.noise_for(&offer.kind).unwrap().upgrade_outbound(far.compat(), "").await.unwrap();
+                let (_, io) = peer.secure(far.compat(), &offer, Endpoint::Dialer).await.unwrap();
                 let reason = multistream_select::dialer_select_proto(
                     io,
                     [REMOVED, TICKET_NEEDED],
@@ -300,6 +334,53 @@ mod tests {
         };
         let refused = (false, Some(TICKET_NEEDED));
         assert_eq!(tokio::join!(handshake(1), handshake(0), handshake(1)), (refused, (true, None), refused));
+    }
+
+    /// Negotiates as the transport does. Returns whether the connection has TLS, if the gate lets it pass. With `forged`,
+    /// this side knows the names of the secrets, which are public, but not their keys.
+    async fn pass(gate: Gate, socket: tokio::io::DuplexStream, side: Endpoint, forged: bool) -> Option<bool> {
+        let kind = SecretKind::Current { prologue: [9; 32] };
+        let offers =
+            gate.protocol_info().map(|it| if forged { OfferedSecret { kind: kind.clone(), ..it } } else { it });
+        let secured = if side.is_dialer() {
+            let version = multistream_select::Version::V1;
+            let (offer, io) = multistream_select::dialer_select_proto(socket.compat(), offers, version).await.ok()?;
+            gate.upgrade_outbound(io, offer).await
+        } else {
+            let (offer, io) = multistream_select::listener_select_proto(socket.compat(), offers).await.ok()?;
+            gate.upgrade_inbound(io, offer).await
+        };
+        secured.ok().map(|(_, io)| matches!(io, Either::Right(_)))
+    }
+
+    #[tokio::test]
+    async fn both_ciphers_admit_the_same_peers_in_both_directions() {
+        let [me, member, new, removed] = [(); 4].map(|()| NetIdentity::generate());
+        let control = Gate::new(&me.libp2p(), GateRules::new(secret(1, 1))).unwrap();
+        let bulk = control.for_bulk(&me);
+        let (earlier, admitted_by_earlier_secret) = (vec![secret(2, 2)], [member.node_id(), removed.node_id()].into());
+        control.set_rules(GateRules { earlier, admitted_by_earlier_secret, ..GateRules::new(secret(3, 3)) });
+        control.shut_out(removed.node_id());
+        for (case, peer, known, is_admitted) in [
+            ("current", &new, secret(3, 3), true),
+            ("late member", &member, secret(2, 2), true),
+            ("old ticket", &new, secret(2, 2), false),
+            ("given up", &member, secret(1, 1), false),
+            ("other cluster", &member, secret(3, 4), false),
+            ("forged", &member, secret(3, 3), false),
+            ("removed", &removed, secret(3, 3), false),
+            ("removed and late", &removed, secret(2, 2), false),
+        ] {
+            let released = Gate::new(&peer.libp2p(), GateRules::new(known)).unwrap();
+            for (theirs, has_tls) in [(released.for_bulk(peer), tls::is_fast()), (released, false)] {
+                for side in [Endpoint::Dialer, Endpoint::Listener] {
+                    let (near, far) = tokio::io::duplex(4_096);
+                    let visit = pass(theirs.clone(), far, !side, case == "forged");
+                    let (found, _) = tokio::join!(pass(bulk.clone(), near, side, false), visit);
+                    assert_eq!(found, is_admitted.then_some(has_tls), "{case}, {side:?}, TLS: {has_tls}");
+                }
+            }
+        }
     }
 
     #[test]

@@ -15,6 +15,8 @@ use super::advertise::AdvertisedAddr;
 use super::bulk::{BULK_OPEN_TRIES, BulkCommand, BulkError, BulkProtocol, BulkStream, confirm};
 use super::gate::GateRules;
 use super::hello::Hello;
+use super::hosts::PeerHosts;
+use super::identity::peer_id_of;
 use super::outbox::{Outboxes, SendError};
 
 /// Pause before a rejected or lost bulk stream is opened again. A random part of up to the same duration is added.
@@ -31,6 +33,7 @@ pub struct NetHandle {
 /// State that the handle can read without the control actor.
 pub(super) struct NetShared {
     pub(super) local: NodeId,
+    pub(super) hosts: PeerHosts,
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) listen_addrs: RwLock<Vec<Multiaddr>>,
     pub(super) advertise: Vec<AdvertisedAddr>,
@@ -195,6 +198,12 @@ impl NetHandle {
     #[must_use]
     pub fn remote_addr(&self, node: NodeId) -> Option<Multiaddr> {
         self.shared.outboxes.remotes.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+    }
+
+    /// Whether the machine of `node` has sent a packet within this time, on a direct connection.
+    #[must_use]
+    pub fn was_heard(&self, node: NodeId, within: Duration) -> bool {
+        self.shared.hosts.was_heard(peer_id_of(node), within)
     }
 
     /// The id of this node.

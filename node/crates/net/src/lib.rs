@@ -26,6 +26,7 @@ mod gate;
 mod handle;
 mod handshakes;
 mod hello;
+mod hosts;
 mod identity;
 mod links;
 mod outbox;
@@ -33,6 +34,7 @@ mod relay;
 mod sockets;
 mod start;
 mod streams;
+mod tls;
 mod transport;
 
 pub use addrs::{host_and_port, multiaddr_of, socket_of};

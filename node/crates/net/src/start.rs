@@ -27,6 +27,7 @@ use super::events::{self, NetEvents};
 use super::gate::{Gate, GateRules};
 use super::handle::{NetError, NetEvent, NetHandle, NetShared};
 use super::hello::Hello;
+use super::hosts::PeerHosts;
 use super::identity::{NetIdentity, peer_id_of};
 use super::outbox::Outboxes;
 use super::relay::{self, RELAY, Relaying, Reservations};
@@ -99,6 +100,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     let gate = Gate::new(&keys, config.gate.clone())?;
     let shared = Arc::new(NetShared {
         local: config.identity.node_id(),
+        hosts: PeerHosts::default(),
         outboxes: Arc::new(Outboxes::default()),
         listen_addrs: Vec::new().into(),
         advertise: config.advertise.clone(),
@@ -112,11 +114,11 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     // The releases up to 0.2.0 need a second port. They learn it from the hello, so any port will do.
     let any_port = |socket: SocketAddr| addrs::multiaddr_of((socket.ip(), 0).into());
     let second_ports: Vec<Multiaddr> = config.listen.iter().filter_map(addrs::socket_of).map(any_port).collect();
-    let bulk_parts = (gate.clone(), shared.clone(), second_ports);
+    let bulk_parts = (gate.for_bulk(&config.identity), shared.clone(), second_ports);
     spawn("fnode-bulk", move |ready| async move {
         let (gate, shared, listen) = bulk_parts;
         let streams = |relaying| BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound), relaying };
-        let mut swarm = build_swarm(bulk_sockets, &gate, shared.local, streams, IDLE_MAX, BULK_READ_BUFFER);
+        let mut swarm = build_swarm(bulk_sockets, &gate, &shared, streams, IDLE_MAX, BULK_READ_BUFFER);
         let listening = listen_on(&mut swarm, &listen).await;
         *shared.bulk_addrs.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
             addrs::advertised_addrs(swarm.listeners());
@@ -148,7 +150,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let mdns = config.mdns.then(|| start_mdns(shared.local)).flatten();
         let control = Control::new(shared.local, config.cluster, shared.outboxes.clone());
         let behaviour = |relaying| Behaviour { limits: limits(), control, relaying, mdns: mdns.into() };
-        let mut swarm = build_swarm(control_sockets, &gate, shared.local, behaviour, CONTROL_IDLE_MAX, 0);
+        let mut swarm = build_swarm(control_sockets, &gate, &shared, behaviour, CONTROL_IDLE_MAX, 0);
         let listening = listen_on(&mut swarm, &config.listen).await;
         let hello = Hello {
             cluster: config.cluster,
@@ -222,7 +224,7 @@ fn close(runtime: Runtime) {
 fn build_swarm<B: swarm::NetworkBehaviour>(
     sockets: Sockets,
     gate: &Gate,
-    local: NodeId,
+    shared: &NetShared,
     behaviour: impl FnOnce(Relaying) -> B,
     idle: Duration,
     read_buffer: usize,
@@ -230,9 +232,9 @@ fn build_swarm<B: swarm::NetworkBehaviour>(
     let config = swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(idle)
         .with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
-    let (circuits, relaying) = relay::new(local);
-    let transport = transport::build(sockets, circuits, gate.clone(), read_buffer);
-    let mut swarm = Swarm::new(transport, behaviour(relaying), peer_id_of(local), config);
+    let (circuits, relaying) = relay::new(shared.local);
+    let transport = transport::build(sockets, circuits, gate.clone(), shared.hosts.clone(), read_buffer);
+    let mut swarm = Swarm::new(transport, behaviour(relaying), peer_id_of(shared.local), config);
     relay::offer(&mut swarm);
     swarm
 }

@@ -1,6 +1,5 @@
-//! The transport of both swarms: TCP or a circuit, the gate (noise) and yamux. It is defined only here, so that a faster variant can
-//! replace it in one place. Noise with a prologue is as fast as standard noise (measured). Noise must be the only
-//! security upgrade, because any other one would bypass the gate.
+//! The transport of both swarms: TCP or a circuit, the gate and yamux. The gate must be the only security upgrade,
+//! because any other one would bypass it.
 
 use std::error::Error;
 use std::io;
@@ -23,6 +22,7 @@ use yamux::Mode;
 use super::addrs;
 use super::gate::{Gate, GateError, REMOVED, TICKET_NEEDED};
 use super::handshakes::Guarded;
+use super::hosts::PeerHosts;
 use super::identity::node_id_of;
 use super::relay::{self, Circuits};
 use super::sockets::Sockets;
@@ -78,13 +78,14 @@ pub(super) fn build(
     sockets: Sockets,
     circuits: Circuits,
     gate: Gate,
+    hosts: PeerHosts,
     read_buffer: usize,
 ) -> Boxed<(PeerId, StreamMuxerBox)> {
     let handshakes = sockets.handshakes.clone();
-    let begun = handshakes.clone();
+    let (begun, opened) = (handshakes.clone(), hosts.clone());
     let reached = circuits
         .map_err(relay::as_silence)
-        .or_transport(sockets.map(|stream, _| watched(stream)))
+        .or_transport(sockets.map(move |stream, point| opened.list(watched(stream), point)))
         .map_err(|error| error.into_inner())
         .map(move |stream, point| match remote(&point) {
             Some(from) => begun.begin(stream, from),
@@ -96,6 +97,7 @@ pub(super) fn build(
         .multiplex(Muxer)
         .map(move |(peer, muxer), point| {
             remote(&point).into_iter().for_each(|from| handshakes.finish(from));
+            hosts.on_admitted(&point, peer);
             (peer, StreamMuxerBox::new(muxer))
         })
         .map_err(|error| error.either(|early| early.either(at_tcp, at_gate), after_gate))
@@ -153,7 +155,7 @@ fn at_gate(error: impl Error + Send + Sync + 'static) -> ReachError {
     let obstacle = match error.source().and_then(|source| source.downcast_ref::<GateError>()) {
         Some(GateError::NoCommonSecret | GateError::WrongSecret) => Obstacle::WrongSecret,
         Some(GateError::ShutOut(_) | GateError::EarlierSecret(_)) => Obstacle::NotAdmitted,
-        Some(GateError::Handshake(_)) | None => Obstacle::NotFnode,
+        Some(GateError::Handshake(_) | GateError::Tls(_)) | None => Obstacle::NotFnode,
     };
     ReachError { obstacle, source: error.into() }
 }
