@@ -42,6 +42,9 @@ struct Args {
     /// Add temporary hosts, which leave or are wiped
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules", "upgrades", "contention", "rounds"])]
     temporary: bool,
+    /// Saturate processors, disks and links in place of all faults
+    #[arg(long, conflicts_with = "large")]
+    overload: bool,
     /// Instead, replace every node in turn over years, with unequal disks, wrong clocks and damage
     #[arg(long)]
     years: bool,
@@ -51,7 +54,7 @@ struct Args {
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I19`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I20`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -127,6 +130,7 @@ fn main() -> ExitCode {
             None if args.contention => Plan::contention(seed),
             None if args.rounds => Plan::rounds(seed),
             None if args.temporary => Plan::temporary(seed),
+            None if args.overload => Plan::overload(seed),
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
@@ -257,6 +261,7 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
         (args.contention, " --contention"),
         (args.rounds, " --rounds"),
         (args.temporary, " --temporary"),
+        (args.overload, " --overload"),
     ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
     println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{kind}{faults}");

@@ -37,6 +37,16 @@ fn no_accepted_job_and_no_outcome_is_lost_with_temporary_hosts() {
 }
 
 #[test]
+fn overload_causes_no_death_and_no_second_run() {
+    for seed in 0..seeds().end / 5 {
+        if let Err(failure) = run(&Plan::overload(seed), 0) {
+            let command = format!("cargo run -p cluster-tests --bin sim -- --overload --seed {seed}");
+            panic!("seed {seed} broke {}\nreproduce: {command}", failure.violation);
+        }
+    }
+}
+
+#[test]
 fn every_invariant_holds_while_hosts_are_upgraded() {
     let mut coverage = Coverage::default();
     for seed in 0..seeds().end / 5 {
@@ -276,6 +286,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
         "I18" => &["--temporary", "--seeds", SEEDS_TO_FIND],
         "I19" => &["--years", "--seeds", SEEDS_TO_FIND],
+        "I20" | "once" => &["--overload", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ if invariant == "I17" || name == "own-claim-order" => &["--rounds", "--seeds", SEEDS_TO_FIND],
         _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],

@@ -85,10 +85,14 @@ pub enum InjectedBug {
     CountLeaving = 36,
     /// I19: lets files expire by a clock that the other nodes dispute.
     TrustOwnClock = 37,
+    /// I20: takes every node that misses its probes for dead.
+    SlowMeansDead = 38,
+    /// Once: repeats an offer while its refusal may be on the way.
+    RepeatOffers = 39,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 37] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 39] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -126,6 +130,8 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 37] = [
     (InjectedBug::CountDrained, "count-drained", "I19"),
     (InjectedBug::CountLeaving, "count-leaving", "I19"),
     (InjectedBug::TrustOwnClock, "trust-own-clock", "I19"),
+    (InjectedBug::SlowMeansDead, "slow-means-dead", "I20"),
+    (InjectedBug::RepeatOffers, "repeat-offers", "once"),
 ];
 
 #[cfg(debug_assertions)]

@@ -30,6 +30,7 @@ pub(crate) enum Fault {
     Partition,
     Heal,
     Forgery,
+    Saturation,
     OwnerActs,
     OwnersResume,
     RemoveGone {
@@ -73,6 +74,7 @@ impl World {
             (self.plan.daemon_crash_us, Fault::DaemonDies),
             (self.plan.host_crash_us, Fault::HostDies),
             (self.plan.forge.then_some(3_000_000), Fault::Forgery),
+            (self.plan.overload.then_some(1_000_000), Fault::Saturation),
             (self.plan.owners.then_some(4_000_000), Fault::OwnerActs),
             (self.plan.host_loss_us, Fault::HostLost),
             (self.plan.full_disk_us, Fault::DiskFills),
@@ -129,6 +131,7 @@ impl World {
             Fault::Partition => self.partition(),
             Fault::Heal => self.heal(),
             Fault::Forgery => self.forge(),
+            Fault::Saturation => self.saturate_any(),
             Fault::OwnerActs => return self.owner_acts(),
             Fault::RemoveGone { host } => return self.remove_gone(host),
             Fault::HostLost => return self.lose_any_host(),

@@ -15,6 +15,7 @@ use rand::rngs::StdRng;
 
 use super::disk::Disk;
 use super::keeper::PassSchedule;
+use super::overload::Saturation;
 use super::plan::Plan;
 use super::runner::Runner;
 
@@ -44,6 +45,7 @@ pub(crate) struct Host {
     pub(crate) lost_disk: bool,
     /// Whether its disk is currently full.
     pub(crate) disk_full: bool,
+    pub(crate) saturation: Saturation,
 }
 
 /// A running daemon.
@@ -123,6 +125,7 @@ impl Host {
             lost_disk: false,
             software: SOFTWARE,
             disk_full: false,
+            saturation: Saturation::default(),
         }
         .with_release(index, plan)
         .with_kind(index, plan)

@@ -218,7 +218,7 @@ pub(crate) fn kind_of_input(input: &Input) -> &'static str {
         Input::Entries { .. } => "entries",
         Input::Tick => "tick",
         Input::Connected(_) => "connected",
-        Input::Disconnected(_) | Input::Refused(_) => "disconnected",
+        Input::Disconnected(_) | Input::Refused(_) | Input::HostHeard(_) => "disconnected",
         Input::Stored { .. } => "stored",
         Input::Started { .. } | Input::Ended { .. } => "started or ended",
         Input::Submit { .. } => "submit",

@@ -21,6 +21,7 @@ pub mod load;
 mod meter;
 mod network;
 mod outages;
+mod overload;
 mod plan;
 mod processes;
 mod rounds;

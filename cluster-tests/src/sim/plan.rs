@@ -93,6 +93,8 @@ pub struct Plan {
     pub rounds: bool,
     /// Whether jobs run exactly as long as their commands say.
     pub week: bool,
+    /// Whether processors, disks and links are saturated now and then.
+    pub overload: bool,
     /// Number of permanent hosts, if the others are temporary.
     pub permanent: Option<usize>,
 }
@@ -169,6 +171,7 @@ impl Plan {
             contention: false,
             rounds: false,
             week: false,
+            overload: false,
             permanent: None,
         }
     }

@@ -33,6 +33,11 @@ impl World {
                 }
                 self.send(host, to, message);
             }
+            Effect::Listen { node, .. } => {
+                if self.index.get(&node).is_some_and(|&peer| self.network.is_open(host, peer)) {
+                    self.after(0, SimEvent::Feed { host, life, input: Box::new(Input::HostHeard(node)) });
+                }
+            }
             Effect::Store { ticket, entries } => {
                 self.note_stored(host, &entries)?;
                 if self.hosts[host].disk.write(ticket, entries) {
@@ -108,6 +113,9 @@ impl World {
         match news {
             News::Leaving(_) => {}
             News::NodeUp(_) => self.on_members_changed(host),
+            News::NodeDown(node) if self.plan.overload => {
+                return Err(Violation::new("I20", format!("host {host} takes {} for dead", node.short())));
+            }
             News::NodeDown(_) => {
                 self.coverage.count("node down");
                 self.on_members_changed(host);
@@ -160,7 +168,9 @@ impl World {
             return;
         }
         let latency_us = self.rng.random_range(self.plan.latency_us.clone());
-        let (at, epoch) = self.network.schedule(from, to, self.now_us, latency_us);
+        let sent_us =
+            [from, to].map(|host| self.hosts[host].saturation.link_until_us).into_iter().fold(self.now_us, u64::max);
+        let (at, epoch) = self.network.schedule(from, to, sent_us, latency_us);
         let parcel = if self.plan.encode {
             let bytes = codec::encode_bounded(&message).expect("a core only sends messages that others accept");
             self.trace.mix_bytes(&bytes);
@@ -220,7 +230,10 @@ impl World {
         let slow = !self.faults_over && self.plan.slow_disk == Some(host);
         let length_us = self.rng.random_range(self.plan.sync_us.clone()) * if slow { 50 } else { 1 };
         let life = self.hosts[host].life;
-        self.after(length_us, SimEvent::Synced { host, life });
+        self.schedule(
+            self.now_us.max(self.hosts[host].saturation.disk_until_us) + length_us,
+            SimEvent::Synced { host, life },
+        );
     }
 
     pub(crate) fn on_synced(&mut self, host: usize, life: u64) -> Result<(), Violation> {

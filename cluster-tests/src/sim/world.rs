@@ -69,6 +69,7 @@ pub(crate) enum SimEvent {
     Fetched { host: usize, life: u64, position: Position, bundle: BundleRef, from: usize },
     Copied { host: usize, life: u64, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool },
     Pass { host: usize },
+    CatchUp { host: usize },
     Repaired { host: usize, life: u64, manifest: ContentId },
     Taken { host: usize, life: u64, from: NodeId, files: proto::temporary::Files },
     Checkpoint { host: usize, life: u64, attempt: AttemptId, saved_unix_ms: u64 },
@@ -297,6 +298,7 @@ impl World {
             SimEvent::Ends { host, attempt, serial, ending } => self.on_ends(host, attempt, serial, ending),
             SimEvent::TrialAsks { host, progress } => self.on_trial_asks(host, progress),
             SimEvent::Adopt { host, life } => self.on_adopt(host, life),
+            SimEvent::CatchUp { host } => self.catch_up(host),
             SimEvent::Submit => self.submit(),
             SimEvent::Large { large, stops } => self.on_large(large, stops),
             SimEvent::UserWrites => self.user_writes(),
@@ -323,6 +325,10 @@ impl World {
 
     /// Executes one step of a core and its effects, and then checks the invariants.
     pub(crate) fn step(&mut self, host: usize, input: Input) -> Result<(), Violation> {
+        if let Some(waiting) = &mut self.hosts[host].saturation.inputs {
+            waiting.push(input);
+            return Ok(());
+        }
         let now = self.hosts[host].now(self.now_us);
         let Some(daemon) = &mut self.hosts[host].daemon else { return Ok(()) };
         self.steps += 1;

@@ -55,7 +55,7 @@ fn an_end_is_final_once_two_nodes_have_it() {
     assert_eq!((text(&ended, "state"), &ended["provisional"]), ("completed", &false.into()), "{ended}");
 
     // Without a second node, the outcome is reported immediately and marked as provisional.
-    lab.silence_host(1);
+    lab.kill_host(1);
     lab.wait_until_down(0, 1);
     let job = lab.submit_id(0, &["--node", "n0"], "true");
     let output = lab.fnode(0, &["job", "wait", &job]).ok();
@@ -65,7 +65,6 @@ fn an_end_is_final_once_two_nodes_have_it() {
     assert_eq!(listed.matches("(only stored on this node)").count(), 1, "the first one is final: {listed}");
     assert!(lab.fnode(0, &["job", "show", &job]).ok().stdout.contains("(only stored on this node)"));
 
-    lab.kill_host(1);
     lab.restart(1);
     let is_final = |reader: usize| (lab.job(reader, &job)["provisional"] == false).then_some(());
     lab.wait_ended(1, &job, SOON);

@@ -128,6 +128,12 @@ impl Membership {
         let mut news = Vec::new();
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let timer = entry.remove();
+            // `foca` would tell a node that has objected in time that it is dead, and all nodes would see it restart.
+            if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer
+                && !self.foca.iter_members().any(|it| it.id() == member_id && it.incarnation() == *incarnation)
+            {
+                continue;
+            }
             let _ = self.foca.handle_timer(timer, &mut self.runtime);
             news.extend(self.take_foca_output(now));
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod abilities;
 pub mod clones;
+pub(crate) mod doubts;
 pub mod duty;
 pub mod edits;
 pub mod keyring;

@@ -61,6 +61,9 @@ pub struct NodeView {
     pub record: NodeRecord,
     /// Its state in the membership protocol. `None` if the protocol has never seen it.
     pub liveness: Option<Liveness>,
+    /// Whether that protocol has given it up, but its machine may only be overloaded. It keeps its jobs, and must ask
+    /// for new ones.
+    pub is_stalled: bool,
     /// Whether a control stream to it is open.
     pub connected: bool,
     /// Since when its host refuses connections, which means that its daemon is not running.

@@ -1,13 +1,24 @@
 //! The parts of the core that handle other nodes: connections, and which nodes are alive.
 
-use super::{Core, TICK_IDLE, UNHEARD_GRACE};
+use std::collections::BTreeMap;
+
+use rand::seq::SliceRandom as _;
+
+use super::{Core, UNHEARD_GRACE};
+use crate::cluster::doubts::{DoubtMessage, Hearing, LOOK_EVERY, LifeSign};
 use crate::congestion::Congestion;
 use crate::core_io::{Effect, News, Now};
 use crate::id::NodeId;
+use crate::injected_bug::{InjectedBug, is_injected};
 use crate::membership::{self, Liveness};
 use crate::message::{Advert, Message};
 use crate::outbox::Out;
 use crate::time::Timestamp;
+
+/// Number of nodes that are asked in one look whether they hear a machine.
+const WITNESSES: usize = 2;
+/// Maximum factor by which a congested node looks more rarely.
+const LOOK_SLOWDOWN_MAX: u32 = 4;
 
 impl Core {
     /// Tells the other nodes that this one shuts down. Events that wait because of congestion are written now.
@@ -24,6 +35,7 @@ impl Core {
     /// before the membership protocol reports the node as alive. Without this rule, this node would take over the
     /// groups of that node, lose them to it again, and so on.
     pub(super) fn on_heard(&mut self, now: Now, from: NodeId) {
+        self.doubts.on_sign(from, LifeSign::Message);
         if let Some(seen) = self.view.nodes.get_mut(&from)
             && seen.liveness == Some(Liveness::Down)
             && seen.spoke_after_death_at.is_none()
@@ -107,10 +119,19 @@ impl Core {
                     self.set_liveness(now, node, Liveness::Alive);
                     out.effects.push(Effect::News(News::NodeUp(node)));
                 }
-                membership::News::Down(node) => {
-                    self.set_liveness(now, node, Liveness::Down);
-                    out.effects.push(Effect::News(News::NodeDown(node)));
-                }
+                membership::News::Down(node) => self.on_given_up(now, node, out),
+            }
+        }
+    }
+
+    /// The membership protocol takes `node` for dead. That counts if its daemon has ended, or its machine is quiet.
+    fn on_given_up(&mut self, now: Now, node: NodeId, out: &mut Out) {
+        let may_live = self.doubts.hearing(node) != Hearing::Gone && !is_injected(InjectedBug::SlowMeansDead);
+        match self.view.nodes.get_mut(&node).filter(|seen| may_live && seen.refused_at.is_none()) {
+            Some(seen) => (seen.liveness, seen.is_stalled) = (Some(Liveness::Suspect), true),
+            None => {
+                self.set_liveness(now, node, Liveness::Down);
+                out.effects.push(Effect::News(News::NodeDown(node)));
             }
         }
     }
@@ -121,6 +142,8 @@ impl Core {
         }
         let seen = self.view.nodes.entry(node).or_default();
         seen.liveness = Some(liveness);
+        seen.is_stalled = false;
+        self.doubts.retain(|doubted| *doubted != node);
         seen.silent_since_start = false;
         seen.spoke_after_death_at = None;
         if liveness == Liveness::Alive {
@@ -132,8 +155,7 @@ impl Core {
         self.members_changed = true;
     }
 
-    /// Reads the current state of each node from the membership protocol, because the protocol has no event for
-    /// suspicion. Nodes that have been silent since the start count as down after a grace period.
+    /// Nodes that have been silent since the start count as down after a grace period.
     pub(super) fn refresh_liveness(&mut self, now: Now) {
         let grace_over = self.started_at.is_some_and(|started| started + UNHEARD_GRACE <= now.at);
         let is_over = |spoke_after_death_at: &mut Timestamp| *spoke_after_death_at + UNHEARD_GRACE <= now.at;
@@ -145,23 +167,64 @@ impl Core {
                 self.members_changed = true;
             }
         }
-        // Suspicion is only shown to users. No rule depends on it, so it is updated less often.
-        if now.at < self.suspects_read_at + TICK_IDLE {
+    }
+
+    pub(super) fn next_look(&self) -> Timestamp {
+        self.suspects_read_at + LOOK_EVERY * self.view.slowdown.min(LOOK_SLOWDOWN_MAX)
+    }
+
+    /// Reads the state of each node from the membership protocol, which has no event for suspicion. Looks for signs of
+    /// life of those that do not reply.
+    pub(super) fn look_at_suspects(&mut self, now: Now, out: &mut Out) {
+        if now.at < self.next_look() {
             return;
         }
-        self.suspects_read_at = now.at;
-        let seen_now: Vec<(NodeId, Liveness)> = self.membership.nodes().collect();
-        for (node, liveness) in seen_now {
-            if let Some(seen) = self
-                .view
-                .nodes
-                .get_mut(&node)
-                .filter(|seen| seen.liveness == Some(Liveness::Alive) || seen.liveness == Some(Liveness::Suspect))
+        let within = now.at - std::mem::replace(&mut self.suspects_read_at, now.at);
+        let mut doubted = BTreeMap::new();
+        for (node, liveness) in self.membership.nodes() {
+            if let Some(seen) = self.view.nodes.get_mut(&node)
+                && matches!(seen.liveness, Some(Liveness::Alive | Liveness::Suspect))
                 && !seen.silent_since_start
-                && liveness != Liveness::Down
             {
-                seen.liveness = Some(liveness);
+                seen.liveness = Some(liveness.min(Liveness::Suspect));
+                doubted.extend((liveness != Liveness::Alive).then_some((node, liveness)));
             }
+        }
+        // The protocol forgets a node an hour after it has given it up.
+        let stalled = self.view.nodes.iter().filter(|(_, seen)| seen.is_stalled);
+        doubted.extend(stalled.map(|(&node, _)| (node, Liveness::Down)));
+        self.doubts.retain(|node| doubted.contains_key(node));
+        for (node, liveness) in doubted {
+            let hearing = self.doubts.look(node);
+            out.effects.push(Effect::Listen { node, within });
+            let witnesses = if hearing >= Hearing::AskOthers { self.witnesses() } else { Vec::new() };
+            for to in witnesses.into_iter().chain((hearing >= Hearing::Knock).then_some(node)) {
+                out.send(to, DoubtMessage::Ask(node).into());
+            }
+            if liveness == Liveness::Down {
+                self.on_given_up(now, node, out);
+            }
+        }
+    }
+
+    /// Some nodes that reply. Those with an address come first, because they have direct connections to most others.
+    fn witnesses(&mut self) -> Vec<NodeId> {
+        let nodes = &self.view.nodes;
+        let replies = |node: &NodeId| nodes[node].connected && nodes[node].liveness == Some(Liveness::Alive);
+        let mut witnesses: Vec<NodeId> = self.view.peers().filter(replies).collect();
+        witnesses.shuffle(&mut self.rng);
+        witnesses.sort_by_key(|node| nodes[node].advert.as_ref().is_none_or(|advert| advert.addrs.is_empty()));
+        witnesses.truncate(WITNESSES);
+        witnesses
+    }
+
+    pub(super) fn on_doubt_message(&mut self, from: NodeId, message: DoubtMessage, out: &mut Out) {
+        match message {
+            DoubtMessage::Ask(node) if node == self.view.me || self.doubts.is_witness(node) => {
+                out.send(from, DoubtMessage::Heard(node).into());
+            }
+            DoubtMessage::Ask(_) => {}
+            DoubtMessage::Heard(node) => self.doubts.on_sign(node, LifeSign::Witness),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The part of the core that passes each message to the rule that it concerns.
 
 use super::Core;
+use crate::cluster::doubts::DoubtMessage;
 use crate::core_io::{Effect, Now};
 use crate::entry::Position;
 use crate::event::Frame;
@@ -122,6 +123,9 @@ impl Core {
     }
 
     fn on_framed(&mut self, now: Now, from: NodeId, frame: &Frame, out: &mut Out) {
+        if let Some(message) = DoubtMessage::of(frame) {
+            return self.on_doubt_message(from, message, out);
+        }
         match RoundMessage::of(frame) {
             Some(RoundMessage::Outlook(job, outlook)) => self.coordinator.on_outlook(now, from, job, outlook),
             Some(RoundMessage::PullWithin(group, seconds)) => {

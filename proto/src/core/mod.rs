@@ -29,6 +29,7 @@ use rand::rngs::StdRng;
 use crate::advert::OwnAdvert;
 use crate::capacity::{Capacity, Reservation};
 use crate::checkpoint::Checkpoints;
+use crate::cluster::doubts::{Doubts, LifeSign};
 use crate::congestion::Congestion;
 use crate::coordinator::Coordinator;
 use crate::core_io::{Effect, Input, Now, RequestId, StoreTicket};
@@ -106,6 +107,7 @@ pub struct Boot {
 pub struct Core {
     log: Log,
     membership: Membership,
+    doubts: Doubts,
     replication: Replication,
     snapshotting: Snapshotting,
     worker: Worker,
@@ -180,6 +182,7 @@ impl Core {
         let mut core = Self {
             log: Log::new(boot.identity, boot.incarnation, boot.heads, boot.hlc),
             membership: Membership::new(me, boot.incarnation, boot.seed),
+            doubts: Doubts::default(),
             replication: Replication::new(durable),
             snapshotting: Snapshotting::new(boot.snapshot_rules, boot.snapshots, boot.floors),
             worker: Worker::new(boot.capacity),
@@ -371,6 +374,7 @@ impl Core {
             Input::Connected(node) => self.on_connected(now, node, out),
             Input::Disconnected(node) => self.on_disconnected(node),
             Input::Refused(node) => self.on_refused(now, node),
+            Input::HostHeard(node) => self.doubts.on_sign(node, LifeSign::Packet),
             Input::Submit { request, group, mut spec, inline } => {
                 self.view.require_features(&mut spec);
                 self.view.weigh_gpu_share(&mut spec.requirement);
@@ -436,6 +440,7 @@ impl Core {
         let news = self.membership.on_tick(now.at);
         self.on_membership(now, news, out);
         self.refresh_liveness(now);
+        self.look_at_suspects(now, out);
         self.reclaim_name();
         self.tend_temporary(now, out);
         self.replication.on_tick(now, &self.view, &mut self.rng, out);
@@ -489,7 +494,9 @@ impl Core {
             || self.coordinator.needs_tick_soon(now)
             || self.replication.is_busy();
         let slowdown = self.view.slowdown;
-        let membership = self.membership.next_wake().map(|at| at.max(self.ticked_at + TICK_BUSY * slowdown));
+        let membership =
+            self.membership.next_wake().into_iter().chain((!self.doubts.is_empty()).then(|| self.next_look()));
+        let membership = membership.min().map(|at| at.max(self.ticked_at + TICK_BUSY * slowdown));
         let tick_after = |pause: Duration| {
             let tick = self.ticked_at + TICK_IDLE.min(pause * slowdown);
             membership.map_or(tick, |membership| tick.min(membership))

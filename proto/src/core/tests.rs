@@ -409,7 +409,7 @@ fn a_node_that_falls_silent_is_suspected_before_it_is_declared_dead() {
         }
     }
     let mut seen = Vec::new();
-    for ms in (1_000..9_000).step_by(1_000) {
+    for ms in (500..6_500).step_by(500) {
         host.step(ms, Input::Tick);
         let liveness = host.core.view().nodes[&two].liveness;
         if seen.last() != Some(&liveness) {

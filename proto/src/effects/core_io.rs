@@ -58,6 +58,8 @@ pub enum Input {
     Disconnected(NodeId),
     /// The host of a node refused a connection. Its daemon is not running, but its runner and its jobs probably are.
     Refused(NodeId),
+    /// The answer to [`Effect::Listen`].
+    HostHeard(NodeId),
     /// A local user submits a group. The files of the bundle are already on this node's disk.
     Submit {
         /// The answer is [`Reply::Accepted`] or [`Reply::Refused`].
@@ -181,6 +183,8 @@ pub struct Adopted {
 pub enum Effect {
     /// Send a message. It may be lost.
     Send { to: NodeId, message: Message },
+    /// Report [`Input::HostHeard`] if the machine of `node` has sent any packet within this time.
+    Listen { node: NodeId, within: std::time::Duration },
     /// Write entries to disk, update the records, then report [`Input::Stored`]. The order of the batches must be kept.
     Store {
         /// To be repeated in [`Input::Stored`].

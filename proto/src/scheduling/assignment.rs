@@ -1,24 +1,28 @@
-//! The assignment of a job to a worker, and when the coordinator repeats the offer or gives it up.
+//! The assignment of a job to a worker, and when the coordinator asks about the offer or gives it up.
 
 use std::time::Duration;
 
+use crate::cluster::doubts::PATIENCE;
 use crate::core_io::Now;
 use crate::id::{AttemptId, NodeId};
 use crate::job::LostReason;
 use crate::time::Timestamp;
 use crate::view::{ADOPTION_GRACE, Presence, View};
 
-/// Time after which an offer without a reply is repeated. This is safe, because a worker recognizes a repeated offer.
-const OFFER_RETRY: Duration = Duration::from_millis(1_000);
-/// Number of offers without a reply after which the jobs are offered to another node.
-const OFFER_TRIES: u32 = 4;
+/// Interval at which a worker is asked about an offer without a reply. The offer itself is not repeated on a timer: a
+/// slow worker could refuse one copy and run the next, while the refusal sends the job to another node.
+const ASK_AFTER: Duration = Duration::from_millis(1_000);
+/// Number of these intervals after which the jobs of a worker without a connection are offered to another node.
+const UNCONNECTED_TRIES: u32 = 4;
 
 /// A job that was offered to a worker.
 #[derive(Debug, Clone)]
 pub(crate) struct Assignment {
     pub(crate) attempt: AttemptId,
     pub(crate) worker: NodeId,
+    /// When the offer was last sent, and when the worker was last asked about it.
     pub(crate) since: Timestamp,
+    pub(crate) asked_at: Timestamp,
     pub(crate) tries: u32,
     pub(crate) confirmed: bool,
     pub(crate) started: bool,
@@ -33,7 +37,7 @@ pub(crate) struct Assignment {
 /// What to do with a job that is assigned to a worker.
 pub(crate) enum Check {
     Fine,
-    OfferAgain,
+    Ask,
     TakeBack,
     Lost(LostReason),
 }
@@ -45,6 +49,7 @@ impl Assignment {
             attempt,
             worker,
             since: now.at,
+            asked_at: now.at,
             tries: 1,
             confirmed: false,
             started: false,
@@ -60,6 +65,7 @@ impl Assignment {
             attempt,
             worker,
             since: now.at,
+            asked_at: now.at,
             tries: 0,
             confirmed: true,
             started: true,
@@ -69,7 +75,7 @@ impl Assignment {
         }
     }
 
-    pub(crate) fn check(&self, now: Now, presence: Presence, slowdown: u32) -> Check {
+    pub(crate) fn check(&self, now: Now, presence: Presence, view: &View) -> Check {
         match presence {
             Presence::Up => {}
             _ if !self.started => return Check::TakeBack,
@@ -79,10 +85,11 @@ impl Assignment {
         if self.missing_until.is_some_and(|until| until <= now.at) {
             return if self.started { Check::Lost(LostReason::NotFound) } else { Check::TakeBack };
         }
-        if self.confirmed || now.at < self.since + OFFER_RETRY * slowdown {
+        let is_connected = || view.nodes.get(&self.worker).is_some_and(|seen| seen.connected);
+        if self.confirmed || now.at < self.asked_at + ASK_AFTER * view.slowdown {
             Check::Fine
-        } else if self.tries < OFFER_TRIES {
-            Check::OfferAgain
+        } else if self.tries < UNCONNECTED_TRIES || (is_connected() && ASK_AFTER * self.tries < PATIENCE) {
+            Check::Ask
         } else {
             Check::TakeBack
         }

@@ -45,7 +45,7 @@ const REFUSED_FOR: Duration = Duration::from_millis(500);
 const ASK_EVERY: Duration = Duration::from_millis(10_000);
 /// Interval at which dependencies are read from the store if their groups are not in memory.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(2_000);
-/// Within this time, every question and every offer is answered, repeated or given up.
+/// Within this time, a worker that is not overloaded answers every question and every offer.
 const UNSURE_FOR: Duration = Duration::from_millis(6_000);
 /// Maximum number of groups per tick whose dependencies are checked. This allows 80,000 groups per second.
 const FOLLOWERS_PER_TICK: usize = 2_000;
@@ -79,7 +79,8 @@ pub(crate) struct Coordinator {
     /// When a node was last connected. It may have files that were missing.
     node_came_at: Timestamp,
     recounts: BTreeMap<RecountId, Recount>,
-    recounts_made: RecountId,
+    /// Workers that are asked for all their jobs at the end of this tick.
+    unanswered: BTreeSet<NodeId>,
     /// Dependencies that were read from the store, and when.
     looked_up: BTreeMap<JobId, Timestamp>,
     /// Something changed, and queued jobs may fit now. They are placed in the next tick.
@@ -378,6 +379,7 @@ impl Coordinator {
             self.check_assignments(now, group, view, out);
             self.end_queued(now, group, view, out);
         }
+        std::mem::take(&mut self.unanswered).into_iter().for_each(|node| out.send(node, Message::Recount(now.at.0)));
         self.looked_up.retain(|_, at| now.at < *at + LOOK_UP_EVERY);
         for group in self.next_followers() {
             self.check_dependencies(now, group, own_seq, view, out);
@@ -423,7 +425,7 @@ impl Coordinator {
         turn
     }
 
-    /// Takes jobs back from lost workers, and repeats offers that were not answered.
+    /// Takes jobs back from lost workers, and asks about offers that were not answered.
     fn check_assignments(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
         let Some(state) = self.groups.get_mut(&group) else { return };
         let mut presences: BTreeMap<NodeId, Presence> = BTreeMap::new();
@@ -431,9 +433,9 @@ impl Coordinator {
         let mut taken_back = Vec::new();
         for (&member, assignment) in state.jobs.assignments() {
             let presence = *presences.entry(assignment.worker).or_insert_with(|| view.presence(assignment.worker));
-            match assignment.check(now, presence, view.slowdown) {
+            match assignment.check(now, presence, view) {
                 Check::Fine => {}
-                Check::OfferAgain => again.entry(assignment.worker).or_default().push(member),
+                Check::Ask => again.entry(assignment.worker).or_default().push(member),
                 Check::TakeBack => taken_back.push((member, None)),
                 Check::Lost(reason) => taken_back.push((member, Some(reason))),
             }
@@ -472,7 +474,7 @@ impl Coordinator {
             self.judge_job(now, JobId { group, member }, view, out);
         }
         for (worker, members) in again {
-            self.offer_again(now, group, worker, &members, view, out);
+            self.ask_about(now, group, worker, &members, view, out);
         }
         self.index(group, view);
     }

@@ -88,7 +88,11 @@ impl Coordinator {
             let after = (Bound::Excluded(group), Bound::Unbounded);
             let next = queue.groups.range(after).next().map(|(&next, _)| next);
             let state = &self.groups[&group];
-            let is_busy = |node| queue.is_busy(node, now.at) || !view.admits(node, &spec.user, &spec.requirement);
+            let is_busy = |node| {
+                queue.is_busy(node, now.at)
+                    || view.nodes[&node].is_stalled
+                    || !view.admits(node, &spec.user, &spec.requirement)
+            };
             let home = self.home_of(now, group, view);
             let is_unfit = |node| {
                 is_busy(node)
@@ -255,8 +259,7 @@ impl Coordinator {
         let state = self.groups.get_mut(&group).expect("the caller checked that it exists");
         for member in members {
             let assignment = state.jobs.assignment_mut(*member).expect("the caller checked that it exists");
-            assignment.since = now.at;
-            assignment.tries += 1;
+            (assignment.since, assignment.asked_at) = (now.at, now.at);
         }
         for batch in members.chunks(OFFER_MAX) {
             self.send_offer(group, worker, batch, view, out);

@@ -2,16 +2,19 @@
 //! reconnects, and at regular intervals.
 //!
 //! After a restart, a node takes over thousands of groups at once. They share one *recount*: each worker is asked once
-//! and replies with all its jobs.
+//! and replies with all its jobs. The reply repeats the time of the question. Messages keep their order, so no
+//! earlier offer and no reply to one is on its way any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Coordinator, UNSURE_FOR};
 use crate::assignment::Assignment;
+use crate::cluster::doubts::PATIENCE;
 use crate::core_io::Now;
 use crate::group_state::{GroupState, RecountId};
 use crate::id::{AttemptId, GroupId, Member, NodeId};
+use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job_table::JobPhase;
 use crate::message::{CANCELLED_MAX, Message};
 use crate::outbox::Out;
@@ -21,16 +24,14 @@ use crate::view::View;
 
 /// Maximum time that a new coordinator waits for workers to report what they hold.
 const RECOUNT_FOR: Duration = Duration::from_millis(1_000);
-/// Time to wait for the end of an attempt that is started according to the log but unknown to its worker. The event is
-/// probably on its way. After this time, the attempt counts as lost.
+/// Time to wait for the end of an attempt of an earlier coordinator that its worker no longer has.
 const UNKNOWN_GRACE: Duration = Duration::from_millis(5_000);
 
 /// A request to all workers to report their jobs.
 #[derive(Debug)]
 pub(super) struct Recount {
-    begun_at: Timestamp,
-    /// Workers that have not replied yet, with the time at which each was asked.
-    missing: BTreeMap<NodeId, Timestamp>,
+    /// Workers that have not replied yet.
+    missing: BTreeSet<NodeId>,
 }
 
 impl Coordinator {
@@ -44,30 +45,45 @@ impl Coordinator {
         out: &mut Out,
     ) -> RecountId {
         let nodes = || view.peers().chain([view.me]);
-        let begun = self.recounts.last_key_value().filter(|(_, recount)| recount.begun_at == now.at);
-        let id = match begun {
-            Some((&id, _)) => id,
-            None => {
-                self.recounts_made += 1;
-                let missing = nodes().map(|node| (node, now.at)).collect();
-                self.recounts.insert(self.recounts_made, Recount { begun_at: now.at, missing });
-                for node in nodes().filter(|&node| view.supports_recounts(node)) {
-                    out.send(node, Message::Recount(self.recounts_made));
-                }
-                self.recounts_made
-            }
-        };
+        let id = now.at.0;
+        self.recounts.entry(id).or_insert_with(|| {
+            nodes().filter(|&node| view.supports_recounts(node)).for_each(|node| out.send(node, Message::Recount(id)));
+            Recount { missing: nodes().collect() }
+        });
         for node in nodes().filter(|&node| !view.supports_recounts(node)) {
             out.send(node, Message::TakeOver { group, epoch });
         }
         id
     }
 
+    /// Asks a worker whether it has the jobs that it has not confirmed.
+    pub(super) fn ask_about(
+        &mut self,
+        now: Now,
+        group: GroupId,
+        worker: NodeId,
+        members: &[Member],
+        view: &View,
+        out: &mut Out,
+    ) {
+        let state = self.groups.get_mut(&group).expect("the caller checked that it exists");
+        for &member in members {
+            let assignment = state.jobs.assignment_mut(member).expect("the caller checked that it exists");
+            (assignment.asked_at, assignment.tries) = (now.at, assignment.tries + 1);
+        }
+        if view.supports_recounts(worker) && !is_injected(InjectedBug::RepeatOffers) {
+            self.unanswered.insert(worker);
+        } else {
+            self.offer_again(now, group, worker, members, view, out);
+        }
+    }
+
     /// Continues with groups whose workers have all replied or did not reply in time.
     pub(super) fn end_recounts(&mut self, now: Now, view: &View) {
-        let is_over = |recount: &Recount| recount.missing.is_empty() || recount.begun_at + RECOUNT_FOR <= now.at;
+        let is_over =
+            |id, recount: &Recount| recount.missing.is_empty() || Timestamp(id) + RECOUNT_FOR * view.slowdown <= now.at;
         let over: BTreeSet<RecountId> =
-            self.recounts.extract_if(.., |_, recount| is_over(recount)).map(|(id, _)| id).collect();
+            self.recounts.extract_if(.., |&id, recount| is_over(id, recount)).map(|(id, _)| id).collect();
         if over.is_empty() {
             return;
         }
@@ -89,8 +105,11 @@ impl Coordinator {
         view: &View,
         out: &mut Out,
     ) {
-        // A late reply is still correct for jobs that were offered before the worker was asked.
-        let asked = self.recounts.get_mut(&id).and_then(|recount| recount.missing.remove(&from)).unwrap_or_default();
+        if let Some(recount) = self.recounts.get_mut(&id) {
+            recount.missing.remove(&from);
+        }
+        // A time in the future belongs to a question from before a restart.
+        let asked = Some(Timestamp(id)).filter(|asked| *asked <= now.at);
         let mut held: BTreeMap<GroupId, Vec<AttemptId>> = BTreeMap::new();
         for &attempt in holding {
             held.entry(attempt.job.group).or_default().push(attempt);
@@ -102,9 +121,8 @@ impl Coordinator {
             held.entry(group).or_default();
         }
         for (group, holding) in held {
-            if let Some(state) = self.groups.get_mut(&group) {
-                state.asked.insert(from, asked);
-                self.note_holding(now, from, group, &holding, view, out);
+            if self.groups.contains_key(&group) {
+                self.note_holding(now, (from, asked), group, &holding, view, out);
             }
         }
     }
@@ -120,14 +138,15 @@ impl Coordinator {
         out: &mut Out,
     ) {
         if self.groups.get(&group).is_some_and(|state| state.claim.epoch == epoch) {
-            self.note_holding(now, from, group, holding, view, out);
+            self.note_holding(now, (from, None), group, holding, view, out);
         }
     }
 
+    /// `asked` is the time of the question, if the reply names it.
     fn note_holding(
         &mut self,
         now: Now,
-        from: NodeId,
+        (from, asked): (NodeId, Option<Timestamp>),
         group: GroupId,
         holding: &[AttemptId],
         view: &View,
@@ -162,7 +181,7 @@ impl Coordinator {
                 }
             }
         }
-        let again = state.note_missing(now.at + UNKNOWN_GRACE * view.slowdown, from, holding);
+        let again = state.note_missing(now, (from, asked), holding, view);
         self.replies_due_until = now.at + UNSURE_FOR;
         self.needs_placement = true;
         self.offer_again(now, group, from, &again, view, out);
@@ -185,7 +204,7 @@ impl Coordinator {
             out.send(node, Message::Cancel(part.to_vec()));
         }
         for (&id, recount) in &mut self.recounts {
-            recount.missing.insert(node, now.at);
+            recount.missing.insert(node);
             if view.supports_recounts(node) {
                 out.send(node, Message::Recount(id));
             }
@@ -208,23 +227,30 @@ impl Coordinator {
 impl GroupState {
     /// Handles jobs that were assigned to `from`, but are not in its list. Returns the offers that it has not received,
     /// so that they can be repeated. The other attempts have probably just ended.
-    fn note_missing(&mut self, until: Timestamp, from: NodeId, holding: &[AttemptId]) -> Vec<Member> {
-        let asked = self.asked.get(&from).copied().unwrap_or_default();
+    fn note_missing(
+        &mut self,
+        now: Now,
+        (from, asked): (NodeId, Option<Timestamp>),
+        holding: &[AttemptId],
+        view: &View,
+    ) -> Vec<Member> {
         let epoch = self.claim.epoch;
         let holding: BTreeSet<AttemptId> = holding.iter().copied().collect();
         let mut again = Vec::new();
         for (&member, assignment) in self.jobs.assignments_mut() {
-            // Jobs that were offered after the question cannot be in the reply.
-            if assignment.worker != from
-                || holding.contains(&assignment.attempt)
-                || asked <= assignment.since && !assignment.started
-            {
+            if assignment.worker != from || holding.contains(&assignment.attempt) {
                 continue;
             }
-            if !assignment.started && assignment.attempt.epoch == epoch {
+            if assignment.started {
+                // The worker reports a loss itself. So the end is in its log, and waits for a link or a disk.
+                assignment.missing_until.get_or_insert(now.at + PATIENCE);
+            } else if assignment.attempt.epoch != epoch {
+                assignment.missing_until.get_or_insert(now.at + UNKNOWN_GRACE * view.slowdown);
+            } else if asked.is_some_and(|asked| assignment.since < asked) {
                 again.push(member);
             } else {
-                assignment.missing_until.get_or_insert(until);
+                // The offer may have followed the question. If no reply comes, the worker is asked again.
+                assignment.confirmed = false;
             }
         }
         again

@@ -130,24 +130,20 @@ fn a_job_is_offered_to_a_node_with_room_until_it_replies() {
 }
 
 #[test]
-fn an_offer_without_a_reply_is_repeated_and_then_taken_back() {
+fn an_offer_without_a_reply_is_taken_back_only_from_a_worker_without_a_connection() {
     let mut view = paused(&[TWO]);
     let mut coordinator = leading(&mut view, spec(1_000));
     work(&mut coordinator, at(0), &view);
-    for (now, expected) in [
-        (999, Did::NOTHING),
-        (1_000, offers(TWO, 1, 1, &spec(1_000))),
-        (1_999, Did::NOTHING),
-        (2_000, offers(TWO, 1, 1, &spec(1_000))),
-        (3_000, offers(TWO, 1, 1, &spec(1_000))),
-        (3_999, Did::NOTHING),
-        (4_000, Did::sent([(TWO, Message::Cancel(vec![attempt(7, 1, 1)]))])),
-    ] {
-        assert_eq!(tick(&mut coordinator, at(now), &view), expected, "{now} ms");
+    assert_eq!(tick(&mut coordinator, at(999), &view), Did::NOTHING);
+    for now in (1_000..10_000).step_by(1_000) {
+        assert_eq!(tick(&mut coordinator, at(now), &view), Did::sent([(TWO, Message::Recount(now))]));
     }
+    view.nodes.get_mut(&TWO).expect("a peer").connected = false;
+    tick(&mut coordinator, at(10_000), &view);
+    view.nodes.get_mut(&TWO).expect("a peer").connected = true;
     // The new attempt has another number, because the worker may have received the first offer.
-    assert_eq!(work(&mut coordinator, at(4_000), &view), offers(TWO, 1, 2, &spec(1_000)));
-    let late = did(|out| coordinator.on_offer_reply(at(4_001), TWO, &reply(7, 1, &[1], &[]), &view, out));
+    assert_eq!(work(&mut coordinator, at(10_000), &view), offers(TWO, 1, 2, &spec(1_000)));
+    let late = did(|out| coordinator.on_offer_reply(at(10_001), TWO, &reply(7, 1, &[1], &[]), &view, out));
     assert_eq!(late, Did::sent([(TWO, Message::Cancel(vec![attempt(7, 1, 1)]))]));
     assert_eq!(coordinator.assignment(job(7)), Some((attempt(7, 1, 2), TWO)));
 }
@@ -235,7 +231,7 @@ fn taking_over(view: &mut View) -> Coordinator {
     submitted(view, group(7), spec(1_000), 2, ME);
     let mut coordinator = Coordinator::default();
     let result = did(|out| coordinator.on_group(at(0), group(7), false, view, out));
-    let asks = |to| (to, Message::Recount(1));
+    let asks = |to| (to, Message::Recount(0));
     let effects = vec![Effect::News(News::TookOver(group(7)))];
     assert_eq!(result, Did { effects, ..Did::sent([asks(TWO), asks(THREE), asks(ME)]) });
     assert_eq!(work(&mut coordinator, at(0), view), Did::NOTHING);
@@ -243,7 +239,7 @@ fn taking_over(view: &mut View) -> Coordinator {
 }
 
 fn answers(coordinator: &mut Coordinator, now: Now, from: NodeId, holding: &[AttemptId], view: &View) -> Did {
-    did(|out| coordinator.on_recounted(now, from, 1, holding, view, out))
+    did(|out| coordinator.on_recounted(now, from, 0, holding, view, out))
 }
 
 #[test]
@@ -305,7 +301,7 @@ fn groups_that_are_taken_over_together_share_one_recount() {
     }
     let to = |node| sends.iter().filter(|(to, _)| *to == node).count();
     assert_eq!((to(ME), to(TWO), to(THREE)), (1, 1, 100), "version 0.1 is asked for each group");
-    let result = did(|out| coordinator.on_recounted(at(5), TWO, 1, &[attempt(40, 1, 1)], &view, out));
+    let result = did(|out| coordinator.on_recounted(at(5), TWO, 0, &[attempt(40, 1, 1)], &view, out));
     assert_eq!(result, Did::NOTHING);
     coordinator.check_invariants();
     assert_eq!(coordinator.assignment(job(40)), Some((attempt(40, 1, 1), TWO)));
@@ -765,7 +761,7 @@ fn a_node_that_connects_during_a_recount_is_included() {
         answers(&mut coordinator, at(5), from, &[], &view);
     }
     let result = did(|out| coordinator.on_connected(at(10), THREE, &view, out));
-    assert_eq!(result, Did::sent([(THREE, Message::Recount(1))]));
+    assert_eq!(result, Did::sent([(THREE, Message::Recount(0))]));
     tick(&mut coordinator, at(25), &view);
     assert_eq!(work(&mut coordinator, at(25), &view), Did::NOTHING);
     answers(&mut coordinator, at(30), THREE, &[], &view);
@@ -789,25 +785,32 @@ fn an_offer_that_is_unknown_to_its_worker_is_repeated() {
     let asks = Did::sent([(TWO, Message::TakeOver { group: group(7), epoch: 1 })]);
     assert_eq!(did(|out| coordinator.on_connected(at(1_000), TWO, &view, out)), asks);
     assert_eq!(holds(&mut coordinator, at(1_001), &[attempt(7, 1, 1)], &view), Did::NOTHING);
-    assert_eq!(holds(&mut coordinator, at(1_002), &[], &view), offers(TWO, 1, 1, &spec(1_000)));
-    assert_eq!(holds(&mut coordinator, at(1_003), &[], &view), Did::NOTHING, "it was offered after the question");
+    assert_eq!(
+        holds(&mut coordinator, at(1_002), &[], &view),
+        Did::NOTHING,
+        "the question may be older than the offer"
+    );
+    assert_eq!(tick(&mut coordinator, at(1_003), &view), Did::sent([(TWO, Message::Recount(1_003))]));
+    let mut lacks = || did(|out| coordinator.on_recounted(at(1_004), TWO, 1_003, &[], &view, out));
+    assert_eq!(lacks(), offers(TWO, 1, 1, &spec(1_000)));
+    assert_eq!(lacks(), Did::NOTHING, "it was offered after the question");
 }
 
 #[test]
-fn a_started_job_that_is_unknown_to_its_worker_is_lost_after_five_seconds() {
+fn a_started_job_that_is_unknown_to_its_worker_is_lost_after_two_minutes() {
     for is_found in [false, true] {
         let mut view = paused(&[TWO]);
         let mut coordinator = started(&mut view);
         did(|out| coordinator.on_connected(at(1_000), TWO, &view, out));
         assert_eq!(holds(&mut coordinator, at(1_001), &[], &view), Did::NOTHING, "its end may be on its way");
-        assert_eq!(tick(&mut coordinator, at(6_000), &view), Did::NOTHING);
+        assert_eq!(tick(&mut coordinator, at(121_000), &view).events, []);
         if is_found {
-            assert_eq!(holds(&mut coordinator, at(6_000), &[attempt(7, 1, 1)], &view), Did::NOTHING);
+            assert_eq!(holds(&mut coordinator, at(121_000), &[attempt(7, 1, 1)], &view), Did::NOTHING);
         }
         let lost = Event::AttemptLost { attempt: attempt(7, 1, 1), worker: TWO, reason: LostReason::NotFound };
         let sends = vec![(TWO, Message::Cancel(vec![attempt(7, 1, 1)]))];
         let expected = if is_found { Did::NOTHING } else { Did { sends, ..Did::wrote([lost]) } };
-        assert_eq!(tick(&mut coordinator, at(6_001), &view), expected);
+        assert_eq!(tick(&mut coordinator, at(121_001), &view), expected);
     }
 }
 

@@ -82,7 +82,7 @@ pub(crate) struct Parent {
     pub(crate) is_followed: bool,
 }
 
-/// Identifies a recount; see `coordinator/recount.rs`.
+/// Identifies a recount by the time of its question; see `coordinator/recount.rs`.
 pub(crate) type RecountId = u64;
 
 /// Why the queued jobs of a group cannot run any more.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Phase, Slot, Worker};
+use crate::cluster::doubts::PATIENCE;
 use crate::core_io::{Effect, Now};
 use crate::event::{AttemptFinished, Event};
 use crate::id::{AttemptId, JobId, NodeId};
@@ -18,8 +19,8 @@ use crate::time::Timestamp;
 use crate::view::{ADOPTION_GRACE, Presence, View};
 
 const SEND_EVERY: Duration = Duration::from_secs(1);
-/// A rank that is silent for this time is given up, unless the round runs undisturbed. Two nodes may be unable to
-/// reach each other although both are alive.
+/// A rank without a connection is given up after this time, unless the round runs undisturbed. Two nodes may be unable
+/// to reach each other although both are alive.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
@@ -85,6 +86,7 @@ impl Rank {
             let record = record_of(view, peer.attempt, peer.node);
             let is_awaited = self.is_broken || !has_started || peer.state != Some(RankState::Started);
             let is_gone = match view.presence(peer.node) {
+                Presence::Up if view.nodes[&peer.node].connected => is_awaited && peer.heard_at + PATIENCE <= now.at,
                 Presence::Up => is_awaited && peer.heard_at + SILENCE_MAX <= now.at,
                 // Its processes go on while its daemon restarts.
                 Presence::DaemonDown(since) => {

@@ -117,6 +117,7 @@ impl Follower {
                 Routes::of(stored, |endpoint| {
                     followed.jobs.get(&endpoint.job.group) == Some(&false)
                         && nodes.presence(endpoint.node) != Presence::Down
+                        && view.nodes.get(&endpoint.node).is_none_or(|seen| !seen.is_stalled)
                 })
             });
             self.directory.set(name, routes);

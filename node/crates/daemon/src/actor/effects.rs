@@ -23,6 +23,7 @@ impl LoopActor {
             Effect::Send { to, message } => {
                 self.context.send(to, &message);
             }
+            Effect::Listen { node, within } => self.listen(node, within),
             Effect::Store { ticket, entries } => {
                 self.state.commits.push(ticket, entries);
                 self.commit_waiting();

@@ -50,6 +50,12 @@ impl LoopActor {
         }
     }
 
+    pub(super) fn listen(&mut self, node: NodeId, within: std::time::Duration) {
+        let is_heard = self.context.net.was_heard(node, within);
+        tracing::debug!(peer = %node.short(), is_heard, "a peer misses its probes");
+        self.state.inputs.extend(is_heard.then_some(Input::HostHeard(node)));
+    }
+
     fn look_for_clone(&self, node: NodeId, session: u64) {
         let mut clones = self.context.clones.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if clones.on_connected(self.now().at, node, session) {
