@@ -167,3 +167,5 @@ def week(bench: Any) -> None:
     is_reached = ours["reserved_share"] >= 0.9 and ours["large_started"] == ours["large"]
     bench.report.add("reserved GPUs in a simulated week, while jobs wait", f"{ours['reserved_share'] * 100:.1f}", "%", "≥ 90, all start", is_reached, text(ours))
     bench.report.add("  first come, first served", f"{theirs['reserved_share'] * 100:.1f}", "%", note=text(theirs))
+    ratio = ours["longest_wait_hours"] / theirs["longest_wait_hours"]
+    bench.report.add("longest wait of a large job, beside that queue", f"{ratio:.2f}", "×", "≤ 1.5", ratio <= 1.5)

@@ -136,6 +136,8 @@ pub fn week(seed: u64) -> Result<[WeekResult; 2], Violation> {
         (host.capacity.cpu_milli, host.capacity.gpus) = (32_000, (0..GPUS).map(gpu).collect());
     }
     world.start_hosts();
+    world.run_until(1_000_000)?;
+    world.hosts.iter_mut().flat_map(|host| &mut host.daemon).for_each(|daemon| daemon.core.shorten_waits(60));
     let own = measure(&jobs, |now| {
         world.run_until((now + 10) * 1_000_000)?;
         while let Some(job) = jobs.get(ids.len()).filter(|job| job.at <= now) {

@@ -34,7 +34,7 @@ pub struct RoomClaim {
     pub job: JobId,
     /// Epoch of the coordinator.
     pub epoch: u32,
-    /// When the job began to claim, in milliseconds since 1970. All workers serve the oldest claim first.
+    /// Since when the job counts as waiting, in milliseconds since 1970. All workers serve the oldest claim first.
     pub since_unix_ms: u64,
     pub user: String,
     /// What the job needs on each node.

@@ -48,6 +48,8 @@ pub struct View {
     pub ledger: Ledger,
     /// The factor by which this node waits longer for replies, because it is overloaded. It is usually 1.
     pub slowdown: u32,
+    /// Time after which a waiting large job comes before younger jobs.
+    pub overdue_after: Duration,
 }
 
 /// What this node knows about a node.
@@ -122,6 +124,7 @@ impl View {
             policy,
             ledger,
             slowdown: 1,
+            overdue_after: Duration::from_hours(12),
         }
     }
 

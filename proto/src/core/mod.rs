@@ -249,6 +249,11 @@ impl Core {
         &self.view
     }
 
+    /// For a simulation whose jobs are shorter than real ones by this factor.
+    pub fn shorten_waits(&mut self, factor: u32) {
+        self.view.overdue_after /= factor;
+    }
+
     /// The last entry of each log that is on this node's disk.
     #[must_use]
     pub fn durable(&self) -> &VersionVector {

@@ -10,6 +10,7 @@ pub(crate) mod job_table;
 pub mod owner;
 pub(crate) mod placement;
 pub(crate) mod pull;
+pub(crate) mod seniority;
 pub mod verdict;
 pub(crate) mod waiting;
 pub(crate) mod worker;

@@ -15,6 +15,7 @@ use crate::outbox::Out;
 use crate::record::rank;
 use crate::round::{NodeCount, NodeKind};
 use crate::round_message::{Outlook, RoomClaim, RoundMessage};
+use crate::scheduling::seniority::claim_time;
 use crate::time::Timestamp;
 use crate::view::View;
 
@@ -165,8 +166,13 @@ impl Coordinator {
             let may_wait = !spec.requirement.is_preemptible() && waiting_users.insert(&spec.user);
             let Some(state) = self.groups.get_mut(&job.group) else { continue };
             let since = state.claiming_since.filter(|(member, _)| *member == job.member);
-            let since_unix_ms = since.map_or(now.unix_ms, |(_, since)| since);
+            let mut since_unix_ms = since.map_or(now.unix_ms, |(_, since)| since);
             state.claiming_since = may_wait.then_some((job.member, since_unix_ms)).or(since);
+            // An array has had its turn when its first job has started.
+            let tally = &view.groups[&job.group].record.tally;
+            if may_wait && tally.running == 0 && tally.ended() == 0 {
+                since_unix_ms = claim_time(now, since_unix_ms, job.group.unix_ms(), view);
+            }
             let (user, requirement, longest_s) = (spec.user.clone(), spec.requirement.clone(), spec.longest_s());
             let epoch = state.claim.epoch;
             let claim = RoomClaim { job, epoch, since_unix_ms, user, requirement, longest_s, starts_in_s: 0 };

@@ -16,6 +16,7 @@ use crate::outbox::Out;
 use crate::people::cost;
 use crate::record::rank;
 use crate::round_message::RoundMessage;
+use crate::scheduling::seniority::advance_overdue;
 use crate::time::Timestamp;
 use crate::view::View;
 use crate::worker::Worker;
@@ -227,6 +228,7 @@ impl Pull {
         let mut is_same_later = true;
         let mut order: Vec<&(NodeId, GroupId)> = self.demands.keys().collect();
         order.sort_by_cached_key(|key| turn(&self.demands[*key].demand, self, worker, view));
+        advance_overdue(now, &mut order, |key| &self.demands[*key].demand, view);
         // The first user whose job waits for CPUs or memory. Jobs that others get in advance would always precede it.
         let mut first_waiting: Option<&str> = None;
         for &(coordinator, group) in order {
@@ -240,7 +242,8 @@ impl Pull {
             let held = self.held_back_for.map(|key| &self.demands[&key].demand.requirement);
             let is_spare = requirement.is_preemptible();
             let lacks = view.lacks(view.me, requirement, &planned);
-            if let Some(limit_s) = worker.time_limit_for(now, (&demand.user, requirement), held, view) {
+            let job = (demand.user.as_str(), requirement, demand.submitted_unix_ms);
+            if let Some(limit_s) = worker.time_limit_for(now, job, held, view) {
                 let knows_limits = view.nodes.get(&coordinator).is_some_and(|seen| seen.has(Feature::SeveralNodes));
                 if limit_s > 1 && knows_limits && lacks.is_empty() && !worker.is_blocked_by_claims(requirement) {
                     self.asked = Some(Asked::new(now, coordinator, group, false, view));

@@ -13,9 +13,11 @@ use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::message::Accepting;
 use crate::outbox::Out;
+use crate::people::cost;
 use crate::record::{Claim, rank};
 use crate::role::JobRole;
 use crate::round_message::{Outlook, RoomClaim, RoundMessage};
+use crate::scheduling::seniority::Seniority;
 use crate::time::Timestamp;
 use crate::view::View;
 
@@ -156,7 +158,7 @@ impl Worker {
     pub(crate) fn time_limit_for(
         &self,
         now: Now,
-        (user, requirement): (&str, &Requirement),
+        (user, requirement, submitted_unix_ms): (&str, &Requirement, u64),
         held: Option<&Requirement>,
         view: &View,
     ) -> Option<u64> {
@@ -165,10 +167,13 @@ impl Worker {
         }
         let held = held.filter(|held| !self.capacity.may_overtake(requirement, held, &self.planned()));
         let for_held = held.map(|held| self.time_until_room(now, held).unwrap_or(0));
-        // Otherwise a user with many large jobs would get every node that becomes free.
-        let share = |user: &str| view.policy.share(user, view.ledger.users.get(user).map_or(0, |it| it.cost(false)));
+        let own = Seniority::new(now, user, submitted_unix_ms, view);
         let comes_first = |KeptRoom { claim, coordinator, .. }: &&KeptRoom| {
-            !claim.requirement.is_preemptible() && (coordinator.is_none() || share(&claim.user) <= share(user))
+            let theirs = Seniority::new(now, &claim.user, claim.since_unix_ms, view);
+            let is_passed = own.passes(theirs) && cost(requirement) >= cost(&claim.requirement);
+            // Without the shares, a user with many large jobs would get every node that becomes free.
+            let has_turn = theirs.passes(own) || (theirs.share <= own.share && !is_passed);
+            !claim.requirement.is_preemptible() && (coordinator.is_none() || has_turn)
         };
         let before = self.kept.iter().filter(comes_first);
         let for_claims = before.clone().map(|kept| kept.starts_in_s(now)).min().filter(|_| {

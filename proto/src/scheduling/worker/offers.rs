@@ -36,7 +36,8 @@ impl Worker {
         for (member, number) in members {
             let job = JobId { group, member };
             let attempt = AttemptId { job, epoch, number };
-            let limit_s = self.time_limit_for(now, (&spec.user, &spec.requirement), held.as_ref(), view);
+            let limit_s =
+                self.time_limit_for(now, (&spec.user, &spec.requirement, group.unix_ms()), held.as_ref(), view);
             let is_in_time = |limit_s| spec.longest_s().is_some_and(|longest_s| longest_s <= limit_s);
             let fills_gap = |limit_s| is_in_time(limit_s) && self.fits_beside_planned(&spec.requirement);
             let open = open && limit_s.is_none_or(fills_gap) && !view.is_on_hold(job);
