@@ -57,7 +57,7 @@ pub(crate) enum Hearing {
     Gone,
 }
 
-/// Whether the receiver hears the machine of this node, and the reply if it does. Earlier releases ignore both.
+/// Whether the receiver hears the machine of this node, and the reply if it does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DoubtMessage {
     Ask(NodeId),
