@@ -29,7 +29,9 @@ def measure(bench: Any) -> None:
     finally:
         lab.close()
     lost, what = jobs - len(set(ran)), f"{nodes} nodes, {nodes // 3} behind firewalls"
-    bench.report.add(f"{what}: jobs lost of {jobs:,}", lost, "", "0", lost == 0, f"{len(ran) - len(set(ran))} ran twice")
+    bench.report.add(f"{what}: jobs lost of {jobs:,}", lost, "", "0", lost == 0)
+    repeated = len(ran) - len(set(ran))
+    bench.report.add(f"{what}: second runs", repeated, "", "0", repeated == 0)
     bench.report.add(f"{what}: jobs a second", f"{jobs / seconds:.0f}", "/s")
     bench.report.add(f"{what}: memory of a daemon", f"{statistics.median(memory):.0f}", "MB", note=f"at most {max(memory):.0f} MB")
 

@@ -261,7 +261,7 @@ def client_tests(is_thorough):
     more = {"needs": (*BUILT, "install executors"), "strict": False, "tier": THOROUGH}
     python = TARGET / "executors" / "bin" / "python"
     yield sdk_tests("the executor with joblib, Hydra and submitit", python, ["with_executors"], **more)
-    yield from modules_of("node/tests/outside", "outside machines", ["dial_only"])
+    yield from modules_of("node/tests/outside", "outside machines", ["dial_only", "overload"])
     yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
     yield tool("sshd", "it cannot be installed, so ssh is not tested", tier=THOROUGH)
     for step in modules_of("node/tests/sessions", "sessions", ["commands", "laptop"]):
