@@ -42,8 +42,8 @@ class Frameworks(HardwareCase):
         self.start()
         fabric = {"FI_PROVIDER": "efa", "UCX_TLS": "rc", "OFI_NCCL_PROTOCOL": "RDMA"}
         for number, name in enumerate("abc", 2):
-            variables = {**fabric, "FI_SECRET": "kept", "FNODE_LISTEN": f"127.0.0.{number}:0"}
-            self.lab.start(name, variables=variables, prefix=["prlimit", "--memlock=4096:"])
+            variables = {**fabric, "FI_SECRET": "kept"}
+            self.lab.start(name, "--listen", f"127.0.0.{number}:0", variables=variables, prefix=["prlimit", "--memlock=4096:"])
         self.lab.meet()
         job = self.submit("env; echo locked=$(ulimit -l)", "--nodes", "3", "--env", "no_grpc_proxy=mine", "--wait")
         hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1]
@@ -131,7 +131,8 @@ class Doctor(HardwareCase):
             until(lambda: self.lab.json("a", "status")["running"])
             process.send_signal(signal.SIGINT)
         self.assertEqual((process.returncode, self.lab.json("a", "status")["unfinished"]), (130, []))
-        self.printed(self.submit("echo full; sleep 1000", "--node", "b", "--cpus", "4"), "full")
+        cpus = self.lab.json("a", "node", "show", "b")["cpu_milli"] / 1000
+        self.printed(self.submit("echo full; sleep 1000", "--node", "b", "--cpus", cpus), "full")
         until(lambda: self.lab.json("a", "node", "show", "c")["presence"] != "alive")
         table = self.fnode("doctor", "--cluster", ".", "--timeout", "2s").stdout
         self.assertRegex(table, r"(?s)a: torch +bad.*b: torch +warning +not checked.*\nc +bad.*For a bug report")

@@ -52,7 +52,10 @@ pub(crate) async fn check_cluster(mut client: Client, args: &DoctorArgs, output:
 async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Result<SubmitRequest, CliError> {
     let project = crate::cli::project_or_default(None)?.unwrap_or_else(|| "doctor".to_owned());
     let options = of_values([("project", project.as_str()), ("timeout", "15m")])?.then(&args.options);
-    let empty = tempfile::tempdir().map_err(CliError::Output)?;
+    // `--active-env` needs a directory, and that needs a file.
+    let empty = tempfile::tempdir().and_then(|dir| std::fs::write(dir.path().join("empty"), "").map(|()| dir));
+    let remedy = "set TMPDIR to a writable directory";
+    let empty = empty.map_err(|source| CliError::File { verb: "write", path: std::env::temp_dir(), source, remedy })?;
     let dir =
         args.dir.clone().unwrap_or_else(|| if options.has("packages") { ".".into() } else { empty.path().into() });
     let args = SubmitArgs { dir: Some(dir), command: vec!["true".to_owned()], options, ..SubmitArgs::default() };

@@ -86,9 +86,11 @@ impl Probes {
     ) -> Result<Vec<ProbeResult>, CliError> {
         let start = |_| async { self.watch(&self.submit(request).await?, true).await };
         let mut results = try_join_all((0..count).map(start)).await?;
-        for result in &mut results {
+        join_all(results.iter().map(|result| self.stop(&result.job.line.id))).await;
+        for result in results.iter_mut().filter(|result| result.job.line.state != JobStatus::Queued) {
             // Only an attempt that has ended names its GPUs.
-            result.job.attempts = self.stop(&result.job.line.id).await.map(|job| job.attempts).unwrap_or_default();
+            let ended: JobDetails = self.client.another().get(&format!("/jobs/{}", result.job.line.id)).await?;
+            result.job.attempts = ended.attempts;
         }
         Ok(results)
     }
@@ -127,14 +129,14 @@ impl Probes {
         Ok(result)
     }
 
-    async fn stop(&self, id: &str) -> Option<JobDetails> {
+    async fn stop(&self, id: &str) {
         let mut client = self.client.another();
         if self.unfinished.borrow().contains(id) {
-            // It may have ended just now.
+            // It may have ended just now, or its node may be gone.
             let _ = client.post::<Done>(&format!("/jobs/{id}/stop"), &()).await;
+            let _ = wait(&mut client, id, Some(Instant::now() + STOP_MAX)).await;
             self.unfinished.borrow_mut().remove(id);
         }
-        wait(&mut client, id, Some(Instant::now() + STOP_MAX)).await.ok().flatten()
     }
 
     /// Waits until the job has ended or its time is over. A job that `stays` is done with its first finding.
