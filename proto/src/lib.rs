@@ -51,7 +51,7 @@ pub use scheduling::{explain, owner, verdict};
 pub use spreading::{mending, snapshotting};
 use spreading::{relay, replication};
 use storage::holders;
-pub use storage::{image, lease, output_replication};
+pub use storage::{chain, image, lease, output_replication};
 
 pub use blob::{ContentId, Manifest, ManifestFile};
 pub use cache_entry::{CacheEntry, CacheKey, CacheRecord};
