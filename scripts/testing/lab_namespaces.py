@@ -96,8 +96,14 @@ class Network:
         return f"10.77.0.{self._number(node)}"
 
     def sent_bytes(self, node: str) -> int:
+        return self._counter(node, 8)
+
+    def received_bytes(self, node: str) -> int:
+        return self._counter(node, 0)
+
+    def _counter(self, node: str, column: int) -> int:
         table = Path(f"/proc/{self.spaces[node].holder.pid}/net/dev").read_text()
-        return int(table.partition("eth0:")[2].split()[8])
+        return int(table.partition("eth0:")[2].split()[column])
 
     def _number(self, node: str) -> int:
         return list(self.spaces).index(node) + 1
