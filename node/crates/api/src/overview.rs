@@ -47,6 +47,9 @@ pub struct ActiveJob {
     pub progress: Option<Progress>,
     /// How busy the job's GPUs were at the last measurement, 0 to 100.
     pub gpu_percent: Option<f64>,
+    /// What the job fetches while it is being prepared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fetching: Option<crate::job::JobFetch>,
     /// Why the job is paused for the owner of its node. Empty if it is not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub paused: String,

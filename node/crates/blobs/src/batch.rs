@@ -3,7 +3,8 @@
 //! Creating a file takes longer than receiving it, so several threads write. Each gets a group of blobs at a time,
 //! because waking a thread for each blob costs as much as writing it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use proto::ContentId;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -11,6 +12,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use super::error::BlobError;
 use super::pack::FILES_PER_THREAD;
 use super::store::{BlobStore, in_parallel};
+use super::transfer::download::Download;
 use super::transfer::fetch::joined;
 use super::transfer::partial::Stopped;
 
@@ -33,26 +35,21 @@ impl BlobStore {
     }
 }
 
-/// The result of writing blobs.
-#[derive(Default)]
-pub(super) struct StoredBlobs {
-    pub(super) sizes: BTreeMap<ContentId, u64>,
-    /// The first blob that could not be stored, and the reason.
-    pub(super) failure: Option<(ContentId, Stopped)>,
-}
+/// The first blob that could not be stored, and the reason.
+type Failure = Option<(ContentId, Stopped)>;
 
 /// Verifies and stores the blobs of a fetch on blocking threads.
 pub(super) struct BatchWriter {
-    store: BlobStore,
+    download: Arc<Download>,
     group: Vec<(ContentId, Vec<u8>)>,
     group_bytes: usize,
-    writers: VecDeque<JoinHandle<StoredBlobs>>,
-    stored: StoredBlobs,
+    writers: VecDeque<JoinHandle<Failure>>,
+    failure: Failure,
 }
 
 impl BatchWriter {
-    pub(super) fn new(store: BlobStore) -> Self {
-        Self { store, group: Vec::new(), group_bytes: 0, writers: VecDeque::new(), stored: StoredBlobs::default() }
+    pub(super) fn new(download: Arc<Download>) -> Self {
+        Self { download, group: Vec::new(), group_bytes: 0, writers: VecDeque::new(), failure: None }
     }
 
     /// Adds a blob that is not verified yet. Returns `false` if an earlier one could not be stored.
@@ -63,43 +60,44 @@ impl BatchWriter {
             self.start_group();
             self.wait_for_writers(WRITERS_MAX - 1).await;
         }
-        self.stored.failure.is_none()
+        self.failure.is_none()
     }
 
-    pub(super) async fn finish(mut self) -> StoredBlobs {
+    pub(super) async fn finish(mut self) -> Failure {
         self.start_group();
         self.wait_for_writers(0).await;
-        self.stored
+        self.failure
     }
 
     fn start_group(&mut self) {
-        let (store, group) = (self.store.clone(), std::mem::take(&mut self.group));
+        let (download, group) = (self.download.clone(), std::mem::take(&mut self.group));
         self.group_bytes = 0;
-        self.writers.push_back(spawn_blocking(move || write(&store, group)));
+        self.writers.push_back(spawn_blocking(move || write(&download, group)));
     }
 
     async fn wait_for_writers(&mut self, left: usize) {
         while self.writers.len() > left
             && let Some(writer) = self.writers.pop_front()
         {
-            let StoredBlobs { sizes, failure } = joined(writer).await;
-            self.stored.sizes.extend(sizes);
-            self.stored.failure = self.stored.failure.take().or(failure);
+            let failure = joined(writer).await;
+
+            self.failure = self.failure.take().or(failure);
         }
     }
 }
 
-fn write(store: &BlobStore, group: Vec<(ContentId, Vec<u8>)>) -> StoredBlobs {
-    let mut sizes = BTreeMap::new();
+fn write(download: &Download, group: Vec<(ContentId, Vec<u8>)>) -> Failure {
+    let mut sizes = Vec::new();
     let failure = group.into_iter().find_map(|(id, bytes)| {
         if ContentId::of(&bytes) != id {
             return Some((id, Stopped::HashMismatch));
         }
-        if let Err(error) = store.put_hashed(id, &bytes) {
+        if let Err(error) = download.store.put_hashed(id, &bytes) {
             return Some((id, Stopped::Disk(error)));
         }
-        sizes.insert(id, bytes.len() as u64);
+        sizes.push((id, bytes.len() as u64));
         None
     });
-    StoredBlobs { sizes, failure }
+    download.stored(&sizes);
+    failure
 }

@@ -126,6 +126,8 @@ pub(crate) enum PeerRequest {
         question: RankQuestion,
     },
     Keeper(KeeperRequest),
+    /// What the jobs of the receiving node fetch. Earlier releases close the stream.
+    Fetching,
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -167,6 +169,7 @@ pub(crate) enum PeerResponse {
     Erased(Result<bool, String>),
     SecretNames(Vec<String>),
     Keeper(KeeperResponse),
+    Fetching(Vec<(JobId, api::job::JobFetch)>),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -266,6 +269,7 @@ mod tests {
             ("SecretNames", &PeerRequest::SecretNames),
             ("Rank", &PeerRequest::Rank { attempt: fixtures::samples::attempt(), question: RankQuestion::ListPart }),
             ("Keeper", &PeerRequest::Keeper(KeeperRequest::Wake)),
+            ("Fetching", &PeerRequest::Fetching),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -347,6 +351,7 @@ mod tests {
             ("Erased", &PeerResponse::Erased(Ok(true))),
             ("SecretNames", &PeerResponse::SecretNames(vec!["TOKEN".to_owned()])),
             ("Keeper", &PeerResponse::Keeper(KeeperResponse::Done)),
+            ("Fetching", &PeerResponse::Fetching(vec![(attempt.job, Default::default())])),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

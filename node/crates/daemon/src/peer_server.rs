@@ -52,6 +52,7 @@ pub(crate) async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net
                     }
                 }
                 net::BulkProtocol::Import => drop(node.context.blob_link.serve_import(stream).await),
+                net::BulkProtocol::Chain => drop(node.context.blob_link.serve_chain(from, stream).await),
                 net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
                 net::BulkProtocol::Ask => serve(node, from, stream).await,
                 net::BulkProtocol::Session => {
@@ -158,6 +159,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::SecretNames => PeerResponse::SecretNames(node.jobs.secrets().list()),
         PeerRequest::Files(_) | PeerRequest::Rank { .. } => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
+        PeerRequest::Fetching => PeerResponse::Fetching(node.context.blob_link.waiting.list()),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let tracked = blocking(move || jobs.local_summary(attempt, files)).await;

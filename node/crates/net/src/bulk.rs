@@ -65,6 +65,8 @@ pub enum BulkProtocol {
     Session,
     /// A request to fetch large files for the other nodes of a site.
     Import,
+    /// Reports of a node that fetches files, and the sources that it should use.
+    Chain,
 }
 
 /// Reasons why a bulk stream could not be opened.

@@ -52,8 +52,8 @@ pub(super) struct OpenStream {
 pub(super) struct ProtocolOffer(Vec<BulkProtocol>);
 
 impl BulkProtocol {
-    const ALL: [Self; 7] =
-        [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies, Self::Session, Self::Import];
+    const ALL: [Self; 8] =
+        [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies, Self::Session, Self::Import, Self::Chain];
 
     /// The protocol name and version on the wire.
     #[must_use]
@@ -66,6 +66,7 @@ impl BulkProtocol {
             Self::Copies => "/fnode/copies/1",
             Self::Session => "/fnode/session/1",
             Self::Import => "/fnode/import/1",
+            Self::Chain => "/fnode/chain/1",
         }
     }
 }

@@ -60,6 +60,11 @@ pub(crate) async fn add_reasons(
     let workers: BTreeSet<NodeId> = workers.filter(is_reachable).collect();
     let asked = futures::future::join_all(workers.into_iter().map(|worker| node.jobs().storage_notices(worker)));
     let notices: BTreeMap<JobId, StorageNotices> = asked.await.into_iter().flatten().collect();
+    let fetches = if jobs.iter().any(|line| line.state == JobStatus::Preparing) {
+        node.jobs().fetching(view).await
+    } else {
+        BTreeMap::new()
+    };
     for line in jobs {
         let Ok(id) = line.id.parse::<JobId>() else { continue };
         let preparer = view.preparing.range(id..).next().filter(|(job, _)| job.group == id.group);
@@ -67,6 +72,11 @@ pub(crate) async fn add_reasons(
             .range(id..)
             .next()
             .filter(|(job, _)| **job == id || (job.group == id.group && line.array.is_some()));
+        let fetch = fetches
+            .range(id..)
+            .next()
+            .filter(|(job, _)| **job == id || (job.group == id.group && line.array.is_some()));
+        line.fetching = fetch.filter(|_| line.state == JobStatus::Preparing).map(|(_, fetch)| fetch.clone());
         line.reason = match line.state {
             JobStatus::Running if let Some((job, StorageNotices { outputs, checkpoint })) = notice => {
                 line.waits_for_storage = !outputs.is_empty();
@@ -78,8 +88,9 @@ pub(crate) async fn add_reasons(
             }
             JobStatus::Preparing if let Some((_, &worker)) = preparer => {
                 line.node = Some(names.of(worker));
-                "fetches files or installs packages".to_owned()
+                line.fetching.as_ref().map_or("fetches files or installs packages".to_owned(), ToString::to_string)
             }
+            JobStatus::Preparing if let Some(fetch) = &line.fetching => fetch.to_string(),
             JobStatus::Queued => waiting(node, id, names).await?,
             JobStatus::Running if let Some(counts) = line.array => {
                 let group = if counts.queued > 0 { node.group(id.group)? } else { None };

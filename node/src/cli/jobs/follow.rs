@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::fetching::FetchLine;
 use super::find_job::find_job;
 use crate::cli::args::LogsArgs;
 use crate::cli::client::{Client, query, segment};
@@ -275,6 +276,14 @@ pub(crate) async fn wait(
     id: &str,
     deadline: Option<Instant>,
 ) -> Result<Option<JobDetails>, CliError> {
+    FetchLine.during(client.another(), id, wait_quietly(client, id, deadline)).await
+}
+
+async fn wait_quietly(
+    client: &mut Client,
+    id: &str,
+    deadline: Option<Instant>,
+) -> Result<Option<JobDetails>, CliError> {
     let mut is_explained = false;
     loop {
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
@@ -301,12 +310,23 @@ async fn follow(
     output: Printer,
     begun: Begun<'_>,
 ) -> Result<Followed, CliError> {
-    let mut position = LogPosition::default();
-    let mut start = start.clone();
     let mut is_begun = false;
-    let mut begin = || if std::mem::replace(&mut is_begun, true) { Ok(()) } else { begun() };
+    let mut begin = || {
+        if std::mem::replace(&mut is_begun, true) { Ok(()) } else { begun() }
+    };
+    FetchLine.during(client.another(), id, print_logs(client, id, start.clone(), output, &mut begin)).await
+}
+
+async fn print_logs(
+    client: &mut Client,
+    id: &str,
+    mut start: LogStart,
+    output: Printer,
+    begin: Begun<'_>,
+) -> Result<Followed, CliError> {
+    let mut position = LogPosition::default();
     loop {
-        match print_log(client, id, &start, &mut position, Some(&mut begin), output).await {
+        match print_log(client, id, &start, &mut position, Some(&mut *begin), output).await {
             // The log of this attempt is complete. Continue with the next attempt, if there is one.
             Ok(true) => {
                 position.read = std::mem::take(&mut position.attempt);
@@ -370,6 +390,7 @@ async fn print_log(
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| client.broken("closed the connection during a log".to_owned()))?;
         let Ok(data) = frame.into_data() else { continue };
+        FetchLine::clear();
         if output.is_json() {
             print_part(position, &data, output)?
         } else {

@@ -3,6 +3,7 @@
 pub(crate) mod columns;
 pub(crate) mod compare;
 pub(crate) mod export;
+pub(crate) mod fetching;
 pub(crate) mod find_job;
 pub(crate) mod follow;
 pub(crate) mod get;

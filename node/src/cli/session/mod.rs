@@ -20,6 +20,7 @@ use super::args::ExecArgs;
 use super::client::{Client, segment};
 use super::error::{CliError, plain};
 use super::exit::Exit;
+use super::jobs::fetching::FetchLine;
 use super::jobs::find_job::find_job;
 use super::jobs::follow::{self, how};
 use super::output::say;
@@ -84,6 +85,7 @@ async fn find_started(client: &mut Client, given: &str) -> Result<String, CliErr
 /// Waits while the job is being prepared, and at most `queued_max` while it is queued.
 async fn wait_for_start(client: &mut Client, id: &str, queued_max: Duration) -> Result<JobDetails, CliError> {
     let (began, mut said) = (Instant::now(), String::new());
+    let line = FetchLine;
     loop {
         let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
         let news = match job.line.state {
@@ -94,9 +96,11 @@ async fn wait_for_start(client: &mut Client, id: &str, queued_max: Duration) -> 
         // Reasons may contain times, which change all the time.
         let kind = news.replace(|c: char| c.is_ascii_digit(), "");
         if began.elapsed() >= MOMENT && kind != said {
+            FetchLine::clear();
             say(&format!("fnode: job {} {news}", job.line.id));
             said = kind;
         }
+        line.show(&job);
         sleep((began.elapsed() / 8).clamp(LOOK_MIN, LOOK_MAX)).await;
     }
 }

@@ -1,11 +1,13 @@
 //! Jobs in the API: a row of a list, all details of one job, and the queries and requests about jobs.
 
 mod attempt;
+mod fetching;
 mod log;
 pub mod names;
 pub mod session;
 
 pub use attempt::{AttemptInfo, CheckpointInfo};
+pub use fetching::JobFetch;
 pub use log::{LogEvent, LogQuery};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,6 +114,9 @@ pub struct JobLine {
     /// says why they cannot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits_for_storage: bool,
+    /// What the job fetches while it is being prepared. `reason` says the same in words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fetching: Option<JobFetch>,
     /// Why a running job is paused for the owner of its node. Empty if it is not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub paused: String,

@@ -1,7 +1,7 @@
 //! The client side of the transfer protocol. [`fetch()`] downloads blobs from several providers.
 //!
-//! Each provider has one stream (`session.rs`) and takes work from a common plan (`plan.rs`) at its own speed. Work
-//! that a provider does not finish is returned, and other providers take it. No data is used before it is verified.
+//! Each provider takes work from a common plan (`plan.rs`) at its own speed. If other nodes fetch the same blobs, this
+//! one may follow one of them instead (`session.rs`). No data is used or passed on before it is verified.
 //! Small blobs are hashed in memory, and large ones are verified piece by piece (`partial.rs`). If another fetch
 //! already downloads a blob, this one waits for it. The caller decides which providers to use.
 
@@ -9,22 +9,23 @@ use std::collections::{BTreeMap, HashSet};
 use std::future::Future;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use proto::chain::{Advice, Report};
 use proto::{ContentId, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-use super::plan::FetchPlan;
+use super::download::Download;
 use super::session::Session;
 use crate::error::BlobError;
 use crate::store::BlobStore;
 use crate::tree::WHOLE_MAX;
 
-/// Maximum number of providers that are used at the same time. The others are in reserve.
-pub(crate) const PROVIDERS_MAX: usize = 8;
+/// Interval between two reports of the progress.
+const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+
 /// Opens a stream of the protocol [`crate::PROTOCOL`] to a node. The daemon implements it with the network layer.
 pub trait OpenStream: Sync {
     /// The type of the stream. The other end is passed to [`crate::serve()`].
@@ -32,6 +33,21 @@ pub trait OpenStream: Sync {
 
     /// Opens a stream. The future may be dropped before it is ready.
     fn open(&self, to: NodeId) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+
+    /// Reports to the chain of the nodes whose largest missing blob is `key`, and returns the source to use.
+    fn advise(&self, _key: ContentId, _report: Report) -> impl Future<Output = Advice> + Send {
+        async { Advice::default() }
+    }
+
+    /// Whether `node` is asked only for blobs that the other providers lack.
+    fn is_far(&self, _node: NodeId) -> bool {
+        false
+    }
+
+    /// Whether the streams pause on purpose. Their rates then say nothing about the providers.
+    fn is_paced(&self) -> bool {
+        false
+    }
 }
 
 /// A blob to fetch.
@@ -67,7 +83,7 @@ impl Default for Patience {
     }
 }
 
-/// The progress of a fetch. Bytes are counted when they arrive, and subtracted again if they are wrong.
+/// The progress of a fetch. Bytes are counted when they are verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchProgress {
     /// Total size of the blobs to fetch in bytes, as far as it is known.
@@ -78,6 +94,21 @@ pub struct FetchProgress {
     pub blobs_total: u64,
     /// Number of these blobs that are complete.
     pub blobs_done: u64,
+}
+
+impl FetchProgress {
+    pub(crate) fn bytes_left(&self) -> u64 {
+        self.bytes_total.saturating_sub(self.bytes_done)
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            bytes_total: self.bytes_total + other.bytes_total,
+            bytes_done: self.bytes_done + other.bytes_done,
+            blobs_total: self.blobs_total + other.blobs_total,
+            blobs_done: self.blobs_done + other.blobs_done,
+        }
+    }
 }
 
 /// The result of a fetch. Blobs that were already stored or that came from another fetch are not counted.
@@ -163,13 +194,7 @@ pub async fn fetch_with<O: OpenStream>(
     progress: impl Fn(FetchProgress) + Send + Sync,
 ) -> Result<Fetched, FetchError> {
     let mut rest: BTreeMap<ContentId, Wanted> = wanted.iter().map(|wanted| (wanted.id, *wanted)).collect();
-    let mut order: Vec<NodeId> = Vec::new();
-    providers.iter().for_each(|node| {
-        if !order.contains(node) {
-            order.push(*node)
-        }
-    });
-    let tally = Tally::default();
+    let (mut fetched, mut earlier) = (Fetched::default(), FetchProgress::default());
     loop {
         let mut changes = store.inner.fetches.changed.subscribe();
         // The blobs are reserved before the store is checked. Otherwise a blob that another fetch completes in between
@@ -178,22 +203,54 @@ pub async fn fetch_with<O: OpenStream>(
         let absent = blocking(store, rest.values().copied().collect(), absent).await;
         rest = absent.into_iter().map(|wanted| (wanted.id, wanted)).collect();
         if rest.is_empty() {
-            return Ok(tally.fetched());
+            return Ok(fetched);
         }
         let mine: Vec<Wanted> = rest.values().filter(|wanted| guard.ids.contains(&wanted.id)).copied().collect();
         if mine.is_empty() {
             drop(guard);
-            // This cannot fail, because the sender is part of the store, which is borrowed here.
-            let _ = changes.changed().await;
+            while tokio::time::timeout(PROGRESS_EVERY, changes.changed()).await.is_err() {
+                let is_awaited = |other: &Download| rest.keys().next().is_some_and(|id| other.guard.ids.contains(id));
+                if let Some(other) = store.inner.fetches.find(is_awaited) {
+                    progress(earlier.plus(other.progress()));
+                }
+            }
             continue;
         }
-        let held = blocking(store, mine.clone(), held_bytes).await;
-        let known: u64 = mine.iter().filter_map(|wanted| wanted.size).sum();
-        tally.begin(mine.len() as u64, known);
-        let reserved = store.inner.space.reserve(store.dir(), known.saturating_sub(held))?;
-        let plan = FetchPlan::new(&mine, order.len().min(PROVIDERS_MAX));
-        Session::new(store, opener, patience, plan, reserved, &tally, &progress).run(&order).await?;
-        rest.retain(|id, _| !guard.ids.contains(id));
+        let download = Download::new(store, &mine, guard);
+        let session = Session::new(&download, opener, patience, providers);
+        let result = complete(&download, session.run(), |now| progress(earlier.plus(now))).await;
+        if matches!(&result, Err(FetchError::Store(error)) if error.is_disk_full()) {
+            download.discard();
+        }
+        result?;
+        let Fetched { blobs, bytes } = download.fetched();
+        fetched = Fetched { blobs: fetched.blobs + blobs, bytes: fetched.bytes + bytes };
+        earlier = earlier.plus(download.progress());
+        rest.retain(|id, _| !download.guard.ids.contains(id));
+    }
+}
+
+/// Reserves disk space for a download, and runs its `session`.
+async fn complete(
+    download: &Arc<Download>,
+    session: impl Future<Output = Result<(), FetchError>>,
+    progress: impl Fn(FetchProgress),
+) -> Result<(), FetchError> {
+    let store = &download.store;
+    let held = blocking(store, download.missing(), held_bytes).await;
+    let reserved = store.inner.space.reserve(store.dir(), download.progress().bytes_total.saturating_sub(held))?;
+    if held > 0 {
+        blocking(store, download.clone(), |_, download| download.resume()).await?;
+    }
+    let (mut session, mut written) = (Box::pin(session), 0);
+    loop {
+        let ended = tokio::time::timeout(PROGRESS_EVERY, &mut session).await;
+        let bytes = download.fetched().bytes;
+        reserved.written(bytes - std::mem::replace(&mut written, bytes));
+        progress(download.progress());
+        if let Ok(result) = ended {
+            return result;
+        }
     }
 }
 
@@ -236,37 +293,49 @@ pub(crate) async fn joined<R>(task: tokio::task::JoinHandle<R>) -> R {
 pub(crate) struct Fetches {
     reserved: Mutex<HashSet<ContentId>>,
     changed: watch::Sender<u64>,
+    downloads: Mutex<Vec<Weak<Download>>>,
 }
 
 impl Fetches {
+    pub(crate) fn register(&self, download: Download) -> Arc<Download> {
+        let (download, mut all) = (Arc::new(download), lock(&self.downloads));
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&download));
+        download
+    }
+
+    pub(crate) fn find(&self, is_meant: impl Fn(&Download) -> bool) -> Option<Arc<Download>> {
+        lock(&self.downloads).iter().filter_map(Weak::upgrade).find(|download| is_meant(download))
+    }
+
     pub(crate) fn contains(&self, id: ContentId) -> bool {
         lock(&self.reserved).contains(&id)
     }
 }
 
 /// The exclusive right of one fetch to download some blobs. It is released when this value is dropped.
-struct DownloadGuard<'a> {
-    fetches: &'a Fetches,
+pub(crate) struct DownloadGuard {
+    store: BlobStore,
     ids: HashSet<ContentId>,
 }
 
-impl<'a> DownloadGuard<'a> {
-    fn of(store: &'a BlobStore, ids: impl Iterator<Item = ContentId>) -> Self {
+impl DownloadGuard {
+    fn of(store: &BlobStore, ids: impl Iterator<Item = ContentId>) -> Self {
         let fetches = &store.inner.fetches;
         let mut reserved = lock(&fetches.reserved);
-        Self { fetches, ids: ids.filter(|&id| reserved.insert(id)).collect() }
+        Self { store: store.clone(), ids: ids.filter(|&id| reserved.insert(id)).collect() }
     }
 }
 
-impl Drop for DownloadGuard<'_> {
+impl Drop for DownloadGuard {
     fn drop(&mut self) {
         if self.ids.is_empty() {
             return;
         }
-        let mut reserved = lock(&self.fetches.reserved);
+        let mut reserved = lock(&self.store.inner.fetches.reserved);
         reserved.retain(|id| !self.ids.contains(id));
         drop(reserved);
-        self.fetches.changed.send_modify(|changes| *changes += 1);
+        self.store.inner.fetches.changed.send_modify(|changes| *changes += 1);
     }
 }
 
@@ -274,37 +343,6 @@ impl Drop for DownloadGuard<'_> {
 /// statement.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The counters of one fetch.
-#[derive(Default)]
-pub(crate) struct Tally {
-    bytes_total: AtomicU64,
-    pub(crate) bytes_done: AtomicU64,
-    blobs_total: AtomicU64,
-    pub(crate) blobs_done: AtomicU64,
-    /// Number of bytes that were downloaded and verified.
-    pub(crate) received: AtomicU64,
-}
-
-impl Tally {
-    fn begin(&self, blobs: u64, bytes: u64) {
-        self.blobs_total.fetch_add(blobs, Ordering::Relaxed);
-        self.bytes_total.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn progress(&self) -> FetchProgress {
-        FetchProgress {
-            bytes_total: self.bytes_total.load(Ordering::Relaxed),
-            bytes_done: self.bytes_done.load(Ordering::Relaxed),
-            blobs_total: self.blobs_total.load(Ordering::Relaxed),
-            blobs_done: self.blobs_done.load(Ordering::Relaxed),
-        }
-    }
-
-    fn fetched(&self) -> Fetched {
-        Fetched { blobs: self.blobs_done.load(Ordering::Relaxed), bytes: self.received.load(Ordering::Relaxed) }
-    }
 }
 
 fn list(missing: &[ContentId]) -> String {

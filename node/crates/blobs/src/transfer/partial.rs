@@ -5,13 +5,14 @@
 //! works if the machine crashed and the disk lost some writes.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::sync::{PoisonError, RwLock};
 
 use bao_tree::TreeNode;
 use bao_tree::io::outboard::PostOrderOutboard;
-use bao_tree::io::sync::{DecodeResponseIter, encode_ranges_validated};
+use bao_tree::io::sync::{DecodeResponseIter, encode_ranges, encode_ranges_validated};
 use bao_tree::io::{BaoContentItem, DecodeError};
 use proto::ContentId;
 
@@ -20,20 +21,20 @@ use crate::store::BlobStore;
 use crate::tree::{self, GROUP_BYTES, PAIR_BYTES};
 use crate::writeback::write_and_evict;
 
-/// Size of the pieces that are written together, and that are verified when a download is resumed. Including the
-/// buffered hash pairs, at most 1.25 MiB per transfer must be sent again.
+/// Size of the pieces that are written together, and that are verified when a download is resumed.
 const PIECE_BYTES: u64 = 16 * GROUP_BYTES;
-/// Number of buffered hash pairs. Neighbouring pairs are then written together. They cover 1 MiB of the blob.
-const PAIRS_MAX: usize = 64;
+/// Number of bytes of a followed blob after which the disk gets new work.
+const WRITE_BACK_BYTES: u64 = 4 << 20;
 
-/// A blob that is being downloaded. Only one fetch uses it at a time (`Fetches` in `fetch.rs`), and its transfers write
-/// separate ranges.
+/// A blob that is being downloaded. Only one fetch uses it at a time (`Fetches` in `fetch.rs`).
 pub(crate) struct Partial {
     store: BlobStore,
     pub(crate) id: ContentId,
     pub(crate) size: u64,
     data: File,
     tree: File,
+    /// Locked for reading during a write. An interrupted transfer must not write to the complete blob.
+    is_finished: RwLock<bool>,
 }
 
 /// Reasons why a transfer stopped before the end of its range.
@@ -61,7 +62,7 @@ impl Partial {
         let before = data.metadata().map_err(at("read", &path))?.len();
         data.set_len(size).map_err(at("size", &path))?;
         tree.set_len(tree::shape(size).outboard_size()).map_err(at("size", &path))?;
-        let partial = Self { store: store.clone(), id, size, data, tree };
+        let partial = Self { store: store.clone(), id, size, data, tree, is_finished: RwLock::new(false) };
         let missing = if before == 0 { vec![Range { start: 0, end: size }] } else { partial.missing()? };
         Ok((partial, missing))
     }
@@ -87,40 +88,66 @@ impl Partial {
         PostOrderOutboard { root: self.id.0.into(), tree: tree::shape(self.size), data: &self.tree }
     }
 
-    /// Writes the encoded `range` as long as it can be verified. Returns the end of the verified data, and the reason
-    /// if this is not the end of the range. Blocks while it reads from `encoded`.
-    pub(crate) fn receive(&self, encoded: impl Read, range: &Range<u64>) -> (u64, Result<(), Stopped>) {
+    /// Encodes a range that was written.
+    pub(crate) fn encode(&self, range: &Range<u64>, writer: impl Write) -> io::Result<()> {
+        Ok(encode_ranges(&self.data, self.outboard(), &tree::chunks(range, self.size), writer)?)
+    }
+
+    /// Writes the encoded `range` as long as it can be verified, and calls `written` for each part. Blocks while it reads
+    /// from `encoded`.
+    pub(crate) fn receive(
+        &self,
+        encoded: impl Read,
+        range: &Range<u64>,
+        written: impl Fn(Range<u64>),
+    ) -> Result<(), Stopped> {
         let chunks = tree::chunks(range, self.size);
         let mut items = DecodeResponseIter::new(self.id.0.into(), tree::shape(self.size), encoded, &chunks);
-        let mut pairs = Pairs { partial: self, held: Vec::with_capacity(PAIRS_MAX) };
-        let (mut end, mut leaves) = (range.start, Vec::with_capacity(PIECE_BYTES as usize));
+        let mut pairs = Pairs { partial: self, held: Vec::new() };
+        let (mut end, mut leaves) =
+            (range.start, Vec::with_capacity(PIECE_BYTES.min(range.end - range.start) as usize));
+        let mut write = |pairs: &mut Pairs<'_>, leaves: &mut Vec<u8>| {
+            if !leaves.is_empty() {
+                pairs.write()?;
+                self.write(&self.data, end, leaves)?;
+                written(end..end + leaves.len() as u64);
+                end += leaves.len() as u64;
+                leaves.clear();
+            }
+            Ok(())
+        };
         let decoded = items.try_for_each(|item| match item {
-            Ok(BaoContentItem::Parent(parent)) => pairs.hold(parent.node, parent.pair),
+            Ok(BaoContentItem::Parent(parent)) => {
+                pairs.hold(parent.node, parent.pair);
+                Ok(())
+            }
             Ok(BaoContentItem::Leaf(leaf)) => {
                 leaves.extend_from_slice(&leaf.data);
-                if (leaves.len() as u64) < PIECE_BYTES { Ok(()) } else { self.write_leaves(&mut end, &mut leaves) }
+                if (leaves.len() as u64) < PIECE_BYTES { Ok(()) } else { write(&mut pairs, &mut leaves) }
             }
             Err(DecodeError::ParentHashMismatch(_) | DecodeError::LeafHashMismatch(_)) => Err(Stopped::HashMismatch),
             Err(_) => Err(Stopped::Short),
         });
         // After an error, the verified part is kept.
-        let written = pairs.write().and_then(|()| self.write_leaves(&mut end, &mut leaves));
-        (end, written.and(decoded))
+        write(&mut pairs, &mut leaves).and(decoded)
     }
 
-    /// Writes verified data at `end`, and advances `end`.
-    fn write_leaves(&self, end: &mut u64, leaves: &mut Vec<u8>) -> Result<(), Stopped> {
-        let range = *end..*end + leaves.len() as u64;
-        self.write(&self.data, range.start, leaves)?;
-        leaves.clear();
-        *end = range.end;
-        if self.store.is_for_copies {
-            write_and_evict(&self.data, range);
+    /// Lets the disk begin its work on a blob that will be synced. Data that a follower reads stays in the page cache.
+    pub(crate) fn write_back(&self, written: Range<u64>, is_followed: bool) {
+        if self.store.is_for_copies && !is_followed {
+            write_and_evict(&self.data, written);
+        } else if self.store.is_for_copies && written.start / WRITE_BACK_BYTES != written.end / WRITE_BACK_BYTES {
+            let start = written.start - written.start % WRITE_BACK_BYTES;
+            let _ =
+                rustix::fs::fadvise(&self.data, start, WRITE_BACK_BYTES.try_into().ok(), rustix::fs::Advice::DontNeed);
         }
-        Ok(())
     }
 
     fn write(&self, file: &File, offset: u64, bytes: &[u8]) -> Result<(), Stopped> {
+        let is_finished = self.is_finished.read().unwrap_or_else(PoisonError::into_inner);
+        if *is_finished {
+            return Ok(());
+        }
         file.write_all_at(bytes, offset).map_err(|error| {
             let error = at("write", &self.store.partial_path(self.id))(error);
             Stopped::Disk(self.store.full(error, self.size))
@@ -130,6 +157,10 @@ impl Partial {
     /// Moves the complete blob to its final place.
     pub(crate) fn finish(&self) -> Result<(), BlobError> {
         use std::os::unix::fs::PermissionsExt;
+        let mut is_finished = self.is_finished.write().unwrap_or_else(PoisonError::into_inner);
+        if *is_finished {
+            return Ok(());
+        }
         let (data, tree) = (self.store.partial_path(self.id), self.store.partial_tree_path(self.id));
         for (file, path) in [(&self.tree, &tree), (&self.data, &data)] {
             file.set_permissions(fs::Permissions::from_mode(0o400)).map_err(at("mark", path))?;
@@ -137,7 +168,7 @@ impl Partial {
         let outboard = self.store.outboard_path(self.id);
         // The hash tree is moved first, because a complete blob must be ready for other nodes.
         fs::rename(&tree, &outboard).map_err(at("name", &outboard))?;
-        self.store.commit(&data, self.id)
+        self.store.commit(&data, self.id).map(|()| *is_finished = true)
     }
 
     /// Removes the partial files to free disk space.
@@ -156,13 +187,12 @@ struct Pairs<'a> {
 }
 
 impl Pairs<'_> {
-    fn hold(&mut self, node: TreeNode, pair: (blake3::Hash, blake3::Hash)) -> Result<(), Stopped> {
-        let Some(offset) = tree::shape(self.partial.size).post_order_offset(node) else { return Ok(()) };
+    fn hold(&mut self, node: TreeNode, pair: (blake3::Hash, blake3::Hash)) {
+        let Some(offset) = tree::shape(self.partial.size).post_order_offset(node) else { return };
         let mut bytes = [0; PAIR_BYTES as usize];
         bytes[..32].copy_from_slice(pair.0.as_bytes());
         bytes[32..].copy_from_slice(pair.1.as_bytes());
         self.held.push((offset.value() * PAIR_BYTES, bytes));
-        if self.held.len() < PAIRS_MAX { Ok(()) } else { self.write() }
     }
 
     fn write(&mut self) -> Result<(), Stopped> {

@@ -1,8 +1,10 @@
-//! Decides which provider fetches which data next, without any I/O. `fetch.rs` takes work for each provider, and
-//! returns what the provider did not deliver.
+//! Decides which provider sends which data next, without any I/O. `session.rs` executes the work, and returns what a
+//! provider did not deliver.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use proto::{ContentId, NodeId};
 
@@ -10,151 +12,166 @@ use super::fetch::Wanted;
 use super::wire::WHOLE_IDS_MAX;
 use crate::tree::WHOLE_MAX;
 
-/// Maximum size of a batch of small blobs in bytes. If a provider fails, its whole batch is sent again.
+/// Maximum number of providers that are used at the same time.
+const PROVIDERS_MAX: usize = 8;
+/// Maximum size of a batch of small blobs in bytes.
 const BATCH_BYTES: u64 = 8 << 20;
 /// What a blob of unknown size counts in a batch. These are manifests, of which most are far smaller.
 const UNSIZED_GUESS: u64 = 16 << 10;
-/// Minimum size of the pieces into which a large blob is split, in bytes. It keeps the number of requests low.
+/// A large blob is split into about this number of pieces, so that faster providers can take more of them.
+const PIECES: u64 = 32;
+/// Minimum size of a piece in bytes. It keeps the number of requests low.
 const PIECE_MIN: u64 = 8 << 20;
-/// Maximum size of a piece in bytes. At the end of a fetch, a slow provider delays it by at most one piece.
 const PIECE_MAX: u64 = 64 << 20;
-/// Number of pieces per provider. Faster providers can then take more of them.
-const PIECES_EACH: u64 = 4;
+/// Number of waiting requests among which work for a provider is searched.
+const LOOK_AHEAD: usize = 16;
+/// A provider leaves its work to an idle one that is this many times faster.
+const SLOW_FACTOR: u64 = 3;
+/// The rate of a request is judged after this time.
+const JUDGE_AFTER: Duration = Duration::from_millis(700);
 
 /// The work for one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Complete small blobs.
+    /// Complete small blobs. There is at least one.
     Batch(Vec<Wanted>),
-    /// A large blob whose missing ranges are not known yet.
-    Blob { id: ContentId, size: u64 },
-    /// A range of a large blob.
+    /// What is missing in a range of a large blob.
     Piece { id: ContentId, size: u64, range: Range<u64> },
 }
 
-/// The next step of a provider.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Next {
-    /// Do this work.
-    Work(Work),
-    /// Wait, because another provider may fail and return its work.
-    Wait,
-    /// Stop, because there is no more work for this provider.
-    Nothing,
+/// How a request has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The provider has sent all that it has.
+    Served,
+    /// The provider can be asked again.
+    Interrupted,
+    Failed,
 }
 
-/// The remaining work of a fetch. The caller must call [`Self::settle`] for all work that it has taken. Otherwise the
-/// plan never ends.
+/// A node that may have the blobs.
+#[derive(Debug)]
+pub(crate) struct Provider {
+    node: NodeId,
+    /// Whether it is outside of this node's site.
+    is_far: bool,
+    /// Whether it probably has nothing.
+    is_unlikely: bool,
+    is_busy: bool,
+    /// Bytes per second in its last request.
+    rate: Option<u64>,
+    /// The first blobs of work that it does not have.
+    lacking: BTreeSet<ContentId>,
+}
+
+/// The remaining work of a fetch. The caller must call [`Self::settle`] for all work that it has taken.
 #[derive(Debug)]
 pub(crate) struct FetchPlan {
     queue: VecDeque<Work>,
-    taken: usize,
-    /// Providers and the blobs that they do not have.
-    lacking: BTreeSet<(NodeId, ContentId)>,
-    providers: u64,
+    providers: Vec<Provider>,
+    /// Whether work was interrupted to try a provider whose rate is unknown. That wastes data, so it happens once.
+    has_guessed: bool,
 }
 
-impl FetchPlan {
-    /// Creates a plan for `wanted`, which must not contain duplicates. `providers` is the number of nodes.
-    pub(crate) fn new(wanted: &[Wanted], providers: usize) -> Self {
-        let mut queue = VecDeque::new();
-        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
-        for wanted in wanted {
-            match wanted.size {
-                Some(size) if size > WHOLE_MAX => queue.push_back(Work::Blob { id: wanted.id, size }),
-                size => {
-                    let size = size.unwrap_or(UNSIZED_GUESS);
-                    if batch.len() == WHOLE_IDS_MAX || batch_bytes + size > BATCH_BYTES {
-                        queue.push_front(Work::Batch(std::mem::take(&mut batch)));
-                        batch_bytes = 0;
-                    }
-                    batch.push(*wanted);
-                    batch_bytes += size;
+pub(crate) fn split(range: Range<u64>, step: u64) -> impl Iterator<Item = Range<u64>> {
+    range.clone().step_by(step as usize).map(move |start| start..start.saturating_add(step).min(range.end))
+}
+
+impl Work {
+    /// The requests for `wanted`, which must not contain duplicates. Small blobs come first.
+    pub(crate) fn all(wanted: &[Wanted]) -> Vec<Self> {
+        let (mut batches, mut pieces, mut batch_bytes) = (Vec::<Vec<Wanted>>::new(), Vec::new(), 0);
+        for &wanted in wanted {
+            let size = wanted.size.unwrap_or(UNSIZED_GUESS);
+            if size > WHOLE_MAX {
+                let step = (size / PIECES).next_multiple_of(1 << 20).clamp(PIECE_MIN, PIECE_MAX);
+                pieces.extend(split(0..size, step).map(|range| Self::Piece { id: wanted.id, size, range }));
+                continue;
+            }
+            batch_bytes += size;
+            match batches.last_mut() {
+                Some(batch) if batch.len() < WHOLE_IDS_MAX && batch_bytes <= BATCH_BYTES => batch.push(wanted),
+                _ => {
+                    batches.push(vec![wanted]);
+                    batch_bytes = size;
                 }
             }
         }
-        if !batch.is_empty() {
-            queue.push_front(Work::Batch(batch));
-        }
-        Self { queue, taken: 0, lacking: BTreeSet::new(), providers: (providers as u64).max(1) }
+        batches.into_iter().map(Self::Batch).chain(pieces).collect()
     }
 
-    /// Returns the next work for `node`. Skips blobs that it does not have.
-    pub(crate) fn take(&mut self, node: NodeId) -> Next {
-        for at in 0..self.queue.len() {
-            let Some((mine, others)) = self.split(node, &self.queue[at]) else { continue };
-            match others {
-                Some(others) => self.queue[at] = others,
-                None => drop(self.queue.remove(at)),
-            }
-            self.taken += 1;
-            return Next::Work(mine);
-        }
-        if self.taken > 0 { Next::Wait } else { Next::Nothing }
-    }
-
-    /// Splits `work` into the part that the node may have, and the rest. Returns `None` if the node has none of it.
-    fn split(&self, node: NodeId, work: &Work) -> Option<(Work, Option<Work>)> {
-        match work {
-            Work::Blob { id, .. } | Work::Piece { id, .. } => {
-                (!self.lacking.contains(&(node, *id))).then(|| (work.clone(), None))
-            }
-            Work::Batch(batch) => {
-                let lacks = |wanted: &Wanted| self.lacking.contains(&(node, wanted.id));
-                let (others, mine): (Vec<_>, Vec<_>) = batch.iter().copied().partition(lacks);
-                let others = (!others.is_empty()).then_some(Work::Batch(others));
-                (!mine.is_empty()).then_some((Work::Batch(mine), others))
-            }
+    fn first(&self) -> ContentId {
+        match self {
+            Self::Batch(batch) => batch[0].id,
+            Self::Piece { id, .. } => *id,
         }
     }
+}
 
-    /// Records that `node` does not have the blob `id`.
-    pub(crate) fn lacks(&mut self, node: NodeId, id: ContentId) {
-        self.lacking.insert((node, id));
+impl Provider {
+    pub(crate) fn new(node: NodeId, is_far: bool, is_unlikely: bool) -> Self {
+        Self { node, is_far, is_unlikely, is_busy: false, rate: None, lacking: BTreeSet::new() }
+    }
+}
+
+impl FetchPlan {
+    pub(crate) fn new(queue: VecDeque<Work>, providers: Vec<Provider>) -> Self {
+        Self { queue, providers, has_guessed: false }
     }
 
-    /// Finishes work that was taken. The remaining part goes to the front of the queue. Large blobs are then completed
-    /// one after another, instead of all being started at once.
-    pub(crate) fn settle(&mut self, left: Vec<Work>) {
-        assert!(self.taken > 0, "work must be settled exactly once after it was taken");
-        self.taken -= 1;
-        for work in left.into_iter().rev() {
-            self.queue.push_front(work);
+    /// The providers that may get `work`. Far and unlikely ones get only what all others lack.
+    fn candidates(&self, work: &Work) -> impl Iterator<Item = &Provider> {
+        let id = work.first();
+        let all = self.providers.iter().filter(move |it| !it.lacking.contains(&id));
+        let best = all.clone().map(|it| (it.is_far, it.is_unlikely)).min();
+        all.filter(move |it| Some((it.is_far, it.is_unlikely)) == best)
+    }
+
+    /// The best idle provider for `work`. One that was never asked comes before the fastest.
+    fn idle_for(&self, work: &Work) -> Option<&Provider> {
+        self.candidates(work).filter(|it| !it.is_busy).min_by_key(|it| it.rate.map(Reverse))
+    }
+
+    /// The next request to start. Work that no provider has is dropped.
+    pub(crate) fn take(&mut self) -> Option<(NodeId, Work)> {
+        while self.candidates(self.queue.front()?).next().is_none() {
+            self.queue.pop_front();
+        }
+        if self.providers.iter().filter(|it| it.is_busy).count() >= PROVIDERS_MAX {
+            return None;
+        }
+        let mut first = self.queue.iter().take(LOOK_AHEAD).enumerate();
+        let (at, node) = first.find_map(|(at, work)| Some((at, self.idle_for(work)?.node)))?;
+        self.providers.iter_mut().find(|it| it.node == node)?.is_busy = true;
+        Some((node, self.queue.remove(at)?))
+    }
+
+    /// Whether a request that has brought `bytes` in `time` should be interrupted for an idle provider.
+    pub(crate) fn is_too_slow(&mut self, work: &Work, bytes: u64, time: Duration) -> bool {
+        match self.idle_for(work).filter(|_| time >= JUDGE_AFTER).map(|it| it.rate) {
+            Some(Some(other)) => other / SLOW_FACTOR > rate(bytes, time),
+            Some(None) => bytes == 0 || !std::mem::replace(&mut self.has_guessed, true),
+            None => false,
         }
     }
 
-    /// Splits the missing ranges of a blob into pieces.
-    pub(crate) fn pieces(&self, id: ContentId, size: u64, missing: &[Range<u64>]) -> Vec<Work> {
-        let share = size / (self.providers * PIECES_EACH);
-        let step = share.next_multiple_of(1 << 20).clamp(PIECE_MIN, PIECE_MAX);
-        let mut pieces = Vec::new();
-        for range in missing {
-            let mut start = range.start;
-            while start < range.end {
-                let end = (start + step).min(range.end);
-                pieces.push(Work::Piece { id, size, range: start..end });
-                start = end;
-            }
-        }
-        pieces
-    }
-
-    /// Whether all blobs are fetched.
-    pub(crate) fn is_finished(&self) -> bool {
-        self.queue.is_empty() && self.taken == 0
-    }
-
-    /// The blobs that no provider delivered.
-    pub(crate) fn missing(&self) -> BTreeSet<ContentId> {
-        let mut missing = BTreeSet::new();
-        for work in &self.queue {
-            match work {
-                Work::Batch(batch) => missing.extend(batch.iter().map(|wanted| wanted.id)),
-                Work::Blob { id, .. } | Work::Piece { id, .. } => drop(missing.insert(*id)),
+    /// Finishes a request that has brought `bytes` in `time`. The rest goes to the front of the queue. Large blobs are
+    /// then completed one after another, instead of all being started at once.
+    pub(crate) fn settle(&mut self, node: NodeId, outcome: Outcome, rest: Option<Work>, bytes: u64, time: Duration) {
+        self.providers.retain(|it| it.node != node || outcome != Outcome::Failed);
+        if let Some(provider) = self.providers.iter_mut().find(|it| it.node == node) {
+            (provider.is_busy, provider.rate) = (false, Some(rate(bytes, time)));
+            if outcome == Outcome::Served {
+                provider.is_unlikely = bytes == 0;
+                provider.lacking.extend(rest.iter().map(Work::first));
             }
         }
-        missing
+        rest.into_iter().for_each(|work| self.queue.push_front(work));
     }
+}
+
+fn rate(bytes: u64, time: Duration) -> u64 {
+    (bytes as f64 / time.as_secs_f64()) as u64
 }
 
 #[cfg(test)]
@@ -163,61 +180,54 @@ mod tests {
 
     const A: NodeId = NodeId([1; 32]);
     const B: NodeId = NodeId([2; 32]);
+    const SECOND: Duration = Duration::from_secs(1);
 
     fn wanted(number: u32, size: u64) -> Wanted {
         Wanted { id: ContentId::of(&number.to_le_bytes()), size: Some(size) }
     }
 
-    #[test]
-    fn small_blobs_are_combined_in_batches() {
-        let all: Vec<Wanted> = (0..10_000).map(|number| wanted(number, 100)).collect();
-        let mut plan = FetchPlan::new(&all, 2);
-        let mut seen = 0;
-        while let Next::Work(Work::Batch(batch)) = plan.take(A) {
-            assert!(batch.len() <= WHOLE_IDS_MAX);
-            seen += batch.len();
-            plan.settle(vec![]);
-        }
-        assert_eq!(seen, 10_000);
-        assert!(plan.is_finished());
+    fn two_pieces(is_a_far: bool) -> FetchPlan {
+        let providers = vec![Provider::new(A, is_a_far, false), Provider::new(B, false, false)];
+        FetchPlan::new(Work::all(&[wanted(1, 2 * PIECE_MIN)]).into(), providers)
     }
 
     #[test]
-    fn a_provider_without_a_blob_is_not_asked_for_it_again() {
-        let (one, two) = (wanted(1, 5), wanted(2, 5));
-        let mut plan = FetchPlan::new(&[one, two], 2);
-        assert_eq!(plan.take(A), Next::Work(Work::Batch(vec![one, two])));
-        assert_eq!(plan.take(B), Next::Wait);
-        plan.lacks(A, one.id);
-        plan.settle(vec![Work::Batch(vec![one])]);
-        assert_eq!(plan.take(A), Next::Nothing);
-        assert_eq!(plan.take(B), Next::Work(Work::Batch(vec![one])));
-        assert_eq!(plan.take(A), Next::Wait);
-        plan.lacks(B, one.id);
-        plan.settle(vec![Work::Batch(vec![one])]);
-        assert_eq!((plan.take(A), plan.take(B)), (Next::Nothing, Next::Nothing));
-        assert_eq!(plan.missing(), BTreeSet::from([one.id]));
-        assert!(!plan.is_finished());
+    fn small_blobs_are_combined_in_batches() {
+        let all: Vec<Wanted> = (0..10_000).map(|number| wanted(number, 100)).collect();
+        assert_eq!(Work::all(&all), Vec::from_iter(all.chunks(WHOLE_IDS_MAX).map(|it| Work::Batch(it.to_vec()))));
     }
 
     #[test]
     fn a_large_blob_is_split_without_gaps() {
-        let size = (1 << 30) + 12_345;
-        let id = wanted(1, size).id;
-        for providers in [1, 2, 4, 100] {
-            let plan = FetchPlan::new(&[], providers);
-            let missing = [0..5 << 20, 100 << 20..size];
-            let pieces = plan.pieces(id, size, &missing);
-            let mut joined: Vec<Range<u64>> = Vec::new();
-            for piece in pieces {
-                let Work::Piece { range, .. } = piece else { panic!("only pieces") };
-                assert!(crate::tree::is_valid_range(&range, size));
-                match joined.last_mut() {
-                    Some(last) if last.end == range.start => last.end = range.end,
-                    _ => joined.push(range),
-                }
-            }
-            assert_eq!(joined, missing);
+        let (size, mut end) = ((1 << 30) + 12_345, 0);
+        for piece in Work::all(&[wanted(1, size)]) {
+            let Work::Piece { range, .. } = piece else { panic!("only pieces") };
+            assert!(range.start == end && crate::tree::is_valid_range(&range, size));
+            end = range.end;
         }
+        assert_eq!(end, size);
+    }
+
+    #[test]
+    fn a_far_provider_is_asked_last_and_nobody_twice() {
+        let mut plan = two_pieces(true);
+        let (node, work) = plan.take().unwrap();
+        assert_eq!((node, plan.take()), (B, None));
+        plan.settle(B, Outcome::Served, Some(work.clone()), 0, SECOND);
+        assert_eq!(plan.take(), Some((A, work.clone())));
+        plan.settle(A, Outcome::Served, Some(work), 0, SECOND);
+        assert_eq!(plan.take(), None);
+    }
+
+    #[test]
+    fn an_idle_provider_takes_the_last_piece_from_a_much_slower_one() {
+        let mut plan = two_pieces(false);
+        let ((_, slow), _) = (plan.take().unwrap(), plan.take().unwrap());
+        assert!(!plan.is_too_slow(&slow, 0, SECOND), "nobody is idle");
+        plan.settle(B, Outcome::Served, None, PIECE_MIN, SECOND);
+        assert!(!plan.is_too_slow(&slow, PIECE_MIN / 2, SECOND));
+        assert!(plan.is_too_slow(&slow, PIECE_MIN / 10, SECOND));
+        plan.settle(A, Outcome::Interrupted, Some(slow.clone()), PIECE_MIN / 10, SECOND);
+        assert_eq!(plan.take(), Some((B, slow)));
     }
 }

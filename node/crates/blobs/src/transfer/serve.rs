@@ -1,18 +1,20 @@
 //! The provider side of the transfer protocol. [`serve()`] responds to the requests of one stream until it closes. The
 //! daemon calls it for each incoming stream. It makes no decisions and keeps no state.
 
+use std::cell::RefCell;
+use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::time::Duration;
 
 use bao_tree::io::outboard::PostOrderOutboard;
-use bao_tree::io::sync::encode_ranges;
+use bao_tree::io::sync::{ReadAt, encode_ranges};
 use proto::ContentId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::pipe::{ChunkReceiver, ChunkWriter, copy_to_stream, outbound};
-use super::wire::{REQUEST_MAX, Request, Response, UNSIZED_MAX, WHOLE_IDS_MAX, frame};
+use super::wire::{LACKED_MAX, REQUEST_MAX, Request, Response, UNSIZED_MAX, WHOLE_IDS_MAX, frame};
 use crate::error::BlobError;
 use crate::store::BlobStore;
 use crate::tree::{self, WHOLE_MAX};
@@ -24,6 +26,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const WRITE_MAX: Duration = Duration::from_secs(30);
 /// Maximum time that a request waits for a free slot. After that, the response is `Busy`.
 const TURN_MAX: Duration = Duration::from_secs(2);
+/// Number of bytes of a hash tree that are read at once. They cover 1 MiB of the blob.
+const PAGE_BYTES: u64 = 4 << 10;
 
 /// Reasons why a stream was closed. They only concern this one client.
 #[derive(Debug, thiserror::Error)]
@@ -56,13 +60,15 @@ where
         };
         let Some(request) = request else { return Ok(()) };
         check(&request)?;
-        let Ok(Ok(_turn)) = timeout(TURN_MAX, store.inner.serving.acquire()).await else {
+        // A follower mostly waits for data, so it takes no turn from others.
+        let turns = u32::from(!matches!(request, Request::Follow { .. }));
+        let Ok(Ok(_turn)) = timeout(TURN_MAX, store.inner.serving.acquire_many(turns)).await else {
             refuse(&mut stream, &request).await?;
             continue;
         };
         let (writer, chunks) = outbound();
         let reading = store.clone();
-        let disk = tokio::task::spawn_blocking(move || answer(&reading, &request, writer));
+        let disk = tokio::task::spawn_blocking(move || answer(&reading, request, writer));
         send(&mut stream, chunks).await?;
         match disk.await {
             Ok(result) => result?,
@@ -77,6 +83,10 @@ fn check(request: &Request) -> Result<(), ServeError> {
         &Request::Range { size, start, end, .. } => {
             tree::is_valid_range(&Range { start, end }, size) && size > WHOLE_MAX
         }
+        Request::Follow { lacked, .. } => {
+            lacked.len() <= LACKED_MAX
+                && lacked.iter().all(|it| it.ranges.iter().flatten().all(|range| tree::is_valid_range(range, it.size)))
+        }
     };
     if is_fine { Ok(()) } else { Err(ServeError::Protocol) }
 }
@@ -84,7 +94,7 @@ fn check(request: &Request) -> Result<(), ServeError> {
 async fn refuse(stream: &mut (impl AsyncWrite + Unpin), request: &Request) -> io::Result<()> {
     let count = match request {
         Request::Whole(ids) => ids.len(),
-        Request::Range { .. } => 1,
+        _ => 1,
     };
     let answers = frame(&Response::Busy).repeat(count);
     let written = timeout(WRITE_MAX, async {
@@ -99,16 +109,17 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), chunks: ChunkReceiver) -> 
 }
 
 /// Reads the requested data from the disk into `writer`. Runs on a blocking thread. Stops when the stream is closed.
-fn answer(store: &BlobStore, request: &Request, mut writer: ChunkWriter) -> Result<(), ServeError> {
+fn answer(store: &BlobStore, request: Request, mut writer: ChunkWriter) -> Result<(), ServeError> {
     match request {
         Request::Whole(ids) => ids.iter().try_for_each(|&id| answer_whole(store, id, &mut writer))?,
-        &Request::Range { id, size, start, end } => answer_range(store, id, size, start..end, &mut writer)?,
+        Request::Range { id, size, start, end } => answer_range(store, id, size, start..end, &mut writer)?,
+        Request::Follow { key, lacked } => super::forward::forward(store, key, lacked, &mut writer)?,
     }
     writer.flush()?;
     Ok(())
 }
 
-fn answer_whole(store: &BlobStore, id: ContentId, writer: &mut ChunkWriter) -> Result<(), ServeError> {
+pub(super) fn answer_whole(store: &BlobStore, id: ContentId, writer: &mut ChunkWriter) -> Result<(), ServeError> {
     // The hash is verified again. A damaged blob is therefore reported as missing, and never sent.
     let bytes = match store.read_small(id, UNSIZED_MAX) {
         Ok(bytes) => bytes,
@@ -124,7 +135,7 @@ fn answer_whole(store: &BlobStore, id: ContentId, writer: &mut ChunkWriter) -> R
     Ok(writer.write_all(&bytes)?)
 }
 
-fn answer_range(
+pub(super) fn answer_range(
     store: &BlobStore,
     id: ContentId,
     size: u64,
@@ -145,9 +156,32 @@ fn answer_range(
         }
     };
     writer.write_all(&frame(&Response::Data { size }))?;
-    let outboard = PostOrderOutboard { root: id.0.into(), tree: tree::shape(size), data: outboard };
+    let outboard = PostOrderOutboard {
+        root: id.0.into(),
+        tree: tree::shape(size),
+        data: PagedFile { file: outboard, page: RefCell::default() },
+    };
     // The data is not verified here. The receiver verifies it, and doing it twice would halve the speed on a fast
     // network.
     encode_ranges(data, outboard, &tree::chunks(&range, size), writer).map_err(io::Error::from)?;
     Ok(())
+}
+
+/// A hash tree with its last page and the offset of that page. Otherwise each pair of hashes would need a system call.
+struct PagedFile {
+    file: File,
+    page: RefCell<(Option<u64>, Vec<u8>)>,
+}
+
+impl ReadAt for PagedFile {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let ((loaded, page), start) = (&mut *self.page.borrow_mut(), offset - offset % PAGE_BYTES);
+        if *loaded != Some(start) {
+            page.resize(PAGE_BYTES as usize, 0);
+            let count = self.file.read_at(start, page)?;
+            page.truncate(count);
+            *loaded = Some(start);
+        }
+        page.read_at(offset - start, buffer)
+    }
 }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use proto::chain::{Advice, Report};
 use proto::{ContentId, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -24,6 +25,8 @@ use crate::{
     fetch_with, serve,
 };
 use frames::read_message;
+
+mod chains;
 
 const A: NodeId = NodeId([1; 32]);
 const B: NodeId = NodeId([2; 32]);
@@ -50,6 +53,8 @@ struct Net {
     providers: BTreeMap<NodeId, Provider>,
     sent: BTreeMap<NodeId, Arc<AtomicU64>>,
     opened: Mutex<Vec<NodeId>>,
+    /// The receiver to follow, until it has failed.
+    source: Option<NodeId>,
 }
 
 impl Net {
@@ -122,6 +127,10 @@ impl AsyncWrite for Metered {
 
 impl OpenStream for Net {
     type Stream = Metered;
+
+    async fn advise(&self, _: ContentId, report: Report) -> Advice {
+        Advice { source: self.source.filter(|node| !report.avoided.contains(node)), ..Advice::default() }
+    }
 
     async fn open(&self, to: NodeId) -> io::Result<Metered> {
         self.opened.lock().unwrap().push(to);

@@ -1,4 +1,4 @@
-//! The messages of the protocol [`PROTOCOL`]. Only `fetch.rs` and `serve.rs` use them.
+//! The messages of the protocol [`PROTOCOL`].
 //!
 //! The client sends a [`Request`] on a stream, and the provider responds. This repeats until the client closes the
 //! stream. Each message is a frame with a body in bincode.
@@ -7,7 +7,12 @@
 //! content of the blob. The response to [`Request::Range`] is a single one, and `Data` is followed by the bao encoding
 //! of the range. Both sides calculate the number of following bytes themselves, and do not trust the other side.
 //!
+//! The response to [`Request::Follow`] is a series of [`Forwarded`]. Only members of a chain get this request, so earlier
+//! releases never see it.
+//!
 //! If a message changes, the number in the protocol name must change too.
+
+use std::ops::Range;
 
 use proto::ContentId;
 use serde::{Deserialize, Serialize};
@@ -16,8 +21,12 @@ use serde::{Deserialize, Serialize};
 pub const PROTOCOL: &str = "/fnode/blobs/1";
 /// Maximum number of blobs in one request. 10,000 small files then need five round trips.
 pub(crate) const WHOLE_IDS_MAX: usize = 2_048;
-/// Maximum size of a request's body in bytes: the ids, and a few more bytes.
-pub(crate) const REQUEST_MAX: usize = WHOLE_IDS_MAX * 32 + 64;
+/// Maximum number of blobs or ranges in [`Request::Follow`].
+pub(crate) const LACKED_MAX: usize = 16_384;
+/// Maximum size of a request's body in bytes: the ids, the sizes and some ranges.
+pub(crate) const REQUEST_MAX: usize = LACKED_MAX * 64;
+/// Maximum size of the body of [`Forwarded`] in bytes.
+pub(crate) const FORWARDED_MAX: usize = WHOLE_IDS_MAX * 4;
 /// Maximum size of a response's body in bytes: a tag and a length, with a margin.
 pub(crate) const RESPONSE_MAX: usize = 32;
 /// Maximum size in bytes of a blob whose size the client does not know. This is the size of the largest manifest.
@@ -30,6 +39,28 @@ pub(crate) enum Request {
     Whole(Vec<ContentId>),
     /// Request the bytes `start..end` of a blob of `size` bytes, with the hashes to verify them.
     Range { id: ContentId, size: u64, start: u64, end: u64 },
+    /// Request these blobs, as far as the provider has them or receives them in its download with `key`.
+    Follow { key: ContentId, lacked: Vec<Lacked> },
+}
+
+/// A blob that a follower lacks.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lacked {
+    pub(crate) id: ContentId,
+    pub(crate) size: u64,
+    /// The missing ranges. `None` means the whole blob.
+    pub(crate) ranges: Option<Vec<Range<u64>>>,
+}
+
+/// Announces data for a follower. It names blobs by their places in the request.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Forwarded {
+    /// The same follows as after [`Request::Whole`]. The list is empty while the provider waits.
+    Whole(Vec<u32>),
+    /// The same follows as after [`Request::Range`].
+    Piece(u32, Range<u64>),
+    /// The provider expects nothing more.
+    End,
 }
 
 /// The response of the provider, which is sent before any data.
@@ -92,11 +123,15 @@ mod tests {
         let answers =
             [Response::Data { size: 70_000 }, Response::NotHere, Response::Busy, Response::OtherSize { size: 7 }];
         check("blobs.Response", &sections(&answers, frame));
+        let lacked = vec![Lacked { id, size: 70_000, ranges: Some(vec![0..16_384, 32_768..70_000]) }];
+        check("blobs.Follow", &sections(&[Request::Follow { key: id, lacked }], frame));
+        let forwarded = [Forwarded::Whole(vec![0, 300]), Forwarded::Piece(1, 0..16_384), Forwarded::End];
+        check("blobs.Forwarded", &sections(&forwarded, frame));
     }
 
     /// Whether `bytes` are exactly one message.
     fn is_message<T: DeserializeOwned>(mut bytes: &[u8], max: usize) -> bool {
-        let message = futures::executor::block_on(read_message::<T>(&mut bytes, max));
+        let message = futures::FutureExt::now_or_never(read_message::<T>(&mut bytes, max)).unwrap();
         message.is_ok_and(|message| message.is_some()) && bytes.is_empty()
     }
 

@@ -1,18 +1,23 @@
 //! Fetches missing blobs. Small ones may be in a log entry on this node. All others come from other nodes over the
 //! network. Features use the link in the `Context`.
 
+pub(crate) mod progress;
 pub(crate) mod rate;
 mod share;
 mod site;
+mod tracker;
 mod traffic;
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use proto::chain::{Advice, Report};
 use proto::event::INLINE_MAX;
 use proto::{ByteSize, ContentId, Manifest, NodeId};
 
+use crate::blob_link::site::Site;
+use crate::blob_link::tracker::{Chains, TrackerClient};
 use crate::blob_link::traffic::{BackgroundFetch, PacedStream, Role, Traffic};
 use crate::bundle::read_manifest;
 use crate::error::NodeError;
@@ -26,6 +31,8 @@ use store::Store;
 
 /// Maximum number of times that damaged files of a bundle are fetched again before the attempt fails.
 const REPAIRS_MAX: usize = 3;
+/// A fetch of fewer bytes ignores sites and other receivers. It is not worth the additional round trips.
+const SHARED_MIN: u64 = 1 << 20;
 
 /// Fetches blobs to this node.
 #[derive(Clone)]
@@ -33,8 +40,12 @@ pub(crate) struct BlobLink {
     pub(crate) blobs: BlobStore,
     pub(crate) store: Store,
     pub(crate) net: NetHandle,
+    pub(crate) waiting: Arc<progress::WaitingJobs>,
     event_loop: Arc<EventLoop>,
     traffic: Arc<Traffic>,
+    chains: Arc<Chains>,
+    /// Whether other nodes can read from `blobs`.
+    is_served: bool,
     /// Whether this link fetches copies that nobody waits for.
     is_background: bool,
 }
@@ -43,6 +54,8 @@ pub(crate) struct BlobLink {
 struct Opener<'a> {
     link: &'a BlobLink,
     background: Option<Arc<BackgroundFetch>>,
+    site: Site,
+    tracker: tokio::sync::Mutex<TrackerClient<'a>>,
 }
 
 impl OpenStream for Opener<'_> {
@@ -61,6 +74,24 @@ impl OpenStream for Opener<'_> {
         };
         Ok(traffic.pace(stream.map_err(io::Error::other)?, Role::FetchesCopy(fetch)))
     }
+
+    async fn advise(&self, key: ContentId, mut report: Report) -> Advice {
+        let Site { is_named, nodes, relayed } = &self.site;
+        // Few nodes make the same copy, so a chain of them pays only behind a slow link.
+        if nodes.is_empty() || !self.link.is_served || (self.is_paced() && !is_named) {
+            return Advice::default();
+        }
+        report.avoided.extend(relayed);
+        self.tracker.lock().await.advise(self.link, nodes, (key, self.is_paced()), report).await
+    }
+
+    fn is_far(&self, node: NodeId) -> bool {
+        self.site.is_named && !self.site.is_near(node)
+    }
+
+    fn is_paced(&self) -> bool {
+        self.background.as_ref().is_some_and(|fetch| !fetch.is_awaited())
+    }
 }
 
 impl BlobLink {
@@ -73,12 +104,22 @@ impl BlobLink {
         copy_rate: Option<ByteSize>,
     ) -> Self {
         let (event_loop, traffic) = (Arc::new(event_loop), Arc::new(Traffic::new(copy_rate)));
-        Self { blobs, store, net, event_loop, traffic, is_background: false }
+        Self {
+            blobs,
+            store,
+            net,
+            event_loop,
+            traffic,
+            chains: Arc::default(),
+            waiting: Arc::default(),
+            is_served: true,
+            is_background: false,
+        }
     }
 
     /// A link that fetches into another store.
     pub(crate) fn to_store(&self, blobs: BlobStore) -> Self {
-        Self { blobs, ..self.clone() }
+        Self { blobs, is_served: false, ..self.clone() }
     }
 
     /// A link for second copies that a user waits for.
@@ -138,9 +179,17 @@ impl BlobLink {
         let look = move || wanted.into_iter().filter(|wanted| !is_here(wanted)).collect::<Vec<Wanted>>();
         let missing = spawn::blocking(look).await.map_err(|_| NodeError::Closing)?;
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
-        let opener = self.opener(&missing);
-        self.fetch_in_site(&missing, &opener, &progress).await;
-        match fetch(&self.blobs, &missing, providers, &opener, progress).await {
+        let (mut opener, mut providers) = (self.opener(&missing), providers.to_vec());
+        if missing.iter().filter_map(|wanted| wanted.size).fold(0, u64::saturating_add) >= SHARED_MIN {
+            opener.site = self.site().await;
+            providers.extend(opener.site.nodes.iter().filter(|_| opener.site.is_named));
+        }
+        let meter = progress::Meter::current();
+        let progress = |so_far: FetchProgress| {
+            meter.record(so_far.bytes_done, so_far.bytes_total);
+            progress(so_far);
+        };
+        match fetch(&self.blobs, &missing, &providers, &opener, progress).await {
             Ok(_) => Ok(()),
             Err(FetchError::Store(error)) if error.is_disk_full() => Err(error.into()),
             Err(_) => Err(NodeError::Unreachable(format!("blob {}", first.short()))),
@@ -156,7 +205,7 @@ impl BlobLink {
             self.traffic.hurry(ids);
             None
         };
-        Opener { link: self, background }
+        Opener { link: self, background, site: Site::default(), tracker: Default::default() }
     }
 
     /// Fetches a manifest without its files.

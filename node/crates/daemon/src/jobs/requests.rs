@@ -1,7 +1,9 @@
 //! Requests of users about jobs, which the event loop answers: submit a job, explain why it waits, pause the node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::job::JobFetch;
 use proto::explain::Explanation;
 use proto::{Capacity, GroupId, GroupSpec, JobId, NodeId};
 
@@ -15,6 +17,8 @@ use exec::inventory::Caps;
 
 /// Maximum time to wait until a node says which jobs it prepares. After that, these jobs are shown as queued.
 const PREPARING_TIMEOUT: Duration = Duration::from_millis(300);
+/// The question about transfers waits behind their data.
+const FETCHING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A submission that was accepted.
 #[derive(Clone, Debug)]
@@ -22,6 +26,13 @@ pub struct Accepted {
     pub group: GroupId,
     /// Nodes that have the group on disk. This node comes first.
     pub held_by: Vec<NodeId>,
+}
+
+/// The other connected nodes that have jobs.
+fn busy_peers(view: &ViewSnapshot) -> Vec<NodeId> {
+    let busy =
+        view.nodes.iter().filter(|(node, seen)| **node != view.me && seen.connected && seen.used().cpu_milli > 0);
+    busy.map(|(&node, _)| node).collect()
 }
 
 impl Jobs {
@@ -64,9 +75,7 @@ impl Jobs {
 
     /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
     pub async fn add_preparing(&self, view: &mut ViewSnapshot) {
-        let busy =
-            view.nodes.iter().filter(|(node, seen)| **node != view.me && seen.connected && seen.used().cpu_milli > 0);
-        let busy: Vec<_> = busy.map(|(&node, _)| node).collect();
+        let busy = busy_peers(view);
         let requests =
             busy.iter().map(|&node| ask_within(&self.context, node, &PeerRequest::Preparing, PREPARING_TIMEOUT));
         for (response, node) in futures::future::join_all(requests).await.into_iter().zip(busy) {
@@ -74,6 +83,21 @@ impl Jobs {
                 view.preparing.extend(jobs.into_iter().map(|job| (job, node)));
             }
         }
+    }
+
+    /// What jobs fetch. For a job on several nodes, it is the transfer with the most bytes left.
+    pub async fn fetching(&self, view: &ViewSnapshot) -> BTreeMap<JobId, JobFetch> {
+        let requests = busy_peers(view)
+            .into_iter()
+            .map(|node| ask_within(&self.context, node, &PeerRequest::Fetching, FETCHING_TIMEOUT));
+        let mut all = self.context.blob_link.waiting.list();
+        for response in futures::future::join_all(requests).await {
+            if let Some(PeerResponse::Fetching(jobs)) = response {
+                all.extend(jobs);
+            }
+        }
+        all.sort_by_key(|(_, fetch)| fetch.bytes_total.saturating_sub(fetch.bytes_done));
+        all.into_iter().collect()
     }
 
     /// Stops accepting jobs, for example because the owner of this machine needs it.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::blob_link::progress::Meter;
 use crate::error::NodeError;
 use crate::peer_messages::versions::Progress;
 use crate::spawn;
@@ -14,6 +15,8 @@ use crate::spawn::lock;
 
 /// Maximum number of tasks of one kind.
 const TASKS_MAX: usize = 256;
+/// Interval in which a waiting job learns the progress.
+const METER_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Polled<T> {
@@ -55,7 +58,17 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
         F: Future<Output = Result<T, NodeError>> + Send + 'static,
     {
         let mut state = self.start(key, work)?;
-        let has_ended = async { state.wait_for(|state| !matches!(state, Ok(Polled::Running(_)))).await.is_ok() };
+        let has_ended = async {
+            loop {
+                let end = state.wait_for(|state| !matches!(state, Ok(Polled::Running(_))));
+                if let Ok(ended) = tokio::time::timeout(METER_EVERY, end).await {
+                    return ended.is_ok();
+                }
+                if let Ok(Polled::Running(so_far)) = &*state.borrow() {
+                    Meter::current().record(so_far.bytes_done, so_far.bytes_total);
+                }
+            }
+        };
         if tokio::time::timeout(wait, has_ended).await == Ok(false) {
             return Err(NodeError::Closing);
         }

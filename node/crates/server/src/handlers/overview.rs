@@ -43,10 +43,11 @@ pub(crate) async fn show(handle: NodeHandle) -> ApiResult<Overview> {
         running: running.buffered(LATEST_REQUESTS).filter_map(std::future::ready).collect().await,
         waiting: Vec::new(),
     };
+    let mut fetches = if preparing > 0 { node.jobs().fetching(&view).await } else { Default::default() };
     for (&id, worker) in &view.preparing {
         let Some(submitted) = node.group(id.group)?.and_then(|group| group.submitted) else { continue };
-        let (job, node) = (brief(id, &submitted.spec), worker.to_string());
-        overview.running.push(ActiveJob { job, state: JobStatus::Preparing, node, ..ActiveJob::default() });
+        let (job, node, fetching) = (brief(id, &submitted.spec), worker.to_string(), fetches.remove(&id));
+        overview.running.push(ActiveJob { job, state: JobStatus::Preparing, node, fetching, ..ActiveJob::default() });
     }
     let mut forecast = forecast(&overview);
     for (group, spec, count) in unfinished.waiting {
@@ -91,6 +92,7 @@ async fn running_job(
         started_unix_ms: attempt.started_unix_ms,
         progress: describe::progress(&spec, &record),
         gpu_percent: gpu_percent.await,
+        fetching: None,
         paused: names.pause(key.worker, &spec),
     })
 }

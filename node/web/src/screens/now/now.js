@@ -139,8 +139,16 @@ function Place({ job, nodes }) {
   `;
 }
 
-function Progress({ progress, state, members, paused }) {
+/** @param {{what: string, bytes_done: number, bytes_total: number, bytes_per_second: number, remaining_s: ?number}} fetch */
+function Fetching({ what, bytes_done, bytes_total, bytes_per_second, remaining_s }) {
+  const pace = remaining_s ? `, ${bytes(bytes_per_second)}/s, ${duration(remaining_s * 1000)} left` : '';
+  const text = `fetches ${what}: ${bytes(bytes_done)} of ${bytes(bytes_total)}${pace}`;
+  return html`<span class="muted" title=${text}>fetches ${Math.floor((100 * bytes_done) / bytes_total)} %</span>`;
+}
+
+function Progress({ progress, state, members, paused, fetching }) {
   if (paused) return html`<span class="attention" title=${paused}>paused for the owner</span>`;
+  if (fetching) return html`<${Fetching} ...${fetching} />`;
   if (members.length > 1) return html`<span class="muted">${members.length} jobs run</span>`;
   if (!progress) return html`<span class="faint">${state === 'preparing' ? state : 'not reported'}</span>`;
   return html`

@@ -11,6 +11,7 @@ use futures::future::join_all;
 use proto::{ByteSize, ContentId, NodeId};
 
 use super::{SURVEY_MAX, ask};
+use crate::blob_link::progress::Meter;
 use crate::jobs::Jobs;
 use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
 
@@ -28,6 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct OtherNodes {
     pub(super) jobs: Arc<Jobs>,
     pub(super) order: BuildOrder,
+    pub(super) meter: Meter,
 }
 
 /// The answers to [`EnvironmentQuestion::Offer`], the best first.
@@ -118,7 +120,8 @@ impl OtherNodes {
             let answer = self.ask_patiently(node, EnvironmentQuestion::Pack(stored.key.clone())).await?;
             let EnvironmentAnswer::Packed { manifest, place } = answer else { return Err("a wrong answer".to_owned()) };
             self.jobs.transfers.note();
-            let files = self.jobs.context.blob_link.fetch_bundle(manifest, &[node]).await;
+            let record = |so_far: blobs::FetchProgress| self.meter.record(so_far.bytes_done, so_far.bytes_total);
+            let files = self.jobs.context.blob_link.fetch_bundle_with_progress(manifest, &[node], record).await;
             files.map(|files| (files, place)).map_err(|_| "the transfer has failed, or this disk is full".to_owned())
         };
         let (files, place) = fetch.await.inspect_err(|why| say(log, &format!("cannot copy it: {why}"))).ok()?;

@@ -182,6 +182,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     if let Some(missing) = spec.requirement.data.iter().find(|path| !Path::new(path).exists()) {
         return Err(StartFailure::DataMissing(missing.clone()));
     }
+    let (waiting, job) = (&jobs.context.blob_link.waiting, run.attempt.job);
     let mut env = secrets(jobs, run).await?;
     let method = sharing::agree(jobs, run, place::is_fixed(jobs, spec)).await?;
     make_dirs(jobs, run)?;
@@ -191,17 +192,21 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     let (earlier, workspace) = (steps::begin(jobs, run).await?, Hosted::of(&jobs.workspaces, run));
     let work = work_dir(&jobs.context.home, run);
     if let Some(bundle) = spec.bundle {
-        unpack_bundle(jobs, run, bundle.manifest, &work).await?;
+        waiting.watch(job, "its directory", None, unpack_bundle(jobs, run, bundle.manifest, &work)).await?;
     }
     write_params(spec, &work)?;
-    env.extend(meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await?);
+    let restore = async { meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await };
+    env.extend(waiting.watch(job, "its checkpoint", None, restore).await?);
     provide_inputs(jobs, run, [proto::version::inputs(spec), earlier.inputs].concat(), &work).await?;
-    env.extend(hub::make_cache(jobs, run).await?);
+    env.extend(waiting.watch(job, "files of the Hub", None, hub::make_cache(jobs, run)).await?);
     for (path, text) in earlier.params {
         write_anew(&work.join(path), &text)?;
     }
     let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
-        Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
+        Some(wanted) => {
+            let build = super::environments::build(jobs, run, wanted, &work);
+            waiting.watch(job, "its environment", Some(format!("{wanted:?}")), build).await?
+        }
         None => None,
     };
     // The user of a workspace edits the files that are saved.
@@ -213,7 +218,14 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     }
     env.extend(variables::of_gpus(jobs, run).await?);
     if let Some(workspace) = workspace {
-        workspace.begin(|attempt| jobs.running().iter().any(|run| run.attempt == attempt)).await?;
+        waiting
+            .watch(
+                job,
+                "its workspace",
+                None,
+                workspace.begin(|attempt| jobs.running().iter().any(|run| run.attempt == attempt)),
+            )
+            .await?;
     }
     super::environments::installed::record(jobs, run, environment.clone()).await;
     let (shared_jobs, noted) = (jobs.clone(), run.clone());
@@ -230,7 +242,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     if jobs.context.blobs.is_full() || crate::files_disk::is_missing(&jobs.context.home) {
         return Err(StartFailure::DiskFull);
     }
-    super::containers::wrap(jobs, run, order(jobs, run, env)).await
+    waiting.watch(job, "its image", None, super::containers::wrap(jobs, run, order(jobs, run, env))).await
 }
 
 /// Puts links to datasets, models and the outputs of earlier steps into the directory `work`.
@@ -241,7 +253,8 @@ async fn provide_inputs(
     work: &Path,
 ) -> Result<(), StartFailure> {
     for input in inputs {
-        match jobs.versions.provide(&input, work).await {
+        let provide = jobs.versions.provide(&input, work);
+        match jobs.context.blob_link.waiting.watch(run.attempt.job, &input.path, None, provide).await {
             Ok(()) => {
                 sharing::keep_local(&jobs.context.home, run, &work.join(&input.path)).map_err(|it| system(&it))?
             }

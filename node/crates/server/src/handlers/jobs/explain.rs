@@ -35,6 +35,11 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
             if !line.paused.is_empty() {
                 "it continues when the owner is idle, or moves to a node with room".clone_into(&mut explanation.help);
             }
+            if explanation.state == JobStatus::Preparing
+                && let Some(fetch) = node.jobs().fetching(&view).await.get(&id)
+            {
+                explanation.summary = format!("it {fetch}");
+            }
             let away = away(&node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
             if explanation.state != JobStatus::Queued && !away.is_empty() {
                 explanation.summary = away;

@@ -1,0 +1,125 @@
+//! Sends a follower what this node has or receives, in the order of its arrival. `serve.rs` calls it on a blocking
+//! thread for [`Request::Follow`](super::wire::Request::Follow).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::ops::Range;
+use std::sync::mpsc::RecvTimeoutError;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use proto::ContentId;
+
+use super::download::{Download, outside, within};
+use super::pipe::ChunkWriter;
+use super::serve::{ServeError, answer_range, answer_whole};
+use super::wire::{Forwarded, Lacked, Response, WHOLE_IDS_MAX, frame};
+use crate::store::BlobStore;
+use crate::tree::WHOLE_MAX;
+
+/// Interval of messages while nothing arrives. They fail if the follower is gone.
+const WAITING_EVERY: Duration = Duration::from_secs(1);
+/// Each node of a chain delays the data by one step, and each step costs processor time. So there are about this many.
+const STEPS: u64 = 512;
+const STEP_MIN: u64 = 64 << 10;
+const STEP_MAX: u64 = 4 << 20;
+
+struct Forwarder<'a> {
+    store: &'a BlobStore,
+    download: Weak<Download>,
+    writer: &'a mut ChunkWriter,
+    /// The blobs that may still be sent, with their places in the request.
+    open: BTreeMap<ContentId, (u32, Lacked)>,
+    step: u64,
+    /// Small blobs that are sent together.
+    group: Vec<(u32, ContentId)>,
+    group_bytes: u64,
+}
+
+/// Only the download with `key` is waited for. Another one may belong to a chain in which the follower comes first.
+pub(crate) fn forward(
+    store: &BlobStore,
+    key: ContentId,
+    lacked: Vec<Lacked>,
+    writer: &mut ChunkWriter,
+) -> Result<(), ServeError> {
+    let found = store.inner.fetches.find(|download| download.key == key);
+    let (arrivals, download) = found.map(|it| (it.subscribe(), Arc::downgrade(&it))).unzip();
+    let bytes = lacked.iter().map(|it| it.size).fold(0, u64::saturating_add);
+    let step = (bytes / STEPS).clamp(STEP_MIN, STEP_MAX).next_power_of_two();
+    let open = (0..).zip(lacked).map(|(place, it)| (it.id, (place, it))).collect();
+    let download = download.unwrap_or_default();
+    let mut forwarder = Forwarder { store, download, writer, open, step, group: Vec::new(), group_bytes: 0 };
+    forwarder.send(forwarder.open.keys().copied().collect())?;
+    while let Some(arrivals) = arrivals.as_ref().filter(|_| !forwarder.open.is_empty()) {
+        match arrivals.recv_timeout(WAITING_EVERY) {
+            Ok(ids) => forwarder.send(ids.into_iter().chain(arrivals.try_iter().flatten()).collect())?,
+            Err(RecvTimeoutError::Timeout) => forwarder.send_group()?,
+            Err(RecvTimeoutError::Disconnected) => break,
+        }
+    }
+    Ok(writer.write_all(&frame(&Forwarded::End))?)
+}
+
+impl Forwarder<'_> {
+    /// Sends what is here of these blobs.
+    fn send(&mut self, ids: BTreeSet<ContentId>) -> Result<(), ServeError> {
+        for id in ids {
+            let Some((place, mut lacked)) = self.open.remove(&id) else { continue };
+            let arriving = self.download.upgrade().filter(|it| it.lacks(id)).map(|it| it.begun(id));
+            let size = lacked.size;
+            let mut ranges = lacked.ranges.take().unwrap_or_else(|| vec![Range { start: 0, end: size }]);
+            match &arriving {
+                Some(Some((partial, missing))) if partial.size == size => {
+                    for range in self.steps(ranges.iter().flat_map(|it| outside(missing, it)).collect()) {
+                        self.writer.write_all(&frame(&Forwarded::Piece(place, range.clone())))?;
+                        self.writer.write_all(&frame(&Response::Data { size }))?;
+                        partial.encode(&range, &mut *self.writer)?;
+                        self.writer.flush()?;
+                    }
+                    ranges = ranges.iter().flat_map(|it| within(missing, it)).collect();
+                }
+                None if self.store.has(id) == Some(size) => {
+                    self.send_stored(place, &lacked, std::mem::take(&mut ranges))?
+                }
+                _ => {}
+            }
+            if arriving.is_some() && !ranges.is_empty() {
+                self.open.insert(id, (place, Lacked { ranges: Some(ranges), ..lacked }));
+            }
+        }
+        if self.group.is_empty() { Ok(()) } else { self.send_group() }
+    }
+
+    fn send_stored(
+        &mut self,
+        place: u32,
+        &Lacked { id, size, .. }: &Lacked,
+        ranges: Vec<Range<u64>>,
+    ) -> Result<(), ServeError> {
+        if size <= WHOLE_MAX {
+            self.group.push((place, id));
+            self.group_bytes += size;
+            let is_full = self.group_bytes >= self.step || self.group.len() == WHOLE_IDS_MAX;
+            return if is_full { self.send_group() } else { Ok(()) };
+        }
+        for range in self.steps(ranges) {
+            self.writer.write_all(&frame(&Forwarded::Piece(place, range.clone())))?;
+            answer_range(self.store, id, size, range, self.writer)?;
+            self.writer.flush()?;
+        }
+        Ok(())
+    }
+
+    fn send_group(&mut self) -> Result<(), ServeError> {
+        let (places, ids): (Vec<u32>, Vec<ContentId>) = self.group.drain(..).unzip();
+        self.group_bytes = 0;
+        self.writer.write_all(&frame(&Forwarded::Whole(places)))?;
+        ids.into_iter().try_for_each(|id| answer_whole(self.store, id, self.writer))?;
+        Ok(self.writer.flush()?)
+    }
+
+    fn steps(&self, ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+        ranges.into_iter().flat_map(|range| super::plan::split(range, self.step)).collect()
+    }
+}

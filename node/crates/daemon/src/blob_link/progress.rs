@@ -1,0 +1,84 @@
+//! What the jobs of this node fetch before they start. The preparation of a job runs each of its steps in
+//! [`WaitingJobs::watch`], and all transfers in that task then report to its [`Meter`].
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use api::job::JobFetch;
+use proto::JobId;
+
+use crate::spawn::lock;
+
+/// The rate is the mean over this time.
+const RATE_OVER: Duration = Duration::from_secs(5);
+/// A transfer without a report for this time has ended.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Maximum number of jobs in a list.
+const JOBS_MAX: usize = 1_000;
+
+tokio::task_local! {
+    static METER: Meter;
+}
+
+/// The size of a transfer, and the bytes that had arrived at its recent reports.
+#[derive(Clone, Default)]
+pub(crate) struct Meter(Arc<Mutex<(u64, Samples)>>);
+type Samples = VecDeque<(Instant, u64)>;
+
+struct Step {
+    job: JobId,
+    what: String,
+    shared_as: Option<String>,
+    meter: Meter,
+}
+
+#[derive(Default)]
+pub(crate) struct WaitingJobs(Mutex<Vec<Weak<Step>>>);
+
+impl Meter {
+    /// The meter of the step that this task works on. Outside of a step, nobody reads it.
+    pub(crate) fn current() -> Self {
+        METER.try_with(Self::clone).unwrap_or_default()
+    }
+
+    pub(crate) fn record(&self, bytes_done: u64, bytes_total: u64) {
+        let (total, samples) = &mut *lock(&self.0);
+        samples.retain(|&(at, done)| at.elapsed() < RATE_OVER && done <= bytes_done && *total == bytes_total);
+        samples.push_back((Instant::now(), bytes_done));
+        *total = bytes_total;
+    }
+
+    fn read(&self, what: &str) -> Option<JobFetch> {
+        let (bytes_total, ref samples) = *lock(&self.0);
+        let (&(began, before), &(last, bytes_done)) = samples.front().zip(samples.back())?;
+        let left = bytes_total.checked_sub(bytes_done).filter(|&left| left > 0 && last.elapsed() < SILENCE_MAX)?;
+        let bytes_per_second = ((bytes_done - before) as f64 / (last - began).as_secs_f64()) as u64;
+        let remaining_s = (bytes_per_second > 0).then(|| left.div_ceil(bytes_per_second));
+        Some(JobFetch { what: what.to_owned(), bytes_done, bytes_total, bytes_per_second, remaining_s })
+    }
+}
+
+impl WaitingJobs {
+    /// Runs a step in which `job` may fetch `what`. Steps with the same `shared_as` wait for one transfer.
+    pub(crate) fn watch<F: Future>(
+        &self,
+        job: JobId,
+        what: &str,
+        shared_as: Option<String>,
+        work: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let mut steps = lock(&self.0);
+        steps.retain(|step| step.strong_count() > 0);
+        let twin = steps.iter().filter_map(Weak::upgrade).find(|it| shared_as.is_some() && it.shared_as == shared_as);
+        let meter = twin.map(|it| it.meter.clone()).unwrap_or_default();
+        let (step, work) = (Arc::new(Step { job, what: what.to_owned(), shared_as, meter }), Box::pin(work));
+        steps.push(Arc::downgrade(&step));
+        async move { METER.scope(step.meter.clone(), work).await }
+    }
+
+    pub(crate) fn list(&self) -> Vec<(JobId, JobFetch)> {
+        let fetch_of = |step: Arc<Step>| Some((step.job, step.meter.read(&step.what)?));
+        lock(&self.0).iter().filter_map(Weak::upgrade).filter_map(fetch_of).take(JOBS_MAX).collect()
+    }
+}

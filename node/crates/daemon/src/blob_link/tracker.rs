@@ -1,0 +1,112 @@
+//! Lets the nodes that fetch the same files find each other. They all choose the same node of their site as the
+//! tracker, and report to it. It answers with [`proto::chain`], and keeps nothing that the next one could not learn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use proto::chain::{Advice, Chain, Report};
+use proto::{ContentId, NodeId};
+use tokio::time::timeout;
+
+use super::BlobLink;
+use crate::peer_messages::{read_message, write_message};
+use crate::spawn::lock;
+use net::{BulkProtocol, BulkStream};
+
+/// Maximum time for the answer of a tracker. The next node then takes its place.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The stream of a receiver is closed after this time without a report.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The largest missing blob, and whether nobody waits for it. Such copies pause, so they have their own chain.
+type ChainKey = (ContentId, bool);
+/// The key and the fields of a [`Report`]. The response has the fields of an [`Advice`].
+type ChainRequest = (ChainKey, u64, BTreeSet<NodeId>);
+
+/// The chains of which this node is the tracker, with the times at which they began.
+#[derive(Default)]
+pub(super) struct Chains(Mutex<BTreeMap<ChainKey, (Instant, Chain)>>);
+
+/// The place of a node in one of these chains. The node leaves when this value is dropped.
+struct Place<'a> {
+    chains: &'a Chains,
+    key: ChainKey,
+    node: NodeId,
+}
+
+/// The connection of one fetch to its tracker.
+#[derive(Default)]
+pub(super) struct TrackerClient<'a> {
+    key: Option<ChainKey>,
+    /// The possible trackers. The last one is in use.
+    candidates: Vec<NodeId>,
+    stream: Option<BulkStream>,
+    local: Option<Place<'a>>,
+}
+
+impl Place<'_> {
+    fn advise(&self, report: Report) -> Advice {
+        let mut chains = lock(&self.chains.0);
+        let (began, chain) = chains.entry(self.key).or_insert_with(|| (Instant::now(), Chain::default()));
+        chain.advise(began.elapsed().as_millis() as u64, self.node, report)
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut chains = lock(&self.chains.0);
+        chains.entry(self.key).and_modify(|(_, chain)| chain.leave(self.node));
+        chains.retain(|_, (_, chain)| !chain.is_empty());
+    }
+}
+
+impl<'a> TrackerClient<'a> {
+    /// Reports to the first node of `site` that answers. Nodes of earlier releases refuse the stream.
+    pub(super) async fn advise(
+        &mut self,
+        link: &'a BlobLink,
+        site: &BTreeSet<NodeId>,
+        key: ChainKey,
+        report: Report,
+    ) -> Advice {
+        let me = link.net.local();
+        if self.key != Some(key) {
+            *self = Self { key: Some(key), candidates: site.iter().copied().chain([me]).collect(), ..Self::default() };
+            self.candidates.sort_by_cached_key(|node| *blake3::keyed_hash(&key.0.0, &node.0).as_bytes());
+        }
+        let request: ChainRequest = (key, report.bytes_left, report.avoided.clone());
+        while let Some(&tracker) = self.candidates.last().filter(|&&node| node != me) {
+            if let Ok(Some(advice)) = timeout(ANSWER_MAX, self.ask(link, tracker, &request)).await {
+                return advice;
+            }
+            self.candidates.pop();
+        }
+        self.local.get_or_insert_with(|| Place { chains: &link.chains, key, node: me }).advise(report)
+    }
+
+    async fn ask(&mut self, link: &BlobLink, tracker: NodeId, request: &ChainRequest) -> Option<Advice> {
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => link.net.open_bulk(tracker, BulkProtocol::Chain).await.ok()?,
+        };
+        write_message(&mut stream, request).await.ok()?;
+        let (source, receivers) = read_message(&mut stream).await.ok()?;
+        self.stream = Some(stream);
+        Some(Advice { source, receivers })
+    }
+}
+
+impl BlobLink {
+    /// Answers the reports of one fetch of `node`, until it closes the stream.
+    pub(crate) async fn serve_chain(&self, node: NodeId, mut stream: BulkStream) -> io::Result<()> {
+        let mut place = None;
+        loop {
+            let (key, bytes_left, avoided): ChainRequest = timeout(IDLE_MAX, read_message(&mut stream)).await??;
+            let place = place.get_or_insert_with(|| Place { chains: &self.chains, key, node });
+            let Advice { source, receivers } = place.advise(Report { bytes_left, avoided });
+            write_message(&mut stream, &(source, receivers)).await?;
+        }
+    }
+}
