@@ -187,7 +187,9 @@ impl Manifest {
                 return Err(ManifestError::Link { path: file.path.clone(), target: target.clone() });
             }
         }
-        match self.files.iter().find(|file| !self.below(&file.path).is_empty()) {
+        // If anything is below a path, the next path starts with it.
+        let starts = self.files.windows(2).filter(|pair| pair[1].path.starts_with(&pair[0].path));
+        match starts.map(|pair| &pair[0]).find(|file| !self.below(&file.path).is_empty()) {
             Some(file) => Err(ManifestError::FileAndDirectory(file.path.clone())),
             None => self.check_removed(),
         }
@@ -200,12 +202,14 @@ impl Manifest {
     /// The first [`ManifestError`] that is found.
     pub fn check_portable(&self) -> Result<(), ManifestError> {
         self.check()?;
-        let mut spellings = BTreeMap::new();
+        let (mut spellings, mut last) = (BTreeMap::new(), "");
         for ManifestFile { path, kind } in &self.files {
             if path.contains('\\') || path.contains(is_escape) {
                 return Err(ManifestError::Path(path.clone()));
             }
-            for spelled in path.match_indices('/').map(|(at, _)| &path[..at]).chain([path.as_str()]) {
+            let before = std::mem::replace(&mut last, path);
+            let new_directories = path.match_indices('/').filter(|&(at, _)| !before.starts_with(&path[..=at]));
+            for spelled in new_directories.map(|(at, _)| &path[..at]).chain([path.as_str()]) {
                 if *spellings.entry(spelled.to_lowercase()).or_insert(spelled) != spelled {
                     return Err(ManifestError::CaseTwins(spelled.to_owned()));
                 }
@@ -236,6 +240,9 @@ impl Manifest {
 /// The text of a path or of a link's target in a manifest. Each sequence of bytes has its own text.
 #[must_use]
 pub fn path_text(path: &Path) -> String {
+    if let Some(text) = path.to_str().filter(|text| text.is_ascii()) {
+        return text.to_owned();
+    }
     let escaped = |byte: u8| char::from_u32(ESCAPE_BASE + u32::from(byte)).unwrap_or(char::REPLACEMENT_CHARACTER);
     let mut text = String::with_capacity(path.as_os_str().len());
     for chunk in path.as_os_str().as_bytes().utf8_chunks() {
@@ -253,6 +260,9 @@ pub fn path_text(path: &Path) -> String {
 /// The reverse of [`path_text`].
 #[must_use]
 pub fn os_path(text: &str) -> PathBuf {
+    if text.is_ascii() {
+        return text.into();
+    }
     let mut bytes = Vec::with_capacity(text.len());
     for character in text.chars() {
         match is_escape(character) {

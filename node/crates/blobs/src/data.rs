@@ -66,16 +66,18 @@ impl Listing {
 
     /// Takes the hashes of unchanged files from `known`. Returns the size of the other files.
     pub(super) fn recall(&mut self, known: &StatCache, mut is_usable: impl FnMut(ContentId, u64) -> bool) -> u64 {
+        let mut settled = Vec::new();
         for (index, entry) in self.found.iter().enumerate() {
             let WalkedKind::File { stamp, .. } = &entry.kind else { continue };
             match known.get(&entry.path, stamp).filter(|&id| is_usable(id, stamp.size)) {
                 Some(id) => {
-                    self.cache.note_settled(&entry.path, *stamp, id);
+                    settled.push((entry.path.clone(), (*stamp, id)));
                     set_content(&mut self.manifest.files[index], id, stamp.size);
                 }
                 None => self.unread.push(index),
             }
         }
+        self.cache = StatCache::of_settled(settled.into_iter());
         self.unread.iter().map(|&index| self.found[index].size()).sum()
     }
 

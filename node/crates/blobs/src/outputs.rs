@@ -215,7 +215,12 @@ pub(super) fn size_of(file: &ManifestFile) -> u64 {
 /// Returns the entries of `original` that no longer exist. Entries that were only not visited, for example in
 /// unreadable directories or caches, still exist.
 fn removed(made: &JobDirectory, found: &[WalkedEntry], original: &Manifest) -> Vec<String> {
-    let is_found = |path: &str| found.binary_search_by(|entry| entry.path.as_str().cmp(path)).is_ok();
+    // Both lists are sorted.
+    let mut found = found.iter().map(|entry| entry.path.as_str()).peekable();
+    let mut is_found = |path: &str| {
+        while found.next_if(|&other| other < path).is_some() {}
+        found.peek().is_some_and(|&other| other == path)
+    };
     let gone = original.files.iter().filter(|was| !is_found(&was.path) && is_gone(made, &was.path, &was.kind));
     gone.map(|was| was.path.clone()).collect()
 }

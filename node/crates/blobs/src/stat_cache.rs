@@ -107,6 +107,17 @@ impl StatCache {
         self.entries.get(path).filter(|(seen, _)| seen == stamp).map(|&(_, id)| id)
     }
 
+    /// Whether a file below the directory `dir` is recorded.
+    pub(super) fn has_below(&self, dir: &str) -> bool {
+        let start = format!("{dir}/");
+        self.entries.range(start.clone()..).next().is_some_and(|(path, _)| path.starts_with(&start))
+    }
+
+    /// A cache of files that were certainly not changed since their stats were read.
+    pub(super) fn of_settled(files: impl Iterator<Item = (String, (Stamp, ContentId))>) -> Self {
+        Self { entries: files.collect() }
+    }
+
     /// The recorded stat of `path`.
     pub(super) fn stamp(&self, path: &str) -> Option<&Stamp> {
         self.entries.get(path).map(|(stamp, _)| stamp)
@@ -119,7 +130,7 @@ impl StatCache {
         }
     }
 
-    /// Records a file that was certainly not changed since its stat was read. `unpack.rs` ensures this.
+    /// Records a file that was certainly not changed since its stat was read. Unpacking ensures this.
     pub(super) fn note_settled(&mut self, path: &str, stamp: Stamp, id: ContentId) {
         self.entries.insert(path.to_owned(), (stamp, id));
     }
@@ -143,7 +154,7 @@ impl StatCache {
     }
 }
 
-fn cache_path(store: &BlobStore, dir: &Path) -> PathBuf {
+pub(super) fn cache_path(store: &BlobStore, dir: &Path) -> PathBuf {
     use std::os::unix::ffi::OsStrExt;
     let name = ContentId::of(dir.as_os_str().as_bytes()).to_string();
     store.dir().join("cache").join(&name[..32])
@@ -156,8 +167,9 @@ fn decode(bytes: &[u8]) -> Option<BTreeMap<String, (Stamp, ContentId)>> {
         return None;
     }
     let config = bincode::config::standard().with_limit::<CACHE_MAX>();
-    let (entries, used) = bincode::serde::decode_from_slice(body, config).ok()?;
-    (used == body.len()).then_some(entries)
+    // A list has the same bytes as a map, and a map is built much faster from a sorted list.
+    let (entries, used): (Vec<_>, _) = bincode::serde::decode_from_slice(body, config).ok()?;
+    (used == body.len()).then(|| entries.into_iter().collect())
 }
 
 #[cfg(test)]

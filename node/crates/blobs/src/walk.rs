@@ -1,9 +1,11 @@
 //! Lists the entries of a directory for a manifest. Packing and collecting outputs use different rules. They also
 //! handle unsupported entries differently, so these are passed to the caller.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,6 +18,7 @@ use super::error::PackError;
 use super::ignore_files::{self, IGNORE_FILE};
 use super::linked::is_linked_directory;
 use super::stat_cache::Stamp;
+use super::store::in_parallel;
 use job_files::JobDirectory;
 
 /// Names of directories that are excluded by default, because other tools create them again. A pattern with `!` in the
@@ -42,6 +45,8 @@ pub const VENV_MARK: &str = "pyvenv.cfg";
 const TOOL_CACHES: [&str; 2] = [".mypy_cache", ".pytest_cache"];
 /// Directories with longer paths are not visited. This is Linux's `PATH_MAX`, and programs cannot open longer paths.
 const PATH_LEN_MAX: usize = 4_096;
+/// Minimum number of files for each thread that looks at them.
+const STATS_PER_THREAD: usize = 512;
 
 /// Selects the files to exclude.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,7 +91,7 @@ pub(super) fn walk(
     rules: Rules,
     mut odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    let mut found = Vec::new();
+    let (mut files, mut found) = (Vec::new(), Vec::new());
     let mut directories = BTreeSet::new();
     let mut inhabited = BTreeSet::new();
     let (walker, patterns) = walker(root, rules);
@@ -101,9 +106,7 @@ pub(super) fn walk(
         if entry.depth() == 0 {
             continue;
         }
-        // All paths start with `root`. If one does not, the complete path is used.
-        let relative = entry.path().strip_prefix(root).unwrap_or(entry.path());
-        let path = path_text(relative);
+        let path = relative(root, &entry);
         if let Some((parent, _)) = path.rsplit_once('/') {
             inhabited.insert(parent.to_owned());
         }
@@ -111,11 +114,12 @@ pub(super) fn walk(
             directories.insert(path);
             continue;
         }
-        match look_at(&entry) {
-            Ok(kind) => found.push(WalkedEntry::new(path, kind)),
-            Err(error) => odd(error)?,
-        }
+        files.push(path);
     }
+    let look = |path: &String| look_at(&root.join(os_path(path)));
+    in_parallel(&files, STATS_PER_THREAD, look, |at, kind| {
+        kind.map(|kind| found.push(WalkedEntry::new(files[at].clone(), kind))).or_else(&mut odd)
+    })?;
     std::mem::replace(&mut *patterns.lock().unwrap_or_else(PoisonError::into_inner), Ok(Vec::new()))?;
     add_empty(&mut found, directories, &inhabited);
     Ok(found)
@@ -148,14 +152,20 @@ pub(super) fn walk_repositories(root: &Path, found: &[WalkedEntry]) -> Result<Ve
 
 /// The paths below `root` that git does not ignore, also if `root` is not in a repository.
 #[must_use]
-pub fn seen_by_git(root: &Path) -> BTreeSet<String> {
+pub fn seen_by_git(root: &Path) -> HashSet<String> {
     let (mut builder, _) = walker(root, Rules::Bundle);
     // What a `!pattern` includes is sent on purpose.
     builder.add_custom_ignore_filename(IGNORE_FILE);
     builder.git_ignore(true).git_exclude(true).git_global(true).require_git(false);
     // The rules of directories above count only inside a repository.
     builder.parents(root.ancestors().any(|dir| dir.join(".git").exists()));
-    builder.build().flatten().filter_map(|entry| Some(path_text(entry.path().strip_prefix(root).ok()?))).collect()
+    builder.build().flatten().map(|entry| relative(root, &entry)).collect()
+}
+
+/// The path of an entry below `root`. `Path::strip_prefix` would take longer than reading the entry.
+fn relative(root: &Path, entry: &DirEntry) -> String {
+    let below = &entry.path().as_os_str().as_bytes()[root.as_os_str().len()..];
+    path_text(Path::new(OsStr::from_bytes(below.strip_prefix(b"/").unwrap_or(below))))
 }
 
 /// Like [`walk`], for the directory of a job, which the job may still be changing. Only virtual environments and the
@@ -196,24 +206,24 @@ fn walk_inside(
             // If this fails and matters, reading the names reports it.
             let _ = root.allow_reading(&os_path(&directory));
         }
-        let names = match root.names(&os_path(&directory)) {
-            Ok(names) => names,
+        let entries = match root.entries(&os_path(&directory)) {
+            Ok(entries) => entries,
             Err(source) => {
                 odd(PackError::Unreadable { path: directory.into(), source })?;
                 continue;
             }
         };
         if !directory.is_empty() {
-            if mark.is_some_and(|mark| names.iter().any(|name| name == mark)) {
+            if mark.is_some_and(|mark| root.metadata(&os_path(&directory).join(mark)).is_ok()) {
                 continue;
             }
             inhabited.extend(directory.rsplit_once('/').map(|(parent, _)| parent.to_owned()));
             directories.extend((!is_cache(&directory)).then(|| directory.clone()));
         }
-        for name in names {
+        for (name, meta) in entries {
             let name = &*path_text(Path::new(&name));
             let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
-            match look_inside(root, &path) {
+            match look_inside(root, &path, meta) {
                 Ok(None) if excluded.contains(&name) => {}
                 Ok(None) if path.len() < PATH_LEN_MAX => pending.push(path),
                 Ok(None) => odd(PackError::Special { path: path.into(), kind: "directory with a long path" })?,
@@ -293,17 +303,16 @@ fn is_left_out_file(name: &[u8]) -> bool {
 }
 
 /// Returns the type of an entry, or the reason why it is not supported.
-fn look_at(entry: &DirEntry) -> Result<WalkedKind, PackError> {
-    let path = entry.path();
+fn look_at(path: &Path) -> Result<WalkedKind, PackError> {
     let unreadable = |source| PackError::Unreadable { path: path.to_owned(), source };
     let meta = fs::symlink_metadata(path).map_err(unreadable)?;
     kind_of(path, &meta, || fs::read_link(path))
 }
 
 /// The same for an entry of a job's directory. Returns `None` for a directory.
-fn look_inside(root: &JobDirectory, path: &str) -> Result<Option<WalkedKind>, PackError> {
+fn look_inside(root: &JobDirectory, path: &str, meta: io::Result<Metadata>) -> Result<Option<WalkedKind>, PackError> {
     let path = &*os_path(path);
-    let meta = root.metadata(path).map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
+    let meta = meta.map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
     if meta.is_dir() { Ok(None) } else { kind_of(path, &meta, || root.link_target(path)).map(Some) }
 }
 

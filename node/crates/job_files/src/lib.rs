@@ -103,7 +103,7 @@ pub fn give(dir: &Path, uid: u32, gid: u32) -> io::Result<()> {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             give(&entry.path(), uid, gid)?;
-        } else {
+        } else if entry.metadata().map(|meta| (meta.uid(), meta.gid()))? != (uid, gid) {
             lchown(entry.path(), Some(uid), Some(gid))?;
         }
     }
@@ -305,6 +305,16 @@ impl JobDirectory {
             }
         }
         Ok(names)
+    }
+
+    /// Like [`Self::names`], with the metadata of each entry. This takes one system call for each.
+    ///
+    /// # Errors
+    /// The same as for [`Self::read`].
+    pub fn entries(&self, path: &Path) -> io::Result<impl Iterator<Item = (OsString, io::Result<Metadata>)> + use<>> {
+        let directory = self.check(open_below(&self.directory, path, OFlags::RDONLY | OFlags::DIRECTORY, 0)?)?;
+        let entries = fs::read_dir(path_of(&directory))?.collect::<io::Result<Vec<_>>>()?;
+        Ok(entries.into_iter().map(|entry| (entry.file_name(), entry.metadata())))
     }
 
     /// Rejects files of other users, except those that everyone may read. A hard link or a renamed file can bring them
