@@ -66,6 +66,7 @@ pub(super) struct BlobStoreInner {
     pub(super) linked: LinkedDirectories,
     pub(super) times: Mutex<super::times::GivenTimes>,
     pub(super) verified: VerifiedBlobs,
+    pub(super) spare: Mutex<super::unpack::spare::SpareFiles>,
     pub(super) reused: super::checkpoints::ReusedBlobs,
     /// See [`BlobStore::mark_for_erasure`].
     pub(super) marked: Mutex<BTreeSet<ContentId>>,
@@ -115,6 +116,7 @@ impl BlobStore {
             linked: LinkedDirectories::default(),
             times: Mutex::default(),
             verified: VerifiedBlobs::default(),
+            spare: Mutex::default(),
             reused: Default::default(),
             marked: Mutex::default(),
             checkpoint_noted: Default::default(),
@@ -533,7 +535,7 @@ fn needs_touch(meta: &fs::Metadata) -> bool {
 }
 
 /// Renames `from` to `to`. Fails with `AlreadyExists` if `to` exists.
-fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     use rustix::fs::{CWD, RenameFlags, renameat_with};
     match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
         // Some file systems do not support this flag. Replacing is harmless there, because both blobs have the same
@@ -564,17 +566,17 @@ pub(super) fn in_parallel<T: Sync, R: Send, E>(
     if threads < 2 {
         return items.iter().enumerate().try_for_each(|(at, item)| done(at, work(item)));
     }
-    let runs = Mutex::new(items.chunks((items.len() / (threads * RUN_MAX)).clamp(1, RUN_MAX)).scan(0, |start, run| {
-        *start += run.len();
-        Some((*start - run.len(), run))
-    }));
+    let length = (items.len() / (threads * RUN_MAX)).clamp(1, RUN_MAX);
+    let runs = Mutex::new(items.chunks(length).enumerate().map(|(at, run)| (at * length, run)));
     let (send, results) = std::sync::mpsc::sync_channel(2 * threads);
     std::thread::scope(|scope| {
-        for _ in 0..threads {
+        for thread in 0..threads {
             let (send, runs, work) = (send.clone(), &runs, &work);
             scope.spawn(move || {
                 loop {
-                    let Some((start, run)) = lock(runs).next() else { return };
+                    // Neighbours are mostly in one directory, in which only one thread at a time can create a file.
+                    let next = if thread % 2 == 0 { lock(runs).next() } else { lock(runs).next_back() };
+                    let Some((start, run)) = next else { return };
                     if send.send((start..).zip(run.iter().map(work)).collect::<Vec<_>>()).is_err() {
                         return; // The caller stopped after an error.
                     }

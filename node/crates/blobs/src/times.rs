@@ -42,6 +42,8 @@ pub struct Checkout {
     pub project: String,
     /// The array or sweep. Its jobs keep their times while other versions of the project run between them.
     pub submission: GroupId,
+    /// The user and the group that get the files, unless the job runs as the node.
+    pub owner: Option<(u32, u32)>,
 }
 
 #[derive(Default)]

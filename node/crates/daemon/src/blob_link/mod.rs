@@ -264,8 +264,7 @@ impl BlobLink {
             let files = self.fetch_bundle(manifest, providers).await?;
             let (blobs, dest, checkout) = (self.blobs.clone(), dest.to_owned(), checkout.clone());
             let unpack = move || {
-                let times = checkout.map(|checkout| blobs.times_in(&checkout, &files)).unwrap_or_default();
-                let unpacked = blobs.unpack_dated(&files, &dest, &times);
+                let unpacked = blobs.unpack_dated(&files, &dest, checkout.as_ref());
                 if unpacked.as_ref().is_err_and(UnpackError::is_repairable) {
                     // Find all damaged files now, so that they are fetched together.
                     for (id, _) in files.contents() {

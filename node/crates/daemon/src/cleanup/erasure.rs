@@ -121,6 +121,7 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
     let shared = cleanup.clone();
     let ids = blocking(move || {
         remove_checkpoint_directories(&shared, &subjects)?;
+        shared.context.blobs.remove_spare();
         files_of(&shared, &subjects)
     });
     let ids = ids.await?;

@@ -172,6 +172,9 @@ pub async fn collect(
 async fn collect_with(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<Collection, NodeError> {
     let (mut collection, cleanup) = (collector::collect(cleanup, options).await?, cleanup.clone());
     blocking(move || {
+        if options.removes_spares && !options.dry_run {
+            cleanup.context.blobs.remove_spare();
+        }
         let unused_for = options.asked.unwrap_or(cleanup.retention).older_than.unwrap_or(ENVIRONMENT_UNUSED);
         match cleanup.jobs.remove_unused_environments(unused_for, options.dry_run) {
             Ok(removed) => {

@@ -7,6 +7,9 @@ use crate::jobs::lifecycle::{LocalAttempts, Remains};
 use crate::jobs::prepare::directories::AttemptDir;
 use crate::spawn;
 
+/// The files that wait for another job may take the room of a node divided by this.
+const SPARE_PART: u64 = 10;
+
 impl LocalAttempts {
     /// Lets the runner forget the ended attempts whose end is durable in the log, and removes their files. Call this
     /// only when the core has received all reports.
@@ -29,8 +32,10 @@ impl LocalAttempts {
         if changed.is_empty() && unneeded.is_empty() {
             return;
         }
+        let context = self.jobs.context.clone();
         spawn::blocking(move || {
             for dir in changed {
+                context.blobs.keep_spare(&dir.join("work"), &context.home.jobs());
                 let _ = job_files::remove_tree(dir);
             }
             unneeded.iter().for_each(AttemptDir::remove);
@@ -39,6 +44,14 @@ impl LocalAttempts {
 
     /// Removes directories that no job has reused for some time. Called every few seconds.
     pub(crate) fn remove_unused_dirs(&mut self) {
+        if self.jobs.context.blobs.has_spare() {
+            let jobs = self.jobs.clone();
+            spawn::blocking(move || {
+                // The directories of jobs may be on another disk than the blobs.
+                let free = rustix::fs::statvfs(jobs.context.home.jobs()).map_or(0, |it| it.f_bavail * it.f_frsize);
+                jobs.context.blobs.limit_spare(jobs.replication.room().unwrap_or(0).min(free) / SPARE_PART);
+            });
+        }
         let unused = self.spare_dirs.take_unused();
         if !unused.is_empty() {
             spawn::blocking(move || unused.iter().for_each(AttemptDir::remove));

@@ -164,7 +164,7 @@ pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Pr
         let prepare = || {
             make_dirs(&jobs, &run)?;
             let work = work_dir(&jobs.context.home, &run);
-            let times = jobs.context.blobs.times_in(&checkout(&run), &bundle.manifest);
+            let times = jobs.context.blobs.times_in(&checkout(&jobs, &run), &bundle.manifest);
             bundle.unpack(&work, &times).map_err(unpack_failure)?;
             write_params(&run.spec, &work)?;
             with_new_dir(&jobs, &run)
@@ -311,15 +311,16 @@ fn submitter_of(jobs: &Jobs, group: GroupId) -> Option<NodeId> {
     Some(jobs.context.group(group).ok()??.submitted?.position.log.author)
 }
 
-fn checkout(run: &Run) -> blobs::Checkout {
+fn checkout(jobs: &Jobs, run: &Run) -> blobs::Checkout {
     let submission =
         if let proto::JobRole::Trial(trial) = &run.spec.role { trial.sweep } else { run.attempt.job.group };
-    blobs::Checkout { user: run.spec.user.clone(), project: run.spec.project.clone(), submission }
+    let owner = jobs.accounts.of(&run.spec.user).map(|user| (user.account.uid, user.account.gid));
+    blobs::Checkout { user: run.spec.user.clone(), project: run.spec.project.clone(), submission, owner }
 }
 
 /// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
 async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: &Path) -> Result<(), StartFailure> {
-    match jobs.context.blob_link.unpack_dated(id, &run.providers, work, Some(checkout(run))).await {
+    match jobs.context.blob_link.unpack_dated(id, &run.providers, work, Some(checkout(jobs, run))).await {
         Ok(unpacked) => unpacked.map_err(unpack_failure),
         Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
         Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),

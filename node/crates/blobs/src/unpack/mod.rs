@@ -1,10 +1,12 @@
 //! [`BlobStore::unpack`] creates a directory from a bundle. The manifest is verified before anything is written. The
 //! files are written to a temporary directory, so the target directory is either complete or missing.
 
+pub(super) mod spare;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -16,6 +18,7 @@ use super::error::{UnpackError, at};
 use super::pack::{Copying, ahead};
 use super::stat_cache::{Stamp, StatCache};
 use super::store::{BlobStore, in_parallel};
+use super::times::Checkout;
 use super::tree::WHOLE_MAX;
 use super::verified::{hash_from_start, hash_of};
 
@@ -41,28 +44,30 @@ impl BlobStore {
     /// # Errors
     /// [`UnpackError`]. `dest` is unchanged in this case, and a damaged blob is removed.
     pub fn unpack(&self, manifest: &Manifest, dest: &Path) -> Result<(), UnpackError> {
-        self.unpack_dated(manifest, dest, &[])
+        self.unpack_dated(manifest, dest, None)
     }
 
-    /// Like [`BlobStore::unpack`], with a time in the past for each entry.
+    /// Like [`BlobStore::unpack`], for a job. The files of a `checkout` keep their times from job to job.
     ///
     /// # Errors
     /// The same.
-    pub fn unpack_dated(&self, manifest: &Manifest, dest: &Path, times: &[SystemTime]) -> Result<(), UnpackError> {
+    pub fn unpack_dated(
+        &self,
+        manifest: &Manifest,
+        dest: &Path,
+        checkout: Option<&Checkout>,
+    ) -> Result<(), UnpackError> {
         manifest.check()?;
-        self.check_contents(manifest)?;
         let name = dest.file_name().ok_or_else(|| UnpackError::Exists(dest.to_owned()))?;
         let parent = match dest.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),
         };
-        let reservation = self.inner.space.reserve(parent, manifest.total_bytes())?;
         let mut aside = name.to_owned();
         aside.push(format!(".partial-{}-{}", std::process::id(), rand::random::<u32>()));
         let aside = Aside(parent.join(aside));
         fs::create_dir(&aside.0).map_err(at("create", &aside.0))?;
-        let cache = self.write_tree(manifest, &aside.0, times)?;
-        drop(reservation);
+        let cache = self.write_tree(manifest, &aside.0, checkout)?;
         // The system only allows this rename to replace an empty directory.
         fs::rename(&aside.0, dest).map_err(|source| match source.kind() {
             io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
@@ -73,14 +78,16 @@ impl BlobStore {
         // The cache is optional. Without it, collecting the outputs of the job must read more files.
         if let Err(error) = fs::canonicalize(dest).map_err(at("find", dest)).and_then(|dest| cache.save(self, &dest)) {
             tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle");
+        } else if let Some(checkout) = checkout {
+            self.lend(dest, manifest, checkout);
         }
         Ok(())
     }
 
     /// Checks that all blobs are stored with the length in the manifest. Also updates their access times, so that they
     /// are not removed while the files are written.
-    fn check_contents(&self, manifest: &Manifest) -> Result<(), UnpackError> {
-        for file in &manifest.files {
+    fn check_contents<'a>(&self, files: impl Iterator<Item = &'a ManifestFile>) -> Result<(), UnpackError> {
+        for file in files {
             let FileKind::File { content: id, size: declared, .. } = file.kind else { continue };
             match self.touched_size(id) {
                 Some(have) if have == declared => {}
@@ -93,23 +100,31 @@ impl BlobStore {
         Ok(())
     }
 
-    fn write_tree(&self, manifest: &Manifest, root: &Path, times: &[SystemTime]) -> Result<StatCache, UnpackError> {
+    fn write_tree(
+        &self,
+        manifest: &Manifest,
+        root: &Path,
+        checkout: Option<&Checkout>,
+    ) -> Result<StatCache, UnpackError> {
+        let (files, mut stamps) = (&manifest.files, vec![None; manifest.files.len()]);
+        let times = checkout.map(|checkout| self.times_in(checkout, manifest)).unwrap_or_default();
+        for (at, stamp) in checkout.and_then(|it| self.take_spare(manifest, &times, it, root)).unwrap_or_default() {
+            stamps[at] = Some(stamp);
+        }
+        let missing: Vec<_> = (0..files.len()).zip(or_past(&times)).filter(|&(at, _)| stamps[at].is_none()).collect();
+        let entries = || missing.iter().map(|&(at, _)| &files[at]);
+        self.check_contents(entries())?;
+        let _room =
+            self.inner.space.reserve(root.parent().unwrap_or(root), entries().map(super::outputs::size_of).sum())?;
         make_directories(manifest, root)?;
-        let writer = Writer { store: self, root, can_share: AtomicBool::new(true) };
-        let dated: Vec<_> = manifest.files.iter().zip(or_past(times)).collect();
-        let mut cache = StatCache::default();
-        in_parallel(
-            &dated,
-            FILES_PER_THREAD,
-            |&(file, time)| writer.write(file, time),
-            |index, result| {
-                if let Some((stamp, id)) = result? {
-                    cache.note_settled(&manifest.files[index].path, stamp, id);
-                }
-                Ok::<_, UnpackError>(())
-            },
-        )?;
-        Ok(cache)
+        let writer =
+            Writer { store: self, root, owner: checkout.and_then(|it| it.owner), can_share: AtomicBool::new(true) };
+        let write = |&(at, time): &(usize, SystemTime)| writer.write(&files[at], time);
+        in_parallel(&missing, FILES_PER_THREAD, write, |at, stamp| stamp.map(|stamp| stamps[missing[at].0] = stamp))?;
+        Ok(StatCache::of_settled(files.iter().zip(stamps).filter_map(|(file, stamp)| match file.kind {
+            FileKind::File { content, .. } => Some((file.path.clone(), (stamp?, content))),
+            _ => None,
+        })))
     }
 }
 
@@ -117,13 +132,14 @@ impl BlobStore {
 struct Writer<'a> {
     store: &'a BlobStore,
     root: &'a Path,
+    owner: Option<(u32, u32)>,
     /// Whether to try to share disk blocks. `false` after the file system has rejected it.
     can_share: AtomicBool,
 }
 
 impl Writer<'_> {
-    /// Writes one entry of the manifest. Returns the stamp and the content id of a file.
-    fn write(&self, entry: &ManifestFile, dated: SystemTime) -> Result<Option<(Stamp, ContentId)>, UnpackError> {
+    /// Writes one entry of the manifest. Returns the stamp of a file.
+    fn write(&self, entry: &ManifestFile, dated: SystemTime) -> Result<Option<Stamp>, UnpackError> {
         let path = self.root.join(os_path(&entry.path));
         match &entry.kind {
             FileKind::EmptyDirectory => Ok(None),
@@ -133,8 +149,12 @@ impl Writer<'_> {
             }
             &FileKind::File { content, size, executable } => {
                 let file = create_file(&path, executable, dated, |file| self.fill(file, &path, content, size))?;
+                // A later change of the owner would look like a write.
+                self.owner
+                    .map_or(Ok(()), |(user, group)| fchown(&file, Some(user), Some(group)))
+                    .map_err(at("give", &path))?;
                 let meta = file.metadata().map_err(at("read", &path))?;
-                Ok(Some((Stamp::of(&meta), content)))
+                Ok(Some(Stamp::of(&meta)))
             }
         }
     }
@@ -201,13 +221,17 @@ pub(super) fn make_directories(manifest: &Manifest, root: &Path) -> Result<(), U
     Ok(())
 }
 
+fn mode(is_executable: bool) -> u32 {
+    if is_executable { 0o755 } else { 0o644 }
+}
+
 pub(super) fn create_file(
     path: &Path,
     is_executable: bool,
     dated: SystemTime,
     fill: impl FnOnce(&File) -> Result<(), UnpackError>,
 ) -> Result<File, UnpackError> {
-    let mode = if is_executable { 0o755 } else { 0o644 };
+    let mode = mode(is_executable);
     let file =
         OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path).map_err(at("create", path))?;
     fill(&file)?;
