@@ -79,6 +79,7 @@ impl BlobStore {
         if take().is_err() || job_files::is_open_for_writing(file) != Some(false) {
             return Ok(None);
         }
+        self.announce(file, size, path);
         let hashed = std::thread::scope(|scope| {
             // The disk works while the processor hashes. Linux reports a failed write only to the first sync.
             let syncing = scope.spawn(|| file.sync_data());

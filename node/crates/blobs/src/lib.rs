@@ -1,6 +1,6 @@
 //! Stores bundles, outputs and logs as files that are named by the BLAKE3 hash of their content.
 //!
-//! Read in this order: [`BlobStore`] in `store.rs` (the layout, and what is durable when), `data.rs` and `unpack.rs`
+//! Read in this order: [`BlobStore`] in `store.rs` (the layout, and what is durable when), `data.rs` and `unpack/`
 //! (from a directory to a manifest and back), `fetch.rs` and `serve.rs` (verified transfer over any byte stream),
 //! `gc.rs`. The daemon calls all of them. It implements [`OpenStream`] with the network layer, and passes incoming
 //! streams to [`serve()`].
@@ -27,6 +27,7 @@ mod outputs;
 mod pack;
 mod saves;
 mod seal;
+mod seeding;
 mod small;
 mod space;
 mod stat_cache;
@@ -53,6 +54,9 @@ pub use gc::{BlobUsage, Freed, YOUNG};
 pub use ignore_files::is_ignored;
 pub use outputs::{Collecting, Outputs, SkipReason, Skipped};
 pub use pack::PackProgress;
+pub use seeding::Seed;
+pub use seeding::earlier::{EarlierForm, SAMPLE_BYTES, SEEDED_MIN, sample_offsets};
+pub use seeding::early::send_early;
 pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;

@@ -96,9 +96,11 @@ impl BlobStore {
         let outboard = self.temp_file()?;
         let mut writer = BufWriter::with_capacity(1 << 16, &outboard.file);
         let hashed = if rustix::fs::ioctl_ficlone(&temp.file, &*file).is_ok() {
+            self.announce(file, size, path);
             tree::hash_tree(&temp.file, size, &mut writer)
         } else {
             let reservation = self.inner.space.reserve(self.dir(), size)?;
+            self.announce(file, size, path);
             let copying = WriteBehind::new(Copying { from: file, to: &temp.file }, &temp.file);
             let hashed = tree::hash_tree(copying, size, &mut writer);
             drop(reservation);
@@ -160,12 +162,12 @@ pub(super) fn ahead<R: Read>(inner: R) -> BufReader<R> {
 }
 
 /// A reader that writes everything it reads from `from` to `to`.
-pub(super) struct Copying<'a> {
-    pub(super) from: &'a mut File,
+pub(super) struct Copying<'a, R> {
+    pub(super) from: R,
     pub(super) to: &'a File,
 }
 
-impl Read for Copying<'_> {
+impl<R: Read> Read for Copying<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.from.read(buffer)?;
         self.to.write_all(&buffer[..count])?;

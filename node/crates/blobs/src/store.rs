@@ -52,6 +52,7 @@ pub struct BlobStore {
     pub(super) inner: Arc<BlobStoreInner>,
     /// See [`BlobStore::for_copies`].
     pub(super) is_for_copies: bool,
+    pub(super) on_hashing: Option<super::seeding::early::OnHashing>,
 }
 
 pub(super) struct BlobStoreInner {
@@ -66,6 +67,7 @@ pub(super) struct BlobStoreInner {
     pub(super) linked: LinkedDirectories,
     pub(super) times: Mutex<super::times::GivenTimes>,
     pub(super) verified: VerifiedBlobs,
+    pub(super) seeding: super::seeding::Seeding,
     pub(super) spare: Mutex<super::unpack::spare::SpareFiles>,
     pub(super) reused: super::checkpoints::ReusedBlobs,
     /// See [`BlobStore::mark_for_erasure`].
@@ -116,6 +118,7 @@ impl BlobStore {
             linked: LinkedDirectories::default(),
             times: Mutex::default(),
             verified: VerifiedBlobs::default(),
+            seeding: Default::default(),
             spare: Mutex::default(),
             reused: Default::default(),
             marked: Mutex::default(),
@@ -125,7 +128,7 @@ impl BlobStore {
             durable_prefixes: Mutex::default(),
             names: AtomicU64::new(0),
         };
-        let store = Self { inner: Arc::new(inner), is_for_copies: false };
+        let store = Self { inner: Arc::new(inner), is_for_copies: false, on_hashing: None };
         store.lay_out()?;
         store.recover()?;
         Ok(store)

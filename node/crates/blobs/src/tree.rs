@@ -4,8 +4,10 @@
 //! and need 0.4 % of the blob's size. Blobs up to [`WHOLE_MAX`] have no outboard, because they are always sent and
 //! hashed completely.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, Scope};
 
@@ -13,6 +15,8 @@ use bao_tree::iter::BaoChunk;
 use bao_tree::{BaoTree, BlockSize, ChunkNum, ChunkRanges};
 use blake3::hazmat::{ChainingValue, HasherExt as _, Mode, merge_subtrees_non_root, merge_subtrees_root};
 use proto::ContentId;
+
+use super::store::in_parallel;
 
 /// Size of the leaves: 2^4 chunks of 1 KiB, as in iroh. The CPU can hash one leaf with one wide SIMD pass.
 const GROUP: BlockSize = BlockSize::from_chunk_log(4);
@@ -28,6 +32,10 @@ const BLOCK_BYTES: u64 = 32 * GROUP_BYTES;
 const HASHERS_MAX: usize = 4;
 /// Maximum number of blocks that wait for each of these threads.
 const BLOCKS_EACH: usize = 4;
+/// Number of bytes that a thread verifies at a time.
+const SECTION_BYTES: u64 = 8 << 20;
+/// Fewer right bytes between two wrong ones are not worth a second request.
+const GAP_MIN: u64 = 3 * GROUP_BYTES;
 
 /// The shape of the tree for a blob of `size` bytes.
 pub(super) fn shape(size: u64) -> BaoTree {
@@ -89,6 +97,53 @@ pub(super) fn hash_tree(data: impl Read, size: u64, mut outboard: impl Write) ->
         }
         Ok(ContentId(stack.pop().expect("the root comes last")))
     })
+}
+
+/// The ranges of `data` that `outboard` cannot prove to be those of the blob `id`, in order. Neither file is trusted.
+pub(super) fn unverified(data: &File, outboard: &File, id: ContentId, size: u64) -> Vec<Range<u64>> {
+    let verify = |&start: &u64| {
+        let (end, mut leaf, mut wrong) = (size.min(start + SECTION_BYTES), [0; GROUP_BYTES as usize], Vec::new());
+        // Each subtree has its bytes, the position of its first pair in the outboard, and its proven hash.
+        let mut subtrees = vec![(0..size, 0, id.0)];
+        while let Some((bytes, first, hash)) = subtrees.pop() {
+            let (leaves, mut pair) = ((bytes.end - bytes.start).div_ceil(GROUP_BYTES), [[0; 32]; 2]);
+            let found = if leaves == 1 {
+                let leaf = &mut leaf[..(bytes.end - bytes.start) as usize];
+                data.read_exact_at(leaf, bytes.start).map(|()| hash_leaves(bytes.start, leaf)[0])
+            } else {
+                outboard.read_exact_at(pair.as_flattened_mut(), (first + leaves - 2) * PAIR_BYTES).map(|()| match bytes
+                    == (0..size)
+                {
+                    true => *merge_subtrees_root(&pair[0], &pair[1], Mode::Hash).as_bytes(),
+                    false => merge_subtrees_non_root(&pair[0], &pair[1], Mode::Hash),
+                })
+            };
+            if found.ok() != Some(hash) {
+                join(&mut wrong, bytes.start.max(start)..bytes.end.min(end));
+            } else if leaves > 1 {
+                let left = leaves.next_power_of_two() / 2;
+                let middle = bytes.start + left * GROUP_BYTES;
+                subtrees.extend((middle < end).then_some((middle..bytes.end, first + left - 1, pair[1])));
+                subtrees.extend((middle > start).then_some((bytes.start..middle, first, pair[0])));
+            }
+        }
+        wrong
+    };
+    let sections: Vec<u64> = (0..size).step_by(SECTION_BYTES as usize).collect();
+    let (mut found, mut all) = (vec![Vec::new(); sections.len()], Vec::new());
+    let Ok(()) = in_parallel(&sections, 1, verify, |at, wrong| {
+        found[at] = wrong;
+        Ok::<_, std::convert::Infallible>(())
+    });
+    found.into_iter().flatten().for_each(|range| join(&mut all, range));
+    all
+}
+
+fn join(ranges: &mut Vec<Range<u64>>, next: Range<u64>) {
+    match ranges.last_mut() {
+        Some(last) if next.start - last.end < GAP_MIN => last.end = next.end,
+        _ => ranges.push(next),
+    }
 }
 
 /// The channels to one thread. It gets a block with its offset, and returns the block with the hashes of its leaves.
@@ -162,6 +217,23 @@ mod tests {
     use bao_tree::io::outboard::PostOrderMemOutboard;
 
     use super::*;
+
+    #[test]
+    fn only_what_the_tree_proves_counts_as_verified() {
+        for size in [WHOLE_MAX + 1, SECTION_BYTES, 2 * SECTION_BYTES + 5 * GROUP_BYTES + 7] {
+            let (data, outboard) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
+            data.set_len(size).unwrap();
+            let id = hash_tree(&data, size, &outboard).unwrap();
+            assert_eq!(unverified(&data, &outboard, id, size), []);
+            assert_eq!(unverified(&data, &outboard, ContentId([0; 32]), size), [Range { start: 0, end: size }]);
+            outboard.write_all_at(b"wrong", 0).unwrap();
+            data.write_all_at(b"ab", 20 * GROUP_BYTES - 1).unwrap();
+            data.set_len(size - 1).unwrap();
+            let wrong =
+                [0..2 * GROUP_BYTES, 19 * GROUP_BYTES..21 * GROUP_BYTES, (size - 1) / GROUP_BYTES * GROUP_BYTES..size];
+            assert_eq!(unverified(&data, &outboard, id, size), wrong);
+        }
+    }
 
     #[test]
     fn the_root_is_the_normal_hash_and_lengths_are_exact() {

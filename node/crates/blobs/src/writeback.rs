@@ -20,11 +20,17 @@ pub(super) struct WriteBehind<'a, R> {
     filling: R,
     file: &'a File,
     unwritten: Range<u64>,
+    evicts: bool,
 }
 
 impl<'a, R> WriteBehind<'a, R> {
     pub(super) fn new(filling: R, file: &'a File) -> Self {
-        Self { filling, file, unwritten: 0..0 }
+        Self { filling, file, unwritten: 0..0, evicts: false }
+    }
+
+    /// The data leaves the page cache, because nobody will read it soon.
+    pub(super) fn evicting(filling: R, file: &'a File) -> Self {
+        Self { evicts: true, ..Self::new(filling, file) }
     }
 }
 
@@ -34,6 +40,7 @@ impl<R: Read> Read for WriteBehind<'_, R> {
         self.unwritten.end += count as u64;
         let Range { start, end } = self.unwritten;
         if end - start >= STEP {
+            let start = if self.evicts { 0 } else { start };
             // This is only advice, so errors are ignored.
             let _ = fadvise(self.file, start, NonZeroU64::new(end - start), Advice::DontNeed);
             self.unwritten.start = end;
@@ -47,7 +54,7 @@ impl BlobStore {
     /// to the disk while they arrive, and do not stay in the page cache. Reading through it does not count as a use.
     #[must_use]
     pub fn for_copies(&self) -> Self {
-        Self { inner: self.inner.clone(), is_for_copies: true }
+        Self { is_for_copies: true, ..self.clone() }
     }
 }
 

@@ -43,6 +43,7 @@ pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Result<B
     let too_many = |_| PackError::TooManyFiles { path: "the directory".into(), max: blobs::DATA_FILES_MAX };
     let id = blobs.put_bytes(&codec::encode_bounded(manifest).map_err(too_many)?)?;
     blobs.sync(&contents(id, manifest))?;
+    blobs.note_names(manifest);
     let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
     Ok(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
 }
@@ -69,9 +70,14 @@ pub(crate) fn make_durable(blobs: &BlobStore, bundle: BundleRef) -> Result<Vec<V
             .has(content)
             .ok_or_else(|| NodeError::Unknown(format!("file {content} of the bundle is missing on this node")))?;
         total += size;
+        // The sync looks at all files.
+        if total > INLINE_MAX as u64 {
+            break;
+        }
     }
     if total > INLINE_MAX as u64 {
         blobs.sync(&needed)?;
+        blobs.note_names(&manifest);
         blobs.mark_bundle_complete(bundle.manifest);
         return Ok(Vec::new());
     }

@@ -67,6 +67,8 @@ pub enum BulkProtocol {
     Import,
     /// Reports of a node that fetches files, and the sources that it should use.
     Chain,
+    /// Requests that give the fetch of a large file a head start.
+    Seeds,
 }
 
 /// Reasons why a bulk stream could not be opened.

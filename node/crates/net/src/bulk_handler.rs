@@ -52,8 +52,17 @@ pub(super) struct OpenStream {
 pub(super) struct ProtocolOffer(Vec<BulkProtocol>);
 
 impl BulkProtocol {
-    const ALL: [Self; 8] =
-        [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies, Self::Session, Self::Import, Self::Chain];
+    const ALL: [Self; 9] = [
+        Self::Blobs,
+        Self::Tail,
+        Self::Tunnel,
+        Self::Ask,
+        Self::Copies,
+        Self::Session,
+        Self::Import,
+        Self::Chain,
+        Self::Seeds,
+    ];
 
     /// The protocol name and version on the wire.
     #[must_use]
@@ -67,6 +76,7 @@ impl BulkProtocol {
             Self::Session => "/fnode/session/1",
             Self::Import => "/fnode/import/1",
             Self::Chain => "/fnode/chain/1",
+            Self::Seeds => "/fnode/seeds/1",
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{PoisonError, RwLock};
 
 use bao_tree::TreeNode;
 use bao_tree::io::outboard::PostOrderOutboard;
-use bao_tree::io::sync::{DecodeResponseIter, encode_ranges, encode_ranges_validated};
+use bao_tree::io::sync::{DecodeResponseIter, encode_ranges};
 use bao_tree::io::{BaoContentItem, DecodeError};
 use proto::ContentId;
 
@@ -21,7 +21,7 @@ use crate::store::BlobStore;
 use crate::tree::{self, GROUP_BYTES, PAIR_BYTES};
 use crate::writeback::write_and_evict;
 
-/// Size of the pieces that are written together, and that are verified when a download is resumed.
+/// Size of the pieces that are written together.
 const PIECE_BYTES: u64 = 16 * GROUP_BYTES;
 /// Number of bytes of a followed blob after which the disk gets new work.
 const WRITE_BACK_BYTES: u64 = 4 << 20;
@@ -63,25 +63,12 @@ impl Partial {
         data.set_len(size).map_err(at("size", &path))?;
         tree.set_len(tree::shape(size).outboard_size()).map_err(at("size", &path))?;
         let partial = Self { store: store.clone(), id, size, data, tree, is_finished: RwLock::new(false) };
-        let missing = if before == 0 { vec![Range { start: 0, end: size }] } else { partial.missing()? };
+        let missing = if before == 0 {
+            vec![Range { start: 0, end: size }]
+        } else {
+            tree::unverified(&partial.data, &partial.tree, id, size)
+        };
         Ok((partial, missing))
-    }
-
-    /// Returns the ranges that cannot be verified. Adjacent pieces are combined.
-    fn missing(&self) -> Result<Vec<Range<u64>>, BlobError> {
-        let mut missing: Vec<Range<u64>> = Vec::new();
-        for start in (0..self.size).step_by(usize::try_from(PIECE_BYTES).unwrap_or(usize::MAX)) {
-            let piece = start..(start + PIECE_BYTES).min(self.size);
-            let chunks = tree::chunks(&piece, self.size);
-            if encode_ranges_validated(&self.data, self.outboard(), &chunks, io::sink()).is_ok() {
-                continue;
-            }
-            match missing.last_mut() {
-                Some(last) if last.end == piece.start => last.end = piece.end,
-                _ => missing.push(piece),
-            }
-        }
-        Ok(missing)
     }
 
     fn outboard(&self) -> PostOrderOutboard<&File> {

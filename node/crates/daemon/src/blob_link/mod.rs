@@ -1,6 +1,8 @@
 //! Fetches missing blobs. Small ones may be in a log entry on this node. All others come from other nodes over the
 //! network. Features use the link in the `Context`.
 
+pub(crate) mod chunks;
+mod early;
 pub(crate) mod progress;
 pub(crate) mod rate;
 mod share;
@@ -189,6 +191,7 @@ impl BlobLink {
             meter.record(so_far.bytes_done, so_far.bytes_total);
             progress(so_far);
         };
+        self.seed_all(&missing, &providers, &progress).await;
         match fetch(&self.blobs, &missing, &providers, &opener, progress).await {
             Ok(_) => Ok(()),
             Err(FetchError::Store(error)) if error.is_disk_full() => Err(error.into()),
@@ -212,7 +215,7 @@ impl BlobLink {
     pub(crate) async fn fetch_manifest(&self, id: ContentId, providers: &[NodeId]) -> Result<Manifest, NodeError> {
         self.fetch_wanted(vec![Wanted { id, size: None }], providers).await?;
         let blobs = self.blobs.clone();
-        let read = spawn::blocking(move || read_manifest(&blobs, id)).await;
+        let read = spawn::blocking(move || read_manifest(&blobs, id).inspect(|files| blobs.note_names(files))).await;
         read.map_err(|_| NodeError::Closing)?
     }
 

@@ -210,7 +210,9 @@ impl FileKeeper {
         for repair in batch {
             let Root { id, form } = repair.named.item.root;
             let files: Option<BTreeMap<ContentId, u64>> = match form {
-                Form::Manifest => read_manifest(&blobs, id).ok().map(|files| files.contents().collect()),
+                Form::Manifest => {
+                    read_manifest(&blobs, id).ok().inspect(|it| blobs.note_names(it)).map(|it| it.contents().collect())
+                }
                 Form::Blob => Some([(id, repair.named.item.bytes)].into()),
                 Form::Secret => self.replication.secrets().copy(id).map(|_| BTreeMap::new()),
             };

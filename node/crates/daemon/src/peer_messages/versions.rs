@@ -1,4 +1,5 @@
 //! What nodes ask each other about the files of versions. `versions/peers.rs` sends and answers these requests.
+//! Those about the content of a blob serve all large files (`blob_link/chunks.rs`).
 
 use proto::ContentId;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,17 @@ pub(crate) enum VersionRequest {
         content: ContentId,
         offset: u64,
         length: u32,
+    },
+    /// A part of the hash tree of a blob.
+    Tree {
+        content: ContentId,
+        offset: u64,
+        length: u32,
+    },
+    /// The bytes of a file follow any response. A node that does not want them closes the stream.
+    Early {
+        size: u64,
+        is_awaited: bool,
     },
 }
 
@@ -61,6 +73,8 @@ mod tests {
             VersionRequest::Hold { series: "datasets/images".to_owned(), manifest: content },
             VersionRequest::Chunks { content, offset: 7 },
             VersionRequest::Bytes { content, offset: 7, length: 3 },
+            VersionRequest::Tree { content, offset: 7, length: 3 },
+            VersionRequest::Early { size: 7, is_awaited: true },
         ];
         check("node.VersionRequest", &sections(&requests, written));
         let responses = [

@@ -6,12 +6,14 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
-use proto::version::{AssetKind, Input, Pattern, check_paths, collection};
-use proto::{ContentId, Manifest};
+use proto::blob::FileKind;
+use proto::version::{AssetKind, Input, Pattern, check_paths, collection, ranked};
+use proto::{ContentId, Manifest, ManifestFile};
 
+use super::Versions;
 use super::tasks::{Polled, ProgressSink};
-use super::{Versions, chunks};
 use crate::blob_link::BlobLink;
+use crate::blob_link::chunks::ALWAYS_MIN;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::peer_messages::versions::Progress;
@@ -48,9 +50,10 @@ impl Versions {
         let work = move |report: ProgressSink| {
             blocking(move || {
                 let kept = || this.latest_contents(kind, &name).unwrap_or_default();
-                let imported = this.context.blobs.import(&path, &pattern, kept, |so_far| {
-                    report(Progress { bytes_done: so_far.bytes_done, bytes_total: so_far.bytes_total });
-                });
+                let imported =
+                    this.store_for(collection(kind, &name).name().to_owned()).import(&path, &pattern, kept, |so_far| {
+                        report(Progress { bytes_done: so_far.bytes_done, bytes_total: so_far.bytes_total });
+                    });
                 imported.map_err(|error| match error {
                     PackError::Store(error) => error.into(),
                     error => NodeError::Invalid(error.to_string()),
@@ -58,6 +61,17 @@ impl Versions {
             })
         };
         self.imports.poll(key, wait, work).await
+    }
+
+    /// The store for a new version. Large files are sent at once, unless an earlier version may have most of their bytes.
+    fn store_for(self: &Arc<Self>, series: String) -> blobs::BlobStore {
+        let (this, name, is_first) = (self.clone(), series.clone(), std::sync::OnceLock::new());
+        let send = self.context.blob_link.early_sender(true, move |nodes| ranked(&name, nodes).first().copied());
+        self.context.blobs.announcing(move |file, size| {
+            if *is_first.get_or_init(|| this.base(&series, None).is_ok_and(|base| base.files.is_empty())) {
+                send(file, size);
+            }
+        })
     }
 
     /// The files of the latest version, if this node has and keeps them.
@@ -138,14 +152,16 @@ impl Versions {
             let bytes_total = missing.values().sum();
             report(Progress { bytes_done: 0, bytes_total });
             let providers = self.context.event_loop.providers().await?;
-            if missing.values().any(|&size| size >= chunks::FILE_MIN) {
+            if missing.values().any(|&size| size >= ALWAYS_MIN) {
                 let (this, series) = (self.clone(), series.to_owned());
-                let base = blocking(move || this.base(&series, manifest)).await?;
-                let mut bytes_done = 0;
-                for change in chunks::changes(&base, &files).filter(|change| missing.contains_key(&change.new)) {
-                    let report = |done: u64| report(Progress { bytes_done: bytes_done + done, bytes_total });
-                    if chunks::fetch(&self.context, change, &providers, report).await {
-                        bytes_done += change.size;
+                let base = blocking(move || this.base(&series, Some(manifest))).await?;
+                for file in &files.files {
+                    if let Some(new) = large(file).filter(|(id, _)| missing.contains_key(id))
+// The only file may have been renamed.
+&& let Some(old) = base.get(&file.path).or(base.files.first().filter(|_| base.files.len() == 1))
+&& let Some((old, _)) = large(old)
+                    {
+                        link.seed_from(old, new, &providers).await;
                     }
                 }
             }
@@ -178,15 +194,15 @@ impl Versions {
     }
 
     /// The large files on this node that belong to the newest other version that has any.
-    fn base(&self, series: &str, manifest: ContentId) -> Result<Manifest, NodeError> {
+    fn base(&self, series: &str, manifest: Option<ContentId>) -> Result<Manifest, NodeError> {
         let (prefix, name) = series.split_once('/').unwrap_or_default();
         let kind = AssetKind::ALL.into_iter().find(|kind| kind.plural() == prefix);
         let history = kind.map(|kind| self.history(kind, name)).transpose()?.unwrap_or_default();
         let blobs = &self.context.blobs;
         let all = history.versions().iter().rev().map(|it| it.manifest).chain(self.saves_in(series)?);
-        let others = all.filter(|&id| id != manifest && blobs.has(id).is_some());
+        let others = all.filter(|&id| Some(id) != manifest && blobs.has(id).is_some());
         let mut bases = others.take(BASES_MAX).filter_map(|id| read_manifest(blobs, id).ok()).map(|mut base| {
-            base.files.retain(|file| chunks::large(file).is_some_and(|(id, _)| blobs.has(id).is_some()));
+            base.files.retain(|file| large(file).is_some_and(|(id, _)| blobs.has(id).is_some()));
             base
         });
         Ok(bases.find(|base| !base.files.is_empty()).unwrap_or_default())
@@ -256,5 +272,12 @@ impl Versions {
             std::os::unix::fs::symlink(target, work.join(&input.path))
         };
         place().map_err(|error| NodeError::Invalid(format!("cannot put {} at {}: {error}", input.name, input.path)))
+    }
+}
+
+fn large(file: &ManifestFile) -> Option<(ContentId, u64)> {
+    match file.kind {
+        FileKind::File { content, size: size @ ALWAYS_MIN.., .. } => Some((content, size)),
+        _ => None,
     }
 }

@@ -1,9 +1,8 @@
 //! Datasets and models on this node. `proto::version` has the rules, and `docs/design/versions.md` the design.
 //!
-//! This file reads their documents. `files.rs` brings files to this node, `chunks.rs` only the changed parts of large
-//! ones. `copies.rs` makes the second copy, and `lineage.rs` records which jobs read and made a version.
+//! This file reads their documents. `files.rs` brings files to this node.
+//! `copies.rs` makes the second copy, and `lineage.rs` records which jobs read and made a version.
 
-mod chunks;
 mod copies;
 mod files;
 mod hub;

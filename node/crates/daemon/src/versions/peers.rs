@@ -6,8 +6,8 @@ use std::time::Duration;
 use proto::NodeId;
 use proto::keeping::Root;
 
-use super::chunks;
 use super::{Polled, Versions};
+use crate::blob_link::chunks;
 use crate::error::blocking;
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
@@ -35,13 +35,7 @@ impl Versions {
             VersionRequest::Holds(manifests) => Ok(Some(VersionResponse::Holds(
                 self.replication.confirm(manifests.into_iter().map(Root::manifest)).await,
             ))),
-            VersionRequest::Chunks { content, offset } => {
-                blocking(move || Ok(chunks::page(&this.context, content, offset).map(VersionResponse::Chunks))).await
-            }
-            VersionRequest::Bytes { content, offset, length } => {
-                let read = move || chunks::bytes(&this.context, content, offset, length);
-                blocking(move || Ok(read().map(VersionResponse::Bytes))).await
-            }
+            request => blocking(move || Ok(chunks::answer(&this.context.blobs.for_copies(), &request))).await,
         };
         response.ok().flatten().unwrap_or(VersionResponse::Failed)
     }
