@@ -16,7 +16,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from lab import Failed, until
+from lab import Failed, Lab, until
+from lab_namespaces import obstacle
 
 MIB = 1 << 20
 DISK = pathlib.Path(tempfile.gettempdir())
@@ -30,6 +31,18 @@ with open(sys.argv[1], "wb") as file:
     for number in range(int(sys.argv[2])):
         block[:8] = number.to_bytes(8, "little")
         file.write(block)
+"""
+
+# A fine-tuning that saves one file three times, each time when the benchmark asks for it.
+SAVE = """
+import foundations, os, sys, time
+frozen = os.urandom(98 << 20)
+for save in range(3):
+    while not os.path.exists(f"{sys.argv[1]}/{save}"):
+        time.sleep(0.05)
+    with open("out/last.ckpt", "wb") as file:
+        file.write(frozen + os.urandom(2 << 20))
+    foundations.checkpoint_complete()
 """
 
 Times = dict[str, float]
@@ -101,6 +114,35 @@ def daemon_number(lab: Any, node: str, file: str, name: str) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith(f"{name}:"))
 
 
+def peak_mib(lab: Any) -> float:
+    return max(daemon_number(lab, node, "status", "VmHWM") for node in lab.nodes) / 1024
+
+
+def add_peak(bench: Any, peak: float) -> None:
+    bench.report.add("  peak memory of a daemon", f"{peak:.0f}", "MiB", "≤ 150", peak <= 150)
+
+
+def three_saves(bench: Any) -> None:
+    """Counts all bytes on the link of the node that saves."""
+    what = "three saves with 2 % changed, bytes × new bytes"
+    if obstacle(network=True):
+        bench.report.add(what, "-", "", note=obstacle(network=True))
+        return
+    with contextlib.closing(Lab(bench.program, DISK, network=True)) as lab:
+        assert lab.network
+        lab.start("n0")
+        lab.start("n1")
+        lab.meet()
+        lab.run("n0", "submit", "--no-bundle", "--node=n0", "--checkpoint=out", "--", "python3", "-c", SAVE, lab.shared)
+        copied: set[pathlib.Path] = set()
+        for save in range(3):
+            (lab.shared / str(save)).touch()
+            copied |= until(lambda: set(lab.home("n1").glob("blobs/outboard/*")) - copied, "a second copy")  # noqa: B023
+        sent, new = lab.network.sent_bytes("n0") / MIB, 98 + 3 * 2
+        bench.report.add(what, f"{sent / new:.2f}", "×", "≤ 1.25", sent <= 1.25 * new, f"{sent:.0f} of {new} MiB")
+        add_peak(bench, peak_mib(lab))
+
+
 def large_round(bench: Any, mib: int) -> Times:
     """One file as the output of a job, and another one as a dataset."""
     times: Times = {}
@@ -125,33 +167,34 @@ def large_round(bench: Any, mib: int) -> Times:
         times["add"] = time.monotonic() - began
         if len(added["held_by"]) != 2:
             raise Failed(f"the dataset is only on {added['held_by']}")
+        times["peak"] = peak_mib(lab)
     return times
 
 
 def small_round(lab: Any, count: int) -> Times:
-    """The first job with a directory of small files."""
+    """The first job with a directory of small files, and the same job again."""
     project = lab.base / "project"
     for number in range(count):
         path = project / f"{number // FILES_PER_DIRECTORY:03}" / f"{number:05}.bin"
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(os.urandom(4096))
-    plain = copy_seconds(project, lab.base / "by-cp")
-    os.sync()
-    return {
-        "cp": plain,
-        "job": seconds(lambda: run_job(lab, "n1", "--", "test", "-f", path.relative_to(project), cwd=project)),
-    }
+    times = {"cp": copy_seconds(project, lab.base / "by-cp")}
+    for name in "job", "again":
+        os.sync()
+        times[name] = seconds(lambda: run_job(lab, "n1", "--", "test", "-f", path.relative_to(project), cwd=project))
+    return {**times, "peak": peak_mib(lab)}
 
 
 def medians(rounds: list[Times]) -> Times:
-    return {name: statistics.median(times[name] for times in rounds) for name in rounds[0]}
+    middle = {name: statistics.median(times[name] for times in rounds) for name in rounds[0]}
+    return {**middle, "peak": max(times["peak"] for times in rounds)}
 
 
 def large_files(bench: Any, mib: int, rounds: int) -> None:
     took, add = medians([large_round(bench, mib) for _ in range(rounds)]), bench.report.add
     for name, what, goal in (
-        ("copy", "output of {} on a second node", 1),
-        ("add", "dataset add of {} to two nodes", 0.8),
+        ("copy", "output of {} on a second node", 1.5),
+        ("add", "dataset add of {} to two nodes", 0.9),
     ):
         ratio, note = took["rsync"] / took[name], f"{took[name]:.2f} s; rsync -W --fsync {took['rsync']:.2f} s"
         add(f"{what.format(f'{mib:,} MiB')}, speed × rsync", f"{ratio:.2f}", "×", f"≥ {goal}", ratio >= goal, note)
@@ -159,16 +202,20 @@ def large_files(bench: Any, mib: int, rounds: int) -> None:
     add(f"job that writes {mib:,} MiB, time × cp", f"{ratio:.2f}", "×", "≤ 1.3", ratio <= 1.3, note)
     copies = 1 + took["rewritten"]
     add("  copies of its output on that disk", f"{copies:.2f}", "", "1", copies < 1.1)
+    # The second copy begins before the job counts as ended, so the first row alone would flatter it.
+    both, by_hand = took["job"] + took["copy"], took["cp"] + took["rsync"]
+    add("  with its second copy, speed × cp and rsync", f"{by_hand / both:.2f}", "×", note=f"{both:.2f} s")
+    add_peak(bench, took["peak"])
 
 
 def small_files(bench: Any, count: int, rounds: int) -> None:
     # All files stay until the last round, because ext4 creates files slowly after many were deleted.
     with contextlib.ExitStack() as labs:
         took = medians([small_round(labs.enter_context(bench.lab(2, DISK)), count) for _ in range(rounds)])
-    ratio, note = took["job"] / took["cp"], f"{took['job']:.2f} s; cp -r and sync {took['cp']:.2f} s"
-    bench.report.add(
-        f"first job with {count:,} files of 4 KiB, time × cp", f"{ratio:.2f}", "×", "≤ 3", ratio <= 3, note
-    )
+    for name, what, goal in ("job", f"first job with {count:,} files of 4 KiB", 3), ("again", "  the same job again", 0.5):
+        ratio, note = took[name] / took["cp"], f"{took[name]:.2f} s; cp -r and sync {took['cp']:.2f} s"
+        bench.report.add(f"{what}, time × cp", f"{ratio:.2f}", "×", f"≤ {goal}", ratio <= goal, note)
+    add_peak(bench, took["peak"])
 
 
 def memory(bench: Any, mib: int) -> None:
@@ -189,6 +236,7 @@ def measure(bench: Any) -> None:
     if not shutil.which("rsync"):
         raise Failed("it compares with rsync; install it")
     rounds = 1 if bench.quick else 3
+    three_saves(bench)
     small_files(bench, 2_000 if bench.quick else 50_000, rounds)
     large_files(bench, 128 if bench.quick else 2_048, rounds)
     memory(bench, 512 if bench.quick else 20_480)
