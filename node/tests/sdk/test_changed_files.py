@@ -1,0 +1,183 @@
+"""Only what has changed travels between nodes, and only what has changed is made again for the next job."""
+
+import hashlib
+import json
+import os
+import unittest
+
+from support import tiers
+from lab import Lab, until
+
+MIB = 1 << 20
+SIZE = 16 * MIB
+
+
+def scatter(data):
+    """Changes 2 % in 50 places, as the adapters in the layers of a model do."""
+    changed = bytearray(data)
+    for at in range(0, len(data) - SIZE // 100, SIZE // 50):
+        changed[at : at + SIZE // 2500] = os.urandom(SIZE // 2500)
+    return bytes(changed)
+
+
+@tiers.slow
+class Travel(unittest.TestCase):
+    def setUp(self):
+        self.lab = Lab.of(self, network=True)
+        self.lab.start("a", desk=True)
+        self.lab.start("b")
+        self.lab.meet()
+        self.project = self.lab.base / "project"
+        self.project.mkdir()
+        self.before = 0
+
+    def sent(self):
+        """The bytes that have left the first node since the last call."""
+        before, self.before = self.before, self.lab.network.sent_bytes("a")
+        return self.before - before
+
+    def wait_for(self, data):
+        def has_it(path):
+            return path.stat().st_size == len(data) and path.read_bytes() == data
+
+        until(lambda: any(map(has_it, self.lab.home("b").glob("blobs/blobs/*/*"))), "the second copy")
+
+    @tiers.gate
+    def test_saves_and_the_output_send_only_their_changes(self):
+        script = """for step in 1 2; do
+            until test -e $0/$step; do sleep 0.05; done
+            mkdir -p out; cp $0/$step out/step-$step.ckpt; python3 -c 'import foundations as f; f.checkpoint_complete()'
+        done; until test -e $0/3; do sleep 0.05; done; cp $0/3 model.pt"""
+        self.lab.run("a", "submit", "--no-bundle", "--node=a", "--checkpoint=out", "--", "sh", "-c", script, self.lab.shared)
+        data = os.urandom(SIZE)
+        for step, share in enumerate([1.15, 0.125, 0.125], 1):
+            (self.lab.shared / "next").write_bytes(data := scatter(data))
+            (self.lab.shared / "next").rename(self.lab.shared / str(step))
+            self.wait_for(data)
+            self.assertLess(self.sent(), share * SIZE, step)
+
+    def test_a_submitted_file_sends_only_its_changes(self):
+        edits = {
+            "new": (lambda _: os.urandom(SIZE), 1.15),
+            "a longer header": (lambda old: b"header" + old, 0.05),
+            "an insertion": (lambda old: old[: 5 * MIB] + os.urandom(100_001) + old[5 * MIB :], 0.06),
+            "after a restart": (lambda old: old + os.urandom(MIB), 0.12),
+            "a removal": (lambda old: old[:MIB] + old[2 * MIB + 3 :], 0.05),
+            "moved and scattered": (lambda old: b"moved" + scatter(old), 0.2),
+            "a damaged earlier form": (scatter, 0.14),
+            "all": (lambda old: os.urandom(len(old)), 1.15),
+        }
+        data = b""
+        for name, (edit, share) in edits.items():
+            if name == "after a restart":
+                self.lab.stop("b")
+                self.lab.restart("b")
+                self.lab.meet()
+            for blob in self.lab.home("b").glob("blobs/blobs/*/*"):
+                if name == "a damaged earlier form" and blob.stat().st_size >= SIZE:
+                    with blob.open("r+b") as file:
+                        os.pwrite(file.fileno(), b"damage", 3 * MIB)
+            (self.project / "table").write_bytes(data := edit(data))
+            job = self.lab.json("a", "submit", self.project, "--node=b", "--", "sha256sum", "table")["id"]
+            self.lab.run("a", "job", "wait", job)
+            self.assertIn(hashlib.sha256(data).hexdigest(), self.lab.run("a", "logs", job), name)
+            self.assertLess(self.sent(), share * SIZE, name)
+
+    def test_a_file_that_is_sent_while_it_is_hashed_travels_once(self):
+        file = self.project / "large"
+        add = ["dataset", "add", "large", file]
+        job = ["submit", "--no-bundle", "--node=a", "--wait", "--", "cp", file, "model"]
+        for count, (mbit, command) in enumerate([(10_000, add), (100, job)], 1):
+            self.lab.network.limit("a", mbit)
+            file.write_bytes(data := os.urandom(128 * MIB + 1))
+            self.lab.run("a", *command)
+            self.wait_for(data)
+            self.assertLess(self.sent(), 1.15 * len(data))
+            self.assertEqual((self.lab.home("b") / "daemon.log").read_text().count("while it is hashed"), count)
+        file.write_bytes(data := data[:-MIB] + os.urandom(MIB))
+        self.lab.run("a", *job)
+        self.wait_for(data)
+        self.assertLess(self.sent(), 3 * MIB)
+
+
+# Prints a digest of all that a job can see of its files, and when one of them was made.
+DESCRIBE = """
+import hashlib, json, os, pathlib
+def describe(path):
+    meta = path.lstat()
+    content = os.readlink(path) if path.is_symlink() else path.is_file() and (path.read_bytes(), meta.st_mtime_ns)
+    return path, meta.st_mode, meta.st_uid, meta.st_nlink, os.listxattr(path, follow_symlinks=False), content
+seen = [describe(path) for path in sorted([pathlib.Path(), *pathlib.Path().rglob("*")])]
+print(json.dumps([hashlib.sha256(repr(seen).encode()).hexdigest(), os.stat("9/9").st_ctime_ns]))
+"""
+VANDAL = """
+echo more >>0/0; cp -p 0/10 same; printf 99 >0/10; touch -r same 0/10; chmod +x 0/20; touch 0/30; rm 0/40
+ln 0/50 hard; mv 0/60 0/70; rm 0/80; mkdir 0/80; ln -sf 0/0 link; mkfifo pipe; echo new >empty/file
+python3 -c 'import mmap, os; os.rename("1", "moved"); m = mmap.mmap(os.open("0/90", os.O_RDWR), 0); m[0] = m[1]'
+rm -r 2; ln -s 3 2; rm -r 4; echo file >4; mkdir 5/__pycache__; touch 5/__pycache__/a.pyc; chmod 500 6 .
+"""
+
+
+@tiers.slow
+class Directories(unittest.TestCase):
+    def begin(self, **options):
+        self.lab = Lab.of(self)
+        if self.lab.execute(["stat", "-fc%T", str(self.lab.base)]).stdout.strip() == "tmpfs":
+            self.skipTest("files on tmpfs are not passed on")
+        self.lab.base.chmod(0o755)
+        self.lab.start("a", **options)
+        self.ada = self.lab.colleague("ada", "a")
+        for number in range(300):
+            self.ada.write(f"p/{number % 10}/{number}", str(number))
+        (self.ada.home / "p/empty").mkdir()
+        (self.ada.home / "p/link").symlink_to("9/9")
+        self.ada.write("p/describe.py", DESCRIBE)
+
+    def directories(self):
+        return {path.name.split("-")[0] for path in self.lab.home("a").glob("jobs/*")} - {"checkpoints", "homes"}
+
+    def run_job(self, script="", **more):
+        self.job = self.ada.json("submit", "p", "--", "sh", "-ec", f"python3 describe.py\n{script}", **more)["id"]
+        self.ada.run("job", "wait", self.job)
+        until(lambda: self.directories() <= {"spare"}, self.directories)
+        return json.loads(self.ada.run("logs", self.job).splitlines()[0])
+
+    def check_that_nothing_shows(self):
+        first = self.run_job(VANDAL)
+        outputs = self.ada.json("job", "show", self.job)["outputs"]
+        self.assertEqual(self.run_job(VANDAL), first)
+        self.assertEqual(self.ada.json("job", "show", self.job)["outputs"], outputs)
+        return first
+
+    @tiers.gate
+    def test_a_job_gets_the_files_of_the_last_one_and_none_of_its_changes(self):
+        self.begin()
+        self.check_that_nothing_shows()
+        self.ada.run("job", "delete", self.job, "--yes")
+        self.ada.run("gc")
+        self.assertEqual(self.directories(), set())
+
+    @unittest.skipUnless(os.geteuid() == 0, "it needs root")
+    def test_files_stay_with_their_account(self):
+        self.begin(variables={"FNODE_JOBS_AS": "submitter"})
+        _, made = self.check_that_nothing_shows()
+        self.assertNotEqual(self.run_job(variables={"FNODE_USER": "bob"})[1], made)
+
+    def test_edits_attributes_and_a_restart(self):
+        self.begin()
+        _, made = self.run_job()
+        self.ada.write("p/0/0", "edited")
+        (self.ada.home / "p/1/1").unlink()
+        (self.ada.home / "p/2/2").chmod(0o755)
+        next(self.lab.home("a").glob("jobs/spare-*/files/3/3")).write_text("4")
+        seen, also_made = self.run_job("""python3 -c 'import os; os.setxattr("7", "user.mark", b"1")' || true""")
+        self.assertEqual((also_made, self.run_job()[0]), (made, seen))
+        self.lab.stop("a")
+        self.lab.restart("a")
+        until(lambda: not self.directories(), self.directories)
+        self.assertEqual(self.run_job()[0], seen)
+
+    def test_a_node_without_room_keeps_nothing(self):
+        self.begin(config='blobs_max = "5MiB"')
+        self.run_job()
+        until(lambda: not self.directories(), self.directories)
