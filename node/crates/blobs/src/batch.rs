@@ -57,16 +57,29 @@ impl BatchWriter {
         self.group_bytes += bytes.len();
         self.group.push((id, bytes));
         if self.group.len() >= GROUP_BLOBS || self.group_bytes >= GROUP_BYTES {
-            self.start_group();
-            self.wait_for_writers(WRITERS_MAX - 1).await;
+            return self.flush().await;
         }
         self.failure.is_none()
     }
 
-    pub(super) async fn finish(mut self) -> Failure {
-        self.start_group();
+    /// Begins to write the blobs so far. Returns the same as [`Self::push`].
+    pub(super) async fn flush(&mut self) -> bool {
+        if !self.group.is_empty() {
+            self.start_group();
+        }
+        self.wait_for_writers(WRITERS_MAX - 1).await;
+        self.failure.is_none()
+    }
+
+    /// Adds a thread that writes a piece of a large blob.
+    pub(super) fn spawn(&mut self, write: impl FnOnce() -> Failure + Send + 'static) {
+        self.writers.push_back(spawn_blocking(write));
+    }
+
+    pub(super) async fn finish(&mut self) -> Failure {
+        self.flush().await;
         self.wait_for_writers(0).await;
-        self.failure
+        self.failure.take()
     }
 
     fn start_group(&mut self) {
@@ -76,7 +89,7 @@ impl BatchWriter {
     }
 
     async fn wait_for_writers(&mut self, left: usize) {
-        while self.writers.len() > left
+        while (self.writers.len() > left || self.writers.front().is_some_and(JoinHandle::is_finished))
             && let Some(writer) = self.writers.pop_front()
         {
             let failure = joined(writer).await;

@@ -16,7 +16,7 @@ pub const REPORT_EVERY_MS: u64 = 200;
 /// A receiver without a report for this time loses its place.
 const SILENCE_MAX_MS: u64 = 1_500;
 /// A rate is measured over at least this time, and until the best link could have carried [`MEASURE_BYTES`].
-const MEASURE_MS: u64 = 500;
+const MEASURE_MS: u64 = 400;
 /// Small files count only when they are complete, so smaller differences say nothing.
 const MEASURE_BYTES: u64 = 2 << 20;
 /// A rate is slow if another one is this many times higher.
@@ -26,7 +26,10 @@ const CATCH_UP_MS: u64 = 2_000;
 /// Time in which the best rate is forgotten.
 const MEMORY_MS: u64 = 10_000;
 /// The time between two changes of the first receiver grows by this factor.
-const TRIAL_BACKOFF: u64 = 5;
+const TRIAL_BACKOFF: u64 = 6;
+/// Each move interrupts three links, which then look slow themselves. So after this many, there is a pause between two.
+const MOVES_AT_ONCE: u64 = 6;
+const MOVE_EVERY_MS: u64 = 1_000;
 
 /// What a receiver says about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +54,8 @@ struct Receiver {
     report: Report,
     heard_ms: u64,
     source: Option<NodeId>,
+    /// When it got this source. `None` once data has arrived.
+    connects_since_ms: Option<u64>,
     /// The time and the bytes left at the start of the current measurement.
     measured_from: (u64, u64),
     /// Bytes per second in the last measurement, and in the best one.
@@ -71,6 +76,8 @@ pub struct Chain {
     top_rate: u64,
     trials: u32,
     next_trial_ms: u64,
+    /// The time at which the moves so far would have ended with pauses.
+    moved_until_ms: u64,
 }
 
 fn bytes_in(ms: u64, rate: u64) -> u64 {
@@ -103,7 +110,7 @@ impl Chain {
         self.pass_time(now_ms, node);
         let at = self.place_of(node).unwrap_or_else(|| self.join(now_ms, node, report.bytes_left));
         (self.receivers[at].report, self.receivers[at].heard_ms) = (report, now_ms);
-        if self.measure(now_ms, at) {
+        if self.measure(now_ms, at) && self.moved_until_ms < now_ms + MOVES_AT_ONCE * MOVE_EVERY_MS {
             self.judge(now_ms, at);
         }
         let at = self.place_of(node).expect("the node has joined");
@@ -111,6 +118,7 @@ impl Chain {
         let me = &mut self.receivers[at];
         if me.source != source {
             (me.source, me.measured_from) = (source, (now_ms, me.report.bytes_left));
+            me.connects_since_ms = Some(now_ms);
         }
         let others = self.receivers.iter().map(|it| it.node).filter(|&other| source.is_none() && other != node);
         Advice { source, receivers: others.collect() }
@@ -146,6 +154,7 @@ impl Chain {
             report: Report::default(),
             heard_ms: now_ms,
             source: None,
+            connects_since_ms: Some(now_ms),
             measured_from: (now_ms, bytes_left),
             rate: 0,
             best_rate: 0,
@@ -168,6 +177,11 @@ impl Chain {
     fn measure(&mut self, now_ms: u64, at: usize) -> bool {
         let me = &mut self.receivers[at];
         let (ms, bytes) = (now_ms - me.measured_from.0, me.measured_from.1.saturating_sub(me.report.bytes_left));
+        if let Some(since) = me.connects_since_ms {
+            me.connects_since_ms = (bytes == 0 && now_ms - since < SILENCE_MAX_MS).then_some(since);
+            me.measured_from = (now_ms, me.report.bytes_left);
+            return false;
+        }
         let is_first = me.best_rate == 0 && me.source.is_none() && bytes > 0;
         let is_enough = is_first || ms >= MEMORY_MS || bytes.max(bytes_in(ms, self.top_rate)) >= MEASURE_BYTES;
         if ms < MEASURE_MS || !is_enough {
@@ -201,7 +215,7 @@ impl Chain {
             } else if let Some(from) = from {
                 self.receivers[from].strikes += 1;
                 if self.receivers[from].sends_slowly() {
-                    return self.receivers[from..].rotate_left(1);
+                    return self.move_back(from, self.receivers.len() - 1);
                 }
             }
         }
@@ -211,7 +225,14 @@ impl Chain {
         if !me.slow_with.is_empty()
             && let Some(last) = self.receivers[at..].iter().rposition(goes_first)
         {
-            self.receivers[at..=at + last].rotate_left(1);
+            self.move_back(at, at + last);
+        }
+    }
+
+    fn move_back(&mut self, from: usize, to: usize) {
+        if from < to {
+            self.receivers[from..=to].rotate_left(1);
+            self.moved_until_ms = self.moved_until_ms.max(self.heard_ms) + MOVE_EVERY_MS;
         }
     }
 
@@ -222,7 +243,7 @@ impl Chain {
         let keeps_up = |pair: &&[Receiver]| !pair[1].is_slow() && !pair[1].is_behind(&pair[0], MEASURE_MS, rate);
         let followers = self.receivers.windows(2).take_while(keeps_up).count();
         if followers > 0 && now_ms >= self.next_trial_ms && report.bytes_left > bytes_in(2 * CATCH_UP_MS, rate) {
-            self.receivers[..=followers].rotate_left(1);
+            self.move_back(0, followers);
             self.trials += 1;
             self.next_trial_ms = now_ms + MEASURE_MS * TRIAL_BACKOFF.pow(self.trials.min(3));
         }

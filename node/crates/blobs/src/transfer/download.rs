@@ -17,6 +17,9 @@ use crate::error::BlobError;
 use crate::store::BlobStore;
 use crate::tree::WHOLE_MAX;
 
+/// Maximum number of blobs that are resumed at the start. Each keeps two files open. The others wait for their turn.
+const RESUMED_MAX: usize = 128;
+
 /// Ranges of a blob that do not overlap, in order.
 pub(crate) type Ranges = Vec<Range<u64>>;
 
@@ -85,8 +88,9 @@ impl Download {
     /// Verifies what earlier fetches have left. Blocks on the disk.
     pub(crate) fn resume(&self) -> Result<(), BlobError> {
         let sized = self.missing().into_iter().filter_map(|it| Some((it.id, it.size?)));
-        let mut begun = sized.filter(|&(id, size)| size > WHOLE_MAX && self.store.partial_path(id).exists());
-        begun.try_for_each(|(id, size)| self.open(id, size).map(drop))
+        let begun = sized.filter(|&(id, size)| size > WHOLE_MAX && self.store.partial_path(id).exists());
+        begun.take(RESUMED_MAX).try_for_each(|(id, size)| self.open(id, size).map(drop))?;
+        self.finish_whole()
     }
 
     pub(crate) fn progress(&self) -> FetchProgress {

@@ -120,6 +120,12 @@ impl Forwarder<'_> {
     }
 
     fn steps(&self, ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
-        ranges.into_iter().flat_map(|range| super::plan::split(range, self.step)).collect()
+        let split = |range: Range<u64>| super::plan::split(range.clone(), self.step_for(range.end - range.start));
+        ranges.into_iter().flat_map(split).collect()
+    }
+
+    /// A follower that is behind catches up in larger steps.
+    fn step_for(&self, waiting_bytes: u64) -> u64 {
+        (waiting_bytes / 4).clamp(self.step, STEP_MAX).next_power_of_two()
     }
 }

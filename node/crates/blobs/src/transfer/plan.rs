@@ -25,6 +25,8 @@ const PIECE_MIN: u64 = 8 << 20;
 const PIECE_MAX: u64 = 64 << 20;
 /// Number of waiting requests among which work for a provider is searched.
 const LOOK_AHEAD: usize = 16;
+/// A provider in the site is no longer asked first when it has lacked this many requests.
+const MISSES_MAX: usize = 16;
 /// A provider leaves its work to an idle one that is this many times faster.
 const SLOW_FACTOR: u64 = 3;
 /// The rate of a request is judged after this time.
@@ -164,6 +166,7 @@ impl FetchPlan {
             if outcome == Outcome::Served {
                 provider.is_unlikely = bytes == 0;
                 provider.lacking.extend(rest.iter().map(Work::first));
+                provider.is_far |= bytes == 0 && provider.lacking.len() >= MISSES_MAX;
             }
         }
         rest.into_iter().for_each(|work| self.queue.push_front(work));

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, timeout};
 
 use super::download::Download;
-use super::fetch::{OpenStream, Patience, ProviderFailure, Wanted, joined};
+use super::fetch::{OpenStream, Patience, ProviderFailure, Wanted};
 use super::partial::Stopped;
 use super::pipe::{copy_from_stream, inbound};
 use super::plan::Work;
@@ -40,6 +40,7 @@ pub(crate) enum StopCause {
 
 pub(crate) struct ProviderStream<S> {
     stream: BufReader<S>,
+    writer: BatchWriter,
     download: Arc<Download>,
     patience: Patience,
 }
@@ -54,6 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
         let opened = timeout(patience.open, opener.open(node)).await.map_err(|_| ProviderFailure::Stalled)?;
         Ok(Self {
             stream: BufReader::with_capacity(BUFFER, opened.map_err(ProviderFailure::Open)?),
+            writer: BatchWriter::new(download.clone()),
             download,
             patience,
         })
@@ -61,6 +63,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
 
     /// Fetches what the provider has of `work`. Counts the bytes in `arrived`.
     pub(crate) async fn request(&mut self, work: &Work, arrived: &AtomicU64) -> Result<(), StopCause> {
+        let received = self.receive_work(work, arrived).await;
+        self.finish(received).await
+    }
+
+    /// Waits until all received data is written. An error of a writer is the cause of any later one.
+    async fn finish(&mut self, received: Result<(), ProviderFailure>) -> Result<(), StopCause> {
+        match (self.writer.finish().await, received) {
+            (Some((_, Stopped::Disk(error))), _) => Err(StopCause::Local(error)),
+            (None | Some((_, Stopped::Short)), Err(failure)) => Err(failure.into()),
+            (Some((id, _)), _) => Err(ProviderFailure::WrongBytes(id).into()),
+            (None, Ok(())) => Ok(()),
+        }
+    }
+
+    async fn receive_work(&mut self, work: &Work, arrived: &AtomicU64) -> Result<(), ProviderFailure> {
         match *work {
             Work::Batch(ref batch) => {
                 self.send(&[Request::Whole(batch.iter().map(|wanted| wanted.id).collect())]).await?;
@@ -86,10 +103,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
 
     /// Takes what the provider has or receives of the first missing blobs, until it expects no more of them.
     pub(crate) async fn follow(&mut self) -> Result<(), StopCause> {
+        let received = self.receive_forwarded().await;
+        self.finish(received).await
+    }
+
+    async fn receive_forwarded(&mut self) -> Result<(), ProviderFailure> {
         let lacked = self.download.lacked(LACKED_MAX);
         let wanted: Vec<Wanted> = lacked.iter().map(|it| Wanted { id: it.id, size: Some(it.size) }).collect();
         self.send(&[Request::Follow { key: self.download.key, lacked }]).await?;
-        let invalid = || ProviderFailure::Stream(io::ErrorKind::InvalidData.into());
         let at = |place: u32| wanted.get(place as usize).copied();
         let (arrived, mut last) = (AtomicU64::new(0), (self.download.fetched(), Instant::now()));
         while last.1.elapsed() < self.patience.answer {
@@ -104,7 +125,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
                     Some(Wanted { id, size: Some(size) }) if size > WHOLE_MAX && tree::is_valid_range(&range, size) => {
                         self.receive_piece(id, size, range, &arrived).await?;
                     }
-                    _ => return Err(invalid().into()),
+                    _ => return Err(invalid()),
                 },
                 Forwarded::End => return Ok(()),
             }
@@ -112,7 +133,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
                 last = (self.download.fetched(), Instant::now());
             }
         }
-        Err(ProviderFailure::Stalled.into())
+        Err(ProviderFailure::Stalled)
     }
 
     async fn send(&mut self, requests: &[Request]) -> Result<(), ProviderFailure> {
@@ -151,34 +172,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
         size: u64,
         range: Range<u64>,
         arrived: &AtomicU64,
-    ) -> Result<(), StopCause> {
+    ) -> Result<(), ProviderFailure> {
         if self.response(Wanted { id, size: Some(size) }).await?.is_none() {
             return Ok(());
         }
         let ((chunks, reader), download, encoded) = (inbound(), self.download.clone(), tree::encoded_len(&range, size));
-        let disk = tokio::task::spawn_blocking(move || download.receive(id, size, &range, reader));
-        let count = |bytes| _ = arrived.fetch_add(bytes, Ordering::Relaxed);
-        let poured = copy_from_stream(&mut self.stream, encoded, chunks, self.patience.chunk, count).await;
-        match (joined(disk).await, poured) {
-            (Ok(()) | Err(Stopped::Short), Err(error)) => Err(broken(error).into()),
-            (written, _) => written.map_err(|stopped| cause(id, stopped)),
-        }
+        self.writer.spawn(move || download.receive(id, size, &range, reader).err().map(|stopped| (id, stopped)));
+        let mut copied = 0;
+        let count = |bytes: u64| {
+            copied += bytes;
+            arrived.fetch_add(bytes, Ordering::Relaxed);
+        };
+        copy_from_stream(&mut self.stream, encoded, chunks, self.patience.chunk, count).await.map_err(broken)?;
+        if copied == encoded && self.writer.flush().await { Ok(()) } else { Err(invalid()) }
     }
 
-    async fn receive_batch(&mut self, batch: &[Wanted], arrived: &AtomicU64) -> Result<(), StopCause> {
-        let mut writer = BatchWriter::new(self.download.clone());
-        let receiving = async {
-            for &wanted in batch {
-                if let Some(size) = self.response(wanted).await?
-                    && !writer.push(wanted.id, self.read_whole(size, arrived).await?).await
-                {
-                    break; // The writer reports the reason.
-                }
+    async fn receive_batch(&mut self, batch: &[Wanted], arrived: &AtomicU64) -> Result<(), ProviderFailure> {
+        for &wanted in batch {
+            let Some(size) = self.response(wanted).await? else { continue };
+            let bytes = self.read_whole(size, arrived).await?;
+            if !self.writer.push(wanted.id, bytes).await {
+                return Err(invalid());
             }
-            Ok(())
-        };
-        let received = receiving.await;
-        writer.finish().await.map_or(received, |(id, stopped)| Err(cause(id, stopped)))
+        }
+        if self.writer.flush().await { Ok(()) } else { Err(invalid()) }
     }
 
     async fn read_whole(&mut self, size: u64, arrived: &AtomicU64) -> Result<Vec<u8>, ProviderFailure> {
@@ -193,11 +210,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
     }
 }
 
-fn cause(id: ContentId, stopped: Stopped) -> StopCause {
-    match stopped {
-        Stopped::Disk(error) => StopCause::Local(error),
-        Stopped::HashMismatch | Stopped::Short => ProviderFailure::WrongBytes(id).into(),
-    }
+fn invalid() -> ProviderFailure {
+    ProviderFailure::Stream(io::ErrorKind::InvalidData.into())
 }
 
 fn broken(error: io::Error) -> ProviderFailure {

@@ -25,6 +25,8 @@ const REOPEN_MAX: u32 = 3;
 const BUSY_MAX: u32 = 20;
 /// Maximum time to wait for advice. The providers are asked until it comes.
 const ADVICE_MAX: Duration = Duration::from_secs(1);
+/// A source is avoided for this time after its first failure, and four times as long after each further one.
+const AVOID_MIN: Duration = Duration::from_secs(3);
 /// A fetch that will end within this number of reports keeps its source.
 const LAST_REPORTS: u64 = 5;
 /// Interval between two looks at the rate of a request.
@@ -35,8 +37,8 @@ pub(crate) struct Session<'a, O> {
     opener: &'a O,
     patience: Patience,
     providers: &'a [NodeId],
-    /// The receivers that have nothing more for this one, or have failed.
-    avoided: Mutex<BTreeSet<NodeId>>,
+    /// The receivers that have nothing more for this one, or have failed: since when and how long they are avoided.
+    avoided: Mutex<BTreeMap<NodeId, (Instant, Duration)>>,
     needs_advice: Notify,
 }
 
@@ -64,11 +66,11 @@ impl<'a, O: OpenStream> Session<'a, O> {
     async fn report(&self, current: watch::Sender<Option<Advice>>) -> Infallible {
         let mut left_before = 0_u64;
         loop {
-            let (bytes_left, avoided) = (self.download.progress().bytes_left(), lock(&self.avoided).clone());
+            let (bytes_left, avoided) = (self.download.progress().bytes_left(), self.avoided());
             let ends_soon = bytes_left / LAST_REPORTS < left_before.saturating_sub(bytes_left);
             left_before = bytes_left;
             let new = self.opener.advise(self.download.key, Report { bytes_left, avoided }).await;
-            let has_failed = |old: &Advice| old.source.is_some_and(|node| lock(&self.avoided).contains(&node));
+            let has_failed = |old: &Advice| old.source.is_some_and(|node| self.avoided().contains(&node));
             let is_outdated = |old: &Advice| old.source != new.source && (!ends_soon || has_failed(old));
             if current.borrow().as_ref().is_none_or(is_outdated) {
                 current.send_replace(Some(new));
@@ -84,7 +86,7 @@ impl<'a, O: OpenStream> Session<'a, O> {
             let Advice { source, receivers } = advice.borrow_and_update().clone().unwrap_or_default();
             let (key, left) = (self.download.key.short(), self.download.progress().bytes_left());
             tracing::debug!(key, left, source = source.map(|node| node.short()), "fetching");
-            let Some(source) = source.filter(|node| !lock(&self.avoided).contains(node)) else {
+            let Some(source) = source.filter(|node| !self.avoided().contains(node)) else {
                 tokio::select! {
                     result = self.ask_providers(last_source, &receivers) => return result,
                     _ = advice.changed() => continue,
@@ -98,14 +100,24 @@ impl<'a, O: OpenStream> Session<'a, O> {
             match followed {
                 Err(StopCause::Local(error)) => return Err(error.into()),
                 _ if self.download.is_complete() => return Ok(()),
-                // The chain has not mended itself, so this node stops relying on it.
-                Err(StopCause::Provider(ProviderFailure::Stalled)) => return self.ask_providers(None, &[source]).await,
-                ended => tracing::debug!(%source, ?ended, "leaving a source"),
+                ended => {
+                    tracing::debug!(%source, ?ended, "leaving a source");
+                    self.avoid(source, ended.is_ok());
+                }
             }
-            lock(&self.avoided).insert(source);
             self.needs_advice.notify_one();
             let _ = timeout(ADVICE_MAX, advice.changed()).await;
         }
+    }
+
+    fn avoided(&self) -> BTreeSet<NodeId> {
+        lock(&self.avoided).iter().filter(|(_, (since, time))| since.elapsed() < *time).map(|(&node, _)| node).collect()
+    }
+
+    fn avoid(&self, source: NodeId, is_final: bool) {
+        let mut avoided = lock(&self.avoided);
+        let time = avoided.get(&source).map_or(AVOID_MIN, |(_, before)| before.saturating_mul(4));
+        avoided.insert(source, (Instant::now(), if is_final { Duration::MAX } else { time }));
     }
 
     async fn open(&self, node: NodeId) -> Result<ProviderStream<O::Stream>, ProviderFailure> {

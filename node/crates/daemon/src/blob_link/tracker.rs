@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use proto::chain::{Advice, Chain, Report};
@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use super::BlobLink;
 use crate::peer_messages::{read_message, write_message};
-use crate::spawn::lock;
-use net::{BulkProtocol, BulkStream};
+use crate::spawn::{self, lock};
+use net::{BulkError, BulkProtocol, BulkStream};
 
 /// Maximum time for the answer of a tracker. The next node then takes its place.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -42,6 +42,8 @@ pub(super) struct TrackerClient<'a> {
     key: Option<ChainKey>,
     /// The possible trackers. The last one is in use.
     candidates: Vec<NodeId>,
+    /// Trackers that have failed, and answer again.
+    returned: Arc<Mutex<Vec<NodeId>>>,
     stream: Option<BulkStream>,
     local: Option<Place<'a>>,
 }
@@ -74,7 +76,13 @@ impl<'a> TrackerClient<'a> {
         let me = link.net.local();
         if self.key != Some(key) {
             *self = Self { key: Some(key), candidates: site.iter().copied().chain([me]).collect(), ..Self::default() };
-            self.candidates.sort_by_cached_key(|node| *blake3::keyed_hash(&key.0.0, &node.0).as_bytes());
+        }
+        let in_use = self.candidates.last().copied();
+        self.candidates.append(&mut lock(&self.returned));
+        self.candidates.sort_by_cached_key(|node| *blake3::keyed_hash(&key.0.0, &node.0).as_bytes());
+        if self.candidates.last().copied() != in_use {
+            self.stream = None;
+            self.local = None;
         }
         let request: ChainRequest = (key, report.bytes_left, report.avoided.clone());
         while let Some(&tracker) = self.candidates.last().filter(|&&node| node != me) {
@@ -82,8 +90,29 @@ impl<'a> TrackerClient<'a> {
                 return advice;
             }
             self.candidates.pop();
+            self.await_return(link, tracker);
         }
         self.local.get_or_insert_with(|| Place { chains: &link.chains, key, node: me }).advise(report)
+    }
+
+    /// The other receivers may still use `tracker`, and two chains would share the links of the holders.
+    fn await_return(&self, link: &BlobLink, tracker: NodeId) {
+        let (net, returned) = (link.net.clone(), Arc::downgrade(&self.returned));
+        spawn::task(async move {
+            loop {
+                tokio::time::sleep(ANSWER_MAX).await;
+                let opened = net.open_bulk(tracker, BulkProtocol::Chain).await;
+                let Some(returned) = returned.upgrade() else { return };
+                match opened {
+                    Ok(_) => {
+                        lock(&returned).push(tracker);
+                        return;
+                    }
+                    Err(BulkError::UnsupportedProtocol) => return,
+                    Err(_) => {}
+                }
+            }
+        });
     }
 
     async fn ask(&mut self, link: &BlobLink, tracker: NodeId, request: &ChainRequest) -> Option<Advice> {
