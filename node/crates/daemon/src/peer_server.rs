@@ -34,11 +34,19 @@ const SERVED_MAX: usize = 256;
 /// Serves the streams that peers open, each in a task of its own.
 pub(crate) async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
     let others = Arc::new(Semaphore::new(SERVED_MAX));
+    // A tracker has a stream for each receiver, as long as it fetches.
+    let chains = Arc::new(Semaphore::new(4 * SERVED_MAX));
     // A busy service keeps many tunnels open. They must not block the transfers of files.
     let tunnels = Arc::new(Semaphore::new(crate::tunnels::served_max()));
     while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
         let is_tunnel = matches!(protocol, net::BulkProtocol::Tunnel | net::BulkProtocol::Session);
-        let served = if is_tunnel { &tunnels } else { &others };
+        let served = if is_tunnel {
+            &tunnels
+        } else if protocol == net::BulkProtocol::Chain {
+            &chains
+        } else {
+            &others
+        };
         let Ok(permit) = served.clone().try_acquire_owned() else {
             tracing::debug!(peer = %from.short(), ?protocol, "rejected a stream because too many are open");
             continue;

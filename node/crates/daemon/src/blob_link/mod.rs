@@ -84,7 +84,7 @@ impl OpenStream for Opener<'_> {
             return Advice::default();
         }
         report.avoided.extend(relayed);
-        self.tracker.lock().await.advise(self.link, nodes, (key, self.is_paced()), report).await
+        self.tracker.lock().await.advise(self.link, nodes, key, report).await
     }
 
     fn is_far(&self, node: NodeId) -> bool {

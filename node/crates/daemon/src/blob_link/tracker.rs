@@ -20,26 +20,24 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// The stream of a receiver is closed after this time without a report.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The largest missing blob, and whether nobody waits for it. Such copies pause, so they have their own chain.
-type ChainKey = (ContentId, bool);
-/// The key and the fields of a [`Report`]. The response has the fields of an [`Advice`].
-type ChainRequest = (ChainKey, u64, BTreeSet<NodeId>);
+/// The largest missing blob and the fields of a [`Report`]. The response has the fields of an [`Advice`].
+type ChainRequest = (ContentId, u64, BTreeSet<NodeId>);
 
 /// The chains of which this node is the tracker, with the times at which they began.
 #[derive(Default)]
-pub(super) struct Chains(Mutex<BTreeMap<ChainKey, (Instant, Chain)>>);
+pub(super) struct Chains(Mutex<BTreeMap<ContentId, (Instant, Chain)>>);
 
 /// The place of a node in one of these chains. The node leaves when this value is dropped.
 struct Place<'a> {
     chains: &'a Chains,
-    key: ChainKey,
+    key: ContentId,
     node: NodeId,
 }
 
 /// The connection of one fetch to its tracker.
 #[derive(Default)]
 pub(super) struct TrackerClient<'a> {
-    key: Option<ChainKey>,
+    key: Option<ContentId>,
     /// The possible trackers. The last one is in use.
     candidates: Vec<NodeId>,
     /// Trackers that have failed, and answer again.
@@ -70,7 +68,7 @@ impl<'a> TrackerClient<'a> {
         &mut self,
         link: &'a BlobLink,
         site: &BTreeSet<NodeId>,
-        key: ChainKey,
+        key: ContentId,
         report: Report,
     ) -> Advice {
         let me = link.net.local();
@@ -79,7 +77,7 @@ impl<'a> TrackerClient<'a> {
         }
         let in_use = self.candidates.last().copied();
         self.candidates.append(&mut lock(&self.returned));
-        self.candidates.sort_by_cached_key(|node| *blake3::keyed_hash(&key.0.0, &node.0).as_bytes());
+        self.candidates.sort_by_cached_key(|node| *blake3::keyed_hash(&key.0, &node.0).as_bytes());
         if self.candidates.last().copied() != in_use {
             self.stream = None;
             self.local = None;
