@@ -177,6 +177,15 @@ class Directories(unittest.TestCase):
         until(lambda: not self.directories(), self.directories)
         self.assertEqual(self.run_job()[0], seen)
 
+    def test_a_directory_that_is_still_open_is_not_passed_on(self):
+        self.begin()
+        job = self.ada.json("submit", "p", "--", "sh", "-c", "until test -e end; do sleep 0.05; done")["id"]
+        (work,) = until(lambda: list(self.lab.home("a").glob("jobs/*/work")))
+        with (work / "9/9").open("a"):
+            (work / "end").touch()
+            self.ada.run("job", "wait", job)
+            until(lambda: not self.directories(), self.directories)
+
     def test_a_node_without_room_keeps_nothing(self):
         self.begin(config='blobs_max = "5MiB"')
         self.run_job()

@@ -17,7 +17,7 @@ use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, fchown, openat, openat2, 
 use rustix::io::Errno;
 
 pub use remove::remove_tree;
-pub use writers::{is_appended, is_open_for_writing};
+pub use writers::{is_appended, is_in_use, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 /// The command of `fcntl` that chooses the signal about a lease. `libc` does not have it for all targets.
 const F_SETSIG: libc::c_int = 10;
@@ -26,6 +27,24 @@ pub fn is_open_for_writing(file: &File) -> Option<bool> {
         Ok(()) => control(libc::F_SETLEASE, libc::F_UNLCK).ok().map(|()| false),
         Err(error) => (error.kind() == io::ErrorKind::WouldBlock && !is_remote(file)).then_some(true),
     }
+}
+
+/// Whether another visible process works in `dir`, or has something in it open. It may see `dir` below another path.
+#[must_use]
+pub fn is_in_use(dir: &Path) -> bool {
+    let identity = |meta: io::Result<fs::Metadata>| meta.ok().map(|meta| (meta.dev(), meta.ino()));
+    let leads_inside = |link: PathBuf| {
+        // Following every link could wait for a server that is down.
+        let target = fs::read_link(&link).unwrap_or_default();
+        let tops = target.ancestors().filter(|top| top.file_name() == dir.file_name());
+        let mut own = tops.filter_map(|top| identity(dir.join(target.strip_prefix(top).ok()?).symlink_metadata()));
+        own.any(|own| identity(link.metadata()) == Some(own))
+    };
+    let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+    let is_other =
+        |it: &fs::DirEntry| it.file_name().to_string_lossy().parse().is_ok_and(|id: u32| id != std::process::id());
+    let links = |it: fs::DirEntry| list(it.path().join("fd")).map(|open| open.path()).chain([it.path().join("cwd")]);
+    list("/proc".into()).filter(is_other).flat_map(links).any(leads_inside)
 }
 
 /// Whether a process has the file open for appending. This reads the descriptors of all visible processes.

@@ -72,6 +72,9 @@ impl BlobStore {
     pub fn keep_spare(&self, work: &Path, parent: &Path) {
         let Some(of) = lock(&self.inner.spare).lent.get(work).cloned() else { return };
         let keep = || {
+            if job_files::is_in_use(work) {
+                return Err(io::Error::other("a process has outlived it"));
+            }
             let dir = parent.join(format!("spare-{:016x}", rand::random::<u64>()));
             fs::DirBuilder::new().mode(job_files::OWN).create(&dir)?;
             let mut spare = SpareDirectory { dir, of, bytes: 0, since: Instant::now() };
@@ -128,7 +131,8 @@ impl BlobStore {
     /// Whether [`Self::limit_spare`] has anything to look at.
     #[must_use]
     pub fn has_spare(&self) -> bool {
-        !lock(&self.inner.spare).idle.is_empty()
+        let all = lock(&self.inner.spare);
+        !all.idle.is_empty() || all.lent.len() > SPARE_MAX
     }
 
     /// Removes the spare directories that are old, and the oldest ones beyond `bytes_max`.
