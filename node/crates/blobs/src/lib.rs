@@ -56,7 +56,7 @@ pub use outputs::{Collecting, Outputs, SkipReason, Skipped};
 pub use pack::PackProgress;
 pub use seeding::Seed;
 pub use seeding::earlier::{EarlierForm, SAMPLE_BYTES, SEEDED_MIN, sample_offsets};
-pub use seeding::early::send_early;
+pub use seeding::early::{Arrival, send_early};
 pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;

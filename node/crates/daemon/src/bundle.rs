@@ -64,19 +64,19 @@ pub(crate) fn make_durable(blobs: &BlobStore, bundle: BundleRef) -> Result<Vec<V
     }
     let manifest = read_manifest(blobs, bundle.manifest)?;
     let needed = contents(bundle.manifest, &manifest);
+    let missing = |id: ContentId| NodeError::Unknown(format!("file {id} of the bundle is missing on this node"));
     let mut total = 0;
     for &content in &needed {
-        let size = blobs
-            .has(content)
-            .ok_or_else(|| NodeError::Unknown(format!("file {content} of the bundle is missing on this node")))?;
-        total += size;
+        total += blobs.has(content).ok_or_else(|| missing(content))?;
         // The sync looks at all files.
         if total > INLINE_MAX as u64 {
             break;
         }
     }
     if total > INLINE_MAX as u64 {
-        blobs.sync(&needed)?;
+        blobs
+            .sync(&needed)
+            .map_err(|error| if let blobs::BlobError::Missing(id) = error { missing(id) } else { error.into() })?;
         blobs.note_names(&manifest);
         blobs.mark_bundle_complete(bundle.manifest);
         return Ok(Vec::new());

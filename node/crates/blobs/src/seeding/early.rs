@@ -38,7 +38,10 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 pub(crate) type OnHashing = Arc<dyn Fn(File, u64) + Send + Sync>;
 
 /// A file whose hash is not known yet.
-pub(super) struct Arrival {
+pub struct Arrival {
+    file: File,
+    /// Whether it comes at full speed.
+    is_awaited: bool,
     size: u64,
     arrived: AtomicU64,
     stop: Notify,
@@ -83,14 +86,22 @@ impl BlobStore {
     }
 
     /// Stores the next `size` bytes of `stream` as a blob. If that fails, an ordinary fetch gets it later.
-    pub async fn receive_early(&self, size: u64, stream: &mut (impl AsyncRead + Unpin)) {
+    pub async fn receive_early(&self, size: u64, is_awaited: bool, stream: &mut (impl AsyncRead + Unpin)) {
         let (Ok(room), EARLY_MIN..) = (self.inner.space.reserve(self.dir(), size), size) else { return };
-        let arrival = Arc::new(Arrival { size, arrived: 0.into(), stop: Notify::new(), part: Mutex::default() });
+        let Ok((Ok(file), seed)) = self.seed(size).map(|seed| (seed.data.file.try_clone(), seed)) else { return };
+        let arrival = Arc::new(Arrival {
+            file,
+            is_awaited,
+            size,
+            arrived: 0.into(),
+            stop: Notify::new(),
+            part: Mutex::default(),
+        });
         let mut part = arrival.part.lock().await;
         lock(&self.inner.seeding.arrivals).retain(|other| other.strong_count() > 0);
         lock(&self.inner.seeding.arrivals).push(Arc::downgrade(&arrival));
         let ((chunks, reader), store) = (inbound(), self.clone());
-        let disk = spawn_blocking(move || store.store_early(size, reader));
+        let disk = spawn_blocking(move || store.store_early(seed, reader));
         let receive = copy_from_stream(stream, size, chunks, PATIENCE, |bytes| {
             room.written(bytes);
             arrival.arrived.fetch_add(bytes, Ordering::Relaxed);
@@ -101,15 +112,19 @@ impl BlobStore {
         if part.is_some() {
             let kept = arrival.clone();
             tokio::spawn(async move {
-                sleep(YOUNG).await;
-                drop(kept);
+                let _ = timeout(YOUNG, async {
+                    while kept.part.lock().await.is_some() {
+                        sleep(PROGRESS_EVERY).await;
+                    }
+                })
+                .await;
             });
         }
     }
 
     /// Returns what has arrived if the data ends too soon.
-    fn store_early(&self, size: u64, from: impl io::Read) -> Option<Seed> {
-        let seed = self.seed(size).ok()?;
+    fn store_early(&self, seed: Seed, from: impl io::Read) -> Option<Seed> {
+        let size = seed.size;
         let (to, mut pairs) = (&seed.data.file, BufWriter::with_capacity(1 << 16, &seed.tree.file));
         let hashed = tree::hash_tree(WriteBehind::evicting(Copying { from, to }, to), size, &mut pairs);
         pairs.flush().ok()?;
@@ -120,30 +135,38 @@ impl BlobStore {
         }
     }
 
-    /// Waits for the files of this size that arrive, and stops those that have hardly begun. Returns the incomplete ones.
-    pub async fn settle_early(&self, size: u64, progress: impl Fn(u64)) -> Vec<Seed> {
-        let all: Vec<_> = lock(&self.inner.seeding.arrivals).iter().filter_map(Weak::upgrade).collect();
-        let mut parts = Vec::new();
-        for arrival in all.iter().filter(|arrival| arrival.size == size) {
-            if arrival.arrived.load(Ordering::Relaxed) < size / AWAITED_PART {
-                arrival.stop.notify_one();
-            }
-            parts.extend(loop {
-                match timeout(PROGRESS_EVERY, arrival.part.lock()).await {
-                    Ok(mut part) => break part.take(),
-                    Err(_) => progress(arrival.arrived.load(Ordering::Relaxed)),
-                }
-            });
-        }
-        parts
+    /// The files of this size that are arriving, or have arrived in part.
+    #[must_use]
+    pub fn arrivals(&self, size: u64) -> Vec<Arc<Arrival>> {
+        lock(&self.inner.seeding.arrivals).iter().filter_map(Weak::upgrade).filter(|it| it.size == size).collect()
     }
 }
 
-impl Seed {
+impl Arrival {
+    /// Stops it if it gives way to other traffic, so that a fetch can get the rest at full speed.
+    pub fn hurry(&self) {
+        if !self.is_awaited {
+            self.stop.notify_one();
+        }
+    }
+
+    /// Waits for its end, or stops it if it has hardly begun. Returns what has arrived of an incomplete file.
+    pub async fn settle(&self, progress: impl Fn(u64)) -> Option<Seed> {
+        if self.arrived.load(Ordering::Relaxed) < self.size / AWAITED_PART {
+            self.stop.notify_one();
+        }
+        loop {
+            match timeout(PROGRESS_EVERY, self.part.lock()).await {
+                Ok(mut part) => return part.take(),
+                Err(_) => progress(self.arrived.load(Ordering::Relaxed)),
+            }
+        }
+    }
+
     /// The offset and the content of its last bytes. They tell files of one size apart.
     #[must_use]
     pub fn last_sample(&self) -> Option<(u64, Vec<u8>)> {
-        let offset = self.data.file.metadata().ok()?.len().checked_sub(SAMPLE_BYTES.into())?;
-        Some((offset, read_at(&self.data.file, offset, SAMPLE_BYTES.into())?))
+        let offset = self.file.metadata().ok()?.len().checked_sub(SAMPLE_BYTES.into())?;
+        Some((offset, read_at(&self.file, offset, SAMPLE_BYTES.into())?))
     }
 }

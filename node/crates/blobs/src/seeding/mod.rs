@@ -16,7 +16,7 @@ use proto::ContentId;
 
 use crate::error::{BlobError, at};
 use crate::store::{BlobStore, TempFile, rename_new};
-use crate::transfer::fetch::lock;
+use crate::transfer::fetch::{DownloadGuard, lock};
 use crate::tree;
 
 #[derive(Default)]
@@ -97,6 +97,11 @@ impl Seed {
     /// # Errors
     /// Any I/O error. Also if that fetch has begun.
     pub fn place(&self, id: ContentId) -> io::Result<()> {
+        // Some file systems would replace the file of a running fetch, which would then finish with unverified data.
+        let guard = DownloadGuard::of(&self.store, [id].into_iter());
+        if !guard.ids.contains(&id) || self.store.has(id).is_some() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
         for (temp, path) in [(&self.data, self.store.partial_path(id)), (&self.tree, self.store.partial_tree_path(id))]
         {
             temp.file.set_permissions(Permissions::from_mode(0o600))?;

@@ -316,11 +316,11 @@ impl Fetches {
 /// The exclusive right of one fetch to download some blobs. It is released when this value is dropped.
 pub(crate) struct DownloadGuard {
     store: BlobStore,
-    ids: HashSet<ContentId>,
+    pub(crate) ids: HashSet<ContentId>,
 }
 
 impl DownloadGuard {
-    fn of(store: &BlobStore, ids: impl Iterator<Item = ContentId>) -> Self {
+    pub(crate) fn of(store: &BlobStore, ids: impl Iterator<Item = ContentId>) -> Self {
         let fetches = &store.inner.fetches;
         let mut reserved = lock(&fetches.reserved);
         Self { store: store.clone(), ids: ids.filter(|&id| reserved.insert(id)).collect() }

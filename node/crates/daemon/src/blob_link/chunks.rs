@@ -4,14 +4,14 @@
 //! each part belongs. Nothing is stored about chunks. If anything fails, the file is fetched as a whole.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use blobs::{BlobStore, EarlierForm, FetchProgress, SAMPLE_BYTES, SEEDED_MIN, Seed, Wanted, sample_offsets};
+use blobs::{Arrival, BlobStore, EarlierForm, FetchProgress, SAMPLE_BYTES, SEEDED_MIN, Seed, Wanted, sample_offsets};
 use fastcdc::v2020::StreamCDC;
 use futures::{FutureExt as _, StreamExt as _};
 use net::{BulkProtocol, BulkStream};
@@ -36,6 +36,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(20);
 /// Maximum time to find a node that has the file, and number of nodes that are asked at once.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 const ASKED_AT_ONCE: usize = 8;
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// Number of pages that a provider remembers, so that it cuts a file once for all receivers. They take 5 MiB.
+const PAGES_MAX: usize = 1_024;
+
+type ChunkPage = Arc<OnceLock<Option<Vec<ChunkDigest>>>>;
+static PAGES: Mutex<BTreeMap<(ContentId, u64), ChunkPage>> = Mutex::new(BTreeMap::new());
 
 /// A stream to a node that has the new file.
 struct ChunkSource {
@@ -57,21 +63,37 @@ impl BlobLink {
         large.sort_unstable_by_key(|&(id, size)| (Reverse(size), id));
         let bytes_total = sized().fold(0_u64, |sum, (_, size)| sum.saturating_add(size));
         let report = |bytes_done| progress(FetchProgress { bytes_done, bytes_total, ..FetchProgress::default() });
-        let (mut misses, mut parts) = (0, Vec::new());
+        if !self.is_background {
+            large.iter().flat_map(|&(_, size)| self.blobs.arrivals(size)).for_each(|arrival| arrival.hurry());
+        }
+        let mut misses = 0;
         for (id, size) in large {
             if size < ALWAYS_MIN && misses >= MISSES_MAX {
                 return;
             }
             let Some(_turn) = self.blobs.turn_to_seed(id).await else { continue };
-            parts.extend(self.blobs.settle_early(size, report).await);
+            let arrivals = self.blobs.arrivals(size);
             let (blobs, began) = (self.blobs.clone(), tokio::time::Instant::now());
             let candidates = on_disk(move || blobs.has(id).is_none().then(|| blobs.candidates(id, size))).await;
-            let Some(candidates) = candidates.filter(|all| all.len() + parts.len() > 0) else { continue };
+            let Some(candidates) = candidates.filter(|all| all.len() + arrivals.len() > 0) else { continue };
             let Some(mut source) = self.find_source(id, size, providers).await else {
                 if began.elapsed() >= SEARCH_MAX { return } else { continue }
             };
-            let is_seeded = source.continue_early(&mut parts).await.is_some()
-                || source.seed(&self.blobs, candidates, false).await.is_some();
+            if let Some(arrival) = source.own(arrivals).await {
+                if let Some(part) = arrival.settle(report).await
+                    && let Some(seed) = source.add_tree(part).await
+                {
+                    let _ = seed.place(id);
+                }
+                continue;
+            }
+            let mut seeding = source.seed(&self.blobs, candidates, false).boxed();
+            let is_seeded = loop {
+                match timeout(PROGRESS_EVERY, &mut seeding).await {
+                    Ok(seeded) => break seeded.is_some(),
+                    Err(_) => report(0),
+                }
+            };
             misses = if is_seeded || size >= ALWAYS_MIN { 0 } else { misses + 1 };
         }
     }
@@ -132,14 +154,12 @@ impl ChunkSource {
         Some(seed)
     }
 
-    /// Takes the one of `parts` with which the file begins.
-    async fn continue_early(&mut self, parts: &mut Vec<Seed>) -> Option<()> {
-        for at in 0..parts.len() {
-            if let Some((offset, sample)) =
-                parts[at].last_sample().filter(|last| last.0 + u64::from(SAMPLE_BYTES) <= self.size)
-                && self.read(vec![self.sample(offset)]).await == Some(vec![sample])
-            {
-                return self.add_tree(parts.swap_remove(at)).await?.place(self.content).ok();
+    /// The one of `arrivals` that is this file. One of which nothing has arrived counts, because stopping it costs nothing.
+    async fn own(&mut self, arrivals: Vec<Arc<Arrival>>) -> Option<Arc<Arrival>> {
+        for arrival in arrivals {
+            let Some((offset, sample)) = arrival.last_sample() else { return Some(arrival) };
+            if self.read(vec![self.sample(offset)]).await == Some(vec![sample]) {
+                return Some(arrival);
             }
         }
         None
@@ -206,7 +226,13 @@ fn cut(mut file: &File, offset: u64, count: usize) -> io::Result<Vec<ChunkDigest
 pub(crate) fn answer(blobs: &BlobStore, request: &VersionRequest) -> Option<VersionResponse> {
     let (file, offset, length) = match *request {
         VersionRequest::Chunks { content, offset } => {
-            return cut(&blobs.open_unverified(content).ok()?, offset, PAGE).ok().map(VersionResponse::Chunks);
+            let (file, mut pages) = (blobs.open_unverified(content).ok()?, spawn::lock(&PAGES));
+            if pages.len() >= PAGES_MAX {
+                pages.clear();
+            }
+            let page = pages.entry((content, offset)).or_default().clone();
+            drop(pages);
+            return page.get_or_init(|| cut(&file, offset, PAGE).ok()).clone().map(VersionResponse::Chunks);
         }
         VersionRequest::Bytes { content, offset, length } => (blobs.open_unverified(content).ok()?, offset, length),
         VersionRequest::Tree { content, offset, length } => (blobs.open_tree(content)?, offset, length),

@@ -57,7 +57,7 @@ impl BlobLink {
         let role = if is_awaited { Role::Foreground } else { in_background() };
         write_message(&mut stream, &VersionResponse::Held).await.ok()?;
         tracing::info!(size, "receiving a file while it is hashed");
-        self.blobs.receive_early(size, &mut self.traffic.pace(stream, role)).await;
+        self.blobs.receive_early(size, is_awaited, &mut self.traffic.pace(stream, role)).await;
         Some(())
     }
 }
