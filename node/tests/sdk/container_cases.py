@@ -281,6 +281,8 @@ class Scenarios:
         script = "cat /www/version -; echo $FNODE_JOB_ID; $FNODE_BIN secret list 2>&1; $FNODE_BIN whoami"
         shown = self.fnode("exec", job, "--", "sh", "-c", script, stdin="typed ", node="desk")
         self.assertRegex(shown, f"^[12]typed {job}\n.*a job may not")
+        locked = self.fnode("exec", job, "--", "sh", "-c", "ulimit -l", stdin="", node="desk")
+        self.assertEqual(locked.strip(), subprocess.getoutput("ulimit -Hl"))
         self.assertIn("/dev/pts/", self.fnode("exec", "-t", job, "--", "busybox", "tty", stdin="", node="desk"))
         self.assertRegex(self.fnode("shell", "--project", "p", "--image", "tiny:1", stdin="cat /www/version"), "[12]")
         self.fnode("stop", job)
