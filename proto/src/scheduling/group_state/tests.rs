@@ -15,7 +15,7 @@ fn new_state() -> GroupState {
 fn names(check: &Check) -> String {
     match check {
         Check::Fine => "fine".to_owned(),
-        Check::OfferAgain => "offer again".to_owned(),
+        Check::Ask => "ask".to_owned(),
         Check::TakeBack => "take back".to_owned(),
         Check::Lost(reason) => format!("lost: {reason:?}"),
     }
@@ -39,13 +39,13 @@ fn each_attempt_has_its_own_number() {
 fn assignments_depend_on_the_presence_and_the_replies_of_the_worker() {
     let offered = Assignment::new(at(0), attempt(7, 2, 1), TWO, &view(&[TWO]));
     let (confirmed, tired) =
-        (Assignment { confirmed: true, ..offered.clone() }, Assignment { tries: 4, ..offered.clone() });
+        (Assignment { confirmed: true, ..offered.clone() }, Assignment { tries: 120, ..offered.clone() });
     let started = Assignment { started: true, ..confirmed.clone() };
     let missing = |assignment: &Assignment| Assignment { missing_until: Some(at(500).at), ..assignment.clone() };
     let down = |ms| Presence::DaemonDown(at(ms).at);
     for (assignment, now, presence, expected) in [
         (&offered, 999, Presence::Up, "fine"),
-        (&offered, 1_000, Presence::Up, "offer again"),
+        (&offered, 1_000, Presence::Up, "ask"),
         (&tired, 1_000, Presence::Up, "take back"),
         (&confirmed, 60_000, Presence::Up, "fine"),
         (&missing(&confirmed), 499, Presence::Up, "fine"),
@@ -58,11 +58,11 @@ fn assignments_depend_on_the_presence_and_the_replies_of_the_worker() {
         (&started, 30_000, down(0), "lost: NodeDown"),
     ] {
         assert_eq!(
-            names(&assignment.check(at(now), presence, 1)),
+            names(&assignment.check(at(now), presence, &view(&[TWO]))),
             expected,
             "{assignment:?} at {now} ms, {presence:?}"
         );
-        let slowed = names(&assignment.check(at(now), presence, 100));
+        let slowed = names(&assignment.check(at(now), presence, &View { slowdown: 100, ..view(&[TWO]) }));
         assert!(presence != Presence::Up || assignment.confirmed || slowed == "fine", "{assignment:?} at {now} ms");
     }
 }
