@@ -187,7 +187,7 @@ impl UnmetRequirement {
 
 impl Capacity {
     /// The CPUs and the memory that a job takes on this node.
-    fn taken_by(&self, requirement: &Requirement) -> (u32, ByteSize) {
+    pub(crate) fn taken_by(&self, requirement: &Requirement) -> (u32, ByteSize) {
         let cpu_milli = if Feature::AllCpus.is_required(requirement) { self.cpu_milli } else { 0 };
         let memory = if Feature::AllMemory.is_required(requirement) { self.memory } else { ByteSize(0) };
         (cpu_milli.max(requirement.cpu_milli), memory.max(requirement.memory))

@@ -1,8 +1,8 @@
 //! Lets waiting raise the claim of a large job. Fair share alone lets the small jobs of other users pass it for days.
 
+use crate::capacity::{Requirement, Reservation, UnmetRequirement};
 use crate::core_io::Now;
 use crate::message::Demand;
-use crate::people::cost;
 use crate::view::View;
 
 /// An overdue job passes no user who has less than this part of what its own user has. So a long queue of large jobs
@@ -41,16 +41,29 @@ pub(crate) fn claim_time(now: Now, claiming_unix_ms: u64, submitted_unix_ms: u64
     if is_overdue(now, submitted_unix_ms, view) { submitted_unix_ms.max(earliest) } else { claiming_unix_ms }
 }
 
-/// Moves the overdue large jobs forward in the order of fair share. A job is large if it costs at least one and a half
+/// The largest part that a job takes of this node's CPUs, memory or GPUs, in millionths. `None` if it cannot run here.
+pub(crate) fn part_of_node(requirement: &Requirement, view: &View) -> Option<u128> {
+    let node = &view.nodes.get(&view.me)?.capacity;
+    let never = node.lacks(requirement, &Reservation::default());
+    let (cpu_milli, memory) = never.iter().all(UnmetRequirement::is_passing).then(|| node.taken_by(requirement))?;
+    let gpus = (requirement.gpu_milli(), node.gpus.len() as u64 * 1_000);
+    let parts = [(cpu_milli.into(), node.cpu_milli.into()), (memory.0, node.memory.0), gpus];
+    parts.into_iter().filter_map(|(taken, all)| (u128::from(taken) * 1_000_000).checked_div(all.into())).max()
+}
+
+/// Moves the overdue large jobs forward in the order of fair share. A job is large if it takes at least one and a half
 /// times as much as the smallest one that waits.
 pub(crate) fn advance_overdue<'a, T>(now: Now, order: &mut [T], demand: impl Fn(&T) -> &'a Demand, view: &View) {
+    if !order.iter().any(|it| is_overdue(now, demand(it).submitted_unix_ms, view)) {
+        return;
+    }
     let regular = order.partition_point(|it| !demand(it).requirement.is_preemptible());
-    let size = |it: &T| u64::from(cost(&demand(it).requirement));
-    let smallest = order[..regular].iter().map(size).min().unwrap_or(0);
+    let size = |it: &T| part_of_node(&demand(it).requirement, view);
+    let smallest = order[..regular].iter().filter_map(size).min().unwrap_or(0);
     let seniority = |demand: &Demand| Seniority::new(now, &demand.user, demand.submitted_unix_ms, view);
     for at in 1..regular {
         let large = demand(&order[at]);
-        if 2 * size(&order[at]) >= 3 * smallest {
+        if size(&order[at]).is_some_and(|size| 2 * size >= 3 * smallest) {
             let own = seniority(large);
             let stays =
                 |it: &Demand| !own.passes(seniority(it)) || (it.user == large.user && it.priority > large.priority);

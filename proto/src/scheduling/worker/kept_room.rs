@@ -13,11 +13,10 @@ use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::message::Accepting;
 use crate::outbox::Out;
-use crate::people::cost;
 use crate::record::{Claim, rank};
 use crate::role::JobRole;
 use crate::round_message::{Outlook, RoomClaim, RoundMessage};
-use crate::scheduling::seniority::Seniority;
+use crate::scheduling::seniority::{Seniority, part_of_node};
 use crate::time::Timestamp;
 use crate::view::View;
 
@@ -170,7 +169,8 @@ impl Worker {
         let own = Seniority::new(now, user, submitted_unix_ms, view);
         let comes_first = |KeptRoom { claim, coordinator, .. }: &&KeptRoom| {
             let theirs = Seniority::new(now, &claim.user, claim.since_unix_ms, view);
-            let is_passed = own.passes(theirs) && cost(requirement) >= cost(&claim.requirement);
+            let is_passed =
+                own.passes(theirs) && part_of_node(requirement, view) >= part_of_node(&claim.requirement, view);
             // Without the shares, a user with many large jobs would get every node that becomes free.
             let has_turn = theirs.passes(own) || (theirs.share <= own.share && !is_passed);
             !claim.requirement.is_preemptible() && (coordinator.is_none() || has_turn)
