@@ -41,7 +41,7 @@ class Scripts(BatchCase):
 
     def test_a_job_gets_all_of_a_node_that_is_not_excluded(self):
         self.start("a")
-        for name, cpus in ("b", "2"), ("c", "3"):
+        for name, cpus in ("b", "1"), ("c", "2"):
             self.lab.start(name, "--cpus", cpus, "--gpus", "0")
         self.lab.meet()
         script = "echo on $FNODE_NODE $SLURM_CPUS_ON_NODE $OMP_NUM_THREADS; gate go"
@@ -53,7 +53,7 @@ class Scripts(BatchCase):
         self.completed(self.sbatch("-n1", "true"))
         self.assertEqual([self.job(job)["state"] for job in waiting], ["queued"] * 3)
         self.open_gate("go")
-        self.assertEqual(sorted(line for job in jobs + waiting for line in self.completed(job)), ["on a 1 1", "on b 2 2", "on c 3 3"])
+        self.assertEqual(sorted(line for job in jobs + waiting for line in self.completed(job)), ["on a 1 1", "on b 1 1", "on c 2 2"])
 
     def test_a_script_from_windows_runs_once_and_its_tasks_on_all_nodes(self):
         self.start("a", "b")

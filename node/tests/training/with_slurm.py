@@ -38,13 +38,13 @@ IDIOMS = {
     "-J plain": "set -e; echo $# $1 > arguments; false; touch never",
     "-c2 --mem=100M -A lab -p all -o %x.out -e %x.err": "echo out; echo err >&2; srun echo task; exit 3",
     "-N2 --ntasks-per-node=2 --mem-per-cpu=100M": """srun -o part-%2t-%n-%s.txt sh -c 'echo $SLURM_LOCALID; echo err >&2'
-        srun -l -o all.txt echo hello; sort -o all.txt all.txt; srun -N1 -n1 -c2 bash -c 'note one'
+        srun -l -o joint.txt echo hello; sort -o joint.txt joint.txt; srun -N1 -n1 -c2 bash -c 'note one'
         srun sh -c 'exit $SLURM_PROCID'""",
-    "-N1 -n3": "for i in 1 2 3; do srun --exclusive -n1 sh -c \"echo $i > step$i\" & done; wait; srun nothing",
-    "-N2 -n3 -m cyclic": "scontrol show hostnames $SLURM_JOB_NODELIST | wc -l > hosts; srun -n1 -N1 sh -c 'kill -9 $$'",
+    "-N1 -n2": "for i in 1 2 3; do srun --exclusive -n1 sh -c \"echo $i > step$i\" & done; wait; srun nothing",
+    "-N2 -n4 -m cyclic": "scontrol show hostnames $SLURM_JOB_NODELIST | wc -l > hosts; srun -n1 -N1 sh -c 'kill -9 $$'",
     "-a 7 -o task_%3a.log --open-mode=append": "sed -n ${SLURM_ARRAY_TASK_COUNT}p README; echo err >&2",
-    "--exclusive --mem=0 -x s0": "echo ${FNODE_NODE-$SLURMD_NODENAME} > node; srun -n4 bash -c 'note four'",
-    "-N2 --exclusive -c2": "cd $SLURM_SUBMIT_DIR; mkdir out; srun -D out sh -c 'echo $SLURM_NODEID > $SLURM_PROCID'",
+    "--exclusive --mem=0 -x s0": "echo ${FNODE_NODE-$SLURMD_NODENAME} > node; srun -n2 bash -c 'note two'",
+    "-N2 --exclusive -c1": "cd $SLURM_SUBMIT_DIR; mkdir out; srun -D out sh -c 'echo $SLURM_NODEID > $SLURM_PROCID'",
     "-N1 -n6 -O -i README --export=ALL,WORD=given": "cat > input; srun --export=ALL,MORE=too sh -c 'echo $WORD $MORE' > words",
     "-w s1 -d singleton --ntasks-per-core=1": """trap 'echo $? > trapped' EXIT; set -euo pipefail
         python3 -m venv --without-pip env; source env/bin/activate; srun python -c 'import sys; print(sys.prefix[-4:])' > prefix
@@ -112,10 +112,13 @@ class Comparison(BatchCase):
     maxDiff = None
 
     def test_variables_files_and_exit_codes_agree(self):
-        self.start("a", "s0", "s1")
+        self.start("a")
+        for name in "s0", "s1":
+            self.lab.start(name, "--cpus", "2", "--gpus", "0")
+        self.lab.meet()
         self.ok("node", "drain", "a")
         missing, added = documented("only in Slurm"), documented("only here")
-        with slurm.start(self.lab.base / "slurm", cpus=4) as real:
+        with slurm.start(self.lab.base / "slurm") as real:
             for number, (headers, script) in enumerate(IDIOMS.items()):
                 with self.subTest(headers):
                     self.write("job.sh", f"#!/bin/bash\n#SBATCH {headers}\n{PRELUDE}{script}\n")

@@ -269,6 +269,10 @@ async fn reserve(
     }
 }
 
+async fn after(limit: Option<Duration>) {
+    sleep(limit.unwrap_or(Duration::MAX)).await;
+}
+
 fn write_to(file: Option<&File>, bytes: &[u8]) -> Result<(), CliError> {
     let Some(mut file) = file else { return write_out(bytes) };
     file.write_all(bytes).map_err(|error| CliError::Wrong(format!("cannot write the output: {}", plain(&error))))
@@ -318,7 +322,6 @@ async fn follow(
         join_all(parts.iter().map(|part| link::ask(part.node as u64, &request))).await;
     };
     let end = async {
-        let after = async |limit: Option<Duration>| sleep(limit.unwrap_or(Duration::MAX)).await;
         tokio::select! {
             () = must_end.notified() => {}
             () = after(limits.after_start) => say("srun: the step has reached its --time"),
