@@ -18,7 +18,7 @@ const PHASES: &str = "train training val valid validation dev eval evaluation te
 pub(super) struct Columns {
     pub(super) names: Vec<String>,
     pub(super) step: Option<usize>,
-    pub(super) counts_epochs: bool,
+    pub(super) epoch: Option<usize>,
     /// Whether the first column only numbers the rows.
     pub(super) has_index: bool,
     /// In a table with one value in each row: the columns of the metric's name and of its value.
@@ -35,7 +35,7 @@ impl Columns {
         let step = find(STEPS);
         Self {
             step,
-            counts_epochs: step.is_some_and(|at| plain[at].starts_with("epoch")),
+            epoch: find("epoch epochs"),
             has_index: plain.first().is_some_and(|name| INDEXES.contains(&name.as_str())),
             pair: find("metric tag key name").zip(find("value")),
             names,

@@ -46,8 +46,11 @@ pub(super) struct TablePosition {
     last_step: Option<i64>,
     /// Whether the first two rows have the same step, as in a log with a row for each batch.
     repeats_steps: Option<bool>,
-    /// Whether a step was a fraction, such as the epoch 0.5, or an index has not grown. From then on, each row is one step.
+    /// Whether a step was a fraction, such as the epoch 0.5, an index has not grown, or the steps begin anew in
+    /// each epoch. From then on, each row is one step.
     has_fractions: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_epoch: Option<i64>,
 }
 
 struct LogTable<'a> {
@@ -303,11 +306,16 @@ impl<'a> LogTable<'a> {
         let (given, last) = (self.step(cells), table.last_step);
         table.has_fractions |=
             given.is_none_or(|step| step.fract() != 0.0 || (columns.step.is_none() && Some(step as i64) <= last));
+        if let Some(epoch) = columns.epoch.and_then(|at| number(cells.get(at)?, self.delimiter)).map(|it| it as i64) {
+            let is_later = table.last_epoch.replace(epoch).is_some_and(|before| before < epoch);
+            // Lightning lets a model choose the step of some rows.
+            table.has_fractions |= is_later && given.map(|step| step as i64) < last && log.name() != OF_LIGHTNING;
+        }
         let next = last.map_or(0, |last| last.saturating_add(1));
         let step = given.filter(|_| !table.has_fractions).map_or(next, |step| step as i64);
         let phase = cells.iter().find(|cell| columns::is_phase(cell));
         let (is_repeated, has_own_curve) = (last == Some(step), phase.is_some() || columns.pair.is_some());
-        if table.goes_back_to(step) && columns.counts_epochs && !has_own_curve {
+        if table.goes_back_to(step) && columns.step == columns.epoch && !has_own_curve {
             position.source += 1;
         }
         let mut doubt = (is_repeated && !has_own_curve && cells.iter().any(|cell| columns::is_word(cell))).then(|| {
