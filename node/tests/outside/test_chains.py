@@ -59,7 +59,7 @@ class Chains(unittest.TestCase):
         return self.ada.json("job", "show", job).get("fetching", {})
 
     def test_receivers_pass_files_on_and_show_their_progress(self):
-        self.limit(4)
+        self.limit(2)
         before = sum(map(self.lab.network.sent_bytes, "ab"))
         jobs = self.submit(*RECEIVERS)
         until(lambda: all(self.fetching(job).get("remaining_s") for job in jobs), "all nodes receive")

@@ -1,12 +1,12 @@
 //! What the jobs of this node fetch before they start. The preparation of a job runs each of its steps in
 //! [`WaitingJobs::watch`], and all transfers in that task then report to its [`Meter`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use api::job::JobFetch;
-use proto::JobId;
+use proto::{JobId, NodeId};
 
 use crate::spawn::lock;
 
@@ -34,7 +34,12 @@ struct Step {
 }
 
 #[derive(Default)]
-pub(crate) struct WaitingJobs(Mutex<Vec<Weak<Step>>>);
+pub(crate) struct WaitingJobs {
+    steps: Mutex<Vec<Weak<Step>>>,
+    /// The last lists of other nodes.
+    heard: Mutex<BTreeMap<NodeId, (Instant, Fetches)>>,
+}
+type Fetches = Vec<(JobId, JobFetch)>;
 
 impl Meter {
     /// The meter of the step that this task works on. Outside of a step, nobody reads it.
@@ -68,7 +73,7 @@ impl WaitingJobs {
         shared_as: Option<String>,
         work: F,
     ) -> impl Future<Output = F::Output> + use<F> {
-        let mut steps = lock(&self.0);
+        let mut steps = lock(&self.steps);
         steps.retain(|step| step.strong_count() > 0);
         let twin = steps.iter().filter_map(Weak::upgrade).find(|it| shared_as.is_some() && it.shared_as == shared_as);
         let meter = twin.map(|it| it.meter.clone()).unwrap_or_default();
@@ -77,8 +82,19 @@ impl WaitingJobs {
         async move { METER.scope(step.meter.clone(), work).await }
     }
 
-    pub(crate) fn list(&self) -> Vec<(JobId, JobFetch)> {
+    pub(crate) fn note(&self, node: NodeId, list: Fetches) {
+        lock(&self.heard).insert(node, (Instant::now(), list));
+    }
+
+    /// The list of this node, and the recent ones of others.
+    pub(crate) fn all(&self) -> Fetches {
+        let mut heard = lock(&self.heard);
+        heard.retain(|_, (at, _)| at.elapsed() < RATE_OVER);
+        heard.values().flat_map(|(_, list)| list.clone()).chain(self.list()).collect()
+    }
+
+    pub(crate) fn list(&self) -> Fetches {
         let fetch_of = |step: Arc<Step>| Some((step.job, step.meter.read(&step.what)?));
-        lock(&self.0).iter().filter_map(Weak::upgrade).filter_map(fetch_of).take(JOBS_MAX).collect()
+        lock(&self.steps).iter().filter_map(Weak::upgrade).filter_map(fetch_of).take(JOBS_MAX).collect()
     }
 }

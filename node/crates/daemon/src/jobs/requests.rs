@@ -11,13 +11,13 @@ use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::event_loop::{LoopCommand, ViewSnapshot};
 use crate::jobs::Jobs;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
 use crate::spawn;
 use exec::inventory::Caps;
 
 /// Maximum time to wait until a node says which jobs it prepares. After that, these jobs are shown as queued.
 const PREPARING_TIMEOUT: Duration = Duration::from_millis(300);
-/// The question about transfers waits behind their data.
+/// The question about transfers waits behind their data. A later answer serves the next request.
 const FETCHING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A submission that was accepted.
@@ -87,15 +87,16 @@ impl Jobs {
 
     /// What jobs fetch. For a job on several nodes, it is the transfer with the most bytes left.
     pub async fn fetching(&self, view: &ViewSnapshot) -> BTreeMap<JobId, JobFetch> {
-        let requests = busy_peers(view)
-            .into_iter()
-            .map(|node| ask_within(&self.context, node, &PeerRequest::Fetching, FETCHING_TIMEOUT));
-        let mut all = self.context.blob_link.waiting.list();
-        for response in futures::future::join_all(requests).await {
-            if let Some(PeerResponse::Fetching(jobs)) = response {
-                all.extend(jobs);
-            }
-        }
+        let requests = busy_peers(view).into_iter().map(|node| {
+            let context = self.context.clone();
+            spawn::task(async move {
+                if let Some(PeerResponse::Fetching(list)) = ask(&context, node, &PeerRequest::Fetching).await {
+                    context.blob_link.waiting.note(node, list);
+                }
+            })
+        });
+        let _ = tokio::time::timeout(FETCHING_TIMEOUT, futures::future::join_all(requests)).await;
+        let mut all = self.context.blob_link.waiting.all();
         all.sort_by_key(|(_, fetch)| fetch.bytes_total.saturating_sub(fetch.bytes_done));
         all.into_iter().collect()
     }
