@@ -203,6 +203,6 @@ fn renew_directory(dir: &Path, model: &File) -> io::Result<()> {
     fchown(&dir, Some(new.uid()), Some(new.gid()))?;
     dir.set_permissions(new.permissions())?;
     dir.set_modified(SystemTime::now())?;
-    let attributes = |file: &File| rustix::fs::flistxattr(file, &mut [0_u8; 0][..]).ok();
+    let attributes = |file: &File| rustix::fs::flistxattr_query(file).ok();
     if attributes(&dir) == attributes(model) { Ok(()) } else { Err(io::Error::other("a job has set attributes")) }
 }
