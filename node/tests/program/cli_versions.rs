@@ -21,7 +21,7 @@ fn join(member: &Node, name: &str) -> Node {
     let (node, ticket) = (Node::new(), member.ok(&["invite", "--ttl", "1h"]));
     write(&node.file("ticket"), &ticket);
     let mut start = node.command(&[&START[..], &["--name", name, "--join", "ticket"]].concat());
-    let joined = RunResult::of(&start.env("FNODE_LOG", "warn,daemon::versions=info").output().unwrap());
+    let joined = RunResult::of(&start.env("FNODE_LOG", "warn,daemon::blob_link=info").output().unwrap());
     assert_eq!(joined.code, Some(0), "{}", joined.err);
     node.completed(&member.submit(&["--node", name], &["true"]));
     node

@@ -25,7 +25,7 @@ class Travel(unittest.TestCase):
     def setUp(self):
         self.lab = Lab.of(self, network=True)
         self.lab.start("a", desk=True)
-        self.lab.start("b")
+        self.lab.start("b", variables={"FNODE_LOG": "daemon=info"})
         self.lab.meet()
         self.project = self.lab.base / "project"
         self.project.mkdir()
