@@ -106,6 +106,10 @@ impl Download {
         lock(&self.state).missing.is_empty()
     }
 
+    pub(crate) fn is_followed(&self) -> bool {
+        !lock(&self.state).followers.is_empty()
+    }
+
     pub(crate) fn lacks(&self, id: ContentId) -> bool {
         lock(&self.state).missing.contains_key(&id)
     }

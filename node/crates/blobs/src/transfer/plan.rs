@@ -73,6 +73,11 @@ pub(crate) struct FetchPlan {
     providers: Vec<Provider>,
     /// Whether work was interrupted to try a provider whose rate is unknown. That wastes data, so it happens once.
     has_guessed: bool,
+    /// Whether other nodes follow this one. Only one provider may then send. Several would fill the queue of this node's
+    /// link, where the acknowledgements of the follower would wait.
+    is_followed: bool,
+    /// The first of the busy providers from which data has arrived.
+    sender: Option<NodeId>,
 }
 
 pub(crate) fn split(range: Range<u64>, step: u64) -> impl Iterator<Item = Range<u64>> {
@@ -118,7 +123,7 @@ impl Provider {
 
 impl FetchPlan {
     pub(crate) fn new(queue: VecDeque<Work>, providers: Vec<Provider>) -> Self {
-        Self { queue, providers, has_guessed: false }
+        Self { queue, providers, has_guessed: false, is_followed: false, sender: None }
     }
 
     /// The providers that may get `work`. Far and unlikely ones get only what all others lack.
@@ -131,7 +136,19 @@ impl FetchPlan {
 
     /// The best idle provider for `work`. One that was never asked comes before the fastest.
     fn idle_for(&self, work: &Work) -> Option<&Provider> {
-        self.candidates(work).filter(|it| !it.is_busy).min_by_key(|it| it.rate.map(Reverse))
+        let knows_enough = self.is_followed && self.candidates(work).filter(|it| self.delivers(it)).count() > 1;
+        let idle = self.candidates(work).filter(|it| !it.is_busy && (it.rate.is_some() || !knows_enough));
+        idle.min_by_key(|it| it.rate.map(Reverse))
+    }
+
+    fn delivers(&self, provider: &Provider) -> bool {
+        provider.rate > Some(0) || self.sender == Some(provider.node)
+    }
+
+    /// Whether a request that has brought `bytes` should be interrupted, because another provider sends.
+    pub(crate) fn is_surplus(&mut self, node: NodeId, bytes: u64, is_followed: bool) -> bool {
+        self.is_followed |= is_followed;
+        bytes > 0 && *self.sender.get_or_insert(node) != node && self.is_followed
     }
 
     /// The next request to start. Work that no provider has is dropped.
@@ -142,8 +159,10 @@ impl FetchPlan {
         if self.providers.iter().filter(|it| it.is_busy).count() >= PROVIDERS_MAX {
             return None;
         }
+        let is_supplied = self.is_followed && self.providers.iter().any(|it| it.is_busy && self.delivers(it));
+        let is_needed = |it: &&Provider| !is_supplied || it.rate.is_none();
         let mut first = self.queue.iter().take(LOOK_AHEAD).enumerate();
-        let (at, node) = first.find_map(|(at, work)| Some((at, self.idle_for(work)?.node)))?;
+        let (at, node) = first.find_map(|(at, work)| Some((at, self.idle_for(work).filter(is_needed)?.node)))?;
         self.providers.iter_mut().find(|it| it.node == node)?.is_busy = true;
         Some((node, self.queue.remove(at)?))
     }
@@ -160,6 +179,7 @@ impl FetchPlan {
     /// Finishes a request that has brought `bytes` in `time`. The rest goes to the front of the queue. Large blobs are
     /// then completed one after another, instead of all being started at once.
     pub(crate) fn settle(&mut self, node: NodeId, outcome: Outcome, rest: Option<Work>, bytes: u64, time: Duration) {
+        self.sender = self.sender.filter(|&sender| sender != node);
         self.providers.retain(|it| it.node != node || outcome != Outcome::Failed);
         if let Some(provider) = self.providers.iter_mut().find(|it| it.node == node) {
             (provider.is_busy, provider.rate) = (false, Some(rate(bytes, time)));
@@ -220,6 +240,18 @@ mod tests {
         assert_eq!(plan.take(), Some((A, work.clone())));
         plan.settle(A, Outcome::Served, Some(work), 0, SECOND);
         assert_eq!(plan.take(), None);
+    }
+
+    #[test]
+    fn a_node_with_a_follower_uses_one_provider_at_a_time() {
+        let mut plan = two_pieces(false);
+        let (_, (_, work)) = (plan.take().unwrap(), plan.take().unwrap());
+        assert!(!plan.is_surplus(A, 1, false) && !plan.is_surplus(B, 1, false));
+        assert!(!plan.is_surplus(A, 1, true) && plan.is_surplus(B, 1, true));
+        plan.settle(B, Outcome::Interrupted, Some(work.clone()), 1, SECOND);
+        assert_eq!(plan.take(), None);
+        plan.settle(A, Outcome::Served, None, PIECE_MIN, SECOND);
+        assert_eq!(plan.take(), Some((A, work)));
     }
 
     #[test]

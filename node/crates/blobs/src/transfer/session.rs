@@ -30,7 +30,7 @@ const AVOID_MIN: Duration = Duration::from_secs(3);
 /// A fetch that will end within this number of reports keeps its source.
 const LAST_REPORTS: u64 = 5;
 /// Interval between two looks at the rate of a request.
-const JUDGE_EVERY: Duration = Duration::from_millis(100);
+const JUDGE_EVERY: Duration = Duration::from_millis(50);
 
 pub(crate) struct Session<'a, O> {
     download: &'a Arc<Download>,
@@ -183,8 +183,13 @@ impl<'a, O: OpenStream> Session<'a, O> {
             let mut stream = if let Some(stream) = open { stream } else { self.open(node).await? };
             stream.request(&work, &arrived).await.map(|()| Some(stream))
         };
+        let gives_way = || {
+            let mut plan = lock(plan);
+            plan.is_surplus(node, bytes(), self.download.is_followed())
+                || plan.is_too_slow(&work, bytes(), began.elapsed())
+        };
         let too_slow = async {
-            while self.opener.is_paced() || !lock(plan).is_too_slow(&work, bytes(), began.elapsed()) {
+            while self.opener.is_paced() || !gives_way() {
                 sleep(JUDGE_EVERY).await;
             }
         };
