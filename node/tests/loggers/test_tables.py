@@ -39,6 +39,9 @@ class Tables(LoggerCase):
         files = {"a.csv": "epoch,phase,loss\n0,train,4\n1,train,3\n1,val,5\n", "b.csv": "step,metric,value\n0,x,1\n0,y,2\n"}
         expected = {"train/loss": [(0, 4), (1, 3)], "val/loss": [(1, 5)], "x": [(0, 1)], "y": [(0, 2)]}
         files["c.csv"] = "epoch,step,acc\n0,0,1\n0,1,2\n1,0,3\n"
+        files["d.csv"] = "loss,hits,val_loss\n1,,\n"
+        files["e.csv"] = "time/iterations,time/total_timesteps,reward\n,64,2\n"
+        expected.update(loss=[(0, 1)], reward=[(64, 2)])
         expected.update(acc=[(0, 1), (1, 2), (2, 3)], epoch=[(0, 0), (1, 0), (2, 1)], step=[(2, 0)])
         self.assertEqual(self.curves(self.logged(files)), expected)
 

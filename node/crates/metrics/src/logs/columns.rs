@@ -2,7 +2,7 @@
 //! number a cell holds.
 
 /// Names of the column with the step, without capitals and punctuation. The first one that a table has is used.
-const STEPS: &str = "step epoch globalstep steps epochs trainstep iteration iterations iter itr totaltimesteps \
+const STEPS: &str = "step epoch globalstep steps epochs trainstep totaltimesteps iteration iterations iter itr \
     timesteps timestep update updates episode round generation batch";
 /// What pandas calls its index.
 const INDEXES: [&str; 3] = ["", "unnamed0", "index"];
@@ -51,6 +51,11 @@ impl Columns {
         let mut values = self.names.iter().skip(self.has_index.into());
         match self.step {
             Some(_) => self.has_metric(),
+            None if self.names.iter().any(|name| name == "loss")
+                && self.names.iter().any(|name| name == "val_loss") =>
+            {
+                true
+            }
             None => {
                 self.names.iter().any(|name| plain(name).contains("loss"))
                     && values.all(|name| is_metric(name) || has("learningrate time", &plain(name)))
