@@ -28,10 +28,11 @@ class Scripts(BatchCase):
         self.start("a")
         self.write("lib.sh", "declare kept=$1; shift; source /opt/none/bin/activate")
         self.write("own/bin/activate", "own=active")
-        script = """set -eu; set -- one two; before=$(type -P python3)
+        script = """set -eu; set -- one two; source /etc/profile; [[ $(type -P srun) == $FNODE_BATCH_DIR/* ]]
+            scontrol write batch_script $SLURM_JOB_ID - | cmp - job.sh; PATH=/mine:$PATH; before=$PATH
             source ~/.bashrc; source "$(conda info --base)/etc/profile.d/conda.sh"; eval "$(conda shell.bash hook)"
             conda activate none; source activate none; micromamba activate none; . .venv/bin/activate; deactivate
-            source lib.sh; source own/bin/activate; test "$(type -P python3)" = "$before"
+            source lib.sh; source own/bin/activate; test "$PATH" =  "$before"
             srun bash -ec 'source venv/bin/activate; echo task'; srun conda run -n none echo $kept $1 $own
             source missing.sh 2> /dev/null || echo failed"""
         job = self.sbatch("-p gpu -C 'a100|h100' -w far -x old[1-2] --reservation=lab --gres=scratch:9 -o logs/%x.out", script)

@@ -17,15 +17,13 @@ pub const ALL_MEMORY: &str = "SBATCH_ALL_MEMORY";
 pub const SINGLETON: &str = "SBATCH_SINGLETON";
 
 /// Fits a requirement to the `nodes`, each with its name, and to the labels of pools. Returns notes for the user.
-///
-/// # Errors
-/// The headers leave no node.
+/// `None` if the headers leave no node.
 pub fn adapt(
     required: &mut Requirement,
     variables: &BTreeMap<String, String>,
     nodes: &[(String, &Capacity)],
     of_pools: &BTreeSet<&str>,
-) -> Result<Vec<String>, &'static str> {
+) -> Option<Vec<String>> {
     let list = |name: &str, separator: char| -> Vec<&str> {
         variables.get(name).map(|text| text.split(separator).collect()).unwrap_or_default()
     };
@@ -58,7 +56,7 @@ pub fn adapt(
     if allowed.len() < before {
         required.nodes = allowed.iter().map(|node| node.0.clone()).collect();
         if allowed.is_empty() {
-            return Err("--exclude, --nodelist, --partition and --constraint leave no node");
+            return None;
         }
     }
     // Quotas count what a job asks for, so it asks for what each of its possible nodes has.
@@ -77,7 +75,7 @@ pub fn adapt(
             ));
         }
     }
-    Ok(notes)
+    Some(notes)
 }
 
 /// Lets the job reserve what its headers ask for on whichever node it gets.
@@ -110,7 +108,7 @@ mod tests {
         ] {
             let (mut job, variables) =
                 (Requirement::default(), headers.iter().map(|it| (it.0.into(), it.1.into())).collect());
-            let notes = adapt(&mut job, &variables, &nodes, &BTreeSet::new()).ok();
+            let notes = adapt(&mut job, &variables, &nodes, &BTreeSet::new());
             let places: String = job.nodes.into_iter().chain(job.labels.into_keys()).collect();
             assert_eq!(notes.map(|notes| (places.as_str(), job.cpu_milli, job.gpus, notes.len())), expected);
         }

@@ -11,6 +11,8 @@ use store::GroupFilter;
 use crate::describe::Names;
 use crate::error::ApiError;
 
+const TOO_FEW: &str = "--exclude, --nodelist, --partition and --constraint leave too few nodes";
+
 pub(super) fn adapted(request: &SubmitRequest, view: &ViewSnapshot, names: &Names) -> Result<SubmitRequest, ErrorBody> {
     let mut request = request.clone();
     if is_batch(&request.command) {
@@ -18,7 +20,10 @@ pub(super) fn adapted(request: &SubmitRequest, view: &ViewSnapshot, names: &Name
         let of_pools = names.pools.iter().flat_map(|(pool, _)| pool.labels.keys().map(String::as_str)).collect();
         let mut required = request.requirement();
         let notes = batch::adapt(&mut required, &request.env, &nodes, &of_pools)
-            .map_err(|why| ErrorBody::bad_input(why, "change these headers, or give --node before --sbatch"))?;
+            .filter(|_| {
+                request.node_count.as_ref().is_none_or(|count| !(1..count.min as usize).contains(&required.nodes.len()))
+            })
+            .ok_or_else(|| ErrorBody::bad_input(TOO_FEW, "change these headers, or give --node before --sbatch"))?;
         request.labels = proto::feature::user_labels(&required.labels);
         (request.nodes, request.cpu_milli, request.gpus) = (required.nodes, required.cpu_milli, required.gpus);
         Choices::edit(&mut request.env, |it| it.notes = notes);

@@ -196,6 +196,12 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: Rer
     // A repeated trial has variables that no user may set.
     let is_of_node = |name: &String, _: &mut String| api::submit::check_variable(name).is_err();
     options.apply(&mut request);
+    // As in the first submission, these options replace the headers of a batch script.
+    for (option, header) in [("cpus", proto::batch::EXCLUSIVE), ("memory", proto::batch::ALL_MEMORY)] {
+        if options.has(option) {
+            request.env.remove(header);
+        }
+    }
     name_secrets(node, &mut request);
     let of_node: Vec<_> = request.env.extract_if(.., is_of_node).collect();
     request.command = [changes.command.unwrap_or(request.command), changes.arguments].concat();

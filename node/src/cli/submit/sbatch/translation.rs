@@ -53,7 +53,7 @@ impl Translation {
     pub(super) fn new(mut headers: SlurmOptions, given: &Options) -> Result<Self, String> {
         let replaced = [
             ("name", "job-name"),
-            ("cpus", "exclusive"),
+            ("cpus", "exclusive cpus-per-gpu"),
             ("image", "container container-image"),
             ("node", "nodelist exclude"),
             ("label", "partition constraint"),
@@ -62,8 +62,12 @@ impl Translation {
             ("signal", "signal"),
             ("array", "array"),
         ];
-        headers.retain(|name, _| !replaced.iter().any(|&(option, names)| given.has(option) && has(names, name)));
         let mut out = Self::default();
+        if given.has("cpus") && headers.contains_key("exclusive") {
+            out.warnings.push("--cpus replaces --exclusive, so other jobs may share the node".to_owned());
+        }
+        headers.retain(|name, _| !replaced.iter().any(|&(option, names)| given.has(option) && has(names, name)));
+
         resources::translate(&mut headers, given, &mut out)?;
         out.add_limits(&mut headers, given)?;
         out.add_array(&mut headers, given)?;
@@ -152,6 +156,9 @@ impl Translation {
                 self.variable("SLURM_JOB_PARTITION", value.split(',').next());
             }
             "constraint" => self.add_labels(value),
+            "exclusive" if !["", "exclusive", "user", "mcs", "topo"].contains(&value) => {
+                return Err(bad("remove the value"));
+            }
             "exclusive" => self.pass(batch::EXCLUSIVE, 1),
             "exclude" if value.is_empty() => {}
             "exclude" => {

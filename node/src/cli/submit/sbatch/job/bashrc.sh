@@ -2,16 +2,21 @@
 # Each bash of a batch job reads this file first. It leads the lines that activate an environment to that of the job,
 # unless the node has the one that they name. The braces keep it out of the trace of `bash -x`.
 {
-    # The profile that `#!/bin/bash -l` reads may have replaced the path.
-    case $PATH in *"$FNODE_BATCH_DIR"*) ;; *) PATH=$FNODE_BATCH_PATH:$PATH ;; esac
+    # A profile may have replaced the path, also the one that `#!/bin/bash -l` reads. Returns its argument.
+    fnode_keep_path() {
+        case $PATH in *"$FNODE_BATCH_DIR"*) ;; *) PATH=$FNODE_BATCH_PATH:$PATH ;; esac
+        return "$1"
+    }
+    fnode_keep_path 0
 
     fnode_activate() {
         echo "fnode: this node has no environment $1, so the script uses the job's; requirements.txt or environment.yml lists its packages" >&2
-        case $PATH in "$FNODE_BATCH_PATH"*) ;; *) PATH=$FNODE_BATCH_PATH:$PATH ;; esac
-        local python
-        python=$(type -P python3) || true
+        local prefix=$FNODE_BATCH_PREFIX
+        fnode_keep_path 0
+        PATH=${prefix:+$prefix/bin:}$PATH
+        [ -n "$prefix" ] || prefix=${CONDA_PREFIX:-$(python3 -Ic 'import sys; print(sys.prefix)' 2>/dev/null || true)}
         # Scripts read these. They are not exported, because installers would take them for the real thing.
-        : "${VIRTUAL_ENV:=${python%/*/*}}" "${CONDA_PREFIX:=${python%/*/*}}" "${CONDA_DEFAULT_ENV:=$1}"
+        : "${VIRTUAL_ENV:=$prefix}" "${CONDA_PREFIX:=$prefix}" "${CONDA_DEFAULT_ENV:=$1}"
         deactivate() { :; }
     }
 
@@ -27,6 +32,7 @@
     }
 
     fnode_conda() {
+        { local - && set +x; } 2>/dev/null || true
         local tool=$1 real code name shell=(shell "${2-}" --shell bash)
         real=$(fnode_find "$tool")
         shift
@@ -76,6 +82,7 @@
 
     # Stands in for a missing file that would set up the shell on a cluster. Fails for any other file.
     fnode_replace() {
+        { local - && set +x; } 2>/dev/null || true
         case /$1 in
         /activate | /deactivate) fnode_conda conda "$@" ;;
         */activate) fnode_activate "${1%/bin/activate}" ;;

@@ -129,6 +129,7 @@ fn prepare(words: &[String]) -> io::Result<(VariableMap, UnixListener)> {
     let own = [
         ("PATH", path.clone()),
         ("FNODE_BATCH_PATH", path),
+        ("FNODE_BATCH_PREFIX", all.get("VIRTUAL_ENV").or(all.get("CONDA_PREFIX")).cloned().unwrap_or_default()),
         (link::KEY, link::key(&all)),
         (link::DIRECTORY, directory.display().to_string()),
         (link::RANK, number(&all, "NODE_RANK").unwrap_or(0).to_string()),

@@ -12,7 +12,9 @@ use crate::cli::output::{say, write_out};
 const REQUEUED: u8 = 75;
 
 pub(super) async fn run(words: &[String]) -> Result<u8, String> {
-    let (own, words) = (own_variables(), words.iter().map(String::as_str).collect::<Vec<_>>());
+    let asks_for_details = |word: &&str| ["-d", "-dd", "--details", "-v"].contains(word);
+    let (own, words) =
+        (own_variables(), words.iter().map(String::as_str).filter(|it| !asks_for_details(it)).collect::<Vec<_>>());
     let is_own = |id: &str| {
         let in_array = format!("{}_{}", text(&own, "SLURM_ARRAY_JOB_ID"), text(&own, "SLURM_ARRAY_TASK_ID"));
         id == text(&own, "SLURM_JOB_ID") || id == in_array
@@ -20,6 +22,10 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
     let job = async || {
         let path = format!("/jobs/{}", segment(text(&own, "FNODE_JOB_ID")));
         link::client()?.get::<JobDetails>(&path).await.map_err(|error| error.to_string())
+    };
+    let script = async || {
+        let name = job().await?.line.command.get(proto::sharing::BATCH_COMMAND.len()).cloned().unwrap_or_default();
+        Ok::<_, String>(format!("{}/{name}", text(&own, "SLURM_SUBMIT_DIR")))
     };
     let lines = match words.as_slice() {
         ["show", "hostname" | "hostnames", list @ ..] => {
@@ -34,10 +40,18 @@ pub(super) async fn run(words: &[String]) -> Result<u8, String> {
                 ("NumNodes", "SLURM_JOB_NUM_NODES"),
                 ("WorkDir", "SLURM_SUBMIT_DIR"),
             ];
-            let script =
-                job().await?.line.command.get(proto::sharing::BATCH_COMMAND.len()).cloned().unwrap_or_default();
-            let command = format!("Command={}/{script}", text(&own, "SLURM_SUBMIT_DIR"));
+            let command = format!("Command={}", script().await?);
             fields.iter().map(|(field, name)| format!("{field}={}", text(&own, name))).chain([command]).collect()
+        }
+        ["write", "batch_script", id, to @ ..] if is_own(id) => {
+            let failed =
+                |error| format!("cannot copy the script: {}; check the path", crate::cli::error::plain(&error));
+            let bytes = std::fs::read(script().await?).map_err(failed)?;
+            match to.first().copied().unwrap_or(&format!("slurm-{id}.sh")) {
+                "-" => drop(write_out(&bytes)),
+                path => std::fs::write(path, bytes).map_err(failed)?,
+            }
+            return Ok(0);
         }
         ["requeue", id] if is_own(id) => {
             if job().await?.retries == 0 {

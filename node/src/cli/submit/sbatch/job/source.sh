@@ -18,3 +18,4 @@ elif [[ $fnode_file == *[\ *?]* ]] && compgen -G "${fnode_file%% *}" >/dev/null;
 elif ! fnode_replace "$fnode_file" "$@"; then
     \. "$fnode_file"
 fi
+{ fnode_keep_path $?; } 2>/dev/null
