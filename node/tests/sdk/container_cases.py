@@ -226,6 +226,21 @@ class Scenarios:
                 os.kill(pid, signal.SIGKILL)
                 until(lambda pid=pid: not processes().get(pid, [b""])[0])
 
+    def test_a_job_passes_on_its_files_but_not_its_changes(self):
+        (self.dir / "many/sub").mkdir(parents=True)
+        for number in range(300):
+            (self.dir / f"many/sub/{number}").write_text(f"{number}\n")
+        script = "set -e; stat -c %z sub/0; ls . out; cat sub/1; echo more >>sub/1; touch made out/save sub/new"
+        logs = []
+        for _ in range(2):
+            job = self.submit(script, "many", "--checkpoint", "out")
+            self.assertEqual(self.ended(job)["state"], "completed")
+            until(lambda: not list(self.lab.home("worker").glob("jobs/*/note")))
+            logs.append(self.fnode("logs", job).splitlines())
+        # The first line shows when a file was made. Files on tmpfs are not passed on.
+        start = int(self.call("stat", "-fc%T", ".").stdout == "tmpfs\n")
+        self.assertEqual(logs[0][start:], logs[1][start:])
+
     def test_ranks_share_a_directory_of_the_lab(self):
         self.start("second", self.fnode("invite").split()[-1])
         self.addCleanup(self.lab.stop, "second", "--jobs")
