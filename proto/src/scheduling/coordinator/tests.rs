@@ -648,7 +648,8 @@ fn a_large_array_is_offered_in_parts_that_fit_a_message() {
     let array = IndexRanges::from_range(1, 1_000);
     let mut coordinator = leading(&mut view, GroupSpec { array, ..spec(1_000) });
     assert_eq!(offered(&work(&mut coordinator, at(0), &view).sends), [512, 488]);
-    assert_eq!(offered(&tick(&mut coordinator, at(1_000), &view).sends), [512, 488], "nobody answered");
+    let again = did(|out| coordinator.on_recounted(at(1_001), TWO, 1_000, &[], &view, out));
+    assert_eq!(offered(&again.sends), [512, 488], "the offers were lost");
 }
 
 #[test]

@@ -33,16 +33,15 @@ impl Worker {
         let (definition, spec) = (Definition::of(&spec).map(Arc::new), Arc::new(spec));
         // The jobs of this offer that fit now. They are in the queue only until the end of this step.
         let mut starting = 0;
+        let waiting = (spec.user.as_str(), &spec.requirement, group.unix_ms());
         for (member, number) in members {
             let job = JobId { group, member };
             let attempt = AttemptId { job, epoch, number };
-            let limit_s =
-                self.time_limit_for(now, (&spec.user, &spec.requirement, group.unix_ms()), held.as_ref(), view);
+            let limit_s = self.time_limit_for(now, waiting, held.as_ref(), view);
             let is_in_time = |limit_s| spec.longest_s().is_some_and(|longest_s| longest_s <= limit_s);
             let fills_gap = |limit_s| is_in_time(limit_s) && self.fits_beside_planned(&spec.requirement);
-            let open = open && limit_s.is_none_or(fills_gap) && !view.is_on_hold(job);
-            let (open, is_blocked) =
-                (open && !view.is_stop_requested(job), self.is_blocked_by_claims(&spec.requirement));
+            let open = open && limit_s.is_none_or(fills_gap) && !view.is_on_hold(job) && !view.is_stop_requested(job);
+            let is_blocked = self.is_blocked_by_claims(&spec.requirement);
             let fits = self.fits_beside_planned(&spec.requirement) && !is_blocked;
             let claims = std::mem::take(&mut is_wanted_claim) && !fits && self.may_claim(&spec.user, &spec.requirement);
             if welcome && self.knows(attempt, view) {
