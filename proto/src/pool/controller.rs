@@ -12,6 +12,8 @@ pub(super) const APPEARS_WITHIN_MS: u64 = 60_000;
 const JOINS_WITHIN_MS: u64 = 15 * 60_000;
 /// A node ends by itself. The pool stops it this long after its time.
 const OVERTIME_MS: u64 = 60_000;
+/// A new node looks full before the log says that its first jobs no longer wait.
+const SETTLES_WITHIN_MS: u64 = 5_000;
 const FIRST_BACKOFF_MS: u64 = 15_000;
 /// Maximum number of allocations that have not started. It keeps the queue of the engine short.
 const WAITING_MAX: usize = 8;
@@ -22,7 +24,7 @@ const LINES_MAX: usize = 16;
 /// The log of a machine is read if its node has not joined within this time.
 const SLOW_JOIN_MS: u64 = 10_000;
 /// Parts of the messages with which Slurm and Kubernetes say that a user has too many jobs.
-const LIMIT_WORDS: [&str; 4] = ["MaxSubmit", "SubmitJobs", "job submit limit", "exceeded quota"];
+const LIMIT_WORDS: [&str; 3] = ["MaxSubmit", "SubmitJobs", "exceeded quota"];
 /// Time until the next request after such a message, and after another refusal beside machines that work.
 const LIMIT_RETRY_MS: u64 = 60_000;
 const REFUSAL_RETRY_MS: u64 = 5 * 60_000;
@@ -97,9 +99,10 @@ impl PoolState {
         self.on_list(pool, listed, now_unix_ms);
         let ended = self.on_ends(demand, listed, now_unix_ms);
         let silent = self.choose_stops(pool, demand, now_unix_ms);
-        let is_slow = |it: &&Allocation| {
-            it.phase == AllocationPhase::Starting
-                && it.started_unix_ms.is_some_and(|at| now_unix_ms >= at + SLOW_JOIN_MS)
+        // A machine that is not listed after its start may have ended at once.
+        let is_slow = |it: &&Allocation| match it.phase {
+            AllocationPhase::Starting => it.started_unix_ms.is_some_and(|at| now_unix_ms >= at + SLOW_JOIN_MS),
+            phase => phase == AllocationPhase::Requested,
         };
         let read_log = silent.or(ended).or_else(|| self.allocations.iter().find(is_slow).map(|it| it.id.clone()));
         let stopping = self.allocations.iter().filter(|it| it.phase == AllocationPhase::Stopping);
@@ -125,7 +128,9 @@ impl PoolState {
     /// Number of allocations that should start now.
     #[must_use]
     pub fn missing(&self, pool: &Pool, demand: &Demand, now_unix_ms: u64) -> usize {
-        if !pool.is_active(self) || now_unix_ms < self.retry_unix_ms.max(self.refused_until_unix_ms) {
+        if !pool.is_active(self)
+            || now_unix_ms < self.retry_unix_ms.max(self.refused_until_unix_ms).max(self.settled_unix_ms)
+        {
             return 0;
         }
         // After a failure, one machine shows whether the engine works again.
@@ -186,7 +191,9 @@ impl PoolState {
     fn on_nodes(&mut self, demand: &Demand, now_unix_ms: u64) {
         for allocation in &mut self.allocations {
             let Some(&is_busy) = demand.nodes.get(&allocation.id) else { continue };
-            allocation.phase = allocation.phase.max(AllocationPhase::Joined);
+            if allocation.phase < AllocationPhase::Joined {
+                (allocation.phase, self.settled_unix_ms) = (AllocationPhase::Joined, now_unix_ms + SETTLES_WITHIN_MS);
+            }
             allocation.started_unix_ms.get_or_insert(now_unix_ms);
             allocation.expected_until_unix_ms = 0;
             // A start command that has failed may still have made a machine.

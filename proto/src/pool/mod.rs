@@ -74,6 +74,8 @@ pub struct PoolState {
     /// Why the engine gives no further machine for now. That is no failure.
     pub refusal: String,
     pub refused_until_unix_ms: u64,
+    /// No machine is asked for before this time, because a node has just joined.
+    pub settled_unix_ms: u64,
     /// The allocation that [`Self::log`] is about.
     pub log_of: String,
     /// What the engine says about a machine that has ended or is slow to join, and the end of its output.

@@ -86,12 +86,14 @@ fn a_full_engine_never_pauses_a_pool_and_is_asked_again_when_a_machine_ends() {
         let (mut state, listed) = (PoolState::default(), ListedMachine::parse(running));
         let pool = Pool { time_s: 86_400, ..pool() };
         let demand = Demand { machines: 1, nodes: listed.iter().map(|it| (it.id.clone(), true)).collect() };
-        for now in (0..=36_000_000).step_by(10_000) {
+        state.step(&pool, &needs(0), Some(&listed), 0);
+        state.step(&pool, &demand, None, 0);
+        for now in (600_000..=36_000_000).step_by(10_000) {
             let start = state.step(&pool, &demand, Some(&listed), now).start;
             state.on_started(start.into_iter().map(|id| (id, Err(message.to_owned()))).collect(), now);
             assert!(state.failures == 0 && pool.status(&state, true).ends_with(message), "{state:?}");
         }
-        assert!((120..=601).contains(&state.serial), "{state:?}");
+        assert!((100..=600).contains(&state.serial), "{state:?}");
         assert_eq!(state.step(&pool, &needs(1), Some(&[]), 36_000_001).start.len(), listed.len());
     }
 }
@@ -127,6 +129,14 @@ fn the_largest_state_fits_into_a_document() {
     state.step(&pool(), &needs(0), Some(&ListedMachine::parse(&lines)), 1 << 41);
     state.on_log("fnode-1-1", &lines);
     assert!(crate::version::to_text(&state).len() < crate::document::DOCUMENT_MAX - 8_000);
+}
+
+#[test]
+fn the_first_job_of_a_new_node_gets_no_second_machine() {
+    let mut state = PoolState::default();
+    let id = state.step(&pool(), &needs(1), Some(&[]), 0).start.remove(0);
+    let (listed, busy) = (ListedMachine::parse(&id), Demand { machines: 1, nodes: [(id, true)].into() });
+    assert_eq!([1_000, 5_000, 6_000].map(|now| state.step(&pool(), &busy, Some(&listed), now).start.len()), [0, 0, 1]);
 }
 
 /// The engine fails, answers wrongly after it has acted, and lists late. Nodes are cut off, and the owner crashes.
