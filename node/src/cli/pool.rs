@@ -105,10 +105,11 @@ fn details(pool: &PoolInfo) -> String {
             format!("{} at a time, each for {}, or {} idle", pool.max_nodes, time(pool.time_s), time(pool.idle_exit_s)),
         ),
     ]);
+    let head = head.trim_end();
     let log = pool.log.as_ref().map(|it| format!("\n\nlog of {}:\n  {}", it.allocation, it.text.replace('\n', "\n  ")));
     let log = log.unwrap_or_default();
     if pool.allocations.is_empty() {
-        return head + &log;
+        return head.to_owned() + &log;
     }
     let row = |it: &AllocationInfo| {
         [&it.id, &it.state, &ago(it.asked_unix_ms, now_unix_ms()), &it.reason].map(Cell::new).into()

@@ -5,7 +5,8 @@ from pool_case import PoolCase
 import tiers
 from lab import until
 
-START = """(FNODE_LISTEN=127.0.0.1:0 sh -c "$FNODE_NODE_COMMAND" sh "$FNODE_PROGRAM" "$FNODE_TICKET_FILE" & echo $! > "$1/$FNODE_ALLOCATION"
+START = """(export FNODE_LISTEN=127.0.0.1:0 FNODE_CONTAINERS=off
+    sh -c "$FNODE_NODE_COMMAND" sh "$FNODE_PROGRAM" "$FNODE_TICKET_FILE" & echo $! > "$1/$FNODE_ALLOCATION"
     wait; rm "$1/$FNODE_ALLOCATION") > "$1.log" 2>&1 &"""
 COMMANDS = ["--start", START, "--list", 'ls "$1"', "--stop", 'kill "$(cat "$1/$FNODE_ALLOCATION")"']
 
@@ -41,9 +42,25 @@ class Commands(PoolCase):
         start = '"$FNODE_PROGRAM" > log; echo $FNODE_ALLOCATION failed no disk > machines'
         engine = ["--start", start, "--list", "touch machines; cat machines", "--stop", "rm machines log", "--log", "cat log"]
         self.assertIn("has no file", self.refusal(self.add, *engine, "--program", "missing"))
-        self.add(*engine, "--program", self.program("other", "seq 1000"))
+        prints = r'seq 1000; echo $(cat "$FNODE_TICKET_FILE") made-up-key; printf "\033[31mfull\033[0m"'
+        self.add(*engine, "--program", self.program("other", prints), "--env", "KEY=made-up-key")
         self.submit("--", "true")
-        self.assertIn("  999\n  1000", self.shows("ended before its node joined (no disk): 1000"))
+        self.assertIn("1000\n  (a ticket) $KEY\n", self.shows("ended before its node joined (no disk): full"))
+
+    def test_a_limit_of_jobs_is_no_failure_but_a_limit_of_each_job_is(self):
+        policy = "Job violates accounting/QOS policy (job submit limit)"
+        self.program("sbatch", f'case $* in *--test-only*) exit; esac; cat {self.base}/rule; echo " {policy}"; exit 1')
+        self.program("squeue", "")
+        self.lab.environment["PATH"] = f"{self.base}:/usr/bin:/bin"
+        self.lab.start("owner")
+        self.add("--slurm", "--gpus", "1", "--program", self.program("small", "echo fnode 1"), "--", "--gres=tmpspace:1G")
+        self.assertIn("--gres=tmpspace:1G,gpu:1", self.fnode("pool", "script", "p")["script"])
+        (self.base / "rule").write_text("QOSMaxSubmitJobPerUserLimit")
+        self.submit("--", "true")
+        self.shows("gives no more for now: QOSMaxSubmit")
+        (self.base / "rule").write_text("QOSMaxWallDurationPerJobLimit")
+        self.fnode("pool", "resume", "p")
+        self.shows("after a failure: QOSMaxWall")
 
     def test_a_job_that_outlives_its_machine_goes_on_only_with_a_checkpoint(self):
         self.lab.start("owner")

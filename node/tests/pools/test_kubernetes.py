@@ -120,8 +120,9 @@ class RestrictedSite(PoolCase):
         self.assertEqual((pod["metadata"]["labels"]["team"], pod["spec"]["tolerations"][0]["key"]), ("vision", "gpu"))
         self.assertEqual([it["name"] for it in pod["spec"]["volumes"]], ["ticket", "shm", "data", "scratch"])
         command = [*pod["spec"]["containers"][0]["command"][:-2], self.lab.program, next(self.base.glob("data/pools/*/ticket"))]
+        command[2] = command[2].replace("$$", "$")
         variables = {**self.lab.environment, "SITE": "north", "FNODE_LISTEN": "127.0.0.1:0"}
-        with subprocess.Popen(command, env=variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as node:
+        with subprocess.Popen(command, env=variables, stdout=subprocess.DEVNULL) as node:
             try:
                 until(lambda: self.fnode("job", "show", job)["state"] == "running" and "north" in self.lab.run("owner", "logs", job))
             finally:

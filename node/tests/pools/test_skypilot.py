@@ -28,7 +28,7 @@ elif "--dryrun" not in words:
     task = json.loads(pathlib.Path(words[-1]).read_text())
     for target, source in task["file_mounts"].items():
         subprocess.run(["install", "-D", source, os.path.expanduser(target)], check=True)
-    node = subprocess.Popen(["bash", "-c", task["run"]], env=dict(os.environ, FNODE_LISTEN="127.0.0.1:0"))
+    node = subprocess.Popen(["bash", "-c", task["run"]], env=dict(os.environ, FNODE_LISTEN="127.0.0.1:0", FNODE_CONTAINERS="off"))
     (home / f"{words[words.index('--cluster') + 1]}.pid").write_text(str(node.pid))
 """
 

@@ -1,14 +1,15 @@
 """Pools on a real Slurm, also through a real sshd. `scripts/test-tools slurm` installs Slurm."""
 
+import os
 import shutil
 import unittest
 
 from pool_case import PoolCase
 
 import slurm
-from lab import until
+from lab import ROOT, until
 
-SSHD = shutil.which("sshd", path=slurm.PATH)
+SSHD = shutil.which("sshd", path=f"{slurm.PATH}:{ROOT / os.environ.get('CARGO_TARGET_DIR', 'target')}/sshd/bin")
 # A user may have these in the profile of the shell.
 FILTERS = {"SQUEUE_STATES": "all", "SQUEUE_PARTITION": "all", "SCANCEL_PARTITION": "all"}
 
@@ -27,7 +28,7 @@ class Slurm(PoolCase):
         self.lab.start("owner")
 
     def prepare(self):
-        self.lab.environment.update(self.slurm.variables, **FILTERS)
+        self.lab.environment.update(self.slurm.variables, **FILTERS, SBATCH_EXPORT="ALL,FNODE_CONTAINERS=off")
 
     def queue(self):
         return self.slurm("squeue", "-h", "-o", "%j").split()
@@ -59,7 +60,9 @@ class Slurm(PoolCase):
         dies = "echo version GLIBC_9 not found >&2; exit 1"
         self.assertRegex(self.refusal(self.add, *self.engine, "--program", self.program("new", dies)), "GLIBC_9.*--program")
         self.assertIn("is not fnode", self.refusal(self.add, *self.engine, "--program", "/bin/true"))
-        on_login_only = self.program("new", f'[ "$1" != --version ] || exec echo fnode 1; {dies}')
+        old = self.program("old", "[ $1 = --version ] && echo fnode 0.2.1")
+        self.assertIn("0.2.1 is too old", self.refusal(self.add, *self.engine, "--program", old))
+        on_login_only = self.program("new", f'[ -n "$SLURM_JOB_ID" ] || exec echo fnode 1; {dies}')
         self.add(*self.engine, "--program", on_login_only, "--", "--output=own-%j.txt")
         self.submit("--", "true")
         self.assertIn("FAILED NonZeroExitCode", self.shows("ended before its node joined: version GLIBC_9 not found"))
@@ -95,12 +98,15 @@ class ThroughSsh(Slurm):
     def prepare(self):
         base = self.base
         self.slurm("ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", f"{base}/key")
-        self.slurm("mkdir", "-p", "/run/sshd", f"{base}/bin")
+        self.slurm("mkdir", "-p", "/run/sshd", "/var/empty", f"{base}/bin")
         variables = f"HOME={base}/home TMPDIR={base} FNODE_JOBS_AS=node SLURM_CONF={self.slurm.variables['SLURM_CONF']}"
-        variables += "".join(f" {name}={value}" for name, value in FILTERS.items())
+        variables += "".join(f" {name}={value}" for name, value in dict(FILTERS, FNODE_CONTAINERS="off").items())
         server = f"HostKey {base}/key\nAuthorizedKeysFile {base}/key.pub\nStrictModes no\nSetEnv {variables}\n"
         (base / "sshd_config").write_text(server)
-        client = f"ProxyCommand {SSHD} -i -f {base}/sshd_config\nIdentityFile {base}/key\nIdentitiesOnly yes\n"
+        # A server that the system has not installed lacks its account.
+        self.slurm("sh", "-c", f"(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) > {base}/passwd")
+        sshd = self.program("sshd", f"mount --bind {base}/passwd /etc/passwd; exec {SSHD} -i -f {base}/sshd_config")
+        client = f"ProxyCommand unshare --mount {sshd}\nIdentityFile {base}/key\nIdentitiesOnly yes\n"
         (base / "ssh_config").write_text(f"{client}UserKnownHostsFile {base}/known\nLogLevel ERROR\n")
         (base / "known").write_text(f"login {(base / 'key.pub').read_text()}")
         (base / "bin/ssh").write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {base}/ssh_config "$@"\n')

@@ -22,6 +22,9 @@ const COMMAND_MAX: Duration = Duration::from_secs(300);
 const TICKET_LIFE: Duration = Duration::from_secs(24 * 3_600);
 const OUTPUT_MAX: u64 = 16 << 20;
 const MESSAGE_MAX: usize = 600;
+/// Shorter texts are ordinary words, and are not hidden.
+const PRIVATE_VALUE_MIN: usize = 8;
+const TICKET_MIN: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -119,6 +122,9 @@ impl LocalPool {
             (PoolEngine::Commands { .. }, Action::Script) => {
                 return Ok(manifests::node_command(self, allocation));
             }
+            (PoolEngine::Commands { .. }, Action::Try) if self.setup.program.is_some() => {
+                return Ok("unchecked: the program is first tried by the first machine".to_owned());
+            }
             (PoolEngine::Commands { .. }, _) => return Ok(String::new()),
         };
         let name = format!("{action:?}").to_lowercase();
@@ -126,6 +132,18 @@ impl LocalPool {
         let result = self.execute(&format!("action={name}; {script}"), action, allocation, limit).await;
         let text = result.map_err(|error| format!("the {name} command failed: {error}"))??;
         Ok(if self.engine == PoolEngine::Skypilot && action == Action::List { skypilot::machines(&text) } else { text })
+    }
+
+    /// `text` without colours, tickets and the values of variables, because all who see the pool may read it.
+    fn public(&self, text: &str) -> String {
+        let mut text =
+            replace_after(text, "\u{1b}[", "", |rest| rest.find(|it: char| it.is_ascii_alphabetic()).map(|at| at + 1));
+        for (name, value) in self.setup.env.iter().filter(|(_, value)| value.len() >= PRIVATE_VALUE_MIN) {
+            text = text.replace(value, &format!("${name}"));
+        }
+        replace_after(&text, "fnode1", "(a ticket)", |rest| {
+            Some(rest.find(char::is_whitespace).unwrap_or(rest.len())).filter(|&length| length >= TICKET_MIN)
+        })
     }
 
     async fn execute(
@@ -150,7 +168,8 @@ impl LocalPool {
             }
             return Err(io::Error::other(format!("no answer within {} s", limit.as_secs())));
         };
-        let (status, out, errors) = (status?, text_of(out)?, text_of(errors)?);
+        let (status, out, errors) = (status?, text_of(out)?, self.public(&text_of(errors)?));
+        let out = if action == Action::Script { out } else { self.public(&out) };
         if status.success() {
             return Ok(Ok(out));
         }
@@ -158,6 +177,16 @@ impl LocalPool {
         let message = &words[words.ceil_char_boundary(words.len().saturating_sub(MESSAGE_MAX))..];
         if message.is_empty() { Err(io::Error::other(status.to_string())) } else { Ok(Err(message.to_owned())) }
     }
+}
+
+/// Replaces each `start`, with as many of the following bytes as `length` returns.
+fn replace_after(text: &str, start: &str, with: &str, length: impl Fn(&str) -> Option<usize>) -> String {
+    let mut parts = text.split(start);
+    let first = parts.next();
+    first
+        .into_iter()
+        .chain(parts.flat_map(|rest| length(rest).map_or([start, rest], |at| [with, &rest[at..]])))
+        .collect()
 }
 
 fn text_of(mut file: fs::File) -> io::Result<String> {

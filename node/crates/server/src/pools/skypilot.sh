@@ -10,7 +10,6 @@ launch() {
     # With --down, the machine deletes itself after its node has ended, also if the owner of the pool is gone.
     sky launch "$@" --yes --detach-run --down --idle-minutes-to-autostop 1 --num-nodes 1 --cluster "$FNODE_ALLOCATION" "$task"
 }
-without_colours() { awk '{ gsub(/\033\[[0-9;]*m/, ""); print }'; }
 
 case $action in
 check)
@@ -32,9 +31,7 @@ check)
 try) echo "unchecked: the program was not tried, because that would rent a machine" ;;
 script) printf '%s\n' "$FNODE_POOL_MANIFEST" ;;
 start) launch "$@" ;;
-list)
-    clusters=$(sky status --refresh --output json "$FNODE_POOL_ID-*" 2> /dev/null) || clusters=$(sky status --refresh "$FNODE_POOL_ID-*")
-    printf '%s\n' "$clusters" | without_colours ;;
-log) sky logs --no-follow "$FNODE_ALLOCATION" | without_colours ;;
+list) sky status --refresh --output json "$FNODE_POOL_ID-*" 2> /dev/null || sky status --refresh "$FNODE_POOL_ID-*" ;;
+log) sky logs --no-follow "$FNODE_ALLOCATION" || : ;;
 stop) sky down --yes "$FNODE_ALLOCATION" ;;
 esac

@@ -26,7 +26,7 @@ for option; do
     --gres=none) gpus=; continue ;;
     --mem=* | --mem-per-*) memory= ;;
     --cpus-per-gpu*) cpus= ;;
-    -G* | --gpus* | --gres=*gpu* | --gres=*shard* | --gres=*mps* | --tres-per-task=*gpu*) gpus= ;;
+    -G* | --gpus* | --gres*[=,/]gpu | --gres*[=,/]gpu[:,]* | --gres*[=,/]shard:* | --gres*[=,/]mps:* | --tres-per-task=*gpu*) gpus= ;;
     --gres=*) gres=${option#*=}; continue ;;
     esac
     set -- "$@" "$option"
@@ -63,7 +63,9 @@ check)
     esac ;;
 try)
     said=$(inside ./fnode --version)
-    case $said in *"fnode "[0-9]*) ;; *) echo "$FNODE_PROGRAM is not fnode" >&2; exit 1 ;; esac ;;
+    case $said in *"fnode "[0-9]*) ;; *) echo "$FNODE_PROGRAM is not fnode" >&2; exit 1 ;; esac
+    case $FNODE_NODE_COMMAND in *--pass-env*) needed=--pass-env=NAME ;; *) needed=--temporary ;; esac
+    inside ./fnode start $needed --help > /dev/null 2>&1 || { echo "$said is too old for this pool" >&2; exit 1; } ;;
 prepare)
     put ticket 600 < "$FNODE_TICKET_FILE"
     if [ "$(cksum < "$FNODE_PROGRAM")" != "$(inside sh -c '[ ! -e fnode ] || cksum < fnode')" ]; then
