@@ -84,7 +84,7 @@ class Chains(unittest.TestCase):
         jobs = []
         for node in RECEIVERS:
             jobs += self.submit(node)
-            until(lambda: self.fetching(jobs[-1]), f"{node} fetches")
+            until(lambda job=jobs[-1]: self.fetching(job), f"{node} fetches")
         self.lab.kill("d")
         os.kill(self.lab.api("e")["pid"], signal.SIGSTOP)
         self.assert_complete(jobs[3:])
