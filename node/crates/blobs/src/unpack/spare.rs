@@ -27,6 +27,8 @@ const SPARE_MAX: usize = 16;
 const UNUSED_MAX: Duration = Duration::from_secs(1_800);
 /// ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. On tmpfs, a write to a mapped file may change none of its times.
 const SHOWS_WRITES: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
+/// The flags that the file system itself sets as a directory grows: index, extents and inline data.
+const LAYOUT_FLAGS: u32 = 0x1000 | 0x8_0000 | 0x1000_0000;
 /// The entries of a spare directory: the files, their stat cache, and a directory as a new one is made.
 const FILES: &str = "files";
 const STAMPS: &str = "stamps";
@@ -203,6 +205,7 @@ fn renew_directory(dir: &Path, model: &File) -> io::Result<()> {
     fchown(&dir, Some(new.uid()), Some(new.gid()))?;
     dir.set_permissions(new.permissions())?;
     dir.set_modified(SystemTime::now())?;
-    let attributes = |file: &File| rustix::fs::flistxattr_query(file).ok();
+    let flags = |file: &File| rustix::fs::ioctl_getflags(file).ok().map(|flags| flags.bits() & !LAYOUT_FLAGS);
+    let attributes = |file: &File| (rustix::fs::flistxattr_query(file).ok(), flags(file));
     if attributes(&dir) == attributes(model) { Ok(()) } else { Err(io::Error::other("a job has set attributes")) }
 }
