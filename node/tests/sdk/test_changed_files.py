@@ -63,6 +63,7 @@ class Travel(unittest.TestCase):
             "an insertion": (lambda old: old[: 5 * MIB] + os.urandom(100_001) + old[5 * MIB :], 0.06),
             "after a restart": (lambda old: old + os.urandom(MIB), 0.12),
             "a removal": (lambda old: old[:MIB] + old[2 * MIB + 3 :], 0.05),
+            "a sliding window": (lambda old: old[300_000:] + os.urandom(300_000), 0.07),
             "moved and scattered": (lambda old: b"moved" + scatter(old), 0.2),
             "a damaged earlier form": (scatter, 0.14),
             "all": (lambda old: os.urandom(len(old)), 1.15),
@@ -82,6 +83,13 @@ class Travel(unittest.TestCase):
             self.lab.run("a", "job", "wait", job)
             self.assertIn(hashlib.sha256(data).hexdigest(), self.lab.run("a", "logs", job), name)
             self.assertLess(self.sent(), share * SIZE, name)
+
+    def test_similar_files_of_one_directory_travel_once(self):
+        frozen = os.urandom(SIZE)
+        for epoch in range(3):
+            (self.project / f"epoch{epoch}.pt").write_bytes(os.urandom(SIZE // 50 + epoch) + frozen)
+        self.lab.run("a", "submit", self.project, "--node=b", "--wait", "--", "true")
+        self.assertLess(self.sent(), 1.3 * SIZE)
 
     def test_a_file_that_is_sent_while_it_is_hashed_travels_once(self):
         file = self.project / "large"
@@ -172,6 +180,8 @@ class Directories(unittest.TestCase):
         next(self.lab.home("a").glob("jobs/spare-*/files/3/3")).write_text("4")
         seen, also_made = self.run_job("""python3 -c 'import os; os.setxattr("7", "user.mark", b"1")' || true""")
         self.assertEqual((also_made, self.run_job()[0]), (made, seen))
+        self.run_job("chattr +A 7 || true")
+        self.run_job("! lsattr -d 7 | grep A")
         self.lab.stop("a")
         self.lab.restart("a")
         until(lambda: not self.directories(), self.directories)

@@ -98,11 +98,17 @@ impl BlobStore {
         for (rank, &id) in candidates.iter().enumerate() {
             let (Ok(file), Some(old_size)) = (open_unnoted(&self.blob_path(id)), self.has(id)) else { continue };
             let reach = (size / if rank == 0 { 1 << 10 } else { 1 << 13 }).min(4 << 20);
+            // One sample is searched widely, because all content may have slid, as in a buffer of recent data.
+            let middle = sample_offsets(size).zip(samples).nth(samples.len() / 2).filter(|_| rank == 0);
+            let slide = middle.and_then(|(at, sample)| {
+                Some((at, position(&file, old_size, (at, (size / 32).min(8 << 20)), sample)?))
+            });
             let find = |(offset, sample): (u64, &Vec<u8>)| {
-                let has = |at, reach| contains(&file, old_size, (at, reach), sample);
+                let has = |at, reach| position(&file, old_size, (at, reach), sample).is_some();
                 // The file may have grown after the sample, before it, or everywhere.
                 let evenly = (u128::from(offset) * u128::from(old_size) / u128::from(size)) as u64;
                 let mut places = vec![offset, evenly, (offset + old_size).saturating_sub(size)];
+                places.extend(slide.map(|(new, old)| (offset + old).saturating_sub(new)));
                 places.dedup_by(|one, other| one.abs_diff(*other) < reach / 2);
                 if has(offset, 0) { Some(true) } else { places.into_iter().any(|at| has(at, reach)).then_some(false) }
             };
@@ -129,8 +135,8 @@ pub(super) fn read_at(file: &File, offset: u64, length: u64) -> Option<Vec<u8>> 
     file.read_exact_at(&mut bytes, offset).ok().map(|()| bytes)
 }
 
-/// Whether `sample` starts at most `reach` bytes from `offset`.
-fn contains(file: &File, size: u64, (offset, reach): (u64, u64), sample: &[u8]) -> bool {
+/// Where `sample` starts, at most `reach` bytes from `offset`.
+fn position(file: &File, size: u64, (offset, reach): (u64, u64), sample: &[u8]) -> Option<u64> {
     let (start, end) = (offset.saturating_sub(reach), size.min(offset + reach + sample.len() as u64));
-    read_at(file, start, end.saturating_sub(start)).is_some_and(|near| memchr::memmem::find(&near, sample).is_some())
+    memchr::memmem::find(&read_at(file, start, end.saturating_sub(start))?, sample).map(|at| start + at as u64)
 }

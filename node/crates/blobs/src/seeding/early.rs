@@ -73,7 +73,16 @@ impl BlobStore {
     /// The same store. It calls `on_hashing` for large files, unless only a part of them needs to travel.
     #[must_use]
     pub fn announcing(&self, on_hashing: impl Fn(File, u64) + Send + Sync + 'static) -> Self {
-        Self { on_hashing: Some(Arc::new(on_hashing)), ..self.clone() }
+        let sizes = std::sync::Mutex::new(Vec::<u64>::new());
+        // Files of nearly one size may be saves of one model, of which only the first must travel as a whole.
+        let once = move |file: File, size: u64| {
+            let mut sizes = lock(&sizes);
+            if sizes.iter().all(|other| other.abs_diff(size) > size / 16) {
+                sizes.push(size);
+                on_hashing(file, size);
+            }
+        };
+        Self { on_hashing: Some(Arc::new(once)), ..self.clone() }
     }
 
     pub(crate) fn announce(&self, file: &File, size: u64, path: &Path) {

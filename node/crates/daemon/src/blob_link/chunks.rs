@@ -18,7 +18,7 @@ use net::{BulkProtocol, BulkStream};
 use proto::{ContentId, NodeId};
 use tokio::time::timeout;
 
-use super::BlobLink;
+use super::{BlobLink, Opener};
 use crate::peer_messages::versions::{ChunkDigest, VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
 use crate::spawn;
@@ -56,6 +56,7 @@ impl BlobLink {
         &self,
         missing: &[Wanted],
         providers: &[NodeId],
+        opener: &Opener<'_>,
         progress: &(impl Fn(FetchProgress) + Sync),
     ) {
         let sized = || missing.iter().filter_map(|wanted| Some((wanted.id, wanted.size?)));
@@ -66,16 +67,19 @@ impl BlobLink {
         if !self.is_background {
             large.iter().flat_map(|&(_, size)| self.blobs.arrivals(size)).for_each(|arrival| arrival.hurry());
         }
-        let mut misses = 0;
-        for (id, size) in large {
+        let (mut misses, mut strangers) = (0, 0);
+        for (at, &(id, size)) in large.iter().enumerate() {
             if size < ALWAYS_MIN && misses >= MISSES_MAX {
                 return;
             }
             let Some(_turn) = self.blobs.turn_to_seed(id).await else { continue };
+            let siblings = if strangers < MISSES_MAX { siblings(&large[at + 1..], size) } else { Vec::new() };
             let arrivals = self.blobs.arrivals(size);
             let (blobs, began) = (self.blobs.clone(), tokio::time::Instant::now());
             let candidates = on_disk(move || blobs.has(id).is_none().then(|| blobs.candidates(id, size))).await;
-            let Some(candidates) = candidates.filter(|all| all.len() + arrivals.len() > 0) else { continue };
+            let Some(candidates) = candidates.filter(|all| all.len() + arrivals.len() + siblings.len() > 0) else {
+                continue;
+            };
             let Some(mut source) = self.find_source(id, size, providers).await else {
                 if began.elapsed() >= SEARCH_MAX { return } else { continue }
             };
@@ -85,16 +89,25 @@ impl BlobLink {
                 {
                     let _ = seed.place(id);
                 }
+            } else if !candidates.is_empty()
+                && reporting(source.seed(&self.blobs, candidates, false).boxed(), report).await
+            {
+                misses = 0;
                 continue;
             }
-            let mut seeding = source.seed(&self.blobs, candidates, false).boxed();
-            let is_seeded = loop {
-                match timeout(PROGRESS_EVERY, &mut seeding).await {
-                    Ok(seeded) => break seeded.is_some(),
-                    Err(_) => report(0),
-                }
-            };
-            misses = if is_seeded || size >= ALWAYS_MIN { 0 } else { misses + 1 };
+            misses += usize::from(size < ALWAYS_MIN);
+            if siblings.is_empty() {
+                continue;
+            }
+            if source.resembles(siblings).await.is_some() {
+                // This file comes first, so that it is the earlier form of the others. The caller sees any error again.
+                let (wanted, site) = ([Wanted { id, size: Some(size) }], self.site().await);
+                let first =
+                    Opener { link: self, background: opener.background.clone(), site, tracker: Default::default() };
+                let _ = blobs::fetch(&self.blobs, &wanted, providers, &first, progress).await;
+            } else {
+                strangers += 1;
+            }
         }
     }
 
@@ -165,6 +178,29 @@ impl ChunkSource {
         None
     }
 
+    /// Succeeds if one of `others` has half of the samples of this file, at nearly the same offsets.
+    async fn resembles(&mut self, others: Vec<(ContentId, u64)>) -> Option<()> {
+        fn requests(content: ContentId, size: u64, reach: u64) -> Vec<VersionRequest> {
+            let length = 256 + 2 * reach as u32;
+            sample_offsets(size)
+                .map(|at| VersionRequest::Bytes { content, offset: at.saturating_sub(reach), length })
+                .collect()
+        }
+        for (other, size) in others {
+            let own = self.read(requests(self.content, size, 0)).await?;
+            let near = self.read(requests(other, size, (self.size - size).min(1 << 10))).await?;
+            let equal = own
+                .iter()
+                .zip(&near)
+                .filter(|(own, near)| near.windows(own.len().max(1)).any(|it| it == own.as_slice()))
+                .count();
+            if 2 * equal >= own.len() {
+                return Some(());
+            }
+        }
+        None
+    }
+
     async fn seed(&mut self, blobs: &BlobStore, candidates: Vec<ContentId>, must_cut: bool) -> Option<()> {
         let (blobs, content, size) = (blobs.for_copies(), self.content, self.size);
         let requests = sample_offsets(size).map(|offset| self.sample(offset)).collect();
@@ -198,6 +234,21 @@ impl ChunkSource {
             chunks.extend(page);
         }
         (offset == self.size).then_some(chunks)
+    }
+}
+
+/// The first few of the `smaller` files that have nearly this size, as the saves of one model do.
+fn siblings(smaller: &[(ContentId, u64)], size: u64) -> Vec<(ContentId, u64)> {
+    smaller.iter().copied().take(4).filter(|other| other.1 >= size - size / 16).collect()
+}
+
+/// Whether `seeding` succeeds. A waiting job shows its fetch meanwhile.
+async fn reporting(mut seeding: futures::future::BoxFuture<'_, Option<()>>, report: impl Fn(u64)) -> bool {
+    loop {
+        match timeout(PROGRESS_EVERY, &mut seeding).await {
+            Ok(seeded) => return seeded.is_some(),
+            Err(_) => report(0),
+        }
     }
 }
 

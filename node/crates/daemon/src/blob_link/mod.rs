@@ -191,7 +191,7 @@ impl BlobLink {
             meter.record(so_far.bytes_done, so_far.bytes_total);
             progress(so_far);
         };
-        self.seed_all(&missing, &providers, &progress).await;
+        self.seed_all(&missing, &providers, &opener, &progress).await;
         match fetch(&self.blobs, &missing, &providers, &opener, progress).await {
             Ok(_) => Ok(()),
             Err(FetchError::Store(error)) if error.is_disk_full() => Err(error.into()),
