@@ -36,7 +36,7 @@ class Chains(unittest.TestCase):
         self.sum = hashlib.sha256(b"".join(contents)).hexdigest()
         self.ada.run("dataset", "add", "images", "images")
         for node in RECEIVERS:
-            lab.start(node)
+            lab.start(node, "--cpus", "2")
         lab.meet()
 
     def limit(self, mbit):
@@ -58,11 +58,16 @@ class Chains(unittest.TestCase):
     def fetching(self, job):
         return self.ada.json("job", "show", job).get("fetching", {})
 
-    def test_receivers_pass_files_on_and_show_their_progress(self):
-        self.limit(2)
+    def test_the_holders_send_less_than_two_copies_to_four_nodes(self):
+        self.limit(10)
         before = sum(map(self.lab.network.sent_bytes, "ab"))
-        jobs = self.submit(*RECEIVERS)
-        until(lambda: all(self.fetching(job).get("remaining_s") for job in jobs), "all nodes receive")
+        self.assert_complete(self.submit(*RECEIVERS))
+        self.assertLess(sum(map(self.lab.network.sent_bytes, "ab")) - before, 2 * SIZE)
+
+    def test_all_jobs_that_wait_for_a_transfer_show_its_progress(self):
+        self.lab.network.limit("c", 2)
+        jobs = self.submit("c", "c")
+        until(lambda: all(self.fetching(job).get("remaining_s") for job in jobs), "both jobs show it")
         for command in ["jobs"], ["job", "show", jobs[0]], ["job", "explain", jobs[0]]:
             until(lambda command=command: re.search(PROGRESS, self.ada.run(*command)), command)
         ours, theirs = pty.openpty()
@@ -76,7 +81,6 @@ class Chains(unittest.TestCase):
         os.close(ours)
         self.assertIn(b"fnode: the job fetches datasets/images", shown)
         self.assert_complete(jobs)
-        self.assertLess(sum(map(self.lab.network.sent_bytes, "ab")) - before, 2 * SIZE)
 
     def test_nobody_waits_for_a_slow_a_frozen_or_a_killed_node(self):
         self.limit(8)
