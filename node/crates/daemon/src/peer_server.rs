@@ -18,8 +18,8 @@ use crate::cleanup::estimate;
 use crate::cluster::exclusion::Exclusion;
 use crate::handle::NodeHandle;
 use crate::jobs::clients::receive;
-use crate::jobs::live_files;
 use crate::jobs::results::reported;
+use crate::jobs::{environments, live_files};
 use crate::journals::ordering;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_messages::{read_message, write_message};
@@ -164,9 +164,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             PeerResponse::JournalLength(ordering::length(&node.journals, &name).await.ok()?)
         }
         PeerRequest::Version(request) => PeerResponse::Version(node.versions().respond(request).await),
-        PeerRequest::Environment(question) => {
-            PeerResponse::Environment(crate::jobs::environments::respond(&jobs, question).await)
-        }
+        PeerRequest::Environment(question) => PeerResponse::Environment(environments::respond(&jobs, question).await),
         PeerRequest::Erase => PeerResponse::Erased(erase_now(&node.cleanup).await.map(|freed| freed.is_some())),
         PeerRequest::SecretNames => PeerResponse::SecretNames(node.jobs.secrets().list()),
         PeerRequest::Files(_) | PeerRequest::Rank { .. } => return None,

@@ -186,7 +186,7 @@ impl BlobLink {
             opener.site = self.site().await;
             providers.extend(opener.site.nodes.iter().filter(|_| opener.site.is_named));
         }
-        let meter = progress::Meter::current();
+        let meter = progress::FetchMeter::current();
         let progress = |so_far: FetchProgress| {
             meter.record(so_far.bytes_done, so_far.bytes_total);
             progress(so_far);

@@ -1,5 +1,5 @@
 //! What the jobs of this node fetch before they start. The preparation of a job runs each of its steps in
-//! [`WaitingJobs::watch`], and all transfers in that task then report to its [`Meter`].
+//! [`WaitingJobs::watch`], and all transfers in that task then report to its [`FetchMeter`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
@@ -18,30 +18,30 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const JOBS_MAX: usize = 1_000;
 
 tokio::task_local! {
-    static METER: Meter;
+    static METER: FetchMeter;
 }
 
 /// The size of a transfer, and the bytes that had arrived at its recent reports.
 #[derive(Clone, Default)]
-pub(crate) struct Meter(Arc<Mutex<(u64, Samples)>>);
+pub(crate) struct FetchMeter(Arc<Mutex<(u64, Samples)>>);
 type Samples = VecDeque<(Instant, u64)>;
 
-struct Step {
+struct WatchedStep {
     job: JobId,
     what: String,
     shared_as: Option<String>,
-    meter: Meter,
+    meter: FetchMeter,
 }
 
 #[derive(Default)]
 pub(crate) struct WaitingJobs {
-    steps: Mutex<Vec<Weak<Step>>>,
+    steps: Mutex<Vec<Weak<WatchedStep>>>,
     /// The last lists of other nodes.
     heard: Mutex<BTreeMap<NodeId, (Instant, Fetches)>>,
 }
 type Fetches = Vec<(JobId, JobFetch)>;
 
-impl Meter {
+impl FetchMeter {
     /// The meter of the step that this task works on. Outside of a step, nobody reads it.
     pub(crate) fn current() -> Self {
         METER.try_with(Self::clone).unwrap_or_default()
@@ -77,7 +77,7 @@ impl WaitingJobs {
         steps.retain(|step| step.strong_count() > 0);
         let twin = steps.iter().filter_map(Weak::upgrade).find(|it| shared_as.is_some() && it.shared_as == shared_as);
         let meter = twin.map(|it| it.meter.clone()).unwrap_or_default();
-        let (step, work) = (Arc::new(Step { job, what: what.to_owned(), shared_as, meter }), Box::pin(work));
+        let (step, work) = (Arc::new(WatchedStep { job, what: what.to_owned(), shared_as, meter }), Box::pin(work));
         steps.push(Arc::downgrade(&step));
         async move { METER.scope(step.meter.clone(), work).await }
     }
@@ -94,7 +94,7 @@ impl WaitingJobs {
     }
 
     pub(crate) fn list(&self) -> Fetches {
-        let fetch_of = |step: Arc<Step>| Some((step.job, step.meter.read(&step.what)?));
+        let fetch_of = |step: Arc<WatchedStep>| Some((step.job, step.meter.read(&step.what)?));
         lock(&self.steps).iter().filter_map(Weak::upgrade).filter_map(fetch_of).take(JOBS_MAX).collect()
     }
 }

@@ -28,7 +28,7 @@ type ChainRequest = (ContentId, u64, BTreeSet<NodeId>);
 pub(super) struct Chains(Mutex<BTreeMap<ContentId, (Instant, Chain)>>);
 
 /// The place of a node in one of these chains. The node leaves when this value is dropped.
-struct Place<'a> {
+struct ChainPlace<'a> {
     chains: &'a Chains,
     key: ContentId,
     node: NodeId,
@@ -43,10 +43,10 @@ pub(super) struct TrackerClient<'a> {
     /// Trackers that have failed, and answer again.
     returned: Arc<Mutex<Vec<NodeId>>>,
     stream: Option<BulkStream>,
-    local: Option<Place<'a>>,
+    local: Option<ChainPlace<'a>>,
 }
 
-impl Place<'_> {
+impl ChainPlace<'_> {
     fn advise(&self, report: Report) -> Advice {
         let mut chains = lock(&self.chains.0);
         let (began, chain) = chains.entry(self.key).or_insert_with(|| (Instant::now(), Chain::default()));
@@ -54,7 +54,7 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for ChainPlace<'_> {
     fn drop(&mut self) {
         let mut chains = lock(&self.chains.0);
         chains.entry(self.key).and_modify(|(_, chain)| chain.leave(self.node));
@@ -90,7 +90,7 @@ impl<'a> TrackerClient<'a> {
             self.candidates.pop();
             self.await_return(link, tracker);
         }
-        self.local.get_or_insert_with(|| Place { chains: &link.chains, key, node: me }).advise(report)
+        self.local.get_or_insert_with(|| ChainPlace { chains: &link.chains, key, node: me }).advise(report)
     }
 
     /// The other receivers may still use `tracker`, and two chains would share the links of the holders.
@@ -131,7 +131,7 @@ impl BlobLink {
         let mut place = None;
         loop {
             let (key, bytes_left, avoided): ChainRequest = timeout(IDLE_MAX, read_message(&mut stream)).await??;
-            let place = place.get_or_insert_with(|| Place { chains: &self.chains, key, node });
+            let place = place.get_or_insert_with(|| ChainPlace { chains: &self.chains, key, node });
             let Advice { source, receivers } = place.advise(Report { bytes_left, avoided });
             write_message(&mut stream, &(source, receivers)).await?;
         }

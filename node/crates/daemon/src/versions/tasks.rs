@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::blob_link::progress::Meter;
+use crate::blob_link::progress::FetchMeter;
 use crate::error::NodeError;
 use crate::peer_messages::versions::Progress;
 use crate::spawn;
@@ -65,7 +65,7 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
                     return ended.is_ok();
                 }
                 if let Ok(Polled::Running(so_far)) = &*state.borrow() {
-                    Meter::current().record(so_far.bytes_done, so_far.bytes_total);
+                    FetchMeter::current().record(so_far.bytes_done, so_far.bytes_total);
                 }
             }
         };

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use proto::{ByteSize, ContentId, NodeId};
 
 use super::{SURVEY_MAX, ask};
-use crate::blob_link::progress::Meter;
+use crate::blob_link::progress::FetchMeter;
 use crate::jobs::Jobs;
 use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
 
@@ -29,7 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct OtherNodes {
     pub(super) jobs: Arc<Jobs>,
     pub(super) order: BuildOrder,
-    pub(super) meter: Meter,
+    pub(super) meter: FetchMeter,
 }
 
 /// The answers to [`EnvironmentQuestion::Offer`], the best first.

@@ -261,7 +261,7 @@ async fn sharing(jobs: &Arc<Jobs>, user: &str, order: Option<BuildOrder>) -> Sha
         && jobs.transfers.is_enabled
         && jobs.context.event_loop.providers().await.is_ok_and(|nodes| !nodes.is_empty())
     {
-        let meter = crate::blob_link::progress::Meter::current();
+        let meter = crate::blob_link::progress::FetchMeter::current();
         sharing.peers = Some(Arc::new(fetch::OtherNodes { jobs: jobs.clone(), order, meter }));
     }
     sharing
