@@ -64,6 +64,7 @@ class Travel(unittest.TestCase):
             "after a restart": (lambda old: old + os.urandom(MIB), 0.12),
             "a removal": (lambda old: old[:MIB] + old[2 * MIB + 3 :], 0.05),
             "a sliding window": (lambda old: old[300_000:] + os.urandom(300_000), 0.07),
+            "swapped parts": (lambda old: old[5 * MIB :] + old[: 5 * MIB], 0.07),
             "moved and scattered": (lambda old: b"moved" + scatter(old), 0.2),
             "a damaged earlier form": (scatter, 0.14),
             "all": (lambda old: os.urandom(len(old)), 1.15),

@@ -16,6 +16,7 @@ pub const SAMPLE_BYTES: u32 = 2 << 10;
 const SAMPLES: u64 = 16;
 /// With fewer equal samples, copying the old file would cost more than it saves.
 const EQUAL_MIN: usize = 4;
+const SEARCHED_AT_ONCE: usize = 256 << 10;
 const RECENT_MAX: usize = 4_096;
 /// Number of candidates for each kind of likeness.
 const CANDIDATES_EACH: usize = 4;
@@ -101,7 +102,7 @@ impl BlobStore {
             // One sample is searched widely, because all content may have slid, as in a buffer of recent data.
             let middle = sample_offsets(size).zip(samples).nth(samples.len() / 2).filter(|_| rank == 0);
             let slide = middle.and_then(|(at, sample)| {
-                Some((at, position(&file, old_size, (at, (size / 32).min(8 << 20)), sample)?))
+                Some((at, position(&file, old_size, (at, (size / 32).max(SEEDED_MIN)), sample)?))
             });
             let find = |(offset, sample): (u64, &Vec<u8>)| {
                 let has = |at, reach| position(&file, old_size, (at, reach), sample).is_some();
@@ -138,5 +139,8 @@ pub(super) fn read_at(file: &File, offset: u64, length: u64) -> Option<Vec<u8>> 
 /// Where `sample` starts, at most `reach` bytes from `offset`.
 fn position(file: &File, size: u64, (offset, reach): (u64, u64), sample: &[u8]) -> Option<u64> {
     let (start, end) = (offset.saturating_sub(reach), size.min(offset + reach + sample.len() as u64));
-    memchr::memmem::find(&read_at(file, start, end.saturating_sub(start))?, sample).map(|at| start + at as u64)
+    (start..end).step_by(SEARCHED_AT_ONCE).find_map(|from| {
+        let block = read_at(file, from, (end - from).min((SEARCHED_AT_ONCE + sample.len()) as u64))?;
+        memchr::memmem::find(&block, sample).map(|at| from + at as u64)
+    })
 }
