@@ -7,6 +7,7 @@ The tests build it as scripts/package does, but unoptimised. FNODE_TEST_X86_64 a
 
 import os
 import platform
+import shutil
 import subprocess
 import sys
 import unittest
@@ -50,11 +51,12 @@ class OldSystems(unittest.TestCase):
 
     def use_loader(self, program, version):
         libraries = system(version, "x86_64") / "lib64"
-        patch = [TARGET / "glibc-2.28/bin/patchelf", "--set-interpreter", libraries / "ld-linux-x86-64.so.2"]
-        # Each old system has a libgcc that fits it.
-        patch += ["--force-rpath", "--set-rpath", f"{libraries}:{TARGET}/glibc-2.28/lib"]
-        subprocess.run([*patch, "--output", self.program, program], check=True)
-        self.program.chmod(0o755)
+        tools = TARGET / "glibc-2.28"
+        patch = [tools / "bin/patchelf", shutil.copy(program, self.program)]
+        # Both changes in one call would break a program with a fixed address.
+        subprocess.run([*patch, "--set-interpreter", libraries / "ld-linux-x86-64.so.2"], check=True)
+        # The libgcc of this machine needs a newer glibc.
+        subprocess.run([*patch, "--force-rpath", "--set-rpath", f"{libraries}:{tools}/lib"], check=True)
 
     def check_node(self, version, machine, prefix=()):
         """The node joins a current one, finds its card through NVML, and runs a job from there."""
