@@ -54,8 +54,8 @@ class Case(NamedTuple):
     goal: float = 2
     nodes: int = 16
     files: int = 1
-    mbit: float = 100
-    size: int = 128 << 20
+    mbit: float = 40
+    size: int = 64 << 20
     has_faults: bool = False
 
     @property
@@ -66,8 +66,8 @@ class Case(NamedTuple):
 
 CASES = [
     Case("one large file to 16 nodes", goal=1.5),
-    Case("10,000 small files to 16 nodes", files=10_000, mbit=25, size=100_000_000),
-    Case("one large file to 32 nodes", nodes=32, mbit=50, size=64 << 20),
+    Case("10,000 small files to 16 nodes", files=10_000, mbit=20, size=100_000_000),
+    Case("one large file to 32 nodes", nodes=32, mbit=15, size=32 << 20),
     Case("to 16 nodes, one killed and one at a tenth of the speed", has_faults=True),
 ]
 
