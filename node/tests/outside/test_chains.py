@@ -69,7 +69,7 @@ class Chains(unittest.TestCase):
         jobs = self.submit("c", "c")
         until(lambda: all(self.fetching(job).get("remaining_s") for job in jobs), "both jobs show it")
         for command in ["jobs"], ["job", "show", jobs[0]], ["job", "explain", jobs[0]]:
-            until(lambda command=command: re.search(PROGRESS, self.ada.run(*command)), command)
+            until(lambda command=command: re.search(PROGRESS, self.lab.run("d", *command)), command)
         ours, theirs = pty.openpty()
         command, shown = self.lab.command("a", "job", "wait", jobs[0]), b""
         with subprocess.Popen(command, stdout=theirs, stderr=theirs, env={**self.lab.environment, "TERM": "xterm"}):
@@ -81,6 +81,34 @@ class Chains(unittest.TestCase):
         os.close(ours)
         self.assertIn(b"fnode: the job fetches datasets/images", shown)
         self.assert_complete(jobs)
+
+    def erase(self):
+        """Removes the dataset, and returns the files with its content that are left after `gc` has reported success."""
+        self.ada.run("dataset", "remove", "images@v1")
+
+        def is_erased():
+            done = self.ada.call("gc")
+            return done.returncode == 0 and "no node has deleted data left" in done.stdout + done.stderr
+
+        until(is_erased, "the erasure")
+        starts = {path.read_bytes()[:64] for path in (self.ada.home / "images").iterdir()}
+        return [path for path in self.lab.home("c").glob("blobs/**/*") if path.is_file() and path.read_bytes()[:64] in starts]
+
+    def test_the_transfer_of_a_stopped_job_ends_and_can_be_erased(self):
+        self.lab.network.limit("c", 2)
+        [job] = self.submit("c")
+        until(lambda: self.fetching(job).get("bytes_done"), "the first files")
+        self.ada.run("job", "stop", job)
+        until(lambda: self.ada.call("job", "delete", job).returncode == 0, "the deletion")
+        self.assertEqual(self.erase(), [])
+        self.assertLess(self.lab.network.received_bytes("c"), SIZE)
+
+    def test_an_erasure_is_not_complete_while_a_node_receives_the_files(self):
+        self.lab.network.limit("c", 4)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(self.lab.call, "c", "dataset", "get", "images", "--to", self.lab.base / "copy")
+            until(lambda: self.lab.network.received_bytes("c") > SIZE / 4, "the first files")
+            self.assertEqual(self.erase(), [])
 
     def test_nobody_waits_for_a_slow_a_frozen_or_a_killed_node(self):
         self.limit(8)

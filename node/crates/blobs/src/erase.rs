@@ -17,6 +17,12 @@ impl BlobStore {
         self.inner.whole.forget();
     }
 
+    /// Whether a fetch has reserved this blob. It cannot be removed then.
+    #[must_use]
+    pub fn is_being_fetched(&self, id: ContentId) -> bool {
+        self.inner.fetches.contains(id)
+    }
+
     /// Removes the blobs that are still marked and not in `kept`.
     ///
     /// # Errors

@@ -14,6 +14,8 @@ use crate::spawn::lock;
 const RATE_OVER: Duration = Duration::from_secs(5);
 /// A transfer without a report for this time has ended.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// The last answer of another node stands in for a late one during this time.
+const HEARD_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of jobs in a list.
 const JOBS_MAX: usize = 1_000;
 
@@ -38,6 +40,7 @@ pub(crate) struct WaitingJobs {
     steps: Mutex<Vec<Weak<WatchedStep>>>,
     /// The last lists of other nodes.
     heard: Mutex<BTreeMap<NodeId, (Instant, Fetches)>>,
+    preparing: Mutex<BTreeMap<NodeId, (Instant, Vec<JobId>)>>,
 }
 type Fetches = Vec<(JobId, JobFetch)>;
 
@@ -47,6 +50,15 @@ impl FetchMeter {
         METER.try_with(Self::clone).unwrap_or_default()
     }
 
+    pub(crate) fn is_in_step() -> bool {
+        METER.try_with(|_| ()).is_ok()
+    }
+
+    /// Runs `work` with this meter.
+    pub(crate) async fn measure<F: Future>(self, work: F) -> F::Output {
+        METER.scope(self, work).await
+    }
+
     pub(crate) fn record(&self, bytes_done: u64, bytes_total: u64) {
         let (total, samples) = &mut *lock(&self.0);
         samples.retain(|&(at, done)| at.elapsed() < RATE_OVER && done <= bytes_done && *total == bytes_total);
@@ -54,7 +66,8 @@ impl FetchMeter {
         *total = bytes_total;
     }
 
-    fn read(&self, what: &str) -> Option<JobFetch> {
+    /// `None` if no transfer is under way.
+    pub(crate) fn read(&self, what: &str) -> Option<JobFetch> {
         let (bytes_total, ref samples) = *lock(&self.0);
         let (&(began, before), &(last, bytes_done)) = samples.front().zip(samples.back())?;
         let left = bytes_total.checked_sub(bytes_done).filter(|&left| left > 0 && last.elapsed() < SILENCE_MAX)?;
@@ -86,11 +99,22 @@ impl WaitingJobs {
         lock(&self.heard).insert(node, (Instant::now(), list));
     }
 
-    /// The list of this node, and the recent ones of others.
-    pub(crate) fn all(&self) -> Fetches {
+    pub(crate) fn note_preparing(&self, node: NodeId, jobs: Vec<JobId>) {
+        lock(&self.preparing).insert(node, (Instant::now(), jobs));
+    }
+
+    /// The jobs that `node` was preparing at its last answer, and the time of that answer.
+    pub(crate) fn preparing_on(&self, node: NodeId) -> Option<(Instant, Vec<JobId>)> {
+        let mut preparing = lock(&self.preparing);
+        preparing.retain(|_, (at, _)| at.elapsed() < HEARD_MAX);
+        preparing.get(&node).cloned()
+    }
+
+    /// The list of this node, and the recent ones of `others`.
+    pub(crate) fn all(&self, others: &[NodeId]) -> Fetches {
         let mut heard = lock(&self.heard);
-        heard.retain(|_, (at, _)| at.elapsed() < RATE_OVER);
-        heard.values().flat_map(|(_, list)| list.clone()).chain(self.list()).collect()
+        heard.retain(|_, (at, _)| at.elapsed() < HEARD_MAX);
+        others.iter().filter_map(|node| heard.get(node)).flat_map(|(_, list)| list.clone()).chain(self.list()).collect()
     }
 
     pub(crate) fn list(&self) -> Fetches {

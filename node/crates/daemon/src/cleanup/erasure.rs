@@ -148,6 +148,9 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
         );
         // A linked directory may have only a part of a job's files, under a manifest of its own.
         let is_erased = |id: &ContentId| ids.contains(id) && !kept.contains(id);
+        if ids.iter().any(|id| is_erased(id) && blobs.is_being_fetched(*id)) {
+            return Err(NodeError::Invalid("it is still receiving some of these files".to_owned()));
+        }
         let has_erased = |id| is_erased(&id) || blobs.files_of_save(id).is_ok_and(|files| files.iter().any(is_erased));
         blobs.sweep_linked(|id| kept.contains(&id) || !has_erased(id), Duration::ZERO);
         Ok(blobs.erase_marked(&kept)?)

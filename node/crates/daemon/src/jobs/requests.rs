@@ -1,7 +1,7 @@
 //! Requests of users about jobs, which the event loop answers: submit a job, explain why it waits, pause the node.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::job::JobFetch;
 use proto::explain::Explanation;
@@ -11,14 +11,13 @@ use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::event_loop::{LoopCommand, ViewSnapshot};
 use crate::jobs::Jobs;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 use crate::spawn;
 use exec::inventory::Caps;
 
 /// Maximum time to wait until a node says which jobs it prepares. After that, these jobs are shown as queued.
-const PREPARING_TIMEOUT: Duration = Duration::from_millis(300);
-/// The question about transfers waits behind their data. A later answer serves the next request.
-const FETCHING_TIMEOUT: Duration = Duration::from_secs(1);
+const PREPARING_TIMEOUT: Duration = Duration::from_millis(700);
+const LATE_ANSWER_MAX: Duration = Duration::from_secs(15);
 
 /// A submission that was accepted.
 #[derive(Clone, Debug)]
@@ -75,28 +74,38 @@ impl Jobs {
 
     /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
     pub async fn add_preparing(&self, view: &mut ViewSnapshot) {
-        let busy = busy_peers(view);
-        let requests =
-            busy.iter().map(|&node| ask_within(&self.context, node, &PeerRequest::Preparing, PREPARING_TIMEOUT));
-        for (response, node) in futures::future::join_all(requests).await.into_iter().zip(busy) {
-            if let Some(PeerResponse::Preparing(jobs)) = response {
-                view.preparing.extend(jobs.into_iter().map(|job| (job, node)));
-            }
+        let (busy, began) = (busy_peers(view), Instant::now());
+        self.ask_workers(&busy, || PeerRequest::Preparing).await;
+        let has_started =
+            |job: JobId| self.context.job(job).ok().flatten().is_some_and(|it| it.state() != proto::JobState::Queued);
+        for node in busy {
+            let Some((at, jobs)) = self.context.blob_link.waiting.preparing_on(node) else { continue };
+            view.preparing
+                .extend(jobs.into_iter().filter(|&job| at >= began || !has_started(job)).map(|job| (job, node)));
         }
+    }
+
+    /// Notes the answers of `workers`. The question waits behind their data, so a late answer serves the next request.
+    async fn ask_workers(&self, workers: &[NodeId], question: fn() -> PeerRequest) {
+        let mut requests = Vec::new();
+        for &node in workers {
+            let (context, question) = (self.context.clone(), question());
+            requests.push(spawn::task(async move {
+                match ask_within(&context, node, &question, LATE_ANSWER_MAX).await {
+                    Some(PeerResponse::Preparing(jobs)) => context.blob_link.waiting.note_preparing(node, jobs),
+                    Some(PeerResponse::Fetching(list)) => context.blob_link.waiting.note(node, list),
+                    _ => {}
+                }
+            }));
+        }
+        let _ = tokio::time::timeout(PREPARING_TIMEOUT, futures::future::join_all(requests)).await;
     }
 
     /// What jobs fetch. For a job on several nodes, it is the transfer with the most bytes left.
     pub async fn fetching(&self, view: &ViewSnapshot) -> BTreeMap<JobId, JobFetch> {
-        let requests = busy_peers(view).into_iter().map(|node| {
-            let context = self.context.clone();
-            spawn::task(async move {
-                if let Some(PeerResponse::Fetching(list)) = ask(&context, node, &PeerRequest::Fetching).await {
-                    context.blob_link.waiting.note(node, list);
-                }
-            })
-        });
-        let _ = tokio::time::timeout(FETCHING_TIMEOUT, futures::future::join_all(requests)).await;
-        let mut all = self.context.blob_link.waiting.all();
+        let busy = busy_peers(view);
+        self.ask_workers(&busy, || PeerRequest::Fetching).await;
+        let mut all = self.context.blob_link.waiting.all(&busy);
         all.sort_by_key(|(_, fetch)| fetch.bytes_total.saturating_sub(fetch.bytes_done));
         all.into_iter().collect()
     }

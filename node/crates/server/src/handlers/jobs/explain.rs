@@ -35,10 +35,13 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
             if !line.paused.is_empty() {
                 "it continues when the owner is idle, or moves to a node with room".clone_into(&mut explanation.help);
             }
-            if explanation.state == JobStatus::Preparing
+            // Only the coordinator and the worker know that a job has left the queue.
+            if matches!(explanation.state, JobStatus::Queued | JobStatus::Preparing)
                 && let Some(fetch) = node.jobs().fetching(&view).await.get(&id)
             {
-                explanation.summary = format!("it {fetch}");
+                (explanation.state, explanation.summary) = (JobStatus::Preparing, format!("it {fetch}"));
+                explanation.help.clear();
+                explanation.nodes.clear();
             }
             let away = away(&node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
             if explanation.state != JobStatus::Queued && !away.is_empty() {
