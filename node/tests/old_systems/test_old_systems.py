@@ -53,10 +53,9 @@ class OldSystems(unittest.TestCase):
         libraries = system(version, "x86_64") / "lib64"
         tools = TARGET / "glibc-2.28"
         patch = [tools / "bin/patchelf", shutil.copy(program, self.program)]
-        # Both changes in one call would break a program with a fixed address.
-        subprocess.run([*patch, "--set-interpreter", libraries / "ld-linux-x86-64.so.2"], check=True)
-        # The libgcc of this machine needs a newer glibc.
+        # The libgcc of this machine needs a newer glibc. In another order, patchelf breaks a program with a fixed address.
         subprocess.run([*patch, "--force-rpath", "--set-rpath", f"{libraries}:{tools}/lib"], check=True)
+        subprocess.run([*patch, "--set-interpreter", libraries / "ld-linux-x86-64.so.2"], check=True)
 
     def check_node(self, version, machine, prefix=()):
         """The node joins a current one, finds its card through NVML, and runs a job from there."""
