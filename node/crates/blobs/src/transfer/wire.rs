@@ -124,7 +124,7 @@ mod tests {
             [Response::Data { size: 70_000 }, Response::NotHere, Response::Busy, Response::OtherSize { size: 7 }];
         check("blobs.Response", &sections(&answers, frame));
         let lacked = vec![Lacked { id, size: 70_000, ranges: Some(vec![0..16_384, 32_768..70_000]) }];
-        check("blobs.Follow", &sections(&[Request::Follow { key: id, lacked }], frame));
+        check("blobs.Request.Follow", &sections(&[Request::Follow { key: id, lacked }], frame));
         let forwarded = [Forwarded::Whole(vec![0, 300]), Forwarded::Piece(1, 0..16_384), Forwarded::End];
         check("blobs.Forwarded", &sections(&forwarded, frame));
     }
