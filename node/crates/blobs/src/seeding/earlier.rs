@@ -118,7 +118,7 @@ impl BlobStore {
                 let is_in_place = size == old_size && !equal.contains(&false);
                 (best, most) = (Some(EarlierForm { file, is_in_place }), equal.len());
             }
-            if most == samples.len() {
+            if most + 1 >= samples.len() {
                 break;
             }
         }
