@@ -86,9 +86,9 @@ class Network:
         for other in others.values():
             other.ip(self._neighbour(node))
 
-    def limit(self, node: str, mbit: float) -> None:
+    def limit(self, node: str, mbit: float, queue_ms: int = 1000) -> None:
         """Limits the link of a node in both directions."""
-        rule = ["root", "tbf", "rate", f"{mbit}mbit", "burst", "64kb", "latency", "1s"]
+        rule = ["root", "tbf", "rate", f"{mbit}mbit", "burst", "64kb", "latency", f"{queue_ms}ms"]
         self.spaces[node].run("tc", "qdisc", "replace", "dev", "eth0", *rule)
         self.switch.run("tc", "qdisc", "replace", "dev", f"port{self._number(node)}", *rule)
 

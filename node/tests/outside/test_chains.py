@@ -56,7 +56,7 @@ class Chains(unittest.TestCase):
             self.assertIn(self.sum, self.ada.run("logs", job))
 
     def fetching(self, job):
-        return self.ada.json("job", "show", job).get("fetching", {})
+        return self.lab.json("f", "job", "show", job).get("fetching", {})
 
     def test_the_holders_send_less_than_two_copies_to_four_nodes(self):
         self.limit(10)
@@ -65,13 +65,13 @@ class Chains(unittest.TestCase):
         self.assertLess(sum(map(self.lab.network.sent_bytes, "ab")) - before, 2 * SIZE)
 
     def test_all_jobs_that_wait_for_a_transfer_show_its_progress(self):
-        self.lab.network.limit("c", 2)
+        self.lab.network.limit("c", 2, queue_ms=20)
         jobs = self.submit("c", "c")
         until(lambda: all(self.fetching(job).get("remaining_s") for job in jobs), "both jobs show it")
         for command in ["jobs"], ["job", "show", jobs[0]], ["job", "explain", jobs[0]]:
             until(lambda command=command: re.search(PROGRESS, self.lab.run("d", *command)), command)
         ours, theirs = pty.openpty()
-        command, shown = self.lab.command("a", "job", "wait", jobs[0]), b""
+        command, shown = self.lab.command("d", "job", "wait", jobs[0]), b""
         with subprocess.Popen(command, stdout=theirs, stderr=theirs, env={**self.lab.environment, "TERM": "xterm"}):
             os.close(theirs)
             with contextlib.suppress(OSError):
@@ -87,7 +87,7 @@ class Chains(unittest.TestCase):
         self.ada.run("dataset", "remove", "images@v1")
 
         def is_erased():
-            done = self.ada.call("gc")
+            done = self.lab.call("d", "gc")
             return done.returncode == 0 and "no node has deleted data left" in done.stdout + done.stderr
 
         until(is_erased, "the erasure")
@@ -95,7 +95,7 @@ class Chains(unittest.TestCase):
         return [path for path in self.lab.home("c").glob("blobs/**/*") if path.is_file() and path.read_bytes()[:64] in starts]
 
     def test_the_transfer_of_a_stopped_job_ends_and_can_be_erased(self):
-        self.lab.network.limit("c", 2)
+        self.lab.network.limit("c", 2, queue_ms=20)
         [job] = self.submit("c")
         until(lambda: self.fetching(job).get("bytes_done"), "the first files")
         self.ada.run("job", "stop", job)
@@ -104,10 +104,10 @@ class Chains(unittest.TestCase):
         self.assertLess(self.lab.network.received_bytes("c"), SIZE)
 
     def test_an_erasure_is_not_complete_while_a_node_receives_the_files(self):
-        self.lab.network.limit("c", 4)
+        self.lab.network.limit("c", 2, queue_ms=20)
         with ThreadPoolExecutor() as pool:
             pool.submit(self.lab.call, "c", "dataset", "get", "images", "--to", self.lab.base / "copy")
-            until(lambda: self.lab.network.received_bytes("c") > SIZE / 4, "the first files")
+            until(lambda: self.lab.network.received_bytes("c") > SIZE / 8, "the first files")
             self.assertEqual(self.erase(), [])
 
     def test_nobody_waits_for_a_slow_a_frozen_or_a_killed_node(self):
