@@ -139,7 +139,10 @@ function Place({ job, nodes }) {
   `;
 }
 
-/** @param {{what: string, bytes_done: number, bytes_total: number, bytes_per_second: number, remaining_s: ?number}} fetch */
+/**
+ * @param {{what: string, bytes_done: number, bytes_total: number, bytes_per_second: number,
+ *   remaining_s: ?number}} fetch
+ */
 function Fetching({ what, bytes_done, bytes_total, bytes_per_second, remaining_s }) {
   const pace = remaining_s ? `, ${bytes(bytes_per_second)}/s, ${duration(remaining_s * 1000)} left` : '';
   const text = `fetches ${what}: ${bytes(bytes_done)} of ${bytes(bytes_total)}${pace}`;
