@@ -35,15 +35,15 @@ folder, address, *peers = sys.argv[1:]
 off = {f"enable_{it}": False for it in ("dht", "lsd", "upnp", "natpmp", "outgoing_utp", "incoming_utp")}
 session = lt.session({"listen_interfaces": f"{address}:6881", **off})
 torrent = session.add_torrent({"ti": lt.torrent_info("data.torrent"), "save_path": folder, "flags": 0})
-def until(is_reached):
-    while not is_reached():
-        time.sleep(0.02)
-until(lambda: str(torrent.status().state) in ("downloading", "seeding"))
+while str(torrent.status().state) not in ("downloading", "seeding"):
+    time.sleep(0.02)
 open(f"{address}.ready", "w").close()
-until(lambda: os.path.exists("go"))
+while not os.path.exists("go"):
+    time.sleep(0.02)
 for peer in peers:
     torrent.connect_peer((peer, 6881))
-until(lambda: torrent.status().is_seeding)
+while not torrent.status().is_seeding:
+    time.sleep(0.02)
 open(f"{address}.done", "w").close()
 sys.stdin.read()
 """
