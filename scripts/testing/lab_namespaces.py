@@ -98,6 +98,12 @@ class Network:
     def sent_bytes(self, node: str) -> int:
         return self._counter(node, 8)
 
+    def repeated_bytes(self, node: str) -> int:
+        """At most so many of the sent bytes are repetitions by TCP, which a busy machine can cause without any loss."""
+        table = Path(f"/proc/{self.spaces[node].holder.pid}/net/snmp").read_text()
+        names, values = (line.split() for line in table.splitlines() if line.startswith("Tcp:"))
+        return 1514 * int(values[names.index("RetransSegs")])
+
     def received_bytes(self, node: str) -> int:
         return self._counter(node, 0)
 

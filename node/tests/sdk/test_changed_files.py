@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import random
 import unittest
 
 from support import tiers
@@ -16,13 +17,15 @@ def scatter(data):
     """Changes 2 % in 50 places, as the adapters in the layers of a model do."""
     changed = bytearray(data)
     for at in range(0, len(data) - SIZE // 100, SIZE // 50):
-        changed[at : at + SIZE // 2500] = os.urandom(SIZE // 2500)
+        changed[at : at + SIZE // 2500] = random.randbytes(SIZE // 2500)
     return bytes(changed)
 
 
 @tiers.slow
 class Travel(unittest.TestCase):
     def setUp(self):
+        # The content decides how soon the borders of the chunks agree again after a shift.
+        random.seed(1)
         self.lab = Lab.of(self, network=True)
         self.lab.start("a", desk=True)
         self.lab.start("b", variables={"FNODE_LOG": "daemon=info"})
@@ -33,7 +36,7 @@ class Travel(unittest.TestCase):
 
     def sent(self):
         """The bytes that have left the first node since the last call."""
-        before, self.before = self.before, self.lab.network.sent_bytes("a")
+        before, self.before = self.before, self.lab.network.sent_bytes("a") - self.lab.network.repeated_bytes("a")
         return self.before - before
 
     def wait_for(self, data):
@@ -49,7 +52,7 @@ class Travel(unittest.TestCase):
             mkdir -p out; cp $0/$step out/step-$step.ckpt; python3 -c 'import foundations as f; f.checkpoint_complete()'
         done; until test -e $0/3; do sleep 0.05; done; cp $0/3 model.pt"""
         self.lab.run("a", "submit", "--no-bundle", "--node=a", "--checkpoint=out", "--", "sh", "-c", script, self.lab.shared)
-        data = os.urandom(SIZE)
+        data = random.randbytes(SIZE)
         for step, share in enumerate([1.15, 0.125, 0.125], 1):
             (self.lab.shared / "next").write_bytes(data := scatter(data))
             (self.lab.shared / "next").rename(self.lab.shared / str(step))
@@ -57,18 +60,17 @@ class Travel(unittest.TestCase):
             self.assertLess(self.sent(), share * SIZE, step)
 
     def test_a_submitted_file_sends_only_its_changes(self):
-        # After a shift, chance decides how soon the borders of the chunks agree again.
         edits = {
-            "new": (lambda _: os.urandom(SIZE), 1.15),
-            "a longer header": (lambda old: b"header" + old, 0.35),
-            "an insertion": (lambda old: old[: 5 * MIB] + os.urandom(100_001) + old[5 * MIB :], 0.35),
-            "after a restart": (lambda old: old + os.urandom(MIB), 0.35),
-            "a removal": (lambda old: old[:MIB] + old[2 * MIB + 3 :], 0.35),
-            "a sliding window": (lambda old: old[300_000:] + os.urandom(300_000), 0.35),
-            "swapped parts": (lambda old: old[5 * MIB :] + old[: 5 * MIB], 0.35),
-            "moved and scattered": (lambda old: b"moved" + scatter(old), 0.35),
+            "new": (lambda _: random.randbytes(SIZE), 1.15),
+            "a longer header": (lambda old: b"header" + old, 0.05),
+            "an insertion": (lambda old: old[: 5 * MIB] + random.randbytes(100_001) + old[5 * MIB :], 0.06),
+            "after a restart": (lambda old: old + random.randbytes(MIB), 0.12),
+            "a removal": (lambda old: old[:MIB] + old[2 * MIB + 3 :], 0.05),
+            "a sliding window": (lambda old: old[300_000:] + random.randbytes(300_000), 0.07),
+            "swapped parts": (lambda old: old[5 * MIB :] + old[: 5 * MIB], 0.07),
+            "moved and scattered": (lambda old: b"moved" + scatter(old), 0.2),
             "a damaged earlier form": (scatter, 0.14),
-            "all": (lambda old: os.urandom(len(old)), 1.15),
+            "all": (lambda old: random.randbytes(len(old)), 1.15),
         }
         data = b""
         for name, (edit, share) in edits.items():
@@ -87,11 +89,11 @@ class Travel(unittest.TestCase):
             self.assertLess(self.sent(), share * SIZE, name)
 
     def test_similar_files_of_one_directory_travel_once(self):
-        frozen = os.urandom(SIZE)
+        frozen = random.randbytes(SIZE)
         for epoch in range(3):
-            (self.project / f"epoch{epoch}.pt").write_bytes(os.urandom(SIZE // 50 + epoch) + frozen)
+            (self.project / f"epoch{epoch}.pt").write_bytes(random.randbytes(SIZE // 50 + epoch) + frozen)
         self.lab.run("a", "submit", self.project, "--node=b", "--wait", "--", "true")
-        self.assertLess(self.sent(), 1.6 * SIZE)
+        self.assertLess(self.sent(), 1.3 * SIZE)
 
     def test_a_file_that_is_sent_while_it_is_hashed_travels_once(self):
         file = self.project / "large"
@@ -99,12 +101,12 @@ class Travel(unittest.TestCase):
         job = ["submit", "--no-bundle", "--node=a", "--wait", "--", "cp", file, "model"]
         for count, (mbit, command) in enumerate([(10_000, add), (100, job)], 1):
             self.lab.network.limit("a", mbit)
-            file.write_bytes(data := os.urandom(128 * MIB + 1))
+            file.write_bytes(data := random.randbytes(128 * MIB + 1))
             self.lab.run("a", *command)
             self.wait_for(data)
             self.assertLess(self.sent(), 1.15 * len(data))
             self.assertEqual((self.lab.home("b") / "daemon.log").read_text().count("while it is hashed"), count)
-        file.write_bytes(data := data[:-MIB] + os.urandom(MIB))
+        file.write_bytes(data := data[:-MIB] + random.randbytes(MIB))
         self.lab.run("a", *job)
         self.wait_for(data)
         self.assertLess(self.sent(), 3 * MIB)
