@@ -30,6 +30,9 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 /// Maximum time to wait for jobs that store their files, and the interval for looking.
 const STORING_MAX: Duration = Duration::from_secs(20);
 const STORING_CHECK_EVERY: Duration = Duration::from_millis(50);
+/// Maximum time to wait for the newest deletions of other nodes, and the pause between two tries.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(500);
 const GOES_ON: &str = "has not finished yet, and goes on by itself";
 
 /// The result of an erasure on all nodes.
@@ -90,8 +93,34 @@ pub(crate) async fn erase_now(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, S
 }
 
 async fn erase(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, NodeError> {
-    let (context, _turn) = (&cleanup.context, cleanup.erasing.lock().await);
-    cleanup.jobs.versions.catch_up().await?;
+    let _turn = cleanup.erasing.lock().await;
+    let knows_all = learn_deletions(cleanup).await?;
+    let freed = erase_known(cleanup).await?;
+    if !knows_all {
+        return Err(NodeError::Invalid("a node answers too slowly, so a deletion may not have arrived".to_owned()));
+    }
+    Ok(freed)
+}
+
+fn is_first_release(seen: &NodeView) -> bool {
+    !seen.record.removed && !seen.has(Feature::LargeClusters)
+}
+
+/// Returns whether this node has what the connected nodes have written. Release 0.1.0 cannot be asked for that.
+async fn learn_deletions(cleanup: &Cleanup) -> Result<bool, NodeError> {
+    let view = cleanup.context.event_loop.view().await?;
+    let deadline = Instant::now() + CATCH_UP_MAX;
+    while !cleanup.jobs.versions.catch_up().await? && !view.nodes.values().any(is_first_release) {
+        if Instant::now() >= deadline {
+            return Ok(false);
+        }
+        sleep(CATCH_UP_PAUSE).await;
+    }
+    Ok(true)
+}
+
+async fn erase_known(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, NodeError> {
+    let context = &cleanup.context;
     let subjects = context.store.erasable()?;
     if subjects.is_empty() {
         return Ok(None);
@@ -100,7 +129,6 @@ async fn erase(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, NodeError> {
     let _ = std::fs::File::create(context.home.collection_due());
     let freed = remove_files(cleanup, subjects).await?;
     let view = context.event_loop.view().await?;
-    let is_first_release = |seen: &NodeView| !seen.record.removed && !seen.has(Feature::LargeClusters);
     if let Some((&node, seen)) = view.nodes.iter().find(|(_, seen)| is_first_release(seen)) {
         let name = name_of(node, seen);
         return Err(NodeError::Invalid(format!("{name} runs 0.1.0 and needs the whole log; upgrade or remove it")));
@@ -125,6 +153,9 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
         files_of(&shared, &subjects)
     });
     let ids = ids.await?;
+    // A fetch that ends during the waits below takes the marks of its files away.
+    let arriving: BTreeSet<ContentId> =
+        ids.iter().copied().filter(|&id| cleanup.context.blobs.is_being_fetched(id)).collect();
     cleanup.context.blobs.mark_for_erasure(ids.clone());
     // Work that has found a blob here before it was marked must be in the log before the log is read.
     let busy = || {
@@ -148,7 +179,7 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
         );
         // A linked directory may have only a part of a job's files, under a manifest of its own.
         let is_erased = |id: &ContentId| ids.contains(id) && !kept.contains(id);
-        if ids.iter().any(|id| is_erased(id) && blobs.is_being_fetched(*id)) {
+        if ids.iter().any(|id| is_erased(id) && (arriving.contains(id) || blobs.is_being_fetched(*id))) {
             return Err(NodeError::Invalid("it is still receiving some of these files".to_owned()));
         }
         let has_erased = |id| is_erased(&id) || blobs.files_of_save(id).is_ok_and(|files| files.iter().any(is_erased));
