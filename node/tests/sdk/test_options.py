@@ -238,7 +238,7 @@ class Options(unittest.TestCase):
             self.check(self.python(code, words), words)
 
     LASTING = """name nodes processes engine shared-directory hang-timeout preemptible outside interruptible pool array after timeout signal
-        retries on-lost checkpoint no-outputs no-capture archive warm input cache files"""
+        retries on-lost checkpoint no-outputs no-capture archive warm input cache files metrics"""
 
     def test_services(self):
         def start(words):
