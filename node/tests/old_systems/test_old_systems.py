@@ -27,6 +27,8 @@ UNOPTIMISED = [f"--config=profile.dev.{line}" for line in ("debug=0", "increment
 ARM_HEADER, ARM_MASK = b"\x7fELF\2\1\1" + bytes(11) + b"\xb7\0", b"\xff" * 7 + bytes(11) + b"\xff\xff"
 # Since Linux 6.7, a user namespace can have emulators of its own.
 REGISTER = 'cd /proc/sys/fs && mount -t binfmt_misc none binfmt_misc && printf %s "$0" > binfmt_misc/register && exec "$@"'
+# QEMU gives each process a second thread, with which it cannot enter a mount namespace. So its node gets none for jobs.
+NO_MOUNTS = ["sh", "-c", 'echo 0 > /proc/sys/user/max_mnt_namespaces && exec "$@"', "sh"]
 
 
 def system(version, machine):
@@ -40,7 +42,7 @@ def build(machine):
 def with_emulator():
     """The first words of a command whose processes can start programs for Arm."""
     header, mask = ("".join(f"\\x{byte:02x}" for byte in data) for data in (ARM_HEADER, ARM_MASK))
-    return [*gpu_machine.UNSHARE, "sh", "-c", REGISTER, f":arm:M::{header}:{mask}:/usr/bin/qemu-aarch64:"]
+    return [*gpu_machine.UNSHARE, "sh", "-c", REGISTER, f":arm:M::{header}:{mask}:{TARGET}/qemu/bin/qemu-execve-aarch64:"]
 
 
 @unittest.skipUnless(platform.machine() == "x86_64" and gpu_machine.is_possible(), "needs x86-64 and user namespaces")
@@ -57,7 +59,7 @@ class OldSystems(unittest.TestCase):
         subprocess.run([*patch, "--force-rpath", "--set-rpath", f"{libraries}:{tools}/lib"], check=True)
         subprocess.run([*patch, "--set-interpreter", libraries / "ld-linux-x86-64.so.2"], check=True)
 
-    def check_node(self, version, machine, prefix=()):
+    def check_node(self, version, machine, prefix=(), inner=()):
         """The node joins a current one, finds its card through NVML, and runs a job from there."""
         zig = portable_build.install_tools(TARGET) / "ziglang/zig"
         rig = gpu_machine.GpuMachine(self.lab.base / "rig", compiler=[zig, "cc", "-O1", "-target", f"{machine}-linux-gnu.2.28"])
@@ -65,7 +67,7 @@ class OldSystems(unittest.TestCase):
         self.lab.start("new")
         # The commands of the test come from this machine, so only the start uses the other program.
         self.lab.programs["old"] = self.program
-        self.lab.start("old", desk=True, prefix=[*prefix, *rig.command()])
+        self.lab.start("old", desk=True, prefix=[*prefix, *rig.command(*inner)])
         del self.lab.programs["old"]
         self.assertIn(f"glibc-{version}/{machine}", Path(f"/proc/{self.lab.api('old')['pid']}/maps").read_text())
         until(lambda: "A100" in self.lab.call("new", "node", "show", "old").stdout, "the card of the old node")
@@ -104,4 +106,4 @@ class OldSystems(unittest.TestCase):
         with mock.patch.dict(os.environ, variables):
             self.program = build("aarch64")
             self.check_packages(self.program, "aarch64", "arm64")
-        self.check_node("2.28", "aarch64", ["env", f"QEMU_LD_PREFIX={variables['QEMU_LD_PREFIX']}", *with_emulator()])
+        self.check_node("2.28", "aarch64", ["env", f"QEMU_LD_PREFIX={variables['QEMU_LD_PREFIX']}", *with_emulator()], NO_MOUNTS)
