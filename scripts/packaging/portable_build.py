@@ -14,7 +14,7 @@ GLIBC = (2, 28)
 TOOLS = ["cargo-zigbuild==0.24.0", "ziglang==0.15.2"]
 
 
-class BuildError(Exception):
+class PackageError(Exception):
     """The message for the user."""
 
 
@@ -29,7 +29,7 @@ def install_tools(directory: Path) -> Path:
         shutil.rmtree(unfinished, ignore_errors=True)
         pip = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(unfinished), *TOOLS]
         if subprocess.run(pip, stdout=sys.stderr, check=False).returncode != 0:
-            raise BuildError(f"pip cannot install {' and '.join(TOOLS)}; build with cargo, and use --binary")
+            raise PackageError(f"pip cannot install {' and '.join(TOOLS)}; build with cargo, and use --binary")
         unfinished.rename(folder)
     return folder
 
@@ -41,5 +41,5 @@ def build(machine: str, directory: Path, profile: str = "release", *options: str
     command += ["--profile", profile, "--locked", "-p", "node", "--bin", "fnode", *options]
     variables = {"CARGO_TARGET_DIR": str(directory), "CARGO_ZIGBUILD_PYTHON_PATH": sys.executable, "PYTHONPATH": str(tools)}
     if subprocess.run(command, cwd=ROOT, env={**os.environ, **variables}, stdout=sys.stderr, check=False).returncode != 0:
-        raise BuildError("fnode was not built; the reason is above")
+        raise PackageError("fnode was not built; the reason is above")
     return directory / target / ("debug" if profile == "dev" else profile) / "fnode"
