@@ -124,7 +124,7 @@ impl View {
             policy,
             ledger,
             slowdown: 1,
-            overdue_after: Duration::from_hours(12),
+            overdue_after: Duration::from_hours(8),
         }
     }
 

@@ -9,7 +9,7 @@ use crate::view::View;
 /// shuts nobody out.
 const SHARE_DIVISOR: u64 = 8;
 /// A job on several nodes gains at most this multiple of [`View::overdue_after`] on the claims of others.
-const HEAD_START_MAX: u64 = 4;
+const HEAD_START_MAX: u64 = 6;
 
 /// The share of a job's user, and since when the job waits.
 #[derive(Clone, Copy)]
@@ -96,12 +96,12 @@ mod tests {
             }
         };
         for (case, hours, running, other, passes) in [
-            ("overdue", 13, 8, demand("bob", 1_000, 9, 2), true),
-            ("young", 11, 8, demand("bob", 1_000, 0, 2), false),
-            ("far more than the other user", 13, 9, demand("bob", 1_000, 0, 2), false),
-            ("equal sizes", 13, 8, demand("bob", 4_000, 0, 2), false),
-            ("the other is older", 13, 8, demand("bob", 1_000, 0, 0), false),
-            ("own priority", 13, 8, demand("ada", 1_000, 1, 2), false),
+            ("overdue", 9, 8, demand("bob", 1_000, 9, 2), true),
+            ("young", 7, 8, demand("bob", 1_000, 0, 2), false),
+            ("far more than the other user", 9, 9, demand("bob", 1_000, 0, 2), false),
+            ("equal sizes", 9, 8, demand("bob", 4_000, 0, 2), false),
+            ("the other is older", 9, 8, demand("bob", 1_000, 0, 0), false),
+            ("own priority", 9, 8, demand("ada", 1_000, 1, 2), false),
         ] {
             let (mut view, large) = (view(&[]), demand("ada", 4_000, 0, 1));
             view.ledger.change(&spec(1_000), running, 0);
@@ -115,6 +115,6 @@ mod tests {
     #[test]
     fn an_overdue_claim_gains_at_most_two_days() {
         let time = |hours| claim_time(at(hours * HOUR), hours * HOUR, 0, &view(&[])) / HOUR;
-        assert_eq!([11, 13, 100].map(time), [11, 0, 52]);
+        assert_eq!([7, 9, 100].map(time), [7, 0, 52]);
     }
 }
