@@ -52,7 +52,8 @@ def check_rust() -> None:
 
 def build_command(profile: str) -> list[str]:
     """With the profile dev, this command builds nothing that the tests do not need as well."""
-    return ["cargo", "build", "--profile", profile, "--locked", "-p", "node", "--bin", "fnode"]
+    features = ["--no-default-features"] if profile == "demo" else []
+    return ["cargo", "build", "--profile", profile, "--locked", "-p", "node", "--bin", "fnode", *features]
 
 
 def build(profile: str = "release") -> Path:
@@ -63,7 +64,7 @@ def build(profile: str = "release") -> Path:
     check_rust()
     print("building the program; the first time takes minutes", file=sys.stderr, flush=True)
     command = build_command(profile)
-    if not sys.stderr.isatty():
+    if profile != "demo" and not sys.stderr.isatty():
         command.append("--quiet")
     variables = linted_build.variables_if_installed() if profile == "dev" else {}
     if subprocess.run(command, cwd=ROOT, env={**os.environ, **variables}, check=False).returncode != 0:

@@ -177,10 +177,16 @@ def compilations(command):
 
 class Builds(unittest.TestCase):
     @unittest.skipUnless(shutil.which("cargo"), "cargo is missing")
-    def test_the_demo_compiles_only_what_the_tests_compile(self):
+    def test_the_lab_compiles_only_what_the_tests_compile(self):
         tests = compilations(["cargo", "test", "--no-run", "--locked", "--workspace"])
         twice = sorted(name for name, _ in compilations(lab.build_command("dev")) - tests)
         self.assertEqual(twice, [], "a test turns on a feature of a library; turn it on for the program as well")
+
+    @unittest.skipUnless(shutil.which("cargo"), "cargo is missing")
+    def test_the_demo_leaves_out_the_large_libraries(self):
+        large = {"wgpu", "naga", "parquet"}
+        for profile, expected in [("dev", large), ("demo", set())]:
+            self.assertEqual({name for name, _ in compilations(lab.build_command(profile))} & large, expected)
 
     def test_a_missing_broken_or_old_rust_is_named_with_the_remedy(self):
         cases = {None: "without cargo", "exit 1": "cargo --version fails", "echo cargo 1.9.0": "cargo 1.9, which is too"}
