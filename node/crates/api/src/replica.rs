@@ -18,6 +18,11 @@ pub const CONTAINER_PORT_VARIABLE: &str = "FNODE_CONTAINER_PORT";
 /// The socket on which a replica listens, in the job's `$TMPDIR`.
 pub const SOCKET_NAME: &str = "http.sock";
 
+/// The routes of OpenAI's protocol for which a gateway chooses the service by `model`.
+pub const OPENAI_PATHS: [&str; 4] = ["/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/embeddings"];
+/// What a service can do in that protocol.
+pub const ABILITIES: [&str; 3] = ["chat", "completions", "embeddings"];
+
 /// Paths with this prefix are for the controller. Gateways never forward them.
 pub const CONTROL_PREFIX: &str = "/.fnode/";
 /// `GET` returns the [`ReplicaStatus`]. It is answered while the replica still loads.
@@ -74,6 +79,19 @@ pub struct ReplicaConfig {
     pub revision: u32,
     pub kind: ReplicaKind,
     pub limits: ReplicaLimits,
+    pub openai: OpenAiConfig,
+}
+
+/// How a command answers OpenAI's protocol. These are the fields `openai…` of `RevisionRequest`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OpenAiConfig {
+    /// Some of [`ABILITIES`].
+    pub abilities: Vec<String>,
+    /// Replaces `model` in requests to [`OPENAI_PATHS`]. Empty: the command gets what the client has sent.
+    pub model: String,
+    /// The variable whose value the command gets as its bearer token. Empty: it gets none.
+    pub key_variable: String,
 }
 
 /// What a replica serves.
@@ -153,6 +171,8 @@ pub struct ReplicaStatus {
     /// Number of workers that were replaced because they crashed or hung.
     pub replaced_workers: u64,
     pub entrypoints: Vec<EntrypointInfo>,
+    /// Which of [`ABILITIES`] its models have.
+    pub openai: Vec<String>,
 }
 
 /// Numbers of responses by their status. Each response is in one of them.
