@@ -15,34 +15,34 @@ from reference_markdown import code, table
 
 INTRODUCTION = """\
 A node takes each value from the first place that has it: an option of `fnode start`, a variable, the key in
-`config.toml`, or the default. [Configuration](../configuration.md) has an example of the file."""
+`config.toml`, or the default. [Configuration](../operate/configuration.md) has an example of the file."""
 
 MEANINGS = {
     "mdns": "Find nodes of this cluster on the local network. The option turns this off",
-    "gateway_tls": "Other machines must call services with [TLS](../service-requests.md#tls)",
+    "gateway_tls": "Other machines must call services with [TLS](../concepts/service-requests.md#tls)",
     "gateway_cert": "File with the TLS certificate for services. With it, `gateway_tls` is on by default",
     "gateway_key": "File with the key of `gateway_cert`",
-    "shared_directory": "Directory on a file system of all nodes, in which [ranks share their files](../several-nodes.md#one-directory-for-all-ranks)",
+    "shared_directory": "Directory on a file system of all nodes, in which [ranks share their files](../guides/distributed-training.md#one-directory-for-all-ranks)",
     "job_disk_max": "Stop a running job whose files are larger than this size",
-    "gpu_idle_warn": "Warn if a job has left [a GPU idle](../gpus.md#idle-cards) for this time, or `off`",
+    "gpu_idle_warn": "Warn if a job has left [a GPU idle](../guides/gpus.md#idle-cards) for this time, or `off`",
     "gpu_idle_stop": "Stop a job that has left all its GPUs idle for this time, or `off`",
-    "page": "ADDRESS:PORT at which [invited people](../page-access.md#for-people-without-an-account) open the web page",
+    "page": "ADDRESS:PORT at which [invited people](../operate/web-ui-access.md#for-people-without-an-account) open the web page",
     "page_cert": "File with the TLS certificate for `page`. Without it, the node signs one itself",
     "page_key": "File with the key of that certificate",
-    "page_names": "The host name in links to `page`, and a wildcard [for tools](../page-access.md#tools-in-the-lab)",
-    "env": "Table of [variables for all jobs](../configuration.md#variables-for-jobs) on this node",
-    "copies": "Number of permanent nodes that [keep each file](../storage.md). The highest number of all nodes counts",
+    "page_names": "The host name in links to `page`, and a wildcard [for tools](../operate/web-ui-access.md#tools-in-the-lab)",
+    "env": "Table of [variables for all jobs](../operate/configuration.md#variables-for-jobs) on this node",
+    "copies": "Number of permanent nodes that [keep each file](../operate/storage.md). The highest number of all nodes counts",
     "repair_after": "Time for which the copies on a silent node are not replaced",
-    "copy_rate": "Maximum bytes per second for [background copies](../configuration.md#network-traffic-of-copies)",
+    "copy_rate": "Maximum bytes per second for [background copies](../operate/configuration.md#network-traffic-of-copies)",
     "log_snapshot_every": "Number of new log entries after which a snapshot is made",
     "log_horizon": "Time for which log entries stay after a snapshot covers them",
-    "jobs_as": "[Account of jobs](../isolation.md#who-a-job-runs-as) on a node that runs as root: "
+    "jobs_as": "[Account of jobs](../concepts/isolation.md#who-a-job-runs-as) on a node that runs as root: "
     "`submitter`, `unprivileged` or `node`",
-    "containers": "Engine for [containers](../containers.md): `auto`, `podman`, `docker`, or `off` to forbid them",
+    "containers": "Engine for [containers](../guides/containers.md): `auto`, `podman`, `docker`, or `off` to forbid them",
     "container_mounts": 'Directories of this machine that all containers may read, such as `["/data"]`',
-    "cache_trust": "[Whose cached results](../security.md#whose-cached-results-are-loaded) programs load: "
+    "cache_trust": "[Whose cached results](../concepts/security.md#whose-cached-results-are-loaded) programs load: "
     "`everyone`, `same-user` or a list of users. With `users`, the default is `same-user`",
-    "socket": "Unix socket for the [other users](../access.md#let-colleagues-in) of this machine",
+    "socket": "Unix socket for the [other users](../operate/access.md#let-colleagues-in) of this machine",
 }
 # The program prints these defaults with the values of the machine on which it runs.
 DEFAULTS = {"name": "the host name", "owner": "the user of the node"}

@@ -39,7 +39,7 @@ class Failed(Exception):
 def check_rust() -> None:
     """Exits with a message unless this machine has a Rust that can build the program."""
     wanted = workspace_setting("rust-version")
-    remedy = f"install Rust {wanted} or newer (https://rustup.rs), or a package of fnode as docs/install.md says"
+    remedy = f"install Rust {wanted} or newer (https://rustup.rs), or a package of fnode as docs/start/install.md says"
     if not shutil.which("cargo"):
         sys.exit(f"cannot build fnode without cargo; {remedy}")
     shown = subprocess.run(["cargo", "--version"], stdout=subprocess.PIPE, text=True, check=False).stdout

@@ -1,6 +1,6 @@
 """Model packages: a job stores its fitted preprocessor and model, and other jobs load them by its id.
 
-All calls create stages. ``docs/model-packages.md`` in the repository has an example.
+All calls create stages. ``docs/guides/model-packages.md`` in the repository has an example.
 """
 
 from ._estimators import Model, Transformer

@@ -87,7 +87,7 @@ pub(super) fn cgroup(context: &Context) -> CheckResult {
         return CheckResult::ok(format!("version 2, delegated at {group}"));
     }
     let fallback = "the limits of jobs are enforced by rlimits and a watchdog, not by the kernel";
-    let unit = "run fnode as the system service, which needs D-Bus (docs/install.md)";
+    let unit = "run fnode as the system service, which needs D-Bus (docs/start/install.md)";
     match Cgroups::of_this_process(Path::new("/")).delegation() {
         Delegation::Delegated { group, controllers } => {
             let missing: Vec<&str> =
@@ -131,7 +131,7 @@ pub(super) fn isolation(context: &Context) -> CheckResult {
             "jobs can read the keys and secrets of the node, because this user cannot create namespaces; {signals}"
         ),
         if std::fs::read("/proc/sys/kernel/apparmor_restrict_unprivileged_userns").is_ok_and(|value| value == b"1\n") {
-            "install the AppArmor profile of fnode (docs/isolation.md), or run fnode as root"
+            "install the AppArmor profile of fnode (docs/concepts/isolation.md), or run fnode as root"
         } else {
             "allow user namespaces (sysctl user.max_user_namespaces), or run fnode as root"
         },

@@ -37,8 +37,12 @@ sys.path.insert(0, str(ROOT / "scripts/testing"))
 import reader  # noqa: E402
 from pages import Page, PageError, first_missing  # noqa: E402
 
-# The pages in docs/design are for contributors, and those in docs/reference are generated.
-PATHS = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
+# The pages in docs/design are for contributors. A generated page says so in its first line.
+PATHS = [
+    path
+    for path in (ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")))
+    if path.parent.name != "design" and not path.read_text("utf-8").startswith("<!-- scripts/reference")
+]
 
 
 def mistakes(text):

@@ -1,4 +1,4 @@
-"""Installs the last commit with the commands of docs/install.md, outside the checkout, and runs a job with it.
+"""Installs the last commit with the commands of docs/start/install.md, outside the checkout, and runs a job with it.
 
     python3 -B -m unittest discover -v -s node/tests/install
 
@@ -23,7 +23,7 @@ from lab import Lab, version  # noqa: E402
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 IS_RELEASE = os.environ.get("FNODE_TEST_PROFILE") == "release"
-# The repository in docs/install.md.
+# The repository in docs/start/install.md.
 EXAMPLE_URL = "file:///path/to/fnode"
 TIMEOUT_S = 3600
 IMPORTS = "import foundations, foundations_contrib, foundations_orbit, foundations_production, hydra_plugins, lab_client"
@@ -31,8 +31,8 @@ JOB = f"{IMPORTS}\nfoundations.log_metric('loss', 0.5)\nprint('trained')\n"
 
 
 def documented(beginning):
-    """The words of the command in docs/install.md that begins like this, with the URL of this checkout."""
-    (line,) = [line for line in (ROOT / "docs/install.md").read_text().splitlines() if line.startswith(beginning)]
+    """The words of the command in docs/start/install.md that begins like this, with the URL of this checkout."""
+    (line,) = [line for line in (ROOT / "docs/start/install.md").read_text().splitlines() if line.startswith(beginning)]
     return [word.replace(EXAMPLE_URL, ROOT.as_uri()) for word in shlex.split(line, comments=True)]
 
 

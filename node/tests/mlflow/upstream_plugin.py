@@ -1,4 +1,4 @@
-"""A pytest plugin that points MLflow's own REST tests at a fresh node. docs/mlflow.md has the command and the result."""
+"""A pytest plugin that points MLflow's own REST tests at a fresh node. docs/start/mlflow.md has the command."""
 
 import contextlib
 import json

@@ -24,7 +24,7 @@ sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts/testing"))
 import lab  # noqa: E402
 
 PACKAGE = os.path.join(support.REPOSITORY, "scripts", "package")
-INSTALL_PAGE = os.path.join(support.REPOSITORY, "docs", "install.md")
+INSTALL_PAGE = os.path.join(support.REPOSITORY, "docs", "start", "install.md")
 COMMANDS = ("fnode", "foundations", "atlas-server")
 TOOLS = ("cargo", "objcopy", "objdump")
 SCRIPT = """
@@ -38,7 +38,7 @@ TIME = 1_600_000_000
 
 
 def documented(beginning, package):
-    """The words of the command in docs/install.md that begins like this, with the path of our package."""
+    """The words of the command in docs/start/install.md that begins like this, with the path of our package."""
     with open(INSTALL_PAGE, encoding="utf-8") as page:
         (line,) = [line for line in page if line.startswith(beginning)]
     return [package if word.startswith("fnode-") else word for word in shlex.split(line, comments=True)]

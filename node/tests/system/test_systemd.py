@@ -1,4 +1,4 @@
-"""Installs the Debian package on a virtual machine, and uses the system service as docs/install.md says.
+"""Installs the Debian package on a virtual machine, and uses the system service as docs/start/install.md says.
 
 FNODE_TEST_DEBIAN names another release of Debian, such as trixie.
 """
@@ -72,8 +72,8 @@ def output_of_job(script, *options):
 
 
 def documented(heading):
-    """The first example below a heading of docs/install.md. The test is root already."""
-    text = (ROOT / "docs/install.md").read_text().partition(f"# {heading}\n")[2]
+    """The first example below a heading of docs/start/install.md. The test is root already."""
+    text = (ROOT / "docs/start/install.md").read_text().partition(f"# {heading}\n")[2]
     return re.search(r"```sh\n(.*?)```", text, re.DOTALL)[1].replace("sudo ", "")
 
 

@@ -283,7 +283,7 @@ def cache(
     project functions that it uses, the arguments by content, files, environment variables, packages, seeded random
     generators, and the minor version of Python. Comments, formatting, type hints, the location of the project and the
     user do not count. The cache cannot see whether a database, a web service or the clock would give another answer:
-    use `ttl` for these. `docs/cache.md` in the repository has the details.
+    use `ttl` for these. `docs/concepts/cache.md` in the repository has the details.
 
     After a cache hit, the program continues as after a computation. Files that the call has written are written again,
     and globals and arguments that it has changed are changed again.

@@ -26,7 +26,7 @@ class Executor(concurrent.futures.Executor):
     """Runs calls of functions as jobs of the cluster, like a `concurrent.futures.ProcessPoolExecutor`.
 
     The jobs get a copy of the working directory as it is when the executor is created. An idle executor reserves
-    nothing. A call whose node is lost runs again. ``docs/executor.md`` in the repository has the details.
+    nothing. A call whose node is lost runs again. ``docs/guides/executor.md`` in the repository has the details.
 
     :param max_workers: maximum number of jobs at a time. The default is as many as fit.
     :param initializer: a function that each job calls with `initargs` before its calls. If it raises, they fail.

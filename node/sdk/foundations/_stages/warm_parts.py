@@ -1,4 +1,4 @@
-"""Decides whether the parts of a graph start warm (``docs/warm-starts.md``)."""
+"""Decides whether the parts of a graph start warm (``docs/guides/warm-starts.md``)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Cases that look like the scripts of a lab: training loops, features, configurations, registries and reports.
 
-They were written from `docs/cache.md`, without knowledge of the implementation. `cache_runner.py` explains the format.
+They were written from `docs/concepts/cache.md`, without knowledge of the implementation.
+`cache_runner.py` explains the format.
 """
 
 import os

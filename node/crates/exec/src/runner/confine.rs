@@ -4,7 +4,7 @@
 //! namespace.
 //!
 //! Both are prepared once, and entering them takes microseconds per job. The same restrictions apply to the
-//! installation of packages (`install.rs`). `docs/isolation.md` explains what they protect.
+//! installation of packages (`install.rs`). `docs/concepts/isolation.md` explains what they protect.
 
 use std::ffi::{CStr, CString};
 use std::fs::{self, File};

@@ -51,7 +51,10 @@ fn closed_device(error: impl Into<io::Error>) -> io::Error {
 }
 
 pub(super) fn forbidden(error: io::Error) -> io::Error {
-    io::Error::other(format!("jobs may not mount: {}; allow user namespaces (docs/isolation.md)", plain(&error)))
+    io::Error::other(format!(
+        "jobs may not mount: {}; allow user namespaces (docs/concepts/isolation.md)",
+        plain(&error)
+    ))
 }
 
 /// The part of [`try_mount`] that needs no process.

@@ -1,4 +1,4 @@
-//! The metrics of the node and of its gateway, in the text format of Prometheus. `docs/monitoring.md` lists them.
+//! The metrics of the node and of its gateway, in the text format of Prometheus. See `docs/operate/monitoring.md`.
 
 use api::node::{AcceptingState, NodeStatus, PresenceState};
 use api::project::ProjectInfo;

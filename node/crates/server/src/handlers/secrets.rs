@@ -16,7 +16,7 @@ fn check_caller(caller: &Caller) -> Result<(), ApiError> {
     let (message, hint) = match caller {
         Caller::Owner { .. } | Caller::Loopback => return Ok(()),
         Caller::User { .. } if token_user().is_some() => return Ok(()),
-        Caller::Job(_) => ("a job may not do that", "use a terminal; docs/access.md lists what jobs may do"),
+        Caller::Job(_) => ("a job may not do that", "use a terminal; docs/operate/access.md lists what jobs may do"),
         _ => ("only the owner of this node may do that", TOKEN_HINT),
     };
     Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into())

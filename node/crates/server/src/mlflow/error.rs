@@ -46,7 +46,7 @@ pub(super) fn empty() -> MlflowReply {
 
 impl Error {
     pub(super) fn no_endpoint(method: &str, path: &str) -> Self {
-        Self(Code::NoEndpoint, format!("fnode does not support {method} {path}; see docs/mlflow.md"))
+        Self(Code::NoEndpoint, format!("fnode does not support {method} {path}; see docs/start/mlflow.md"))
     }
 }
 

@@ -46,7 +46,7 @@ const BATCH: usize = 200;
 
 fn check_limit(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
     let message = format!("the limit is {max} {what}");
-    if count <= max { Ok(()) } else { Err(ErrorBody::bad_input(message, "see docs/limits.md").into()) }
+    if count <= max { Ok(()) } else { Err(ErrorBody::bad_input(message, "see docs/reference/limits.md").into()) }
 }
 
 /// A name that the caller may change.

@@ -246,7 +246,7 @@ fn check_route(caller: &Caller, rights: &Rights, right: Right) -> Result<(), Api
 
 fn forbidden(caller: &Caller) -> ApiError {
     let (message, hint) = match caller {
-        Caller::Job(_) => ("a job may not do that", "use a terminal; docs/access.md lists what jobs may do"),
+        Caller::Job(_) => ("a job may not do that", "use a terminal; docs/operate/access.md lists what jobs may do"),
         Caller::Reader { .. } => (
             "you may only read",
             "open the page again with fnode page, or ask the owner for an invitation with --may submit",
