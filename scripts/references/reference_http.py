@@ -18,7 +18,7 @@ TIMEOUT_S = 60
 
 INTRODUCTION = f"""\
 Paths are below `{PREFIX}`, unless they begin with `/api`. A node answers on its Unix socket, and on loopback with
-[a token](../operate/access.md#the-token). A failed request gets an [ErrorResponse]({TYPES_PAGE}#errorresponse).
+[a token](../operate/tokens.md#the-token-of-the-node). A failed request gets an [ErrorResponse]({TYPES_PAGE}#errorresponse).
 `GET {PREFIX}/openapi.json` returns the same information for programs.
 [MLflow's protocol](../start/mlflow.md) and [requests to services](../concepts/service-requests.md) have their own pages."""
 
