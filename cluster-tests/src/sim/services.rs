@@ -131,7 +131,7 @@ impl World {
             jobs: &jobs,
             reports: &reports,
             nodes,
-            give_back: None,
+            contention: &proto::service::GpuContention::default(),
         };
         let orders = controller.step(now, &seen, &mut state);
         let is_new = |job: &GroupId| !before.replicas.iter().chain(&orders.start).any(|replica| replica.job == *job);

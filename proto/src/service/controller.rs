@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::documents::{ENDED_MAX, EndedReplica, Replica, ReplicaPhase, ServiceState};
+use super::documents::{ENDED_MAX, EndedReplica, Replica, ReplicaPhase, ServiceState, main_revision};
 use super::observed::{Health, JobPhase, Observed, ProbeResult, ReplicaJob};
 use super::rollout::Updates;
+use super::turns::Turns;
 use crate::blob::ContentId;
 use crate::core_io::Now;
 use crate::id::{GroupId, NodeId};
@@ -17,8 +18,6 @@ use crate::time::Timestamp;
 pub(super) const FAILURES_MAX: u32 = 3;
 /// Time that gateways get to learn that a replica drains. After it, the replica refuses their requests.
 const DRAIN_GRACE_MS: u64 = 1_000;
-/// Minimum time that the requests in a draining replica get to finish.
-const DRAIN_MIN_MS: u64 = 30_000;
 /// Time without a good report after which a replica is replaced, and after which it is given up.
 const UNRESPONSIVE_MS: u64 = 3_000;
 const SILENT_MAX_MS: u64 = 40_000;
@@ -52,6 +51,7 @@ pub struct Controller {
     lower: Option<(Timestamp, u32)>,
     started: u64,
     updates: Updates,
+    turns: Turns,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +60,8 @@ struct Timers {
     since: Timestamp,
     /// When it last reported to be ready.
     good_at: Timestamp,
+    /// Whether it had requests in its last report while it drained.
+    is_finishing: bool,
 }
 
 /// What has become of a replica in a step.
@@ -87,6 +89,12 @@ impl Controller {
         self.orphans.iter().filter(|&(_, &since)| elapsed_ms(now, since) >= ARRIVAL_MS).map(|(&id, _)| id).collect()
     }
 
+    /// Whether it has given way to replicas that still wait. It then needs to know who waits for GPUs.
+    #[must_use]
+    pub fn defers(&self) -> bool {
+        self.turns.defers()
+    }
+
     /// The caller must store `state` if it has changed, and execute the orders.
     pub fn step(&mut self, now: Now, seen: &Observed<'_>, state: &mut ServiceState) -> Orders {
         let mut orders = Orders { stop: self.orphans(now.at, Some(seen.service.id), seen.jobs), ..Orders::default() };
@@ -105,6 +113,12 @@ impl Controller {
         }
         // This comes last, so that a share moves in the same document in which its replicas begin to drain.
         state.shares = super::rollout::shares(state, &wanted);
+        let main = main_revision(&state.shares).unwrap_or_default();
+        let report =
+            state.live(main).find_map(|one| seen.reports.get(&one.job).filter(|it| it.health == Health::Ready));
+        if let Some(report) = report {
+            state.abilities = Some(report.abilities).filter(|&bits| bits != 0);
+        }
         self.timers.retain(|job, _| state.replicas.iter().any(|replica| replica.job == *job));
         orders
     }
@@ -129,9 +143,13 @@ impl Controller {
 
     fn follow_replicas(&mut self, now: Timestamp, seen: &Observed<'_>, state: &mut ServiceState, orders: &mut Orders) {
         for mut replica in std::mem::take(&mut state.replicas) {
-            let timers = self.timers.entry(replica.job).or_insert(Timers { since: now, good_at: now });
+            let timers =
+                self.timers.entry(replica.job).or_insert(Timers { since: now, good_at: now, is_finishing: false });
             let failure = match fate(now, seen, &mut replica, timers, orders) {
                 Fate::Goes(phase) => {
+                    if (replica.phase, phase) == (ReplicaPhase::Starting, ReplicaPhase::Ready) {
+                        self.turns.load_ms = elapsed_ms(now, timers.since);
+                    }
                     if phase != replica.phase {
                         (replica.phase, timers.since) = (phase, now);
                     }
@@ -194,10 +212,8 @@ impl Controller {
             }
         }
         state.scale = state.scale.min(service.max_replicas);
-        let mut replicas = state.replicas.iter_mut();
-        if let Some(replica) = replicas.find(|one| Some(one.job) == seen.give_back && one.phase == ReplicaPhase::Ready)
-        {
-            self.drain(now, replica);
+        if let Some(position) = self.turns.step(now, seen, state) {
+            self.drain(now, &mut state.replicas[position]);
             state.scale = state.scale.saturating_sub(1);
         }
         state.scale = if service.stopped { 0 } else { state.scale.max(service.min_replicas) };
@@ -209,7 +225,7 @@ impl Controller {
 
     fn drain(&mut self, now: Timestamp, replica: &mut Replica) {
         replica.phase = ReplicaPhase::Draining;
-        self.timers.insert(replica.job, Timers { since: now, good_at: now });
+        self.timers.insert(replica.job, Timers { since: now, good_at: now, is_finishing: false });
     }
 
     /// Drains replicas until `wanted` are left. One that must be replaced stays until enough others are ready.
@@ -254,7 +270,8 @@ impl Controller {
         if self.failed_at.get(&number).is_some_and(|&at| elapsed_ms(now.at, at) < pause_ms) {
             return;
         }
-        for _ in state.live(number).filter(|replica| is_lasting(seen, replica)).count()..wanted {
+        let allowed = if self.defers() { wanted.min(seen.service.min_replicas as usize) } else { wanted };
+        for _ in state.live(number).filter(|replica| is_lasting(seen, replica)).count()..allowed {
             self.started += 1;
             let job = new_id(now, seen, self.started);
             // A single replica is placed like any job, near its files.
@@ -262,7 +279,7 @@ impl Controller {
             let is_single = wanted == 1 && taken.is_empty();
             let node = seen.nodes.emptiest(job, &revision.spec.requirement, &taken).filter(|_| !is_single);
             let replica = Replica { job, revision: number, phase: ReplicaPhase::Starting, node };
-            self.timers.insert(job, Timers { since: now.at, good_at: now.at });
+            self.timers.insert(job, Timers { since: now.at, good_at: now.at, is_finishing: false });
             state.replicas.push(replica);
             orders.start.push(replica);
         }
@@ -339,8 +356,13 @@ fn fate_of_running(
     let bad_ms = elapsed_ms(report.at, timers.good_at);
     match (replica.phase, report.health) {
         (ReplicaPhase::Draining, health) => {
-            let max_ms = revision.map_or(0, |revision| u64::from(revision.timeout_s) * 1_000).max(DRAIN_MIN_MS);
-            if (health == Health::Draining && report.requests == 0) || bad_ms >= UNRESPONSIVE_MS || phase_ms >= max_ms {
+            let max_ms = u64::from(seen.service.drain_max_s(revision)) * 1_000;
+            if health != Health::Silent {
+                timers.is_finishing = report.requests > 0;
+            }
+            // A machine that loads the next model may be slow to answer.
+            let silent_ms = if timers.is_finishing { SILENT_MAX_MS } else { UNRESPONSIVE_MS };
+            if (health == Health::Draining && report.requests == 0) || bad_ms >= silent_ms || phase_ms >= max_ms {
                 orders.stop.push(replica.job);
             } else if phase_ms >= DRAIN_GRACE_MS {
                 orders.drain.insert(replica.job);
@@ -351,7 +373,7 @@ fn fate_of_running(
         (_, Health::Ready) => Fate::Goes(ReplicaPhase::Ready),
         (ReplicaPhase::Starting, _) => match revision.map(|revision| u64::from(revision.start_timeout_s)) {
             Some(max_s) if phase_ms >= max_s * 1_000 => {
-                Fate::Failed(format!("it was not ready within its start timeout of {max_s} s"))
+                Fate::Failed(format!("it was not ready within its start timeout of {max_s} s; raise --start-timeout"))
             }
             _ => Fate::Goes(ReplicaPhase::Starting),
         },

@@ -3,7 +3,7 @@
 use super::*;
 use crate::capacity::{Gpu, Requirement};
 use crate::job::GroupSpec;
-use crate::service::{Nodes, ReplicaOrigin, Revision, Service, Shares, SpareReplica, gives_back};
+use crate::service::{GpuContention, GpuWaiter, Nodes, ReplicaOrigin, Revision, Service, Shares, SpareReplica};
 use crate::test_support::{advert, capacity};
 use crate::view::NodeView;
 
@@ -19,7 +19,7 @@ struct Model {
     reports: BTreeMap<GroupId, ProbeResult>,
     nodes: BTreeMap<NodeId, NodeView>,
     wake: String,
-    give_back: Option<GroupId>,
+    contention: GpuContention,
     /// Mean number of requests in the service.
     load: f64,
     /// Revisions that exit while they load, never become ready, or fail this percentage of requests.
@@ -67,7 +67,7 @@ impl Model {
             reports: BTreeMap::new(),
             nodes: (1..=nodes).map(view).collect(),
             wake: String::new(),
-            give_back: None,
+            contention: GpuContention::default(),
             load: 1.0,
             broken: BTreeSet::new(),
             hanging: BTreeSet::new(),
@@ -92,7 +92,7 @@ impl Model {
             jobs: &self.jobs,
             reports: &self.reports,
             nodes: Nodes { me: node(1), all: &self.nodes },
-            give_back: self.give_back,
+            contention: &self.contention,
         };
         let now = Now { at: Timestamp(self.now_ms), unix_ms: self.now_ms };
         let orders = self.controller.step(now, &seen, &mut self.state);
@@ -358,12 +358,45 @@ fn the_replica_that_was_used_least_recently_gives_its_gpu_back() {
         is_leaving,
     };
     let nodes = Nodes { me: node(1), all: &model.nodes };
-    let choose = |spare: &[SpareReplica]| gives_back(nodes, &one_gpu(), spare);
-    assert_eq!(choose(&[spare(0, 100, false), spare(1, 0, false)]), None);
-    assert_eq!(choose(&[spare(0, 9_000, false), spare(1, 0, true)]), None);
-    let chosen = choose(&[spare(0, 9_000, false), spare(1, 3_000, false)]);
-    assert_eq!(chosen, Some(model.state.replicas[0].job));
-    model.give_back = chosen;
+    let waiters = [GpuWaiter { job: GroupId([9; 16]), requirement: one_gpu(), takes_turns: false }];
+    let choose = |spare: &[SpareReplica]| GpuContention::of(nodes, &waiters, spare);
+    let (idle, first) = (|| spare(0, Some(9_000), false), Some(model.state.replicas[0].job));
+    assert_eq!(choose(&[spare(0, Some(100), false), spare(1, None, false)]).chosen, None);
+    assert_eq!(choose(&[idle(), spare(1, Some(0), true)]).chosen, None);
+    assert_eq!(choose(&[idle(), spare(1, None, true)]).chosen, first, "nobody waits for a long stream");
+    model.contention = choose(&[idle(), spare(1, Some(3_000), false)]);
+    assert_eq!(model.contention.chosen, first);
     model.run(2_000);
     assert_eq!((model.running(), model.jobs.len()), (vec![1], 2));
+}
+
+#[test]
+fn a_busy_replica_gives_way_after_its_turn_and_returns_only_if_the_gpu_stays_unused() {
+    let mut model = Model::new(1, 1, 0, 1);
+    let job = model.state.replicas[0].job;
+    let busy = SpareReplica { job, node: node(1), requirement: one_gpu(), idle_ms: None, is_leaving: false };
+    let waiter = GpuWaiter { job: GroupId([9; 16]), requirement: one_gpu(), takes_turns: true };
+    model.contention = GpuContention::of(Nodes { me: node(1), all: &model.nodes }, &[waiter], &[busy]);
+    model.run(19_000);
+    assert_eq!(model.state.ready(1), 1);
+    model.run(1_500);
+    model.wake = "again".to_owned();
+    model.run(4_000);
+    assert_eq!((model.running(), model.jobs.len()), (vec![], 1));
+    model.run(4_000);
+    assert_eq!(model.state.ready(1), 1);
+}
+
+#[test]
+fn a_stream_keeps_its_replica_until_the_drain_timeout() {
+    let mut model = Model::new(1, 2, 1, 1);
+    model.reports.values_mut().for_each(|report| report.requests = 1);
+    model.update(&[(2, 100)], None);
+    model.run(900_000);
+    model.hanging.insert(1);
+    model.run(10_000);
+    assert_eq!(model.running(), [1, 2]);
+    model.service.drain_timeout_s = Some(600);
+    model.step();
+    assert_eq!(model.running(), [2]);
 }

@@ -28,6 +28,10 @@ pub const REPLICAS_MAX: u32 = 32;
 /// Number of ended replicas that a service remembers.
 pub const ENDED_MAX: usize = 30;
 
+/// Time that running streams get to finish by default, and the least that they get when a user stops the service.
+const DRAIN_DEFAULT_S: u32 = 3_600;
+const DRAIN_STOPPED_S: u32 = 30;
+
 /// Percent of the traffic, by the number of the revision. There are no zeros, and the sum is 100.
 pub type Shares = BTreeMap<u32, u8>;
 
@@ -44,6 +48,9 @@ pub struct Service {
     pub target_requests: u32,
     /// Time with less load after which replicas stop.
     pub idle_s: u32,
+    /// Maximum time that the requests in a draining replica get to finish. `None` means the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_timeout_s: Option<u32>,
     /// BLAKE3 hash of the token. `None` if the service is not public.
     pub token_hash: Option<ContentId>,
     pub follow: bool,
@@ -119,6 +126,9 @@ pub struct ServiceState {
     pub replicas: Vec<Replica>,
     /// The last [`ENDED_MAX`] replicas that have ended, the oldest first.
     pub ended: Vec<EndedReplica>,
+    /// What its replicas last said that they can do in OpenAI's protocol, with one bit for each of the API's abilities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abilities: Option<u8>,
 }
 
 /// A revision that serves until others are ready to take its share.
@@ -202,6 +212,7 @@ impl Service {
             max_replicas: 1,
             target_requests: 8,
             idle_s: 300,
+            drain_timeout_s: None,
             token_hash: None,
             follow: false,
             auto_rollback: true,
@@ -216,6 +227,13 @@ impl Service {
     #[must_use]
     pub fn is_rejected(&self, state: &ServiceState, revision: u32) -> bool {
         state.rejected.get(&revision).is_some_and(|rejection| rejection.generation == self.generation)
+    }
+
+    /// Maximum time that a replica of `revision` drains.
+    #[must_use]
+    pub fn drain_max_s(&self, revision: Option<&Revision>) -> u32 {
+        let least = if self.stopped { DRAIN_STOPPED_S } else { DRAIN_DEFAULT_S };
+        self.drain_timeout_s.unwrap_or(revision.map_or(0, |revision| revision.timeout_s).max(least))
     }
 
     /// The traffic after the shares of rejected revisions have gone back to the previous one.

@@ -6,6 +6,7 @@ mod documents;
 mod observed;
 mod rollout;
 pub mod routing;
+mod turns;
 
 pub use crate::duty::Nodes;
 pub use controller::{Controller, Orders};
@@ -14,4 +15,5 @@ pub use documents::{
     ReplicaPhase, Revision, Rollout, SERVICES, SERVICES_MAX, STATES, ServedModel, Service, ServiceState, Shares, WAKES,
     main_revision, read_revisions, revision_document,
 };
-pub use observed::{GIVE_BACK_IDLE_MS, Health, JobPhase, Observed, ProbeResult, ReplicaJob, SpareReplica, gives_back};
+pub use observed::{Health, JobPhase, Observed, ProbeResult, ReplicaJob};
+pub use turns::{GpuContention, GpuWaiter, SpareReplica};

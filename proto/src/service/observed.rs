@@ -1,9 +1,10 @@
 //! What the controller of a service knows when it decides, and the rules that compare replicas with nodes.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::documents::{ReplicaOrigin, Revision, Service};
+use super::turns::GpuContention;
 use crate::capacity::{Requirement, UnmetRequirement};
 use crate::duty::{Duty, Nodes};
 use crate::id::{GroupId, NodeId};
@@ -12,9 +13,6 @@ use crate::ranking::placement_key;
 use crate::record::{GroupRecord, JobRecord, rank};
 use crate::time::Timestamp;
 use crate::view::{NodeView, Presence};
-
-/// Minimum time without requests before a replica gives its GPU to a waiting job.
-pub const GIVE_BACK_IDLE_MS: u64 = 2_000;
 
 /// The input of one step of a controller.
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +26,7 @@ pub struct Observed<'a> {
     /// The newest report of each running replica.
     pub reports: &'a BTreeMap<GroupId, ProbeResult>,
     pub nodes: Nodes<'a>,
-    /// A replica whose GPU another job needs.
-    pub give_back: Option<GroupId>,
+    pub contention: &'a GpuContention,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +64,8 @@ pub struct ProbeResult {
     pub responses: u64,
     /// Number of its responses with a status of 500 or more.
     pub errors: u64,
+    /// See [`super::ServiceState::abilities`].
+    pub abilities: u8,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -155,29 +154,4 @@ impl Nodes<'_> {
         };
         self.lacks(node, wanted).is_some_and(|lacks| !lacks.is_empty() && lacks.iter().all(is_mended))
     }
-}
-
-/// A replica with a GPU that its service could do without.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpareReplica {
-    pub job: GroupId,
-    pub node: NodeId,
-    pub requirement: Requirement,
-    pub idle_ms: u64,
-    /// Whether it already drains.
-    pub is_leaving: bool,
-}
-
-/// The replica that makes room for a job that waits for a GPU: the one that was used least recently. All controllers
-/// ask the same replicas, so they agree, and only one replica leaves at a time.
-#[must_use]
-pub fn gives_back(nodes: Nodes<'_>, waiting: &Requirement, spare: &[SpareReplica]) -> Option<GroupId> {
-    let idle = || spare.iter().filter(|replica| replica.is_leaving || replica.idle_ms >= GIVE_BACK_IDLE_MS);
-    let is_useful = |replica: &&SpareReplica| {
-        let count = idle().filter(|other| other.node == replica.node).count();
-        nodes.would_fit(replica.node, waiting, &replica.requirement, u32::try_from(count).unwrap_or(u32::MAX))
-    };
-    let useful: BTreeSet<_> =
-        idle().filter(is_useful).map(|replica| (replica.is_leaving, replica.idle_ms, replica.job)).collect();
-    useful.last().filter(|(is_leaving, ..)| !is_leaving && waiting.gpus > 0).map(|&(.., job)| job)
 }

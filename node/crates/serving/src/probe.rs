@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::replica::{DRAIN_PATH, ReplicaStatus, STATUS_PATH};
+use api::replica::{ABILITIES, DRAIN_PATH, ReplicaStatus, STATUS_PATH};
 use bytes::Bytes;
 use daemon::NodeHandle;
 use daemon::spawn;
@@ -92,6 +92,9 @@ fn report_of(status: ReplicaStatus) -> ProbeResult {
         idle_ms: status.idle_ms,
         responses: status.responses.total(),
         errors: status.responses.server_errors,
+        abilities: ABILITIES
+            .iter()
+            .rfold(0, |bits, name| bits << 1 | u8::from(status.openai.iter().any(|it| it == name))),
         ..ProbeResult::default()
     }
 }

@@ -8,8 +8,8 @@ use daemon::spawn;
 use daemon::{NodeError, NodeHandle, ViewSnapshot, unix_ms};
 use proto::event::Event;
 use proto::service::{
-    Controller, JobPhase, Nodes, Observed, Orders, ProbeResult, Replica, ReplicaJob, ReplicaOrigin, ReplicaPhase,
-    STATES, ServiceState,
+    Controller, GpuContention, JobPhase, Nodes, Observed, Orders, ProbeResult, Replica, ReplicaJob, ReplicaOrigin,
+    ReplicaPhase, STATES, ServiceState,
 };
 use proto::{GroupId, JobId, Now, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -51,6 +51,7 @@ struct ControlTask {
     submitted: BTreeMap<GroupId, ReplicaJob>,
     submissions: JoinSet<(GroupId, Result<(), NodeError>)>,
     looked_for_waiters: Instant,
+    contention: GpuContention,
 }
 
 /// Runs until the sender of `unfinished` is dropped. That channel has the unfinished replicas, and is notified of each
@@ -72,6 +73,7 @@ pub(super) async fn run(node: NodeHandle, name: String, mut unfinished: watch::R
         submitted: BTreeMap::new(),
         submissions: JoinSet::new(),
         looked_for_waiters: Instant::now(),
+        contention: GpuContention::default(),
     };
     while unfinished.has_changed().is_ok() {
         let (jobs, has_changed) = {
@@ -115,7 +117,7 @@ impl ControlTask {
     fn pause(&self, has_jobs: bool) -> Duration {
         let rests =
             |stored: &StoredService| stored.state.replicas.is_empty() && (stored.service.stopped || stored.is_asleep());
-        if !has_jobs && self.stored.as_ref().is_some_and(rests) {
+        if !has_jobs && !self.rules.defers() && self.stored.as_ref().is_some_and(rests) {
             return STEP_RESTING;
         }
         let mut replicas = self.stored.iter().flat_map(|stored| &stored.state.replicas);
@@ -153,7 +155,7 @@ impl ControlTask {
         ids.extend(listed);
         let mut view = self.node.view().await?;
         let jobs = self.read_jobs(ids, &mut view).await?;
-        let give_back = self.give_back().await?;
+        self.look_for_waiters().await?;
         let now = self.now();
         let Some(stored) = &mut self.stored else {
             let stops: Vec<Event> = self.rules.orphans(now.at, None, &jobs).into_iter().map(stop).collect();
@@ -166,7 +168,7 @@ impl ControlTask {
             jobs: &jobs,
             reports: &self.reports,
             nodes: Nodes { me: view.me, all: &view.nodes },
-            give_back,
+            contention: &self.contention,
         };
         let orders = self.rules.step(now, &seen, &mut stored.state);
         let state = stored.state.clone();
@@ -216,15 +218,16 @@ impl ControlTask {
         Ok(jobs)
     }
 
-    async fn give_back(&mut self) -> Result<Option<GroupId>, NodeError> {
-        let has_spare = |stored: &&StoredService| give_back::has_spare(stored, |job| self.reports.get(&job).copied());
-        match self.stored.as_ref().filter(has_spare).map(|stored| stored.service.id) {
-            Some(service) if self.looked_for_waiters.elapsed() >= STEP_BUSY => {
+    async fn look_for_waiters(&mut self) -> Result<(), NodeError> {
+        match self.stored.as_ref().filter(|stored| self.rules.defers() || give_back::has_spare(stored)) {
+            Some(_) if self.looked_for_waiters.elapsed() < STEP_BUSY => {}
+            Some(stored) => {
                 self.looked_for_waiters = Instant::now();
-                give_back::choose(&self.node, service).await
+                self.contention = give_back::contention(&self.node, stored.service.id).await?;
             }
-            _ => Ok(None),
+            None => self.contention = GpuContention::default(),
         }
+        Ok(())
     }
 
     fn update_probes(&mut self, jobs: &BTreeMap<GroupId, ReplicaJob>, orders: &Orders) {
