@@ -38,6 +38,15 @@ pub struct RevisionRequest {
     /// With `job.image`: the port on which the server listens in its container. Without it, it must listen on `$PORT`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// For a command: what it offers at `/v1`. Some of `chat`, `completions` and `embeddings`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub openai: Option<Vec<String>>,
+    /// For a command: the name that it expects in the field `model`. Empty: it gets what the client has sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub openai_model: Option<String>,
+    /// For a command: the variable or secret with the API key that it expects. Empty: it gets none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub openai_key: Option<String>,
     /// Number of Python processes in each replica.
     pub workers: Option<u32>,
     /// Maximum number of rows in a batch. 1 turns batching off.
@@ -74,6 +83,9 @@ pub struct ServiceSettingsRequest {
     pub target_requests: Option<u32>,
     /// Time with less load after which replicas stop.
     pub idle_s: Option<u32>,
+    /// Maximum time that running requests get to finish before their replica stops. The default is one hour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_timeout_s: Option<u32>,
     /// Whether other machines may send requests, with a token. Setting it to true creates a new token.
     pub public: Option<bool>,
     /// Whether the service is updated when an alias in its models moves.
@@ -157,6 +169,12 @@ pub struct ServiceInfo {
     pub reason: String,
     /// Its address on the responding node, such as `http://127.0.0.1:4683/services/digits`.
     pub url: String,
+    /// What it offers in OpenAI's protocol: some of `chat`, `completions` and `embeddings`.
+    #[serde(default)]
+    pub openai: Vec<String>,
+    /// The `base_url` for that protocol on the responding node. The `model` is the name of the service.
+    #[serde(default)]
+    pub openai_url: String,
     /// What the revision with the most traffic runs, such as `digits@v3`.
     pub source: String,
     pub ready_replicas: u32,
@@ -282,6 +300,9 @@ pub struct CallRequest {
     pub body: String,
     /// The default is chosen by the shares.
     pub revision: Option<u32>,
+    /// Whether the response is the service's own body, as it arrives. Its status is in the header `fnode-status`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stream: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]

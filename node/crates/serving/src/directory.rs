@@ -29,6 +29,7 @@ pub struct Routes {
     /// The user who owns it.
     pub user: String,
     pub stopped: bool,
+    pub speaks_openai: bool,
     /// `ContentId::of(token.as_bytes())`. `None` if the service is not public.
     pub token_hash: Option<ContentId>,
     /// The revisions that get or will get traffic, and the shadow, by number. The sum of their shares is 100.
@@ -142,6 +143,12 @@ impl Routes {
         self.revisions.iter().find(|revision| revision.number == number)
     }
 
+    /// Whether every answer comes from a version of this model. At `/v1`, only the first model of a replica answers.
+    pub(crate) fn answers_with(&self, name: &str) -> bool {
+        self.revisions.iter().all(|revision| revision.models.first().is_some_and(|model| model == name))
+            && !self.revisions.is_empty()
+    }
+
     /// `is_usable` says whether a replica still runs on a live node. This node may know that before the controller.
     pub fn of(stored: &StoredService, is_usable: impl Fn(Endpoint) -> bool) -> Self {
         let StoredService { name, service, state, .. } = stored;
@@ -173,6 +180,7 @@ impl Routes {
             project: service.project.clone(),
             user: service.user.clone(),
             stopped: service.stopped,
+            speaks_openai: !stored.abilities().is_empty(),
             token_hash: service.token_hash,
             revisions: revisions.collect(),
             shadow,

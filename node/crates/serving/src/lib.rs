@@ -13,7 +13,7 @@ use daemon::NodeHandle;
 use directory::Directory;
 use gateway::{Gateway, GatewayConfig};
 pub use probe::replica_status;
-pub use stored::StoredService;
+pub use stored::{StoredService, openai_config};
 
 /// The directory and the gateway of a node. Cheap to clone.
 #[derive(Clone)]

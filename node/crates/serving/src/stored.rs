@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use api::replica::{ABILITIES, OpenAiConfig, ReplicaConfig};
 use daemon::{NodeError, NodeHandle};
-use proto::service::{REVISIONS, Revision, SERVICES, STATES, Service, ServiceState, WAKES, read_revisions};
+use proto::service::{
+    REVISIONS, Revision, SERVICES, STATES, Service, ServiceState, WAKES, main_revision, read_revisions,
+};
 
 /// All documents of a service, as this node has them.
 #[derive(Clone, Debug)]
@@ -50,11 +53,32 @@ impl StoredService {
         is_unneeded && self.is_current() && !self.service.stopped
     }
 
+    /// What it can do in OpenAI's protocol, as its user or else its replicas have said.
+    #[must_use]
+    pub fn abilities(&self) -> Vec<String> {
+        let main = main_revision(&self.state.shares).or_else(|| main_revision(&self.service.traffic));
+        let given = main.and_then(|number| openai_config(self.revisions.get(&number)?)).unwrap_or_default().abilities;
+        let bits = self.state.abilities.unwrap_or(0);
+        let reported = ABILITIES.into_iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1);
+        if given.is_empty() { reported.map(|(_, name)| name.to_owned()).collect() } else { given }
+    }
+
     /// Why it has no ready replica, if its replicas fail again and again.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         let state = &self.state;
         let is_serving = state.shares.keys().any(|&revision| state.ready(revision) > 0);
         state.target.keys().find_map(|&revision| state.failure(revision)).filter(|_| !is_serving && self.is_current())
+    }
+}
+
+/// `None` unless the revision runs a command.
+#[must_use]
+pub fn openai_config(revision: &Revision) -> Option<OpenAiConfig> {
+    match &revision.spec.role {
+        proto::JobRole::Replica { config: Some(text), .. } if revision.is_command => {
+            proto::version::from_text::<ReplicaConfig>(text).map(|config| config.openai)
+        }
+        _ => None,
     }
 }

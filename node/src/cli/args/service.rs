@@ -10,6 +10,8 @@ use api::options::{Options, entrances};
 
 use crate::cli::values;
 
+const OPENAI: &str = "A command with OpenAI's protocol";
+
 const START_EXAMPLES: &str = "\
 A service runs a package (foundations_package_manifest.yaml), models, or a command that listens on $PORT.
 With only a NAME, a stopped service starts again.
@@ -18,7 +20,8 @@ EXAMPLES:
   fnode service start digits --job train
   fnode service start digits ~/mnist --min 2 --max 8
   fnode service start vision --model cats@champion --model dogs@v3 --gpus 1 --min 0 --follow-alias
-  fnode service start chat --gpus 1 --health /health --public -- sh -c 'vllm serve my-model --port $PORT'";
+  fnode service start chat --model assistant --gpus 1 --min 0
+  fnode service start own --gpus 1 --health /health --openai-model my-model -- vllm serve my-model --port '$PORT'";
 
 const UPDATE_EXAMPLES: &str = "\
 The new revision starts beside the old one, and gets requests when it is ready. What is not given stays as
@@ -169,12 +172,23 @@ pub(crate) struct RevisionOptions {
     /// Maximum number of requests in each replica. Further ones get the status 429
     #[arg(long, value_name = "N", help_heading = "Requests")]
     pub(crate) max_requests: Option<u32>,
-    /// Maximum time until a response starts. After it, the request gets the status 504
+    /// Maximum time until a response starts, and to wait for a replica. Streams may run longer [default: 9m]
     #[arg(long, value_name = "DURATION", value_parser = values::duration, help_heading = "Requests")]
     pub(crate) request_timeout: Option<Duration>,
-    /// Maximum time from the start of a replica's process until it is ready
+    /// Maximum time from the start of a replica's process until it is ready [default: 30m]
     #[arg(long, value_name = "DURATION", value_parser = values::duration, help_heading = "Requests")]
     pub(crate) start_timeout: Option<Duration>,
+
+    /// List the command in /v1/models, with what it offers; separate several with commas
+    #[arg(long, value_name = "USES", value_delimiter = ',', help_heading = OPENAI)]
+    #[arg(value_parser = ["chat", "completions", "embeddings", "none"])]
+    pub(crate) openai: Option<Vec<String>>,
+    /// Name that the command expects in the field "model". Clients use the name of the service. Implies --openai chat
+    #[arg(long, value_name = "NAME", help_heading = OPENAI)]
+    pub(crate) openai_model: Option<String>,
+    /// Name of the variable or secret with the API key that the command expects
+    #[arg(long, value_name = "VARIABLE", help_heading = OPENAI)]
+    pub(crate) openai_key: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Args)]
@@ -195,6 +209,9 @@ pub(crate) struct ScalingOptions {
     /// Time with less load after which replicas stop
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) idle: Option<Duration>,
+    /// Maximum time that running streams get to finish when their replica is replaced or not needed [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) drain_timeout: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Args)]

@@ -61,12 +61,14 @@ fn summary_fields(details: &ServiceDetails, output: Printer) -> Vec<(&'static st
         .map(|revision| format!("revision {} ({}): {}", revision.number, revision.source, share(revision)))
         .collect();
     let token = if details.token.is_empty() { String::new() } else { format!("{}  (shown only now)", details.token) };
+    let openai = format!("{}, model {} ({})", service.openai_url, service.name, service.openai.join(", "));
     vec![
         ("service", service.name.clone()),
         ("state", if service.reason.is_empty() { state } else { format!("{state}: {}", service.reason) }),
         ("replicas", replica_counts(service)),
         ("traffic", shares.join("; ")),
         ("url", service.url.clone()),
+        ("openai", if service.openai.is_empty() { String::new() } else { openai }),
         ("token", token),
         ("try", if service.state == ServiceStatus::Stopped { String::new() } else { curl_line(details) }),
     ]
@@ -76,6 +78,15 @@ fn summary_fields(details: &ServiceDetails, output: Printer) -> Vec<(&'static st
 pub(crate) fn curl_line(details: &ServiceDetails) -> String {
     let url = &details.service.url;
     let token = if details.token.is_empty() { "" } else { " -H \"Authorization: Bearer $TOKEN\"" };
+    if let Some(ability) = details.service.openai.first() {
+        let (path, input) = match ability.as_str() {
+            "chat" => ("chat/completions", r#""messages":[{"role":"user","content":"Hello"}]"#),
+            "completions" => ("completions", r#""prompt":"Hello""#),
+            _ => ("embeddings", r#""input":"Hello""#),
+        };
+        let ServiceInfo { openai_url, name, .. } = &details.service;
+        return format!(r#"curl{token} {openai_url}/{path} -d '{{"model":"{name}",{input}}}'"#);
+    }
     let predict = details.entrypoints.iter().find(|entrypoint| entrypoint.name == "predict");
     let Some(entrypoint) = predict.or(details.entrypoints.first()) else { return format!("curl{token} {url}/") };
     let body = |has_examples: bool| {

@@ -174,7 +174,10 @@ async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Printer) -
 
 async fn scale(mut client: Client, args: &ServiceScaleArgs, output: Printer) -> Result<Exit, CliError> {
     if args.scaling == ScalingOptions::default() {
-        return Err(CliError::usage("nothing to change", "give --replicas, --min, --max, --target-requests or --idle"));
+        return Err(CliError::usage(
+            "nothing to change",
+            "give --replicas, --min, --max, --target-requests, --idle or --drain-timeout",
+        ));
     }
     let settings = requests::settings(args.scaling, PolicyOptions::default());
     print_summary(&change(&mut client, &args.name, &settings).await?, output)
@@ -244,10 +247,12 @@ async fn call(mut client: Client, args: &ServiceCallArgs, output: Printer) -> Re
         path: format!("/{}", args.path.trim_start_matches('/')),
         body: args.body.as_deref().map(read_body).transpose()?.unwrap_or_default(),
         revision: args.revision,
+        stream: false,
     };
     let response: CallResponse = client.post(&format!("{}/calls", route(&args.name)), &request).await?;
     output.print(&response, |response| response.body.clone())?;
-    if response.duration_ms >= CALL_MS_MAX || response.body.len() >= CALL_BYTES_MAX {
+    let is_whole = serde_json::from_str::<serde::de::IgnoredAny>(&response.body).is_ok();
+    if !is_whole && (response.duration_ms >= CALL_MS_MAX || response.body.len() >= CALL_BYTES_MAX) {
         say("fnode: the response may be cut off; for streams and large responses, use curl -N");
     }
     if response.status < 400 {

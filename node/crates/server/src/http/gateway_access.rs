@@ -19,6 +19,7 @@ use crate::auth::accounts::Users;
 use crate::auth::guard::Caller;
 use crate::auth::local_caller::{is_owner, local_caller};
 use crate::auth::rights::{self, Level, Rights};
+use crate::auth::sessions::Person;
 use crate::auth::tcp_holder::holder;
 use crate::error::ApiError;
 use crate::people::audit::{Audit, Visit};
@@ -45,13 +46,21 @@ pub(crate) struct GatewayAccess {
 impl GatewayAccess {
     /// Without `addr`, the gateway takes a free port on loopback.
     pub(crate) fn config(self, addr: Option<SocketAddr>, tls: Option<TlsAcceptor>) -> GatewayConfig {
-        let (users, node) = (self.users.clone(), self.node.clone());
+        let (users, node, for_tokens) = (self.users.clone(), self.node.clone(), self.node.clone());
         GatewayConfig {
             addr: addr.unwrap_or_else(|| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0)),
             tls,
             is_user: Arc::new(move |from, to| {
                 let (users, node) = (users.clone(), node.clone());
-                async move { Some(may_read(&caller(from, to, users, &node).await?, node)) }.boxed()
+                async move { Some(may_read(&caller(from, to, users, &node).await?, None, node)) }.boxed()
+            }),
+            check_token: Arc::new(move |token| {
+                let node = for_tokens.clone();
+                async move {
+                    let person = rights::tokens::person(&node, &token).await.ok()?;
+                    Some(may_read(&Caller::User { name: person.user.clone() }, Some(&person), node))
+                }
+                .boxed()
             }),
             on_change: Arc::new(move |gateway, call| self.clone().on_change(gateway, call).boxed()),
         }
@@ -111,8 +120,8 @@ fn error_response(ApiError(error): ApiError) -> Response {
 }
 
 /// The projects that the caller of a connection can read. The answer follows changes while the connection is open.
-fn may_read(caller: &Caller, node: NodeHandle) -> Box<MayRead> {
-    let actor = Rights::new(&node, caller, None).map(|rights| rights.actor).ok();
+fn may_read(caller: &Caller, person: Option<&Person>, node: NodeHandle) -> Box<MayRead> {
+    let actor = Rights::new(&node, caller, person).map(|rights| rights.actor).ok();
     Box::new(move |project| {
         let known = actor.as_ref().zip(node.policy().ok());
         known.is_some_and(|(actor, policy)| policy.check(actor, project, Level::Read).is_ok())

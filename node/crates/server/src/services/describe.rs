@@ -23,6 +23,8 @@ pub(super) async fn info(shared: &RouterState, stored: &StoredService, names: &N
         state: status(stored),
         reason: reason(&shared.api.node, stored, names).await?,
         url: shared.serving.gateway().url(name),
+        openai: stored.abilities(),
+        openai_url: shared.serving.gateway().openai_url(),
         source: main.and_then(|main| revisions.get(&main)).map(|revision| revision.source.clone()).unwrap_or_default(),
         ready_replicas: revisions.keys().map(|&revision| state.ready(revision)).sum(),
         min_replicas: service.min_replicas,
@@ -90,6 +92,10 @@ pub(super) async fn details(shared: &RouterState, stored: &StoredService) -> Res
         let known = replica_info(node, replica.job, replica.revision, &names)?;
         let (state, reason) = match replica.phase {
             ReplicaPhase::Ready => (ReplicaState::Ready, None),
+            ReplicaPhase::Draining if status.requests > 0 => {
+                let max_s = service.drain_max_s(stored.revisions.get(&replica.revision));
+                (ReplicaState::Draining, Some(format!("its requests get {max_s} s to finish (--drain-timeout)")))
+            }
             ReplicaPhase::Draining => (ReplicaState::Draining, None),
             ReplicaPhase::Unresponsive => (ReplicaState::Draining, Some("it does not respond".to_owned())),
             ReplicaPhase::Starting => match waits_for(node, replica.job, &names).await? {

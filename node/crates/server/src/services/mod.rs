@@ -19,6 +19,7 @@ use api::service::{CallRequest, CallResponse, ServiceDetails, ServiceQuery, Serv
 use axum::Json;
 use axum::body::Body;
 use axum::http::{Method, Request, header};
+use axum::response::{IntoResponse as _, Response};
 use daemon::NodeHandle;
 use futures::StreamExt as _;
 use serving::StoredService;
@@ -65,7 +66,7 @@ pub(crate) async fn call(
     caller: Caller,
     Path(name): Path<String>,
     ValidJson(call): ValidJson<CallRequest>,
-) -> ApiResult<CallResponse> {
+) -> Result<Response, ApiError> {
     find(&shared.api.node, &name).await?;
     let no_path =
         || ErrorBody::bad_input(format!("{:?} is not a path of a service", call.path), "write it like /predict");
@@ -89,6 +90,11 @@ pub(crate) async fn call(
         None => gateway.forward(&name, request).await,
     };
     let (head, body) = response.into_parts();
+    if call.stream {
+        // The service must not choose headers for the origin of the web page.
+        let headers = [("content-type", "application/octet-stream"), ("fnode-status", head.status.as_str())];
+        return Ok((headers, body).into_response());
+    }
     let (mut stream, mut bytes) = (body.into_data_stream(), Vec::new());
     let read = async {
         while bytes.len() < CALL_BODY_MAX
@@ -104,5 +110,6 @@ pub(crate) async fn call(
         body: String::from_utf8_lossy(&bytes).into_owned(),
         revision: head.headers.get(REVISION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok()),
         duration_ms: began.elapsed().as_secs_f64() * 1_000.0,
-    }))
+    })
+    .into_response())
 }

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use api::error::ErrorBody;
 use api::options::Options;
 use api::options::entrances::{SERVICE, SERVICE_UPDATE};
+use api::replica::{ABILITIES, OpenAiConfig};
 use api::service::{RevisionRequest, ServiceSettingsRequest, TrafficShare};
 use api::submit::{Packages, SubmitRequest};
 use proto::ContentId;
@@ -117,6 +118,10 @@ pub(super) fn inherit(
         job: Some(job),
         health_path: new.health_path.or(old.health_path),
         port: new.port.or(old.port),
+        // `take_openai` inherits these.
+        openai: new.openai,
+        openai_model: new.openai_model,
+        openai_key: new.openai_key,
         workers: new.workers.or(old.workers),
         batch_rows: new.batch_rows.or(old.batch_rows),
         batch_wait_ms: new.batch_wait_ms.or(old.batch_wait_ms),
@@ -127,6 +132,37 @@ pub(super) fn inherit(
     })
 }
 
+/// Moves the fields for OpenAI's protocol out of a request, because earlier releases could not read it with them.
+pub(super) fn take_openai(
+    request: &mut RevisionRequest,
+    old: OpenAiConfig,
+    is_command: bool,
+) -> Result<OpenAiConfig, ErrorBody> {
+    let is_implied = request.openai.is_none()
+        && old.abilities.is_empty()
+        && request.openai_model.as_ref().is_some_and(|name| !name.is_empty());
+    let config = OpenAiConfig {
+        abilities: if is_implied { vec!["chat".to_owned()] } else { request.openai.take().unwrap_or(old.abilities) },
+        model: request.openai_model.take().unwrap_or(old.model),
+        key_variable: request.openai_key.take().unwrap_or(old.key_variable),
+    };
+    if !is_command && config != OpenAiConfig::default() {
+        let message = "--openai, --openai-model and --openai-key are only for a command";
+        return Err(ErrorBody::bad_input(message, "leave them out, because a model needs none"));
+    }
+    if let Some(unknown) = config.abilities.iter().find(|name| !ABILITIES.contains(&name.as_str())) {
+        return Err(ErrorBody::bad_input(
+            format!("--openai cannot be {unknown:?}"),
+            "give chat, completions or embeddings",
+        ));
+    }
+    if !config.key_variable.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+        let hint = "store the key with fnode secret set, and give its name here and with --secret";
+        return Err(ErrorBody::bad_input("--openai-key takes the name of a variable, not the key", hint));
+    }
+    Ok(config)
+}
+
 /// Applies all settings except `traffic`. Returns the new token, if one was created.
 pub(super) fn apply_settings(service: &mut Service, request: &ServiceSettingsRequest) -> Result<String, ErrorBody> {
     check_range("the minimum number of replicas", request.min_replicas, 0..=REPLICAS_MAX)?;
@@ -134,6 +170,8 @@ pub(super) fn apply_settings(service: &mut Service, request: &ServiceSettingsReq
     check_range("the maximum number of replicas", request.max_replicas, least..=REPLICAS_MAX)?;
     check_range("the target number of requests", request.target_requests, 1..=100_000)?;
     check_range("the idle time in seconds", request.idle_s, 1..=30 * DAY_S)?;
+    check_range("the drain timeout in seconds", request.drain_timeout_s, 1..=30 * DAY_S)?;
+    service.drain_timeout_s = request.drain_timeout_s.or(service.drain_timeout_s);
     service.max_replicas = request.max_replicas.unwrap_or(service.max_replicas.max(least));
     service.min_replicas = request.min_replicas.unwrap_or(service.min_replicas.min(service.max_replicas));
     service.target_requests = request.target_requests.unwrap_or(service.target_requests);

@@ -1,7 +1,7 @@
 //! Turns a request into a revision: finds its files, its models and its environment, and makes the job of its replicas.
 
 use api::error::{ErrorBody, ErrorCode};
-use api::replica::{COMMAND, ReplicaConfig, ReplicaKind, ReplicaLimits, TIMEOUT_DEFAULT_S};
+use api::replica::{COMMAND, ReplicaConfig, ReplicaKind, ReplicaLimits};
 use api::service::RevisionRequest;
 use api::submit::SubmitRequest;
 use api::version::{AssetKind, InputRequest};
@@ -12,7 +12,7 @@ use proto::version::{from_text, to_text};
 use proto::{DOCUMENT_MAX, GroupSpec, JobId, JobState, Manifest};
 
 use super::package::{self, PACKAGE_MANIFEST, file_in};
-use super::request::check_revision;
+use super::request::{check_revision, take_openai};
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
@@ -21,7 +21,9 @@ use crate::lookup::{check_readable, job_id, job_records, view};
 use crate::submission::{bundle_of, spec_for_any_project};
 use crate::versions::{ResolvedInput, add_inputs, resolve_input};
 
-const START_TIMEOUT_DEFAULT_S: u32 = 600;
+/// After ten minutes, OpenAI's clients give up by themselves, and send the request again.
+const TIMEOUT_DEFAULT_S: u32 = 540;
+const START_TIMEOUT_DEFAULT_S: u32 = 1_800;
 /// A replica starts before the waiting jobs of its user.
 const PRIORITY_DEFAULT: i32 = 1_000;
 const REQUIREMENTS: &str = "requirements.txt";
@@ -59,6 +61,8 @@ impl RevisionDraft {
             spec.environment = None;
         }
         let is_command = matches!(kind, ReplicaKind::Command { .. });
+        let earlier = before.filter(|_| is_command).and_then(serving::openai_config).unwrap_or_default();
+        let openai = take_openai(&mut request, earlier, is_command)?;
         fix_image(&mut request, &mut spec)?;
         SubmitRequest::of_spec(&spec).check_files()?;
         crate::submission::fit_to_environment(node, &mut spec).await?;
@@ -91,7 +95,7 @@ impl RevisionDraft {
         };
         Ok(Self {
             revision,
-            config: ReplicaConfig { kind, limits: limits(&request), ..ReplicaConfig::default() },
+            config: ReplicaConfig { kind, limits: limits(&request), openai, ..ReplicaConfig::default() },
             project,
         })
     }
@@ -132,7 +136,7 @@ fn limits(request: &RevisionRequest) -> ReplicaLimits {
         batch_rows: request.batch_rows.unwrap_or(0),
         batch_wait_ms: request.batch_wait_ms.unwrap_or(0),
         max_requests: request.max_requests.unwrap_or(0),
-        timeout_s: request.timeout_s.unwrap_or(0),
+        timeout_s: request.timeout_s.unwrap_or(TIMEOUT_DEFAULT_S),
         memory_bytes: request.job.as_ref().map_or(0, |job| job.memory_bytes),
     }
 }

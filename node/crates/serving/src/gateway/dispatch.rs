@@ -132,6 +132,10 @@ pub(super) async fn dispatch(
     if let Some(revision) = &call.revision {
         response.headers_mut().insert(const { HeaderName::from_static(REVISION_HEADER) }, revision.header.clone());
     }
+    // OpenAI's clients would have the request computed twice more.
+    if matches!(response.status(), StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GATEWAY_TIMEOUT) {
+        response.headers_mut().entry("x-should-retry").or_insert(HeaderValue::from_static("false"));
+    }
     if let Some(cookie) = new_session {
         response.headers_mut().append(SET_COOKIE, cookie);
     }
@@ -277,7 +281,10 @@ impl GatewayCall<'_> {
             if let Some(upstream) = self.pick()? {
                 return Ok(upstream);
             }
-            if began.elapsed() >= self.hold_max() || (self.target.is_failing() && since.elapsed() >= FAILING_HOLD_MAX) {
+            if began.elapsed() >= self.hold_max() {
+                return Err(GatewayError::WaitedTooLong);
+            }
+            if self.target.is_failing() && since.elapsed() >= FAILING_HOLD_MAX {
                 return Err(GatewayError::NoReplica);
             }
         }

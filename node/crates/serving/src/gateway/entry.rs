@@ -11,7 +11,7 @@ use super::dispatch::dispatch;
 use super::error::{GatewayError, json_response};
 use super::listener::Client;
 use super::targets::{GatewayTarget, Targets};
-use super::{ChangeCall, Gateway, GatewayShared, access, headers};
+use super::{ChangeCall, Gateway, GatewayShared, access, headers, openai};
 
 /// What the path of a request names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,9 @@ pub(super) async fn respond(
     client: &Arc<Client>,
     mut request: Request<Body>,
 ) -> Response<Body> {
+    if request.uri().path() == "/v1" || request.uri().path().starts_with("/v1/") {
+        return Box::pin(openai::respond(shared, client, request)).await;
+    }
     let uri = std::mem::take(request.uri_mut());
     let path = uri.path();
     let found = match address(path) {

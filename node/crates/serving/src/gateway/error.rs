@@ -10,6 +10,12 @@ pub(super) enum GatewayError {
     UnknownPath,
     UnknownService,
     UnknownRevision,
+    UnknownOpenAiPath,
+    UnknownModel,
+    AmbiguousModel,
+    NoModel,
+    InvalidKey,
+    LargeBody,
     NoToken,
     ForeignSite,
     ClosedProject,
@@ -20,6 +26,7 @@ pub(super) enum GatewayError {
     TooManyUploads,
     Stopped,
     NoReplica,
+    WaitedTooLong,
     Lost,
     Timeout,
 }
@@ -32,6 +39,27 @@ impl GatewayError {
             Self::UnknownService => (S::NOT_FOUND, "there is no such service; see fnode service list"),
             Self::UnknownRevision => {
                 (S::NOT_FOUND, "the revision in the header fnode-revision has no traffic; see fnode service show")
+            }
+            Self::UnknownOpenAiPath => (
+                S::NOT_FOUND,
+                "this route does not exist; use GET /v1/models, \
+                 or POST /v1/chat/completions, /v1/completions, /v1/responses or /v1/embeddings",
+            ),
+            Self::UnknownModel => {
+                (S::NOT_FOUND, "this model does not exist, or you may not use it; /v1/models lists your models")
+            }
+            Self::AmbiguousModel => {
+                (S::BAD_REQUEST, "several services have this model; give the name of one from /v1/models")
+            }
+            Self::NoModel => {
+                (S::BAD_REQUEST, "the body must be a JSON object whose field model is a name from /v1/models")
+            }
+            Self::InvalidKey => (
+                S::UNAUTHORIZED,
+                "the API key is missing, unknown, expired or revoked; get one with: fnode token create",
+            ),
+            Self::LargeBody => {
+                (S::PAYLOAD_TOO_LARGE, "the body has more than 32 MiB; send it to /services/NAME/v1/ instead")
             }
             Self::NoToken => (
                 S::UNAUTHORIZED,
@@ -53,11 +81,18 @@ impl GatewayError {
             Self::TooManyUploads => (S::TOO_MANY_REQUESTS, "too many uploads are unfinished; try again later"),
             Self::Stopped => (S::SERVICE_UNAVAILABLE, "the service is stopped; see fnode service show"),
             Self::NoReplica => (S::SERVICE_UNAVAILABLE, "the service has no ready replica; see fnode service show"),
+            Self::WaitedTooLong => (
+                S::SERVICE_UNAVAILABLE,
+                "the service has no ready replica yet; see fnode service show, or raise its --request-timeout",
+            ),
             Self::Lost => (
                 S::BAD_GATEWAY,
                 "the replica was lost, and may have executed the request; send it again if that is safe",
             ),
-            Self::Timeout => (S::GATEWAY_TIMEOUT, "the replica did not respond in time; see fnode service logs"),
+            Self::Timeout => (
+                S::GATEWAY_TIMEOUT,
+                "the replica did not respond in time; see fnode service logs, or raise --request-timeout",
+            ),
         }
     }
 
@@ -70,8 +105,8 @@ impl GatewayError {
             Self::Full | Self::TooManyWaiting | Self::TooManyUploads => {
                 headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
             }
-            Self::NoReplica => drop(headers.insert(RETRY_AFTER, HeaderValue::from_static("5"))),
-            Self::NoToken => {
+            Self::NoReplica | Self::WaitedTooLong => drop(headers.insert(RETRY_AFTER, HeaderValue::from_static("5"))),
+            Self::NoToken | Self::InvalidKey => {
                 headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
                 headers.insert(CONNECTION, HeaderValue::from_static("close"));
             }

@@ -12,7 +12,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
+use daemon::NodeHandle;
 use daemon::spawn::lock;
+use futures::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
@@ -56,6 +58,9 @@ pub type MayRead = dyn Fn(&str) -> bool + Send + Sync;
 pub type IsUser =
     dyn Fn(SocketAddr, SocketAddr) -> Pin<Box<dyn Future<Output = Option<Box<MayRead>>> + Send>> + Send + Sync;
 
+/// Returns `None` unless its argument is a valid token from `fnode token create`.
+pub type CheckToken = dyn Fn(String) -> BoxFuture<'static, Option<Box<MayRead>>> + Send + Sync;
+
 #[derive(Clone)]
 pub struct GatewayConfig {
     /// If its port is 0 or in use, the gateway takes any free port.
@@ -63,6 +68,7 @@ pub struct GatewayConfig {
     /// If set, other machines must use TLS.
     pub tls: Option<TlsAcceptor>,
     pub is_user: Arc<IsUser>,
+    pub check_token: Arc<CheckToken>,
     pub on_change: Arc<OnChange>,
 }
 
@@ -80,6 +86,7 @@ pub(super) struct Client {
 }
 
 pub(super) struct Listener {
+    node: NodeHandle,
     tls: Option<TlsAcceptor>,
     is_user: Arc<IsUser>,
     port: Mutex<Port>,
@@ -95,6 +102,8 @@ struct Port {
     /// Closes the port and its connections. `None` if it is not open.
     close: Option<CancellationToken>,
     has_warned: bool,
+    /// Keeps the number until the first service, because jobs get the address before that. It does not listen.
+    reserved: Option<TcpSocket>,
 }
 
 impl Client {
@@ -112,14 +121,18 @@ impl Client {
 }
 
 impl Listener {
-    pub(super) fn new(config: GatewayConfig) -> Self {
+    pub(super) fn new(node: NodeHandle, config: GatewayConfig) -> Self {
         // A connection may need a second file for its replica. Half of the files stay for the rest of the node.
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections_max = (files / 4).clamp(16, CONNECTIONS_MAX) as usize;
+        let reserved = reserve(config.addr).or_else(|_| reserve(SocketAddr::new(config.addr.ip(), 0))).ok();
+        let addr = reserved.as_ref().and_then(|socket| socket.local_addr().ok()).unwrap_or(config.addr);
+        announce(&node, config.addr, addr);
         Self {
+            node,
             tls: config.tls,
             is_user: config.is_user,
-            port: Mutex::new(Port { addr: config.addr, close: None, has_warned: false }),
+            port: Mutex::new(Port { addr, close: None, has_warned: false, reserved }),
             connections_max,
             connections: Arc::new(Semaphore::new(connections_max)),
             others: ConnectionCounts::default(),
@@ -140,16 +153,15 @@ pub(super) fn open(shared: &Arc<GatewayShared>) -> SocketAddr {
     if port.close.is_none() && !shared.closing.is_cancelled() {
         let _runtime = shared.runtime.enter();
         let wanted = port.addr;
+        port.reserved = None;
         match bind(wanted).or_else(|_| bind(SocketAddr::new(wanted.ip(), 0))) {
             Ok((addr, listeners)) => {
-                if wanted.port() != 0 && addr != wanted {
-                    tracing::warn!("cannot use {wanted} for services, so they are at {addr}; see the setting gateway");
-                }
+                announce(&shared.listener.node, wanted, addr);
                 let close = shared.closing.child_token();
                 for listener in listeners {
                     shared.tasks.spawn(accept(shared.clone(), listener, close.clone()));
                 }
-                *port = Port { addr, close: Some(close), has_warned: false };
+                *port = Port { addr, close: Some(close), has_warned: false, reserved: None };
             }
             Err(error) if !port.has_warned => {
                 port.has_warned = true;
@@ -158,17 +170,35 @@ pub(super) fn open(shared: &Arc<GatewayShared>) -> SocketAddr {
             Err(_) => {}
         }
     }
-    if port.addr.ip().is_loopback() { port.addr } else { SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port.addr.port()) }
+    on_loopback(port.addr)
+}
+
+fn on_loopback(addr: SocketAddr) -> SocketAddr {
+    if addr.ip().is_loopback() { addr } else { SocketAddr::new(Ipv4Addr::LOCALHOST.into(), addr.port()) }
+}
+
+fn announce(node: &NodeHandle, wanted: SocketAddr, addr: SocketAddr) {
+    if wanted.port() != 0 && addr != wanted {
+        tracing::warn!("cannot use {wanted} for services, so they are at {addr}; see the setting gateway");
+    }
+    node.jobs().set_gateway(on_loopback(addr));
+}
+
+fn bound_socket(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr).map(|()| socket)
+}
+
+/// With `SO_REUSEADDR`, others could bind the port of a socket that does not listen.
+fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = bound_socket(addr)?;
+    socket.set_reuseaddr(false).map(|()| socket)
 }
 
 /// Listens on `addr`, and on loopback if `addr` does not include it.
 fn bind(addr: SocketAddr) -> io::Result<(SocketAddr, Vec<TcpListener>)> {
-    let listen = |addr: SocketAddr| {
-        let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(addr)?;
-        socket.listen(BACKLOG)
-    };
+    let listen = |addr: SocketAddr| bound_socket(addr)?.listen(BACKLOG);
     let mut listeners = vec![listen(addr)?];
     let addr = listeners[0].local_addr()?;
     if !addr.ip().is_loopback() && !addr.ip().is_unspecified() {

@@ -10,6 +10,7 @@ mod error;
 mod headers;
 mod listener;
 mod metrics;
+mod openai;
 mod targets;
 mod upload;
 mod upstream;
@@ -33,8 +34,8 @@ use tokio_util::task::TaskTracker;
 use crate::directory::Directory;
 pub use access::is_loopback;
 use error::GatewayError;
+pub use listener::{CheckToken, GATEWAY_PORT, GatewayConfig, IsUser, MayRead};
 use listener::{Client, Listener};
-pub use listener::{GATEWAY_PORT, GatewayConfig, IsUser, MayRead};
 pub use metrics::Exposition;
 use targets::Targets;
 
@@ -71,6 +72,7 @@ struct GatewayShared {
     me: NodeId,
     targets: Targets,
     on_change: Arc<OnChange>,
+    check_token: Arc<CheckToken>,
     listener: Listener,
     kept_bytes: Arc<Semaphore>,
     waiting: Semaphore,
@@ -85,9 +87,10 @@ impl Gateway {
     pub fn start(node: NodeHandle, directory: Directory, config: GatewayConfig) -> Self {
         let shared = Arc::new(GatewayShared {
             me: node.me(),
-            targets: Targets::new(node, directory.clone()),
+            targets: Targets::new(node.clone(), directory.clone()),
             on_change: config.on_change.clone(),
-            listener: Listener::new(config),
+            check_token: config.check_token.clone(),
+            listener: Listener::new(node, config),
             kept_bytes: Arc::new(Semaphore::new(KEPT_BYTES_MAX)),
             waiting: Semaphore::new(WAITING_MAX),
             runtime: Handle::current(),
@@ -102,6 +105,12 @@ impl Gateway {
     #[must_use]
     pub fn url(&self, name: &str) -> String {
         format!("http://{}/services/{name}", listener::open(&self.0))
+    }
+
+    /// The `base_url` for clients of OpenAI's protocol on this node. The port is open afterwards.
+    #[must_use]
+    pub fn openai_url(&self) -> String {
+        format!("http://{}/v1", listener::open(&self.0))
     }
 
     /// What a request whose path is below the service `name` would change.

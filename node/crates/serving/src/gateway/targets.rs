@@ -39,7 +39,7 @@ pub(super) struct Targets {
 }
 
 pub(super) struct GatewayTarget {
-    routes: Arc<Routes>,
+    pub(super) routes: Arc<Routes>,
     /// The newest first.
     pub(super) revisions: Vec<Arc<Revision>>,
     pub(super) counters: BTreeMap<u32, Arc<Counters>>,
@@ -161,6 +161,11 @@ impl GatewayTarget {
 
     pub(super) fn is_stopped(&self) -> bool {
         self.routes.stopped
+    }
+
+    /// Whether `/v1/models` shows it.
+    pub(super) fn is_listed(&self) -> bool {
+        self.routes.speaks_openai && !self.routes.stopped
     }
 
     pub(super) fn is_failing(&self) -> bool {

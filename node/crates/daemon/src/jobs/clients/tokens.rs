@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use proto::{GroupId, JobId};
 
@@ -18,6 +18,7 @@ pub(crate) struct JobTokens {
     uri: String,
     /// The host in `uri`.
     pub(crate) host: IpAddr,
+    gateway: Mutex<Option<SocketAddr>>,
     key: [u8; 32],
     note_key: [u8; 32],
 }
@@ -27,6 +28,7 @@ impl JobTokens {
         Self {
             uri: format!("http://{api}"),
             host: api.ip(),
+            gateway: Mutex::default(),
             key: blake3::derive_key("fnode job tokens 1", node_key),
             note_key: blake3::derive_key("fnode attempt notes 1", node_key),
         }
@@ -35,6 +37,9 @@ impl JobTokens {
     /// Adds the variables that MLflow and programs for ML Lab read, unless the user has set them. MLflow gets no token
     /// if the user has chosen a tracking server.
     pub(crate) fn add_variables(&self, job: JobId, project: &str, env: &mut BTreeMap<String, String>) {
+        if let Some(gateway) = *spawn::lock(&self.gateway) {
+            env.insert("FNODE_OPENAI_URL".to_owned(), format!("http://{gateway}/v1"));
+        }
         let job = job.to_string();
         let token = [&job, ".", &self.sign(&job).to_hex()].concat();
         let (uri, token) = (self.uri.as_str(), token.as_str());
@@ -80,6 +85,11 @@ impl JobTokens {
 }
 
 impl Jobs {
+    /// Sets the address at which new jobs find the services.
+    pub fn set_gateway(&self, addr: SocketAddr) {
+        *spawn::lock(&self.programs.tokens.gateway) = Some(addr);
+    }
+
     /// The job to which this node has given `token`. `None` if it is not the token of a job.
     pub async fn origin_of_token(&self, token: &str) -> Option<ProcessOrigin> {
         let (job, signature) = token.split_once('.')?;
