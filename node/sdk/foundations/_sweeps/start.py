@@ -70,7 +70,7 @@ def sweep(
     """Starts a search for the best parameters. Each trial is a job with a copy of the working directory.
 
     The function returns when the cluster has accepted the sweep. The sweep then needs neither this process nor this
-    machine. ``docs/guides/sweeps-python.md`` in the repository has the details.
+    machine. ``docs/guides/sweeps.md`` in the repository has the details.
 
     :param target: what each trial runs. A function gets the parameters as keyword arguments, or as a dict if its only
         argument is not named like one of them. It returns the objective or a dict of metrics, or it calls `report`. A
