@@ -57,7 +57,9 @@ pub(crate) const FRACTION: [&str; 2] = ["duration_s", "cpu_s"];
 /// The values of a job. Unknown values are left out.
 pub(crate) fn row(job: &JobLine, recorded: &RecordInfo) -> Vec<(String, Value)> {
     let mut row = fixed(job, recorded);
-    for (name, value) in job.tracking.all_params(&recorded.params_json) {
+    let mut params = job.command_params.clone();
+    params.extend(job.tracking.all_params(&recorded.params_json));
+    for (name, value) in params {
         row.push((format!("params.{name}"), value));
     }
     for (name, metric) in &job.tracking.metrics {

@@ -1,12 +1,14 @@
 //! Jobs in the API: a row of a list, all details of one job, and the queries and requests about jobs.
 
 mod attempt;
+mod command_params;
 mod fetching;
 mod log;
 pub mod names;
 pub mod session;
 
 pub use attempt::{AttemptInfo, CheckpointInfo};
+pub use command_params::command_params;
 pub use fetching::JobFetch;
 pub use log::{LogEvent, LogQuery};
 
@@ -92,6 +94,9 @@ pub struct JobLine {
     pub reused_from: Option<String>,
     /// Program and arguments.
     pub command: Vec<String>,
+    /// The options of the command, such as `--lr 0.1`. They count as parameters, unless the job has one of that name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub command_params: BTreeMap<String, serde_json::Value>,
     /// Node of the current or last attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeRef>,

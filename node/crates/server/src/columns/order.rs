@@ -239,13 +239,16 @@ fn field_cell(name: &str, line: &JobLine, now_unix_ms: u64) -> Option<SortCell> 
 }
 
 /// Value of a parameter. If it occurs several times, the logged value counts first, then the parameters file, then
-/// the submission. `TrackingInfo::all_params` has the same rule.
+/// the submission, as in `TrackingInfo::all_params`. The options of the command come last.
 fn param(name: &str, row: &SortRow<'_>) -> Option<SortCell> {
     let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
     let of = |text: &str| if text.is_empty() { None } else { parse(text)?.get_mut(name).map(Value::take) };
     let logged = || parse(row.summary?.params.get(name)?);
     let loaded = || of(&row.summary?.input_params);
-    let value = logged().or_else(loaded).or_else(|| of(row.params_json))?;
+    let value = logged()
+        .or_else(loaded)
+        .or_else(|| of(row.params_json))
+        .or_else(|| row.line.command_params.get(name).cloned())?;
     match &value {
         Value::Null => None,
         Value::Number(number) => of_number(number.as_f64()?),

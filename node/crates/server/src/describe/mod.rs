@@ -228,6 +228,12 @@ pub(crate) fn job_line(
     bare_line(id, group, job, preparing, names).map(|line| JobLine { tracking: tracking(job), ..line })
 }
 
+/// A trial has the parameters of its sweep, and the node writes the commands of replicas and workspaces.
+fn command_params(spec: &proto::GroupSpec) -> std::collections::BTreeMap<String, serde_json::Value> {
+    let is_plain = matches!(spec.role, proto::JobRole::Plain | proto::JobRole::Step { .. });
+    api::job::command_params(if is_plain { &spec.command } else { &[] })
+}
+
 /// The parameters, metrics and artifacts that the job logged.
 pub(crate) fn tracking(job: Option<&JobRecord>) -> TrackingInfo {
     job.and_then(summary).map(TrackingInfo::from).unwrap_or_default()
@@ -256,6 +262,7 @@ pub(crate) fn bare_line(
     let is_whole_array = id.member == Member::Only && !spec.array.is_empty();
     let mut line = JobLine {
         id: id.to_string(),
+        command_params: command_params(spec),
         project: spec.project.clone(),
         name: spec.name.clone(),
         user: spec.user.clone(),

@@ -187,7 +187,8 @@ impl SearchRow {
         // If several sources have a parameter, the first one counts.
         let files = [&summary.input_params, params_json].into_iter().filter(|text| !text.is_empty());
         let from_files = files.flat_map(|text| serde_json::from_str::<serde_json::Map<_, _>>(text).unwrap_or_default());
-        for (name, value) in summary.params.iter().map(|(name, text)| (name.clone(), parse(text))).chain(from_files) {
+        let given = from_files.chain(line.command_params.clone());
+        for (name, value) in summary.params.iter().map(|(name, text)| (name.clone(), parse(text))).chain(given) {
             add_param(format!("param:{name}"), &value, keys, &mut logged);
         }
         for (name, metric) in summary.views().filter(|(name, _)| !name.starts_with(SYSTEM_PREFIX)) {
