@@ -43,6 +43,9 @@ pub struct ActiveJob {
     pub state: JobStatus,
     /// Id of the node.
     pub node: String,
+    /// The further nodes of a job on several nodes. It has the same reservation on each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ranks: Vec<ActiveRank>,
     pub started_unix_ms: Option<u64>,
     pub progress: Option<Progress>,
     /// How busy the job's GPUs were at the last measurement, 0 to 100.
@@ -53,6 +56,17 @@ pub struct ActiveJob {
     /// Why the job is paused for the owner of its node. Empty if it is not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub paused: String,
+}
+
+/// The part of a running job on one of its further nodes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ActiveRank {
+    /// The node rank, from 1 on.
+    pub rank: u32,
+    /// Id of the node.
+    pub node: String,
+    /// How busy the job's GPUs on this node were at the last measurement, 0 to 100.
+    pub gpu_percent: Option<f64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -152,6 +152,8 @@ pub struct CurvesRequest {
     /// Whether a curve has only `means` where they are available, which is faster. Its own lists are then empty, and
     /// its `count` is that of the means.
     pub only_means: bool,
+    /// The node rank, for jobs on several nodes.
+    pub rank: u32,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use api::job::JobStatus;
 use api::node::{AcceptingState, PresenceState};
-use api::overview::{ActiveJob, JobBrief, Overview, WaitingJob};
+use api::overview::{ActiveJob, ActiveRank, JobBrief, Overview, WaitingJob};
 use axum::Json;
 use daemon::jobs::results::reported;
 use daemon::{NodeHandle, unix_ms};
 use futures::StreamExt as _;
-use metrics::PointRange;
+use metrics::{PointRange, Reduction};
 use proto::{GroupSpec, JobId, Member};
 use tokio::time::{Instant, timeout_at};
 
@@ -73,25 +73,28 @@ async fn running_job(
     let logged = node.job(id).ok()??;
     let record = timeout_at(deadline, reported::with_latest(node.jobs(), id, logged.clone())).await.unwrap_or(logged);
     let (key, attempt) = record.counted()?;
-    let gpu_percent = async {
+    let has_gpus = spec.requirement.gpus > 0;
+    let gpu_percent = |rank| async move {
         // A range after all points gives the last one.
-        let range = (spec.requirement.gpus > 0).then_some(PointRange {
-            by_time: false,
-            from: i64::MAX,
-            to: i64::MAX,
-            points: 2,
-        })?;
-        let page =
-            timeout_at(deadline, node.jobs().series_range(id, "system/gpu_percent", range)).await.ok()?.ok()??;
+        let range = has_gpus.then_some(PointRange { by_time: false, from: i64::MAX, to: i64::MAX, points: 2 })?;
+        let last = node.jobs().reduced_range((id, rank), "system/gpu_percent", range, Reduction::Peaks);
+        let page = timeout_at(deadline, last).await.ok()?.ok()??;
         page.points.last().map(|point| point.value)
     };
+    let others: Vec<_> = record.other_ranks(key).filter(|it| it.1.is_running()).map(|it| *it.0).collect();
+    let ranks = futures::future::join_all(others.into_iter().map(|key| async move {
+        let rank = key.node_rank();
+        ActiveRank { rank: rank as u32, node: key.worker.to_string(), gpu_percent: gpu_percent(rank).await }
+    }));
+    let (gpu_percent, ranks) = tokio::join!(gpu_percent(0), ranks);
     Some(ActiveJob {
         job: brief(id, &spec),
         state: JobStatus::Running,
         node: key.worker.to_string(),
         started_unix_ms: attempt.started_unix_ms,
         progress: describe::progress(&spec, &record),
-        gpu_percent: gpu_percent.await,
+        gpu_percent,
+        ranks,
         fetching: None,
         paused: names.pause(key.worker, &spec),
     })
@@ -135,7 +138,8 @@ fn forecast(overview: &Overview) -> Forecast {
     for node in nodes.filter(|node| node.presence == PresenceState::Alive && node.accepting == AcceptingState::Yes) {
         let gpus = node.gpus.iter().filter(|gpu| gpu.is_free()).count() as u64;
         forecast.release(&node.id, 0, [node.cpu_free_milli.into(), node.memory_free_bytes, gpus]);
-        for job in overview.running.iter().filter(|job| job.node == node.id) {
+        let is_here = |job: &&ActiveJob| job.node == node.id || job.ranks.iter().any(|rank| rank.node == node.id);
+        for job in overview.running.iter().filter(is_here) {
             if let Some(left_ms) = job.progress.and_then(|progress| progress.left_ms) {
                 forecast.release(&node.id, left_ms, resources(&job.job));
             }

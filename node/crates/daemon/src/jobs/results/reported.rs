@@ -57,7 +57,7 @@ impl Jobs {
         cut: PointSelection,
     ) -> Result<Option<Page>, NodeError> {
         let cut = bounded(cut);
-        let (attempt, worker) = match source(self, job).await? {
+        let (attempt, worker) = match source(self, job, 0).await? {
             None => return Ok(None),
             Some(PointsLocation::Sealed(points)) => {
                 let metric = metric.to_owned();
@@ -87,22 +87,22 @@ impl Jobs {
         metric: &str,
         range: PointRange,
     ) -> Result<Option<Page>, NodeError> {
-        self.reduced_range(job, metric, range, Reduction::Peaks).await
+        self.reduced_range((job, 0), metric, range, Reduction::Peaks).await
     }
 
-    /// Like [`Self::series_range`], with a choice of how long ranges are reduced.
+    /// Like [`Self::series_range`], with a choice of the node rank, and of how long ranges are reduced.
     ///
     /// # Errors
     /// [`NodeError::Unreachable`], also if the job runs on a node of a release that computes no means.
     pub async fn reduced_range(
         self: &Arc<Self>,
-        job: JobId,
+        (job, rank): (JobId, usize),
         metric: &str,
         range: PointRange,
         reduction: Reduction,
     ) -> Result<Option<Page>, NodeError> {
         let metric = metric.to_owned();
-        match source(self, job).await? {
+        match source(self, job, rank).await? {
             None => Ok(None),
             Some(PointsLocation::Sealed(points)) => {
                 sealed(self, points, move |series| series.range(&metric, range, reduction)).await
@@ -138,7 +138,7 @@ impl Jobs {
 /// Names of a job's metrics that come after `after`, as many as fit into one response.
 pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, NodeError> {
     let after = after.to_owned();
-    let (attempt, worker) = match source(jobs, job).await? {
+    let (attempt, worker) = match source(jobs, job, 0).await? {
         None => return Ok(Names::default()),
         Some(PointsLocation::Sealed(points)) => {
             return sealed(jobs, points, move |series| Ok(series.names_after(&after))).await;
@@ -162,7 +162,7 @@ pub async fn several(
     job: JobId,
     wanted: Vec<(String, PointSelection)>,
 ) -> Result<BTreeMap<String, Page>, NodeError> {
-    match source(jobs, job).await? {
+    match source(jobs, job, 0).await? {
         None => Ok(BTreeMap::new()),
         Some(PointsLocation::Sealed(points)) => {
             let read = move |file: &Series| {
@@ -201,10 +201,12 @@ fn silent(job: JobId, worker: NodeId) -> NodeError {
 }
 
 /// `None` if the job has no metrics.
-async fn source(jobs: &Jobs, job: JobId) -> Result<Option<PointsLocation>, NodeError> {
+async fn source(jobs: &Jobs, job: JobId, rank: usize) -> Result<Option<PointsLocation>, NodeError> {
     let Some(record) = jobs.job(job)? else { return Ok(None) };
-    let Some((key, attempt)) = record.counted() else { return Ok(None) };
-    if drafts::has_points(jobs, job, &record).await {
+    let Some((first, attempt)) = record.counted() else { return Ok(None) };
+    let found = record.other_ranks(first).find(|(key, _)| key.node_rank() == rank).map(|(key, it)| (*key, it));
+    let Some((key, attempt)) = found.or((rank == 0).then_some((first, attempt))) else { return Ok(None) };
+    if rank == 0 && drafts::has_points(jobs, job, &record).await {
         return Ok(Some(PointsLocation::Live(key.id(job), key.worker)));
     }
     if let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files)

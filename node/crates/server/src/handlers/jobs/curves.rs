@@ -58,21 +58,21 @@ async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Res
         seconds: page.points.iter().map(|point| (point.at_unix_ms as f64 - start_ms) / 1_000.0).collect(),
         values: page.points.iter().map(|point| Some(point.value).filter(|value| value.is_finite())).collect(),
     };
-    let mut curves = Vec::new();
+    let (mut curves, ranked) = (Vec::new(), (id, request.rank as usize));
     for key in &request.keys {
         if request.only_means
-            && let Ok(Some(page)) = node.jobs().reduced_range(id, key, range, Reduction::Means).await
+            && let Ok(Some(page)) = node.jobs().reduced_range(ranked, key, range, Reduction::Means).await
         {
             let (count, means) = (page.count, Some(columns(page)));
             curves.push(Curve { job: job.to_owned(), key: key.clone(), count, means, ..Curve::default() });
             continue;
         }
-        let Some(page) = node.jobs().series_range(id, key, range).await? else { continue };
+        let Some(page) = node.jobs().reduced_range(ranked, key, range, Reduction::Peaks).await? else { continue };
         let means = match request.means {
             false => None,
             true if page.points.len() as u64 == page.count => Some(page.clone()),
             // A node of an earlier release does not answer this, and its peaks are still worth showing.
-            true => node.jobs().reduced_range(id, key, range, Reduction::Means).await.unwrap_or_default(),
+            true => node.jobs().reduced_range(ranked, key, range, Reduction::Means).await.unwrap_or_default(),
         };
         let (CurveMeans { count, steps, seconds, values }, means) = (columns(page), means.map(columns));
         curves.push(Curve { job: job.to_owned(), key: key.clone(), count, steps, seconds, values, means });
