@@ -114,7 +114,7 @@ pub(super) async fn second_copy(
 fn print(kind: AssetKind, name: &str, added: &AddVersionResponse, output: Printer) -> Result<(), CliError> {
     output.print(added, |added| {
         let note = if added.is_new { "" } else { " (it already has this content)" };
-        let alone = if added.held_by.len() == 1 { " (no other node could make a copy)" } else { "" };
+        let alone = if added.held_by.len() == 1 { " (no other node has confirmed a copy yet)" } else { "" };
         fields(&[
             (kind.to_string().as_str(), format!("{name}@{}{note}", added.version.label)),
             ("size", show::size_text(&added.version)),

@@ -1,6 +1,7 @@
 //! Makes the second copy of a new version while its user waits. It chooses the node as the keeper would.
 
-use std::time::Duration;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use proto::keeping::Root;
 use proto::version::ranked;
@@ -29,11 +30,18 @@ impl Versions {
     /// [`NodeError::Closing`].
     pub async fn copy(&self, series: &str, manifest: ContentId) -> Result<Polled<Option<NodeId>>, NodeError> {
         self.note_if_save(series, manifest);
+        let mut nodes = VecDeque::from(self.candidates(series).await?);
         // More attempts would take longer than a client waits.
-        for node in self.candidates(series).await?.into_iter().take(8) {
+        for _ in 0..8 {
+            let Some(node) = nodes.pop_front() else { break };
+            let asked = Instant::now();
             match self.ask(node, VersionRequest::Hold { series: series.to_owned(), manifest }, HOLD_MAX).await {
                 Some(VersionResponse::Held) => return Ok(Polled::Done(Some(node))),
                 Some(VersionResponse::Copying(progress)) => return Ok(Polled::Running(progress)),
+                // A node that copies under load may answer late.
+                None if asked.elapsed() >= HOLD_MAX && self.candidates(series).await?.contains(&node) => {
+                    nodes.push_back(node)
+                }
                 _ => {}
             }
         }
