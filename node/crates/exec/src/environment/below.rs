@@ -14,9 +14,12 @@ use job_files::JobDirectory;
 /// Maximum time to wait for the response of the interpreter.
 const ASK_LIMIT: Duration = Duration::from_secs(20);
 /// Prints the package directories of the interpreter, one per line. A virtual environment has only its own. Other
-/// interpreters may also have the user's directory.
-const ASK: &str = "import site\nprint('\\n'.join(site.getsitepackages() + \
-                   ([site.getusersitepackages()] if site.ENABLE_USER_SITE else [])))";
+/// interpreters may also have the user's directory. A `.pth` file adds directories after these.
+const ASK: &str = "import os, site, sys
+own = site.getsitepackages() + ([site.getusersitepackages()] if site.ENABLE_USER_SITE else [])
+later = sys.path[min([sys.path.index(it) for it in own if it in sys.path] or [len(sys.path)]):]
+added = [it for it in later if it not in own and os.path.isdir(it) and os.access(it, os.R_OK)]
+print('\\n'.join(own + [it for it in added if any(name.endswith('.dist-info') for name in os.listdir(it))]))";
 /// Each interpreter of the environment reads this file at startup. Packages in the environment itself have priority.
 pub(super) const PATH_FILE: &str = "fnode_node.pth";
 /// Its last line, for scripts that replace `PYTHONPATH`. The entry comes first, because Debian has a `sitecustomize` too.

@@ -249,7 +249,9 @@ impl EnvironmentsInner {
             |stage: InstallStage| matches!(stage, InstallStage::Unable | InstallStage::Failed { is_offline: true });
         let now = *stage.borrow();
         // The probe knows only the indexes of pip and uv.
-        if !needs_help(now) && (build.recipe.install == Install::Conda || !self.is_index_missing(build).await) {
+        let is_probed = !needs_help(now) && build.recipe.install != Install::Conda;
+        let problem = if is_probed { self.index_problem(build).await } else { None };
+        if !needs_help(now) && problem.is_none() {
             // A server that the requirements name may still be out of reach.
             let last = stage.wait_for(has_failed).await.map(|last| *last);
             if !last.is_ok_and(needs_help) {
@@ -261,15 +263,24 @@ impl EnvironmentsInner {
         }
         let log = Build::log_file(&build.store, &build.key);
         say(&log, "this node cannot download the packages, so it asks the other nodes");
+        let failure = match *stage.borrow() {
+            InstallStage::Unable => "the installer cannot run on this node",
+            _ => "the installer cannot reach a server, as its output above shows",
+        };
+        say(&log, &format!("the reason: {}", problem.as_deref().unwrap_or(failure)));
         self.travel.waiting.send_modify(|count| *count += 1);
         let _waiting = WaitingBuild(&self.travel.waiting);
         peers.fetch(needs, true, &log).await
     }
 
-    async fn is_index_missing(&self, build: &Build) -> bool {
-        let is_missing = build.probe().await.is_none_or(|output| says_offline(&output));
-        self.note_index(if is_missing { IndexState::Unreachable } else { IndexState::Reachable });
-        is_missing
+    /// Why the index of packages counts as missing, if it does.
+    async fn index_problem(&self, build: &Build) -> Option<String> {
+        let problem = match build.probe().await {
+            Some(output) => output.lines().find(|line| says_offline(line)).map(|line| line.trim().to_owned()),
+            None => Some("a test of the package index took too long; the installer still tries".to_owned()),
+        };
+        self.note_index(if problem.is_some() { IndexState::Unreachable } else { IndexState::Reachable });
+        problem
     }
 
     fn note_index(&self, state: IndexState) {
