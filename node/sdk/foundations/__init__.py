@@ -82,6 +82,7 @@ if TYPE_CHECKING:
     from ._tracking.metrics import log_metric, log_metrics, progress, set_tag
     from ._tracking.parameters import flatten_parameter_dictionary, load_parameters, log_param, log_params
     from ._tracking.production import track_production_metrics
+    from ._tracking.samples import log_table, log_text
     from ._tracking.syncable_directory import SyncableDirectory, create_syncable_directory, set_tensorboard_logdir
     from .parameters.generate_random_parameters import generate_random_parameters
 
@@ -130,6 +131,7 @@ _NAMES = {
     "_tracking.metrics": ("log_metric", "log_metrics", "progress", "set_tag"),
     "_tracking.parameters": ("flatten_parameter_dictionary", "load_parameters", "log_param", "log_params"),
     "_tracking.production": ("track_production_metrics",),
+    "_tracking.samples": ("log_table", "log_text"),
     "_tracking.syncable_directory": ("SyncableDirectory", "create_syncable_directory", "set_tensorboard_logdir"),
     "parameters.generate_random_parameters": ("generate_random_parameters",),
 }

@@ -39,6 +39,28 @@ class EventFiles(LoggerCase):
         """)
         self.assertEqual(self.curves(job), {"half": list(enumerate(values))})
 
+    def test_texts_become_artifacts_with_their_steps(self):
+        job = self.train(f"""{WRITER}
+            from tensorboard.plugins.text.summary_v2 import text_pb
+            writer = EventFileWriter("runs")
+            for step, tag, text in [(1, "a/b/text_summary", "ä" * 2000), (2, "grid", [["q", "a"], ["r", "b"]])]:
+                writer.add_event(Event(step=step, wall_time=time.time(), summary=text_pb(tag, text)))
+            writer.close()
+        """)
+        self.assertEqual(self.artifacts(job), ["media/a/b/step_1.txt", "media/grid/step_2.json"])
+        self.assertEqual(self.artifact(job, "media/a/b/step_1.txt").decode(), "ä" * 2000)
+        self.assertEqual(self.artifact(job, "media/grid/step_2.json"), b'{"columns":[1,2],"data":[["q","a"],["r","b"]]}')
+
+    def test_the_options_of_the_command_are_parameters_unless_the_job_logs_others(self):
+        code = ["--", "python3", "-c", "import foundations; foundations.log_param('size', 8); 1 / 0"]
+        jobs = [self.lab.json("a", "submit", "--no-bundle", *code, "--lr", lr, "--size=4")["id"] for lr in ("1e-3", "0.1")]
+        self.assertEqual([self.ended(job)["command_params"]["lr"] for job in jobs], [0.001, 0.1])
+        def found(*words):
+            return [job["id"] for job in self.lab.json("a", "jobs", *words)["jobs"]]
+        until(lambda: found("--where", "param:lr < 0.01 and param:size = 8") == jobs[:1], "the job")
+        self.assertEqual(found("--sort", "param:lr"), jobs)
+        self.assertIn("params.lr", self.ok("export"))
+
     def test_damage_costs_its_own_records(self):
         job = self.train(f"""{WRITER}
             from tensorboard.summary.writer.record_writer import RecordWriter

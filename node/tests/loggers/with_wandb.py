@@ -58,6 +58,15 @@ class Calls(LoggerCase):
     def test_without_an_account(self):
         self.assertEqual(list(self.assert_everything(self.train(EVERYTHING)).rglob("*.wandb")), [])
 
+    def test_long_texts_and_lists_of_texts_are_kept_whole(self):
+        job = self.train("""
+            import wandb
+            wandb.init().log({"short": "a", "long": "ä" * 600, "list": ["a", "b"], "page": wandb.Html("<p>a")}, step=3)
+        """)
+        self.assertEqual(self.artifacts(job), ["media/list/step_3.csv", "media/long/step_3.txt", "media/page/step_3.html"])
+        self.assertEqual(self.artifact(job, "media/long/step_3.txt").decode(), "ä" * 600)
+        self.assertEqual(self.artifact(job, "media/list/step_3.csv").split(), [b"list", b"a", b"b"])
+
     def test_the_real_package_keeps_its_own_record(self):
         files = self.assert_everything(self.train(EVERYTHING, "--env=WANDB_MODE=offline"))
         (record,) = files.rglob("*.wandb")

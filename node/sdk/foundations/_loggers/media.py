@@ -1,4 +1,4 @@
-"""Stores the images, tables and files of W&B as artifacts of the job."""
+"""Stores the images, texts, tables and files of W&B and of this package as artifacts of the job."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import io
 import os
 import re
 import shutil
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import _console, _context
 from .._atomic_file import atomic_file
@@ -23,6 +23,11 @@ _media_count = 0
 _stored: dict[str, tuple[int, int]] = {}
 
 
+class Table(NamedTuple):
+    columns: list[Any]
+    data: list[Any]
+
+
 def is_inside(path: str, directory: str | None) -> bool:
     """Whether the path is that of the directory or below it, after links are resolved."""
     return bool(directory) and (os.path.realpath(path) + os.sep).startswith(os.path.realpath(str(directory)) + os.sep)
@@ -34,7 +39,9 @@ def is_inside_job(path: str) -> bool:
 
 
 def store_media(name: str, step: int, value: Any) -> None:
-    """Stores a logged value that is an image, a sound, a video, a table, a chart, or a list of them."""
+    """Stores a logged value that is an image, a sound, a video, a text, a table, a chart, or a list of them."""
+    if isinstance(value, (list, tuple)) and len(value) > 1 and all(isinstance(it, str) for it in value):
+        value = [Table([name], [[text] for text in value])]
     for index, element in enumerate(value if isinstance(value, (list, tuple)) else [value]):
         if _store_element(name, step, index, element) is None:
             return
@@ -58,7 +65,7 @@ def _store_element(name: str, step: int, index: int, value: Any) -> str | None:
         return None
     _media_count += 1
     if _media_count > _MEDIA_MAX:
-        _console.warning_once(f"Further images and tables are not stored, because a job has at most {_MEDIA_MAX}.")
+        _console.warning_once(f"Further images, texts and tables are not stored; a job has at most {_MEDIA_MAX}.")
         return None
     parts = [part.lstrip(".")[:60] for part in name.split("/")[:8]]
     while True:
@@ -77,7 +84,11 @@ def _store_element(name: str, step: int, index: int, value: Any) -> str | None:
 
 def _content(name: str, step: int, value: Any) -> tuple[str, bytes] | None:
     """The ending and the content of the file for a value."""
-    if type(value).__module__.startswith("wandb"):
+    if isinstance(value, str):
+        return ".txt", value.encode("utf-8", "replace")
+    if hasattr(value, "itertuples"):
+        value = Table(list(value.columns), list(value.itertuples(index=False)))
+    if isinstance(value, Table) or type(value).__module__.startswith("wandb"):
         # A chart has its data in a table.
         table = getattr(value, "table", value)
         if hasattr(table, "columns") and hasattr(table, "data"):
@@ -98,7 +109,10 @@ def _table_text(name: str, step: int, table: Any) -> str:
     writer = csv.writer(text)
     writer.writerow(table.columns)
     for index, row in enumerate(table.data):
-        paths = [_store_element(f"{name}/{column}", step, index, cell) for column, cell in zip(table.columns, row)]
+        paths = [
+            None if isinstance(cell, str) else _store_element(f"{name}/{column}", step, index, cell)
+            for column, cell in zip(table.columns, row)
+        ]
         values = [cell.tolist() if hasattr(cell, "tolist") else scalar(cell) for cell in row]
         writer.writerow([path or value for path, value in zip(paths, values)])
     return text.getvalue()

@@ -154,7 +154,7 @@ class RunValues:
             # This reads the track file, so it comes first.
             history = _with_objective(self._step_of(reports.objective_name())[0], float(objective or 0))
         _write("".join(lines).encode("utf-8", "replace"))
-        for name in (name for name, text in texts.items() if text is None):
+        for name in (name for name, text in texts.items() if text is None or _is_long(values[name])):
             folder = f"rank{self.rank}/{name}" if self.rank else name
             guarded(media.store_media, folder, self._step_of(name)[0], values[name])
         if asks:
@@ -167,6 +167,10 @@ def guarded(function: Callable[..., Any], *args: Any) -> None:
         function(*args)
     except Exception as error:
         _console.warning_once(f"Something that the script gave to W&B is not stored with the job: {error!r}")
+
+
+def _is_long(value: Any) -> bool:
+    return isinstance(value, str) and len(value.encode("utf-8", "replace")) > _TEXT_MAX
 
 
 def _write(lines: bytes) -> None:

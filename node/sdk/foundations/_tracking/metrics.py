@@ -33,7 +33,7 @@ def log_metric(key: str, value: Metric, step: Optional[int] = None) -> None:
 
     :param key: name of the metric. Tables show the last value of a metric, and its history is stored as well.
     :param value: a number, string or bool, or a scalar of numpy, torch or TensorFlow. A flat list adds one point for
-        each element. NaN and infinity are allowed.
+        each element. NaN and infinity are allowed. A string keeps its first 1,024 bytes; see `log_text`.
     :param step: the number of the step, for example the epoch. By default, the points are counted.
     :raises ValueError: the name is empty or no string, or starts with ``system/``, or the value is longer than 64 KiB.
     :raises TypeError: the value has another type. No point is stored.

@@ -1,4 +1,4 @@
-//! Collects the lines for the track file that one read of a log gives, and writes its images to the artifacts.
+//! Collects the lines for the track file that one read of a log gives, and writes its images and texts to the artifacts.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -85,15 +85,33 @@ impl LineBatch {
             [b'G', b'I', b'F', ..] => "gif",
             _ => return,
         };
+        self.add_media((artifacts, like), name, at, ending, bytes);
+    }
+
+    /// Stores the texts of a step. Several texts are a table with rows of `width`, in the format of MLflow.
+    pub(super) fn add_texts(&mut self, dirs: (&Path, &Path), name: &str, step: i64, texts: &[Vec<u8>], width: usize) {
+        match texts {
+            [] => {}
+            [text] => self.add_media(dirs, name, (step, 0), "txt", text),
+            _ => {
+                let cells: Vec<_> = texts.iter().map(|text| String::from_utf8_lossy(text)).collect();
+                let width = width.clamp(1, cells.len());
+                let table = json!({"columns": Vec::from_iter(1..=width), "data": Vec::from_iter(cells.chunks(width))});
+                self.add_media(dirs, name, (step, 0), "json", table.to_string().as_bytes());
+            }
+        }
+    }
+
+    fn add_media(&mut self, dirs: (&Path, &Path), name: &str, at: (i64, usize), ending: &str, bytes: &[u8]) {
         self.images = self.images.saturating_add(1);
         let stored = match self.images {
-            ..=IMAGES_MAX => write_image((artifacts, like), name, at, ending, bytes),
+            ..=IMAGES_MAX => write_image(dirs, name, at, ending, bytes),
             _ => Err(io::Error::other(format!("a job has at most {IMAGES_MAX}"))),
         };
         match stored {
             Ok(()) => self.add(&("s", MEDIA, MEDIA)),
             Err(error) if !std::mem::replace(&mut self.has_lost_image, true) => {
-                self.notes.push(format!("some images are only in TensorBoard's files, and are no artifacts: {error}"));
+                self.notes.push(format!("some images or texts are only in TensorBoard's files: {error}"));
             }
             Err(_) => {}
         }

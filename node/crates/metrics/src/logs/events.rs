@@ -69,6 +69,8 @@ struct ImageMessage {
 struct TensorMessage {
     #[prost(int32, tag = "1")]
     dtype: i32,
+    #[prost(message, optional, tag = "2")]
+    shape: Option<ShapeMessage>,
     #[prost(bytes = "vec", tag = "4")]
     content: Vec<u8>,
     #[prost(float, repeated, tag = "5")]
@@ -84,6 +86,18 @@ struct TensorMessage {
     /// The bits of numbers with 16 bits.
     #[prost(int32, repeated, tag = "13")]
     halves: Vec<i32>,
+}
+
+#[derive(Message)]
+struct ShapeMessage {
+    #[prost(message, repeated, tag = "2")]
+    dimensions: Vec<DimensionMessage>,
+}
+
+#[derive(Message)]
+struct DimensionMessage {
+    #[prost(uint32, tag = "1")]
+    size: u32,
 }
 
 #[derive(Message)]
@@ -185,6 +199,7 @@ impl EventFile<'_> {
     }
 
     fn add(&self, event: &EventMessage, source: u64, batch: &mut LineBatch) {
+        let dirs = (self.places.artifacts, self.places.roots[0].1.as_path());
         for value in event.summary.iter().flat_map(|summary| &summary.values) {
             let plugin = value.metadata.as_ref().and_then(|metadata| metadata.plugin.as_ref());
             let strings = value.tensor.as_ref().map_or(&[][..], |tensor| &tensor.strings[..]);
@@ -195,17 +210,25 @@ impl EventFile<'_> {
                     let values = values.into_iter().map(|(name, value)| (name, value.into_json()));
                     batch.add_hyperparameters("", &Value::Object(values.collect()));
                 }
-                // Transformers logs its arguments as a text.
-                "text" if value.tag == "args/text_summary" => {
-                    let values = strings.first().and_then(|text| serde_json::from_slice::<Value>(text).ok());
-                    batch.add_hyperparameters("", &values.unwrap_or_default());
+                "text" => {
+                    let name = value.tag.strip_suffix("/text_summary").unwrap_or(&value.tag);
+                    let object = strings.first().and_then(|text| serde_json::from_slice(text).ok()).map(Value::Object);
+                    // Transformers logs its arguments and the configuration of its model as texts.
+                    match (name, object) {
+                        ("args", Some(values)) => batch.add_hyperparameters("", &values),
+                        ("model_config", Some(_)) => {}
+                        _ => {
+                            let columns = value.tensor.as_ref().and_then(|it| it.shape.as_ref()?.dimensions.get(1));
+                            let width = columns.map_or(1, |columns| columns.size as usize);
+                            batch.add_texts(dirs, &self.image_name(name), event.step, strings, width);
+                        }
+                    }
                 }
                 // Some writers name the plug-in only in the first value of a tag.
                 "" | "scalars" | "images" => {
                     // The first two texts of a tensor are the width and the height.
                     let images = value.image.iter().map(|image| &image.encoded).chain(strings.iter().skip(2));
                     for (index, image) in images.enumerate() {
-                        let dirs = (self.places.artifacts, self.places.roots[0].1.as_path());
                         batch.add_image(dirs, &self.image_name(&value.tag), (event.step, index), image);
                     }
                     // Lightning logs this placeholder with the hyperparameters.
