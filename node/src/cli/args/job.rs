@@ -49,7 +49,7 @@ pub(crate) enum JobCommand {
     /// List jobs, the newest first
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
-    /// Show all details of a job
+    /// Show the details of a job. A terminal shows only the main parameters and metrics
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode job show 0193c2\n  \
@@ -251,7 +251,7 @@ pub(crate) struct ListArgs {
     /// Only jobs that match a condition, such as 'metric:accuracy > 0.9 and (param:lr < 0.01 or tag:baseline)'
     #[arg(long = "where", value_name = "FILTER", conflicts_with_all = ["array", "parts", "parent"])]
     pub(crate) condition: Option<String>,
-    /// Show the parameters of the jobs, one per column
+    /// Show the parameters of the jobs, one per column. If the terminal is too narrow, those that differ come first
     #[arg(long)]
     pub(crate) params: bool,
     /// Show the metrics, one per column: the last value, or the one that the job has chosen

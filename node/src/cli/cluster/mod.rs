@@ -164,7 +164,7 @@ fn status_text(status: &Status, output: Printer) -> String {
     let nodes = status.nodes.len();
     let alive = status.nodes.iter().filter(|node| node.presence == PresenceState::Alive).count();
     let mut text = format!(
-        "cluster {}: {alive} of {nodes} nodes alive; jobs: {} running, {} preparing, {} queued; the records of node {} are stored on {}\n\n",
+        "cluster {}: {alive} of {nodes} nodes alive; jobs: {} running, {} preparing, {} queued; the records of node {} are stored on {}",
         status.node.cluster_name,
         status.running,
         status.preparing,
@@ -172,6 +172,7 @@ fn status_text(status: &Status, output: Printer) -> String {
         status.node.name,
         counted(status.holders, "node")
     );
+    text = super::output::screen::hanging("", &text) + "\n";
     if let Some(notice) = &status.notice {
         text = format!("{notice}\n{text}");
     }

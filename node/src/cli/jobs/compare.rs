@@ -13,7 +13,7 @@ use crate::cli::args::CompareArgs;
 use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::output::{Printer, table_as_titled};
+use crate::cli::output::{Printer, screen, table_as_titled};
 use api::blob::Outputs;
 use api::job::JobDetails;
 use api::record::RecordInfo;
@@ -22,6 +22,10 @@ use api::record::RecordInfo;
 const VALUE_MAX: usize = 40;
 /// Number of digits of hashes and commits in tables.
 const HASH_SHOWN: usize = 10;
+/// Number of rows of each kind that a terminal shows without `--all`. It shows all parameters.
+const KIND_MAX: usize = 8;
+/// Width that the column of a job needs in a terminal.
+const JOB_WIDTH: usize = 20;
 /// Columns that are different for every job and therefore not compared.
 const OWN: [&str; 4] = ["job", "submitted_unix_ms", "started_unix_ms", "ended_unix_ms"];
 
@@ -67,7 +71,7 @@ pub(crate) async fn compare(mut client: Client, args: &CompareArgs, output: Prin
     }
     let rows = rows(&all).into_iter().filter(|row| args.all || row.differs).collect();
     let comparison = Comparison { jobs: jobs.iter().map(|job| job.line.id.clone()).collect(), rows };
-    output.finish(&comparison, |comparison| text(comparison, &jobs))
+    output.finish(&comparison, |comparison| text(comparison, &jobs, args.all))
 }
 
 /// The properties of a job that are compared.
@@ -108,17 +112,64 @@ fn rows(all: &[Values]) -> Vec<CompareRow> {
     names.into_iter().map(row).collect()
 }
 
-fn text(comparison: &Comparison, jobs: &[JobDetails]) -> String {
+fn text(comparison: &Comparison, jobs: &[JobDetails], all: bool) -> String {
     if comparison.rows.is_empty() {
         return "there are no differences; use --all to show all values".to_owned();
     }
     let lines: Vec<_> = jobs.iter().map(|job| job.line.clone()).collect();
     let titles: Vec<String> = std::iter::once("WHAT".to_owned()).chain(crate::cli::jobs::shown_ids(&lines)).collect();
+    if let Some(width) = screen::width() {
+        return for_screen(&comparison.rows, &titles, all, width);
+    }
     let rows = comparison.rows.iter().map(|row| {
         let cells = row.values.iter().map(|value| Cell::new(shown(&row.name, value)));
         std::iter::once(Cell::new(&row.name)).chain(cells).collect()
     });
     table_as_titled(&titles, rows)
+}
+
+/// Parameters and metrics come first. Jobs that do not fit side by side continue in another table.
+fn for_screen(rows: &[CompareRow], titles: &[String], all: bool, width: usize) -> String {
+    let kind = |row: &CompareRow| {
+        let kinds = ["params.", "metrics.", "tags.", "file ", "package "];
+        let other = kinds.len() + usize::from(!columns::FIXED.contains(&row.name.as_str()));
+        kinds.iter().position(|prefix| row.name.starts_with(prefix)).unwrap_or(other)
+    };
+    let mut sorted: Vec<&CompareRow> = rows.iter().collect();
+    sorted.sort_by_key(|row| (row.name != "name", kind(row), super::relevance::of_metric(&row.name)));
+    let limit = |name: &str| {
+        if all || name.starts_with("params.") || columns::FIXED.contains(&name) { usize::MAX } else { KIND_MAX }
+    };
+    let kept: Vec<_> =
+        sorted.chunk_by(|a, b| kind(a) == kind(b)).flat_map(|same| same.iter().take(limit(&same[0].name))).collect();
+    let texts: Vec<Vec<String>> =
+        kept.iter().map(|row| [vec![row.name.clone()], distinct_texts(row)].concat()).collect();
+    let job_width = titles.iter().map(|title| title.len() + 2).fold(JOB_WIDTH, usize::max);
+    let table = |jobs: &[usize]| {
+        let pick = |row: &[String]| [0].iter().chain(jobs).map(|&at| row[at].clone()).collect::<Vec<_>>();
+        table_as_titled(&pick(titles), texts.iter().map(|row| pick(row).iter().map(Cell::new).collect()))
+    };
+    let jobs: Vec<usize> = (1..titles.len()).collect();
+    let text =
+        jobs.chunks((width.saturating_sub(JOB_WIDTH) / job_width).max(1)).map(table).collect::<Vec<_>>().join("\n\n");
+    match rows.len() - kept.len() {
+        0 => text,
+        more => format!("{text}\n({more} more differ; --all shows them)"),
+    }
+}
+
+/// Short texts for the values of a row that still show their difference.
+fn distinct_texts(row: &CompareRow) -> Vec<String> {
+    let exact: Vec<String> = row.values.iter().map(columns::text).collect();
+    let count = |texts: &[String]| texts.iter().collect::<BTreeSet<_>>().len();
+    let short = |value: &Value| if value.is_number() { super::track::shown(value) } else { shown(&row.name, value) };
+    let short: Vec<String> = row.values.iter().map(short).collect();
+    if !row.differs || (count(&short) == count(&exact) && short.iter().all(|text| text.len() < JOB_WIDTH)) {
+        return short;
+    }
+    let starts = exact[0].match_indices([' ', '/', ',']).map(|(at, _)| &exact[0][..=at]);
+    let common = starts.take_while(|start| exact.iter().all(|text| text.starts_with(start))).last().map_or(0, str::len);
+    exact.iter().map(|text| if common == 0 { text.clone() } else { format!("…{}", &text[common..]) }).collect()
 }
 
 fn shown(name: &str, value: &Value) -> String {

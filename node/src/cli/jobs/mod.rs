@@ -12,6 +12,7 @@ pub(crate) mod graph;
 pub(crate) mod job_command;
 pub(crate) mod job_files;
 pub(crate) mod record;
+mod relevance;
 pub(crate) mod rerun;
 pub(crate) mod track;
 
@@ -25,7 +26,7 @@ use super::args::{EditArgs, ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArg
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Printer, fields, print_done, say, table};
+use super::output::{ColumnRank, Printer, clean, fields, print_done, ranked_table, say, screen, table};
 use crate::cli::output::time::{ago, counted, date, length, now_unix_ms};
 use api::explain::JobExplanation;
 use api::job::{
@@ -142,6 +143,7 @@ fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
     let query = [&args.sort, &args.condition].map(|text| text.as_deref().unwrap_or_default()).join(" ");
     let (params, metrics) = (args.params || query.contains("param:"), args.metrics || query.contains("metric:"));
     let mut columns = if params { track::param_columns(jobs) } else { Vec::new() };
+    let param_count = columns.len();
     columns.extend(track::metric_columns(jobs, metrics, &query));
     if !params && !metrics && columns.is_empty() {
         return lines_table(jobs, output);
@@ -150,11 +152,15 @@ fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
         let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
         first.into_iter().chain(columns.iter().map(|(_, cells)| Cell::new(&cells[at]))).collect::<Vec<_>>()
     });
-    let titles: Vec<&str> = ["job", "project", "name", "state"]
-        .into_iter()
-        .chain(columns.iter().map(|(title, _)| title.as_str()))
-        .collect();
-    table(&titles, rows)
+    let names: Vec<&str> = columns.iter().map(|(title, _)| title.as_str()).collect();
+    let all_completed = jobs.iter().all(|job| job.state == JobStatus::Completed);
+    let state = if all_completed { ColumnRank::Minor(0) } else { ColumnRank::Usual(1) };
+    let mut ranks = vec![ColumnRank::Vital, ColumnRank::Minor(usize::MAX), ColumnRank::Usual(0), state];
+    if screen::width().is_some() {
+        ranks.extend(track::ranks(jobs, &names[..param_count], &names[param_count..], &query));
+    }
+    let titles = ["job", "project", "name", "state"].iter().chain(&names).map(|name| clean(name, &[]).to_uppercase());
+    ranked_table(&titles.collect::<Vec<_>>(), &ranks, rows)
 }
 
 /// Shortens the ids of jobs. If two of them would be equal, all ids are complete.
@@ -246,7 +252,7 @@ fn job_text(job: &JobDetails) -> String {
             "" => key.clone(),
             text => format!("{key}={}", cut(text, VALUE_MAX)),
         });
-        texts.collect::<Vec<_>>().join("\n")
+        screen::first(texts)
     };
     let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
     let after: Vec<String> =
@@ -262,7 +268,7 @@ fn job_text(job: &JobDetails) -> String {
         ("state", state_text(line)),
         ("progress", job.progress.map(progress_text).unwrap_or_default()),
         ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
-        ("command", line.command.join(" ")),
+        ("command", screen::paragraph(line.command.join(" "))),
         ("indices", job.array_limit.map_or_else(|| job.indices.clone(), |jobs| format!("{}%{jobs}", job.indices))),
         ("submitted", date(line.submitted_unix_ms)),
         ("started", line.started_unix_ms.map(date).unwrap_or_default()),
@@ -277,7 +283,7 @@ fn job_text(job: &JobDetails) -> String {
         ("after", after.join("\n")),
         ("env", pairs(&job.env)),
         ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),
-        ("params given", job.params_json.clone()),
+        ("params given", track::given_params(job)),
         ("params", track::params(job)),
         ("metrics", track::metrics(&job.line.tracking.metrics)),
         ("left out", track::left_out(job)),

@@ -6,7 +6,9 @@ use proto::statistic::Statistic;
 use proto::track::SYSTEM_PREFIX;
 use serde_json::Value;
 
+use super::relevance::{self, Relevance};
 use crate::cli::output::time::counted;
+use crate::cli::output::{ColumnRank, screen};
 use api::job::{JobDetails, JobLine};
 use api::track::MetricInfo;
 
@@ -47,6 +49,36 @@ pub(crate) fn metric_columns(jobs: &[JobLine], all: bool, query: &str) -> Vec<(S
     columns
 }
 
+/// The ranks of the columns of parameters, and then of metrics. Parameters that differ and metrics take turns, after
+/// the columns that `query` names.
+pub(super) fn ranks(jobs: &[JobLine], params: &[&str], metrics: &[&str], query: &str) -> Vec<ColumnRank> {
+    fn place<T: Ord>(all: &[T], at: usize) -> usize {
+        all.iter().enumerate().filter(|(other, value)| (*value, *other) < (&all[at], at)).count()
+    }
+    let query = query.replace(['"', '\'', '`'], "").replace("_step:", ":");
+    let is_named = |column: &str| {
+        query.split([' ', ',', '(', ')', '<', '>', '=', '!', '~']).any(|word| word.trim_start_matches('-') == column)
+    };
+    let reasons: Vec<_> = params.iter().map(|name| relevance::of_param(name, jobs).ok_or(())).collect();
+    let has_reasons = reasons.iter().any(Result::is_ok);
+    let of_params = params.iter().enumerate().map(|(at, name)| match reasons[at] {
+        _ if is_named(&format!("param:{name}")) => ColumnRank::Vital,
+        Ok(Relevance::Varied | Relevance::Differs) => ColumnRank::Usual(place(&reasons, at)),
+        Err(()) if has_reasons => ColumnRank::Noise,
+        _ => ColumnRank::Minor(place(&reasons, at)),
+    });
+    let order: Vec<_> = metrics.iter().map(|title| relevance::of_metric(title)).collect();
+    let of_metrics = metrics.iter().enumerate().map(|(at, title)| {
+        let name = title.split_once(':').map_or(*title, |(_, name)| name);
+        if is_named(title) || is_named(&format!("metric:{name}")) {
+            ColumnRank::Vital
+        } else {
+            ColumnRank::Usual(place(&order, at))
+        }
+    });
+    of_params.chain(of_metrics).collect()
+}
+
 fn with_step(metric: &MetricInfo, statistic: Statistic) -> String {
     match metric.get(statistic) {
         (Value::Null, _) => String::new(),
@@ -60,8 +92,27 @@ fn at_step(step: Option<i64>) -> String {
 
 /// The parameters of a job, one per line.
 pub(crate) fn params(job: &JobDetails) -> String {
-    let params = &job.line.tracking.params;
-    params.iter().map(|(name, value)| format!("{name} = {}", shown(value))).collect::<Vec<_>>().join("\n")
+    param_lines(&job.line, &job.line.tracking.params)
+}
+
+/// The JSON of `--params`. A terminal shows a large object like the logged parameters.
+pub(super) fn given_params(job: &JobDetails) -> String {
+    match serde_json::from_str::<BTreeMap<String, Value>>(&job.params_json) {
+        Ok(given) if screen::width().is_some_and(|width| job.params_json.len() > width / 2) => {
+            param_lines(&job.line, &given)
+        }
+        _ => job.params_json.clone(),
+    }
+}
+
+fn param_lines(job: &JobLine, params: &BTreeMap<String, Value>) -> String {
+    let line = |(name, value): (&String, &Value)| {
+        (
+            relevance::of_param(name, std::slice::from_ref(job)).filter(|it| *it != Relevance::Partial),
+            format!("{name} = {}", shown(value)),
+        )
+    };
+    screen::chosen(params.iter().map(line).collect()).join("\n")
 }
 
 /// The metrics of a job, one per line.
@@ -77,7 +128,8 @@ pub(crate) fn metrics(metrics: &BTreeMap<String, MetricInfo>) -> String {
         parts.extend(others.map(|it| format!("{} {}", it.name(), with_step(metric, it))));
         format!("{name} = {}  ({})", shown(&value), parts.join("; "))
     };
-    metrics.iter().map(line).collect::<Vec<_>>().join("\n")
+    screen::chosen(metrics.iter().map(|metric| (Some(relevance::of_metric(metric.0)), line(metric))).collect())
+        .join("\n")
 }
 
 /// What is missing in the record of a job because it was too much or invalid.
@@ -114,7 +166,7 @@ pub(crate) fn system(job: &JobDetails) -> String {
         let short = name.trim_start_matches(SYSTEM_PREFIX).trim_end_matches("_bytes").replace('_', " ");
         format!("{short}: mean {}, peak {}", text(name, &metric.mean), text(name, &metric.max))
     };
-    job.line.tracking.system.iter().map(line).collect::<Vec<_>>().join("\n")
+    screen::first(job.line.tracking.system.iter().map(line))
 }
 
 /// The artifacts of a job, one per line.
@@ -123,7 +175,7 @@ pub(crate) fn artifacts(job: &JobDetails) -> String {
         let named = if file.key == file.filename { String::new() } else { format!(" ({})", file.filename) };
         format!("{}{named}, {}", file.key, proto::ByteSize(file.size))
     };
-    job.artifacts.iter().map(line).collect::<Vec<_>>().join("\n")
+    screen::first(job.artifacts.iter().map(line))
 }
 
 /// A value for tables, with at most five significant digits and limited length.
@@ -139,7 +191,11 @@ pub(crate) fn shown(value: &Value) -> String {
         }
         other => other.to_string(),
     };
-    shortened(&text, VALUE_MAX)
+    if screen::width().is_some() {
+        screen::cut(&text.replace(char::is_control, " "), VALUE_MAX)
+    } else {
+        shortened(&text, VALUE_MAX)
+    }
 }
 
 /// `text` in one line of at most `max` characters and an ellipsis.

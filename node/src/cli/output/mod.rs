@@ -7,18 +7,21 @@
 //! meant for the terminal.
 
 pub(crate) mod place;
+pub(crate) mod screen;
 pub(crate) mod sheet;
+mod table;
 pub(crate) mod time;
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
+use comfy_table::{Cell, Color};
 use serde::Serialize;
 
 use super::error::CliError;
 use super::exit::Exit;
 use api::Done;
 use api::job::JobStatus;
+pub(crate) use table::{ColumnRank, ranked_table, table, table_as_titled};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug)]
@@ -213,32 +216,6 @@ pub(super) fn clean(text: &str, keeps: &[char]) -> String {
     text.chars().flat_map(|c| if is_odd(c) { c.escape_default().collect() } else { vec![c] }).collect()
 }
 
-fn clean_cell(cell: Cell, output: &str) -> Cell {
-    if output.chars().any(char::is_control) { Cell::new(clean(output, &[])) } else { cell }
-}
-
-/// A table without borders.
-pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
-    let header: Vec<String> = header.iter().map(|name| clean(name, &[]).to_uppercase()).collect();
-    table_as_titled(&header, rows)
-}
-
-/// Like [`table`], but the titles are not converted to upper case. This is for ids, which users may copy.
-pub(crate) fn table_as_titled(header: &[String], rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(header.iter().map(|name| clean(name, &[])));
-    for row in rows {
-        table.add_row(row.into_iter().map(|cell| {
-            let content = cell.content();
-            clean_cell(cell, &content)
-        }));
-    }
-    // The cells still have the space beside the removed borders.
-    let text = table.to_string();
-    text.lines().map(|line| line.strip_prefix(' ').unwrap_or(line).trim_end()).collect::<Vec<_>>().join("\n")
-}
-
 /// Aligned lines with names and values. Empty values are left out.
 pub(crate) fn fields(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name.len()).max().unwrap_or(0);
@@ -246,7 +223,7 @@ pub(crate) fn fields(pairs: &[(&str, String)]) -> String {
     for (name, value) in pairs.iter().filter(|(_, value)| !value.is_empty()) {
         for (at, line) in value.lines().enumerate() {
             let name = if at == 0 { name } else { "" };
-            text.push_str(&format!("{name:width$}  {}\n", clean(line, &['\t'])));
+            text.push_str(&screen::hanging(&format!("{name:width$}  "), &clean(line, &['\t'])));
         }
     }
     text

@@ -8,7 +8,7 @@ use crate::cli::error::CliError;
 use crate::cli::jobs::track::shortened;
 use crate::cli::jobs::track::shown;
 use crate::cli::output::time::{counted, length, now_unix_ms};
-use crate::cli::output::{Printer, clean, table};
+use crate::cli::output::{Printer, clean, screen, table};
 use api::sweep::{
     ParameterInfo, RungInfo, SweepDetails, SweepLine, SweepStatus, TrialCounts, TrialInfo, TrialQuery, TrialStatus,
 };
@@ -43,8 +43,7 @@ impl Overview {
 
     pub(super) fn text(&self, output: Printer) -> String {
         let sweep = &self.sweep;
-        let running =
-            if self.running.is_empty() { String::new() } else { trials::running_table(&sweep.line, &self.running) };
+        let running = if self.running.is_empty() { String::new() } else { trials::running_table(sweep, &self.running) };
         let sections = [self.summary(output), self.curve(output), rungs(&sweep.rungs), parameters(sweep), running];
         let sections = sections.iter().map(|section| section.trim_end()).filter(|section| !section.is_empty());
         sections.collect::<Vec<_>>().join("\n\n") + "\n"
@@ -68,7 +67,9 @@ impl Overview {
             let result = output.paint(&clean(&result(line, best), &[]), Color::Green);
             let step = best.step.filter(|_| has_steps(line)).map(|step| format!(" at step {step}"));
             rows.push(("best", format!("{result} in trial {}{}", best.number, step.unwrap_or_default())));
-            rows.extend(wrapped(trials::assignments(best)).into_iter().map(|text| ("", clean(&text, &[]))));
+            rows.extend(
+                wrapped(trials::assignments(sweep, best, shown)).into_iter().map(|text| ("", clean(&text, &[]))),
+            );
         }
         if let Some(failed) = &self.first_failed {
             rows.push(("failed", format!("see why: fnode logs {}", failed.job)));
@@ -78,7 +79,7 @@ impl Overview {
             rows.push(("warning", output.paint(&clean(&sweep.warning, &[]), Color::Yellow)));
         }
         // `fields` would escape the colours.
-        rows.iter().map(|(name, value)| format!("{name:7}  {value}\n")).collect()
+        rows.iter().map(|(name, value)| screen::hanging(&format!("{name:7}  "), value)).collect()
     }
 
     fn curve(&self, output: Printer) -> String {
@@ -214,6 +215,13 @@ fn parameters(sweep: &SweepDetails) -> String {
     const RANGE_MAX: usize = 80;
     let mut parameters: Vec<&ParameterInfo> = sweep.parameters.iter().collect();
     parameters.sort_by(|a, b| b.importance.unwrap_or(-1.0).total_cmp(&a.importance.unwrap_or(-1.0)));
+    if screen::width().is_some() && parameters.len() > screen::LINES_MAX {
+        parameters.retain(|it| !trials::is_fixed(sweep, &it.name));
+    }
+    let note = match sweep.parameters.len() - parameters.len() {
+        0 => String::new(),
+        fixed => format!("\n({fixed} more with a fixed value; {})", screen::THE_REST),
+    };
     let Some(first) = parameters.first() else { return String::new() };
     let row = |parameter: &&ParameterInfo| {
         let when = if parameter.when.is_empty() { String::new() } else { format!(", if {}", parameter.when) };
@@ -226,5 +234,5 @@ fn parameters(sweep: &SweepDetails) -> String {
         ]
     };
     let importance = if first.importance.is_some() { "importance" } else { "" };
-    table(&["parameter", "values", importance], parameters.iter().map(row))
+    table(&["parameter", "values", importance], parameters.iter().map(row)) + &note
 }

@@ -105,6 +105,9 @@ fn preview_text(preview: &SweepPreview) -> String {
     });
     let titles = [vec!["TRIAL".to_owned()], names.clone()].concat();
     let command = preview.samples.first().map(|sample| sample.command.join(" ")).unwrap_or_default();
-    let summary = fields(&[("trials", format!("{}; nothing was submitted", preview.trials)), ("first", command)]);
+    let summary = fields(&[
+        ("trials", format!("{}; nothing was submitted", preview.trials)),
+        ("first", crate::cli::output::screen::paragraph(command)),
+    ]);
     format!("{summary}\n{}", table_as_titled(&titles, rows))
 }

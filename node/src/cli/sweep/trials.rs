@@ -15,9 +15,9 @@ use crate::cli::jobs::export::{ExportTarget, Spool, print_exported};
 use crate::cli::jobs::track::shown;
 use crate::cli::output::sheet::{ColumnKind, SheetColumn};
 use crate::cli::output::time::{length, now_unix_ms};
-use crate::cli::output::{Printer, fields, say, table_as_titled};
+use crate::cli::output::{ColumnRank, Printer, fields, ranked_table, say, screen};
 use api::error::ErrorBody;
-use api::sweep::{SweepLine, TrialInfo, TrialPage, TrialQuery, TrialSort, TrialStatus};
+use api::sweep::{SweepDetails, TrialInfo, TrialPage, TrialQuery, TrialSort, TrialStatus};
 
 /// Number of trials per request of an export.
 const PAGE: u32 = 2_000;
@@ -48,10 +48,10 @@ pub(super) async fn page(client: &mut Client, id: &str, wanted: &TrialQuery) -> 
 }
 
 pub(super) async fn list(mut client: Client, args: &SweepTrialsArgs, output: Printer) -> Result<Exit, CliError> {
-    let sweep = details(&mut client, &args.name.sweep).await?.line;
+    let sweep = details(&mut client, &args.name.sweep).await?;
     let wanted =
         TrialQuery { state: args.state, offset: args.offset, limit: Some(args.limit), sort: TrialSort::Number };
-    let page = page(&mut client, &sweep.id, &wanted).await?;
+    let page = page(&mut client, &sweep.line.id, &wanted).await?;
     output.print(&page, |page| match page.trials.as_slice() {
         [] => "no such trials".to_owned(),
         trials => trials_table(&sweep, trials, output),
@@ -84,12 +84,12 @@ pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Print
     let mut table = String::new();
     if args.limit == 1 {
         let step = first.step.filter(|_| !sweep.scheduler.is_empty()).map(|step| format!(" at step {step}"));
-        let exact = first.params.iter().map(|(name, value)| format!("{name} = {value}"));
+        let exact = assignments(&details, first, Value::to_string);
         rows.push(("trial", format!("{} ({})", first.number, word(first.state))));
         rows.push(("result", result(sweep, first) + &step.unwrap_or_default()));
-        rows.push(("params", exact.collect::<Vec<_>>().join("\n")));
+        rows.push(("params", exact.join("\n")));
     } else {
-        table = trials_table(sweep, &page.trials, output) + "\n\n";
+        table = trials_table(&details, &page.trials, output) + "\n\n";
     }
     let commands = [("its log", "logs"), ("its files", "job get"), ("run again", "job rerun")];
     rows.extend(commands.map(|(what, command)| (what, format!("fnode {command} {}", first.job))));
@@ -131,9 +131,16 @@ fn exported(trial: TrialInfo) -> Vec<(String, Value)> {
     EXPORTED.iter().map(|(name, _)| (*name).to_owned()).zip(values).chain(params).collect()
 }
 
-/// The parameters of a trial as `name = value`, with rounded numbers.
-pub(super) fn assignments(trial: &TrialInfo) -> Vec<String> {
-    trial.params.iter().map(|(name, value)| format!("{name} = {}", shown(value))).collect()
+/// The parameters of a trial as `name = value`. If there are many, a terminal shows only those that the sweep varies.
+pub(super) fn assignments(sweep: &SweepDetails, trial: &TrialInfo, text: fn(&Value) -> String) -> Vec<String> {
+    let line = |(name, value): (&String, &Value)| {
+        ((!is_fixed(sweep, name)).then_some(()), format!("{name} = {}", text(value)))
+    };
+    screen::chosen(trial.params.iter().map(line).collect())
+}
+
+pub(super) fn is_fixed(sweep: &SweepDetails, name: &str) -> bool {
+    sweep.parameters.iter().any(|it| it.name == name && it.values.len() == 1)
 }
 
 /// The names that occur in any of the parameters.
@@ -145,7 +152,7 @@ pub(super) fn parameter_cells(names: &[String], params: &TrialParams) -> Vec<Cel
     names.iter().map(|name| Cell::new(params.get(name).map(shown).unwrap_or_default())).collect()
 }
 
-fn trials_table(sweep: &SweepLine, trials: &[TrialInfo], output: Printer) -> String {
+fn trials_table(sweep: &SweepDetails, trials: &[TrialInfo], output: Printer) -> String {
     let before = |trial: &TrialInfo| vec![Cell::new(trial.number), state_cell(trial.state, output)];
     let after = |trial: &TrialInfo| {
         let took = if trial.compute_ms > 0 { length(trial.compute_ms) } else { String::new() };
@@ -154,7 +161,7 @@ fn trials_table(sweep: &SweepLine, trials: &[TrialInfo], output: Printer) -> Str
     table_with_results(sweep, trials, (&["TRIAL", "STATE"], &before), (&["NODE", "TOOK", "JOB"], &after))
 }
 
-pub(super) fn running_table(sweep: &SweepLine, trials: &[TrialInfo]) -> String {
+pub(super) fn running_table(sweep: &SweepDetails, trials: &[TrialInfo]) -> String {
     let before = |trial: &TrialInfo| {
         let since = trial.started_unix_ms.map(|started| length(now_unix_ms().saturating_sub(started)));
         vec![Cell::new(trial.number), Cell::new(&trial.node), Cell::new(since.unwrap_or_default())]
@@ -166,7 +173,8 @@ pub(super) fn running_table(sweep: &SweepLine, trials: &[TrialInfo]) -> String {
 type Columns<'a> = (&'a [&'a str], &'a dyn Fn(&TrialInfo) -> Vec<Cell>);
 
 /// A table that has the objective and the parameters between other columns. Their names keep their case.
-fn table_with_results(sweep: &SweepLine, trials: &[TrialInfo], before: Columns<'_>, after: Columns<'_>) -> String {
+fn table_with_results(details: &SweepDetails, trials: &[TrialInfo], before: Columns<'_>, after: Columns<'_>) -> String {
+    let sweep = &details.line;
     let names = parameter_names(trials.iter().map(|trial| &trial.params));
     let (has_steps, metric) = (super::overview::has_steps(sweep), metric(sweep));
     let titles = before.0.iter().copied().chain(sweep.objective.as_ref().map(|_| metric.as_str()));
@@ -180,7 +188,11 @@ fn table_with_results(sweep: &SweepLine, trials: &[TrialInfo], before: Columns<'
         cells.extend(after.1(trial));
         cells
     };
-    table_as_titled(&titles, trials.iter().map(row))
+    let mut ranks = vec![ColumnRank::Vital; titles.len() - names.len() - after.0.len()];
+    ranks.extend(
+        names.iter().map(|name| if is_fixed(details, name) { ColumnRank::Noise } else { ColumnRank::Usual(0) }),
+    );
+    ranked_table(&titles, &ranks, trials.iter().map(row))
 }
 
 fn state_cell(state: TrialStatus, output: Printer) -> Cell {

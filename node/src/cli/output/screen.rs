@@ -1,0 +1,102 @@
+//! Fits text to the terminal. If standard output is a pipe or a file, nothing is wrapped or left out.
+
+pub(crate) use console::measure_text_width as width_of;
+
+/// Ends each note about something that a terminal does not show.
+pub(crate) const THE_REST: &str = "| cat or --json shows all";
+/// Maximum number of lines of a list within the description of an object.
+pub(crate) const LINES_MAX: usize = 12;
+const WIDTH_MIN: usize = 20;
+
+/// The number of columns of the terminal. `None` without one, and if it does not know its size.
+pub(crate) fn width() -> Option<usize> {
+    // Unit tests must not depend on the terminal in which they run.
+    let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok().filter(|size| size.ws_col > 0 && !cfg!(test))?;
+    Some(usize::from(size.ws_col).max(WIDTH_MIN))
+}
+
+/// Leaves out the middle of a text that is too wide. Names and paths often differ only at their end.
+pub(crate) fn cut(text: &str, width: usize) -> String {
+    if width_of(text) <= width {
+        return text.to_owned();
+    }
+    let places = || text.char_indices().map(|(at, _)| at);
+    let start = places().map(|at| &text[..at]).take_while(|start| width_of(start) < width.div_ceil(2)).last();
+    let end = places().rev().map(|at| &text[at..]).take_while(|end| width_of(end) <= width / 2).last();
+    format!("{}…{}", start.unwrap_or_default(), end.unwrap_or_default())
+}
+
+/// A label and a line of text, which continues below its own beginning. The result ends with a line break.
+pub(crate) fn hanging(label: &str, text: &str) -> String {
+    let indent = width_of(label);
+    let lines = width().map_or_else(|| vec![text], |width| wrap(text, width.saturating_sub(indent)));
+    format!("{label}{}\n", lines.join(&format!("\n{:indent$}", "")))
+}
+
+/// Leaves out the middle of a text that would take many lines, such as a command with a hundred options.
+pub(crate) fn paragraph(text: String) -> String {
+    const PARAGRAPH_MAX: usize = 400;
+    if width().is_none() || width_of(&text) <= PARAGRAPH_MAX {
+        return text;
+    }
+    format!("{}\n(shortened; {THE_REST})", cut(&text, PARAGRAPH_MAX))
+}
+
+/// Breaks a line at spaces. Words and commands stay whole, so that users can copy them.
+fn wrap(mut text: &str, width: usize) -> Vec<&str> {
+    let mut lines = Vec::new();
+    loop {
+        let (mut end, mut best, mut in_command) = (0, None, false);
+        for word in text.split(' ') {
+            end += word.len();
+            if best.is_some() && width_of(&text[..end]) > width {
+                break;
+            }
+            let is_last = end == text.len() || text[end..].starts_with("  ") || word.ends_with([';', ',', ')']);
+            in_command = (in_command || matches!(word, "fnode" | "|")) && !is_last;
+            best = if in_command || word.is_empty() { best } else { Some(end) };
+            end += 1;
+        }
+        let (line, rest) = text.split_at(best.filter(|_| !text.starts_with("curl ")).unwrap_or(text.len()));
+        lines.push(line);
+        text = rest.trim_start();
+        if text.is_empty() {
+            return lines;
+        }
+    }
+}
+
+/// Shortens a long list to the lines that have a rank, the lowest first, and a note. If none has one, the first stay.
+pub(crate) fn chosen<R: Ord>(mut lines: Vec<(Option<R>, String)>) -> Vec<String> {
+    let count = lines.len();
+    if width().is_some() && count > LINES_MAX + 1 {
+        if lines.iter().any(|(rank, _)| rank.is_some()) {
+            lines.retain(|(rank, _)| rank.is_some());
+        }
+        lines.sort_by(|a, b| a.0.cmp(&b.0));
+        lines.truncate(LINES_MAX);
+        lines.push((None, format!("({} more; {THE_REST})", count - lines.len())));
+    }
+    lines.into_iter().map(|(_, line)| line).collect()
+}
+
+/// Like [`chosen`], for lines of equal importance.
+pub(crate) fn first(lines: impl Iterator<Item = String>) -> String {
+    chosen(lines.map(|line| (Some(()), line)).collect()).join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_text_keeps_both_ends() {
+        assert_eq!([cut("resnet50-seed1", 10), cut("学習率の探索", 8)], ["resn…seed1", "学…探索"]);
+    }
+
+    #[test]
+    fn words_and_commands_are_not_broken() {
+        assert_eq!(wrap("a b c http://long d", 3), ["a b", "c", "http://long", "d"]);
+        assert_eq!(wrap("see fnode logs 7    fnode stop 7", 12), ["see", "fnode logs 7", "fnode stop 7"]);
+    }
+}
