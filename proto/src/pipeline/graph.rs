@@ -82,15 +82,27 @@ pub(super) fn is_step_name(name: &str) -> bool {
         && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter))
 }
 
+/// Checks the number of steps. Callers do this before they read any step.
+///
+/// # Errors
+/// There are none, or too many.
+pub fn check_count(steps: usize) -> Result<(), StepError> {
+    if (1..=STEPS_MAX).contains(&steps) {
+        return Ok(());
+    }
+    Err(StepError::new(
+        "",
+        "",
+        format!("the pipeline has {steps} steps; write 1 to {STEPS_MAX}, and use arrays for more"),
+    ))
+}
+
 /// Checks the steps, completes their needs, and sorts them by depth. Steps of the same depth keep their order.
 ///
 /// # Errors
 /// The first mistake.
 pub fn sorted(mut steps: Vec<Step>) -> Result<Vec<Step>, StepError> {
-    if !(1..=STEPS_MAX).contains(&steps.len()) {
-        let text = format!("the pipeline has {} steps; write 1 to {STEPS_MAX}, and use arrays for more", steps.len());
-        return Err(StepError::new("", "", text));
-    }
+    check_count(steps.len())?;
     let names: Vec<String> = steps.iter().map(|step| step.name.clone()).collect();
     for (at, name) in names.iter().enumerate() {
         if !is_step_name(name) {

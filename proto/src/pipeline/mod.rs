@@ -19,7 +19,7 @@ use crate::role::{JobRole, JsonText};
 use crate::version::{from_text, to_text};
 use crate::{ContentId, GroupId, GroupSpec, JobId};
 pub use condition::{Comparison, Condition};
-pub use graph::{STEPS_MAX, Step, StepError, sorted};
+pub use graph::{STEPS_MAX, Step, StepError, check_count, sorted};
 
 /// The collection with a [`Pipeline`] for each id.
 pub const PIPELINES: Collection<Pipeline> = Collection::json("pipelines");

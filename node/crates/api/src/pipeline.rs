@@ -206,6 +206,7 @@ impl PipelineDefinition {
     /// # Errors
     /// The first mistake.
     pub fn graph(&self) -> Result<Vec<Step>, StepError> {
+        proto::pipeline::check_count(self.steps.len())?;
         let steps = sorted(self.steps.iter().map(StepRequest::to_step).collect::<Result<_, _>>()?)?;
         for step in &steps {
             let measured = Condition::parse(&step.condition).ok();

@@ -17,7 +17,9 @@ pub use table::OPTIONS;
 /// The value that sets an option back to its default.
 const NONE: &str = "none";
 const WORDS_MAX: usize = 5_000;
-/// An option, and those that cannot be given together with it.
+/// Maximum number of datasets and models of a job.
+pub const INPUTS_MAX: usize = 64;
+/// An option, and those that cannot be given together with it. None of them is repeatable.
 const CONFLICTS: [(&str, &str); 3] =
     [("packages", "no-env no-bundle active-env"), ("active-env", "no-env no-bundle"), ("image", "python active-env")];
 
@@ -122,7 +124,17 @@ impl Options {
     pub fn add(&mut self, entrance: &Entrance, option: &'static JobOption, text: &str) -> Result<(), String> {
         entrance.check(option.name)?;
         let value = option.read(entrance, text)?;
-        for (other, given) in self.0.iter().filter_map(|(other, given)| Some((*other, given.as_ref()?))) {
+        // Comparing each of thousands of values with all earlier ones would take seconds.
+        let limit = [("dataset model", INPUTS_MAX), ("input", crate::submit::AFTER_MAX)]
+            .into_iter()
+            .find(|it| has(it.0, option.name));
+        if let Some((_, max)) = limit
+            && self.0.iter().filter(|(other, given)| *other == option && given.is_some()).count() >= max
+        {
+            return Err(format!("it is given more than {max} times; combine the files into fewer datasets"));
+        }
+        let earlier = if option.is_repeatable() && limit.is_none() { &[] } else { self.0.as_slice() };
+        for (other, given) in earlier.iter().filter_map(|(other, given)| Some((*other, given.as_ref()?))) {
             let excludes = |one: &str, two| CONFLICTS.iter().any(|&(name, others)| name == one && has(others, two));
             if value.is_some() && (excludes(option.name, other.name) || excludes(other.name, option.name)) {
                 return Err(format!("it cannot be used with --{}; leave out one of them", other.name));

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::error::{ErrorBody, ErrorCode};
+use api::options::INPUTS_MAX;
 use api::version::hub::SCHEME;
 use api::version::{InputRequest, VersionInfo, is_mlflow_reference};
 use axum::extract::FromRequestParts;
@@ -34,8 +35,6 @@ use crate::error::ApiError;
 
 /// Stands for the outputs of a job, which may not exist yet.
 const NO_FILES: proto::ContentId = proto::ContentId([0; 32]);
-/// Maximum number of inputs of a job.
-const INPUTS_MAX: usize = 64;
 /// Maximum time for which a submission waits for the copies of a model of MLflow.
 const COPY_WAIT: Duration = Duration::from_secs(5);
 
