@@ -14,10 +14,6 @@ use daemon::NodeError;
 use proto::people::{AccessError, Resource};
 use store::StoreError;
 
-/// Of a message with more bytes than this, only both ends are sent.
-const MESSAGE_MAX: usize = 4_096;
-const ENDS_KEPT: usize = 300;
-
 /// An error response.
 #[derive(Debug)]
 pub struct ApiError(pub ErrorBody);
@@ -39,20 +35,12 @@ pub(crate) struct Raw(pub(crate) Bytes);
 
 impl IntoResponse for ApiError {
     fn into_response(mut self) -> Response {
-        shorten(&mut self.0.message);
-        shorten(&mut self.0.hint);
+        self.0.message = api::text::brief(&self.0.message);
+        self.0.hint = api::text::brief(&self.0.hint);
         let status = StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let refused = matches!(self.0.code, ErrorCode::Forbidden | ErrorCode::Unauthorized);
         let refused = refused.then(|| axum::Extension(RefusalReason(self.0.message.clone())));
         (status, refused, axum::Json(ErrorResponse { error: self.0 })).into_response()
-    }
-}
-
-/// Messages quote what a request contained, which may be huge. The reason is at their beginning or their end.
-fn shorten(text: &mut String) {
-    if text.len() > MESSAGE_MAX {
-        let middle = text.floor_char_boundary(ENDS_KEPT)..text.ceil_char_boundary(text.len() - ENDS_KEPT);
-        text.replace_range(middle, "…");
     }
 }
 

@@ -1,10 +1,12 @@
 //! Rules for texts that users write and read, which several features share.
 
+mod brief;
 pub mod duration;
 
 use std::time::UNIX_EPOCH;
 
 use crate::error::ErrorBody;
+pub use brief::{QUOTED_MAX, START_KEPT, brief};
 
 /// The first `max` characters, and `…` if there are more.
 #[must_use]

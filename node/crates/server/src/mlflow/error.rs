@@ -9,9 +9,6 @@ use serde_json::json;
 
 use crate::error::ApiError;
 
-/// Messages quote parts of the request, which can be long.
-const MESSAGE_MAX: usize = 1_000;
-
 pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
 /// The JSON text of a response.
 pub(super) type MlflowReply = Result<String>;
@@ -84,9 +81,9 @@ impl IntoResponse for Error {
             Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "TEMPORARILY_UNAVAILABLE"),
             Code::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR"),
         };
-        let message = &self.1[..self.1.floor_char_boundary(MESSAGE_MAX)];
+        let message = api::text::brief(&self.1);
         let is_refused = matches!(self.0, Code::Forbidden | Code::Unauthenticated);
-        let refused = is_refused.then(|| axum::Extension(crate::error::RefusalReason(message.to_owned())));
+        let refused = is_refused.then(|| axum::Extension(crate::error::RefusalReason(message.clone())));
         (status, refused, axum::Json(json!({"error_code": code, "message": message}))).into_response()
     }
 }
