@@ -17,6 +17,7 @@ from reference_markdown import code, fenced, link, prose, table
 COLUMNS = "110"
 # An entry starts with at most this indentation. The further lines of its description have more.
 ENTRY = re.compile(r"^ {2,6}(?=\S)", re.MULTILINE)
+GROUP_TITLE = re.compile(r"^ \S.*", re.MULTILINE)
 # These commands only name their replacement, whatever their arguments are.
 WITHOUT_HELP = [["foundations", "serving"]]
 
@@ -65,7 +66,7 @@ def read_help(program: Program, path: list[str]) -> Help:
     for section in re.split(r"^(?=\S)", rest, flags=re.MULTILINE):
         title, _, body = section.partition("\n")
         if title == "Commands:":
-            result.commands.update(_entries(body))
+            result.commands.update(_entries(GROUP_TITLE.sub("", body)))
         elif title == "Global options:":
             result.global_options.update(_entries(body))
         elif title == "Arguments:" or (title.endswith(":") and body.lstrip().startswith("-")):

@@ -221,6 +221,9 @@ impl Client {
         if path.split('?').next().is_some_and(|path| path.ends_with('/') || path.contains("//")) {
             return Err(CliError::usage("an id or a name is empty", "write an id or a name"));
         }
+        if API_PREFIX.len() + path.len() >= usize::from(u16::MAX) {
+            return Err(CliError::usage("a name or a filter is too long for a request of 64 KiB", "shorten it"));
+        }
         let mut sender = match self.sender.take() {
             Some(sender) if !sender.is_closed() => sender,
             _ => self.connect().await?,

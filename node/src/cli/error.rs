@@ -10,6 +10,7 @@ use super::exit::Exit;
 use super::guess;
 use super::output::clean;
 use api::error::{ErrorBody, ErrorCode};
+use api::text::{QUOTED_MAX, START_KEPT, brief, shortened};
 use blobs::PackError;
 
 /// Why a command failed.
@@ -76,19 +77,37 @@ impl CliError {
 
 /// The message for standard error, without the name of the program, and the exit code. `None` if nothing is printed.
 pub(crate) fn explain(error: &CliError) -> (Option<String>, Exit) {
-    match error {
+    let exit = match error {
         // `fnode jobs | head` must not fail.
-        CliError::OutputClosed => (None, Exit::Done),
-        CliError::Usage { .. } | CliError::Wrong(_) => (Some(error.to_string()), Exit::Usage),
-        CliError::Refused(body) if body.code == ErrorCode::BadInput => (Some(error.to_string()), Exit::Usage),
-        _ => (Some(error.to_string()), Exit::Failed),
+        CliError::OutputClosed => return (None, Exit::Done),
+        CliError::Usage { .. } | CliError::Wrong(_) => Exit::Usage,
+        CliError::Refused(body) if body.code == ErrorCode::BadInput => Exit::Usage,
+        _ => Exit::Failed,
+    };
+    (Some(message(error)), exit)
+}
+
+/// The text of an error, with only the start of long input. Arguments are also found where they have no quotes.
+pub(crate) fn message(error: &impl ToString) -> String {
+    let mut text = error.to_string();
+    for argument in std::env::args_os().filter_map(|argument| argument.into_string().ok()) {
+        let value = argument.split_once('=').unwrap_or_default().1;
+        for long in [&argument, value].into_iter().filter(|given| given.chars().count() > QUOTED_MAX) {
+            text = text.replace(long, &shortened(long, START_KEPT));
+        }
     }
+    brief(&text)
 }
 
 /// Converts an error of clap from several lines to one. Help texts and versions do not change.
 ///
 /// `args` is the command line, including the name of the program.
 pub(crate) fn explain_usage(error: &clap::Error, args: &[OsString]) -> (String, Exit) {
+    if (args.len() == 1 || error.kind() == clap::error::ErrorKind::DisplayHelp)
+        && let Some(text) = super::args::help::text(args)
+    {
+        return (text, Exit::Done);
+    }
     explain_usage_of(super::args::Cli::command(), error, args)
 }
 
@@ -105,7 +124,7 @@ pub(crate) fn explain_usage_of(command: clap::Command, error: &clap::Error, args
         }
         ErrorKind::InvalidUtf8 => {
             let argument = args.iter().find(|arg| arg.to_str().is_none()).cloned().unwrap_or_default();
-            let text = clean(&argument.to_string_lossy(), &[]);
+            let text = shortened(&clean(&argument.to_string_lossy(), &[]), QUOTED_MAX);
             (format!("{program}: the argument {text:?} is not UTF-8 text; see {help}\n"), Exit::Usage)
         }
         _ if program == "fnode"
@@ -114,8 +133,8 @@ pub(crate) fn explain_usage_of(command: clap::Command, error: &clap::Error, args
             (format!("{program}: {hint}; see {help}\n"), Exit::Usage)
         }
         _ => {
-            let message = text.split("\n\nUsage:").next().unwrap_or(&text);
-            let message = message.strip_prefix("error: ").unwrap_or(message);
+            let message = message(&text.split("\n\nUsage:").next().unwrap_or(&text));
+            let message = message.strip_prefix("error: ").unwrap_or(&message);
             let parts = message.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("For more"));
             let mut line = String::new();
             for part in parts {

@@ -37,7 +37,7 @@ pub(super) async fn each(
     for name in names {
         let exit = match act(name, output.in_lines(names.len() > 1)).await {
             Err(error @ CliError::Refused(_)) if names.len() > 1 => {
-                say(&format!("fnode: {error}"));
+                say(&format!("fnode: {}", crate::cli::error::message(&error)));
                 Exit::Failed
             }
             Ok(Exit::Interrupted) => return Ok(Exit::Interrupted),

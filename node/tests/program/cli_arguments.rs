@@ -21,7 +21,7 @@ fn help_goes_to_standard_output_and_shows_examples() {
 fn usage_errors_are_one_line_with_exit_code_2() {
     let node = Node::new();
     let run = |args: &[&str], line: &str| node.refused(args, 2, line);
-    run(&[], "a command is missing; see fnode --help");
+    run(&["--json"], "a command is missing; see fnode --help");
     run(&["job"], "a command is missing; see fnode job --help");
     run(
         &["sumbit"],

@@ -6,6 +6,7 @@ mod backup;
 mod cache;
 mod doctor;
 mod environment;
+pub(crate) mod help;
 mod hosts;
 mod image;
 mod job;
@@ -75,9 +76,10 @@ use super::values;
     mut_subcommands = work::with_both_verbs,
     after_help = "\
         EXAMPLES:\n  \
-        fnode start                          start a node and print how to invite other machines\n  \
-        fnode submit -- python train.py      run train.py of this directory on a machine of the lab\n  \
-        fnode status                         show nodes, free resources and running jobs"
+        fnode start                          start the node of this machine\n  \
+        fnode submit -- python train.py      run train.py on a machine of the lab\n  \
+        fnode status                         show nodes and running jobs\n  \
+        fnode submit -h                      show the usual options of a command"
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -99,14 +101,14 @@ pub(crate) struct Common {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start the node of this machine, alone or as a member of a cluster
+    /// Start the node of this machine, alone or in a cluster
     #[command(after_help = node::START_EXAMPLES)]
     Start(Box<StartArgs>),
     /// Stop the daemon of this machine. Its jobs continue
     #[command(after_help = "EXAMPLES:\n  fnode shutdown          jobs continue, and the next start finds them\n  \
                             fnode shutdown --jobs   also interrupt the jobs on this machine")]
     Shutdown(ShutdownArgs),
-    /// Let the temporary node of this machine hand its work over and exit
+    /// Let this machine's temporary node hand its work over and exit
     #[command(after_help = "EXAMPLES:\n  fnode leave\n  fnode leave --within 90s    after the notice of a cloud")]
     Leave(temporary::LeaveArgs),
     /// Print a ticket with which another machine can join the cluster
@@ -124,7 +126,7 @@ pub(crate) enum Command {
     #[command(subcommand_required = true)]
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Stop accepting jobs on this machine, for example because its owner needs it
+    /// Stop accepting jobs on this machine, as when its owner needs it
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode pause     running jobs continue, but no new ones start\n  \
@@ -133,7 +135,7 @@ pub(crate) enum Command {
     /// Accept jobs on this machine again
     #[command(after_help = "EXAMPLES:\n  fnode resume\n  fnode status    shows whether the node accepts jobs")]
     Resume,
-    /// Change how much of this machine is offered to jobs, without a restart
+    /// Change how much of this machine is offered to jobs. This needs no restart
     #[command(after_help = "\
             Running jobs continue. The limits end with the daemon; cpus, memory and gpus in config.toml are permanent.\n\n\
             EXAMPLES:\n  \
@@ -141,7 +143,7 @@ pub(crate) enum Command {
             fnode limit --gpus 0\n  \
             fnode limit --reset                 the limits with which the node was started")]
     Limit(LimitArgs),
-    /// Check this machine for problems, or the GPUs and links of all nodes with --cluster
+    /// Check this machine for problems. With --cluster, check the GPUs and links of all nodes
     #[command(after_help = doctor::EXAMPLES)]
     Doctor(DoctorArgs),
     /// Submit a directory and a command as a job
@@ -150,25 +152,25 @@ pub(crate) enum Command {
     /// List jobs, the newest first (same as: fnode job list)
     #[command(after_help = job::LIST_EXAMPLES)]
     Jobs(ListArgs),
-    /// Export jobs, or the points of their metrics, as a table for other tools
+    /// Export jobs, or the points of their metrics, as a table
     #[command(after_help = job::EXPORT_EXAMPLES)]
     Export(Box<ExportArgs>),
     /// Show and change jobs
     #[command(subcommand_required = true)]
     #[command(subcommand)]
     Job(JobCommand),
-    /// Show a job, a sweep, a pipeline, a schedule, a service or a workspace
+    /// Show a job, sweep, pipeline, schedule, service or workspace
     #[command(
         after_help = "EXAMPLES:\n  fnode show train\n  fnode show rates/best --json    the best trial of a sweep"
     )]
     Show(ExplainArgs),
-    /// Wait until jobs, sweeps or pipelines have ended, or until services or workspaces are ready
+    /// Wait until work has ended or is ready. Jobs, sweeps and pipelines end; services and workspaces get ready
     #[command(after_help = "EXAMPLES:\n  fnode wait train\n  fnode wait rates digits --timeout 1h")]
     Wait(WaitArgs),
-    /// Stop jobs, sweeps, pipelines, services, workspaces, or the newest run of a schedule
+    /// Stop jobs, sweeps, pipelines, services or workspaces. For a schedule, stop its newest run
     #[command(after_help = job::STOP_EXAMPLES)]
     Stop(StopArgs),
-    /// Print the standard output and standard error of a job, or of any other work
+    /// Print the output of a job, or of any other work. It has standard output and standard error
     #[command(after_help = job::LOGS_EXAMPLES)]
     Logs(LogsArgs),
     /// Get a terminal with resources on the node that fits best
@@ -180,7 +182,7 @@ pub(crate) enum Command {
     /// Make a port of a running job available on this machine
     #[command(after_help = session::FORWARD_EXAMPLES)]
     Forward(ForwardArgs),
-    /// Print the settings with which ssh, rsync and VS Code reach a job as JOB.fnode
+    /// Print the settings for ssh, rsync and VS Code. With them, these reach a job as JOB.fnode
     #[command(after_help = session::SSH_CONFIG_EXAMPLES)]
     SshConfig,
     /// Connect ssh to a job. The settings from fnode ssh-config call this
@@ -238,7 +240,7 @@ pub(crate) enum Command {
             fnode backup /mnt/backup/lab\n  \
             fnode backup s3://lab-backup/fnode --keep 14")]
     Backup(BackupArgs),
-    /// Make the first node of a new cluster from a backup, or copy one job, dataset or model out of it
+    /// Restore a cluster, or one job, dataset or model, from a backup
     #[command(after_help = "\
             For a whole cluster, the data directory must not have a node. Afterwards, start it, and let other machines \
             join. With --to, no node is needed or changed. The exit code is 3 if the result lacks files.\n\n\
@@ -261,7 +263,7 @@ pub(crate) enum Command {
     #[command(subcommand_required = true)]
     #[command(subcommand)]
     Secret(SecretCommand),
-    /// Show, describe and delete projects, and set their members and quotas
+    /// Manage projects, their members and their quotas
     #[command(subcommand_required = true)]
     #[command(subcommand)]
     Project(ProjectCommand),
@@ -278,10 +280,10 @@ pub(crate) enum Command {
     /// Manage tokens for people and programs
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Show who has changed what, when and from where, and who was refused
+    /// Show who has changed what and when, and who was refused
     #[command(after_help = people::AUDIT_EXAMPLES)]
     Audit(AuditArgs),
-    /// Show GPU hours and CPU hours by user, project and week, and how much of them was really used
+    /// Show GPU hours and CPU hours by user, project and week. It also shows how much of them was really used
     #[command(after_help = people::USAGE_EXAMPLES)]
     Usage(UsageArgs),
     /// Install the Python package that tracks jobs

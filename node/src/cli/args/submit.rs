@@ -6,8 +6,8 @@ use api::options::Options;
 use clap::Args;
 
 pub(crate) const EXAMPLES: &str = "\
-The job runs in its own copy of DIR, on the node that fits best. Files that match .fnodeignore (gitignore
-syntax), .git, virtual environments and caches are not copied. If DIR has a requirements.txt, pyproject.toml,
+The job runs in its own copy of DIR, on the node that fits best. Files that match .fnodeignore (gitignore \
+syntax), .git, virtual environments and caches are not copied. If DIR has a requirements.txt, pyproject.toml, \
 setup.py or environment.yml, the job gets a Python environment, which each node builds only once.
 
 EXAMPLES:

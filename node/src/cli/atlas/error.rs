@@ -34,6 +34,6 @@ pub(crate) fn explain(error: &AtlasError) -> (Option<String>, Exit) {
     match error {
         AtlasError::Cli(CliError::NoDaemon(_)) => (Some(NO_SERVER.to_owned()), Exit::Failed),
         AtlasError::Cli(error) => error::explain(error),
-        _ => (Some(error.to_string()), Exit::Failed),
+        _ => (Some(error::message(error)), Exit::Failed),
     }
 }

@@ -233,7 +233,7 @@ pub(crate) async fn follow_to_record(
             if !job.line.state.is_final() {
                 return Err(error);
             }
-            say(&format!("fnode: {error}"));
+            say(&format!("fnode: {}", crate::cli::error::message(&error)));
             Ok(Some(Followed { job, is_line_open: false }))
         }
         Some(followed) => followed.map(Some),
