@@ -1,4 +1,4 @@
-"""Installs the last commit with the commands of docs/start/install.md, outside the checkout, and runs a job with it.
+"""Installs the last commit with the commands of docs/start/install.md, outside the checkout, and follows the tutorial.
 
     python3 -B -m unittest discover -v -s node/tests/install
 
@@ -105,9 +105,14 @@ class Install(unittest.TestCase):
         (job,) = lab.json("alpha", "jobs")["jobs"]
         self.assertEqual((job["state"], job["metrics"]["loss"]["last"]), ("completed", 0.5))
 
+    def follow_the_tutorial(self, program):
+        test = ["-B", "-m", "unittest", "test_pages.Pages.test_docs_start_tutorial"]
+        self.command(sys.executable, *test, PYTHONPATH=str(ROOT / "node/tests/docs"), FNODE_BIN=str(program))
+
     def test_pip(self):
         self.command(*documented("pip install git+"))
         self.run_a_job(self.programs / "fnode")
+        self.follow_the_tutorial(self.programs / "fnode")
         self.check_commands(self.programs)
         self.check_python_packages()
 
@@ -116,11 +121,13 @@ class Install(unittest.TestCase):
         places = {"UV_TOOL_DIR": str(self.dir / "tools"), "UV_TOOL_BIN_DIR": str(self.dir / "bin")}
         self.command(*documented("uv tool install git+"), UV_PYTHON=sys.executable, **places)
         self.run_a_job(self.dir / "bin" / "fnode")
+        self.follow_the_tutorial(self.dir / "bin" / "fnode")
         self.check_commands(self.dir / "bin")
 
     def test_cargo(self):
         self.command(*documented("cargo install"), "--root", self.programs.parent, *([] if IS_RELEASE else ["--debug"]))
         self.run_a_job(self.programs / "fnode")
+        self.follow_the_tutorial(self.programs / "fnode")
         self.command(*documented("fnode sdk install"))
         self.check_commands(self.programs)
         self.check_python_packages()

@@ -96,7 +96,7 @@ class Packages(support.Case):
         log = self.command(fnode, "submit", self.path("project"), "--follow", "--", "python3", "train.py")
         self.assertEqual(log, "trained\n")
 
-    def test_an_installed_wheel_runs_jobs_and_tracks_scripts(self):
+    def test_an_installed_wheel_runs_jobs_and_tracked_scripts_and_the_tutorial(self):
         environment = self.path("environment")
         self.command(sys.executable, "-m", "venv", environment)
         programs = os.path.join(environment, "bin")
@@ -114,6 +114,10 @@ class Packages(support.Case):
         version = self.command(fnode, "--version").split()[1]
         self.assertIn(version, self.command(os.path.join(programs, "foundations"), "--version"))
         self.assertIn(version, self.command(os.path.join(programs, "atlas-server"), "version"))
+
+        pages = os.path.join(support.REPOSITORY, "node/tests/docs")
+        tutorial = [python, "-B", "-m", "unittest", "test_pages.Pages.test_docs_start_tutorial"]
+        self.command("env", "PYTHONPATH=" + pages, "FNODE_BIN=" + fnode, *tutorial)
 
     def test_the_wheel_lists_its_files_with_their_hashes(self):
         with zipfile.ZipFile(self.wheel) as wheel:
