@@ -6,6 +6,8 @@
 mod remove;
 mod writers;
 
+pub mod sockets;
+
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;

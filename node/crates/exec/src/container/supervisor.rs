@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ExitCode};
 use std::time::{Duration, Instant};
 
+use job_files::sockets;
 use proto::job::{Ending, LostReason, StartFailure, Usage};
 use rustix::process::{Signal, WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,8 @@ struct Supervisor<'a> {
     attaches: u32,
     first: Option<ProcessId>,
     proxy: Option<ProcessId>,
+    /// What the replica was last told about the sockets of the container.
+    sockets: String,
     is_paused: bool,
     /// When the container is killed. `None` until it must stop.
     deadline: Option<Instant>,
@@ -128,6 +131,7 @@ async fn run(
         attaches: 0,
         first: None,
         proxy,
+        sockets: String::new(),
         is_paused: false,
         deadline: None,
         is_terminated: false,
@@ -175,6 +179,10 @@ impl Supervisor<'_> {
             self.reap_proxy();
             let began = Instant::now();
             if let Some(first) = self.first {
+                if self.proxy.is_some() {
+                    // A failure is repeated in the next round.
+                    let _ = self.list_sockets(first);
+                }
                 self.is_out_of_memory |= processes::measure(first, limit, &mut gauge, &mut self.usage);
                 if self.deadline.is_some() && self.proxy.is_none() && !std::mem::replace(&mut self.is_terminated, true)
                 {
@@ -191,6 +199,27 @@ impl Supervisor<'_> {
             // Measuring may take a fiftieth of the time.
             pause = (began.elapsed() * 50).clamp(if is_urgent { WATCH_EVERY } else { MEASURE_EVERY }, MEASURE_EVERY);
         }
+    }
+
+    /// The replica sends requests only to these sockets.
+    fn list_sockets(&mut self, first: ProcessId) -> io::Result<()> {
+        const DRAFT: &str = "container.sockets.new";
+        let text = if self.plan.ports.is_some() {
+            sockets::PUBLISHED.to_owned()
+        } else {
+            processes::tree(first).iter().flat_map(|row| sockets::of_process(row.id.pid)).collect::<Vec<_>>().join("\n")
+        };
+        if text != self.sockets {
+            let temporary = report_path(&self.plan.home, self.plan.attempt).with_file_name("tmp");
+            let directory = job_files::JobDirectory::open(&temporary)?;
+            let _ = directory.remove(Path::new(DRAFT));
+            let mut file = directory.create(Path::new(DRAFT), 0o644)?;
+            file.set_permissions(fs::Permissions::from_mode(0o644))?;
+            file.write_all(text.as_bytes())?;
+            directory.rename(DRAFT, sockets::CONTAINER_FILE)?;
+            self.sockets = text;
+        }
+        Ok(())
     }
 
     fn state(&self) -> Option<ContainerState> {
