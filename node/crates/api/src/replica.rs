@@ -13,6 +13,8 @@ pub const INVALID_MANIFEST: &str = "Manifest file was not a valid YAML file!";
 /// A directory that `save_pretrained` of Transformers has written has one of these files.
 pub const PRETRAINED_WEIGHTS: [&str; 4] =
     ["model.safetensors", "model.safetensors.index.json", "pytorch_model.bin", "pytorch_model.bin.index.json"];
+/// The directory of a PEFT adapter has this file.
+pub const ADAPTER_CONFIG: &str = "adapter_config.json";
 /// With this variable, the command runs in a container beside the replica, and is reached at this port on loopback.
 pub const CONTAINER_PORT_VARIABLE: &str = "FNODE_CONTAINER_PORT";
 /// The socket on which a replica listens, in the job's `$TMPDIR`.
@@ -80,6 +82,8 @@ pub struct ReplicaConfig {
     pub kind: ReplicaKind,
     pub limits: ReplicaLimits,
     pub openai: OpenAiConfig,
+    /// Whether it may download what the engine of a language model lacks.
+    pub may_install: bool,
 }
 
 /// How a command answers OpenAI's protocol. These are the fields `openai…` of `RevisionRequest`.

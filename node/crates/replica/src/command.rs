@@ -4,12 +4,13 @@
 use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use api::replica::{CONTAINER_PORT_VARIABLE, expand};
+use api::replica::{CONTAINER_PORT_VARIABLE, OPENAI_PATHS, ReplicaConfig, expand};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Either, Empty};
+use http_body_util::{BodyExt as _, Either, Full};
 use hyper::StatusCode;
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -19,24 +20,34 @@ use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::response::{HttpError, ReplicaResponse, UploadRequest, header};
+use crate::port::ServerPort;
+use crate::response::{HttpError, JSON, ReplicaResponse, UploadRequest, header};
 use crate::server::{Admission, Backend, POLL_INTERVAL, Replica};
 use crate::upload::Upload;
-use crate::{ReplicaError, SocketDirectory, child_command, lock, python};
+use crate::{ReplicaError, SocketDirectory, body, child_command, lock, openai, python};
 
 /// Maximum time for which an idle connection is used again. gunicorn closes them after 2 seconds.
 const IDLE_TIME: Duration = Duration::from_millis(1_500);
 const IDLE_CONNECTIONS_MAX: usize = 64;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
+/// Servers log each check. So the interval grows to this one while all requests succeed.
+const HEALTH_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// Maximum interval of the checks while a command says that it loads.
+const LOADING_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The replica ends if the health path of a command that was ready fails for this time.
 const UNHEALTHY_TIME: Duration = Duration::from_secs(60);
 
-type Sender = SendRequest<Either<Upload, Empty<Bytes>>>;
+type Sender = SendRequest<Either<Upload, Full<Bytes>>>;
 
 pub(crate) struct Proxy {
-    port: u16,
-    /// An engine accepts connections to the port before the server does. So only a response shows that it is ready.
-    is_container: bool,
+    port: ServerPort,
+    is_engine: bool,
+    /// The `Authorization` of all requests, and the name that replaces `model` in those of OpenAI's protocol.
+    key: Option<HeaderValue>,
+    model: String,
+    body_budget: Arc<tokio::sync::Semaphore>,
+    /// Number of requests since the last check that have failed, or have no response yet.
+    doubts: AtomicU32,
     /// The command listens here instead of on the port, if this file exists.
     socket: PathBuf,
     /// The path of the service at a gateway.
@@ -55,48 +66,47 @@ pub(crate) async fn run(
 ) -> Result<(), ReplicaError> {
     let container_port = std::env::var(CONTAINER_PORT_VARIABLE).ok().and_then(|port| port.parse().ok());
     let proxy = Arc::new(Proxy {
-        port: match container_port {
-            Some(port) => port,
-            None => std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port(),
-        },
-        is_container: container_port.is_some(),
+        key: bearer(&replica.config.openai.key_variable)?,
+        model: replica.config.openai.model.clone(),
         socket: sockets.short_path.join("command.sock"),
         public_prefix: format!("/services/{}", replica.config.service),
         keeps_prefix: keeps_prefix(command),
-        idle: Mutex::default(),
+        ..Proxy::new(ServerPort::new(container_port)?)
     });
-    if proxy.is_container {
+    if proxy.port.is_container {
         // The supervisor of the container starts the command, and stops it when this process has ended.
         return tokio::select! {
             result = emptied_after_signal(replica) => Ok(result?),
-            () = proxy.watch_health(replica, health_path) => Err(ReplicaError::Unhealthy(health_path.to_owned())),
+            error = proxy.watch_health(replica, health_path) => Err(error),
         };
     }
-    let (port, socket) = (proxy.port.to_string(), proxy.socket.display().to_string());
-    let variables = [("PORT", &port), ("FNODE_SERVICE_SOCKET", &socket), ("FNODE_PREFIX", &proxy.public_prefix)];
-    // As a variable, `FNODE_SOCKET` names the socket of the node. So it is replaced only in the arguments.
-    let expand_all = |word: &String| {
-        variables.iter().fold(expand(word, "FNODE_SOCKET", &socket), |word, (name, value)| expand(&word, name, value))
-    };
-    let words: Vec<String> = command.iter().map(expand_all).collect();
-    let (program, arguments) = words.split_first().ok_or(ReplicaError::Config)?;
-    let program = if program == "python" { python() } else { program };
-    let child = child_command(program, &replica.config).args(arguments).envs(variables).stdin(Stdio::null()).spawn();
-    let mut child = child.map_err(|source| ReplicaError::Start { program: program.to_owned(), source })?;
-    let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+    let mut child = proxy.spawn(&replica.config, command)?;
+    let pid = child.id();
     let stop = async {
         emptied_after_signal(replica).await?;
-        if let Some(pid) = pid {
-            rustix::process::kill_process(pid, Signal::TERM)?;
-        }
+        terminate(pid)?;
         std::future::pending::<io::Result<()>>().await
     };
     tokio::select! {
         biased;
         status = child.wait() => Err(ReplicaError::CommandEnded(status?)),
         result = stop => Ok(result?),
-        () = proxy.watch_health(replica, health_path) => Err(ReplicaError::Unhealthy(health_path.to_owned())),
+        error = proxy.watch_health(replica, health_path) => Err(error),
     }
+}
+
+pub(crate) fn terminate(process: Option<u32>) -> io::Result<()> {
+    let pid = process.and_then(|id| Pid::from_raw(id.try_into().ok()?));
+    Ok(pid.map_or(Ok(()), |pid| rustix::process::kill_process(pid, Signal::TERM))?)
+}
+
+fn bearer(variable: &str) -> Result<Option<HeaderValue>, ReplicaError> {
+    if variable.is_empty() {
+        return Ok(None);
+    }
+    let key = std::env::var(variable).ok().and_then(|key| format!("Bearer {}", key.trim()).try_into().ok());
+    let message = format!("the variable {variable} of --openai-key has no key; add --secret {variable}");
+    key.map(Some).ok_or(ReplicaError::Load(message))
 }
 
 async fn emptied_after_signal(replica: &Replica) -> io::Result<()> {
@@ -118,8 +128,47 @@ async fn open(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> i
 }
 
 impl Proxy {
+    fn new(port: ServerPort) -> Self {
+        Self {
+            port,
+            is_engine: false,
+            key: None,
+            model: String::new(),
+            body_budget: Arc::new(tokio::sync::Semaphore::new(body::ALL_BODIES_BYTES_MAX)),
+            doubts: AtomicU32::new(0),
+            socket: PathBuf::new(),
+            public_prefix: String::new(),
+            keeps_prefix: false,
+            idle: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn of_engine() -> io::Result<Self> {
+        Ok(Self { is_engine: true, ..Self::new(ServerPort::new(None)?) })
+    }
+
+    pub(crate) fn spawn(
+        &self,
+        config: &ReplicaConfig,
+        command: &[String],
+    ) -> Result<tokio::process::Child, ReplicaError> {
+        let (port, socket) = (self.port.number.to_string(), self.socket.display().to_string());
+        let variables = [("PORT", &port), ("FNODE_SERVICE_SOCKET", &socket), ("FNODE_PREFIX", &self.public_prefix)];
+        // As a variable, `FNODE_SOCKET` names the socket of the node. So it is replaced only in the arguments.
+        let expand_all = |word: &String| {
+            variables
+                .iter()
+                .fold(expand(word, "FNODE_SOCKET", &socket), |word, (name, value)| expand(&word, name, value))
+        };
+        let words: Vec<String> = command.iter().map(expand_all).collect();
+        let (program, arguments) = words.split_first().ok_or(ReplicaError::Config)?;
+        let program = if program == "python" { python() } else { program };
+        let child = child_command(program, config).args(arguments).envs(variables).stdin(Stdio::null()).spawn();
+        child.map_err(|source| ReplicaError::Start { program: program.to_owned(), source })
+    }
+
     fn host(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        format!("127.0.0.1:{}", self.port.number)
     }
 
     /// The prefix of all paths that the command sees.
@@ -131,45 +180,107 @@ impl Proxy {
         if self.socket.exists() {
             return open(UnixStream::connect(&self.socket).await?).await;
         }
-        let stream = TcpStream::connect(("127.0.0.1", self.port)).await?;
+        let stream = TcpStream::connect(("127.0.0.1", self.port.number)).await?;
+        if self.port.is_foreign() {
+            return Err(io::Error::other("another program has taken its port"));
+        }
         stream.set_nodelay(true)?;
         open(stream).await
     }
 
-    async fn is_healthy(&self, path: &str) -> bool {
+    /// `None` without a response.
+    async fn is_healthy(&self, path: &str) -> Option<bool> {
         let check = async {
             let mut sender = self.connect().await.ok()?;
-            if path.is_empty() && !self.is_container {
+            // The engine of a container accepts connections before the server does.
+            if path.is_empty() && !self.port.is_container {
                 return Some(true);
             }
             let asked = if path.is_empty() { "/" } else { path };
             let request = hyper::Request::get(format!("{}{asked}", self.prefix())).header(names::HOST, self.host());
-            let response = sender.send_request(request.body(Either::Right(Empty::new())).ok()?).await.ok()?;
+            let request = self.key.iter().fold(request, |request, key| request.header(names::AUTHORIZATION, key));
+            let response = sender.send_request(request.body(Either::Right(Full::default())).ok()?).await.ok()?;
             let is_healthy = path.is_empty() || response.status().is_success();
             // A server may log an error if its client leaves early.
             let _ = http_body_util::Limited::new(response.into_body(), 1 << 20).collect().await;
             Some(is_healthy)
         };
-        tokio::time::timeout(HEALTH_INTERVAL, check).await == Ok(Some(true))
+        tokio::time::timeout(HEALTH_INTERVAL, check).await.ok()?
     }
 
     /// Makes the replica ready when the command is. Returns when the command has become unhealthy.
-    async fn watch_health(self: &Arc<Self>, replica: &Replica, path: &str) {
+    async fn watch_health(self: &Arc<Self>, replica: &Replica, path: &str) -> ReplicaError {
         let answer = if path.is_empty() { String::new() } else { format!(" and answers {}{path}", self.prefix()) };
-        let port = if self.is_container { "its port".to_owned() } else { format!("$PORT ({})", self.port) };
+        let port = if self.port.is_container { "its port".to_owned() } else { format!("$PORT ({})", self.port.number) };
         eprintln!("fnode replica: waiting until the command listens on {port}{answer}");
-        let started = Instant::now();
-        while !self.is_healthy(path).await {
-            tokio::time::sleep((started.elapsed() / 20).clamp(POLL_INTERVAL, Duration::from_secs(1))).await;
-        }
+        self.until_healthy(path).await;
         replica.set_ready(Backend::Command(self.clone()));
-        let mut healthy_at = Instant::now();
+        self.until_unhealthy(path).await
+    }
+
+    pub(crate) async fn until_healthy(&self, path: &str) {
+        let (started, mut pause) = (Instant::now(), POLL_INTERVAL);
+        let (mut free_at, mut has_warned) = (started, false);
+        loop {
+            pause = match self.is_healthy(path).await {
+                Some(true) => return,
+                // Our engines do not log the checks.
+                Some(false) if !self.is_engine => pause.mul_f64(1.5).min(LOADING_INTERVAL_MAX),
+                _ => (started.elapsed() / 20).clamp(POLL_INTERVAL, Duration::from_secs(1)),
+            };
+            if !self.is_taken() {
+                free_at = Instant::now();
+            } else if (!self.port.is_container || free_at.elapsed() > HEALTH_INTERVAL) && !has_warned {
+                has_warned = true;
+                eprintln!("fnode replica: a program outside of this job listens on $PORT, and gets no requests");
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn is_taken(&self) -> bool {
+        !self.socket.exists() && self.port.is_foreign()
+    }
+
+    pub(crate) async fn until_unhealthy(&self, path: &str) -> ReplicaError {
+        let (mut healthy_at, mut checked_at, mut interval) = (Instant::now(), Instant::now(), HEALTH_INTERVAL);
         while healthy_at.elapsed() < UNHEALTHY_TIME {
             tokio::time::sleep(HEALTH_INTERVAL).await;
-            if path.is_empty() || self.is_healthy(path).await {
-                healthy_at = Instant::now();
+            if self.doubts.swap(0, Ordering::Relaxed) > 0 || checked_at.elapsed() >= interval {
+                let is_healthy =
+                    if path.is_empty() { !self.is_taken() } else { self.is_healthy(path).await == Some(true) };
+                if !is_healthy {
+                    interval = HEALTH_INTERVAL;
+                    continue;
+                }
+                (checked_at, interval) = (Instant::now(), (interval * 3).min(HEALTH_INTERVAL_MAX));
             }
+            healthy_at = Instant::now();
         }
+        if self.is_taken() {
+            ReplicaError::PortTaken(self.port.number)
+        } else {
+            ReplicaError::Unhealthy(path.to_owned())
+        }
+    }
+
+    pub(crate) async fn post(self: &Arc<Self>, path: &str, json: Vec<u8>) -> Result<ReplicaResponse, HttpError> {
+        let request = hyper::Request::post(path).header(names::HOST, self.host()).header(names::CONTENT_TYPE, JSON);
+        let request = request.body(Either::Right(json.into()));
+        let mut response = self.send(request.map_err(|error| HttpError::bad_request(error.to_string()))?).await?;
+        remove_connection_headers(response.headers_mut());
+        *response.version_mut() = hyper::Version::HTTP_11;
+        Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
+    }
+
+    async fn send_with_model(self: &Arc<Self>, request: UploadRequest) -> Result<hyper::Response<Incoming>, HttpError> {
+        let (mut head, upload) = request.into_parts();
+        let payload = body::read(upload, header(&head.headers, "content-encoding"), &self.body_budget).await?;
+        for name in [names::CONTENT_LENGTH, names::CONTENT_ENCODING, names::TRANSFER_ENCODING] {
+            head.headers.remove(name);
+        }
+        let json = openai::with_model(&openai::parse(&payload.bytes)?, &self.model);
+        self.send(hyper::Request::from_parts(head, Either::Right(json.into()))).await
     }
 
     pub(crate) async fn forward(
@@ -178,8 +289,13 @@ impl Proxy {
         admission: Admission,
     ) -> Result<ReplicaResponse, HttpError> {
         let client_upgrade = request.headers().contains_key(names::UPGRADE).then(|| hyper::upgrade::on(&mut request));
+        let is_openai = request.method() == hyper::Method::POST && OPENAI_PATHS.contains(&request.uri().path());
         self.rewrite(&mut request)?;
-        let mut response = self.send(request.map(Either::Left)).await?;
+        let mut response = if is_openai && !self.model.is_empty() {
+            self.send_with_model(request).await?
+        } else {
+            self.send(request.map(Either::Left)).await?
+        };
         if let Some(client) = client_upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
             let server = hyper::upgrade::on(&mut response);
             tokio::spawn(async move {
@@ -219,6 +335,9 @@ impl Proxy {
         if let Some(host) = headers.insert(names::HOST, self.host().try_into().map_err(|_| invalid())?) {
             headers.entry("x-forwarded-host").or_insert(host);
         }
+        if let Some(key) = &self.key {
+            headers.insert(names::AUTHORIZATION, key.clone());
+        }
         headers.entry("x-forwarded-proto").or_insert(HeaderValue::from_static("http"));
         if let Some(origin) = headers.get_mut(names::ORIGIN) {
             *origin = format!("http://{}", self.host()).try_into().map_err(|_| invalid())?;
@@ -234,8 +353,9 @@ impl Proxy {
 
     async fn send(
         self: &Arc<Self>,
-        mut request: hyper::Request<Either<Upload, Empty<Bytes>>>,
+        mut request: hyper::Request<Either<Upload, Full<Bytes>>>,
     ) -> Result<hyper::Response<Incoming>, HttpError> {
+        self.doubts.fetch_add(1, Ordering::Relaxed);
         let refused = |error| HttpError::unavailable(format!("the command accepts no connections: {error}"));
         loop {
             let (mut sender, is_reused) = match self.take_idle() {
@@ -244,6 +364,9 @@ impl Proxy {
             };
             match sender.try_send_request(request).await {
                 Ok(response) => {
+                    if !response.status().is_server_error() {
+                        self.doubts.store(self.doubts.load(Ordering::Relaxed).saturating_sub(1), Ordering::Relaxed);
+                    }
                     tokio::spawn(self.clone().keep(sender));
                     return Ok(response);
                 }

@@ -3,10 +3,14 @@
 //!
 //! `server` admits and counts requests. For a command, `command` passes them on. Otherwise `routes` turns them into
 //! calls, `queue` joins these into batches, and `pool` gives them to the processes of `worker`.
+//! A language model also has an `engine`, which gets the requests that `openai` has checked.
 
 mod body;
 mod command;
+mod engine;
+mod openai;
 mod pool;
+mod port;
 mod queue;
 mod response;
 mod routes;
@@ -40,6 +44,10 @@ enum ReplicaError {
     CommandEnded(ExitStatus),
     #[error("the command has not answered {0} with 200 for a minute")]
     Unhealthy(String),
+    #[error("another program has taken the port {0} of the command")]
+    PortTaken(u16),
+    #[error("{0} has failed; its output is above")]
+    EngineFailed(String),
     #[error("Python has ended while it loaded the model; its output is above")]
     WorkerEnded,
     #[error(transparent)]

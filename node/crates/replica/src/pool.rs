@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::body::{ALL_BODIES_BYTES_MAX, UNREAD_BYTES_MAX};
+use crate::engine::InferenceEngine;
 use crate::queue::{CallReply, Queue, QueuedCall};
 use crate::response::HttpError;
 use crate::server::{Backend, Replica};
@@ -38,12 +39,36 @@ pub(crate) struct Pool {
     pub(crate) unloaded: Mutex<BTreeSet<usize>>,
     /// The process from which workers are forked. `None` if each one loads for itself.
     template: Option<ModelWorker>,
+    pub(crate) engine: Option<Arc<InferenceEngine>>,
+    /// Why a route of OpenAI's protocol is missing. `None` if all engines have failed.
+    pub(crate) openai_hint: Option<String>,
+    pub(crate) has_embeddings: bool,
+}
+
+/// When a worker loads the first model.
+#[derive(Clone, Copy, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+enum FirstLoad {
+    Now,
+    OnDemand,
+    /// The worker looks for engines, and loads the model only if there is none.
+    UnlessEngine,
 }
 
 /// Loads the sources and serves them. It returns only if a worker cannot be started.
 pub(crate) async fn run(replica: &Arc<Replica>, sources: Vec<ModelSource>) -> Result<(), ReplicaError> {
     let limits = replica.config.limits;
-    let (first, greeting) = spawn(replica, &sources, limits.workers > 1).await?;
+    let (mut first, mut greeting) = spawn(replica, &sources, limits.workers > 1, FirstLoad::UnlessEngine).await?;
+    let last_engine = greeting.engines.last().map(|plan| plan.name.clone());
+    let engine = InferenceEngine::first_of(replica, std::mem::take(&mut greeting.engines)).await;
+    let failed = last_engine.filter(|_| engine.is_none());
+    if let Some(name) = &failed {
+        if sources[0].format == Format::Gguf {
+            return Err(ReplicaError::EngineFailed(name.clone()));
+        }
+        // The other routes need no engine.
+        (first, greeting) = spawn(replica, &sources, limits.workers > 1, FirstLoad::Now).await?;
+    }
     let (template, mut workers) = if greeting.is_template { (Some(first), Vec::new()) } else { (None, vec![first]) };
     let pool = Arc::new(Pool {
         replica: replica.clone(),
@@ -53,11 +78,23 @@ pub(crate) async fn run(replica: &Arc<Replica>, sources: Vec<ModelSource>) -> Re
         response_budget: Arc::new(Semaphore::new(UNREAD_BYTES_MAX)),
         unloaded: Mutex::default(),
         template,
+        engine: engine.clone(),
+        openai_hint: failed.is_none().then_some(greeting.openai_hint),
+        has_embeddings: greeting.has_embeddings,
     });
     let more = (workers.len()..limits.workers as usize).map(|_| pool.new_worker());
     workers.extend(futures::future::try_join_all(more).await?);
     let mut tasks: JoinSet<_> = workers.into_iter().map(|worker| pool.clone().keep_working(worker)).collect();
     lock(&replica.traffic).totals.entrypoints = greeting.entrypoints;
+    if let Some(engine) = engine {
+        lock(&replica.traffic).totals.openai.clone_from(&engine.plan.abilities);
+        tasks.spawn(async move {
+            engine.failed.notified().await;
+            ReplicaError::EngineFailed(engine.plan.name.clone())
+        });
+    } else if pool.has_embeddings {
+        lock(&replica.traffic).totals.openai = vec!["embeddings".to_owned()];
+    }
     replica.set_ready(Backend::Workers(pool));
     println!("Model server running successfully");
     Err(tasks.join_next().await.and_then(Result::ok).unwrap_or(ReplicaError::WorkerEnded))
@@ -67,12 +104,16 @@ async fn spawn(
     replica: &Replica,
     sources: &[ModelSource],
     may_fork: bool,
+    first_load: FirstLoad,
 ) -> Result<(ModelWorker, Greeting), ReplicaError> {
     let config = &replica.config;
     let order = serde_json::json!({
         "service": config.service,
         "sources": sources,
         "may_fork": may_fork,
+        "first_load": first_load,
+        "may_install": config.may_install,
+        "workers": config.limits.workers,
         "batches_all": config.limits.batch_rows > 1,
         "memory_bytes": config.limits.memory_bytes / u64::from(config.limits.workers),
     });
@@ -95,14 +136,25 @@ impl Pool {
         {
             return Ok(worker);
         }
-        Ok(spawn(&self.replica, &self.sources, false).await?.0)
+        let first_load = if self.engine.is_some() { FirstLoad::OnDemand } else { FirstLoad::Now };
+        Ok(spawn(&self.replica, &self.sources, false, first_load).await?.0)
     }
 
     async fn keep_working(self: Arc<Self>, mut worker: ModelWorker) -> ReplicaError {
         loop {
-            let why = self.work(worker).await;
-            eprintln!("A worker {why}. A new one starts.");
-            lock(&self.replica.traffic).totals.replaced_workers += 1;
+            let displaced = async {
+                match &self.engine {
+                    Some(engine) => engine.needs_room.notified().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                why = self.work(worker) => {
+                    eprintln!("A worker {why}. A new one starts.");
+                    lock(&self.replica.traffic).totals.replaced_workers += 1;
+                }
+                () = displaced => {}
+            }
             worker = match timeout(RELOAD_TIMEOUT, self.new_worker()).await {
                 Ok(Ok(worker)) => worker,
                 Ok(Err(error)) => return error,

@@ -32,6 +32,7 @@ pub(crate) enum Operation {
     Load = 8,
     Unload = 9,
     Config = 11,
+    Embeddings = 12,
 }
 
 /// Only calls with the same target share a batch.

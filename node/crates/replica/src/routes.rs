@@ -1,9 +1,9 @@
-//! The routes of packages and models: those of Foundations, the Open Inference Protocol v2, and those of MLflow.
+//! The routes of packages and models: those of Foundations, the Open Inference Protocol v2, MLflow and OpenAI.
 //! This file finds the function and checks sizes. The workers decode the values.
 
 use std::sync::Arc;
 
-use api::replica::SHADOW_HEADER;
+use api::replica::{OPENAI_PATHS, SHADOW_HEADER};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::header::{self as names, HeaderValue};
 use hyper::{Method, StatusCode};
@@ -54,6 +54,21 @@ async fn route(pool: &Arc<Pool>, request: RouteRequest) -> HttpResult {
             let is_csv = header(request.headers(), "content-type").starts_with("text/csv");
             call(pool, predict(if is_csv { Operation::InvocationsCsv } else { Operation::Invocations }), request).await
         }
+        ("GET", ["v1", "models"]) if pool.engine.is_some() || pool.has_embeddings => {
+            let model =
+                json!({ "id": pool.replica.config.service, "object": "model", "created": 0, "owned_by": "fnode" });
+            Ok(ok(&json!({ "object": "list", "data": [model] })))
+        }
+        ("POST", ["v1", "embeddings"]) if pool.has_embeddings => {
+            call(pool, BatchTarget { naming: 1, ..predict(Operation::Embeddings) }, request).await
+        }
+        ("POST", _) if OPENAI_PATHS.contains(&uri.path()) => match (&pool.engine, &pool.openai_hint) {
+            (Some(engine), _) if engine.has_route(uri.path()) => {
+                engine.respond(uri.path(), &request.body().bytes).await
+            }
+            (_, Some(hint)) => Err(HttpError::not_found(format!("this model does not answer {}; {hint}", uri.path()))),
+            (_, None) => Err(crate::engine::not_started()),
+        },
         (_, ["v2", rest @ ..]) => inference_route(pool, method.as_str(), rest, request).await,
         ("POST", [name]) => call_by_name(pool, name, request).await,
         ("GET", [name]) if entrypoint(pool, name).is_some() => {
@@ -235,6 +250,11 @@ async fn call(pool: &Pool, target: BatchTarget, request: RouteRequest) -> HttpRe
     } else {
         lock(&pool.unloaded).remove(&target.source);
     }
+    let unloads_first = target.operation == Operation::Unload && target.source == 0;
+    let _turn = match pool.engine.as_ref().filter(|engine| engine.plan.is_exclusive || unloads_first) {
+        Some(engine) => Some(engine.turn(false).await?),
+        None => None,
+    };
     pool.queue.push(call);
     let reply = reply.await.map_err(|_| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "the replica has failed"))?;
     match reply? {

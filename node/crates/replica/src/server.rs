@@ -221,7 +221,8 @@ impl Replica {
     }
 
     pub(crate) fn too_slow(&self) -> HttpError {
-        let message = format!("there was no response within {} s", self.config.limits.timeout_s);
+        let remedy = format!("raise it with fnode service update {} --request-timeout", self.config.service);
+        let message = format!("there was no response within {} s; {remedy}", self.config.limits.timeout_s);
         HttpError::new(StatusCode::GATEWAY_TIMEOUT, message)
     }
 

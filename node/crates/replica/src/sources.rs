@@ -36,6 +36,8 @@ pub(crate) enum Format {
     Package,
     Mlflow,
     Pretrained,
+    Adapter,
+    Gguf,
     Pickle,
     Onnx,
     Torch,
@@ -83,12 +85,17 @@ fn locate(path: &Path, depth: u32) -> Result<(Format, PathBuf), String> {
         let is_json = path.extension().is_some_and(|extension| extension == "json");
         let is_checkpoint = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"checkpoint-"));
         let is_pretrained = *format == Format::Pretrained;
+        let is_adapter = *format == Format::Adapter;
+        let is_late = is_adapter || *format == Format::Gguf;
         let order = [
             *format == Format::Package,
             *format == Format::Mlflow,
-            !is_pretrained && is_named_model(path),
+            !is_pretrained && !is_late && is_named_model(path),
             is_pretrained && !is_checkpoint,
             is_pretrained,
+            is_adapter && !is_checkpoint,
+            is_adapter,
+            !is_late,
             is_named_model(path),
         ];
         (std::cmp::Reverse(order), is_json)
@@ -116,6 +123,11 @@ fn collect(path: &Path, depth: u32, found: &mut Vec<(Format, PathBuf)>) {
     } else {
         None
     };
+    // The search goes on below an adapter, because the merged model may be there.
+    let is_in_adapter = found.iter().any(|(format, above)| *format == Format::Adapter && path.starts_with(above));
+    if format.is_none() && !is_in_adapter && path.join(api::replica::ADAPTER_CONFIG).is_file() {
+        found.push((Format::Adapter, path.to_owned()));
+    }
     if let Some(format) = format {
         found.push((format, path.to_owned()));
     } else if let (Ok(entries), Some(depth)) = (std::fs::read_dir(path), depth.checked_sub(1)) {
@@ -140,6 +152,12 @@ fn format_of_file(path: &Path) -> Option<Format> {
         "onnx" => Some(Format::Onnx),
         "pt" | "pth" | "pt2" | "torchscript" => Some(Format::Torch),
         "ubj" | "xgb" | "bst" => Some(Format::Xgboost),
+        "gguf" => {
+            // llama.cpp finds the later parts of a model itself. A projector for images is no model.
+            let name = path.file_name()?.to_str()?;
+            let is_later_part = name.contains("-of-0") && !name.contains("-00001-of-");
+            (!is_later_part && !name.contains("mmproj")).then_some(Format::Gguf)
+        }
         "json" => {
             let mut start = String::new();
             std::fs::File::open(path).ok()?.take(32).read_to_string(&mut start).ok()?;

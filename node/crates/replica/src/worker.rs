@@ -41,6 +41,11 @@ pub(crate) struct Greeting {
     /// Whether the process executes no calls, and only forks workers.
     pub(crate) is_template: bool,
     pub(crate) entrypoints: Vec<EntrypointInfo>,
+    /// The engines to try for the first model. If there are any, the worker has not loaded it.
+    pub(crate) engines: Vec<crate::engine::EnginePlan>,
+    /// Why a route of OpenAI's protocol may be missing.
+    pub(crate) openai_hint: String,
+    pub(crate) has_embeddings: bool,
 }
 
 /// The result of a call, or a piece of it.

@@ -6,6 +6,7 @@
 - `inputs` and `columns`: give a model its inputs by name, with the types that it expects.
 - `model`, with `estimators`, `onnx_models`, `torch_models`, `pretrained` and `mlflow_models`: the formats.
 - `fitted` and `boosters`: what an estimator says about its input. `own_code`: the modules that a pickle needs.
+- `engines`: which engine answers OpenAI's protocol, with `engine_options`, `adapters`, `supplies` and `transformers_serve`.
 - `retrain`: the jobs of ``POST /retrain``.
 
 HTTP, the queue and the limits are in ``node/crates/replica``. numpy and pandas are imported only when they are needed.

@@ -37,7 +37,7 @@ class Executor:
         source = self._repository.sources[index]
         name = (source["name"], self._service, source["entrypoints"][entrypoint]["name"])[naming]
         try:
-            if operation >= _METADATA:
+            if operation not in protocols.BY_OPERATION:
                 return [self._manage(operation, name, index, entrypoint, bodies[0][0])]
             function = self._repository.get(index)[entrypoint]
         except Exception as error:

@@ -42,6 +42,8 @@ class Model:
     names: Collection = ()
     # The names of the options that may stand beside the inputs.
     params: Collection = ()
+    # Whether every field beside the inputs is an option, which `known_parameters` uses or refuses.
+    checks_options = False
     platform = ""
     file = ""
     # Valid values of the columns for which 0 is none.

@@ -19,6 +19,7 @@ _FORMATS = {
     "onnx": (["onnxruntime"], "onnx_models", "Onnx"),
     "torch": (["torch"], "torch_models", "Torch"),
     "pretrained": (["transformers", "torch"], "pretrained", "Pretrained"),
+    "gguf": ([], "engines", "Gguf"),
     "mlflow": ([], "mlflow_models", "PyFunc"),
 }
 # For each flavour of MLflow: our format, the field that names its file, and the rest of its path.

@@ -11,6 +11,7 @@ import transformers
 
 from . import LoadError, RequestError, require
 from .columns import REFUSED, Column
+from .engines import TOKENIZER_FILES
 from .fitted import read_texts
 from .inputs import listed, rows_of
 from .model import describe_tensor
@@ -49,8 +50,12 @@ _OPTIONS = {
     "object-detection": "threshold",
     "image-feature-extraction": "pool",
 }
-_PROTOCOL_OPTIONS = ("content_type", "binary_data_output", "headers", "stream", "priority", "timeout")
-_TOKENIZER_FILES = ("tokenizer_config.json", "tokenizer.json", "vocab.txt", "vocab.json", "spiece.model")
+_PROTOCOL_OPTIONS: tuple = ("content_type", "binary_data_output", "headers", "stream", "priority", "timeout")
+# Clients of Hugging Face and OpenAI send these. They change no result.
+_PROTOCOL_OPTIONS += ("options", "id", "model", "user")
+# The names of Triton, vLLM and OpenAI.
+_ALIASES = {"max_tokens": "max_new_tokens", "max_completion_tokens": "max_new_tokens"}
+_SAMPLING = {"temperature", "top_k", "top_p"}
 _TEXT, _IMAGE = Column("text", REFUSED), Column("bytes", REFUSED)
 _PAIRS = (("text", "text_pair"), ("question", "context"))
 
@@ -60,9 +65,11 @@ class Pretrained(Torch):
     task = ""
     _pipeline: Any = None
     _tokenizer: Any = None
+    _encoder: Any = None
+    checks_options = True
 
     def read(self, source: dict) -> Any:
-        path = source["path"]
+        path = self._path = source["path"]
         config = transformers.PretrainedConfig.get_config_dict(path, local_files_only=True)[0]
         name = (config.get("architectures") or [""])[0]
         if not hasattr(transformers, name):
@@ -95,12 +102,12 @@ class Pretrained(Torch):
                     task,
                     transformers.pipeline(task, module, image_processor=path, device=self.device),
                 )
-        elif module.main_input_name == "input_ids" and any(name in files for name in _TOKENIZER_FILES):
+        elif module.main_input_name == "input_ids" and any(name in files for name in TOKENIZER_FILES):
             self._tokenizer = transformers.AutoTokenizer.from_pretrained(
                 path, local_files_only=True, trust_remote_code=False
             )
             if "modules.json" in files and task == "feature-extraction":
-                encoder = __import__("sentence_transformers").SentenceTransformer(path, device=self.device)
+                encoder = self._load_encoder()
                 self.task, self._pipeline, self.module = "sentence-embedding", encoder.encode, encoder[0].auto_model
             elif module.config.is_encoder_decoder and module.can_generate():
                 self.task, self._pipeline = "text2text", self._generate
@@ -112,10 +119,28 @@ class Pretrained(Torch):
             else:
                 self.task, self._pipeline = "tokens", self._forward_text
         self.params = _OPTIONS.get(self.task, "").split()
+        self.params += list(_ALIASES) if "max_new_tokens" in self.params else []
         if self.task:
             self.inputs = [describe_tensor("input-0", "object", [-1])]
             mask = " " + self._tokenizer.mask_token if self.task == "fill-mask" else ""
             self.examples = {} if self.task in _IMAGE_TASKS else {"input-0": "An example" + mask}
+
+    def _load_encoder(self) -> Any:
+        if self._encoder is None:
+            self._encoder = __import__("sentence_transformers").SentenceTransformer(self._path, device=self.device)
+        return self._encoder
+
+    def _embed(self, texts: list, dimensions: Any = None, prompt_name: Any = None) -> dict:
+        encoder = self._load_encoder()
+        vectors = encoder.encode(texts, prompt_name=prompt_name, show_progress_bar=False)
+        if dimensions is not None:
+            if type(dimensions) is not int or not 1 <= dimensions <= vectors.shape[1]:
+                raise RequestError("dimensions must be a number from 1 to {}".format(vectors.shape[1]))
+            vectors = vectors[:, :dimensions]
+            if type(encoder[-1]).__name__ == "Normalize":
+                vectors = torch.nn.functional.normalize(torch.tensor(vectors)).numpy()
+        tokens = encoder.tokenizer(texts, truncation=True, max_length=encoder.max_seq_length)["input_ids"]
+        return {"vectors": vectors, "tokens": sum(map(len, tokens))}
 
     def _generate(self, text: str, **options: Any) -> list:
         tokens = self._tokenizer(text, return_tensors="pt", return_token_type_ids=False).to(self.device)
@@ -127,12 +152,17 @@ class Pretrained(Torch):
         return {name: value[0] for name, value in super().predict(dict(tokens), {}).items()}
 
     def known_parameters(self, options: dict, outputs: list) -> dict:
-        # Triton and vLLM call it max_tokens.
-        options = {"max_new_tokens" if name == "max_tokens" else name: value for name, value in options.items()}
+        options = {_ALIASES.get(name, name): value for name, value in options.items()}
         known = _OPTIONS.get(self.task, "").split()
         unknown = [name for name in options if name not in known and name not in _PROTOCOL_OPTIONS]
         if unknown:
             raise RequestError("the model has no option {}; it has: {}".format(unknown[0], ", ".join(known) or "none"))
+        if "do_sample" in known and options.get("temperature") == 0:
+            options = {name: value for name, value in options.items() if name not in _SAMPLING}
+            options["do_sample"] = False
+        elif "do_sample" in known and any(options.get(name) is not None for name in _SAMPLING):
+            # A model that is greedy by default would ignore them.
+            options.setdefault("do_sample", True)
         return {name: value for name, value in options.items() if name in known}
 
     def bind(self, inputs: Inputs) -> dict:
@@ -147,6 +177,8 @@ class Pretrained(Torch):
             text = "the model takes tensors such as {}; for texts or images, save its tokenizer or processor beside it"
             raise RequestError(text.format(self.module.main_input_name))
         if self.task == "text-generation" and (inputs.records or isinstance(first, dict)):
+            if not inputs.records and len(inputs.named) > 1:
+                raise RequestError("the model takes one chat, and not {}".format(listed(inputs.named)))
             chat = inputs.records or value
             if "role" in rows_of(rows_of(chat)[0])[0]:
                 return {"record": _chat(chat)} if isinstance(chat[0], dict) else {"records": list(map(_chat, chat))}
@@ -167,9 +199,13 @@ class Pretrained(Torch):
         return super().is_input_error(error) or type(error).__name__ in ("PipelineException", "TemplateError")
 
     def predict(self, arguments: dict, parameters: dict) -> Any:
+        if "embed" in arguments:
+            return self._embed(arguments["embed"], **parameters)
         if "record" in arguments:
             return self._pipeline(arguments["record"], **parameters)
         if "records" not in arguments:
+            if parameters:
+                raise RequestError("{} applies only to texts and images, and not to tensors".format(listed(parameters)))
             return super().predict(arguments, {})
         if self.task == "text-classification":
             # For a single text, this pipeline puts its answer into a list.

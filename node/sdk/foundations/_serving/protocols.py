@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import binascii
 import json
 
 from . import RequestError, require
@@ -43,16 +44,23 @@ class Request:
         if not function.is_model:
             self.arguments = function.bind(fields, is_exact=True)
             return
+        if function.checks_options and fields.get("stream"):
+            raise RequestError("this route does not stream; use /v1/chat/completions or /v1/completions")
         options = {name: fields.pop(name) for name in function.params if name in fields and name not in function.names}
+        if function.checks_options and not any(name in fields for name in _MLFLOW_FIELDS):
+            options.update(fields.pop("params", None) or {}, **fields.pop("parameters", None) or {})
+            for text in ("messages", "prompt"):
+                if text in fields:
+                    options.update({name: fields.pop(name) for name in list(fields) if name != text})
         # A model may have an input with the name of a field of MLflow.
         if len(fields) > 1 and all(name in function.names for name in fields):
             inputs = Inputs(fields)
         else:
             inputs = Inputs.from_json(fields)
             if any(name in fields for name in _MLFLOW_FIELDS):
-                self.parameters = _options(fields, function)
+                self.parameters, options = _options(fields, function, options), {}
         if options:
-            self.parameters = {**function.known_parameters(options, []), **self.parameters}
+            self.parameters = function.known_parameters(options, [])
         self._bind(function, inputs)
 
     def _bind(self, model: Any, inputs: Inputs) -> None:
@@ -170,6 +178,29 @@ class InvocationsCsv(Invocations):
             self.arguments = function.bind({"inputs": csv_body.as_frame(csv_body.read(body))}, is_exact=False)
 
 
+class Embeddings(Request):
+    """OpenAI's embeddings, from a model of Sentence Transformers."""
+
+    def __init__(self, body: bytes, json_length: int, function: Any, name: str, version: str) -> None:
+        fields = {key: value for key, value in parse(body).items() if value is not None and key not in ("model", "user")}
+        texts, self._format, self._name = fields.pop("input", None), fields.pop("encoding_format", "float"), name
+        texts = texts if isinstance(texts, list) else [texts]
+        if not texts or not all(isinstance(text, str) for text in texts):
+            raise RequestError("input must be a string or a list of strings, and not tokens")
+        if self._format not in ("float", "base64"):
+            raise RequestError("encoding_format must be float or base64")
+        for unknown in fields.keys() - {"dimensions", "prompt_name"}:
+            raise RequestError(f"the model has no option {unknown:.60}; it has: dimensions, encoding_format, prompt_name")
+        self.arguments, self.parameters = {"embed": texts}, fields
+
+    def encode(self, value: Any) -> Tuple[bytes, int]:
+        rows, usage = value["vectors"], dict.fromkeys(("prompt_tokens", "total_tokens"), value["tokens"])
+        if self._format == "base64":
+            rows = [binascii.b2a_base64(row.astype("<f4").tobytes(), newline=False).decode() for row in rows]
+        data = [{"object": "embedding", "index": index, "embedding": row} for index, row in enumerate(rows)]
+        return to_json({"object": "list", "model": self._name, "data": data, "usage": usage}), 0
+
+
 def triton_config(name: str, metadata: dict) -> dict:
     """The description of a model as Triton's ``ModelConfig``."""
 
@@ -188,7 +219,7 @@ def triton_config(name: str, metadata: dict) -> dict:
     }
 
 
-def _options(fields: dict, function: Any) -> dict:
+def _options(fields: dict, function: Any, beside: Any = ()) -> dict:
     """The parameters in a body for MLflow. For a model, it may also name outputs."""
     outputs = (fields.get("outputs") or []) if function.is_model else []
     if outputs:
@@ -197,7 +228,10 @@ def _options(fields: dict, function: Any) -> dict:
             raise RequestError("outputs must be a list of names; the model has: " + (", ".join(known) or "none"))
     # Clients of Hugging Face say `parameters`.
     options = fields.get("params") or (function.is_model and fields.get("parameters")) or {}
-    return function.known_parameters(options, outputs)
+    if function.is_model and function.checks_options:
+        others = fields.keys() - {*_MLFLOW_FIELDS, "params", "parameters", "outputs"}
+        options = {**{name: fields[name] for name in others}, **(fields.get("parameters") or {}), **options}
+    return function.known_parameters(dict(beside, **options) if beside else options, outputs)
 
 
 def mlflow_inputs(fields: dict) -> dict:
@@ -216,4 +250,5 @@ def mlflow_inputs(fields: dict) -> dict:
 
 
 # By the numbers of `Operation` in node/crates/replica/src/queue.rs.
-BY_OPERATION = (Request, Infer, InferStream, Generate, GenerateStream, Invocations, InvocationsCsv)
+BY_OPERATION = dict(enumerate((Request, Infer, InferStream, Generate, GenerateStream, Invocations, InvocationsCsv)))
+BY_OPERATION[12] = Embeddings

@@ -7,7 +7,7 @@ import gc
 import os
 import sys
 
-from . import LoadError
+from . import LoadError, RequestError
 
 # Share of the job's memory that a worker fills. The rest is for requests.
 _MEMORY_SHARE = 0.8
@@ -17,14 +17,18 @@ _OUT_OF_MEMORY = ("out of memory", "failed to allocate", "bad_alloc")
 
 
 class Repository:
-    """:param memory_bytes: limit for this process. 0: none."""
+    """:param memory_bytes: limit for this process. 0: none.
+    :param has_engine: whether an engine has the first model. It is then loaded only when it is used, too.
+    """
 
-    def __init__(self, sources: list, memory_bytes: int) -> None:
+    def __init__(self, sources: list, memory_bytes: int, has_engine: bool = False) -> None:
         self.sources = sources
         self._memory_bytes = memory_bytes
         # The functions of each loaded source, the least recently used first.
         self._loaded: dict = {}
         for index, source in enumerate(sources):
+            if index == 0 and has_engine:
+                continue
             if index == 0 or source["format"] == "package":
                 self.get(index)
             else:
@@ -35,6 +39,9 @@ class Repository:
     def describe(self) -> list:
         """The `EntrypointInfo` of everything that can be called with ``POST /NAME``."""
         described = {}
+        if 0 not in self._loaded and self.sources[0]["format"] == "pretrained":
+            texts = {"name": "inputs", "annotation": "BYTES [-1]", "required": True, "example": ["An example"]}
+            described["predict"] = {"name": "predict", "description": "Continues texts.", "parameters": [texts]}
         for index, source in enumerate(self.sources):
             for function in self._loaded.get(index, ()):
                 described.setdefault(function.name, function.describe())
@@ -86,7 +93,7 @@ class Repository:
         while True:
             try:
                 return [model_files.load(source)]
-            except LoadError:
+            except (LoadError, RequestError):
                 raise
             except Exception as error:
                 if not self.make_room_after(error, index):

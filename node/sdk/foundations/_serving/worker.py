@@ -64,9 +64,16 @@ def main() -> None:
         _signal.signal(number, lambda *_: None)
     channel = Channel(os.dup(0))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    order = json.loads(channel.reader.readline())
+    # A replica may be older than this package.
+    order = {"first_load": "now", "may_install": False, **json.loads(channel.reader.readline())}
     try:
-        repository = Repository(order["sources"], order["memory_bytes"])
+        offer = {"openai_hint": "use /predict, or serve a language model or a model of Sentence Transformers"}
+        if any(source["format"] in ("pretrained", "adapter", "gguf") for source in order["sources"]):
+            from . import engines
+
+            offer.update(engines.prepare(order))
+        has_engine = "engines" in offer or order["first_load"] == "on_demand"
+        repository = Repository(order["sources"], order["memory_bytes"], has_engine)
         entrypoints = repository.describe()
     except LoadError as error:
         channel.greet(error=str(error))
@@ -75,7 +82,7 @@ def main() -> None:
     if len(order["sources"]) == 1:
         gc.freeze()
     is_template = order["may_fork"] and _can_fork()
-    channel.greet(entrypoints=entrypoints, is_template=is_template)
+    channel.greet(entrypoints=entrypoints, is_template=is_template, **offer)
     executor = calls.Executor(repository, order["service"], order.get("batches_all", False))
     try:
         _serve(_fork_on_request(channel) if is_template else channel, executor)

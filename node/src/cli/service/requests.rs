@@ -86,7 +86,10 @@ pub(crate) fn project_of(dir: &Path) -> String {
 
 /// Whether MLflow or `save_pretrained` has written the directory.
 pub(super) fn is_model(dir: &Path) -> bool {
-    api::replica::PRETRAINED_WEIGHTS.into_iter().chain(["MLmodel"]).any(|name| dir.join(name).is_file())
+    api::replica::PRETRAINED_WEIGHTS
+        .into_iter()
+        .chain(["MLmodel", api::replica::ADAPTER_CONFIG])
+        .any(|name| dir.join(name).is_file())
 }
 
 /// Refuses a directory that is no package, before it is sent.

@@ -6,6 +6,7 @@ pub(crate) mod control;
 mod describe;
 pub(crate) mod entrypoints;
 pub(crate) mod history;
+mod language;
 pub(crate) mod origin;
 mod package;
 mod request;

@@ -13,7 +13,7 @@ const MANIFEST_MAX: u64 = 1 << 20;
 const HINT: &str = "it must have entrypoints: {predict: {module: MODULE, function: FUNCTION}}";
 /// Ends of the names of files that a replica may be able to serve without a package.
 const MODEL_FILES: &str =
-    "MLmodel .pkl .pickle .joblib .sav .skops .onnx .pt .pt2 .pth .torchscript .ubj .bst .xgb model.json";
+    "MLmodel .pkl .pickle .joblib .sav .skops .onnx .pt .pt2 .pth .torchscript .ubj .bst .xgb .gguf model.json";
 
 /// The content of a file in the root of a directory.
 pub(super) fn file_in(files: &Manifest, path: &str) -> Option<proto::ContentId> {
@@ -26,7 +26,8 @@ pub(super) fn file_in(files: &Manifest, path: &str) -> Option<proto::ContentId> 
 /// Checks that a directory on this node has a valid package manifest, or else a model.
 pub(super) fn check(node: &NodeHandle, files: &Manifest) -> Result<(), ApiError> {
     let Some(content) = file_in(files, PACKAGE_MANIFEST) else {
-        let ends = || MODEL_FILES.split(' ').chain(api::replica::PRETRAINED_WEIGHTS);
+        let ends =
+            || MODEL_FILES.split(' ').chain(api::replica::PRETRAINED_WEIGHTS).chain([api::replica::ADAPTER_CONFIG]);
         let is_servable = |path: &str| path == PACKAGE_MANIFEST || ends().any(|end| path.ends_with(end));
         if files.files.iter().any(|file| is_servable(&file.path)) {
             return Ok(());

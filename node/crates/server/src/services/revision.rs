@@ -67,6 +67,9 @@ impl RevisionDraft {
         SubmitRequest::of_spec(&spec).check_files()?;
         crate::submission::fit_to_environment(node, &mut spec).await?;
         add_inputs(node, &mut spec, &models).await?;
+        if matches!(kind, ReplicaKind::Models(_)) {
+            super::language::complete(node, &models, &mut spec).await?;
+        }
         super::origin::record(node, caller, before, &mut spec)?;
         if let Some(first) = models.first().filter(|_| made_by.is_none()) {
             let asset = node.versions().asset(first.input.kind, &first.input.name)?.unwrap_or_default();
@@ -93,9 +96,10 @@ impl RevisionDraft {
             spec,
             request: to_text(&request),
         };
+        let (limits, may_install) = (limits(&request), !request.no_env);
         Ok(Self {
             revision,
-            config: ReplicaConfig { kind, limits: limits(&request), openai, ..ReplicaConfig::default() },
+            config: ReplicaConfig { kind, limits, openai, may_install, ..ReplicaConfig::default() },
             project,
         })
     }

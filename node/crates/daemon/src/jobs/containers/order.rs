@@ -164,7 +164,8 @@ fn variables(
 /// becomes the order of the server.
 fn serve(image: &Image, order: &JobOrder, start: &mut StartOrder) -> std::io::Result<Option<(JobOrder, Ports)>> {
     let config: Option<ReplicaConfig> = start.env.get(CONFIG_VARIABLE).and_then(|text| from_text(text));
-    let Some(ReplicaConfig { service, revision, kind: ReplicaKind::Command { command, .. }, .. }) = config else {
+    let Some(ReplicaConfig { service, revision, openai, kind: ReplicaKind::Command { command, .. }, .. }) = config
+    else {
         return Ok(None);
     };
     let outside = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
@@ -183,7 +184,7 @@ fn serve(image: &Image, order: &JobOrder, start: &mut StartOrder) -> std::io::Re
     start.command = command.iter().map(expand_all).collect();
     start.env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
     let mut proxy = order.clone();
-    proxy.start.env.retain(|name, _| OF_PROXY.contains(&name.as_str()));
+    proxy.start.env.retain(|name, _| OF_PROXY.contains(&name.as_str()) || *name == openai.key_variable);
     proxy.start.env.insert(CONTAINER_PORT_VARIABLE.to_owned(), outside.to_string());
     Ok(Some((proxy, image.port.map(|inside| (outside, inside)))))
 }

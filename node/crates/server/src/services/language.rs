@@ -1,0 +1,45 @@
+//! What the replicas of adapters and GGUF files need beside their model.
+
+use api::replica::{ADAPTER_CONFIG, PRETRAINED_WEIGHTS};
+use api::version::{AssetKind, InputRequest};
+use daemon::NodeHandle;
+use proto::feature::Feature;
+use proto::version::inputs;
+use proto::{GroupSpec, JobId};
+
+use crate::auth::rights;
+use crate::error::ApiError;
+use crate::versions::{ResolvedInput, add_inputs, resolve_input};
+
+/// Keeps these formats from older nodes. A single adapter gets the models of its training, among which is its base.
+pub(super) async fn complete(
+    node: &NodeHandle,
+    models: &[ResolvedInput],
+    spec: &mut GroupSpec,
+) -> Result<(), ApiError> {
+    let Some(first) = models.first() else { return Ok(()) };
+    let files = node.replication().fetch_manifest(first.input.manifest).await?;
+    let names = || files.files.iter().filter_map(|file| file.path.rsplit('/').next());
+    let is_adapter = names().any(|name| name == ADAPTER_CONFIG);
+    let is_gguf = names().any(|name| name.rsplit('.').next() == Some("gguf"));
+    if !(is_adapter || is_gguf) || names().any(|name| name == "MLmodel" || PRETRAINED_WEIGHTS.contains(&name)) {
+        return Ok(());
+    }
+    Feature::Engines.require(&mut spec.requirement, true);
+    let maker = first.version.job.parse::<JobId>().ok().and_then(|job| node.group(job.group).ok()??.submitted);
+    let maker = maker.filter(|it| is_adapter && models.len() == 1 && rights::visible().allows(&it.spec.project));
+    for input in maker.map(|it| inputs(&it.spec)).unwrap_or_default() {
+        if input.kind != proto::version::AssetKind::Model || inputs(spec).iter().any(|own| own.path == input.path) {
+            continue;
+        }
+        let reference = format!("{}@{}", input.name, input.label);
+        let request = InputRequest { kind: AssetKind::Model, reference, pattern: input.pattern, path: input.path };
+        // If the base is gone or hidden, the replica says so.
+        if let Ok(base) = resolve_input(node, &request).await
+            && base.input.manifest == input.manifest
+        {
+            add_inputs(node, spec, &[base]).await?;
+        }
+    }
+    Ok(())
+}
