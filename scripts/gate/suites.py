@@ -276,7 +276,7 @@ def client_tests(is_thorough):
     modules = ["test_model_packages.Libraries"]
     yield sdk_tests("a model package of scikit-learn", SCIENCE, modules, needs=needs, strict=False, tier=THOROUGH)
     yield sdk_tests("the journey of ML Lab", SCIENCE, ["test_ml_lab.Journey"], needs=needs, strict=False)
-    replicas = [sys.executable, "-B", "-m", "unittest", "-v", "test_commands", "test_packages.Routes"]
+    replicas = [sys.executable, "-B", "-m", "unittest", "-v", "test_commands", "test_engines", "test_packages.Routes"]
     yield with_nodes("replicas of commands and packages", replicas, directory="node/tests/replica")
     # The clients are installed without compiled files. Python writes those that it needs.
     replicas = [TARGET / "serving" / "bin" / "python", "-m", "unittest", "discover", "-v", "-s", "node/tests/replica"]
@@ -288,6 +288,13 @@ def client_tests(is_thorough):
         variables = {"PYTHONPATH": TARGET / "model-extras"}
         more = {"tier": THOROUGH, "directory": "node/tests/replica"}
         yield with_nodes(f"served models answer as their libraries, {kinds}", command, needs, variables, **more)
+    yield tool("language", tier=THOROUGH, needs=("install training",))
+    yield tool("llama", tier=THOROUGH)
+    with_llama = {"PATH": f"{os.environ['PATH']}:{TARGET / 'llama' / 'bin'}"}
+    for name, path in (("engines", with_llama), ("hub", {})):
+        command = [TARGET / "training" / "bin" / "python", "-m", "unittest", "-v", f"with_{name}"]
+        variables = {"PYTHONPATH": TARGET / "language", **path}
+        yield with_nodes(f"language models, {name}", command, ["install language", "install llama"], variables, **more)
     yield with_nodes("demonstration of a service", [SCIENCE, "scripts/demo", "--serve"], ["install science"])
     fuzz = ["scripts/fuzz-http", "--cases", "100" if is_thorough else "30"]
     yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"], tier=THOROUGH)

@@ -27,6 +27,10 @@ def package(code, *names):
     return {MANIFEST: "entrypoints:\n" + entries, "src/main.py": code}
 
 
+def models(*paths):
+    return {"models": [{"name": pathlib.Path(path).stem, "path": str(path)} for path in paths]}
+
+
 def write(directory, files):
     for name, text in files.items():
         (directory / name).parent.mkdir(parents=True, exist_ok=True)

@@ -1,5 +1,8 @@
 """Replicas whose server is a command."""
 
+import re
+import socket
+
 from support import DEADLINE_S, Case, until
 
 SERVER = """
@@ -29,6 +32,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             status = 503 if self.path == "/health" and not os.path.exists("healthy") else 200
             self.wfile.write(f"HTTP/1.1 {status} X\\r\\nContent-Length: {len(body)}\\r\\n\\r\\n{body}".encode())
 
+socketserver.TCPServer.allow_reuse_address = "reuse" in sys.argv
 if sys.argv[1].isdigit():
     socketserver.ThreadingTCPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
 socketserver.ThreadingUnixStreamServer(sys.argv[1], Handler).serve_forever()
@@ -73,3 +77,16 @@ class Commands(Case):
         self.assertEqual(replica.call("/lab")[1]["path"], "/services/demo/lab")
         replica.threads.submit(replica.call, "/exit")
         self.assertIn("the command has ended (exit status: 0)", replica.failure())
+
+    def test_another_program_on_the_port_gets_no_request(self):
+        script = "until [ -e go ]; do sleep 0.05; done; python3 server.py $PORT reuse; sleep 0.2; touch ended; sleep 300"
+        replica = self.start({"server.py": SERVER}, {"command": {"command": ["sh", "-c", script], "health_path": ""}})
+        port = int(until(lambda: re.search(r"\$PORT \((\d+)", replica.log()), "the port is chosen")[1])
+        with socket.create_server(("127.0.0.1", port)):
+            until(lambda: "a program outside of this job" in replica.log(), "the other program is noticed")
+            self.assertFalse(replica.status()["ready"])
+        (replica.work / "go").touch()
+        replica.ready().call("/exit")
+        until((replica.work / "ended").exists, "the server has ended")
+        with socket.create_server(("127.0.0.1", port)):
+            self.assertIn("another program has taken its port", replica.call("/")[1]["error"])

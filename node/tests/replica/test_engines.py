@@ -1,0 +1,98 @@
+"""What a replica asks of vLLM. A stand-in takes its place, because vLLM needs a GPU."""
+
+import json
+import signal
+import os
+
+from support import ROOT, Case, models, until
+
+# The flags are those of engine/arg_utils.py and entrypoints/common/cli_args.py in vLLM 0.36.0.
+VLLM = """
+import argparse, http.server, json, os
+
+parser = argparse.ArgumentParser(allow_abbrev=False)
+parser.add_argument("verb", choices=["serve"])
+for name in "model --host --tokenizer --max-model-len".split():
+    parser.add_argument(name)
+for name in "--port --tensor-parallel-size --pipeline-parallel-size".split():
+    parser.add_argument(name, type=int)
+for name in "--served-model-name --lora-modules".split():
+    parser.add_argument(name, nargs="+")
+for name in "--enable-lora --disable-uvicorn-access-log".split():
+    parser.add_argument(name, action="store_true")
+parser.add_argument("--gpu-memory-utilization", type=float)
+parser.add_argument("--max-lora-rank", type=int, choices=[1, 8, 16, 32, 64, 128, 256, 320, 512])
+flags = parser.parse_args()
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.wfile.write(b"HTTP/1.0 200 OK\\r\\n\\r\\n")
+
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if body.get("prompt") == "wait":
+            open("waits", "w").close()
+            self.rfile.read()
+            return os.remove("waits")
+        self.do_GET()
+        self.wfile.write(json.dumps(dict(vars(flags), body=body, pid=os.getpid())).encode())
+
+http.server.ThreadingHTTPServer((flags.host, flags.port), Handler).serve_forever()
+"""
+FILES = {
+    "vllm/entrypoints/cli/main.py": VLLM,
+    "vllm-0.36.0.dist-info/METADATA": "Name: vllm\nVersion: 0.36.0\n",
+    **dict.fromkeys(["torch.py", "transformers.py", "peft.py", "base/model.safetensors"], ""),
+    "base/config.json": json.dumps({"architectures": ["LlamaForCausalLM"], "num_attention_heads": 8}),
+    "base/tokenizer_config.json": json.dumps({"chat_template": "{{ messages }}"}),
+    "tuned/adapter_config.json": json.dumps({"peft_type": "LORA", "r": 24, "base_model_name_or_path": "base"}),
+}
+CHAT = [{"role": "user", "content": "a"}]
+
+
+class Vllm(Case):
+    def serve(self, name, **variables):
+        return self.start(FILES, models(name), {"PYTHONPATH": f".:{ROOT / 'node/sdk'}", **variables}).ready()
+
+    def test_it_gets_only_options_that_it_obeys(self):
+        replica = self.serve("base", CUDA_VISIBLE_DEVICES="0,1")
+        self.assertEqual(replica.status()["openai"], ["chat", "completions"])
+        body = {"model": "base", "messages": CHAT, "max_completion_tokens": 2, "store": False, "user": "ada", "n": None}
+        seen = replica.call("/v1/chat/completions", body)[1]
+        self.assertEqual(seen["body"], {"model": "demo", "messages": CHAT, "max_tokens": 2})
+        self.assertEqual(
+            [seen["host"], seen["served_model_name"], seen["tensor_parallel_size"]], ["127.0.0.1", ["demo"], 2]
+        )
+        for name, value in {
+            "store": True,
+            "max_tokens": 3,
+            "top_p": 7,
+            "seed": "1",
+            "tools": [{}],
+            "messages": None,
+            "x": 1,
+        }.items():
+            status, answer = replica.call("/v1/chat/completions", {**body, name: value})
+            self.assertEqual((status, name in answer["error"]), (400, True), answer)
+        self.assertEqual(replica.call("/v1/embeddings", {"input": "a"})[0], 404)
+
+    def test_an_adapter_on_a_shared_gpu(self):
+        replica = self.serve("tuned", FNODE_GPU_SHARE_BYTES="1", XLA_PYTHON_CLIENT_MEM_FRACTION="0.25")
+        seen = replica.call("/v1/completions", {"prompt": "a"})[1]
+        self.assertEqual([seen["model"], *seen["lora_modules"]], [f"{replica.work}/base", f"demo={replica.work}/tuned"])
+        self.assertEqual(
+            [seen["served_model_name"], seen["max_lora_rank"], seen["gpu_memory_utilization"]],
+            [["demo:base"], 32, 0.25],
+        )
+
+    def test_a_client_leaves_and_the_engine_is_unloaded_and_dies(self):
+        replica = self.serve("base")
+        with replica.connect() as client:
+            client.sendall(b'POST /v1/completions HTTP/1.1\r\nHost: a\r\nContent-Length: 17\r\n\r\n{"prompt":"wait"}')
+            until((replica.work / "waits").exists, "the engine has the request")
+        until(lambda: not (replica.work / "waits").exists(), "the engine has lost its client")
+        first = replica.call("/v1/completions", {"prompt": "a"})[1]["pid"]
+        self.assertEqual(replica.call("/v2/repository/models/base/unload", {})[0], 200)
+        self.assertFalse(os.path.exists(f"/proc/{first}"))
+        os.kill(replica.call("/v1/completions", {"prompt": "a"})[1]["pid"], signal.SIGKILL)
+        self.assertIn("vLLM has failed", replica.failure())
