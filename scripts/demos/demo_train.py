@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import textwrap
 from collections.abc import Callable
 from typing import Any
 
@@ -14,13 +15,19 @@ STEPS = 60
 PROMPT = "After a crash, each checkpoint is kept"
 # Maximum time for each stage on a slow machine, in seconds.
 PATIENCE_S = 1200
+TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+CALL = """\
+from openai import OpenAI
+client = OpenAI(base_url={address!r}, api_key="none")
+answer = client.completions.create(model="writer", prompt={prompt!r}, temperature=0, max_tokens=16, stop=".")
+print(answer.choices[0].text)"""
 
 
 def install(lab: Lab) -> None:
     """Gives the nodes one Python with torch and Transformers, which is smaller than an environment on each node."""
-    if subprocess.run([sys.executable, ROOT / "scripts" / "test-tools", "training"], check=False).returncode != 0:
+    if subprocess.run([sys.executable, ROOT / "scripts" / "test-tools", "language"], check=False).returncode != 0:
         raise Failed("cannot install torch and Transformers, which need a package index and 7 GB")
-    programs = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "training" / "bin"
+    programs = TOOLS / "training" / "bin"
     lab.environment["PATH"] = f"{programs}{os.pathsep}{lab.environment['PATH']}"
     lab.environment.setdefault("HF_HOME", str(lab.base / "huggingface"))
 
@@ -57,11 +64,15 @@ def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run
         print(f"  attempt {attempt['id']} on {names}: {attempt['ending']['text']}")
     show_curve(lab, node)
 
-    say("Register the model, serve it, and call it.")
+    say("Register the model, serve it, and call it through another node with the client of OpenAI.")
     run_shown(lab, node, "model", "add", "writer", "model", "--from-job", "train")
-    run_shown(lab, node, "service", "start", "writer", "--model", "writer", "--no-env")
-    answer = json.loads(lab.run(node, "service", "call", "writer", "predict", json.dumps({"prompt": PROMPT})))
-    print(f"  {PROMPT!r} -> {answer['text']!r}")
+    run_shown(lab, node, "service", "start", "writer", "--model", "writer")
+    code = CALL.format(address=lab.json(node, "service", "show", "writer")["openai_url"], prompt=PROMPT)
+    print(textwrap.indent(code, "  >>> "))
+    done = lab.execute([str(TOOLS / "training/bin/python"), "-c", code], {"PYTHONPATH": str(TOOLS / "language")})
+    if done.returncode != 0 or not done.stdout.strip():
+        raise Failed(f"the model has not answered:\n{done.stderr}")
+    print(f"  {done.stdout.strip()}")
 
 
 def sharing(lab: Lab, node: str) -> list[str]:

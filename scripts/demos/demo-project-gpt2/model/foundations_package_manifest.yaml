@@ -1,4 +1,0 @@
-entrypoints:
-  predict:
-    module: writer
-    function: predict
