@@ -21,7 +21,7 @@ use crate::gc::YOUNG;
 use crate::pack::Copying;
 use crate::store::BlobStore;
 use crate::transfer::fetch::lock;
-use crate::transfer::pipe::{copy_from_stream, inbound};
+use crate::transfer::pipe::{copy_from_stream, inbound, keep_freed_frames};
 use crate::tree;
 use crate::writeback::WriteBehind;
 
@@ -54,6 +54,7 @@ pub struct Arrival {
 /// # Errors
 /// Any I/O error. Also if the receiver wants no more.
 pub async fn send_early(file: File, size: u64, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+    keep_freed_frames();
     let file = Arc::new(file);
     let read = |mut block: Vec<u8>, offset: u64| {
         let file = file.clone();

@@ -2,7 +2,7 @@
 //! hashing and writing therefore run in parallel, and no side can be more than a few chunks ahead.
 
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -15,6 +15,8 @@ use super::fetch::lock;
 const CHUNK: usize = 256 << 10;
 /// Maximum number of chunks in a channel. This is 1 MiB per transfer.
 const CHUNKS_MAX: usize = 4;
+/// Freed memory that each heap of the allocator keeps, once a large blob has passed.
+const KEPT_BYTES: usize = 4 << 20;
 
 /// The chunks of one transfer that can be used again. The allocator would return their memory to the system each time.
 #[derive(Clone, Default)]
@@ -55,6 +57,14 @@ impl SpareChunks {
     }
 }
 
+/// The network layer allocates each frame. glibc would return that memory to the system at once, and the page faults
+/// would take a tenth of the processor time. It keeps twice the largest block that was freed (`M_MMAP_THRESHOLD` in
+/// mallopt(3)).
+pub(crate) fn keep_freed_frames() {
+    static RAISED: Once = Once::new();
+    RAISED.call_once(|| drop(std::hint::black_box(Vec::<u8>::with_capacity(KEPT_BYTES / 2))));
+}
+
 fn chunk_channel() -> (ChunkSender, ChunkReceiver) {
     let ((sender, receiver), spare) = (channel(CHUNKS_MAX), SpareChunks::default());
     (ChunkSender { chunks: sender, spare: spare.clone() }, ChunkReceiver { chunks: receiver, spare })
@@ -62,6 +72,7 @@ fn chunk_channel() -> (ChunkSender, ChunkReceiver) {
 
 /// Creates a channel from a stream to the disk.
 pub(crate) fn inbound() -> (ChunkSender, ChunkReader) {
+    keep_freed_frames();
     let (sender, receiver) = chunk_channel();
     (sender, ChunkReader { receiver, current: io::Cursor::default() })
 }

@@ -13,7 +13,7 @@ use proto::ContentId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::pipe::{ChunkReceiver, ChunkWriter, copy_to_stream, outbound};
+use super::pipe::{ChunkReceiver, ChunkWriter, copy_to_stream, keep_freed_frames, outbound};
 use super::wire::{LACKED_MAX, REQUEST_MAX, Request, Response, UNSIZED_MAX, WHOLE_IDS_MAX, frame};
 use crate::error::BlobError;
 use crate::store::BlobStore;
@@ -155,6 +155,7 @@ pub(super) fn answer_range(
             return Ok(writer.write_all(&frame(&Response::NotHere))?);
         }
     };
+    keep_freed_frames();
     writer.write_all(&frame(&Response::Data { size }))?;
     let outboard = PostOrderOutboard {
         root: id.0.into(),
