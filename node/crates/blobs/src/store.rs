@@ -160,16 +160,21 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Missing`] or [`BlobError::Io`].
     pub fn open_unverified(&self, id: ContentId) -> Result<File, BlobError> {
+        self.open_sized(id).map(|(file, _)| file)
+    }
+
+    fn open_sized(&self, id: ContentId) -> Result<(File, u64), BlobError> {
         let path = self.blob_path(id);
         let opened = if self.is_for_copies { open_unnoted(&path) } else { File::open(&path) };
         let file = opened.map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => BlobError::Missing(id),
             _ => at("open", &path)(source),
         })?;
-        if !self.is_for_copies && file.metadata().is_ok_and(|meta| needs_touch(&meta)) {
+        let meta = file.metadata().map_err(at("read", &path))?;
+        if !self.is_for_copies && needs_touch(&meta) {
             self.touch(id);
         }
-        Ok(file)
+        Ok((file, meta.len()))
     }
 
     /// Reads a blob of at most `max` bytes, and verifies its hash.
@@ -177,15 +182,13 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Missing`], [`BlobError::TooLarge`], [`BlobError::Corrupt`] or [`BlobError::Io`].
     pub fn read_small(&self, id: ContentId, max: u64) -> Result<Vec<u8>, BlobError> {
-        let file = self.open_unverified(id)?;
-        let path = self.blob_path(id);
-        let size = file.metadata().map_err(at("read", &path))?.len();
+        let (file, size) = self.open_sized(id)?;
         if size > max {
             return Err(BlobError::TooLarge { id, size, max });
         }
         let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
         // With a limit, one system call is enough.
-        file.take(size).read_to_end(&mut bytes).map_err(at("read", &path))?;
+        file.take(size).read_to_end(&mut bytes).map_err(|error| at("read", &self.blob_path(id))(error))?;
         if ContentId::of(&bytes) != id {
             self.set_aside(id)?;
             return Err(BlobError::Corrupt(id));

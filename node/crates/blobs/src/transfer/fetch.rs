@@ -257,11 +257,13 @@ async fn complete(
 /// Returns the blobs of `wanted` that are not stored. Updates the access times of the others, so that they are not
 /// removed.
 fn absent(store: &BlobStore, mut wanted: Vec<Wanted>) -> Vec<Wanted> {
-    wanted.retain(|wanted| match (store.touched_size(wanted.id), wanted.size) {
+    let is_arriving = |id| store.inner.fetches.find(|other| other.lacks(id)).is_some();
+    let is_absent = |wanted: &Wanted| match (store.touched_size(wanted.id), wanted.size) {
         (Some(have), Some(size)) if have != size => !store.renew(wanted.id, size),
         // Readers verify a blob themselves, and can name the damaged file.
         (have, _) => have.is_none(),
-    });
+    };
+    wanted.retain(|wanted| is_arriving(wanted.id) || is_absent(wanted));
     wanted
 }
 
