@@ -443,7 +443,8 @@ impl Replication {
                 out.send(peer, Message::Digest(self.durable.digest()));
             }
         }
-        self.promises.retain(|promise| now.at < promise.until);
+        // While the files arrive, a repeated request must not start another fetch.
+        self.promises.retain(|promise| now.at < promise.until || !promise.complete);
         self.seek_holders(now, view, out);
     }
 

@@ -189,14 +189,15 @@ fn a_submission_is_confirmed_when_the_entry_and_the_bundle_are_stored() {
     let position = second.position();
     let asked = did(|out| replication.on_store_request(at(0), two, position, Some(bundle()), out));
     assert_eq!(asked, Did::ordered([Effect::Fetch { position, bundle: bundle(), from: two }]));
-    let again = did(|out| replication.on_store_request(at(1), two, position, Some(bundle()), out));
+    tick(&mut replication, at(9_000), &view);
+    let again = did(|out| replication.on_store_request(at(9_001), two, position, Some(bundle()), out));
     assert_eq!(again, Did::NOTHING, "it is on its way");
     let held = |seq| (two, Message::Held(vec![Position { seq, ..position }]));
-    assert_eq!(stored(&mut replication, at(2), &[first], &view), Did::sent([held(1)]));
+    assert_eq!(stored(&mut replication, at(9_002), &[first], &view), Did::sent([held(1)]));
     let fetched = did(|out| replication.on_fetched(position, bundle(), true, out));
     assert_eq!(fetched, Did::NOTHING, "the bundle alone is not enough");
     let done = (two, Message::HoldDone { position, bundle: Some(bundle()) });
-    assert_eq!(stored(&mut replication, at(3), &[second], &view), Did::sent([held(2), done]));
+    assert_eq!(stored(&mut replication, at(9_003), &[second], &view), Did::sent([held(2), done]));
     assert!(!replication.is_busy());
 }
 
