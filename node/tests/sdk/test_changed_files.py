@@ -97,15 +97,16 @@ class Travel(unittest.TestCase):
 
     def test_a_file_that_is_sent_while_it_is_hashed_travels_once(self):
         file = self.project / "large"
-        add = ["dataset", "add", "large", file]
         job = ["submit", "--no-bundle", "--node=a", "--wait", "--", "cp", file, "model"]
-        for count, (mbit, command) in enumerate([(10_000, add), (100, job)], 1):
+        fast, slow = (["dataset", "add", name, file] for name in ("fast", "slow"))
+        # An output goes early only from a machine with processors to spare.
+        for counts, mbit, command in ([1], 10_000, fast), ([2], 100, slow), ([2, 3], 100, job):
             self.lab.network.limit("a", mbit)
             file.write_bytes(data := random.randbytes(128 * MIB + 1))
             self.lab.run("a", *command)
             self.wait_for(data)
             self.assertLess(self.sent(), 1.15 * len(data))
-            self.assertEqual((self.lab.home("b") / "daemon.log").read_text().count("while it is hashed"), count)
+            self.assertIn((self.lab.home("b") / "daemon.log").read_text().count("while it is hashed"), counts)
         file.write_bytes(data := data[:-MIB] + random.randbytes(MIB))
         self.lab.run("a", *job)
         self.wait_for(data)

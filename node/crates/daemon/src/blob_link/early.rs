@@ -20,6 +20,8 @@ use crate::spawn;
 /// Limit the files that a node sends and receives in this way at once. Each needs up to 10 MiB of memory.
 static SENDING: Semaphore = Semaphore::const_new(2);
 static RECEIVING: Semaphore = Semaphore::const_new(2);
+/// Hashing keeps this many processors busy. Without more, a copy that nobody waits for would delay the end of its job.
+const HASHING_CPUS: usize = 4;
 
 impl BlobLink {
     /// For [`blobs::BlobStore::announcing`]. Files go to the node that `choose` expects to make their second copy.
@@ -29,6 +31,9 @@ impl BlobLink {
     {
         let (shared, runtime) = (Arc::new((self.clone(), choose)), tokio::runtime::Handle::current());
         move |file, size| {
+            if !is_awaited && std::thread::available_parallelism().map_or(1, usize::from) <= HASHING_CPUS {
+                return;
+            }
             let (shared, _entered) = (shared.clone(), runtime.enter());
             spawn::task(async move {
                 let (_turn, (link, choose)) = (SENDING.try_acquire().ok()?, &*shared);
