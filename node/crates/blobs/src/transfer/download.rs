@@ -1,10 +1,10 @@
 //! What one fetch still lacks. The threads that verify and write its data update it, and nodes that follow this one
 //! are told what has arrived. Data that arrives twice counts once, so a transfer can be dropped at any moment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::ops::Range;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
 
 use proto::ContentId;
@@ -22,6 +22,8 @@ const RESUMED_MAX: usize = 128;
 
 /// Ranges of a blob that do not overlap, in order.
 pub(crate) type Ranges = Vec<Range<u64>>;
+/// The blobs of which something has arrived since a follower last looked. It never has more than the download.
+type ArrivedBlobs = Arc<Mutex<BTreeSet<ContentId>>>;
 
 pub(crate) struct Download {
     pub(crate) store: BlobStore,
@@ -41,7 +43,7 @@ struct State {
     begun: BTreeMap<ContentId, (Arc<Partial>, Ranges)>,
     progress: FetchProgress,
     received: u64,
-    followers: Vec<Sender<Vec<ContentId>>>,
+    followers: Vec<(SyncSender<()>, ArrivedBlobs)>,
 }
 
 /// The places of those `ranges` that overlap `range`.
@@ -70,7 +72,10 @@ impl State {
     fn announce(&mut self, ids: &[ContentId], bytes: u64) {
         self.progress.bytes_done += bytes;
         self.received += bytes;
-        self.followers.retain(|follower| follower.send(ids.to_vec()).is_ok());
+        self.followers.retain(|(wake, arrived)| {
+            lock(arrived).extend(ids);
+            wake.try_send(()) != Err(TrySendError::Disconnected(()))
+        });
     }
 }
 
@@ -154,11 +159,11 @@ impl Download {
         lock(&self.state).begun.get(&id).cloned()
     }
 
-    /// Returns a channel with the blobs of which something has arrived. It is closed when the download ends.
-    pub(crate) fn subscribe(&self) -> Receiver<Vec<ContentId>> {
-        let (sender, receiver) = channel();
-        lock(&self.state).followers.push(sender);
-        receiver
+    /// The channel signals new blobs in the set. It is closed when the download ends.
+    pub(crate) fn subscribe(&self) -> (Receiver<()>, ArrivedBlobs) {
+        let ((wake, woken), arrived) = (sync_channel(1), ArrivedBlobs::default());
+        lock(&self.state).followers.push((wake, arrived.clone()));
+        (woken, arrived)
     }
 
     /// Records that these blobs are in the store. Each has the number of its bytes that were not counted yet.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use proto::ContentId;
 
 use super::download::{Download, outside, within};
+use super::fetch::lock;
 use super::pipe::ChunkWriter;
 use super::serve::{ServeError, answer_range, answer_whole};
 use super::wire::{Forwarded, Lacked, Response, WHOLE_IDS_MAX, frame};
@@ -51,9 +52,13 @@ pub(crate) fn forward(
     let download = download.unwrap_or_default();
     let mut forwarder = Forwarder { store, download, writer, open, step, group: Vec::new(), group_bytes: 0 };
     forwarder.send(forwarder.open.keys().copied().collect())?;
-    while let Some(arrivals) = arrivals.as_ref().filter(|_| !forwarder.open.is_empty()) {
-        match arrivals.recv_timeout(WAITING_EVERY) {
-            Ok(ids) => forwarder.send(ids.into_iter().chain(arrivals.try_iter().flatten()).collect())?,
+    while let Some((woken, arrived)) = arrivals.as_ref().filter(|_| !forwarder.open.is_empty()) {
+        match woken.recv_timeout(WAITING_EVERY) {
+            Ok(()) => {
+                // The lock must be free while this thread waits for the follower.
+                let ids = std::mem::take(&mut *lock(arrived));
+                forwarder.send(ids)?;
+            }
             Err(RecvTimeoutError::Timeout) => forwarder.send_group()?,
             Err(RecvTimeoutError::Disconnected) => break,
         }
