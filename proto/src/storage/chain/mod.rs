@@ -27,6 +27,8 @@ const CATCH_UP_MS: u64 = 2_000;
 const MEMORY_MS: u64 = 10_000;
 /// The time between two changes of the first receiver grows by this factor.
 const TRIAL_BACKOFF: u64 = 6;
+/// A trial discards the data in flight. For each of the first three, this many more bytes must be left for the next one.
+const TRIAL_BYTES: u64 = 4 << 20;
 /// Each move interrupts three links, which then look slow themselves. So after this many, there is a pause between two.
 const MOVES_AT_ONCE: u64 = 6;
 const MOVE_EVERY_MS: u64 = 1_000;
@@ -242,7 +244,8 @@ impl Chain {
         let Receiver { rate, ref report, .. } = self.receivers[0];
         let keeps_up = |pair: &&[Receiver]| !pair[1].is_slow() && !pair[1].is_behind(&pair[0], MEASURE_MS, rate);
         let followers = self.receivers.windows(2).take_while(keeps_up).count();
-        if followers > 0 && now_ms >= self.next_trial_ms && report.bytes_left > bytes_in(2 * CATCH_UP_MS, rate) {
+        let left_min = bytes_in(2 * CATCH_UP_MS, rate).max(TRIAL_BYTES * u64::from(self.trials.min(3)));
+        if followers > 0 && now_ms >= self.next_trial_ms && report.bytes_left > left_min {
             self.move_back(0, followers);
             self.trials += 1;
             self.next_trial_ms = now_ms + MEASURE_MS * TRIAL_BACKOFF.pow(self.trials.min(3));

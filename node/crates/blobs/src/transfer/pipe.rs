@@ -83,7 +83,29 @@ pub(crate) fn outbound() -> (ChunkWriter, ChunkReceiver) {
     (ChunkWriter { sender, current: Vec::new() }, receiver)
 }
 
-/// Reads exactly `len` bytes from `stream` and sends them to `chunks`. Calls `arrived` for each chunk. If the receiver
+/// Fills `buffer` within `patience`. It reports each read, so that a slow link does not look like a silent provider.
+pub(crate) async fn fill(
+    stream: &mut (impl AsyncRead + Unpin),
+    buffer: &mut [u8],
+    patience: Duration,
+    mut arrived: impl FnMut(usize),
+) -> io::Result<()> {
+    let filling = async {
+        let mut count = 0;
+        while count < buffer.len() {
+            let read = stream.read(&mut buffer[count..]).await?;
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            count += read;
+            arrived(read);
+        }
+        Ok(())
+    };
+    timeout(patience, filling).await?
+}
+
+/// Reads exactly `len` bytes from `stream` and sends them to `chunks`. Calls `arrived` for each read. If the receiver
 /// is dropped, stops without an error, because the receiver knows the reason. Returns `TimedOut` if a chunk takes
 /// longer than `patience`.
 pub(crate) async fn copy_from_stream(
@@ -98,24 +120,18 @@ pub(crate) async fn copy_from_stream(
         // With uninitialised memory, the network layer would clear the rest of the chunk before each read.
         let (mut chunk, mut count) = (spare.take(), 0);
         chunk.resize(size, 0);
-        let filled = timeout(patience, async {
-            while count < size {
-                match stream.read(&mut chunk[count..]).await? {
-                    0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
-                    read => count += read,
-                }
-            }
-            Ok(())
+        let filled = fill(stream, &mut chunk, patience, |read| {
+            count += read;
+            arrived(read as u64);
         })
         .await;
         chunk.truncate(count);
         len -= chunk.len() as u64;
-        arrived(chunk.len() as u64);
         // Data that arrived before an error is used too, because it is verified piece by piece.
         if !chunk.is_empty() && chunks.send(chunk).await.is_err() {
             return Ok(());
         }
-        filled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        filled?;
     }
     Ok(())
 }

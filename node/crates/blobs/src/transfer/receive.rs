@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use proto::{ContentId, NodeId};
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, timeout};
 
 use super::download::Download;
 use super::fetch::{OpenStream, Patience, ProviderFailure, Wanted};
 use super::partial::Stopped;
-use super::pipe::{copy_from_stream, inbound};
+use super::pipe::{copy_from_stream, fill, inbound};
 use super::plan::Work;
 use super::wire::{FORWARDED_MAX, Forwarded, LACKED_MAX, RESPONSE_MAX, Request, Response, UNSIZED_MAX, frame};
 use crate::batch::BatchWriter;
@@ -202,9 +202,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
         let mut bytes = Vec::new();
         for Range { start, end } in super::plan::split(0..size, STEP) {
             bytes.resize(end as usize, 0);
-            let read = timeout(self.patience.chunk, self.stream.read_exact(&mut bytes[start as usize..])).await;
-            read.map_err(|_| ProviderFailure::Stalled)?.map_err(broken)?;
-            arrived.fetch_add(end - start, Ordering::Relaxed);
+            let count = |read| {
+                arrived.fetch_add(read as u64, Ordering::Relaxed);
+            };
+            fill(&mut self.stream, &mut bytes[start as usize..], self.patience.chunk, count).await.map_err(broken)?;
         }
         Ok(bytes)
     }
