@@ -26,6 +26,8 @@ pub enum Duty<'a> {
     Schedule,
     /// Hands out the numbers of a counter.
     Counter,
+    /// Tells the receivers of the same files from whom to fetch.
+    Tracker,
     /// Orders the appends to a journal. The writer of the last batch comes first.
     Journal { last_writer: Option<NodeId> },
     /// Says who computes a cached result. `silent` are the nodes that did not answer.
@@ -47,7 +49,7 @@ impl Nodes<'_> {
             Duty::Group(view, group) => view.can_coordinate(node, group),
             Duty::Service => is_up(node) && seen.has(Feature::Services) && !seen.is_temporary(),
             Duty::Schedule => is_up(node) && seen.has(Feature::Schedules) && !seen.is_temporary(),
-            Duty::Counter => node == self.me || seen.connected,
+            Duty::Counter | Duty::Tracker => node == self.me || seen.connected,
             Duty::Journal { .. } => is_up(node),
             Duty::Lease { silent } => node == self.me || (is_up(node) && !silent.contains(&node)),
         };

@@ -78,13 +78,13 @@ impl OpenStream for Opener<'_> {
     }
 
     async fn advise(&self, key: ContentId, mut report: Report) -> Advice {
-        let Site { is_named, nodes, relayed } = &self.site;
+        let Site { is_named, nodes, relayed, .. } = &self.site;
         // Few nodes make the same copy, so a chain of them pays only behind a slow link.
         if nodes.is_empty() || !self.link.is_served || (self.is_paced() && !is_named) {
             return Advice::default();
         }
         report.avoided.extend(relayed);
-        self.tracker.lock().await.advise(self.link, nodes, key, report).await
+        self.tracker.lock().await.advise(self.link, &self.site, key, report).await
     }
 
     fn is_far(&self, node: NodeId) -> bool {

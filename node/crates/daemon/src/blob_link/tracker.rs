@@ -11,6 +11,7 @@ use proto::{ContentId, NodeId};
 use tokio::time::timeout;
 
 use super::BlobLink;
+use super::site::Site;
 use crate::peer_messages::{read_message, write_message};
 use crate::spawn::{self, lock};
 use net::{BulkError, BulkProtocol, BulkStream};
@@ -38,7 +39,7 @@ struct ChainPlace<'a> {
 #[derive(Default)]
 pub(super) struct TrackerClient<'a> {
     key: Option<ContentId>,
-    /// The possible trackers. The last one is in use.
+    /// The possible trackers. The first one is in use.
     candidates: Vec<NodeId>,
     /// Trackers that have failed, and answer again.
     returned: Arc<Mutex<Vec<NodeId>>>,
@@ -64,30 +65,27 @@ impl Drop for ChainPlace<'_> {
 
 impl<'a> TrackerClient<'a> {
     /// Reports to the first node of `site` that answers. Nodes of earlier releases refuse the stream.
-    pub(super) async fn advise(
-        &mut self,
-        link: &'a BlobLink,
-        site: &BTreeSet<NodeId>,
-        key: ContentId,
-        report: Report,
-    ) -> Advice {
+    pub(super) async fn advise(&mut self, link: &'a BlobLink, site: &Site, key: ContentId, report: Report) -> Advice {
         let me = link.net.local();
         if self.key != Some(key) {
-            *self = Self { key: Some(key), candidates: site.iter().copied().chain([me]).collect(), ..Self::default() };
+            *self = Self { key: Some(key), candidates: site.trackers(me, key), ..Self::default() };
         }
-        let in_use = self.candidates.last().copied();
-        self.candidates.append(&mut lock(&self.returned));
-        self.candidates.sort_by_cached_key(|node| *blake3::keyed_hash(&key.0, &node.0).as_bytes());
-        if self.candidates.last().copied() != in_use {
+        let in_use = self.candidates.first().copied();
+        let returned = std::mem::take(&mut *lock(&self.returned));
+        if !returned.is_empty() {
+            let answers = |node: &NodeId| self.candidates.contains(node) || returned.contains(node);
+            self.candidates = site.trackers(me, key).into_iter().filter(answers).collect();
+        }
+        if self.candidates.first().copied() != in_use {
             self.stream = None;
             self.local = None;
         }
         let request: ChainRequest = (key, report.bytes_left, report.avoided.clone());
-        while let Some(&tracker) = self.candidates.last().filter(|&&node| node != me) {
+        while let Some(&tracker) = self.candidates.first().filter(|&&node| node != me) {
             if let Ok(Some(advice)) = timeout(ANSWER_MAX, self.ask(link, tracker, &request)).await {
                 return advice;
             }
-            self.candidates.pop();
+            self.candidates.remove(0);
             self.await_return(link, tracker);
         }
         self.local.get_or_insert_with(|| ChainPlace { chains: &link.chains, key, node: me }).advise(report)
