@@ -307,6 +307,13 @@ impl Core {
         explain(job, &self.view, &self.coordinator, self.worker.used())
     }
 
+    /// The nodes that could not prepare the jobs that this node coordinates, for at most `groups_max` groups.
+    #[must_use]
+    pub fn unfit(&self, groups_max: usize) -> crate::explain::UnfitNodes {
+        let all = self.view.groups.keys().map(|&group| (group, self.coordinator.unfit(group)));
+        all.filter(|(_, nodes)| !nodes.is_empty()).take(groups_max).collect()
+    }
+
     /// Checks the invariants of the state. Tests and the simulator call this after each step.
     ///
     /// # Panics

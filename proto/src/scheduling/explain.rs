@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::coordinator::Coordinator;
-use crate::id::{AttemptId, JobId, NodeId};
+use crate::id::{AttemptId, GroupId, JobId, NodeId};
 use crate::job::{GroupSpec, JobState};
 use crate::people::QuotaReached;
 use crate::verdict::visible_state;
@@ -33,6 +33,26 @@ pub struct Explanation {
     pub quota: Option<QuotaReached>,
     /// The largest number of nodes with equal GPUs that could run a rank of the job if they were idle.
     pub alike: usize,
+}
+
+/// For each group, the nodes that could not prepare one of its jobs, and what they lacked.
+pub type UnfitNodes = BTreeMap<GroupId, BTreeMap<NodeId, UnmetRequirement>>;
+
+impl Explanation {
+    /// Adds what the coordinator has reported to another node.
+    pub fn add_unfit(&mut self, unfit: &BTreeMap<NodeId, UnmetRequirement>) {
+        for (node, lacks) in &mut self.nodes {
+            lacks.extend(unfit.get(node).filter(|why| !lacks.contains(why)).cloned());
+        }
+        sort_by_fit(&mut self.nodes);
+        if unfit.values().any(|why| *why == UnmetRequirement::Files) {
+            self.unreachable_files.get_or_insert_default();
+        }
+    }
+}
+
+fn sort_by_fit(nodes: &mut [(NodeId, Vec<UnmetRequirement>)]) {
+    nodes.sort_by_key(|(node, lacks)| (lacks.iter().max().cloned(), lacks.len(), *node));
 }
 
 /// An unreachable node that has the files of a job.
@@ -94,7 +114,7 @@ pub(crate) fn explain(
         live.record.submitted.as_ref().filter(|_| unfit.values().any(|why| *why == UnmetRequirement::Files));
     let unreachable_files =
         submitted.map(|submitted| unreachable_files(submitted.position.log.author, &submitted.spec, view));
-    nodes.sort_by_key(|(node, lacks)| (lacks.iter().max().cloned(), lacks.len(), *node));
+    sort_by_fit(&mut nodes);
     let mut kinds: BTreeMap<_, usize> = BTreeMap::new();
     for (node, _) in nodes.iter().filter(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing)) {
         *kinds.entry(requirement.map(|it| view.nodes[node].capacity.kind(it))).or_default() += 1;

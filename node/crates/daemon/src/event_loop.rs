@@ -49,6 +49,7 @@ pub(crate) enum LoopCommand {
         job: JobId,
         reply: oneshot::Sender<Option<Explanation>>,
     },
+    Unfit(usize, oneshot::Sender<proto::explain::UnfitNodes>),
     IsTemporary(NodeId, oneshot::Sender<bool>),
     Unfinished(oneshot::Sender<Unfinished>),
     Ledger(oneshot::Sender<proto::people::Ledger>),

@@ -128,6 +128,8 @@ pub(crate) enum PeerRequest {
     Keeper(KeeperRequest),
     /// What the jobs of the receiving node fetch. Earlier releases close the stream.
     Fetching,
+    /// The nodes that could not prepare the jobs that the receiving node coordinates.
+    Unfit,
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -170,6 +172,7 @@ pub(crate) enum PeerResponse {
     SecretNames(Vec<String>),
     Keeper(KeeperResponse),
     Fetching(Vec<(JobId, api::job::JobFetch)>),
+    Unfit(proto::explain::UnfitNodes),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -270,6 +273,7 @@ mod tests {
             ("Rank", &PeerRequest::Rank { attempt: fixtures::samples::attempt(), question: RankQuestion::ListPart }),
             ("Keeper", &PeerRequest::Keeper(KeeperRequest::Wake)),
             ("Fetching", &PeerRequest::Fetching),
+            ("Unfit", &PeerRequest::Unfit),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -352,6 +356,7 @@ mod tests {
             ("SecretNames", &PeerResponse::SecretNames(vec!["TOKEN".to_owned()])),
             ("Keeper", &PeerResponse::Keeper(KeeperResponse::Done)),
             ("Fetching", &PeerResponse::Fetching(vec![(attempt.job, Default::default())])),
+            ("Unfit", &PeerResponse::Unfit(BTreeMap::new())),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

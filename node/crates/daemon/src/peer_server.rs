@@ -170,6 +170,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Files(_) | PeerRequest::Rank { .. } => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Fetching => PeerResponse::Fetching(node.context.blob_link.waiting.list()),
+        PeerRequest::Unfit => PeerResponse::Unfit(node.jobs.unfit().await.ok()?),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let tracked = blocking(move || jobs.local_summary(attempt, files)).await;

@@ -39,6 +39,7 @@ pub(crate) async fn explanation_of(
         };
         explanation.waits_for = blocking(unfinished).await?;
     }
+    node.jobs().add_unfit(id, &mut explanation).await;
     Ok(Some(explanation))
 }
 

@@ -43,6 +43,7 @@ impl LoopActor {
             }
             LoopCommand::View(reply) => drop(reply.send(self.snapshot())),
             LoopCommand::Explain { job, reply } => drop(reply.send(self.core.explain(job))),
+            LoopCommand::Unfit(groups_max, reply) => drop(reply.send(self.core.unfit(groups_max))),
             LoopCommand::IsTemporary(node, reply) => drop(reply.send(self.core.view().is_temporary(node))),
             LoopCommand::Unfinished(reply) => drop(reply.send(Unfinished::of(self.core.view()))),
             LoopCommand::Ledger(reply) => drop(reply.send(self.core.view().ledger.clone())),

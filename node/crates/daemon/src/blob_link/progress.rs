@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use api::job::JobFetch;
+use proto::explain::{Explanation, UnfitNodes};
 use proto::{JobId, NodeId};
 
 use crate::spawn::lock;
@@ -16,6 +17,8 @@ const RATE_OVER: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The last answer of another node stands in for a late one during this time.
 const HEARD_MAX: Duration = Duration::from_secs(60);
+/// A coordinator is asked once in this time, so that one answer serves a whole list of jobs.
+const ASK_EVERY: Duration = Duration::from_secs(5);
 /// Maximum number of jobs in a list.
 const JOBS_MAX: usize = 1_000;
 
@@ -41,6 +44,8 @@ pub(crate) struct WaitingJobs {
     /// The last lists of other nodes.
     heard: Mutex<BTreeMap<NodeId, (Instant, Fetches)>>,
     preparing: Mutex<BTreeMap<NodeId, (Instant, Vec<JobId>)>>,
+    /// When coordinators were last asked, and their last answers.
+    unfit: Mutex<BTreeMap<NodeId, (Instant, UnfitNodes)>>,
 }
 type Fetches = Vec<(JobId, JobFetch)>;
 
@@ -108,6 +113,28 @@ impl WaitingJobs {
         let mut preparing = lock(&self.preparing);
         preparing.retain(|_, (at, _)| at.elapsed() < HEARD_MAX);
         preparing.get(&node).cloned()
+    }
+
+    /// Whether the caller should ask `coordinator` for its unfit nodes.
+    pub(crate) fn take_turn_to_ask(&self, coordinator: NodeId) -> bool {
+        let mut unfit = lock(&self.unfit);
+        unfit.retain(|_, (at, _)| at.elapsed() < HEARD_MAX);
+        let is_due = unfit.get(&coordinator).is_none_or(|(at, _)| at.elapsed() >= ASK_EVERY);
+        if is_due {
+            let last = unfit.remove(&coordinator).map(|(_, last)| last);
+            unfit.insert(coordinator, (Instant::now(), last.unwrap_or_default()));
+        }
+        is_due
+    }
+
+    pub(crate) fn note_unfit(&self, coordinator: NodeId, nodes: UnfitNodes) {
+        lock(&self.unfit).insert(coordinator, (Instant::now(), nodes));
+    }
+
+    pub(crate) fn add_unfit(&self, coordinator: NodeId, job: JobId, explanation: &mut Explanation) {
+        if let Some(nodes) = lock(&self.unfit).get(&coordinator).and_then(|(_, all)| all.get(&job.group)) {
+            explanation.add_unfit(nodes);
+        }
     }
 
     /// The list of this node, and the recent ones of `others`.

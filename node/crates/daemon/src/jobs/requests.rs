@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::job::JobFetch;
-use proto::explain::Explanation;
+use proto::explain::{Explanation, UnfitNodes};
 use proto::{Capacity, GroupId, GroupSpec, JobId, NodeId};
 
 use crate::context::unix_ms;
@@ -18,6 +18,8 @@ use exec::inventory::Caps;
 /// Maximum time to wait until a node says which jobs it prepares. After that, these jobs are shown as queued.
 const PREPARING_TIMEOUT: Duration = Duration::from_millis(700);
 const LATE_ANSWER_MAX: Duration = Duration::from_secs(15);
+/// Maximum number of groups whose unfit nodes are reported to another node.
+const UNFIT_GROUPS_MAX: usize = 200;
 
 /// A submission that was accepted.
 #[derive(Clone, Debug)]
@@ -72,6 +74,30 @@ impl Jobs {
         self.context.event_loop.ask(|reply| LoopCommand::Explain { job, reply }).await
     }
 
+    /// Asks the coordinator about a job that waits although it seems to fit. The log does not say that a node has
+    /// handed a job back, for example because it cannot get the files.
+    pub async fn add_unfit(&self, job: JobId, explanation: &mut Explanation) {
+        let seems_to_fit = explanation.nodes.iter().any(|(_, lacks)| lacks.is_empty());
+        let is_unexplained = explanation.state == proto::JobState::Queued
+            && explanation.coordinator_up
+            && explanation.waits_for.is_empty()
+            && seems_to_fit;
+        let Some(coordinator) = explanation.coordinator.filter(|&node| is_unexplained && node != self.context.me)
+        else {
+            return;
+        };
+        let waiting = &self.context.blob_link.waiting;
+        if waiting.take_turn_to_ask(coordinator) {
+            self.ask_workers(&[coordinator], || PeerRequest::Unfit).await;
+        }
+        waiting.add_unfit(coordinator, job, explanation);
+    }
+
+    /// Answers [`PeerRequest::Unfit`].
+    pub(crate) async fn unfit(&self) -> Result<UnfitNodes, NodeError> {
+        self.context.event_loop.ask(|reply| LoopCommand::Unfit(UNFIT_GROUPS_MAX, reply)).await
+    }
+
     /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
     pub async fn add_preparing(&self, view: &mut ViewSnapshot) {
         let (busy, began) = (busy_peers(view), Instant::now());
@@ -94,6 +120,7 @@ impl Jobs {
                 match ask_within(&context, node, &question, LATE_ANSWER_MAX).await {
                     Some(PeerResponse::Preparing(jobs)) => context.blob_link.waiting.note_preparing(node, jobs),
                     Some(PeerResponse::Fetching(list)) => context.blob_link.waiting.note(node, list),
+                    Some(PeerResponse::Unfit(nodes)) => context.blob_link.waiting.note_unfit(node, nodes),
                     _ => {}
                 }
             }));
