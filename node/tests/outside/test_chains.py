@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import unittest
+import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
@@ -82,6 +83,17 @@ class Chains(unittest.TestCase):
         self.assertIn(b"fnode: the job fetches datasets/images", shown)
         self.assert_complete(jobs)
 
+    def test_every_node_says_that_a_job_waits_for_dead_holders(self):
+        self.lab.network.limit("d", 2, queue_ms=20)
+        job = self.lab.json("c", "submit", self.ada.home / "job", "--node=d", "--dataset=images", "--", "true")["id"]
+        self.lab.kill("a")
+        self.lab.kill("b")
+        self.limit(100)
+        for node in "cde":
+            until(lambda node=node: re.search("cannot reach .* files", self.lab.run(node, "jobs")), f"a reason on {node}")
+        self.lab.restart("a")
+        self.lab.run("c", "job", "wait", job)
+
     def erase(self):
         """Removes the dataset, and returns the files with its content that are left after `gc` has reported success."""
         self.ada.run("dataset", "remove", "images@v1")
@@ -124,3 +136,66 @@ class Chains(unittest.TestCase):
         self.lab.kill("e")
         self.limit(100)
         self.assert_complete(jobs[:1])
+
+
+CACHED = f"""
+import foundations, os
+
+@foundations.cache
+def noise():
+    print("computing")
+    return os.urandom({SIZE})
+
+assert len(noise()) == {SIZE}
+"""
+
+
+class Kinds(unittest.TestCase):
+    """A job on the node a makes something, and then four new nodes need it."""
+
+    def setUp(self):
+        self.lab = Lab.of(self, network=True)
+        self.variables = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(self.lab.shared), "PATH": "/usr/bin:/bin"}
+        self.start("a", "b")
+        self.ada = self.lab.colleague("ada", "a")
+
+    def start(self, *nodes):
+        for node in nodes:
+            self.lab.start(node, variables=self.variables)
+        self.lab.meet()
+
+    def run_first(self, *argv):
+        job = self.ada.json("submit", "job", "--node=a", *argv)["id"]
+        self.ada.run("job", "wait", job)
+        return job
+
+    def spread(self, first, *options, shown=None):
+        self.start(*RECEIVERS)
+        for node in self.lab.nodes:
+            self.lab.network.limit(node, 10, queue_ms=50)
+        with ThreadPoolExecutor(len(RECEIVERS)) as pool:
+            jobs = list(pool.map(lambda it: self.ada.json("job", "rerun", first, "--node", it, *options)["id"], RECEIVERS))
+        if shown:
+            until(lambda: re.search(f"fetches {shown}: .*B/s", self.ada.run("jobs")), "the progress")
+        self.ada.run("job", "wait", *jobs)
+        sent, received = (sum(map(it, RECEIVERS)) for it in (self.lab.network.sent_bytes, self.lab.network.received_bytes))
+        self.assertGreater(received, len(RECEIVERS) * SIZE)
+        self.assertGreater(sent, received / 2, "the receivers get most from each other")
+        return "".join(self.ada.run("logs", job) for job in jobs)
+
+    def test_a_checkpoint(self):
+        self.ada.write("job/save.sh", f"test -e out/last || head -c {SIZE} /dev/urandom >out/last")
+        self.spread(self.run_first("--checkpoint=out", "--", "sh", "save.sh"), "--resume", shown="its checkpoint")
+
+    def test_a_cached_result(self):
+        self.ada.write("job/cached.py", CACHED)
+        self.assertNotIn("computing", self.spread(self.run_first("--", "python3", "cached.py")))
+
+    def test_an_environment(self):
+        with zipfile.ZipFile(self.lab.shared / "heavy-1-py3-none-any.whl", "w") as wheel:
+            wheel.writestr("heavy/weights", os.urandom(SIZE))
+            wheel.writestr("heavy-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: heavy\nVersion: 1\n")
+            wheel.writestr("heavy-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+            wheel.writestr("heavy-1.dist-info/RECORD", "")
+        self.ada.write("job/requirements.txt", "heavy\n")
+        self.spread(self.run_first("--", "python", "-c", "import heavy"), shown="its environment")
