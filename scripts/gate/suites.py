@@ -247,7 +247,8 @@ def client_tests(is_thorough):
     newest = f"mlflow-{MLFLOW_VERSIONS[-1]}"
     needs, variables = [f"install {newest}"], {"PYTHONPATH": TARGET / newest, "FNODE_TEST_MOTO": MOTO}
     pages = discover("node/tests/docs", python=SCIENCE)
-    yield with_nodes("examples of the README", [*pages, "-k", "test_README"], needs, variables)
+    first_pages = [*pages, "-k", "test_README", "-k", "tutorial", "-k", "test_links"]
+    yield with_nodes("examples of the README and the tutorial, and all links", first_pages, needs, variables)
     more = {"tier": THOROUGH, "wants": ("install moto",), "after": ("Rust tests",), "cpus": 2}
     yield with_nodes("examples of the documentation", pages, needs, variables, **more)
     yield with_nodes("references are current", ["scripts/reference", "--check"])
@@ -415,6 +416,10 @@ def random_faults(is_thorough):
 
 
 def installations():
+    yield tool("actionlint", tier=THOROUGH)
+    linters = TARGET / "actionlint" / "bin"
+    command = [linters / "actionlint", "-shellcheck", linters / "shellcheck", ".github/workflows/release.yml"]
+    yield Step("release workflow", command, THOROUGH, needs=("install actionlint",), cpus=0)
     # They compile the program, which would slow down every test that waits for a node.
     yield Step("installations from git", discover("node/tests/install"), THOROUGH, cpus=CPUS + 1, timeout_s=3 * 3600)
     yield tool("old-systems", tier=THOROUGH)
