@@ -18,12 +18,14 @@ const GROUPS: [(&str, &str); 7] = [
     ("Setup", "sdk config completion version help"),
 ];
 /// The options that `-h` shows, by the name of the command and of its parent.
-const USUAL: [(&str, &str); 11] = [
+const USUAL: [(&str, &str); 13] = [
+    ("fnode doctor", "cluster node image active-env timeout"),
     ("fnode submit", "follow wait project name cpus memory gpus nodes image dataset env array timeout cache"),
     ("fnode shell", "attach cpus memory gpus node image dataset env timeout"),
     ("job rerun", "fresh resume failed follow wait name cpus memory gpus timeout"),
     ("sweep start", "max-trials max-concurrent dry-run watch name cpus memory gpus dataset"),
     ("sweep resume", "failed restart fresh watch cpus memory gpus timeout"),
+    ("sweep extend", "watch wait cpus memory gpus timeout"),
     ("pipeline retry", "from fresh param restart watch cpus memory gpus timeout"),
     ("schedule add", "timezone overlap pipeline param name cpus memory gpus timeout"),
     ("schedule edit", "pattern timezone overlap pipeline param cpus memory gpus timeout"),
@@ -83,7 +85,11 @@ fn shorten(command: Command, path: &str, usual: &str) -> Command {
         let is_usual = arg.get_long().is_none_or(|long| long == "json" || usual.split(' ').any(|name| name == long));
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         let help = before(&help, &[". ", "; repeatable", " [default: in"]).to_owned();
-        let arg = if arg.get_long() == Some("dataset") { arg.value_name("NAME") } else { arg };
+        let (arg, help) = match arg.get_long() {
+            Some("dataset") => (arg.value_name("NAME"), help.replace(" or at PATH", "")),
+            Some("json") => (arg.display_order(usize::MAX), help),
+            _ => (arg, help),
+        };
         arg.hide(!is_usual).help(help).help_heading(None::<&str>)
     };
     command.mut_args(short).after_help(format!("EXAMPLES:\n{examples}\n\nFor all options, see: fnode {path} --help"))

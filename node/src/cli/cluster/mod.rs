@@ -184,7 +184,8 @@ fn status_text(status: &Status, output: Printer) -> String {
         text.push_str(&format!("\n\n{}; {}", finding.text, finding.remedy));
     }
     for risk in &status.storage_risks {
-        text.push_str(&format!("\n\nrisk: {}; see fnode storage", risk.text));
+        let risk = super::output::screen::hanging("risk: ", &format!("{}; see fnode storage", risk.text));
+        text.extend(["\n\n", risk.trim_end()]);
     }
     if status.copies_pending > 0 && status.storage_risks.is_empty() {
         text.push_str(&format!("\n\ncopies of files that are still being made: {}", status.copies_pending));

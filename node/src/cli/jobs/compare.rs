@@ -135,7 +135,9 @@ fn for_screen(rows: &[CompareRow], titles: &[String], all: bool, width: usize) -
         let other = kinds.len() + usize::from(!columns::FIXED.contains(&row.name.as_str()));
         kinds.iter().position(|prefix| row.name.starts_with(prefix)).unwrap_or(other)
     };
-    let mut sorted: Vec<&CompareRow> = rows.iter().collect();
+    let is_detail =
+        |row: &CompareRow| ["last.", "last_step.", "min_step.", "max_step."].iter().any(|it| row.name.starts_with(it));
+    let mut sorted: Vec<&CompareRow> = rows.iter().filter(|row| all || !is_detail(row)).collect();
     sorted.sort_by_key(|row| (row.name != "name", kind(row), super::relevance::of_metric(&row.name)));
     let limit = |name: &str| {
         if all || name.starts_with("params.") || columns::FIXED.contains(&name) { usize::MAX } else { KIND_MAX }
@@ -169,7 +171,10 @@ fn distinct_texts(row: &CompareRow) -> Vec<String> {
     }
     let starts = exact[0].match_indices([' ', '/', ',']).map(|(at, _)| &exact[0][..=at]);
     let common = starts.take_while(|start| exact.iter().all(|text| text.starts_with(start))).last().map_or(0, str::len);
-    exact.iter().map(|text| if common == 0 { text.clone() } else { format!("…{}", &text[common..]) }).collect()
+    let ends = exact[0].rmatch_indices([' ', '/', ',']).map(|(at, _)| &exact[0][at..]);
+    let end = ends.take_while(|end| exact.iter().all(|text| text[common..].ends_with(end))).last().map_or(0, str::len);
+    let [before, after] = [common, end].map(|length| if length > 0 { "…" } else { "" });
+    exact.iter().map(|text| format!("{before}{}{after}", &text[common..text.len() - end])).collect()
 }
 
 fn shown(name: &str, value: &Value) -> String {

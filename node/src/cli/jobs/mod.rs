@@ -135,7 +135,9 @@ pub(crate) fn lines_table(jobs: &[JobLine], output: Printer) -> String {
             Cell::new(command(&job.command)),
         ]
     });
-    table(&["job", "project", "name", "state", "detail", "node", "submitted", "took", "command"], rows)
+    let has_note = screen::width().is_some() && jobs.iter().any(|job| job.provisional);
+    let note = if has_note { "\n(* only stored on this node)" } else { "" };
+    table(&["job", "project", "name", "state", "detail", "node", "submitted", "took", "command"], rows) + note
 }
 
 /// A table of jobs with their parameters or metrics.
@@ -196,7 +198,8 @@ fn detail(job: &JobLine) -> String {
         }
         _ => String::new(),
     };
-    format!("{detail}{}", alone(job)).trim_start().to_owned()
+    let note = if job.provisional && screen::width().is_some() { " *" } else { alone(job) };
+    format!("{detail}{note}").trim_start().to_owned()
 }
 
 /// A note for a result that only this node has stored. It can still change.

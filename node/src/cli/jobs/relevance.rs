@@ -1,6 +1,9 @@
 //! Decides which parameters and metrics a terminal shows first. Training scripts log all their options, often more
 //! than a hundred, and nearly all of them have their default.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use api::job::JobLine;
 
 /// Parameters that describe most training runs.
@@ -31,7 +34,8 @@ pub(super) enum Relevance {
     Partial,
 }
 
-pub(super) fn of_param(name: &str, jobs: &[JobLine]) -> Option<Relevance> {
+/// Lower is more important. For the same reason, more different values come first, and then well-known names.
+pub(super) fn of_param(name: &str, jobs: &[JobLine]) -> Option<(Relevance, Reverse<usize>, bool)> {
     let values: Vec<_> = jobs.iter().filter_map(|job| job.tracking.params.get(name)).collect();
     let key = key(name);
     let gives = |job: &JobLine| {
@@ -39,14 +43,17 @@ pub(super) fn of_param(name: &str, jobs: &[JobLine]) -> Option<Relevance> {
         job.tracking.input_params.as_ref().is_some_and(|given| given.get(name).is_some())
             || options.any(|option| self::key(option) == key)
     };
-    match (values.iter().any(|value| *value != values[0]), jobs.iter().any(gives)) {
+    let different = values.iter().map(ToString::to_string).collect::<BTreeSet<_>>().len();
+    let is_known = WELL_KNOWN.contains(&key.as_str());
+    let reason = match (different > 1, jobs.iter().any(gives)) {
         (true, true) => Some(Relevance::Varied),
         (true, false) => Some(Relevance::Differs),
         (false, true) => Some(Relevance::Given),
-        _ if WELL_KNOWN.contains(&key.as_str()) => Some(Relevance::WellKnown),
+        _ if is_known => Some(Relevance::WellKnown),
         _ => (values.len() < jobs.iter().filter(|job| !job.tracking.params.is_empty()).count())
             .then_some(Relevance::Partial),
-    }
+    };
+    Some((reason?, Reverse(different), !is_known))
 }
 
 /// `batch_size` for `--batch-size`, for `+data.batch_size=8` and for `data/batch_size`.

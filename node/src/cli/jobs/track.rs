@@ -49,7 +49,7 @@ pub(crate) fn metric_columns(jobs: &[JobLine], all: bool, query: &str) -> Vec<(S
     columns
 }
 
-/// The ranks of the columns of parameters, and then of metrics. Parameters that differ and metrics take turns, after
+/// The ranks of the columns of parameters, and then of metrics. Two parameters that differ alternate with a metric, after
 /// the columns that `query` names.
 pub(super) fn ranks(jobs: &[JobLine], params: &[&str], metrics: &[&str], query: &str) -> Vec<ColumnRank> {
     fn place<T: Ord>(all: &[T], at: usize) -> usize {
@@ -63,7 +63,7 @@ pub(super) fn ranks(jobs: &[JobLine], params: &[&str], metrics: &[&str], query: 
     let has_reasons = reasons.iter().any(Result::is_ok);
     let of_params = params.iter().enumerate().map(|(at, name)| match reasons[at] {
         _ if is_named(&format!("param:{name}")) => ColumnRank::Vital,
-        Ok(Relevance::Varied | Relevance::Differs) => ColumnRank::Usual(place(&reasons, at)),
+        Ok((Relevance::Varied | Relevance::Differs, ..)) => ColumnRank::Usual(place(&reasons, at)),
         Err(()) if has_reasons => ColumnRank::Noise,
         _ => ColumnRank::Minor(place(&reasons, at)),
     });
@@ -73,7 +73,7 @@ pub(super) fn ranks(jobs: &[JobLine], params: &[&str], metrics: &[&str], query: 
         if is_named(title) || is_named(&format!("metric:{name}")) {
             ColumnRank::Vital
         } else {
-            ColumnRank::Usual(place(&order, at))
+            ColumnRank::Usual(2 * place(&order, at))
         }
     });
     of_params.chain(of_metrics).collect()
@@ -108,7 +108,7 @@ pub(super) fn given_params(job: &JobDetails) -> String {
 fn param_lines(job: &JobLine, params: &BTreeMap<String, Value>) -> String {
     let line = |(name, value): (&String, &Value)| {
         (
-            relevance::of_param(name, std::slice::from_ref(job)).filter(|it| *it != Relevance::Partial),
+            relevance::of_param(name, std::slice::from_ref(job)).filter(|it| it.0 != Relevance::Partial),
             format!("{name} = {}", shown(value)),
         )
     };

@@ -21,8 +21,10 @@ pub(crate) fn cut(text: &str, width: usize) -> String {
         return text.to_owned();
     }
     let places = || text.char_indices().map(|(at, _)| at);
-    let start = places().map(|at| &text[..at]).take_while(|start| width_of(start) < width.div_ceil(2)).last();
-    let end = places().rev().map(|at| &text[at..]).take_while(|end| width_of(end) <= width / 2).last();
+    // A text that has already lost its end keeps more of its start.
+    let tail = if text.ends_with('…') { 0 } else { width / 2 };
+    let start = places().map(|at| &text[..at]).take_while(|start| width_of(start) < width - tail).last();
+    let end = places().rev().map(|at| &text[at..]).take_while(|end| width_of(end) <= tail).last();
     format!("{}…{}", start.unwrap_or_default(), end.unwrap_or_default())
 }
 
@@ -56,6 +58,12 @@ fn wrap(mut text: &str, width: usize) -> Vec<&str> {
             in_command = (in_command || matches!(word, "fnode" | "|")) && !is_last;
             best = if in_command || word.is_empty() { best } else { Some(end) };
             end += 1;
+        }
+        // Chinese and Japanese have no spaces.
+        let wide = text.char_indices().skip(1).take_while(|(at, _)| width_of(&text[..*at]) <= width);
+        let wide = wide.filter(|(_, character)| width_of(&character.to_string()) > 1).map(|(at, _)| at);
+        if best.is_some_and(|end| width_of(&text[..end]) > width) {
+            best = wide.last().or(best);
         }
         let (line, rest) = text.split_at(best.filter(|_| !text.starts_with("curl ")).unwrap_or(text.len()));
         lines.push(line);

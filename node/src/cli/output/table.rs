@@ -102,6 +102,7 @@ fn need(rows: &[Vec<Cell>], at: usize) -> ColumnNeed {
     let is_equal = cells.len() > 1 && cells.iter().all(|cell| *cell == cells[0]);
     let rank = match title {
         _ if at == 0 || title == "NAME" || SENTENCES.contains(&title) => ColumnRank::Vital,
+        "PROJECT" | "USER" if cells.iter().any(|cell| !cell.is_empty() && *cell != cells[0]) => ColumnRank::Usual(0),
         _ if MINOR.contains(&title) => ColumnRank::Minor(is_equal.into()),
         _ if is_equal && rows[0].len() > COLUMNS_MANY => ColumnRank::Noise,
         _ => ColumnRank::Usual(is_equal.into()),
