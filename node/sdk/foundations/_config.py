@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import os
 
+from ._errors import brief
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Dict, Optional, Sequence
@@ -164,7 +166,8 @@ def _check_gpus(num_gpus: Any) -> int:
     index = getattr(type(num_gpus), "__index__", None)
     count = -1 if index is None or isinstance(num_gpus, bool) else index(num_gpus)
     if not 0 <= count <= _GPUS_MAX:
-        raise ValueError("Invalid GPU quantity {!r}: give a whole number from 0 to {}".format(num_gpus, _GPUS_MAX))
+        message = "Invalid GPU quantity {!r}: give a whole number from 0 to {}".format(num_gpus, _GPUS_MAX)
+        raise ValueError(brief(message))
     return count
 
 
@@ -172,7 +175,7 @@ def _check_ram(ram: Any) -> float:
     if getattr(type(ram), "__index__", None) is not None and not isinstance(ram, bool):
         ram = int(ram)
     if isinstance(ram, bool) or not isinstance(ram, (int, float)) or not 0 < ram < float("inf"):
-        raise ValueError("Invalid RAM quantity {!r}: give gigabytes above 0".format(ram))
+        raise ValueError(brief("Invalid RAM quantity {!r}: give gigabytes above 0".format(ram)))
     return ram
 
 

@@ -25,8 +25,27 @@ Arguments of a wrong type or value raise Python's own ``TypeError`` and ``ValueE
 from __future__ import annotations
 
 
+def brief(message: str) -> str:
+    """The message with only the start of each long quotation and word. `api::text::brief` has the same rules."""
+    import re
+
+    def start_of(found: re.Match[str]) -> str:
+        return found[1] + found[2][:60] + "…" + found[3] if len(found[2]) > 250 else found[0]
+
+    for mark in "\"`'":
+        quotation = rf"(?s)(?<![A-Za-z0-9])({mark})((?:[^\\{mark}]|\\.?)*)({mark}?)"
+        message = re.sub(quotation, lambda found: start_of(found) if found[3] else found[0], message)
+    message = re.sub(r"()([^ \n]+?)([;:,]?(?:[ \n]|\Z))", start_of, message)
+    return message if len(message) <= 2000 else message[:300] + "…" + message[-300:]
+
+
 class FoundationsError(Exception):
     """Base class of all exceptions of this package. The message is one line: what failed, why, and what to do."""
+
+    def __str__(self) -> str:
+        text = super().__str__()
+        # A log or a traceback is not input, so it stays whole.
+        return text if isinstance(self, (CommandError, RemoteException, ServiceError)) else brief(text)
 
 
 class ConfigurationError(FoundationsError, ValueError):
@@ -54,7 +73,7 @@ class TrackError(FoundationsError, OSError):
 
     def __str__(self) -> str:
         # Without the number of the error, which `OSError` adds.
-        return self.strerror or super().__str__()
+        return brief(self.strerror or "") or super().__str__()
 
 
 class SubmissionError(FoundationsError, RuntimeError):

@@ -6,7 +6,7 @@ import codecs
 from time import monotonic, sleep, time
 
 from .. import _client, _console
-from .._errors import DaemonError, NotFoundError, RefusedError
+from .._errors import DaemonError, NotFoundError, RefusedError, brief
 from .._json_values import restored
 from .metric_values import shown_values, statistics
 
@@ -151,7 +151,7 @@ class Deployment:
         """
         parameters = parameters_of(self._wait(wait_seconds))
         if param_name not in parameters:
-            raise KeyError("Parameter '{}' does not exist.".format(param_name))
+            raise KeyError(brief("Parameter '{}' does not exist.".format(param_name)))
         return parameters[param_name]
 
     def get_metric(self, metric_name: str, wait_seconds: float = 5) -> Any:
@@ -164,7 +164,7 @@ class Deployment:
         metrics = self._wait(wait_seconds).get("metrics", {})
         values = {**statistics(metrics), **{name: restored(metric["first"]) for name, metric in metrics.items()}}
         if metric_name not in values:
-            raise KeyError("Metric '{}' does not exist.".format(metric_name))
+            raise KeyError(brief("Metric '{}' does not exist.".format(metric_name)))
         return values[metric_name]
 
     def get_job_details(self, wait_seconds: float = 5) -> Dict[str, Any]:

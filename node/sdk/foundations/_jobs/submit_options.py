@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Callable, Dict, List, Tuple
 
 from .. import _config, _program
+from .._errors import brief
 from .option_kinds import KINDS
 
 # The options that describe a job. Each function has its own rule for `params`.
@@ -39,7 +40,7 @@ def check(caller: str, given: Mapping[str, Any]) -> Dict[str, Any]:
 
             near = get_close_matches(name, [*NAMES, *_OTHER_NAMES], 1)
             hint = f"did you mean {near[0]!r}?" if near else "see fnode submit --help"
-            raise TypeError(f"{caller}() got an unexpected keyword argument {name!r}; {hint}")
+            raise TypeError(brief(f"{caller}() got an unexpected keyword argument {name!r}; {hint}"))
         if value is not None:
             if option in found or {option, *found} >= {"ram", "memory"}:
                 raise TypeError(f"{caller}() got {name!r} also under its other name; remove one of them")
@@ -121,5 +122,5 @@ def _array(indices: Any) -> str:
 def _nodes(count: Any) -> str:
     text = ":".join(map(str, count)) if _is_several(count) else str(count)
     if text.count(":") > 1 or not all(part.isdigit() for part in text.split(":")):
-        raise ValueError(f"nodes must be a number or (MIN, MAX), not {count!r}; choose nodes by name with node=")
+        raise ValueError(brief(f"nodes must be a number or (MIN, MAX), not {count!r}; choose nodes by name with node="))
     return text

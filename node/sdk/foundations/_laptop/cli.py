@@ -16,10 +16,10 @@ import time
 from typing import Any, NoReturn, Sequence
 
 from .. import __version__, _client, _home, _system
-from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError
+from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError, brief
 from .._jobs.deployment import _LogReader, _retry
 from .._jobs.metric_values import statistics
-from . import download, login, sessions, submit, text, tracking, transport
+from . import download, login, screen, sessions, submit, text, tracking, transport
 from .text import counted, printable, size_text
 
 _ENDED = ("completed", "failed", "stopped", "skipped")
@@ -69,7 +69,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     except (FoundationsError, OSError) as error:
-        _say(str(error))
+        _say(brief(str(error)))
         return 2 if isinstance(error, ConfigurationError) else 1
 
 
@@ -190,16 +190,6 @@ def _print(as_json: bool, value: Any, plain: str) -> None:
     print(json.dumps(value, indent=2) if as_json else plain, flush=True)
 
 
-def _table(rows: Sequence[Sequence[Any]]) -> str:
-    cells = [[printable(str(cell)) for cell in row] for row in rows]
-    widths = [max(map(len, column)) for column in zip(*cells)]
-    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
-
-
-def _fields(fields: dict[str, Any]) -> str:
-    return _table([row for row in fields.items() if row[1] not in ("", None)])
-
-
 def _login(options: argparse.Namespace) -> None:
     if options.forget:
         with contextlib.suppress(FileNotFoundError):
@@ -222,7 +212,7 @@ def _login(options: argparse.Namespace) -> None:
                 lab.learn_nodes()
         lab.login.save()
     user, urls = identity["user"]["name"], [port.url for port in lab.login.ports]
-    shown = _fields(
+    shown = screen.fields(
         {"user": user, "scope": identity["scope"], "project": identity["project"], "nodes": ", ".join(urls)}
     )
     _print(
@@ -302,11 +292,11 @@ def _submit(arguments: list[str]) -> int:
         answer, answer.get("explanation", {}).get("summary") if answer["state"] == "queued" else ""
     )
     if not (plan["follow"] or plan["wait"] or plan["propagate"]):
-        _print(plan["json"], answer, _fields({**fields, "next": f"fnode logs -f {job}    fnode stop {job}"}))
+        _print(plan["json"], answer, screen.fields({**fields, "next": f"fnode logs -f {job}    fnode stop {job}"}))
         return 0
     is_following = plan["follow"] and answer["jobs"] == 1
     if not plan["json"]:
-        print(_fields(fields), file=sys.stderr, flush=True)
+        print(screen.fields(fields), file=sys.stderr, flush=True)
     elif is_following:
         print(json.dumps(answer), flush=True)
     try:
@@ -372,7 +362,7 @@ def _jobs(options: argparse.Namespace) -> None:
         row = [job[name] for name in ("id", "project", "name", "user", "state")] + [job.get("node", {}).get("name", "")]
         rows.append([*row, _date(job["submitted_unix_ms"]), *values, " ".join(job["command"])[:60]])
     empty = "there are no such jobs; submit one with: fnode submit -- COMMAND"
-    _print(options.json, {"jobs": jobs, "next": after}, _table(rows) if jobs else empty)
+    _print(options.json, {"jobs": jobs, "next": after}, screen.table(rows) if jobs else empty)
 
 
 def _logged(job: dict[str, Any], options: argparse.Namespace) -> dict[tuple[int, str], Any]:
@@ -411,7 +401,7 @@ def _show_other(work: dict[str, Any], as_json: bool, waits: bool = False) -> int
             break
         time.sleep(1)
     fields = {work["kind"]: work["id"], "project": work["project"], "user": work["user"], "state": state}
-    print(json.dumps(details) if as_json else _fields(fields))
+    print(json.dumps(details) if as_json else screen.fields(fields))
     return int(state not in ("completed", "serving", "idle", "running"))
 
 
@@ -431,9 +421,13 @@ def _show(options: argparse.Namespace) -> None:
     metrics: dict[str, Any] = {}
     for name, metric in job.get("metrics", {}).items():
         metrics.update(statistics({name: metric}) if metric["count"] > 1 else {name: metric["last"]})
-    for kind, values in ("params", job.get("params", {})), ("metrics", metrics), ("tags", job.get("tags", {})):
+    params = job.get("params", {})
+    if sys.stdout.isatty():
+        given = re.findall(r"\w[\w.]*", re.sub(r"\b-", "_", fields["command"]))
+        params = dict(sorted(params.items(), key=lambda pair: pair[0] not in given))
+    for kind, values in ("params", params), ("metrics", metrics), ("tags", job.get("tags", {})):
         fields[kind] = ", ".join(f"{key}={_value(value)}" for key, value in values.items() if value is not None)
-    _print(options.json, job, _fields(fields))
+    _print(options.json, job, screen.fields(fields))
 
 
 def _wait(options: argparse.Namespace) -> int:
@@ -513,7 +507,8 @@ def _write_log(pieces: Any, as_json: bool) -> None:
 def _files(options: argparse.Namespace) -> None:
     pages = download.pages(_connect(), "/jobs/" + _client.segment(options.job), {})
     files = [file for page in pages for file in page["files"]]
-    _print(options.json, {"files": files}, _table([[size_text(file["size_bytes"]), file["path"]] for file in files]))
+    columns = [[size_text(file["size_bytes"]) for file in files], [printable(file["path"]) for file in files]]
+    _print(options.json, {"files": files}, screen.aligned(columns) if files else "")
 
 
 def _get(options: argparse.Namespace) -> None:

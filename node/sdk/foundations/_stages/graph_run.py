@@ -7,7 +7,7 @@ import sys
 import time
 
 from .. import _context
-from .._errors import ConfigurationError
+from .._errors import ConfigurationError, brief
 from .._tracking import track_file
 from .._functions import script
 from . import driver_script, record
@@ -68,7 +68,7 @@ def is_parallel(argument: Optional[bool]) -> bool:
     """
     if argument is not None:
         if not isinstance(argument, bool):
-            raise TypeError("parallel must be True or False, not {!r}".format(argument))
+            raise TypeError(brief("parallel must be True or False, not {!r}".format(argument)))
         return argument
     value = os.environ.get(PARALLEL_VARIABLE, "").lower()
     if value:

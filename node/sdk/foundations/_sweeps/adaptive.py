@@ -12,7 +12,7 @@ import sys
 from time import monotonic, sleep
 
 from .. import _client, _console
-from .._errors import ConfigurationError, NotFoundError, RefusedError
+from .._errors import ConfigurationError, NotFoundError, RefusedError, brief
 from .._jobs.deployment import _retry
 from . import shipping
 from .after_import import after_import, cancel
@@ -49,7 +49,8 @@ def add_first_round(definition: Dict[str, Any], function: Callable[[], Any]) -> 
         _seed(definition["seed"])
         generator = function() if callable(function) else None
         if not isgenerator(generator):
-            raise TypeError("search must be a name such as 'tpe', or a generator function, not {!r}".format(function))
+            message = "search must be a name such as 'tpe', or a generator function, not {!r}".format(function)
+            raise TypeError(brief(message))
         batch = _next_batch(generator, None)[: definition.get("max_trials")]
         generator.close()
     finally:

@@ -12,6 +12,7 @@ import os
 import sys
 
 from .. import _console, _context
+from .._errors import brief
 from .._json_values import is_single, scalar
 from .._process.end import before_end
 from .._tracking.metrics import log_metrics, set_tag
@@ -68,7 +69,7 @@ def report(step: int, value: Union[float, Mapping[str, Any]]) -> Decision:
     try:
         step = operator.index(scalar(step))  # type: ignore[arg-type]
     except TypeError:
-        raise TypeError("the step of a report must be a whole number, not {!r}".format(step)) from None
+        raise TypeError(brief("the step of a report must be a whole number, not {!r}".format(step))) from None
     if step < 0:
         raise ValueError("the step of a report counts completed work, so it cannot be {}".format(step))
     metrics = as_metrics(value)

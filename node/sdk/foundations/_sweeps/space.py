@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, MappingView, Set
 
+from .._errors import brief
 from .._json_values import DEPTH_MAX, scalar
 from ..tune import Range
 from .hyperparameters import DiscreteHyperparameter, FloatingHyperparameter
@@ -145,7 +146,7 @@ def _check_names(mapping: Any, what: str, path: Path) -> None:
         raise TypeError("{} has more than {} nested levels, or contains itself".format(what, DEPTH_MAX))
     for name in mapping:
         if not isinstance(name, str):
-            raise TypeError("the name of a parameter must be a string, not {!r}".format(name))
+            raise TypeError(brief("the name of a parameter must be a string, not {!r}".format(name)))
 
 
 def _plain(value: Any, depth: int) -> Any:

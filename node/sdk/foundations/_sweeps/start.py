@@ -6,7 +6,7 @@ import os
 import sys
 
 from .. import _client, _console
-from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
+from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError, brief
 from .._functions import script
 from .._jobs import submit_options
 from .._jobs.deployment import _retry
@@ -259,7 +259,7 @@ def _command(target: Any) -> Union[str, List[str]]:
     if callable(target):
         return [*_PROGRAM, getattr(target, "__name__", type(target).__name__)]
     if not isinstance(target, (str, list, tuple)) or not target:
-        raise TypeError("a sweep runs a function, a stage or a command, not {!r}".format(target))
+        raise TypeError(brief("a sweep runs a function, a stage or a command, not {!r}".format(target)))
     return target if isinstance(target, str) else [str(word) for word in target]
 
 

@@ -6,6 +6,7 @@ import operator
 from time import time
 
 from .. import _console, _context
+from .._errors import brief
 from .._json_values import is_single, quote, scalar, single_text
 from . import track_file
 
@@ -45,7 +46,7 @@ def log_metric(key: str, value: Metric, step: Optional[int] = None) -> None:
         >>> foundations.log_metric("accuracy", 0.93)
     """
     if type(key) is not str and not isinstance(key, str) or not key:
-        raise ValueError("Invalid metric name `{}`".format(key))
+        raise ValueError(brief("Invalid metric name `{}`".format(key)))
     if key.startswith(_RESERVED_PREFIX):
         message = "Invalid metric name `{}`: names that begin with {} are reserved for the node; choose another name"
         raise ValueError(message.format(key, _RESERVED_PREFIX))
@@ -168,7 +169,8 @@ def _step_text(key: str, step: object) -> str:
         text = "Invalid step {} of metric `{}`: a step is a whole number or None"
         raise TypeError(text.format(_shortened(step), key)) from None
     if not -_STEP_MAX <= number < _STEP_MAX:
-        raise ValueError("Invalid step {} of metric `{}`: it needs more than 64 bits".format(_shortened(step), key))
+        message = "Invalid step {} of metric `{}`: it needs more than 64 bits".format(_shortened(step), key)
+        raise ValueError(brief(message))
     return repr(number)
 
 

@@ -13,6 +13,7 @@ import time
 from datetime import datetime, timezone
 
 from .. import _console
+from .._errors import brief
 from .._json_values import quote
 from . import track_file
 from .metrics import log_metric
@@ -46,7 +47,7 @@ def track_production_metrics(metric_name: str, metric_values: Mapping[Any, Suppo
         >>> foundations.track_production_metrics("accuracy", {"2026-03-01": 0.91, "2026-03-02": 0.89})
     """
     if not isinstance(metric_name, str) or not 0 < len(metric_name.encode("utf-8", "replace")) <= _NAME_MAX:
-        raise ValueError("Invalid metric name `{}`".format(metric_name))
+        raise ValueError(brief("Invalid metric name `{}`".format(metric_name)))
     if not hasattr(metric_values, "items"):
         raise TypeError("track_production_metrics takes a name, and a dict with a number for each date")
     points = [(str(column), _number(metric_name, value)) for column, value in metric_values.items()]
@@ -67,7 +68,8 @@ def _number(name: str, value: Any) -> float:
     try:
         return float(value)
     except (TypeError, ValueError):
-        raise TypeError("Invalid value {!r:.30} of metric `{}`: it is not a number".format(value, name)) from None
+        message = "Invalid value {!r:.30} of metric `{}`: it is not a number".format(value, name)
+        raise TypeError(brief(message)) from None
 
 
 def _step(column: str) -> int:
