@@ -159,7 +159,7 @@ async fn convert_error(response: Response<Body>, code: Option<&str>) -> Response
             status if status.is_server_error() => "server_error",
             _ => "invalid_request_error",
         };
-        value = json!({ "error": { "message": message, "type": kind, "param": null, "code": code } });
+        value = json!({ "error": { "message": api::text::brief(message), "type": kind, "param": null, "code": code } });
     }
     head.headers.remove(CONTENT_LENGTH);
     head.headers.remove(CONTENT_ENCODING);
