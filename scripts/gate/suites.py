@@ -263,7 +263,7 @@ def client_tests(is_thorough):
     python = TARGET / "executors" / "bin" / "python"
     yield sdk_tests("the executor with joblib, Hydra and submitit", python, ["with_executors"], **more)
     yield from modules_of("node/tests/outside", "outside machines", ["dial_only", "overload"])
-    yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
+    yield from modules_of("node/tests/gateway", "gateway of services", ["requests", "openai"])
     yield tool("sshd", "it cannot be installed, so ssh is not tested", tier=THOROUGH)
     for step in modules_of("node/tests/sessions", "sessions", ["commands", "laptop"]):
         step.wants = ("install sshd",) * step.name.endswith("ssh")

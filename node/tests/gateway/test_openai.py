@@ -1,0 +1,194 @@
+"""The address /v1 of the gateway: the choice by `model`, keys, errors, streams, and turns on a GPU."""
+
+import concurrent.futures
+import json
+import sys
+import threading
+import unittest
+
+from support import HERE, Lab, RemoteCase, call, connect, tiers, until
+
+sys.path.append(str(HERE.parent / "sdk"))
+
+import gpu_machine
+from chat_server import COMMAND, tokens
+
+JOB = """import os, sys, time, urllib.request
+print("waiting", flush=True)
+while not os.path.exists(sys.argv[1]):
+    time.sleep(0.1)
+print(urllib.request.urlopen(os.environ["FNODE_OPENAI_URL"] + "/chat/completions", b'{"model": "late"}').read())
+"""
+
+
+def bearer(key):
+    return {"Authorization": f"Bearer {key}"}
+
+
+@tiers.slow
+class OneAddress(RemoteCase):
+    def setUp(self):
+        self.lab = self.cluster.lab
+        self.end, self.trace = (self.lab.shared / f"{self._testMethodName}.{name}" for name in ("end", "trace"))
+        self.trace.touch()
+        self.slow = {"until": str(self.end), "trace": str(self.trace)}
+
+    def serve(self, name, *argv):
+        self.start(name, *argv, command=COMMAND)
+        self.url = self.started["service"]["openai_url"]
+
+    def chat(self, model, key="EMPTY", **fields):
+        return call(f"{self.url}/chat/completions", {**fields, "model": model}, bearer(key))
+
+    def listed(self, key="EMPTY"):
+        return [model["id"] for model in call(f"{self.url}/models", headers=bearer(key)).body["data"]]
+
+    @tiers.gate
+    def test_the_model_chooses_a_server_with_its_own_name_and_key(self):
+        self.serve("own", "--env", "NAME=a/b", "--env", "KEY=k", "--openai-model", "a/b", "--openai-key", "KEY")
+        self.serve("v1")
+        self.assertEqual(self.listed(), ["own"])
+        self.assertEqual(call(f"{self.url}/models/own").body["id"], "own")
+        for path in ("chat/completions", "completions", "responses", "embeddings"):
+            for model, seen in (("own", "a/b"), ("v1", "v1")):
+                body = call(f"{self.url}/{path}", {"input": "é", "model": model}, bearer("EMPTY")).body
+                self.assertEqual((body["path"], body["request"]), (f"/v1/{path}", {"input": "é", "model": seen}))
+        self.assertEqual(call(f"{self.started['service']['url']}/x", {"model": ""}).body["path"], "/x")
+        stream = tokens(self.url, model="own", **self.slow)
+        self.assertEqual(next(stream), "one")
+        self.update("own", "two")
+        until(lambda: list(tokens(self.url, model="own")) == ["two"])
+        self.end.touch()
+        self.assertEqual(set(stream), {"one"})
+
+    def test_a_key_has_the_permissions_of_its_token(self):
+        self.lab.run("gate", "user", "add", "bob")
+        self.lab.run("gate", "user", "add", "ada")
+        self.lab.run("gate", "project", "member", "add", "closed", "ada", "--level", "read")
+        self.serve("open", "--openai", "chat")
+        self.serve("closed", "--openai", "chat", "--project", "closed", "--public")
+
+        def token(name, *argv):
+            return self.lab.run("gate", "token", "create", name, *argv).strip()
+
+        bob = token("bob", "--user", "bob")
+        for key, names in {
+            bob: ["open"],
+            token("ada", "--user", "ada", "--scope", "read"): ["closed", "open"],
+            token("ci", "--project", "closed"): ["closed"],
+            self.started["token"]: ["closed"],
+        }.items():
+            self.assertEqual(self.listed(key), names)
+            for name in ("open", "closed"):
+                self.assertEqual(self.chat(name, key).status, 200 if name in names else 404)
+        page = {"Origin": "https://chat.example"}
+        self.assertEqual(call(f"{self.url}/models", headers=page).status, 401)
+        self.assertEqual(call(f"{self.url}/models", headers={**page, **bearer(bob)}).status, 200)
+        self.lab.run("gate", "token", "revoke", "bob")
+        self.assertEqual(self.chat("open", bob).body["error"]["code"], "invalid_api_key")
+
+    def test_errors_have_the_form_of_the_protocol(self):
+        self.serve("strict", "--env", "NAME=other")
+        self.serve("slow", "--request-timeout", "1s")
+        late = self.chat("slow", **self.slow)
+        self.assertEqual(late.headers["x-should-retry"], "false")
+        for reply, status, text in [
+            (late, 504, "--request-timeout"),
+            (self.chat("strict"), 400, "wrong name"),
+            (self.chat("strict", image="x" * (9 << 20)), 400, "wrong name"),
+            (self.chat("strict", image="x" * (40 << 20)), 413, "32 MiB"),
+            (self.chat("absent"), 404, "/v1/models"),
+            (self.chat(None), 400, "field model"),
+            (call(f"{self.url}/files"), 404, "/v1/embeddings"),
+        ]:
+            self.assertEqual(reply.status, status, reply.body)
+            self.assertIn(text, reply.body["error"]["message"])
+        self.assertIn("not the key", self.lab.refused("gate", "service", "update", "slow", "--openai-key", "sk-1"))
+        start = ["service", "start", "package", self.cluster.package, "--openai", "chat"]
+        self.assertIn("only for a command", self.lab.refused("gate", *start))
+
+    def test_a_client_that_leaves_ends_the_work(self):
+        self.serve("left", "--openai-model", "inner")
+        for is_stream in (True, False):
+            self.trace.write_text("")
+            connection = connect(self.url)
+            connection.request("POST", "/v1/responses", json.dumps({"model": "left", "stream": is_stream, **self.slow}))
+            until(self.trace.read_text)
+            connection.close()
+            until(lambda: self.trace.read_text() == "began\nleft\n")
+
+    def test_only_the_drain_timeout_cuts_a_stream(self):
+        self.serve("endless")
+        stream = tokens(self.url, model="endless", **self.slow)
+        next(stream)
+        self.update("endless", "two")
+        until(lambda: any("--drain-timeout" in one["reason"] for one in self.cluster.replicas("endless", "draining")))
+        self.cluster.service("scale", "endless", "--drain-timeout", "1s")
+        self.assertRaises(ConnectionError, list, stream)
+
+
+@tiers.slow
+class Machines(unittest.TestCase):
+    def serve(self, lab, name, *argv):
+        start = ["service", "start", name, "--cpus", "0.1", "--openai", "chat", "--env", f"VERSION={name}"]
+        return lab.json("a", *start, *argv, "--", *COMMAND)["service"]["openai_url"]
+
+    def test_a_job_calls_a_service_that_is_younger_than_itself(self):
+        lab = Lab.of(self)
+        lab.start("a", "--cpus", "2")
+        job = lab.json("a", "submit", "--no-bundle", "--", sys.executable, "-c", JOB, lab.shared / "go")["id"]
+        until(lambda: "waiting" in lab.run("a", "logs", job))
+        self.serve(lab, "late")
+        (lab.shared / "go").touch()
+        self.assertIn('"content": "late"', lab.run("a", "logs", "--follow", job))
+
+    def test_streams_outlast_scaling_down_and_the_drain_of_their_node(self):
+        lab = Lab.of(self)
+        lab.start("a")
+        lab.start("b")
+        lab.meet()
+        url, end = self.serve(lab, "chat", "--replicas", "2", "--request-timeout", "10s"), lab.shared / "end"
+
+        def replicas(state):
+            return [one for one in lab.json("a", "service", "show", "chat")["replicas"] if one["state"] == state]
+
+        until(lambda: len(replicas("ready")) == 2)
+        streams = []
+        while not all(one["requests"] for one in replicas("ready")):
+            streams.append(tokens(url, model="chat", until=str(end)))
+            next(streams[-1])
+        lab.run("a", "service", "scale", "chat", "--replicas", "1")
+        until(lambda: replicas("draining"))
+        lab.run("a", "node", "drain", replicas("ready")[0]["node"])
+        until(lambda: len(replicas("draining")) == 2)
+        # This is several times the timeout for requests.
+        for _ in range(500):
+            self.assertEqual({next(stream) for stream in streams}, {"chat"})
+        end.touch()
+        for stream in streams:
+            list(stream)
+        until(lambda: not replicas("draining"))
+
+    @unittest.skipUnless(gpu_machine.is_possible(), "it needs a C compiler and user namespaces")
+    def test_three_busy_models_take_turns_on_one_gpu(self):
+        lab, names = Lab.of(self, isolated=False), ["x", "y", "z"]
+        machine = gpu_machine.GpuMachine(lab.base / "machine")
+        machine.nvidia("GPU-0", bus=1)
+        lab.start("a", "--gpus", "0")
+        lab.start("rig", "--gpus", "1", prefix=machine.command())
+        lab.meet()
+        for name in names:
+            url = self.serve(lab, name, "--gpus", "1", "--min", "0")
+        self.assertEqual([model["id"] for model in call(f"{url}/models").body["data"]], names)
+        served, done = set(), threading.Event()
+
+        def ask(name):
+            try:
+                while not done.wait(0.2) and len(served) < len(names):
+                    self.assertEqual(list(tokens(url, model=name)), [name])
+                    served.add(name)
+            finally:
+                done.set()
+
+        with concurrent.futures.ThreadPoolExecutor(len(names)) as pool:
+            list(pool.map(ask, names))
