@@ -60,6 +60,7 @@ class EventFiles(LoggerCase):
         until(lambda: found("--where", "param:lr < 0.01 and param:size = 8") == jobs[:1], "the job")
         self.assertEqual(found("--sort", "param:lr"), jobs)
         self.assertIn("params.lr", self.ok("export"))
+        self.assertRegex(self.ok("jobs", "--params"), r"0\.001 +8\b")
 
     def test_damage_costs_its_own_records(self):
         job = self.train(f"""{WRITER}

@@ -17,8 +17,13 @@ const VALUE_MAX: usize = 24;
 
 /// The title and the cells of a column for each parameter.
 pub(crate) fn param_columns(jobs: &[JobLine]) -> Vec<(String, Vec<String>)> {
-    let names: BTreeSet<&String> = jobs.iter().flat_map(|job| job.tracking.params.keys()).collect();
-    let cells = |name| jobs.iter().map(|job| job.tracking.params.get(name).map(shown).unwrap_or_default()).collect();
+    let names: BTreeSet<&String> =
+        jobs.iter().flat_map(|job| job.tracking.params.keys().chain(job.command_params.keys())).collect();
+    let cells = |name| {
+        jobs.iter()
+            .map(|job| job.tracking.params.get(name).or(job.command_params.get(name)).map(shown).unwrap_or_default())
+            .collect()
+    };
     names.into_iter().map(|name| (name.clone(), cells(name))).collect()
 }
 
