@@ -26,7 +26,8 @@ PUBLIC = """
     archive_jobs artifacts cache cancel_queued_jobs config_manager context_aware create_stage
     create_syncable_directory deploy end_job flatten_parameter_dictionary generate_random_parameters
     get_metrics_for_all_jobs get_queued_jobs global_state job_parameters load_parameters log_manager log_metric
-    log_metrics log_param log_params parameters progress prototype save_artifact set_environment set_job_resources
+    log_metrics log_param log_params
+    log_table log_text parameters progress prototype save_artifact set_environment set_job_resources
     pipelines
     set_project_name set_tag set_tensorboard_logdir submit testing track_production_metrics wait_on_deployment_set
     checkpoint_complete Executor
