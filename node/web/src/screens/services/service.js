@@ -9,6 +9,7 @@ import { hrefWith, jobHref, param, useTitle } from '../../core/route.js';
 import { ErrorNotice, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
 import { Missing } from '../../ui/lists.js';
 import { Actions } from './actions.js';
+import { Chat } from './chat.js';
 import { colorOf, isLive, latency, rate, revisionName } from './model.js';
 import { Reports } from './reports.js';
 import { Revisions } from './revisions.js';
@@ -40,6 +41,7 @@ export function Service({ name }) {
     ${service.reason && html`<${Reason} ...${data} />`}
     <div class="columns apart service">
       <div class="sections">
+        ${service.openai?.includes('chat') && html`<${Chat} key=${name} url=${url} service=${service} />`}
         <${Traffic} ...${history} revisions=${data.revisions} />
         <${Revisions} url=${url} ...${data} />
         <${Replicas} ...${data} />
