@@ -46,12 +46,12 @@ function useDetailed(request, rangeOf, every) {
  * Loads the metrics `keys` of `jobs`. Each curve has `job`, `key`, `xs`, `ys`, and `means` for smoothing. With
  * `onlyMeans`, `xs` and `ys` may be empty.
  */
-export function useCurves(jobs, keys, { byTime, xKey, settled, weight, onlyMeans }, isLive) {
+export function useCurves(jobs, keys, { byTime, xKey, settled, weight, onlyMeans, rank }, isLive) {
   const size = jobs.length * keys.length;
   // Peaks need two points for each section.
   const budget = onlyMeans ? 2 * POINTS_BUDGET : POINTS_BUDGET;
   const points = Math.max(POINTS_MIN, Math.min(POINTS_MAX, Math.floor(budget / size)));
-  const request = { jobs, keys, points, by_time: byTime, means: Boolean(weight || xKey || onlyMeans) };
+  const request = { jobs, keys, rank, points, by_time: byTime, means: Boolean(weight || xKey || onlyMeans) };
   const every = isLive && 3000 + 50 * size;
   const stepsOfZoom = (curves) => settled && stepsWithin(curves, settled);
   const x = useDetailed(size > 0 && Boolean(xKey) && { ...request, keys: [xKey] }, stepsOfZoom, every);

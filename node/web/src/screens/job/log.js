@@ -8,6 +8,7 @@ import { useQuery } from '../../core/live.js';
 import { hrefWith, param, setParams } from '../../core/route.js';
 import { Button, classes, ErrorNotice, SearchInput, Section } from '../../ui/basics.js';
 import { LINES_MAX, LogBuffer, parseLine } from './log-buffer.js';
+import { RankChooser, ranksOf } from './ranks.js';
 
 const TAIL_LINES = 500;
 const LINE_MARKS_MAX = 20;
@@ -30,7 +31,7 @@ function follower(url) {
     }
     signal.throwIfAborted();
     buffer.push(read.bytes);
-    return { lines: buffer.lines, start: buffer.start, end: buffer.end };
+    return { url, lines: buffer.lines, start: buffer.start, end: buffer.end };
   };
 }
 
@@ -42,7 +43,14 @@ async function readAround(url, at, signal, context = CONTEXT_BYTES) {
   if (lines.length >= LINES_MAX) return readAround(url, at, signal, context / 4);
   const target = lines.findLast((line) => line.offset <= at);
   const isPartial = (line) => (start > 0 && line === lines[0]) || (isCut && line === lines.at(-1));
-  return { lines: lines.filter((line) => line === target || !isPartial(line)), start, end, hasMore: isCut, target };
+  return {
+    url,
+    lines: lines.filter((line) => line === target || !isPartial(line)),
+    start,
+    end,
+    hasMore: isCut,
+    target,
+  };
 }
 
 export function Log({ job, isTall }) {
@@ -53,7 +61,11 @@ export function Log({ job, isTall }) {
   const { data, error } = useQuery([url, at], load, { every: !at && !hasEnded(job) && 1000 });
   const [wraps, setWraps] = useState(false);
   const size = mainAttempt(job)?.log_bytes;
+  const ranks =
+    job.attempts.map(ranksOf).find((all) => all.some(({ id }) => id === attempt)) ?? ranksOf(mainAttempt(job));
+  const choose = ({ id }) => setParams({ attempt: id === mainAttempt(job).id ? '' : id, at: '' });
   const actions = html`
+    <${RankChooser} ranks=${ranks} value=${ranks.find(({ id }) => id === attempt)?.rank ?? 0} onChange=${choose} />
     <${SearchInput}
       label="Search the whole log"
       delay=${300}
@@ -66,9 +78,10 @@ export function Log({ job, isTall }) {
   return html`
     <${Section} title="Log" note=${attempt ? attemptName(job, attempt) : size > 0 && bytes(size)} ...${{ actions }}>
       <${ErrorNotice} error=${error} />
-      ${text && html`<${Matches} key=${text} ...${{ job, attempt, text }} />`}
+      ${text && html`<${Matches} key=${attempt + text} ...${{ job, attempt, text }} />`}
       <${Lines}
-        log=${data}
+        key=${url}
+        log=${data?.url === url ? data : undefined}
         text=${text}
         look=${classes(wraps && 'wraps', isTall && 'tall', !hasEnded(job) && 'growing')}
       />

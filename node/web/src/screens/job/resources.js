@@ -7,9 +7,11 @@ import { Sparkline, useSparklines } from '../../charts/sparkline.js';
 import { byName, bytes, capitalized, duration, value } from '../../core/format.js';
 import { hasEnded, hasProcess, mainAttempt } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
+import { param, setParams } from '../../core/route.js';
 import { ErrorNotice, Facts, Section } from '../../ui/basics.js';
 import { requirements } from './command.js';
 import { CHARTS_STEP, loadNames, MoreCharts, SYSTEM_PREFIX } from './metrics.js';
+import { RankChooser, ranksOf } from './ranks.js';
 
 const PROGRESS = 'system/progress';
 const NODE_HINT = 'The node measures every few seconds. Very short jobs have no curves.';
@@ -42,7 +44,9 @@ export function ResourceSummary({ job }) {
     ['Peak memory', peak && bytes(peak)],
     ['Reserved', requirements(job)],
   ];
-  return html`<${Section} title="Resources"><${Facts} facts=${[...measured, ...totals]} /><//>`;
+  return html`<${Section} title="Resources" note=${mainAttempt(job).ranks && 'of rank 0'}
+    ><${Facts} facts=${[...measured, ...totals]}
+  /><//>`;
 }
 
 /** The title of a chart, and the format of its values. */
@@ -61,7 +65,9 @@ function useResourceNames(job) {
 export function Resources({ job }) {
   const view = useChartView({ onlyTime: true });
   const [names, [limit, setLimit]] = [useResourceNames(job), useState(CHARTS_STEP)];
-  const { curves, error } = useCurves([job.id], names.slice(0, limit), view, !hasEnded(job));
+  const ranks = ranksOf(mainAttempt(job));
+  const rank = ranks.find((it) => String(it.rank) === param('rank'))?.rank ?? 0;
+  const { curves, error } = useCurves([job.id], names.slice(0, limit), { ...view, rank }, !hasEnded(job));
   function figure(curve) {
     const [label, format] = describe(curve.key);
     const unit = format === bytes ? 1024 ** Math.floor(Math.log2(Math.max(1, ...curve.ys)) / 10) : 1;
@@ -72,7 +78,10 @@ export function Resources({ job }) {
       </figure>
     `;
   }
-  const actions = html`<${ChartControls} view=${view} />`;
+  const actions = html`
+    <${RankChooser} ranks=${ranks} value=${rank} onChange=${({ rank }) => setParams({ rank: rank || '' })} />
+    <${ChartControls} view=${view} />
+  `;
   return html`
     <${Section} title="Use of resources" note=${hasProcess(job) && `${requirements(job)} reserved`} actions=${actions}>
       <${ErrorNotice} error=${error} />

@@ -7,7 +7,7 @@ import { quote } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { href, useTitle } from '../../core/route.js';
 import { Button, Empty, Facts, JobLink, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
-import { acceptsJobs, freeGpus, hardware, isReachable, nodeState, reservation } from '../now/capacity.js';
+import { acceptsJobs, freeGpus, hardware, isReachable, nodeState, reservation, partsOf } from '../now/capacity.js';
 import { Topology } from '../now/topology.js';
 import { explainJoining, labelsOf, NodeMenu } from './actions.js';
 
@@ -26,7 +26,8 @@ export default function Nodes({ parts: [id] }) {
   if (!data) return html`<${Pending} error=${error} />`;
   if (!id) return html`<${List} ...${data} />`;
   const node = data.nodes.find((node) => node.id === id);
-  if (node) return html`<${Node} node=${node} jobs=${data.running.filter((job) => job.node === id)} />`;
+  if (node)
+    return html`<${Node} node=${node} jobs=${data.running.flatMap(partsOf).filter((job) => job.node === id)} />`;
   return html`<${Empty} title="This node is not in the cluster"><${Button} href="#/nodes">Show all nodes<//><//>`;
 }
 
@@ -42,7 +43,7 @@ function List({ nodes, running }) {
     ],
     ['State', state],
     ['Hardware and labels', (node) => html`${hardware(node)} ${tags(node)}`, 'grow wide'],
-    ['Jobs', (node) => running.filter((job) => job.node === node.id).length, 'number'],
+    ['Jobs', (node) => running.flatMap(partsOf).filter((job) => job.node === node.id).length, 'number'],
     free('GPUs', (node) => node.gpus.length > 0 && `${freeGpus(node)} of ${node.gpus.length}`),
     free('CPUs', (node) => `${node.cpu_free_milli / 1000} of ${node.cpu_milli / 1000}`),
     free('memory', (node) => bytes(node.memory_free_bytes)),

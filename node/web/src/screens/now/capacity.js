@@ -37,6 +37,12 @@ export function room(nodes) {
   return `There is room for a job with ${gpus ? `${plural(gpus, 'GPU')}, or for one with ` : ''}${cpus(milli)}.`;
 }
 
+/**
+ * One entry for each node of a running job.
+ * @type {(job: {node: string, ranks?: {node: string, rank: number}[]}) => object[]}
+ */
+export const partsOf = ({ ranks, ...job }) => (ranks ? [{ rank: 0 }, ...ranks] : [{}]).map((it) => ({ ...job, ...it }));
+
 /** Combines the running jobs of each array into one entry. Every entry has its `members`. */
 export function combineArrays(jobs) {
   return [...Map.groupBy(jobs, (job) => job.id.split('/')[0])].map(([id, members]) => {

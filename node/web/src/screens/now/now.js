@@ -12,7 +12,7 @@ import { failureOf, FailureOfJob, FailureText } from '../../ui/failures.js';
 import { Icon } from '../../ui/icons.js';
 import { WithJobNames } from '../../ui/job-names.js';
 import { Command } from '../../ui/overlays.js';
-import { acceptsJobs, combineArrays, freeGpus, headline, isReachable, reservation, room } from './capacity.js';
+import { acceptsJobs, combineArrays, freeGpus, headline, isReachable, partsOf, reservation, room } from './capacity.js';
 import { Pools } from './pools.js';
 import { Topology } from './topology.js';
 
@@ -114,7 +114,7 @@ function Running({ running, running_count: total, nodes, now_unix_ms: now }) {
   const columns = [
     ['Job', (job) => html`<${JobLink} job=${job} note=${job.project} />`, 'grow'],
     ['User', (job) => job.user, 'wide'],
-    ['Node', (job) => html`<${Place} job=${job} nodes=${nodes} />`, 'wide'],
+    ['Node', (job) => html`<${Place} members=${job.members} nodes=${nodes} />`, 'wide'],
     ['Loss', (job) => html`<${Sparkline} values=${loss(job)} />`, 'wide'],
     ['Progress', (job) => html`<${Progress} ...${job} />`],
     ['Running for', (job) => job.started_unix_ms && duration(now - job.started_unix_ms), 'number muted wide'],
@@ -131,7 +131,8 @@ function Running({ running, running_count: total, nodes, now_unix_ms: now }) {
   `;
 }
 
-function Place({ job, nodes }) {
+function Place({ members, nodes }) {
+  const [job] = combineArrays(members.flatMap(partsOf));
   const used = nodes.filter((node) => job.members.some((member) => member.node === node.id));
   return html`
     ${used.length > 1 ? `${used.length} nodes` : used[0]?.name} <span class="faint">${reservation(job)}</span>

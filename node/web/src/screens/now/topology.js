@@ -6,11 +6,20 @@ import { byName, bytes, cpus, plural } from '../../core/format.js';
 import { jobName } from '../../core/job.js';
 import { jobHref } from '../../core/route.js';
 import { Bar, classes } from '../../ui/basics.js';
-import { acceptsJobs, combineArrays, freeGpus, hardware, isReachable, nodeState, reservation } from './capacity.js';
+import {
+  acceptsJobs,
+  combineArrays,
+  freeGpus,
+  hardware,
+  isReachable,
+  nodeState,
+  partsOf,
+  reservation,
+} from './capacity.js';
 
 export function Topology({ nodes, running }) {
   const sorted = nodes.toSorted((one, other) => other.gpus.length - one.gpus.length || byName(one.name, other.name));
-  const jobs = Map.groupBy(running, (job) => job.node);
+  const jobs = Map.groupBy(running.flatMap(partsOf), (job) => job.node);
   return html`
     <div class="topology">
       ${sorted.map((node) => html`<${Node} key=${node.id} node=${node} jobs=${jobs.get(node.id) ?? []} />`)}
@@ -61,6 +70,7 @@ function Load({ node, jobs }) {
 }
 
 function Block({ job }) {
+  const part = job.members.length > 1 ? `${job.members.length} jobs` : job.rank >= 0 && `rank ${job.rank}`;
   return html`
     <a
       class=${classes('block', job.user === session.value.user && 'mine')}
@@ -70,9 +80,7 @@ function Block({ job }) {
     >
       <div>
         <b class="cut">${jobName(job)}</b>
-        <span class="muted cut"
-          >${job.paused && 'paused · '}${job.user}${job.members.length > 1 && ` · ${job.members.length} jobs`}</span
-        >
+        <span class="muted cut">${job.paused && 'paused · '}${job.user}${part && ` · ${part}`}</span>
         ${job.gpu_percent != null && html`<${Bar} share=${job.gpu_percent / 100} />`}
       </div>
     </a>
