@@ -15,7 +15,7 @@ const SCREENS = new Map([
   ['', ['now/now', 'now']],
   ['jobs', ['jobs/jobs', 'jobs']],
   ['job', ['job/job', 'preview', 'job', 'charts', 'graph', 'images']],
-  ['compare', ['compare/compare', 'compare', 'charts', 'images', 'changes']],
+  ['compare', ['compare/compare', 'compare', 'charts', 'images', 'preview', 'changes']],
   ['sweeps', ['sweeps/sweeps', 'sweeps']],
   ['sweep', ['sweeps/sweep', 'compare', 'sweeps']],
   ['pipelines', ['pipelines/pipelines', 'graph', 'lab']],

@@ -114,3 +114,19 @@ scenario('a logged table is shown as a table', async () => {
   await role('columnheader', 'q').waitFor();
   await role('cell', '[1]').waitFor();
 });
+
+scenario(
+  'numbered texts and logged pages have steps, and the files of a model are no samples',
+  async () => {
+    const id = await create('writer');
+    for (const name of ['said/9.txt', 'said/10.txt', 'm/MLmodel', 'm/requirements.txt', 'media/web/step_1.html'])
+      await call('PUT', `mlflow-artifacts/artifacts/0/${id}/artifacts/${name}`, `<i>${name}</i>`);
+    await post('runs/update', { run_id: id, status: 'FINISHED' });
+    await open(`/job/${jobOfRun(id)}`);
+    await texts('.samples option', ['said/*.txt', 'web']);
+    await texts('.sample', ['"<i>said/10.txt</i>"']);
+    await role('combobox', 'Text or table').selectOption('web');
+    await page.frameLocator('.sample').locator('i').waitFor();
+  },
+  { allow: /Blocked script execution/ },
+);

@@ -26,14 +26,16 @@ export function ImagesAndCode({ jobs, labelOf }) {
       onClick=${() => setParams({ imagesFrom: from || '' }, { replace: true })}
     />
   `;
-  const pager = html`
-    ${step('left', 'Images of better jobs', start - PAGE)}
-    <span class="muted number">Jobs ${start + 1}–${start + columns.length - 1} of ${others.length}</span>
-    ${step('right', 'Images of worse jobs', start + PAGE)}
-  `;
+  const pager = (noun) =>
+    others.length > PAGE &&
+    html`
+      ${step('left', `${noun} of better jobs`, start - PAGE)}
+      <span class="muted number">Jobs ${start + 1}–${start + columns.length - 1} of ${others.length}</span>
+      ${step('right', `${noun} of worse jobs`, start + PAGE)}
+    `;
   return html`
     <div class="sections">
-      <${ComparedImages} columns=${columns}>${others.length > PAGE && pager}<//>
+      <${ComparedImages} columns=${columns} pager=${pager} />
       ${others.length > 0 && html`<${CodeChanges} jobs=${jobs} labelOf=${labelOf} />`}
     </div>
   `;

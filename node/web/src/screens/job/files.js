@@ -9,7 +9,7 @@ import { param, setParams } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, Pending, SearchInput, Section } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
 import { FileTree } from './file-tree.js';
-import { seriesOf, shownName, withoutThumbnails } from './image-series.js';
+import { isImage, seriesOf, shownName, withoutThumbnails } from './image-series.js';
 import { Preview } from './preview.js';
 
 /** The folders are open while a search finds at most this many files. */
@@ -84,7 +84,7 @@ function Slider({ series, current }) {
     <div class="row image-series">
       <input
         type="range"
-        aria-label="Image of the series"
+        aria-label="${isImage(current.name) ? 'Image' : 'File'} of the series"
         aria-valuetext=${series[at].label}
         max=${series.length - 1}
         value=${at}

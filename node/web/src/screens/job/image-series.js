@@ -4,6 +4,12 @@ import { sortedByName } from '../../core/format.js';
 
 export const isImage = (name) => /\.(png|jpe?g|gif|webp|bmp|svg)$/i.test(name);
 
+/** @type {(name: string) => boolean} */
+export const isSteppedText = (name) =>
+  /(epoch|step|iter(ation)?|sample|completion|generation|prediction)s?[\W_]*\d+[^/]*\.(txt|md|[ct]sv|jsonl?)$/i.test(
+    name,
+  );
+
 /** MLflow's `log_image` adds the step, the time and a random id to the key, and also saves a thumbnail. */
 const LOGGED = /[%+]step[%+](\d+)[%+]timestamp[%+]\d+[%+][\w-]+(?=\.\w+$)/;
 const THUMBNAIL = /[%+]compressed\.webp$/;
@@ -58,15 +64,16 @@ function seriesAmong(alike) {
  * the number after a word such as `epoch`, or else the first number that differs within the `job` of a file. Without
  * one, the word is empty.
  */
-export function allSeries(files) {
-  const images = files.filter((file) => isImage(file.name)).map(split);
+export function allSeries(files, isWanted = (file) => isImage(file.name)) {
+  const images = files.filter(isWanted).map(split);
   return sortedByName([...Map.groupBy(images, (it) => it.texts.join('0')).values()].flatMap(seriesAmong));
 }
 
 /** The series of `current`, as images with a `label` such as `epoch 5`. */
 export function seriesOf(files, current) {
-  if (!isImage(current.name)) return [];
-  const all = allSeries(files.filter((file) => file.source === current.source));
+  const isAlike = [isImage, isSteppedText].find((test) => test(current.name));
+  if (!isAlike) return [];
+  const all = allSeries(files, (file) => file.source === current.source && isAlike(file.name));
   const { word, images } = all.find(({ images }) => images.some(({ file }) => file === current));
   return images.map(({ file, step }) => ({ file, label: `${word} ${step}` }));
 }

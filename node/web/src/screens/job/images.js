@@ -8,6 +8,10 @@ import { useQuery } from '../../core/live.js';
 import { jobHref, param, setParams } from '../../core/route.js';
 import { ErrorNotice, SearchInput, Section, Segments } from '../../ui/basics.js';
 import { allSeries, isImage, shownName, spread, withoutThumbnails } from './image-series.js';
+import { sampleFiles, textMetrics } from './sample-series.js';
+import { Samples } from './samples.js';
+import { STAGES_FILE } from './stages.js';
+import { useSteps, VIEWS } from './steps.js';
 
 const EVERY_MS = 10_000;
 /** The charts of a comparison get the connections of the browser first. */
@@ -18,13 +22,12 @@ const STRIP_LENGTH = 6;
 /** Number of series of one slider at first, if each takes a tile and if each takes rows. */
 const [TILES_STEP, ROWS_STEP] = [8, 3];
 const INSTALLED = /(^|\/)(\.[^/]+|site-packages|node_modules)\//;
-const VIEWS = Object.entries({ '': 'One step', steps: 'Over steps' });
 
-/** The images among the artifacts and the written files of a job. A copy of an artifact is left out. */
+/** The images and texts among the artifacts and the written files of a job. A copy of an artifact is left out. */
 async function loadImages(job, signal) {
   const describe = (source, route, name, size, version) => {
-    const src = API + path`/jobs/${job.id}/${route}/${name}?v=${version}`;
-    return { job: job.id, id: `${source}/${name}`, name, size, src };
+    const url = path`/jobs/${job.id}/${route}/${name}?v=${version}`;
+    return { job: job.id, id: `${source}/${name}`, name, size, url, src: API + url };
   };
   const artifacts = job.artifacts ?? [];
   const known = new Set(artifacts.flatMap(({ filename, content }) => [filename, content]));
@@ -35,32 +38,40 @@ async function loadImages(job, signal) {
     (file) => file.kind === 'file' && !INSTALLED.test(file.path) && !known.has(file.path) && !known.has(file.content),
   );
   const files = [
-    ...artifacts.map((file) => describe('artifacts', 'artifacts', file.filename, file.size, file.content)),
+    ...artifacts
+      .filter(({ key }) => key !== STAGES_FILE)
+      .map((file) => describe('artifacts', 'artifacts', file.filename, file.size, file.content)),
     ...written.map((it) => describe('files', 'directory', it.path, it.size_bytes, it.content ?? it.modified_unix_ms)),
   ];
   const images = files.filter((file) => isImage(file.name) && file.size <= IMAGE_BYTES_MAX);
-  return { images: withoutThumbnails(images, (file) => file.name), isCut: Boolean(listing?.next) };
+  const [texts, metrics] = [sampleFiles(files).filter((file) => file.size <= IMAGE_BYTES_MAX), textMetrics(job)];
+  return { texts, metrics, images: withoutThumbnails(images, (file) => file.name), isCut: Boolean(listing?.next) };
 }
 
-/** The images on the overview of a job. */
+/** The images, texts and tables on the overview of a job. */
 export function JobImages({ job }) {
   const load = async (signal) => [await loadImages(job, signal)];
   const query = useQuery([job.id, job.state, job.artifacts?.length], load, { every: !hasEnded(job) && EVERY_MS });
-  return html`<${Images} ...${query} columns=${[{ id: job.id }]} />`;
+  const columns = [{ id: job.id }];
+  return html`<${Images} ...${query} columns=${columns} /><${Samples} ...${query} columns=${columns} />`;
 }
 
 /** The images of several jobs side by side. Each of `columns` has the `id`, the `state` and the `label` of a job. */
-export function ComparedImages({ columns, children }) {
+export function ComparedImages({ columns, pager }) {
   const load = (signal) =>
     Promise.all(columns.map(async ({ id }) => loadImages(await get(path`/jobs/${id}`, signal), signal)));
   const key = columns.map(({ id, state }) => [id, state]);
   const query = useQuery(key, load, { every: !columns.every(hasEnded) && EVERY_MS, delay: AFTER_CHARTS_MS });
-  return html`<${Images} ...${query} columns=${columns}>${children}<//>`;
+  return html`
+    <${Images} ...${query} columns=${columns}>${pager('Images')}<//>
+    <${Samples} ...${query} columns=${columns}>${pager('Texts')}<//>
+  `;
 }
 
 function Images({ data = [], error, isStale, columns, children }) {
   const all = useMemo(() => allSeries(data.flatMap(({ images }) => images)), [data]);
-  if (!all.length && !param('imagesFrom')) return null;
+  const hasTexts = data.some(({ texts, metrics }) => texts.length || metrics.length);
+  if (!all.length && (hasTexts || !param('imagesFrom'))) return null;
   const [text, hasSteps] = [param('image'), all.some(({ word }) => word)];
   const found = all.filter(({ name }) => name.toLowerCase().includes(text.toLowerCase()));
   const groups = [...Map.groupBy(found, ({ word }) => word)].sort(([one], [other]) => !one - !other);
@@ -80,43 +91,24 @@ function Images({ data = [], error, isStale, columns, children }) {
   `;
 }
 
-/** The series whose steps have the same word. The address has the step, unless it is the newest. */
+/** The series whose steps have the same word. */
 function Group({ word, series, columns, isStale }) {
-  const [dragged, setDragged] = useState(null);
   const [pages, setPages] = useState(1);
-  const steps = [...new Set(series.flatMap(({ images }) => images.map(({ step }) => step)))].sort((a, b) => a - b);
-  const name = `at-${word}`;
-  const wanted = param(name) ? steps.findLastIndex((step) => step <= Number(param(name))) : steps.length - 1;
-  const at = Math.min(dragged ?? Math.max(0, wanted), steps.length - 1);
-  function choose({ target }) {
-    setDragged(null);
-    setParams({ [name]: target.value < steps.length - 1 ? steps[target.value] : '' }, { replace: true });
-  }
   const isStrip = Boolean(word && param('images'));
   const isTile = !isStrip && !columns[0].label;
   const shown = series.slice(0, pages * (isTile ? TILES_STEP : ROWS_STEP));
   const Series = isStrip ? Strips : isTile ? SingleTile : SideBySide;
-  const [reached, left] = [steps.slice(0, at + 1), count(series.length - shown.length)];
+  const [reached, slider] = useSteps(
+    'Images',
+    word,
+    series.flatMap(({ images }) => images),
+    isStrip,
+  );
+  const left = count(series.length - shown.length);
   const more = html`<button class="link hint" onClick=${() => setPages(pages + 1)}>Show more (${left} left)</button>`;
   return html`
     <div class="image-group" aria-busy=${isStale}>
-      ${
-        steps.length > 1 &&
-        html`
-          <div class="row image-steps">
-            <input
-              type="range"
-              aria-label="Images by ${word}"
-              aria-valuetext="${word} ${steps[at]}"
-              max=${steps.length - 1}
-              value=${at}
-              onInput=${({ target }) => setDragged(Number(target.value))}
-              onChange=${choose}
-            />
-            <b class="number">${isStrip && 'up to '}${word} ${count(steps[at])}</b>
-          </div>
-        `
-      }
+      ${slider}
       <div class=${isTile ? 'image-tiles' : 'stack'}>
         ${shown.map((it) => html`<${Series} key=${it.name} ...${it} steps=${reached} columns=${columns} />`)}
       </div>

@@ -9,6 +9,7 @@ import { byImportance, hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { param, setParams } from '../../core/route.js';
 import { ErrorNotice, Facts, SearchInput, Section } from '../../ui/basics.js';
+import { textMetrics } from './sample-series.js';
 import { Statistics } from './statistics.js';
 
 const CHARTS_AT_FIRST = 4;
@@ -64,7 +65,10 @@ export function Metrics({ job }) {
     }
     ${all.some(isCurve) && html`<${ChartControls} view=${view} />`}
   `;
-  const singles = keys.filter((key) => !isCurve(key)).map((key) => [key, value(metrics[key].last, 6)]);
+  const samples = textMetrics(job).map(({ key }) => key);
+  const singles = keys
+    .filter((key) => !isCurve(key) && !samples.includes(key))
+    .map((key) => [key, value(metrics[key].last, 6)]);
   return html`
     <${Section} title="Metrics" note=${all.length > 0 && count(all.length)} actions=${actions}>
       <div class="charts">

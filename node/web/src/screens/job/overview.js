@@ -67,9 +67,9 @@ function Shortened({ text }) {
 function Parameters({ job }) {
   const all = Object.assign(
     {},
-    ...[parseExactly(job.params_json || '{}'), job.input_params, job.params].filter(isObject),
+    ...[job.command_params, parseExactly(job.params_json || '{}'), job.input_params, job.params].filter(isObject),
   );
-  const facts = sortedByName(flatten(all), ([name]) => name).map(([name, item]) => [
+  const facts = sortedByName([...new Map(flatten(all))], ([name]) => name).map(([name, item]) => [
     name,
     html`<${Shortened} text=${value(item, 15) || '""'} />`,
   ]);

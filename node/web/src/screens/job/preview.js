@@ -1,9 +1,10 @@
 // Shows the content of a file of a job. The content is not trusted, so HTML runs in a sandbox without an origin.
 
-import { html, useMemo } from '../../vendor/preact.js';
+import { html, useMemo, useState } from '../../vendor/preact.js';
 import { API, readBytes } from '../../core/api.js';
 import { readCsv } from '../../core/csv.js';
-import { parseExactly } from '../../core/json.js';
+import { count, isNumeric } from '../../core/format.js';
+import { isObject, parseExactly } from '../../core/json.js';
 import { useQuery } from '../../core/live.js';
 import { Empty, Pending, Table } from '../../ui/basics.js';
 import { isImage } from './image-series.js';
@@ -11,6 +12,8 @@ import { isImage } from './image-series.js';
 const [TEXT_BYTES_MAX, LINES_MAX, ROWS_MAX, COLUMNS_MAX] = [256 << 10, 5000, 500, 100];
 /** The node fetches the whole file from its peer first, so a click must not start that for a large checkpoint. */
 const FILE_BYTES_MAX = 64 << 20;
+/** A column with a longer text wraps. */
+const WORD_LENGTH = 16;
 const IMAGE_SIZE_MIN = 384;
 const DIFF_STYLES = [
   [/^(diff |index |--- |\+\+\+ |@@)/, 'faint'],
@@ -44,16 +47,36 @@ function TextPreview({ name, url, content }) {
   return useMemo(() => data && renderText(name, data), [data]) ?? html`<${Pending} error=${error} />`;
 }
 
-/** The titles and rows of a CSV file, or of a JSON file from MLflow's `log_table`. `null` for other files. */
-function readTable(name, text) {
+/** The titles and rows of a CSV file, of JSON records, or of MLflow's `log_table`. `null` for other files. */
+export function readTable(name, text) {
   if (/\.[ct]sv$/i.test(name)) return readCsv(text, /csv$/i.test(name) ? ',' : '\t');
-  if (!/\.json$/i.test(name)) return null;
+  if (!/\.jsonl?$/i.test(name)) return null;
   try {
-    const { columns, data } = parseExactly(text);
+    const parsed = /l$/i.test(name) ? text.trim().split('\n').map(parseExactly) : parseExactly(text);
+    const records = parsed.length > 0 && parsed.every(isObject) && parsed;
+    const columns = records ? [...new Set(records.flatMap(Object.keys))].slice(0, COLUMNS_MAX + 1) : parsed.columns;
+    const data = records ? records.map((record) => columns.map((title) => record[title] ?? '')) : parsed.data;
     return [columns, ...data].map((row) => row.map((cell) => (typeof cell === 'string' ? cell : JSON.stringify(cell))));
   } catch {
     return null;
   }
+}
+
+/** @param {{table: string[][], cell?: (text?: string) => unknown}} props */
+export function DataTable({ table: [titles, ...all], cell = (text) => text }) {
+  const [limit, setLimit] = useState(ROWS_MAX);
+  const rows = all.slice(0, limit);
+  function styleOf(at) {
+    if (rows.every((row) => !row[at] || isNumeric(row[at]))) return 'data number';
+    return rows.some((row) => row[at]?.length > WORD_LENGTH || row[at]?.includes('\n')) ? 'data prose' : 'data';
+  }
+  const columns = titles.slice(0, COLUMNS_MAX).map((title, at) => [title, (row) => cell(row[at]), styleOf(at)]);
+  const more = `Show more rows (${count(all.length - limit)} left)`;
+  return html`
+    ${titles.length > COLUMNS_MAX && html`<p class="hint">These are the first ${COLUMNS_MAX} columns.</p>`}
+    <${Table} columns=${columns} rows=${rows} />
+    ${all.length > limit && html`<button class="link hint" onClick=${() => setLimit(2 * limit)}>${more}</button>`}
+  `;
 }
 
 function renderText(name, { bytes, isCut }) {
@@ -61,14 +84,7 @@ function renderText(name, { bytes, isCut }) {
   const text = new TextDecoder().decode(bytes);
   const hint = (isLong) => (isCut || isLong) && html`<p class="hint">This is only the beginning of the file.</p>`;
   const table = readTable(name, text);
-  if (table) {
-    const [titles, ...rows] = table;
-    const columns = titles.slice(0, COLUMNS_MAX).map((title, at) => [title, (row) => row[at]]);
-    return html`
-      ${hint(rows.length > ROWS_MAX || titles.length > COLUMNS_MAX)}
-      <${Table} columns=${columns} rows=${rows.slice(0, ROWS_MAX)} />
-    `;
-  }
+  if (table) return html`${hint(false)}<${DataTable} table=${table} />`;
   const [lines, isDiff] = [text.replace(/\n$/, '').split('\n'), /\.(diff|patch)$/i.test(name)];
   const styleOf = (line) => (isDiff ? DIFF_STYLES.find(([pattern]) => pattern.test(line))?.[1] : 'numbered');
   return html`
