@@ -1,10 +1,11 @@
 // Compares up to 500 jobs. The table shows the baseline and a few jobs at a time, the best first. The charts show all
 // jobs, and colour those of the table.
 
-import { html } from '../../vendor/preact.js';
+import { html, useMemo } from '../../vendor/preact.js';
 import { COLORS, completeAxis, lineStyle, MUTED } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { delta, metric, plural } from '../../core/format.js';
+import { followersOf } from '../../core/groups.js';
 import {
   byImportance,
   COMPARE_MAX,
@@ -82,10 +83,12 @@ function Comparison({ ids, jobs: rows, infos }) {
   const names = (kind, test) =>
     infos.filter((info) => kindOf(info.name) === kind && test(info)).map((info) => info.name);
   const metrics = names('metric', (info) => info.min !== null).sort(byImportance);
-  const varied = [true, false].flatMap((isText) =>
+  const differing = [true, false].flatMap((isText) =>
     names('param', (info) => info.varies && isText === (info.min === null)),
   );
-  const columns = [...varied, 'duration', ...metrics];
+  const followers = useMemo(() => followersOf(rows, differing), [infos]);
+  const varied = differing.filter((name) => !followers.includes(name));
+  const columns = [...varied, 'duration', ...metrics, ...followers];
   const goal = metrics.find((name) => nameOf(name) === param('metric')) ?? metrics[0] ?? 'duration';
   const jobs = useStatistic(ids, rows, goal);
   const sign = { highest: 1, lowest: -1 }[param('best')] ?? (direction(goal) || (metrics.length ? 1 : -1));

@@ -7,7 +7,7 @@ import { LineKey, Spread } from '../../charts/curves.js';
 import { entriesOf } from '../../charts/entries.js';
 import { COLORED_GROUPS, useStyles } from '../../charts/legend.js';
 import { count, metric } from '../../core/format.js';
-import { nameOf, statisticOf } from '../../core/job.js';
+import { idFilter, nameOf, statisticOf } from '../../core/job.js';
 import { params } from '../../core/route.js';
 import { Section, Table } from '../../ui/basics.js';
 import { GroupChooser } from '../jobs/view-options.js';
@@ -32,8 +32,9 @@ export function Curves({ infos, goal, jobs, drawn, groups, styleOf }) {
   const single = entriesOf(drawn, []).map((entry) => ({ ...entry, style: styleOf(entry.jobs[0]) }));
   single.sort((one, other) => Boolean(one.style.isMuted) - Boolean(other.style.isMuted));
   const entries = groups.length ? groups : single;
+  const query = { filter: idFilter(jobs.map((job) => job.id)), archived: true };
   return html`
-    <${Section} title="Curves" note="drag to zoom" actions=${html`<${GroupChooser} infos=${infos} />`}>
+    <${Section} title="Curves" note="drag to zoom" actions=${html`<${GroupChooser} infos=${infos} query=${query} />`}>
       <${Board} first=${nameOf(goal)} ...${{ infos, jobs, entries }} />
     <//>
     ${groups.length > 0 && html`<${Groups} entries=${entries} goal=${goal} />`}

@@ -87,7 +87,7 @@ export function Jobs({ project }) {
             <//>
           `
         }
-        <${GroupChooser} infos=${result.infos} />
+        <${GroupChooser} infos=${result.infos} query=${tableQuery(project)} />
         ${layout !== 'only' && html`<${ColumnChooser} infos=${infos} shown=${shown} />`}
         <${Export} result=${result} />
         <${Segments}
