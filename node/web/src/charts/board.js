@@ -39,7 +39,8 @@ export function Board({ infos, jobs, entries, first, children }) {
     // An empty list would mean the first pin.
     setParams({ curve: next.length || !first ? next.map((name) => `metric:${name}`) : 'metric:' });
   }
-  const shared = { jobs, entries: entries.filter(({ key }) => !isHidden(key)), view, band, onPin };
+  const texts = infos.filter((info) => info.min === null && !info.summary).map((info) => info.name);
+  const shared = { jobs, entries: entries.filter(({ key }) => !isHidden(key)), view, band, onPin, texts };
   const figure = (name, isFull) =>
     html`<${Figure} key=${name} isPinned=${pinned.includes(name)} ...${{ name, isFull, ...shared }} />`;
   const controls = html`
@@ -120,7 +121,7 @@ function ChartSection({ section, names, figure, startsOpen, isAlone }) {
   const title = { [PINNED]: 'Pinned', [UNPREFIXED]: isAlone ? 'Metrics' : 'Other metrics' }[section];
   const label = section.startsWith('/') ? title : section;
   return html`
-    <div class="chart-section" role="group" aria-label=${label}>
+    <div class="chart-section" data-charts=${names.length} role="group" aria-label=${label}>
       <h2>
         <button
           class="row"

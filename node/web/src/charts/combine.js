@@ -50,16 +50,22 @@ const EDGES = {
 
 /**
  * The mean of curves, with `summaries` for each point, the `gaps` of all curves, and a `band` of the given kind. A
- * curve counts from its first point to its last one, and is interpolated between them.
+ * curve counts from its first point to its last one, and is interpolated between them. It has up to `most` points
+ * within `zoom`, and as many outside.
  */
-export function meanCurve(curves, kind) {
+export function meanCurve(curves, kind, zoom, most = GRID_MAX) {
   const members = curves.map(distinct);
   const all = new Float64Array(new Set(members.flatMap((member) => member.xs))).sort();
   // The first mean of a long curve stands in the middle of its section. Before it, the curve must not count as absent.
   const isLate = ({ xs, sizes }) => sizes?.[0] > 1 && xs[0] - all[0] < xs[1] - xs[0];
   const start = Math.max(all[0], ...curves.filter(isLate).map(({ xs }) => xs[0]));
-  const stride = Math.ceil(all.length / GRID_MAX);
-  const xs = [...all].filter((x) => x >= start).filter((_, at, { length }) => at % stride === 0 || at === length - 1);
+  const thinned = (part) =>
+    part.filter((_, at, { length }) => at % (Math.ceil(length / most) || 1) === 0 || at === length - 1);
+  const parts = Map.groupBy(
+    all.filter((x) => x >= start),
+    (x) => !zoom || (x >= zoom[0] && x <= zoom[1]),
+  );
+  const xs = [...parts.values()].flatMap(thinned).sort((one, other) => one - other);
   const summaries = xs.map((x) => summarize(members.map((member) => valueAt(member, x))));
   const edges = Object.hasOwn(EDGES, kind) && summaries.map((summary) => summary && EDGES[kind](summary));
   const edge = (side) => ({ xs, ys: edges.map((pair) => (Number.isFinite(pair?.[side]) ? pair[side] : null)) });

@@ -36,7 +36,7 @@ function useMetric(name, jobs, view, onlyMeans) {
 }
 
 /** One line for each entry that has the metric. The jobs of a group are smoothed before their mean is taken. */
-function linesOf(entries, curves, { weight, settled }, band, isSingle) {
+function linesOf(entries, curves, { weight, settled }, band, isSingle, most) {
   const byJob = new Map(curves.map((curve) => [curve.job, curve]));
   const extent = settled ?? xExtent(curves.map((curve) => curve.means ?? curve));
   function prepare({ means }) {
@@ -49,12 +49,12 @@ function linesOf(entries, curves, { weight, settled }, band, isSingle) {
     if (!found.length) return [];
     if (!isGroup) return [{ ...found[0], ...look }];
     const members = found.map(prepare);
-    const mean = { ...meanCurve(members, band), size: jobs.length, isSmoothed: weight > 0 && !isSingle };
+    const mean = { ...meanCurve(members, band, settled, most), size: jobs.length, isSmoothed: weight > 0 && !isSingle };
     return [{ ...mean, ...look, members: band === 'jobs' ? members : undefined }];
   });
 }
 
-export function Figure({ name, jobs, entries, view: common, band, isPinned, onPin, isFull }) {
+export function Figure({ name, jobs, entries, view: common, band, isPinned, onPin, isFull, texts }) {
   const [ref, isNear] = useIsNear();
   const loaded = useMetric(name, isNear ? jobs : [], common, Boolean(band));
   const isSingle = loaded.shape === 'single values';
@@ -67,12 +67,19 @@ export function Figure({ name, jobs, entries, view: common, band, isPinned, onPi
   const lines = linesOf(entries, loaded.curves, view, band, isSingle);
   const isCut = view.ignoresOutliers || view.limits.some((end) => end !== null);
   const notes = [loaded.note, view.xKey && `by ${view.xKey}`, view.isLog && 'log', isCut && 'cut'].filter(Boolean);
-  const save = (format) =>
-    act(async () => (await import('./export.js'))[format](name, isSingle ? lines : smoothed(lines, view), view));
+  async function save(format) {
+    const files = await import('./export.js');
+    if (isSingle) return files[format](name, lines, view);
+    const drawn = entries
+      .flatMap((entry) => entry.jobs)
+      .filter(({ id }) => loaded.curves.some(({ job }) => job === id));
+    const logged = format === 'savePoints' && (await files.loadLogged(name, drawn, view));
+    files[format](name, smoothed(logged ? linesOf(entries, logged, view, 'none', false, Infinity) : lines, view), view);
+  }
   const tool = (icon, label, onClick, more) =>
     html`<${Button} kind="quiet small" ...${{ icon, label, onClick, ...more }} />`;
   const exporter = (text, format) =>
-    html`<${Button} icon="download" disabled=${!lines.length} onClick=${() => save(format)}>${text}<//>`;
+    html`<${Button} icon="download" disabled=${!lines.length} onClick=${() => act(() => save(format))}>${text}<//>`;
   const options = (close) => html`
     <div class="stack">
       ${!isSingle && html`<${Ranges} ...${{ name, view, close }} hasZoom=${!loaded.note} />`}
@@ -86,6 +93,8 @@ export function Figure({ name, jobs, entries, view: common, band, isPinned, onPi
       const what = view.xKey ? `${name} and ${view.xKey} at the same steps` : name;
       return html`<p class="chart hint">No visible job has ${what}.</p>`;
     }
+    if (texts.includes(`metric:${name}`) && lines.every(({ ys }) => ys.every((y) => y === null)))
+      return html`<p class="chart hint">Its values are texts. To read them, open a job or compare several.</p>`;
     if (isSingle) return html`<${Bars} name=${name} lines=${lines} />`;
     return html`<${LineChart} label=${name} ...${{ lines, view, pointed }} />`;
   }

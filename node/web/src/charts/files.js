@@ -9,17 +9,18 @@ const [LEGEND_TOP, LEGEND_LINE, LEGEND_LINES, CHARACTER] = [FLOOR + 62, 18, 32, 
 
 const axisName = ({ xKey, byTime }) => xKey || (byTime ? 'seconds' : 'step');
 
-/** The points within the zoom. A job has its logged values, or else its smoothed ones. A group has its statistics. */
+/** The points within the zoom. A job has its logged values, and its smoothed ones. A group has its statistics. */
 export function pointRows(metric, lines, view) {
   const [from, to] = view.settled ?? [-Infinity, Infinity];
   const name = lines.some((line) => line.raw || line.isSmoothed) ? `${metric} smoothed` : metric;
   const titles = lines[0].summaries
     ? ['group', axisName(view), `${name} mean`, 'deviation', 'min', 'max', 'jobs']
-    : ['name', axisName(view), name, 'id'];
-  const rows = lines.flatMap(({ title, job, xs, ys, summaries }) =>
+    : ['name', axisName(view), ...new Set([metric, name]), 'id'];
+  const rows = lines.flatMap(({ title, job, xs, ys, raw, summaries }) =>
     xs.flatMap((x, at) => {
       const { deviation, min, max, jobs = 0 } = summaries?.[at] ?? {};
-      return x < from || x > to ? [] : [[title, x, ys[at], ...(summaries ? [deviation, min, max, jobs] : [job])]];
+      const values = raw ? [raw.ys[at], ys[at]] : [ys[at]];
+      return x < from || x > to ? [] : [[title, x, ...values, ...(summaries ? [deviation, min, max, jobs] : [job])]];
     }),
   );
   return [titles, ...rows];

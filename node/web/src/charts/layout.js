@@ -5,6 +5,7 @@ import { byImportance } from '../core/job.js';
 import { bounded } from './series.js';
 
 export const [PINNED, UNPREFIXED] = ['/pinned', '/other'];
+const COUNTER = /(^|\/)(epoch|(global_)?step|iter(ation)?)s?$/i;
 
 /** A name matches if it contains the text, or if the text is a regular expression that it matches. */
 export function matcher(text) {
@@ -17,14 +18,13 @@ export function matcher(text) {
   }
 }
 
-/** Pairs of a section and its metrics. The pinned ones come first, then those without a prefix before a slash. */
+/** Pairs of a section and its metrics. The pinned ones come first, then results. Counters come last. */
 export function sectionsOf(metrics, pinned, text) {
   const found = sortedByName(metrics.filter(matcher(text)), String);
-  const sections = new Map([
-    [PINNED, [...new Set(pinned)].filter((name) => found.includes(name))],
-    [UNPREFIXED, []],
-  ]);
-  for (const name of found.filter((name) => !pinned.includes(name)).sort(byImportance)) {
+  const sections = new Map([[PINNED, [...new Set(pinned)].filter((name) => found.includes(name))]]);
+  const order = (one, other) =>
+    COUNTER.test(one) - COUNTER.test(other) || byImportance(one, other) || one.includes('/') - other.includes('/');
+  for (const name of found.filter((name) => !pinned.includes(name)).sort(order)) {
     const section = name.match(/^\/*([^/]+)\//)?.[1] ?? UNPREFIXED;
     if (!sections.has(section)) sections.set(section, []);
     sections.get(section).push(name);

@@ -49,7 +49,20 @@ export function multiples(low, high, step) {
 }
 
 const isText = (item) => typeof item === 'string';
-const byValue = (one, other) => isText(one) - isText(other) || (isText(one) ? byName(one, other) : one - other);
+const NUMBER = /(\d+(?:\.\d+)?(?:e-\d+)?)/;
+
+/**
+ * Sorts `lr1e-3-b` before `lr0.01-a`, and that before `lr0.1-a`.
+ * @type {(one: string, other: string) => number}
+ */
+function byNumbersInside(one, other) {
+  const others = other.split(NUMBER);
+  const orders = one.split(NUMBER).map((part, at) => (at % 2 ? part - others[at] : byName(part, others[at] ?? '')));
+  return orders.find(Boolean) ?? byName(one, other);
+}
+
+const byValue = (one, other) =>
+  isText(one) - isText(other) || (isText(one) ? byNumbersInside(one, other) : one - other);
 
 /**
  * An axis for the values of a parameter or metric. `at` maps a value to 0…1, or to NaN if it has no place. Texts are

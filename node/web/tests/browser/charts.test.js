@@ -90,7 +90,7 @@ scenario('a group is drawn as its mean with a band, also when the curves are lon
   await texts('.bars .number', ['0.3500', '± 0.1000', '0.6000', '± 0.1000']);
   const [head, ...rows] = await exported('train/loss', 'CSV');
   assert.deepEqual(head, ['group', 'step', 'train/loss mean', 'deviation', 'min', 'max', 'jobs']);
-  assert.equal(rows.length, 2000);
+  assert.equal(rows.length, 6000);
   for (const [group, step, ...numbers] of rows) {
     const mean = Number(group.at(-1)) + 0.1 + step / 1000;
     [mean, 0.1, mean - 0.1, mean + 0.1, 3].forEach((it, at) => assert.ok(Math.abs(numbers[at] - it) < 1e-9, step));

@@ -1,14 +1,16 @@
 // The arithmetic of groups, the layout of a board of charts, and its exports.
 
+import '../support/group-by.js';
 import { deepEqual, equal, match, ok } from 'node:assert/strict';
 import { test } from 'node:test';
 import { against, meanCurve, stepsWithin, summarize } from '../../src/charts/combine.js';
 import { entriesOf } from '../../src/charts/entries.js';
+import { axisFor } from '../../src/charts/scales.js';
 import { pointRows, svgOf } from '../../src/charts/files.js';
 import { assignSlots, PINNED, rangeOf, sectionsOf, UNPREFIXED, withRange } from '../../src/charts/layout.js';
 import { lineStyle } from '../../src/charts/scales.js';
 import { yRange } from '../../src/charts/series.js';
-import { settingsOf, spreadText } from '../../src/core/groups.js';
+import { followersOf, settingsOf, spreadText } from '../../src/core/groups.js';
 
 const curve = (xs, ys, more) => ({ xs, ys, ...more });
 
@@ -73,12 +75,12 @@ test('metrics are in sections by their prefix, and a search is a text or a regul
   const metrics = ['layer/10/norm', 'val/loss', 'layer/2/norm', 'lr', 'f(x)', 'val/acc'];
   deepEqual(sectionsOf(metrics, ['val/acc', 'gone'], ''), [
     [PINNED, ['val/acc']],
-    [UNPREFIXED, ['f(x)', 'lr']],
     ['val', ['val/loss']],
+    [UNPREFIXED, ['f(x)', 'lr']],
     ['layer', ['layer/2/norm', 'layer/10/norm']],
   ]);
   const found = (text) => sectionsOf(metrics, [], text).flatMap(([, names]) => names);
-  deepEqual(['^LR$|acc', 'f(x)', 'f(', ' loss '].map(found), [['lr', 'val/acc'], ['f(x)'], ['f(x)'], ['val/loss']]);
+  deepEqual(['^LR$|acc', 'f(x)', 'f(', ' loss '].map(found), [['val/acc', 'lr'], ['f(x)'], ['f(x)'], ['val/loss']]);
 });
 
 test('a range in the address may be open, and its metric may have commas', () => {
@@ -119,4 +121,38 @@ test('exports have only the zoomed points, and no markup of users', () => {
   const svg = svgOf('a&b', lines, {}, String);
   match(svg, />a&#38;b<.*>&#60;b&#62; </s);
   equal(svg.match(/<circle/g).length, 2);
+});
+
+test('a parameter is ignored only if it follows the seed', () => {
+  const grid = [1, 2].flatMap((lr) => [7, 8].map((seed) => ({ lr, seed })));
+  const search = [7, 8, 9].map((seed) => ({ lr: 1 / seed, seed }));
+  const cases = [
+    [grid, 'output_dir', ({ lr, seed }) => `runs/${lr}-${seed}`, true],
+    [[...grid, grid[0]], 'logging_dir', (_, at) => `runs/at-${at}`, true],
+    [grid, 'where', (_, at) => 'abcd'[at], true],
+    [grid, 'offset', ({ seed }) => 100 * seed, true],
+    [search, 'where', ({ seed }) => `s${seed}`, true],
+    [grid, 'run_name', ({ lr }) => `lr${lr}`, false],
+    [grid, 'dropout', (_, at) => at / 10, false],
+    [search, 'model', (_, at) => 'abc'[at], false],
+    [[...grid, ...grid], 'weights', ({ seed }, at) => `${at < 4 ? 'bert' : 'gpt'}-${seed}`, false],
+  ];
+  for (const [rows, name, valueOf, follows] of cases) {
+    const jobs = rows.map((it, at) => ({
+      'param:lr': it.lr,
+      'param:seed': it.seed,
+      [`param:${name}`]: valueOf(it, at),
+    }));
+    deepEqual(followersOf(jobs, Object.keys(jobs[0])), follows ? [`param:${name}`] : [], name);
+  }
+});
+
+test('an axis sorts texts by the numbers in them', () => {
+  const names = ['lr1e-3-s1', 'lr0.01-s2', 'lr0.01-s10', 'lr0.1', 'lr0.1-s1', 'lr0.1-s3'];
+  deepEqual(axisFor(names.toReversed()).marks, names);
+});
+
+test('the mean of a group keeps every step of a short zoom', () => {
+  const xs = [...Array(1500).keys()];
+  equal(meanCurve([curve(xs, xs)], 'none', [100, 200]).xs.filter((x) => x >= 100 && x <= 200).length, 101);
 });
