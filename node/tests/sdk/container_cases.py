@@ -7,8 +7,10 @@ import json
 import os
 import pathlib
 import platform
+import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tarfile
@@ -360,6 +362,23 @@ class Scenarios:
         self.assert_no_container()
         until(lambda: self.call(*self.lab.command("worker"), "image", "remove", "tiny:2").returncode == 0)
         until(lambda: len(list(self.lab.home("worker").glob("images/*"))) == 1)
+
+    def test_a_service_gets_no_answers_from_outside_its_container(self):
+        script = 'echo "port=$PORT"; until [ -e $TMPDIR/go ]; do sleep 0.1; done; httpd -f -h /www -p 127.0.0.1:$PORT'
+        self.fnode("service", "start", "late", "--no-wait", "--image", "tiny:1", "--", "sh", "-c", script)
+
+        def log():
+            return self.call(*self.lab.command("worker"), "service", "logs", "late").stdout
+
+        port = int(until(lambda: re.search(r"port=(\d+)", log()))[1])
+        with socket.create_server(("127.0.0.1", port)) as other:
+            with other.accept()[0] as connection:
+                self.assertEqual(connection.recv(1), b"")
+        for path in self.lab.home("worker").glob("jobs/*/tmp/http.sock"):
+            path.with_name("go").touch()
+        self.assertEqual(self.fnode("service", "call", "late", "/version").strip(), "1")
+        self.fnode("service", "remove", "late")
+        self.assert_no_container()
 
     def test_a_workspace_says_that_its_image_needs_python(self):
         text = self.fnode("workspace", "start", "bare", "--image", "tiny:1", "--print", code=1)
