@@ -27,6 +27,8 @@ pub(crate) struct OptionRule {
     is_required: bool,
     /// The engine's name for it, if that differs.
     rename: Option<String>,
+    /// A value that the engine would ignore, and what it gets instead.
+    replace: Option<(Value, Box<RawValue>)>,
     /// For messages: the types that the parts of their content may have.
     parts: Vec<String>,
 }
@@ -70,6 +72,19 @@ impl OptionRule {
     }
 }
 
+/// llama.cpp ignores these mistakes, or reports them as its own errors.
+fn check_shape(name: &str, value: &Value) -> Result<(), HttpError> {
+    let is_chat = |all: &Vec<Value>| !all.is_empty() && all.iter().all(|message| message["role"].is_string());
+    let lacks_schema = value["type"] == "json_schema" && !value["json_schema"]["schema"].is_object();
+    match name {
+        "messages" if !value.as_array().is_some_and(is_chat) => {
+            Err(HttpError::bad_request(r#"messages must look like [{"role": "user", "content": "a text"}]"#))
+        }
+        "response_format" if lacks_schema => Err(HttpError::bad_request("response_format needs json_schema.schema")),
+        _ => Ok(()),
+    }
+}
+
 fn contains(values: &[Value], value: &Value) -> bool {
     values.iter().any(|other| other == value || (value.is_number() && other.as_f64() == value.as_f64()))
 }
@@ -89,7 +104,7 @@ pub(crate) fn with_model(fields: &BodyFields<'_>, model: &str) -> Vec<u8> {
 /// The fields that `engine` gets, or why it would not obey one of them.
 pub(crate) fn obeyed<'a>(
     fields: BodyFields<'a>,
-    rules: &BTreeMap<String, OptionRule>,
+    rules: &'a BTreeMap<String, OptionRule>,
     engine: &str,
 ) -> Result<BodyFields<'a>, HttpError> {
     let refuse = |message: String| Err(HttpError::bad_request(message));
@@ -102,6 +117,8 @@ pub(crate) fn obeyed<'a>(
         let value: Value = serde_json::from_str(text.get()).unwrap_or_default();
         if rule.passes(&value) {
             rule.check_parts(&value)?;
+            check_shape(&name, &value)?;
+            let text = rule.replace.as_ref().filter(|(from, _)| *from == value).map_or(text, |(_, to)| &**to);
             let own_name = rule.rename.as_ref().unwrap_or(&name);
             if kept.insert(own_name.clone(), text).is_some_and(|other| other.get() != text.get()) {
                 return refuse(format!("the request has two values for {own_name}; leave one out"));

@@ -45,7 +45,7 @@ impl HttpError {
     }
 
     pub(crate) fn into_response(self) -> ReplicaResponse {
-        let mut response = json(self.status, &serde_json::json!({ "error": self.message }));
+        let mut response = json(self.status, &serde_json::json!({ "error": api::text::brief(&self.message) }));
         if matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             response.headers_mut().insert(RETRY_HEADER, HeaderValue::from(1));
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));

@@ -88,6 +88,9 @@ _MORE = {
     ("vLLM", COMPLETIONS): _PENALTIES + " min_tokens structured_outputs echo logprobs",
 }
 _DIFFERENCES: dict = {
+    ("llama.cpp", CHAT, "response_format"): {
+        "replace": [{"type": "json_object"}, {"type": "json_object", "schema": {"type": "object"}}]
+    },
     ("llama.cpp", CHAT, "repetition_penalty"): {"rename": "repeat_penalty"},
     ("llama.cpp", COMPLETIONS, "repetition_penalty"): {"rename": "repeat_penalty"},
     ("vLLM", CHAT, "tool_choice"): {"types": ["object"]},

@@ -23,7 +23,7 @@ _ADDRESS = ["--host", "127.0.0.1", "--port", "$PORT"]
 _ABILITIES = {CHAT: "chat", COMPLETIONS: "completions", EMBEDDINGS: "embeddings"}
 _LORA_RANKS = (8, 16, 32, 64, 128, 256, 320, 512)
 # The memory of an engine's processes, without the weights.
-_PROCESS_BYTES = 1 << 30
+_PROCESS_BYTES = 1280 << 20
 # A GPU is taken to hold a second copy of a model up to this size.
 _SMALL_BYTES = 1 << 30
 _GGUF_HEADER_BYTES = 64 << 20
@@ -123,7 +123,7 @@ def _of_directory(source: dict, order: dict) -> dict:
         return {"openai_hint": "save its tokenizer into its directory"}
     size = max(sum(file.stat().st_size for file in path.glob(kind)) for kind in ("*.safetensors", "pytorch_model*.bin"))
     copies = (order["memory_bytes"] * order["workers"] or float("inf")) / (_PROCESS_BYTES + (0 if _gpus() else size))
-    commands, lack = {}, "an engine needs 1 GiB beside the weights; raise --memory"
+    commands, lack = {}, "an engine needs 1.25 GiB beside the weights; raise --memory"
     if copies >= 1:
         vllm, lack = _vllm(source, config, order["service"]), _lack_of_transformers(order["may_install"])
         if vllm:
