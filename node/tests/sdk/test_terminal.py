@@ -67,11 +67,13 @@ def commands(*path):
         yield path, text
 
 
+@tiers.slow
 @unittest.skipUnless(support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN")
 class Terminal(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.commands, cls.lab = dict(commands()), Lab.of(cls)
+        cls.commands = dict(commands() if tiers.IS_THOROUGH else commands("submit"))
+        cls.lab = Lab.of(cls)
         cls.lab.start("a", "--cpus", "4", "--label", "room=" + "r" * 60, config='page = "127.0.0.1:0"\n')
         ada = cls.ada = cls.lab.colleague("ada", "a")
         cls.variables = {**cls.lab.environment, "FNODE_USER": "ada"}
@@ -107,6 +109,7 @@ class Terminal(unittest.TestCase):
         completed = re.findall(r'needs_command" -f -a "(\S+)"', self.ada.run("completion", "fish"))
         self.assertEqual({path[0] for path in self.commands}, set(completed) - {"help"})
 
+    @tiers.gate
     def test_the_short_help_of_each_command_with_job_options_has_40_lines(self):
         paths = [path for path, text in self.commands.items() if "--secret <NAME>" in text]
         self.assertIn(("submit",), paths)
@@ -122,10 +125,11 @@ class Terminal(unittest.TestCase):
         more = "jobs,jobs --params --metrics,status,storage,usage,audit,config show,job explain waits,project show p"
         cases += [*map(str.split, more.split(",")), ("sweep", "trials", "search"), ("job", "compare", *self.runs)]
         for words in cases:
-            for columns in (80, 97, 140) if tiers.IS_THOROUGH else (80,):
+            for columns in 80, 97, 140:
                 with self.subTest(words, columns=columns):
                     self.shown(*words, columns=columns)
 
+    @tiers.gate
     def test_a_terminal_shows_what_differs_and_a_pipe_everything(self):
         cases = [("jobs", "--project", "p", "--params", "--metrics"), ("job", "show", self.runs[0])]
         for words in cases + [("sweep", verb, "search") for verb in ("show", "trials", "best")]:
@@ -161,11 +165,12 @@ class Terminal(unittest.TestCase):
                 cases.append((*path, *[long] * count))
         for option in re.findall(r"^ {2,6}(?:-\w, )?(--(?!home)[\w-]+) <", self.commands["jobs",], re.MULTILINE):
             cases += [("jobs", option, value) for value in LONG]
-        for words in tiers.sample(cases):
+        for words in cases:
             with self.subTest([word[:20] for word in words]):
                 message = self.ada.call(*words).stderr
                 self.assertLess(len(message), 900, message[:900])
 
+    @tiers.gate
     def test_the_cause_and_the_remedy_stay_in_all_interfaces(self):
         short, api = "x" * 60 + "…", self.lab.api("a")
 
@@ -187,6 +192,7 @@ class Terminal(unittest.TestCase):
             code = f"import foundations\nx = 'x' * 40000\ntry: foundations.{call}\nexcept Exception as e: print(e)"
             self.assertRegex(self.ada.python(code, cwd="p").splitlines()[-1], "^.{0,200}x….{0,400}; .{9,300}$")
 
+    @tiers.gate
     def test_limits_are_checked_before_the_content(self):
         self.ada.write("big.yaml", json.dumps({"steps": {f"s{number}": {"cpus": "?"} for number in range(101)}}))
         self.assertIn("has 101 steps; write 1 to 100", self.ada.refused("pipeline", "run", "big.yaml"))
