@@ -123,6 +123,28 @@ class OfflineLab(cases.Nodes):
         self.assertEqual(subprocess.run(search, capture_output=True).stdout, b"", "credentials must not travel")
 
     @unittest.skipUnless(UV, "uv is not installed")
+    def test_the_log_of_a_waiting_job_says_why_nothing_is_downloaded(self):
+        self.start("other", self.black_hole.getsockname()[1], with_uv=True)
+        self.start("dark", self.black_hole.getsockname()[1], with_uv=True)
+        job = self.lab.json("other", "submit", "--node", "dark", "project", "--", "greet")["id"]
+        for node in ("other", "dark"):
+            until(lambda node=node: "the reason: " in self.lab.run(node, "logs", job), "the reason")
+        self.assertNotIn(PASSWORD, self.lab.run("dark", "logs", job))
+        self.assertEqual(self.lab.json("other", "job", "show", job)["state"], "preparing")
+
+    @unittest.skipUnless(UV, "uv is not installed")
+    def test_packages_that_the_node_has_through_a_pth_file_need_no_index(self):
+        venv, extra = self.lab.shared / "venv", self.lab.shared / "extra"
+        subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+        shutil.unpack_archive("index/greeter/greeter-1.0-py3-none-any.whl", extra, "zip")
+        (next(venv.glob("lib/*/site-packages")) / "extra.pth").write_text(f"{extra}\n")
+        os.symlink(UV, venv / "bin" / "uv")
+        self.lab.start("a", variables={"PATH": f"{venv}/bin:/usr/bin:/bin", "UV_OFFLINE": "1"})
+        self.write("project/main.py", "import greeter, sys; print(greeter.__file__, sys.prefix)")
+        log = self.lab.run("a", "submit", "--follow", "--environment=lenient", "project", "--", "python3", "main.py")
+        self.assertIn(f"{extra}/greeter.py {self.home('a')}/environments", log)
+
+    @unittest.skipUnless(UV, "uv is not installed")
     def test_pip_gets_what_uv_has_installed_and_errors_name_their_cause(self):
         self.start("gate", self.index_port, with_uv=True)
         self.start("dark", self.black_hole.getsockname()[1], with_uv=False)

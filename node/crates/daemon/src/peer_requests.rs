@@ -130,6 +130,8 @@ pub(crate) enum PeerRequest {
     Fetching,
     /// The nodes that could not prepare the jobs that the receiving node coordinates.
     Unfit,
+    /// The attempt of a job that the receiving node coordinates, and its node. Earlier releases close the stream.
+    Placement(JobId),
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -173,6 +175,7 @@ pub(crate) enum PeerResponse {
     Keeper(KeeperResponse),
     Fetching(Vec<(JobId, api::job::JobFetch)>),
     Unfit(proto::explain::UnfitNodes),
+    Placement(Option<(AttemptId, NodeId)>),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -274,6 +277,7 @@ mod tests {
             ("Keeper", &PeerRequest::Keeper(KeeperRequest::Wake)),
             ("Fetching", &PeerRequest::Fetching),
             ("Unfit", &PeerRequest::Unfit),
+            ("Placement", &PeerRequest::Placement(attempt.job)),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -357,6 +361,7 @@ mod tests {
             ("Keeper", &PeerResponse::Keeper(KeeperResponse::Done)),
             ("Fetching", &PeerResponse::Fetching(vec![(attempt.job, Default::default())])),
             ("Unfit", &PeerResponse::Unfit(BTreeMap::new())),
+            ("Placement", &PeerResponse::Placement(None)),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

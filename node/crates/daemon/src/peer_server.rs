@@ -148,9 +148,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             node.membership.exclude(Exclusion::Removed);
             PeerResponse::Removed
         }
-        PeerRequest::Tracked(attempt) => {
-            PeerResponse::Tracked(node.jobs.tracks().latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
-        }
+        PeerRequest::Tracked(id) => PeerResponse::Tracked(jobs.tracks().latest(id).map(|it| Box::new((*it).clone()))),
         PeerRequest::CopiesPending => PeerResponse::CopiesPending(node.replication.own_copies_pending()),
         PeerRequest::Preparing => {
             PeerResponse::Preparing(node.view().await.ok()?.preparing.into_keys().take(PREPARING_MAX).collect())
@@ -171,6 +169,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Fetching => PeerResponse::Fetching(node.context.blob_link.waiting.list()),
         PeerRequest::Unfit => PeerResponse::Unfit(node.jobs.unfit().await.ok()?),
+        PeerRequest::Placement(job) => PeerResponse::Placement(jobs.placement(job, false).await.ok()?),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let tracked = blocking(move || jobs.local_summary(attempt, files)).await;

@@ -20,6 +20,7 @@ use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::log_path;
 use crate::jobs::results::log_times;
 use crate::peer_messages::{LOG_CHUNK_MAX, read_message, write_message};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use net::BulkProtocol;
 
@@ -99,6 +100,22 @@ impl Jobs {
         }
     }
 
+    /// The current attempt of a job, and its node. Before its start, only the coordinator knows it, so `may_ask` says
+    /// whether to ask that node.
+    ///
+    /// # Errors
+    /// [`NodeError::Closing`].
+    pub async fn placement(&self, job: JobId, may_ask: bool) -> Result<Option<(AttemptId, NodeId)>, NodeError> {
+        let Some(known) = self.explain(job).await? else { return Ok(None) };
+        let asks = may_ask && known.attempt.is_none() && known.coordinator_up;
+        if let Some(node) = known.coordinator.filter(|&node| asks && node != self.context.me)
+            && let Some(PeerResponse::Placement(found)) = ask(&self.context, node, &PeerRequest::Placement(job)).await
+        {
+            return Ok(found);
+        }
+        Ok(known.attempt.zip(known.worker))
+    }
+
     /// The offset in an attempt's log of the output that was written at `unix_ms` (milliseconds since 1970) or later.
     /// It is the start of a line. The precision is one second, and the result is rather too early than too late.
     ///
@@ -145,14 +162,15 @@ async fn find(jobs: &Jobs, job: JobId, wanted: Option<AttemptKey>) -> Result<Opt
     {
         return Ok(Some(source));
     }
-    let explanation = jobs.explain(job).await?;
-    if explanation.is_none() && record.is_none_or(|record| record.outcome.is_none()) && jobs.group(job.group)?.is_none()
+    let placement = jobs.placement(job, wanted.is_some()).await?;
+    if placement.is_none()
+        && record.is_none_or(|record| record.outcome.is_none())
+        && jobs.group(job.group)?.is_none()
+        && jobs.explain(job).await?.is_none()
     {
         return Err(NodeError::Unknown(format!("this node does not know job {job}")));
     }
-    Ok(explanation
-        .and_then(|explanation| explanation.attempt.zip(explanation.worker))
-        .map(|(attempt, worker)| LogLocation::Live { attempt, worker }))
+    Ok(placement.map(|(attempt, worker)| LogLocation::Live { attempt, worker }))
 }
 
 /// What a checkpoint has of the log of a lost attempt, unless its node can give all of it.

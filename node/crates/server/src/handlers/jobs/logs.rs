@@ -34,6 +34,8 @@ pub(crate) const CHUNK: usize = 256 << 10;
 const WAIT: Duration = Duration::from_secs(10);
 /// Interval for checking whether the job has started.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Interval for asking another node whether the job is being prepared.
+const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Maximum time to wait for the start of a job. After that, the response ends and the client sends a new request.
 const START_MAX: Duration = Duration::from_secs(60);
 /// Maximum size of a tail, in bytes. It is held in memory.
@@ -155,7 +157,13 @@ pub(crate) async fn find_attempt(
     let deadline = Instant::now() + START_MAX;
     let named = parse_attempt(&query.attempt)?;
     let read_before = parse_attempt(&query.after_attempt)?;
+    // Most jobs start at once, so a client that waits causes no question at first.
+    let mut ask_at = Instant::now() + if query.follow == 0 { Duration::ZERO } else { ASK_EVERY };
     loop {
+        let may_ask = ask_at <= Instant::now();
+        if may_ask {
+            ask_at = Instant::now() + ASK_EVERY;
+        }
         let (group, record) = job_records(node, job).await?;
         let first_index = group.submitted.as_ref().and_then(|submitted| submitted.spec.array.iter().next());
         if let Some(index) = first_index
@@ -176,7 +184,7 @@ pub(crate) async fn find_attempt(
                     ErrorBody::not_found(message, format!("see fnode job show {job}")).into()
                 });
             }
-            None => current(node, job, record.as_ref(), query.follow != 0).await?,
+            None => current(node, job, record.as_ref(), query.follow != 0, may_ask).await?,
         };
         if let Some(key) = found.filter(|key| read_before.is_none_or(|read| (key.epoch, key.number) > read)) {
             return Ok(Some(key));
@@ -198,6 +206,7 @@ async fn current(
     job: JobId,
     record: Option<&JobRecord>,
     follow: bool,
+    may_ask: bool,
 ) -> Result<Option<AttemptKey>, ApiError> {
     if let Some(record) = record
         && (record.outcome.is_some() || record.running().next().is_some())
@@ -208,8 +217,7 @@ async fn current(
     if last.is_some() && !follow {
         return Ok(last);
     }
-    let explanation = node.jobs().explain(job).await?;
-    let preparing = explanation.and_then(|explanation| explanation.attempt.zip(explanation.worker));
+    let preparing = node.jobs().placement(job, may_ask).await?;
     let preparing = preparing.map(|(attempt, worker)| AttemptKey::of(attempt, worker));
     Ok(preparing.or(last))
 }
