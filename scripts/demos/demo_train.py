@@ -67,7 +67,7 @@ def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run
     say("Register the model, serve it, and call it through another node with the client of OpenAI.")
     run_shown(lab, node, "model", "add", "writer", "model", "--from-job", "train")
     run_shown(lab, node, "service", "start", "writer", "--model", "writer")
-    code = CALL.format(address=lab.json(node, "service", "show", "writer")["openai_url"], prompt=PROMPT)
+    code = CALL.format(address=lab.json(node, "service", "show", "writer")["service"]["openai_url"], prompt=PROMPT)
     print(textwrap.indent(code, "  >>> "))
     done = lab.execute([str(TOOLS / "training/bin/python"), "-c", code], {"PYTHONPATH": str(TOOLS / "language")})
     if done.returncode != 0 or not done.stdout.strip():

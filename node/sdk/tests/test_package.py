@@ -40,7 +40,7 @@ def modules():
     for info in pkgutil.walk_packages(foundations.__path__, "foundations."):
         # These are imported only for models of torch, for joblib and for Hydra.
         optional = ("_serving.pretrained", "_serving.torch_models", ".joblib_backend", ".hydra_launcher")
-        if not info.name.endswith(("__main__", *optional)):
+        if not info.name.endswith(("__main__", ".transformers_serve", *optional)):
             found.append(importlib.import_module(info.name))
     return found
 

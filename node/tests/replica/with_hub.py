@@ -39,7 +39,7 @@ class ThroughAnotherNode(Case):
         self.lab.run("a", "model", "add", name, *source)
         self.addCleanup(self.lab.run, "a", "service", "remove", name)
         self.lab.run("a", "service", "start", name, "--model", name, "--node", "b")
-        address = self.lab.json("a", "service", "show", name)["openai_url"]
+        address = self.lab.json("a", "service", "show", name)["service"]["openai_url"]
         self.assertRegex(address, r"^http://127\.0\.0\.1:\d+/v1$")
         client = self.enterContext(openai.OpenAI(base_url=address, api_key="none", max_retries=0))
         self.assertEqual(
