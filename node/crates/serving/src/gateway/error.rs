@@ -15,6 +15,7 @@ pub(super) enum GatewayError {
     AmbiguousModel,
     NoModel,
     InvalidKey,
+    KeyWithoutTls,
     LargeBody,
     NoToken,
     ForeignSite,
@@ -57,6 +58,11 @@ impl GatewayError {
             Self::InvalidKey => (
                 S::UNAUTHORIZED,
                 "the API key is missing, unknown, expired or revoked; get one with: fnode token create",
+            ),
+            Self::KeyWithoutTls => (
+                S::FORBIDDEN,
+                "a personal token from another machine needs TLS; \
+                 set gateway_tls = true on this node and use https://, or use the token of a public service",
             ),
             Self::LargeBody => {
                 (S::PAYLOAD_TOO_LARGE, "the body has more than 32 MiB; send it to /services/NAME/v1/ instead")

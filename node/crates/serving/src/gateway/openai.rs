@@ -84,6 +84,10 @@ async fn allowed(
 ) -> Result<Vec<Arc<GatewayTarget>>, GatewayError> {
     let (mut all, key) = (shared.targets.all(), headers::bearer_token(&head.headers).unwrap_or_default());
     if key.starts_with(TOKEN_PREFIX) {
+        // Whoever reads it on the network could use it for the API, too.
+        if !client.is_tls && client.ends.is_some_and(|(from, _)| !from.ip().is_loopback()) {
+            return Err(GatewayError::KeyWithoutTls);
+        }
         let may_read = (shared.check_token)(key.to_owned()).await.ok_or(GatewayError::InvalidKey)?;
         all.retain(|target| may_read(target.project()));
     } else if all.iter().any(|target| target.accepts(key)) {

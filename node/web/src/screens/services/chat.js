@@ -100,7 +100,7 @@ export function Chat({ url, service }) {
   const code = () => html`
     <${Command} text=${CALLS[view](service.openai_url, requestOf(service.name, before, question, settings))} />
     <p class="hint">
-      This works on the machine of this node. Other machines need the address of an open gateway, and a token in
+      This works on the machine of this node. Other machines need the address of a gateway with TLS, and a token in
       <code>FNODE_TOKEN</code>.
     </p>
   `;
