@@ -300,7 +300,11 @@ impl Proxy {
             let server = hyper::upgrade::on(&mut response);
             tokio::spawn(async move {
                 if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
-                    let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await;
+                    let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
+                    tokio::select! {
+                        _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
+                        () = admission.overstayed() => {}
+                    }
                 }
                 drop(admission);
             });

@@ -27,6 +27,8 @@ use crate::{ReplicaError, SocketDirectory, lock, routes, sources};
 
 /// Maximum time for open requests after `SIGTERM`. The runner kills a job 10 seconds after that signal.
 const STOP_TIME: Duration = Duration::from_secs(8);
+/// Minimum time for which a WebSocket stays open in a replica that drains.
+const WEBSOCKET_DRAIN_MIN: Duration = Duration::from_secs(30);
 /// Time between two looks at a condition that holds only once.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -46,6 +48,16 @@ pub(crate) struct Replica {
 pub(crate) type Admission = Arc<Admitted>;
 
 pub(crate) struct Admitted(Arc<Replica>);
+
+impl Admitted {
+    /// Waits until a WebSocket must close. Unlike a response, it has no end, and the next replica may need the GPU.
+    pub(crate) async fn overstayed(&self) {
+        while !lock(&self.0.traffic).totals.draining {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        tokio::time::sleep(self.0.timeout().max(WEBSOCKET_DRAIN_MIN)).await;
+    }
+}
 
 impl Drop for Admitted {
     fn drop(&mut self) {
