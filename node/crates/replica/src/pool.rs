@@ -165,6 +165,8 @@ impl Pool {
 
     /// Executes batches until the worker fails. Returns what happened.
     async fn work(&self, mut worker: ModelWorker) -> &'static str {
+        // Beside an engine, the first call loads the model. If its timeout ended the worker, no call would ever succeed.
+        let mut must_load = self.engine.is_some();
         loop {
             let mut batch = tokio::select! {
                 biased;
@@ -172,7 +174,9 @@ impl Pool {
                 batch = self.queue.next_batch() => batch,
             };
             let (started, target, count) = (Instant::now(), batch[0].target, batch.len());
-            let result = self.execute(&mut worker, &mut batch, self.replica.timeout()).await;
+            let loads = target.source == 0 && std::mem::take(&mut must_load);
+            let limit = self.replica.timeout() + if loads { RELOAD_TIMEOUT } else { Duration::ZERO };
+            let result = self.execute(&mut worker, &mut batch, limit).await;
             self.queue.record_duration(target, started.elapsed().div_f64(count as f64));
             let Err(error) = result else { continue };
             let has_hung = error.kind() == io::ErrorKind::TimedOut;
