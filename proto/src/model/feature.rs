@@ -94,7 +94,7 @@ features! {
     /// A job that requires one of these two reserves all CPUs, or all memory, of its node.
     AllCpus: "all-cpus", "#SBATCH --exclusive",
     AllMemory: "all-memory", "#SBATCH --mem=0",
-    Engines: "language-engines", "adapters and GGUF files",
+    Engines: "language-engines", "adapters, GGUF files, --openai-model and --openai-key",
 }
 
 impl Feature {

@@ -7,6 +7,7 @@ use proto::feature::Feature;
 use proto::version::inputs;
 use proto::{GroupSpec, JobId};
 
+use super::package::PACKAGE_MANIFEST;
 use crate::auth::rights;
 use crate::error::ApiError;
 use crate::versions::{ResolvedInput, add_inputs, resolve_input};
@@ -22,7 +23,9 @@ pub(super) async fn complete(
     let names = || files.files.iter().filter_map(|file| file.path.rsplit('/').next());
     let is_adapter = names().any(|name| name == ADAPTER_CONFIG);
     let is_gguf = names().any(|name| name.rsplit('.').next() == Some("gguf"));
-    if !(is_adapter || is_gguf) || names().any(|name| name == "MLmodel" || PRETRAINED_WEIGHTS.contains(&name)) {
+    if !(is_adapter || is_gguf)
+        || names().any(|name| ["MLmodel", PACKAGE_MANIFEST].contains(&name) || PRETRAINED_WEIGHTS.contains(&name))
+    {
         return Ok(());
     }
     Feature::Engines.require(&mut spec.requirement, true);

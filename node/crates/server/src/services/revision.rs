@@ -6,6 +6,7 @@ use api::service::RevisionRequest;
 use api::submit::SubmitRequest;
 use api::version::{AssetKind, InputRequest};
 use daemon::{NodeHandle, unix_ms};
+use proto::feature::Feature;
 use proto::job::{EnvironmentRule, EnvironmentSpec};
 use proto::service::{Revision, ServedModel, Service};
 use proto::version::{from_text, to_text};
@@ -69,6 +70,10 @@ impl RevisionDraft {
         add_inputs(node, &mut spec, &models).await?;
         if matches!(kind, ReplicaKind::Models(_)) {
             super::language::complete(node, &models, &mut spec).await?;
+        }
+        // An older replica would ignore these.
+        if !openai.model.is_empty() || !openai.key_variable.is_empty() {
+            Feature::Engines.require(&mut spec.requirement, true);
         }
         super::origin::record(node, caller, before, &mut spec)?;
         if let Some(first) = models.first().filter(|_| made_by.is_none()) {
