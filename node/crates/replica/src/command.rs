@@ -232,7 +232,10 @@ impl Proxy {
                 free_at = Instant::now();
             } else if (!self.port.is_container || free_at.elapsed() > HEALTH_INTERVAL) && !has_warned {
                 has_warned = true;
-                eprintln!("fnode replica: a program outside of this job listens on $PORT, and gets no requests");
+                eprintln!(
+                    "fnode replica: a program outside of this job listens on $PORT, and gets no requests; \
+                     for a container, use --image in place of docker run"
+                );
             }
             tokio::time::sleep(pause).await;
         }
