@@ -400,3 +400,60 @@ fn a_stream_keeps_its_replica_until_the_drain_timeout() {
     model.step();
     assert_eq!(model.running(), [2]);
 }
+
+/// One step of services that share a GPU. The scheduler is unfair: it always prefers the first one.
+fn share_gpu(models: &mut [Model]) {
+    for at in 0..models.len() {
+        let queued =
+            |model: &Model| model.jobs.iter().find(|(_, job)| job.phase == JobPhase::Queued).map(|(id, _)| *id);
+        let is_taken = models.iter().any(|model| !model.running().is_empty())
+            || models[..at].iter().any(|model| queued(model).is_some());
+        let others = models[..at].iter().chain(&models[at + 1..]).filter_map(queued);
+        let waiters: Vec<_> = others.map(|job| GpuWaiter { job, requirement: one_gpu(), takes_turns: true }).collect();
+        let model = &mut models[at];
+        let advert = model.nodes.values_mut().find_map(|seen| seen.advert.as_mut()).expect("it has one");
+        advert.used.gpus = is_taken.then(|| "0".to_owned()).into_iter().collect();
+        let ready = model.state.live(1).filter(|one| one.phase == ReplicaPhase::Ready);
+        let spare: Vec<_> = ready
+            .map(|one| SpareReplica {
+                job: one.job,
+                node: node(1),
+                requirement: one_gpu(),
+                idle_ms: None,
+                is_leaving: false,
+            })
+            .collect();
+        model.contention = GpuContention::of(Nodes { me: node(1), all: &model.nodes }, &waiters, &spare);
+        model.step();
+    }
+}
+
+#[test]
+fn no_busy_model_waits_for_more_than_two_rounds_of_turns() {
+    use rand::{RngExt as _, SeedableRng as _};
+    const TURN_MAX_MS: u64 = 25_000;
+    for seed in 0..8 {
+        let mut random = rand::rngs::StdRng::seed_from_u64(seed);
+        let count = random.random_range(2..=5_u64);
+        let asleep = |number: u64| {
+            let mut model = Model { load: 0.0, ..Model::new(1, 1, 0, 1) };
+            model.run(20_000);
+            // The ids of the replicas must differ between the services.
+            model.controller.started += number << 32;
+            Model { load: 1.0, ..model }
+        };
+        let mut models: Vec<Model> = (0..count).map(asleep).collect();
+        let mut waits_since: Vec<u64> = (0..count).map(|_| random.random_range(0..60_000_u64)).collect();
+        for now_ms in (0..5_000_u64).map(|step| step * STEP_MS) {
+            share_gpu(&mut models);
+            for (model, since) in models.iter_mut().zip(&mut waits_since) {
+                if model.state.ready(1) > 0 {
+                    *since = now_ms;
+                } else if now_ms >= *since {
+                    model.wake = now_ms.to_string();
+                    assert!(now_ms - *since < 2 * count * TURN_MAX_MS, "a model starves with seed {seed}");
+                }
+            }
+        }
+    }
+}
