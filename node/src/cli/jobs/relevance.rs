@@ -36,7 +36,8 @@ pub(super) enum Relevance {
 
 /// Lower is more important. For the same reason, more different values come first, and then well-known names.
 pub(super) fn of_param(name: &str, jobs: &[JobLine]) -> Option<(Relevance, Reverse<usize>, bool)> {
-    let values: Vec<_> = jobs.iter().filter_map(|job| job.tracking.params.get(name)).collect();
+    let values: Vec<_> =
+        jobs.iter().filter_map(|job| job.tracking.params.get(name).or(job.command_params.get(name))).collect();
     let key = key(name);
     let gives = |job: &JobLine| {
         let mut options = job.command.iter().flat_map(|word| word.split(' ')).filter(|word| word.contains(['-', '=']));
