@@ -41,7 +41,9 @@ class Repository:
         described = {}
         if 0 not in self._loaded and self.sources[0]["format"] == "pretrained":
             texts = {"name": "inputs", "annotation": "BYTES [-1]", "required": True, "example": ["An example"]}
-            described["predict"] = {"name": "predict", "description": "Continues texts.", "parameters": [texts]}
+            file = os.path.relpath(self.sources[0].get("adapter", self.sources[0]["path"]))
+            text = "Predicts with the transformers model in {}.".format(file)
+            described["predict"] = {"name": "predict", "description": text, "parameters": [texts]}
         for index, source in enumerate(self.sources):
             for function in self._loaded.get(index, ()):
                 described.setdefault(function.name, function.describe())
