@@ -10,7 +10,6 @@ import platform
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tarfile
@@ -370,10 +369,11 @@ class Scenarios:
         def log():
             return self.call(*self.lab.command("worker"), "service", "logs", "late").stdout
 
-        port = int(until(lambda: re.search(r"port=(\d+)", log()))[1])
-        with socket.create_server(("127.0.0.1", port)) as other:
-            with other.accept()[0] as connection:
-                self.assertEqual(connection.recv(1), b"")
+        port = until(lambda: re.search(r"port=(\d+)", log()))[1]
+        other = self.background(BUSYBOX, "httpd", "-f", "-h", "/usr/share", "-p", f"127.0.0.1:{port}")
+        until(lambda: "a program outside of this job" in log())
+        other.kill()
+        other.wait()
         for path in self.lab.home("worker").glob("jobs/*/tmp/http.sock"):
             path.with_name("go").touch()
         self.assertEqual(self.fnode("service", "call", "late", "/version").strip(), "1")
