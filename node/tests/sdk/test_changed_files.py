@@ -72,6 +72,8 @@ class Travel(unittest.TestCase):
             "a damaged earlier form": (scatter, 0.14),
             "all": (lambda old: random.randbytes(len(old)), 1.15),
         }
+        # The first check of a new node would come at any step. It would find the damage, and fetch those files again.
+        self.lab.run("b", "storage", "check")
         data = b""
         for name, (edit, share) in edits.items():
             if name == "after a restart":
