@@ -57,7 +57,9 @@ impl PipelineFile {
         if let Some(entry) = content.entries.iter().find(|entry| !keys.contains(&entry.key.as_str())) {
             return Err(Mistake::new(entry, &format!("this key is not known; use {}", keys.join(", "))));
         }
-        if let Some(steps) = content.get("steps") {
+        if let Some(steps) = content.get("steps")
+            && !entries(steps)?.is_empty()
+        {
             proto::pipeline::check_count(entries(steps)?.len()).map_err(|error| locate(steps, error))?;
         }
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
