@@ -300,7 +300,7 @@ fn a_revision_that_never_becomes_ready_gets_no_traffic_and_is_rejected() {
         model.update(&[(2, 100)], None);
         model.run(25_000);
         assert_eq!((model.running(), model.gaps), (vec![1], 0));
-        let expected = if hangs { "start timeout of 5 s" } else { "no module torch" };
+        let expected = if hangs { "start timeout of 5 s; raise --start-timeout" } else { "no module torch" };
         assert!(model.state.rejected[&2].reason.ends_with(expected));
     }
 }
