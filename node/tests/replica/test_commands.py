@@ -1,9 +1,17 @@
 """Replicas whose server is a command."""
 
+import http.client
+import os
 import re
+import signal
 import socket
+import subprocess
+import sys
 
 from support import DEADLINE_S, Case, until
+
+# isort: split
+import tiers
 
 SERVER = """
 import http.server, json, os, socketserver, sys, time
@@ -21,6 +29,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(b"HTTP/1.1 101 Switching Protocols\\r\\nConnection: upgrade\\r\\nUpgrade: websocket\\r\\n\\r\\n")
             for line in self.rfile:
                 self.wfile.write(line.upper())
+        elif self.path.startswith("/plain"):
+            self.wfile.write(b"HTTP/1.0 200 OK\\r\\n\\r\\n%d\\n" % os.getpid())
+            self.close_connection = True
+            if self.path.endswith("endless"):
+                self.rfile.read()
         elif self.path == "/stream":
             self.wfile.write(b"HTTP/1.1 200 OK\\r\\nTransfer-Encoding: chunked\\r\\n\\r\\n2\\r\\na\\n\\r\\n")
             while not os.path.exists("go"):
@@ -40,9 +53,9 @@ socketserver.ThreadingUnixStreamServer(sys.argv[1], Handler).serve_forever()
 
 
 class Commands(Case):
-    def command(self, *arguments, health_path=""):
+    def command(self, *arguments, health_path="", **limits):
         kind = {"command": {"command": ["python", "server.py", *arguments], "health_path": health_path}}
-        return self.start({"server.py": SERVER}, kind)
+        return self.start({"server.py": SERVER}, kind, **limits)
 
     def test_requests_streams_and_upgrades_are_passed_through(self):
         replica = self.command("$PORT", health_path="/health")
@@ -90,3 +103,46 @@ class Commands(Case):
         until((replica.work / "ended").exists, "the server has ended")
         with socket.create_server(("127.0.0.1", port)):
             self.assertIn("another program has taken its port", replica.call("/")[1]["error"])
+
+    def test_a_body_without_length_is_incomplete_if_its_server_dies(self):
+        for address in ("$PORT", "$FNODE_SOCKET"):
+            for is_stopped in (False, True):
+                replica = self.command(address).ready()
+                self.assertEqual(replica.call("/plain")[0], 200)
+                with replica.open("/plain/endless") as response:
+                    server = int(response.readline())
+                    if is_stopped:
+                        os.killpg(replica.process.pid, signal.SIGTERM)
+                    else:
+                        os.kill(server, signal.SIGKILL)
+                    self.assertRaises(http.client.IncompleteRead, response.read)
+                replica.process.wait(DEADLINE_S)
+                self.assertEqual("--drain-timeout" in replica.log(), is_stopped)
+
+    def test_a_container_of_the_command_may_hold_the_port(self):
+        """Stand-ins for `docker run`, which waits, and for the forwarder that stays after `docker run -d`."""
+        for client, listener in (("docker", "server"), ("sleep", "docker-proxy")):
+            script = f"ln -s /bin/sh {client}; ./{client} -c 'sleep 300; true'"
+            replica = self.start({"server.py": SERVER}, {"command": {"command": ["sh", "-c", script], "health_path": ""}})
+            port = until(lambda replica=replica: re.search(r"\$PORT \((\d+)", replica.log()), "the port is chosen")[1]
+            (replica.work / listener).symlink_to(sys.executable)
+            words = [replica.work / listener, "server.py", port, "-host-port", port]
+            outside = subprocess.Popen(words, cwd=replica.work, env={"PORT": port})
+            self.addCleanup(outside.wait)
+            self.addCleanup(outside.kill)
+            self.assertEqual(replica.ready().call("/plain"), (200, outside.pid))
+
+
+@tiers.slow
+class Draining(Case):
+    command = Commands.command
+
+    def test_a_replica_that_drains_closes_its_websockets(self):
+        replica = self.command("$PORT", timeout_s=10).ready()
+        with replica.connect() as stream, stream.makefile("rb") as reader:
+            stream.sendall(b"GET /ws HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+            self.assertIn(b" 101 ", reader.readline())
+            replica.call("/.fnode/drain", b"")
+            stream.sendall(b"echo\n")
+            self.assertTrue(reader.read().endswith(b"ECHO\n"))
+        until(lambda: replica.status()["requests"] == 0, "the replica is empty")

@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 
 use api::replica::{CONTAINER_PORT_VARIABLE, OPENAI_PATHS, ReplicaConfig, expand};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Either, Full};
+use futures::StreamExt as _;
+use http_body_util::{BodyExt as _, BodyStream, Either, Full, StreamBody};
 use hyper::StatusCode;
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{self as names, HeaderMap, HeaderValue};
 use hyper_util::rt::TokioIo;
 use rustix::process::{Pid, Signal};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::port::ServerPort;
@@ -36,6 +37,12 @@ const HEALTH_INTERVAL_MAX: Duration = Duration::from_secs(300);
 const LOADING_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The replica ends if the health path of a command that was ready fails for this time.
 const UNHEALTHY_TIME: Duration = Duration::from_secs(60);
+/// Maximum time by which the check for a dead server delays the end of a response.
+const END_CHECK_MAX: Duration = Duration::from_millis(250);
+
+trait ServerStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ServerStream for T {}
 
 type Sender = SendRequest<Either<Upload, Full<Bytes>>>;
 
@@ -121,12 +128,6 @@ fn keeps_prefix(command: &[String]) -> bool {
     line.rsplit('\0').skip(1).any(|before| !before.trim_end_matches([' ', '=', '"', '\'']).ends_with("--root-path"))
 }
 
-async fn open(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> io::Result<Sender> {
-    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    tokio::spawn(connection.with_upgrades());
-    Ok(sender)
-}
-
 impl Proxy {
     fn new(port: ServerPort) -> Self {
         Self {
@@ -177,23 +178,68 @@ impl Proxy {
     }
 
     async fn connect(&self) -> io::Result<Sender> {
+        let (sender, connection) = handshake(TokioIo::new(self.dial().await?)).await.map_err(io::Error::other)?;
+        tokio::spawn(connection.with_upgrades());
+        Ok(sender)
+    }
+
+    async fn dial(&self) -> io::Result<Box<dyn ServerStream>> {
         if self.socket.exists() {
-            return open(UnixStream::connect(&self.socket).await?).await;
+            return Ok(Box::new(UnixStream::connect(&self.socket).await?));
         }
         let stream = TcpStream::connect(("127.0.0.1", self.port.number)).await?;
         if self.port.is_foreign() {
             return Err(io::Error::other("another program has taken its port"));
         }
         stream.set_nodelay(true)?;
-        open(stream).await
+        Ok(Box::new(stream))
+    }
+
+    /// Whether the server has ended, after a response that took `duration`. It gets no request, so it logs nothing.
+    async fn has_died(&self, duration: Duration) -> bool {
+        let check = async {
+            let mut stream = self.dial().await?;
+            if self.port.is_forwarded() {
+                // A forwarder closes the connection if no server is behind it.
+                return Ok(tokio::time::timeout(duration / 20, stream.read_u8()).await.is_ok());
+            }
+            // A dying process may close its listener last, which resets this connection. A live server closes it.
+            if stream.shutdown().await.is_err() || stream.read(&mut [0]).await.is_err() {
+                self.dial().await?;
+            }
+            io::Result::Ok(false)
+        };
+        let is_refusal = |error: io::Error| {
+            matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
+        };
+        tokio::time::timeout(END_CHECK_MAX, check).await.is_ok_and(|result| result.unwrap_or_else(is_refusal))
+    }
+
+    /// A body without a length or chunks ends with its connection, also if the server dies. The client gets it in
+    /// chunks, and must then not get the last one, which would say that the body is complete.
+    fn relay(self: &Arc<Self>, mut response: hyper::Response<Incoming>) -> ReplicaResponse {
+        let marks_end =
+            response.body().size_hint().exact().is_some() || response.headers().contains_key(names::TRANSFER_ENCODING);
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            remove_connection_headers(response.headers_mut());
+        }
+        *response.version_mut() = hyper::Version::HTTP_11;
+        let response = response.map(|body| body.map_err(io::Error::other).boxed_unsync());
+        if marks_end {
+            return response;
+        }
+        let (proxy, began) = (self.clone(), Instant::now());
+        let end =
+            async move { proxy.has_died(began.elapsed()).await.then(|| Err(io::ErrorKind::UnexpectedEof.into())) };
+        let end = futures::stream::once(end).filter_map(std::future::ready);
+        response.map(|body| StreamBody::new(BodyStream::new(body).chain(end)).boxed_unsync())
     }
 
     /// `None` without a response.
     async fn is_healthy(&self, path: &str) -> Option<bool> {
         let check = async {
             let mut sender = self.connect().await.ok()?;
-            // The engine of a container accepts connections before the server does.
-            if path.is_empty() && !self.port.is_container {
+            if path.is_empty() && !self.port.is_forwarded() {
                 return Some(true);
             }
             let asked = if path.is_empty() { "/" } else { path };
@@ -234,7 +280,7 @@ impl Proxy {
                 has_warned = true;
                 eprintln!(
                     "fnode replica: a program outside of this job listens on $PORT, and gets no requests; \
-                     for a container, use --image in place of docker run"
+                     the command itself must start the server"
                 );
             }
             tokio::time::sleep(pause).await;
@@ -267,13 +313,17 @@ impl Proxy {
         }
     }
 
+    pub(crate) async fn get(self: &Arc<Self>, path: &str) -> Result<ReplicaResponse, HttpError> {
+        let request = hyper::Request::get(path).header(names::HOST, self.host()).body(Either::Right(Full::default()));
+        let response = self.send(request.map_err(|error| HttpError::bad_request(error.to_string()))?).await?;
+        Ok(self.relay(response))
+    }
+
     pub(crate) async fn post(self: &Arc<Self>, path: &str, json: Vec<u8>) -> Result<ReplicaResponse, HttpError> {
         let request = hyper::Request::post(path).header(names::HOST, self.host()).header(names::CONTENT_TYPE, JSON);
         let request = request.body(Either::Right(json.into()));
-        let mut response = self.send(request.map_err(|error| HttpError::bad_request(error.to_string()))?).await?;
-        remove_connection_headers(response.headers_mut());
-        *response.version_mut() = hyper::Version::HTTP_11;
-        Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
+        let response = self.send(request.map_err(|error| HttpError::bad_request(error.to_string()))?).await?;
+        Ok(self.relay(response))
     }
 
     async fn send_with_model(self: &Arc<Self>, request: UploadRequest) -> Result<hyper::Response<Incoming>, HttpError> {
@@ -311,8 +361,6 @@ impl Proxy {
                 }
                 drop(admission);
             });
-        } else {
-            remove_connection_headers(response.headers_mut());
         }
         // The command believes that its port is its address.
         let location = header(response.headers(), "location").strip_prefix(&format!("http://{}/", self.host()));
@@ -320,8 +368,7 @@ impl Proxy {
         if let Some(location) = location.and_then(|path| HeaderValue::try_from(format!("{prefix}/{path}")).ok()) {
             response.headers_mut().insert(names::LOCATION, location);
         }
-        *response.version_mut() = hyper::Version::HTTP_11;
-        Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
+        Ok(self.relay(response))
     }
 
     /// Tools on loopback refuse other hosts, and WebSockets whose origin differs from their host. The gateway has

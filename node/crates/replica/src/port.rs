@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use job_files::sockets;
@@ -20,12 +21,16 @@ const ADDRESSES: [(&str, [&str; 2]); 2] = [
     ("/proc/net/tcp6", ["0000000000000000FFFF00000100007F", "00000000000000000000000000000000"]),
 ];
 
+/// Programs that let a daemon start a container, whose processes are then outside of the job.
+const CONTAINER_CLIENTS: [&str; 5] = ["docker", "docker-compose", "podman", "podman-remote", "nerdctl"];
+
 /// The two names by which [`sockets::of_process`] may list a socket.
 type ListenerNames = [String; 2];
 
 pub(crate) struct ServerPort {
     pub(crate) number: u16,
     pub(crate) is_container: bool,
+    is_forwarded: AtomicBool,
     confirmed: Mutex<Option<(Instant, Vec<ListenerNames>)>>,
 }
 
@@ -36,7 +41,13 @@ impl ServerPort {
             Some(number) => number,
             None => std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port(),
         };
-        Ok(Self { number, is_container: of_container.is_some(), confirmed: Mutex::default() })
+        let is_container = of_container.is_some();
+        Ok(Self { number, is_container, is_forwarded: is_container.into(), confirmed: Mutex::default() })
+    }
+
+    /// Whether a container engine may hold it. An engine accepts connections even if the server does not.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.is_forwarded.load(Ordering::Relaxed)
     }
 
     /// Whether a program outside of this job listens on it.
@@ -53,7 +64,10 @@ impl ServerPort {
             let own = if self.is_container { container_sockets() } else { job_sockets() };
             let is_own = |names: &ListenerNames| names.iter().any(|name| own.contains(name));
             if !own.contains(sockets::PUBLISHED) && !found.iter().all(is_own) {
-                return true;
+                if self.is_container || !is_for_container(self.number) {
+                    return true;
+                }
+                self.is_forwarded.store(true, Ordering::Relaxed);
             }
         }
         *confirmed = Some((Instant::now(), found));
@@ -87,13 +101,27 @@ fn container_sockets() -> BTreeSet<String> {
     text.lines().map(str::to_owned).collect()
 }
 
+/// Whether the command seems to have given the port to a container. The sockets of root are hidden, so the signs are
+/// a client such as `docker run` in the job, or Docker's forwarder for this port, which stays after `docker run -d`.
+fn is_for_container(port: u16) -> bool {
+    let name = |pid| sockets::process_field(pid, "status", "Name:", 0).unwrap_or_default();
+    let option = format!("\0-host-port\0{port}\0");
+    let forwards = |pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&option));
+    job_processes().into_iter().any(|pid| CONTAINER_CLIENTS.contains(&name(pid).as_str()))
+        || all_processes().any(|pid| name(pid) == "docker-proxy" && forwards(pid))
+}
+
+fn all_processes() -> impl Iterator<Item = u32> {
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
 fn job_sockets() -> BTreeSet<String> {
-    let with_parent = |entry: fs::DirEntry| {
-        let pid = entry.file_name().to_str()?.parse().ok()?;
-        Some((pid, sockets::process_field(pid, "status", "PPid:", 0)?.parse().ok()?))
-    };
-    let parents: BTreeMap<u32, u32> =
-        fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent).collect();
+    job_processes().into_iter().flat_map(sockets::of_process).collect()
+}
+
+fn job_processes() -> Vec<u32> {
+    let with_parent = |pid| Some((pid, sockets::process_field(pid, "status", "PPid:", 0)?.parse().ok()?));
+    let parents: BTreeMap<u32, u32> = all_processes().filter_map(with_parent).collect();
     // The runner marks the processes of a job with this limit. A server in the background keeps it.
     let tag = |pid| sockets::process_field(pid, "limits", "Max file locks", 1)?.parse::<u64>().ok();
     let me = std::process::id();
@@ -103,5 +131,5 @@ fn job_sockets() -> BTreeSet<String> {
         let mut ancestors = std::iter::successors(Some(pid), |pid| parents.get(pid).copied()).take(parents.len());
         ancestors.any(|ancestor| ancestor == me) || (own_tag.is_some() && tag(pid) == own_tag)
     };
-    parents.keys().copied().filter(is_own).flat_map(sockets::of_process).collect()
+    parents.keys().copied().filter(is_own).collect()
 }

@@ -92,6 +92,13 @@ pub(crate) async fn run(config: ReplicaConfig) -> Result<(), ReplicaError> {
     };
     lock(&replica.traffic).totals.draining = true;
     if result.is_ok() {
+        if lock(&replica.traffic).totals.requests > 0 {
+            eprintln!(
+                "fnode replica: stopped while requests were running; after an update, scaling or a drain, \
+                 they get more time with fnode service scale {} --drain-timeout",
+                replica.config.service
+            );
+        }
         // `work` still owns the processes, and a command ends when it sees that the replica is empty.
         let is_command = matches!(replica.backend.get(), Some(Backend::Command(_)));
         let finish = async {
