@@ -1,13 +1,14 @@
 //! Quotas and shares. Running CPUs and GPUs are limited by coordinators, which let further jobs wait. Waiting jobs and
 //! stored bytes are limited by the node that gets a request, which refuses it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Policy, WEIGHT_MAX};
 use crate::capacity::Requirement;
+use crate::id::GroupId;
 use crate::job::GroupSpec;
 use crate::record::GroupRecord;
 use crate::size::ByteSize;
@@ -192,6 +193,28 @@ impl Policy {
             }
         }
         Ok(room)
+    }
+
+    /// The jobs among `running` that use a quota for which `waiting` waits. `None` if it waits for no quota, and empty
+    /// if their end would not be enough.
+    #[must_use]
+    pub fn quota_holders(
+        &self,
+        ledger: &Ledger,
+        waiting: &GroupSpec,
+        running: &[(GroupId, &GroupSpec)],
+    ) -> Option<BTreeSet<GroupId>> {
+        let room = |ledger: &Ledger| self.room(ledger, &waiting.user, &waiting.project, &waiting.whole_requirement());
+        let holder = room(ledger).err()?.holder;
+        let mut after = ledger.clone();
+        for (_, spec) in running {
+            after.change(spec, -1, 0);
+        }
+        let holders = running.iter().filter(|(_, spec)| match &holder {
+            Holder::User(name) => spec.user == *name,
+            Holder::Project(name) => spec.project == *name,
+        });
+        Some(if room(&after).is_ok() { holders.map(|(job, _)| *job).collect() } else { BTreeSet::new() })
     }
 
     /// Checks a submission.

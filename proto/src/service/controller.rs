@@ -62,6 +62,14 @@ struct Timers {
     good_at: Timestamp,
     /// Whether it had requests in its last report while it drained.
     is_finishing: bool,
+    /// See [`EndedReplica::cut_after_s`].
+    cut_after_s: Option<u32>,
+}
+
+impl Timers {
+    fn new(now: Timestamp) -> Self {
+        Self { since: now, good_at: now, is_finishing: false, cut_after_s: None }
+    }
 }
 
 /// What has become of a replica in a step.
@@ -143,8 +151,7 @@ impl Controller {
 
     fn follow_replicas(&mut self, now: Timestamp, seen: &Observed<'_>, state: &mut ServiceState, orders: &mut Orders) {
         for mut replica in std::mem::take(&mut state.replicas) {
-            let timers =
-                self.timers.entry(replica.job).or_insert(Timers { since: now, good_at: now, is_finishing: false });
+            let timers = self.timers.entry(replica.job).or_insert(Timers::new(now));
             let failure = match fate(now, seen, &mut replica, timers, orders) {
                 Fate::Goes(phase) => {
                     if (replica.phase, phase) == (ReplicaPhase::Starting, ReplicaPhase::Ready) {
@@ -174,7 +181,8 @@ impl Controller {
                 self.failed_at.insert(replica.revision, now);
             }
             state.ended.retain(|ended| ended.job != replica.job);
-            state.ended.push(EndedReplica { job: replica.job, revision: replica.revision, failure });
+            let cut_after_s = timers.cut_after_s;
+            state.ended.push(EndedReplica { job: replica.job, revision: replica.revision, failure, cut_after_s });
         }
         state.ended.drain(..state.ended.len().saturating_sub(ENDED_MAX));
         self.failed_at.retain(|revision, _| state.failures.contains_key(revision));
@@ -225,7 +233,7 @@ impl Controller {
 
     fn drain(&mut self, now: Timestamp, replica: &mut Replica) {
         replica.phase = ReplicaPhase::Draining;
-        self.timers.insert(replica.job, Timers { since: now, good_at: now, is_finishing: false });
+        self.timers.insert(replica.job, Timers::new(now));
     }
 
     /// Drains replicas until `wanted` are left. One that must be replaced stays until enough others are ready.
@@ -279,7 +287,7 @@ impl Controller {
             let is_single = wanted == 1 && taken.is_empty();
             let node = seen.nodes.emptiest(job, &revision.spec.requirement, &taken).filter(|_| !is_single);
             let replica = Replica { job, revision: number, phase: ReplicaPhase::Starting, node };
-            self.timers.insert(job, Timers { since: now.at, good_at: now.at, is_finishing: false });
+            self.timers.insert(job, Timers::new(now.at));
             state.replicas.push(replica);
             orders.start.push(replica);
         }
@@ -356,13 +364,15 @@ fn fate_of_running(
     let bad_ms = elapsed_ms(report.at, timers.good_at);
     match (replica.phase, report.health) {
         (ReplicaPhase::Draining, health) => {
-            let max_ms = u64::from(seen.service.drain_max_s(revision)) * 1_000;
+            let max_s = seen.service.drain_max_s(revision);
+            let is_late = phase_ms >= u64::from(max_s) * 1_000;
             if health != Health::Silent {
                 timers.is_finishing = report.requests > 0;
             }
             // A machine that loads the next model may be slow to answer.
             let silent_ms = if timers.is_finishing { SILENT_MAX_MS } else { UNRESPONSIVE_MS };
-            if (health == Health::Draining && report.requests == 0) || bad_ms >= silent_ms || phase_ms >= max_ms {
+            if (health == Health::Draining && report.requests == 0) || bad_ms >= silent_ms || is_late {
+                timers.cut_after_s = timers.cut_after_s.or((is_late && timers.is_finishing).then_some(max_s));
                 orders.stop.push(replica.job);
             } else if phase_ms >= DRAIN_GRACE_MS {
                 orders.drain.insert(replica.job);

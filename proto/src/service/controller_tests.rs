@@ -167,6 +167,10 @@ fn node(number: u8) -> NodeId {
     NodeId([number; 32])
 }
 
+fn in_turn(job: GroupId) -> GpuWaiter {
+    GpuWaiter { job, requirement: one_gpu(), takes_turns: true, failing_ms: None, quota_holders: None }
+}
+
 fn one_gpu() -> Requirement {
     Requirement { gpus: 1, ..Requirement::default() }
 }
@@ -358,7 +362,7 @@ fn the_replica_that_was_used_least_recently_gives_its_gpu_back() {
         is_leaving,
     };
     let nodes = Nodes { me: node(1), all: &model.nodes };
-    let waiters = [GpuWaiter { job: GroupId([9; 16]), requirement: one_gpu(), takes_turns: false }];
+    let waiters = [GpuWaiter { takes_turns: false, ..in_turn(GroupId([9; 16])) }];
     let choose = |spare: &[SpareReplica]| GpuContention::of(nodes, &waiters, spare);
     let (idle, first) = (|| spare(0, Some(9_000), false), Some(model.state.replicas[0].job));
     assert_eq!(choose(&[spare(0, Some(100), false), spare(1, None, false)]).chosen, None);
@@ -375,7 +379,7 @@ fn a_busy_replica_gives_way_after_its_turn_and_returns_only_if_the_gpu_stays_unu
     let mut model = Model::new(1, 1, 0, 1);
     let job = model.state.replicas[0].job;
     let busy = SpareReplica { job, node: node(1), requirement: one_gpu(), idle_ms: None, is_leaving: false };
-    let waiter = GpuWaiter { job: GroupId([9; 16]), requirement: one_gpu(), takes_turns: true };
+    let waiter = in_turn(GroupId([9; 16]));
     model.contention = GpuContention::of(Nodes { me: node(1), all: &model.nodes }, &[waiter], &[busy]);
     model.run(19_000);
     assert_eq!(model.state.ready(1), 1);
@@ -399,6 +403,32 @@ fn a_stream_keeps_its_replica_until_the_drain_timeout() {
     model.service.drain_timeout_s = Some(600);
     model.step();
     assert_eq!(model.running(), [2]);
+    model.update(&[(3, 100)], None);
+    model.run(5_000);
+    assert_eq!(model.state.ended.iter().map(|ended| ended.cut_after_s).collect::<Vec<_>>(), [Some(600), None]);
+}
+
+#[test]
+fn a_replica_gives_way_only_to_a_waiter_that_can_use_the_gpu() {
+    let model = Model::new(1, 1, 0, 1);
+    let job = model.state.replicas[0].job;
+    let gives_way = |failing_ms: Option<u64>, quota_holders: Option<BTreeSet<GroupId>>| {
+        let idle = SpareReplica { job, node: node(1), requirement: one_gpu(), idle_ms: Some(9_000), is_leaving: false };
+        let waiter = GpuWaiter { failing_ms, quota_holders, ..in_turn(GroupId([9; 16])) };
+        GpuContention::of(Nodes { me: node(1), all: &model.nodes }, &[waiter], &[idle]).chosen.is_some()
+    };
+    assert!(!gives_way(Some(60_000), None) && gives_way(Some(600_000), None));
+
+    let mut policy = crate::people::Policy::default();
+    policy.apply("user/ada", Some(r#"{"quota":{"gpus":1}}"#));
+    let of = |user: &str| GroupSpec { requirement: one_gpu(), ..GroupSpec::new(user, "p", Vec::new()) };
+    for (owner, jobs_of_ada, expected) in [("bob", 0, true), ("bob", 1, false), ("ada", 0, true), ("ada", 1, false)] {
+        let mut ledger = crate::people::Ledger::default();
+        ledger.change(&of(owner), 1, 0);
+        ledger.change(&of("ada"), jobs_of_ada, 0);
+        let holders = policy.quota_holders(&ledger, &of("ada"), &[(job, &of(owner))]);
+        assert_eq!(gives_way(None, holders), expected, "{owner} {jobs_of_ada}");
+    }
 }
 
 /// One step of services that share a GPU. The scheduler is unfair: it always prefers the first one.
@@ -409,7 +439,7 @@ fn share_gpu(models: &mut [Model]) {
         let is_taken = models.iter().any(|model| !model.running().is_empty())
             || models[..at].iter().any(|model| queued(model).is_some());
         let others = models[..at].iter().chain(&models[at + 1..]).filter_map(queued);
-        let waiters: Vec<_> = others.map(|job| GpuWaiter { job, requirement: one_gpu(), takes_turns: true }).collect();
+        let waiters: Vec<_> = others.map(in_turn).collect();
         let model = &mut models[at];
         let advert = model.nodes.values_mut().find_map(|seen| seen.advert.as_mut()).expect("it has one");
         advert.used.gpus = is_taken.then(|| "0".to_owned()).into_iter().collect();

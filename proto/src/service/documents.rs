@@ -176,6 +176,9 @@ pub struct EndedReplica {
     pub revision: u32,
     /// Why it failed. `None` if it was stopped.
     pub failure: Option<String>,
+    /// The drain timeout in seconds, if it has passed while requests were running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_after_s: Option<u32>,
 }
 
 /// What the job of a replica says about itself. A controller finds replicas by it that its state does not list.

@@ -18,6 +18,8 @@ const TURN_MS: (u64, u64) = (20_000, 120_000);
 /// A service no longer lets others go first if they leave a GPU unused for this time, or at the latest after the second.
 const UNUSED_MAX_MS: u64 = 5_000;
 const DEFER_MAX_MS: u64 = 300_000;
+/// Time for which the replica of a failing service waits before others make room. It will probably fail, too.
+const FAILING_WAIT_MS: u64 = 600_000;
 
 /// A replica with a GPU that its service could do without.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +40,17 @@ pub struct GpuWaiter {
     pub requirement: Requirement,
     /// Whether it is a replica of a service with a minimum of 0 that has no ready one.
     pub takes_turns: bool,
+    /// For the replica of a service whose replicas fail again and again: how long it has waited.
+    pub failing_ms: Option<u64>,
+    /// If a quota holds it back: the replicas that use this quota. The end of others would not let it start.
+    pub quota_holders: Option<BTreeSet<GroupId>>,
+}
+
+impl GpuWaiter {
+    fn may_displace(&self, replica: &SpareReplica) -> bool {
+        self.failing_ms.is_none_or(|ms| ms >= FAILING_WAIT_MS)
+            && self.quota_holders.as_ref().is_none_or(|holders| holders.contains(&replica.job))
+    }
 }
 
 /// Who waits for GPUs, and which replica makes room.
@@ -61,7 +74,8 @@ impl GpuContention {
         idle.retain(|replica| replica.idle_ms.is_some_and(|ms| replica.is_leaving || ms >= IDLE_MS));
         let helps = |replica: &SpareReplica, among: &[&SpareReplica], waiter: &GpuWaiter| {
             let count = among.iter().map(|other| u32::from(other.node == replica.node)).sum();
-            nodes.would_fit(replica.node, &waiter.requirement, &replica.requirement, count)
+            waiter.may_displace(replica)
+                && nodes.would_fit(replica.node, &waiter.requirement, &replica.requirement, count)
         };
         let in_turn = || waiters.iter().filter(|waiter| waiter.takes_turns);
         let at_once = waiters.iter().find_map(|waiter| {

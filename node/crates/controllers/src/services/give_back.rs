@@ -1,6 +1,6 @@
 //! Finds the jobs that wait for a GPU, and the replicas that could give one. The rule is [`GpuContention::of`].
 
-use daemon::{NodeError, NodeHandle};
+use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::service::{GpuContention, GpuWaiter, Nodes, ReplicaOrigin, ReplicaPhase, SpareReplica};
 use proto::{GroupId, GroupSpec, JobId};
 
@@ -36,23 +36,28 @@ pub(super) async fn contention(node: &NodeHandle, service: GroupId) -> Result<Gp
     node.jobs().add_preparing(&mut view).await;
     let asked: Vec<_> = unfinished.running.iter().map(|(job, spec)| spare(node, job.group, spec)).collect();
     let spare: Vec<SpareReplica> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+    let (ledger, policy) = (node.ledger().await?, node.policy()?);
     let nodes = Nodes { me: view.me, all: &view.nodes };
     let preparing = |group: GroupId| view.preparing.keys().filter(|job| job.group == group).count() as u64;
     let waiting = unfinished.waiting.iter().filter(|(group, _, count)| preparing(*group) < *count);
-    let waiters = waiting.map(|(job, spec, _)| GpuWaiter {
-        job: *job,
-        requirement: spec.requirement.clone(),
-        takes_turns: takes_turns(node, spec),
+    let running = unfinished.running.iter().map(|(job, spec)| (job.group, &**spec));
+    let spare_jobs: Vec<_> = running.filter(|(job, _)| spare.iter().any(|replica| replica.job == *job)).collect();
+    let waiters = waiting.map(|(job, spec, _)| {
+        let stored = ReplicaOrigin::of(spec).and_then(|origin| StoredService::read(node, &origin.name).ok()?);
+        let failure = stored.as_ref().and_then(StoredService::failure);
+        GpuWaiter {
+            job: *job,
+            requirement: spec.requirement.clone(),
+            takes_turns: failure.is_none() && stored.as_ref().is_some_and(takes_turns),
+            failing_ms: failure.map(|_| unix_ms().saturating_sub(job.unix_ms())),
+            quota_holders: policy.quota_holders(&ledger, spec, &spare_jobs),
+        }
     });
     Ok(GpuContention::of(nodes, &waiters.collect::<Vec<_>>(), &spare))
 }
 
-fn takes_turns(node: &NodeHandle, spec: &GroupSpec) -> bool {
-    let stored = ReplicaOrigin::of(spec).and_then(|origin| StoredService::read(node, &origin.name).ok()?);
-    stored.is_some_and(|stored| {
-        let is_served = stored.state.replicas.iter().any(|replica| replica.phase == ReplicaPhase::Ready);
-        stored.service.min_replicas == 0 && !is_served && stored.failure().is_none()
-    })
+fn takes_turns(stored: &StoredService) -> bool {
+    stored.service.min_replicas == 0 && stored.state.replicas.iter().all(|replica| replica.phase != ReplicaPhase::Ready)
 }
 
 async fn spare(node: &NodeHandle, job: GroupId, spec: &GroupSpec) -> Option<SpareReplica> {

@@ -76,7 +76,7 @@ async fn reason(node: &NodeHandle, stored: &StoredService, names: &Names) -> Res
 async fn waits_for(node: &NodeHandle, job: GroupId, names: &Names) -> Result<Option<String>, ApiError> {
     let id = JobId::only(job);
     let Some(found) = node.jobs().explain(id).await?.filter(|found| found.worker.is_none()) else { return Ok(None) };
-    if found.nodes.iter().any(|(_, lacks)| lacks.is_empty()) {
+    if found.quota.is_none() && found.nodes.iter().any(|(_, lacks)| lacks.is_empty()) {
         return Ok(None);
     }
     Ok(Some(explain::explanation(id, &found, &node.group(job)?.unwrap_or_default(), names).summary))
@@ -108,7 +108,9 @@ pub(super) async fn details(shared: &RouterState, stored: &StoredService) -> Res
     }
     for ended in state.ended.iter().rev() {
         let state = if ended.failure.is_some() { ReplicaState::Failed } else { ReplicaState::Stopped };
-        let reason = ended.failure.clone().unwrap_or_default();
+        let cut =
+            ended.cut_after_s.map(|max_s| format!("its requests were cut after {max_s} s; raise --drain-timeout"));
+        let reason = ended.failure.clone().or(cut).unwrap_or_default();
         replicas.push(ReplicaInfo { state, reason, ..replica_info(node, ended.job, ended.revision, &names)? });
     }
     let main = main_revision(&state.shares);
