@@ -20,7 +20,7 @@ pub struct Nodes<'a> {
 pub enum Duty<'a> {
     /// Takes over the jobs of a group.
     Group(&'a View, GroupId),
-    /// Controls the replicas of a service.
+    /// Controls the replicas of a service. Nodes with full disks come last.
     Service,
     /// Fires the ticks of a schedule. Nodes with full disks come last.
     Schedule,
@@ -57,8 +57,10 @@ impl Nodes<'_> {
         // Temporary nodes come last, so they serve their own jobs only while they reach no permanent node.
         let all_agree = able.iter().all(|(_, seen)| seen.advert.is_none() || seen.has(Feature::PermanentDuties));
         able.sort_by_cached_key(|&(&node, seen)| {
+            let is_full = seen.advert.is_some() && seen.capacity.is_disk_full();
             let comes_later = match duty {
-                Duty::Schedule => seen.advert.is_some() && seen.capacity.is_disk_full(),
+                Duty::Schedule => is_full,
+                Duty::Service => all_agree && is_full,
                 Duty::Journal { last_writer } => last_writer != Some(node),
                 _ => false,
             };
@@ -80,6 +82,22 @@ mod tests {
     use crate::membership::Liveness;
     use crate::message::Advert;
     use crate::test_support::{ME, TWO};
+
+    #[test]
+    fn a_full_node_controls_services_only_beside_an_older_release() {
+        for is_upgraded in [false, true] {
+            let mut view = View::new(ME);
+            for (node, free) in [(ME, 0), (TWO, 1 << 40)] {
+                let labels = Feature::labels().filter(|(key, _)| is_upgraded || !key.ends_with("duties")).collect();
+                let capacity = Capacity { labels, disk_free: crate::size::ByteSize(free), ..Capacity::default() };
+                view.on_advert(node, Advert { version: (1, 1), capacity, ..Advert::default() });
+                let seen = view.nodes.get_mut(&node).unwrap();
+                (seen.connected, seen.liveness) = (true, Some(Liveness::Alive));
+            }
+            let nodes = Nodes { me: ME, all: &view.nodes };
+            assert_eq!((0..32).all(|byte| nodes.responsible(&[byte; 16], Duty::Service) == Some(TWO)), is_upgraded);
+        }
+    }
 
     #[test]
     fn a_temporary_node_has_duties_only_beside_an_older_release() {

@@ -80,7 +80,8 @@ features! {
     Temporary: "temporary-nodes", "--outside, --interruptible and --pool",
     /// It follows the rules of [`crate::keeping`], and answers their questions.
     Keeper: "keeper", "repairs of files",
-    /// It gives no [`crate::duty::Duty`] to a temporary node, once all available nodes have this feature.
+    /// It gives no [`crate::duty::Duty`] to a temporary node, and no service to a node with a full disk, once all
+    /// available nodes have this feature.
     PermanentDuties: "permanent-duties", "the choice of responsible nodes",
     /// The options in [`crate::job_options::JobOptions`] that name earlier jobs.
     EarlierJobs: "earlier-jobs", "the inputs or the checkpoints of this job",

@@ -88,7 +88,14 @@ impl ReplicaJob {
         let origin = ReplicaOrigin::of(&group.submitted.as_ref()?.spec)?;
         let worker = job.and_then(|job| job.running().next_back()).map(|attempt| attempt.worker);
         let is_lost = worker.is_some_and(|worker| nodes.presence(worker) == Presence::Down);
-        let phase = match job.and_then(|job| job.outcome.as_ref()).map(|outcome| &outcome.ending) {
+        // A coordinator with a full disk cannot write the outcome. A replica has only one attempt, so that one decides.
+        let coordinator = group.claim.and_then(|claim| nodes.all.get(&claim.coordinator));
+        let is_stuck = coordinator.is_some_and(|seen| seen.advert.is_some() && seen.capacity.is_disk_full());
+        let ending = job.and_then(|job| match &job.outcome {
+            Some(outcome) => Some(&outcome.ending),
+            None => job.counted()?.1.finished.as_ref().filter(|_| is_stuck).map(|finished| &finished.ending),
+        });
+        let phase = match ending {
             Some(Ending::Stopped | Ending::Lost(_)) => JobPhase::Stopped,
             Some(_) if group.stop.is_some() => JobPhase::Stopped,
             Some(ending) => JobPhase::Failed(describe(ending)),
