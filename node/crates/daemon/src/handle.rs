@@ -200,6 +200,11 @@ impl NodeHandle {
         Ok(())
     }
 
+    /// Whether a full disk keeps this node from learning what other nodes write, such as the revocation of a token.
+    pub async fn misses_changes(&self) -> bool {
+        self.context.store.check_room().is_err() && !self.view().await.is_ok_and(|view| view.nodes.len() <= 1)
+    }
+
     /// The state of the cluster, as this node sees it now.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 //! jobs of replicas and of members. A request never reads the store.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -70,11 +71,21 @@ pub struct Directory {
     table: watch::Sender<RouteTable>,
     /// When this node has last woken each service.
     woken: Arc<Mutex<BTreeMap<String, Instant>>>,
+    is_stale: Arc<AtomicBool>,
 }
 
 impl Directory {
     pub fn new(node: NodeHandle) -> Self {
-        Self { node, table: watch::Sender::default(), woken: Arc::default() }
+        Self { node, table: watch::Sender::default(), woken: Arc::default(), is_stale: Arc::default() }
+    }
+
+    /// Keeps the result of [`NodeHandle::misses_changes`] for requests.
+    pub fn set_stale(&self, is_stale: bool) {
+        self.is_stale.store(is_stale, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_stale(&self) -> bool {
+        self.is_stale.load(Ordering::Relaxed)
     }
 
     #[must_use]

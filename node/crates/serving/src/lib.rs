@@ -38,6 +38,16 @@ impl Serving {
         &self.gateway
     }
 
+    /// Whether requests are in the gateway of this node, or in its replicas. Both kinds need the daemon.
+    pub async fn has_requests(&self, node: &NodeHandle) -> bool {
+        let names = self.directory.all();
+        let services = names.keys().filter_map(|name| StoredService::read(node, name).ok()?);
+        let local = services.flat_map(|stored| stored.state.replicas).filter(|one| one.node == Some(node.me()));
+        let asked: Vec<_> = local.map(|replica| replica_status(node, replica.job)).collect();
+        let statuses = futures::future::join_all(asked).await;
+        self.gateway.has_requests() || statuses.iter().flatten().any(|status| status.requests > 0)
+    }
+
     /// Closes the gateway. Replicas go on.
     pub async fn close(&self) {
         self.gateway.close().await;

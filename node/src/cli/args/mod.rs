@@ -106,7 +106,9 @@ pub(crate) enum Command {
     Start(Box<StartArgs>),
     /// Stop the daemon of this machine. Its jobs continue
     #[command(after_help = "EXAMPLES:\n  fnode shutdown          jobs continue, and the next start finds them\n  \
-                            fnode shutdown --jobs   also interrupt the jobs on this machine")]
+                            fnode shutdown --jobs   also interrupt the jobs on this machine\n\n\
+                            Requests to services that pass through this node are cut. To let them finish,\n\
+                            first drain the node, and send its clients to another node.")]
     Shutdown(ShutdownArgs),
     /// Let this machine's temporary node hand its work over and exit
     #[command(after_help = "EXAMPLES:\n  fnode leave\n  fnode leave --within 90s    after the notice of a cloud")]

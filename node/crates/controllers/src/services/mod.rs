@@ -109,6 +109,7 @@ impl Follower {
 
     /// Updates the routes and the tasks of the `changed` names. If there are none, the members may have changed.
     async fn publish(&mut self, changed: &[String]) -> Result<(), NodeError> {
+        self.directory.set_stale(self.node.misses_changes().await);
         let view = self.node.view().await?;
         let nodes = Nodes { me: view.me, all: &view.nodes };
         while self.tasks.try_join_next().is_some() {}

@@ -174,7 +174,11 @@ pub(crate) async fn resume(node: NodeHandle) -> ApiResult<Done> {
     Ok(done("resume", To::Node(node.me()), format!("{} accepts jobs again", node.name())))
 }
 
-pub(crate) async fn shutdown(node: NodeHandle, ValidJson(request): ValidJson<ShutdownRequest>) -> ApiResult<Done> {
+pub(crate) async fn shutdown(
+    node: NodeHandle,
+    shared: RouterState,
+    ValidJson(request): ValidJson<ShutdownRequest>,
+) -> ApiResult<Done> {
     if node.is_temporary() {
         let within = request.leave_within_s.filter(|&seconds| seconds > 0).map(Duration::from_secs);
         node.leave(proto::temporary::Departure::Requested, within).await?;
@@ -185,6 +189,11 @@ pub(crate) async fn shutdown(node: NodeHandle, ValidJson(request): ValidJson<Shu
         let hint = "stop it with fnode shutdown, or let another member run fnode node remove";
         return Err(api::error::ErrorBody::bad_input(format!("{} is not a temporary node", node.name()), hint).into());
     }
+    let requests = if shared.serving.has_requests(&node).await {
+        "; running requests to services are cut (to let them finish, first use fnode node drain and send clients to another node)"
+    } else {
+        ""
+    };
     match node.shutdown(request.stop_jobs).await {
         // Jobs may take their whole grace period to save their work.
         Err(daemon::NodeError::Timeout) if request.stop_jobs => {}
@@ -195,7 +204,7 @@ pub(crate) async fn shutdown(node: NodeHandle, ValidJson(request): ValidJson<Shu
     } else {
         "its jobs continue"
     };
-    Ok(done("shutdown", To::Node(node.me()), format!("{} shuts down; {jobs}", node.name())))
+    Ok(done("shutdown", To::Node(node.me()), format!("{} shuts down; {jobs}{requests}", node.name())))
 }
 
 pub(crate) async fn gc(node: NodeHandle, ValidJson(request): ValidJson<CollectRequest>) -> ApiResult<Collected> {

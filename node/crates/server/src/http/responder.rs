@@ -290,6 +290,9 @@ impl Responder {
             return Ok((Caller::User { name: person.user.clone() }, Some(person)));
         }
         let (caller, person) = self.guard.check(caller, uri, headers)?;
+        if person.as_ref().is_some_and(|person| person.token.is_some()) {
+            rights::tokens::check_current(&self.shared.api.node).await?;
+        }
         if let Some(person) = person.as_ref().filter(|person| person.is_local_user) {
             let (users, name) = (self.users.clone(), person.user.clone());
             blocking(move || if users.admits_name(&name) { Ok(()) } else { Err(not_admitted()) }).await?;

@@ -41,7 +41,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 /// A request waits for a replica at least this long, or as long as the timeout of the service.
 const HOLD_MIN: Duration = Duration::from_secs(60);
-/// Maximum time to wait for a replica of a service whose replicas fail.
+/// Maximum time to wait for a replica of a service whose replicas fail, or on a node with a full disk.
 const FAILING_HOLD_MAX: Duration = Duration::from_secs(5);
 /// The last places for waiting requests are kept for services that have few of them.
 const WAITING_RESERVE: usize = 256;
@@ -284,6 +284,9 @@ impl GatewayCall<'_> {
             if began.elapsed() >= self.hold_max() {
                 return Err(GatewayError::WaitedTooLong);
             }
+            if shared.targets.is_stale() && since.elapsed() >= FAILING_HOLD_MAX {
+                return Err(GatewayError::DiskFull);
+            }
             if self.target.is_failing() && since.elapsed() >= FAILING_HOLD_MAX {
                 return Err(GatewayError::NoReplica);
             }
@@ -296,6 +299,7 @@ impl GatewayCall<'_> {
     ) -> Result<(Response<Incoming>, ConnectionLease), Interruption> {
         let mut lease =
             self.watch(upstream, upstream.lease(), Failure::Unavailable).await?.map_err(Interruption::Failed)?;
+        lease.count_in(&self.shared.running);
         let body = match &mut self.payload {
             Payload::Kept { bytes, .. } => Body::from(bytes.clone()),
             Payload::Stream(body) => body.take().unwrap_or_default(),

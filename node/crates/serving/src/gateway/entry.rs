@@ -54,6 +54,9 @@ pub(super) async fn respond(
     if request.uri().path() == "/v1" || request.uri().path().starts_with("/v1/") {
         return Box::pin(openai::respond(shared, client, request)).await;
     }
+    if let Err(error) = shared.targets.check_current(request.headers()) {
+        return error.response();
+    }
     let uri = std::mem::take(request.uri_mut());
     let path = uri.path();
     let found = match address(path) {

@@ -26,6 +26,7 @@ pub(super) enum GatewayError {
     TooManyWaiting,
     TooManyUploads,
     Stopped,
+    DiskFull,
     NoReplica,
     WaitedTooLong,
     Lost,
@@ -86,6 +87,11 @@ impl GatewayError {
             Self::TooManyWaiting => (S::TOO_MANY_REQUESTS, "too many requests wait for a replica; try again later"),
             Self::TooManyUploads => (S::TOO_MANY_REQUESTS, "too many uploads are unfinished; try again later"),
             Self::Stopped => (S::SERVICE_UNAVAILABLE, "the service is stopped; see fnode service show"),
+            Self::DiskFull => (
+                S::SERVICE_UNAVAILABLE,
+                "the disk of this node is full, so it cannot check tokens or find new replicas; \
+                 call another node, or free some space",
+            ),
             Self::NoReplica => (S::SERVICE_UNAVAILABLE, "the service has no ready replica; see fnode service show"),
             Self::WaitedTooLong => (
                 S::SERVICE_UNAVAILABLE,

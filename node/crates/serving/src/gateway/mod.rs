@@ -76,6 +76,8 @@ struct GatewayShared {
     listener: Listener,
     kept_bytes: Arc<Semaphore>,
     waiting: Semaphore,
+    /// Each request that is in a replica holds a reference.
+    running: Arc<()>,
     runtime: Handle,
     tasks: TaskTracker,
     closing: CancellationToken,
@@ -93,6 +95,7 @@ impl Gateway {
             listener: Listener::new(node, config),
             kept_bytes: Arc::new(Semaphore::new(KEPT_BYTES_MAX)),
             waiting: Semaphore::new(WAITING_MAX),
+            running: Arc::default(),
             runtime: Handle::current(),
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
@@ -132,6 +135,10 @@ impl Gateway {
         let mut targets = self.0.targets.all();
         targets.retain(|target| is_shown(target.project()));
         metrics::write(page, &targets, self.0.me).await;
+    }
+
+    pub(crate) fn has_requests(&self) -> bool {
+        Arc::strong_count(&self.0.running) > 1 || self.0.waiting.available_permits() < WAITING_MAX
     }
 
     /// Closes the port, and waits a short time for the requests that have begun.

@@ -53,6 +53,7 @@ async fn route(
     request: Request<Body>,
 ) -> Result<Response<Body>, GatewayError> {
     let (mut head, body) = request.into_parts();
+    shared.targets.check_current(&head.headers)?;
     let allowed = allowed(shared, client, &head).await?;
     let path = head.uri.path();
     if head.method == Method::GET && path.trim_end_matches('/') == "/v1/models" {

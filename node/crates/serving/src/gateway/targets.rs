@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use daemon::NodeHandle;
 use hyper::header::HeaderValue;
+use proto::people::TOKEN_PREFIX;
 use proto::service::routing::{ServiceChange, Weight, choose_replica, choose_revision};
 use proto::{ContentId, JobId, NodeId};
 use tokio::sync::Semaphore;
 
 use super::error::GatewayError;
+use super::headers::bearer_token;
 use super::metrics::{Counters, ServiceStats};
 use super::upstream::{Health, Upstream};
 use crate::directory::{Directory, Endpoint, Routes};
@@ -87,6 +89,20 @@ impl Targets {
             };
             self.get(&all.values().filter(has_model).min_by_key(|routes| (routes.stopped, routes.id))?.name)
         })
+    }
+
+    pub(super) fn is_stale(&self) -> bool {
+        self.directory.is_stale()
+    }
+
+    /// Refuses a token of which this node would not know that it was revoked or replaced.
+    pub(super) fn check_current(&self, headers: &hyper::HeaderMap) -> Result<(), GatewayError> {
+        let is_token = |key: &str| key.starts_with(TOKEN_PREFIX) || self.all().iter().any(|target| target.accepts(key));
+        if self.is_stale() && bearer_token(headers).is_some_and(is_token) {
+            Err(GatewayError::DiskFull)
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn wake(&self, name: &str) {

@@ -79,6 +79,7 @@ struct Counted(Arc<Upstream>);
 pub(super) struct ConnectionLease {
     counted: Counted,
     connection: Connection,
+    running: Option<Arc<()>>,
 }
 
 /// The body of a response. When it is complete, its connection can be used again.
@@ -158,7 +159,7 @@ impl Upstream {
         let counted = Counted(self.clone());
         while let Some(mut connection) = self.take_idle() {
             if connection.sender.ready().await.is_ok() {
-                return Ok(ConnectionLease { counted, connection });
+                return Ok(ConnectionLease { counted, connection, running: None });
             }
         }
         let permit = self.tunnels.clone().try_acquire_owned().ok();
@@ -167,7 +168,7 @@ impl Upstream {
         }
         // The future is large and rarely needed. Without the box, every request would carry its size.
         let sender = Box::pin(self.open()).await.ok_or(Failure::Unavailable)?;
-        Ok(ConnectionLease { counted, connection: Connection { sender, _permit: permit } })
+        Ok(ConnectionLease { counted, connection: Connection { sender, _permit: permit }, running: None })
     }
 
     async fn open(&self) -> Option<SendRequest<Body>> {
@@ -227,6 +228,11 @@ impl Drop for Counted {
 }
 
 impl ConnectionLease {
+    /// Holds a reference to `running` until the response has ended.
+    pub(super) fn count_in(&mut self, running: &Arc<()>) {
+        self.running.get_or_insert_with(|| running.clone());
+    }
+
     /// The error contains the body of the request if nothing was sent.
     pub(super) async fn send(&mut self, request: Request<Body>) -> Result<Response<Incoming>, Option<Body>> {
         let response = self.connection.sender.try_send_request(request).await;

@@ -31,8 +31,18 @@ pub(crate) fn has_ended(node: &NodeHandle, id: &str) -> Result<bool, NodeError> 
     Ok(found.is_none_or(|(hash, _)| policy.token(hash, unix_ms()).is_none()))
 }
 
+/// Fails if this node would not know that a token was revoked.
+pub(crate) async fn check_current(node: &NodeHandle) -> Result<(), ApiError> {
+    if node.misses_changes().await {
+        let message = format!("{} cannot check tokens, because its disk is full", node.name());
+        return Err(ErrorBody::new(ErrorCode::DiskFull, message, "use another node, or free some space there").into());
+    }
+    Ok(())
+}
+
 /// The person who has sent a token.
 pub(crate) async fn person(node: &NodeHandle, token: &str) -> Result<Person, ApiError> {
+    check_current(node).await?;
     let hash = token_hash(token);
     // The token may have been created on another node a moment ago.
     if !node.policy()?.tokens.contains_key(&hash)
