@@ -2,6 +2,7 @@
 
 Like real servers, it insists on the name in $NAME and on the key in $KEY, if they are set. Its token is $VERSION.
 In a request, `until` names a file, and the answer goes on until that exists. `trace` names a file for what has happened.
+With `crash`, the server ends at once.
 """
 
 from __future__ import annotations
@@ -42,6 +43,8 @@ def tokens(url: str, **fields: Any) -> Generator[str, None, None]:
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         self.fields = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if self.fields.get("crash"):
+            os._exit(1)
         key = os.environ.get("KEY")
         if self.headers["Authorization"] != (key and f"Bearer {key}"):
             self.answer(401, {"error": "wrong key"})

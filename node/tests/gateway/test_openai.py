@@ -1,7 +1,10 @@
 """The address /v1 of the gateway: the choice by `model`, keys, errors, streams, and turns on a GPU."""
 
 import concurrent.futures
+import http.client
 import json
+import shutil
+import subprocess
 import sys
 import threading
 import unittest
@@ -119,12 +122,16 @@ class OneAddress(RemoteCase):
 
     def test_only_the_drain_timeout_cuts_a_stream(self):
         self.serve("endless")
-        stream = tokens(self.url, model="endless", **self.slow)
-        next(stream)
+        connection = connect(self.url)
+        self.addCleanup(connection.close)
+        connection.request("POST", "/v1/responses", json.dumps({"model": "endless", "stream": True, **self.slow}))
+        response = connection.getresponse()
         self.update("endless", "two")
         until(lambda: any("--drain-timeout" in one["reason"] for one in self.cluster.replicas("endless", "draining")))
         self.cluster.service("scale", "endless", "--drain-timeout", "1s")
-        self.assertRaises(ConnectionError, list, stream)
+        self.assertRaises(http.client.IncompleteRead, response.read)
+        [stopped] = until(lambda: self.cluster.replicas("endless", "stopped"))
+        self.assertEqual(stopped["reason"], "its requests were cut after 1 s; raise --drain-timeout")
 
 
 @tiers.slow
@@ -169,14 +176,98 @@ class Machines(unittest.TestCase):
             list(stream)
         until(lambda: not replicas("draining"))
 
-    @unittest.skipUnless(gpu_machine.is_possible(), "it needs a C compiler and user namespaces")
-    def test_three_busy_models_take_turns_on_one_gpu(self):
-        lab, names = Lab.of(self, isolated=False), ["x", "y", "z"]
+    def test_a_shutdown_says_whether_it_cuts_requests(self):
+        lab = Lab.of(self)
+        for node in "abcd":
+            lab.start(node)
+        lab.meet()
+        self.serve(lab, "chat", "--node", "d")
+        until(lambda: all("chat" in lab.run(node, "service", "list") for node in "bc"))
+        urls = [lab.json(node, "service", "show", "chat")["service"]["openai_url"] for node in "abc"]
+        list(tokens(urls[2], model="chat"))
+        streams = [tokens(url, model="chat", until="never") for url in urls[:2]]
+        for stream in streams:
+            self.addCleanup(stream.close)
+            next(stream)
+        for node, cuts in (("c", False), ("b", True), ("d", True)):
+            done = lab.call(node, "shutdown")
+            self.assertEqual("fnode node drain" in done.stdout + done.stderr, cuts, node)
+
+    def test_a_personal_token_from_another_machine_needs_tls(self):
+        lab = Lab.of(self, network=True)
+        lab.start("a")
+        local, key = self.serve(lab, "chat"), lab.run("a", "token", "create", "key").strip()
+        curl = ["curl", "-sS", "--noproxy", "*", "-H", f"Authorization: Bearer {key}"]
+        remote = local.replace("127.0.0.1", lab.network.address("a"))
+        self.assertIn('"chat"', lab.execute([*lab.inside("a"), *curl, f"{local}/models"]).stdout)
+        self.assertIn("needs TLS", lab.execute([*lab.inside("b"), *curl, f"{remote}/models"]).stdout)
+
+    def test_a_full_disk_blocks_no_service_and_lets_no_revoked_token_in(self):
+        lab = Lab.of(self, isolated=False)
+        home = lab.home("full")
+        home.mkdir()
+        mount = ["mount", "-t", "tmpfs", "-o", "size=2g,mode=700", "tmpfs", home]
+        if subprocess.run(mount, capture_output=True, check=False).returncode:
+            self.skipTest("it needs the right to mount a small disk")
+        self.addCleanup(subprocess.run, ["umount", "--lazy", home], check=False)
+        lab.start("a", "--cpus", "4")
+        lab.start("full")
+        lab.meet()
+        # The name decides which node controls a service.
+        names, key = [f"m{number}" for number in range(6)], lab.run("a", "token", "create", "key").strip()
+        for name in names:
+            url = self.serve(lab, name, "--node", "a")
+        self.serve(lab, "asleep", "--node", "a", "--min", "0", "--idle", "1s")
+        until(lambda: "idle" in lab.run("full", "service", "list"))
+        on_full = lab.json("full", "service", "show", "m0")["service"]["openai_url"]
+        self.assertEqual(call(f"{on_full}/models", headers=bearer(key)).status, 200)
+
+        size = shutil.disk_usage(home).used + (8 << 20)
+        subprocess.run(["mount", "-o", f"remount,size={size}", home], check=True)
+        lab.run("a", "token", "revoke", "key")
+        until(lambda: call(f"{on_full}/models", headers=bearer(key)).status == 503)
+        self.assertIn("disk is full", lab.refused("full", "jobs", variables={"FNODE_TOKEN": key}))
+        self.assertEqual(list(tokens(on_full, model="m0")), ["m0"])
+        self.assertRaisesRegex(ConnectionError, "call another node", list, tokens(on_full, model="asleep"))
+        for name in names:
+            self.assertEqual(call(f"{url}/responses", {"model": name, "crash": True}).status, 502)
+        self.serve(lab, "new")
+        for name in [*names, "asleep", "new"]:
+            self.assertEqual(list(tokens(url, model=name)), [name])
+
+        subprocess.run(["mount", "-o", "remount,size=2g", home], check=True)
+        until(lambda: call(f"{on_full}/models", headers=bearer(key)).status == 401)
+
+    def lab_with_gpu(self):
+        if not gpu_machine.is_possible():
+            self.skipTest("it needs a C compiler and user namespaces")
+        lab = Lab.of(self, isolated=False)
         machine = gpu_machine.GpuMachine(lab.base / "machine")
         machine.nvidia("GPU-0", bus=1)
         lab.start("a", "--gpus", "0")
         lab.start("rig", "--gpus", "1", prefix=machine.command())
         lab.meet()
+        return lab
+
+    def test_a_model_that_cannot_start_leaves_the_gpu_to_the_others(self):
+        lab, shared = self.lab_with_gpu(), ["--gpus", "1", "--min", "0"]
+        lab.run("a", "project", "quota", "small", "--cpus", "1")
+        job = lab.json("a", "submit", "--no-bundle", "--project", "small", "--node", "a", "--", "sh", "-c", "echo on; sleep 900")
+        until(lambda: "on" in lab.run("a", "logs", job["id"]))
+        lab.call("a", "service", "start", "broken", *shared, "--", "false")
+        until(lambda: "failing" in lab.run("a", "service", "list"))
+        self.serve(lab, "blocked", *shared, "--project", "small", "--no-wait")
+        until(lambda: "quota of project small" in lab.run("a", "service", "show", "blocked"))
+        url = self.serve(lab, "good", *shared)
+        # Each of these requests waits longer than an idle model would keep its GPU.
+        for _ in range(3):
+            self.assertEqual(call(f"{url}/responses", {"model": "broken"}).status, 503)
+        self.assertEqual([one["state"] for one in lab.json("a", "service", "show", "good")["replicas"]], ["ready"])
+        lab.run("a", "stop", job["id"])
+        self.assertEqual(list(tokens(url, model="blocked")), ["blocked"])
+
+    def test_three_busy_models_take_turns_on_one_gpu(self):
+        lab, names = self.lab_with_gpu(), ["x", "y", "z"]
         for name in names:
             url = self.serve(lab, name, "--gpus", "1", "--min", "0")
         self.assertEqual([model["id"] for model in call(f"{url}/models").body["data"]], names)

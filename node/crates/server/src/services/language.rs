@@ -20,12 +20,9 @@ pub(super) async fn complete(
 ) -> Result<(), ApiError> {
     let Some(first) = models.first() else { return Ok(()) };
     let files = node.replication().fetch_manifest(first.input.manifest).await?;
-    let names = || files.files.iter().filter_map(|file| file.path.rsplit('/').next());
-    let is_adapter = names().any(|name| name == ADAPTER_CONFIG);
-    let is_gguf = names().any(|name| name.rsplit('.').next() == Some("gguf"));
-    if !(is_adapter || is_gguf)
-        || names().any(|name| ["MLmodel", PACKAGE_MANIFEST].contains(&name) || PRETRAINED_WEIGHTS.contains(&name))
-    {
+    let names: Vec<&str> = files.files.iter().filter_map(|file| file.path.rsplit('/').next()).collect();
+    let is_adapter = names.contains(&ADAPTER_CONFIG);
+    if !needs_engine(&names) {
         return Ok(());
     }
     Feature::Engines.require(&mut spec.requirement, true);
@@ -45,4 +42,23 @@ pub(super) async fn complete(
         }
     }
     Ok(())
+}
+
+/// Whether older nodes cannot serve a model whose files have these names.
+fn needs_engine(names: &[&str]) -> bool {
+    names.iter().any(|name| *name == ADAPTER_CONFIG || name.rsplit('.').next() == Some("gguf"))
+        && !names.iter().any(|name| ["MLmodel", PACKAGE_MANIFEST].contains(name) || PRETRAINED_WEIGHTS.contains(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_package_runs_on_older_nodes_whatever_files_it_has() {
+        for name in ["q4.gguf", ADAPTER_CONFIG] {
+            assert!(needs_engine(&[name, "README.md"]));
+            assert!(!needs_engine(&[name, PACKAGE_MANIFEST]) && !needs_engine(&[name, "MLmodel"]));
+        }
+    }
 }
