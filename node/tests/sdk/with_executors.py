@@ -252,7 +252,7 @@ class Submitit(Lab):
             import foundations.submitit, submitit
 
             executor = submitit.AutoExecutor("logs", cluster="fnode", slurm_python="other")
-            executor.update_parameters(slurm_gres="gpu:a100:2", slurm_mem_per_gpu="1G", slurm_setup=["module load x"])
+            executor.update_parameters(slurm_gres="gpu:a100:2,tmp:9", slurm_mem_per_gpu="1G", slurm_setup=["module load x"])
             executor.update_parameters(timeout_min=5, slurm_time="1:00:00", slurm_job_name="my run", tasks_per_node=2)
             executor.update_parameters(slurm_additional_parameters={"cpus-per-task": 3, "begin": "now"})
             print(executor.submit(abs, 1).job_id)
@@ -262,13 +262,15 @@ class Submitit(Lab):
                 executor.submit(abs, 1)
             except foundations.ConfigurationError as error:
                 print(error)
+            print(*(it for it in foundations._console._printed if "--gres" in it))
         """
-        job, named, refused = self.check(script)
+        job, named, refused, ignored = self.check(script)
         job = _client.default().job(job)
         shown = [job[key] for key in ("name", "gpus", "gpu_model", "memory_bytes", "timeout_s", "cpu_milli")]
         self.assertEqual(shown, ["my run", 2, "a100", 2 << 30, 3600, 6000])
         self.assertEqual(named, "slurm_begin; slurm_python; slurm_setup;")
         self.assertIn("fpga", refused)
+        self.assertIn("ignoring --gres=tmp:9", ignored)
 
     def test_a_function_continues_from_its_checkpoint_after_a_timeout(self):
         script = """

@@ -32,9 +32,10 @@ pub(super) fn translate(headers: &mut SlurmOptions, given: &Options, out: &mut T
     {
         return Err("--ntasks-per-gpu cannot be combined with another number of tasks; keep one".to_owned());
     }
+    let cause = headers.get("gres").map(|list| format!(", but --gres={list} has none")).unwrap_or_default();
     let gpus = gpus(headers, &layout, given, out)?;
     let for_gpus = |name: &str, each: u64| match gpus {
-        0 => Err(format!("--{name} needs GPUs; add --gres=gpu:1")),
+        0 => Err(format!("--{name} needs GPUs{cause}; add --gres=gpu:1")),
         _ => Ok(each.saturating_mul(gpus)),
     };
     layout.tasks_per_node = per_gpu.map(|each| for_gpus("ntasks-per-gpu", each)).transpose()?.or(layout.tasks_per_node);
