@@ -100,7 +100,7 @@ class Machines(Lab):
 class Year:
     def __init__(self, lab: Machines, seed: int, has_model: bool) -> None:
         self.lab, self.rng, self.has_model = lab, random.Random(seed), has_model
-        self.disks = Disks(lambda: [lab.home(node) for node in lab.running()])
+        self.disks = Disks(lambda: {node: lab.home(node) for node in lab.running()})
         self.data = Data(lab, self.disks)
         self.day, self.began = 0, time.monotonic()
         self.steps: list[dict[str, object]] = []

@@ -58,8 +58,8 @@ def holders(census: Census, *items: Item) -> list[str]:
 
 
 class Disks:
-    def __init__(self, homes: Callable[[], list[Path]]) -> None:
-        """`homes` returns the data directories of the running nodes."""
+    def __init__(self, homes: Callable[[], dict[str, Path]]) -> None:
+        """`homes` returns the data directory of each running node."""
         self.homes = homes
         self.promises: list[Promise] = []
         # Everything that each job, dataset or other owner has stored, with its intermediate states.
@@ -85,7 +85,7 @@ class Disks:
     def learn(self, owner: str) -> None:
         """Gives all files that are new since the last call to `owner`."""
         before = set(self.digests)
-        for path in (path for home in self.homes() for path in home.glob("blobs/blobs/*/*")):
+        for path in (path for home in self.homes().values() for path in home.glob("blobs/blobs/*/*")):
             if path.name not in self.digests:
                 with contextlib.suppress(FileNotFoundError), open_unnoticed(path) as file:
                     self.digests[path.name], self.heads[path.name] = self.digest(path), file.read(HEAD_BYTES)
@@ -112,7 +112,7 @@ class Disks:
 
     def census(self) -> Census:
         census: Census = {}
-        for home in self.homes():
+        for node, home in self.homes().items():
             names = {
                 marker for marker, folder in self.folders.items() if any(files_with(home / folder, marker.encode()))
             }
@@ -120,7 +120,7 @@ class Disks:
                 with contextlib.suppress(FileNotFoundError):
                     if self.digest(path) == self.digests.get(path.name):
                         names.add(path.name)
-            census[home.name] = names
+            census[node] = names
         return census
 
     def short(self, census: Census) -> list[Promise]:
