@@ -34,7 +34,7 @@ def install_tools(directory: Path) -> Path:
     return folder
 
 
-def build(machine: str, directory: Path, profile: str = "release", *options: str) -> Path:
+def build(machine: str, directory: Path, profile: str = "dist", *options: str) -> Path:
     """Builds for the processor `machine` in cargo's target directory, and returns the path of the program."""
     tools, target = install_tools(directory), target_of(machine)
     command = [str(tools / "bin/cargo-zigbuild"), "zigbuild", "--target", "{}.{}.{}".format(target, *GLIBC)]
