@@ -23,6 +23,8 @@ from lab import Lab, version  # noqa: E402
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 IS_RELEASE = os.environ.get("FNODE_TEST_PROFILE") == "release"
+# Only the simulator needs this crate optimised, which would double the time.
+UNOPTIMISED = "--config=profile.dev.package.proto.opt-level=0"
 # The repository in docs/start/install.md.
 EXAMPLE_URL = "file:///path/to/fnode"
 TIMEOUT_S = 3600
@@ -72,7 +74,7 @@ class Install(unittest.TestCase):
             "FNODE_HOME": str(self.dir / "home"),
             "CARGO_TARGET_DIR": str(self.builds),
             "CARGO_INCREMENTAL": "0",
-            "MATURIN_PEP517_ARGS": "" if IS_RELEASE else "--profile dev",
+            "MATURIN_PEP517_ARGS": "" if IS_RELEASE else f"--profile dev {UNOPTIMISED}",
             # A cache must neither answer with a wheel of an earlier run, nor keep this one.
             "PIP_NO_CACHE_DIR": "1",
             "UV_NO_CACHE": "1",
@@ -125,7 +127,7 @@ class Install(unittest.TestCase):
         self.check_commands(self.dir / "bin")
 
     def test_cargo(self):
-        self.command(*documented("cargo install"), "--root", self.programs.parent, *([] if IS_RELEASE else ["--debug"]))
+        self.command(*documented("cargo install"), "--root", self.programs.parent, *([] if IS_RELEASE else ["--debug", UNOPTIMISED]))
         self.run_a_job(self.programs / "fnode")
         self.follow_the_tutorial(self.programs / "fnode")
         self.command(*documented("fnode sdk install"))
