@@ -13,6 +13,7 @@ use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock};
 
 use crate::ReplicaError;
 use crate::command::{self, Proxy};
+use crate::openai::llama::{self, LlamaCall};
 use crate::openai::{self, OptionRule};
 use crate::response::{HttpError, ReplicaResponse};
 use crate::server::Replica;
@@ -43,6 +44,8 @@ pub(crate) struct InferenceEngine {
 
 pub(crate) struct EngineProcess {
     proxy: Arc<Proxy>,
+    /// Known only for llama.cpp.
+    context_tokens: Option<u64>,
     stop: Arc<Notify>,
     watcher: tokio::task::JoinHandle<()>,
 }
@@ -73,16 +76,21 @@ impl InferenceEngine {
                 status = child.wait() => return Err(ReplicaError::Load(status?.to_string())),
                 () = proxy.until_healthy(HEALTH_PATH) => {}
             }
+            let context_tokens = if self.plan.name == llama::NAME { llama::context_tokens(&proxy).await } else { None };
             let stop = Arc::new(Notify::new());
             let watcher = tokio::spawn(watch(child, proxy.clone(), stop.clone(), self.failed.clone()));
-            Ok(EngineProcess { proxy, stop, watcher })
+            Ok(EngineProcess { proxy, context_tokens, stop, watcher })
         };
         started.await.inspect_err(|why| eprintln!("fnode replica: {} has not started ({why})", self.plan.name)).ok()
     }
 
+    pub(crate) async fn current_turn(&self) -> EngineTurn {
+        self.process.clone().read_owned().await
+    }
+
     /// Starts or stops the engine, after the requests that need the opposite.
     pub(crate) async fn turn(self: &Arc<Self>, must_run: bool) -> Result<EngineTurn, HttpError> {
-        let turn = self.process.clone().read_owned().await;
+        let turn = self.current_turn().await;
         if turn.is_some() == must_run {
             return Ok(turn);
         }
@@ -115,9 +123,14 @@ impl InferenceEngine {
     /// A client that leaves drops this future or the response. That closes the connection, and the engine stops.
     pub(crate) async fn respond(self: &Arc<Self>, path: &str, body: &[u8]) -> Result<ReplicaResponse, HttpError> {
         let fields = openai::obeyed(openai::parse(body)?, &self.plan.routes[path], &self.plan.name)?;
-        let body = openai::with_model(&fields, &self.replica.config.service);
+        let model = &self.replica.config.service;
         let turn = self.turn(true).await?;
-        let response = turn.as_ref().ok_or_else(not_started)?.proxy.post(path, body).await?;
+        let EngineProcess { proxy, context_tokens, .. } = turn.as_ref().ok_or_else(not_started)?;
+        let response = if self.plan.name == llama::NAME {
+            LlamaCall { proxy, context_tokens: *context_tokens, path, model, fields }.respond().await?
+        } else {
+            proxy.post(path, openai::with_model(&fields, model)).await?
+        };
         Ok(response.map(|body| {
             let held = body.map_frame(move |frame| {
                 let _held = &turn;

@@ -1,6 +1,9 @@
 //! Checks the body of a request in OpenAI's protocol. Engines ignore what they do not know, so they get only what they
 //! are known to obey. `foundations/_serving/engine_options.py` has the rules.
 
+mod answers;
+pub(crate) mod llama;
+
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
@@ -31,6 +34,8 @@ pub(crate) struct OptionRule {
     replace: Option<(Value, Box<RawValue>)>,
     /// For messages: the types that the parts of their content may have.
     parts: Vec<String>,
+    /// Why other values are refused, if the engine is not the cause.
+    reason: Option<String>,
 }
 
 impl OptionRule {
@@ -76,7 +81,16 @@ impl OptionRule {
 fn check_shape(name: &str, value: &Value) -> Result<(), HttpError> {
     let is_chat = |all: &Vec<Value>| !all.is_empty() && all.iter().all(|message| message["role"].is_string());
     let lacks_schema = value["type"] == "json_schema" && !value["json_schema"]["schema"].is_object();
+    let is_empty = |it: &Value| it == "" || it.as_array().is_some_and(Vec::is_empty);
+    let is_function = |it: &Value| it["type"] == "function" && it.get("function").unwrap_or(it)["name"].is_string();
+    let items = value.as_array().map_or(&[][..], Vec::as_slice);
     match name {
+        "prompt" | "input" if is_empty(value) || items.iter().any(is_empty) => {
+            Err(HttpError::bad_request(format!("{name} is empty or has an empty item; send a text")))
+        }
+        "tools" if !items.iter().all(is_function) => {
+            Err(HttpError::bad_request(r#"each of the tools needs "type": "function" and a name; none is built in"#))
+        }
         "messages" if !value.as_array().is_some_and(is_chat) => {
             Err(HttpError::bad_request(r#"messages must look like [{"role": "user", "content": "a text"}]"#))
         }
@@ -124,7 +138,8 @@ pub(crate) fn obeyed<'a>(
                 return refuse(format!("the request has two values for {own_name}; leave one out"));
             }
         } else if !rule.is_label && !contains(&rule.neutral, &value) {
-            return refuse(format!("{engine} would not obey this value of {name}; it takes: {}", rule.accepted()));
+            let of_engine = || format!("{engine} would not obey this value of {name}; it takes: {}", rule.accepted());
+            return refuse(rule.reason.clone().unwrap_or_else(of_engine));
         }
     }
     match rules.iter().find(|(name, rule)| rule.is_required && !kept.contains_key(*name)) {

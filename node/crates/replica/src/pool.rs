@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::body::{ALL_BODIES_BYTES_MAX, UNREAD_BYTES_MAX};
 use crate::engine::InferenceEngine;
-use crate::queue::{CallReply, Queue, QueuedCall};
+use crate::queue::{CallReply, Operation, Queue, QueuedCall};
 use crate::response::HttpError;
 use crate::server::{Backend, Replica};
 use crate::sources::{Format, ModelSource};
@@ -174,7 +174,8 @@ impl Pool {
                 batch = self.queue.next_batch() => batch,
             };
             let (started, target, count) = (Instant::now(), batch[0].target, batch.len());
-            let loads = target.source == 0 && std::mem::take(&mut must_load);
+            let loads = target.source == 0 && !target.is_check && std::mem::take(&mut must_load);
+            must_load |= self.engine.is_some() && target.source == 0 && target.operation == Operation::Unload;
             let limit = self.replica.timeout() + if loads { RELOAD_TIMEOUT } else { Duration::ZERO };
             let result = self.execute(&mut worker, &mut batch, limit).await;
             self.queue.record_duration(target, started.elapsed().div_f64(count as f64));

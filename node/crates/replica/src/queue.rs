@@ -44,6 +44,8 @@ pub(crate) struct BatchTarget {
     pub(crate) entrypoint: usize,
     /// The name that the response has as `model_name`: that of the source (0), the service (1) or the entrypoint (2).
     pub(crate) naming: u8,
+    /// The worker loads no model. It replies with status 100 if the call needs one.
+    pub(crate) is_check: bool,
 }
 
 pub(crate) struct QueuedCall {

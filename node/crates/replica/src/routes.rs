@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use crate::body::{self, Payload};
+use crate::engine::InferenceEngine;
 use crate::pool::Pool;
 use crate::queue::{BatchTarget, CallReply, Operation, QueuedCall};
 use crate::response::{self, HttpError, JSON, ReplicaResponse, header, ok, whole};
@@ -43,7 +44,7 @@ async fn route(pool: &Arc<Pool>, request: RouteRequest) -> HttpResult {
     let uri = request.uri().clone();
     let path: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
-    let predict = |operation| BatchTarget { operation, source: 0, entrypoint: 0, naming: 0 };
+    let predict = |operation| BatchTarget { operation, source: 0, entrypoint: 0, naming: 0, is_check: false };
     match (method.as_str(), path.as_slice()) {
         ("OPTIONS", _) => Ok(preflight(&request)),
         ("POST", [] | [PREDICT]) => call(pool, predict(Operation::Keywords), request).await,
@@ -95,7 +96,7 @@ fn preflight(request: &RouteRequest) -> ReplicaResponse {
 fn entrypoint(pool: &Pool, name: &str) -> Option<BatchTarget> {
     pool.sources.iter().enumerate().find_map(|(source, found)| {
         let entrypoint = found.entrypoints.iter().position(|entrypoint| entrypoint.name == name)?;
-        Some(BatchTarget { operation: Operation::Keywords, source, entrypoint, naming: 2 })
+        Some(BatchTarget { operation: Operation::Keywords, source, entrypoint, naming: 2, is_check: false })
     })
 }
 
@@ -103,7 +104,7 @@ fn source(pool: &Pool, name: &str, version: Option<&str>) -> Option<BatchTarget>
     let has_version =
         |label: &str| version.is_none_or(|wanted| label.trim_start_matches('v') == wanted.trim_start_matches('v'));
     let source = pool.sources.iter().position(|source| source.name == name && has_version(&source.label))?;
-    Some(BatchTarget { operation: Operation::Keywords, source, entrypoint: 0, naming: 0 })
+    Some(BatchTarget { operation: Operation::Keywords, source, entrypoint: 0, naming: 0, is_check: false })
 }
 
 /// Finds what `/v2/models/NAME` means: a model, the service, or an entrypoint. A version is the label of a model, or
@@ -113,7 +114,8 @@ fn model(pool: &Pool, name: &str, version: Option<&str>) -> Result<BatchTarget, 
     let is_revision = version.is_none_or(|version| version.parse() == Ok(config.revision));
     let service = || {
         let is_label = source(pool, &pool.sources[0].name, version).is_some_and(|target| target.source == 0);
-        let first = BatchTarget { operation: Operation::Keywords, source: 0, entrypoint: 0, naming: 1 };
+        let first =
+            BatchTarget { operation: Operation::Keywords, source: 0, entrypoint: 0, naming: 1, is_check: false };
         (name == config.service && (is_revision || is_label)).then_some(first)
     };
     // Gateways repeat inference requests, which these two must not be.
@@ -242,6 +244,19 @@ fn prepare(
     Ok((QueuedCall { target, payload, json_bytes, rows, batch_rows, reply }, receiver))
 }
 
+/// The response to a call that needs no weights, such as an invalid one. An engine may take minutes to start again.
+async fn answer_beside_engine(pool: &Pool, engine: &InferenceEngine, call: &QueuedCall) -> Option<ReplicaResponse> {
+    let turn = engine.current_turn().await;
+    turn.as_ref()?;
+    let (mut payload, (reply, receiver)) = (Payload::default(), oneshot::channel());
+    payload.bytes.clone_from(&call.payload.bytes);
+    let target = BatchTarget { is_check: true, ..call.target };
+    pool.queue.push(QueuedCall { target, payload, json_bytes: call.json_bytes, rows: 0, batch_rows: 0, reply });
+    let Ok(Ok(CallReply::Whole { status, body, .. })) = receiver.await else { return None };
+    let status = StatusCode::from_u16(status).ok().filter(|&status| status != StatusCode::CONTINUE)?;
+    Some(whole(status, JSON, body))
+}
+
 async fn call(pool: &Pool, target: BatchTarget, request: RouteRequest) -> HttpResult {
     let accepted_encoding = request.headers().get(names::ACCEPT_ENCODING).cloned();
     let (call, reply) = prepare(pool, target, request)?;
@@ -252,7 +267,12 @@ async fn call(pool: &Pool, target: BatchTarget, request: RouteRequest) -> HttpRe
     }
     let unloads_first = target.operation == Operation::Unload && target.source == 0;
     let _turn = match pool.engine.as_ref().filter(|engine| engine.plan.is_exclusive || unloads_first) {
-        Some(engine) => Some(engine.turn(false).await?),
+        Some(engine) => {
+            if !unloads_first && let Some(response) = answer_beside_engine(pool, engine, &call).await {
+                return Ok(response);
+            }
+            Some(engine.turn(false).await?)
+        }
         None => None,
     };
     pool.queue.push(call);

@@ -20,6 +20,8 @@ use crate::{ReplicaError, child_command, python};
 /// Maximum size of a frame from a worker. The worker checks its results against the same number.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 const HEADER_BYTES: usize = 23;
+/// Added to the number of an operation.
+const CHECK_FLAG: u8 = 0x80;
 
 pub(crate) struct ModelWorker {
     socket: BufReader<UnixStream>,
@@ -120,7 +122,7 @@ impl ModelWorker {
         let Some(target) = batch.first().map(|call| call.target) else { return Ok(()) };
         let number = |value: usize| u32::try_from(value).map_err(io::Error::other);
         let mut frame = Vec::with_capacity(14 + batch.iter().map(|call| 12 + call.payload.bytes.len()).sum::<usize>());
-        frame.extend([target.operation as u8, target.naming]);
+        frame.extend([target.operation as u8 | if target.is_check { CHECK_FLAG } else { 0 }, target.naming]);
         for value in [target.source, target.entrypoint, batch.len()] {
             frame.put_u32_le(number(value)?);
         }

@@ -5,6 +5,7 @@
 - `packages`: functions of a manifest. `model_files`: models without code. `repository`: loads and unloads them.
 - `inputs` and `columns`: give a model its inputs by name, with the types that it expects.
 - `model`, with `estimators`, `onnx_models`, `torch_models`, `pretrained` and `mlflow_models`: the formats.
+- `tasks`: the inputs and options of a model of Transformers.
 - `fitted` and `boosters`: what an estimator says about its input. `own_code`: the modules that a pickle needs.
 - `engines`: which engine answers OpenAI's protocol, with `engine_options`, `adapters`, `supplies` and `transformers_serve`.
 - `retrain`: the jobs of ``POST /retrain``.

@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 
 # The operations that call no function. `Operation` in node/crates/replica/src/queue.rs has all numbers.
 _METADATA, _LOAD, _UNLOAD, _CONFIG = 7, 8, 9, 11
+# Added to an operation that must load no model, because an engine has the memory.
+_CHECK_FLAG = 0x80
+_NEEDS_MODEL = (100, b"", 0, NO_PREDICTIONS)
 # Maximum size of a response in bytes. The replica has the same limit.
 _RESPONSE_MAX = 256 << 20
 # Number of batches in a row that fail although their calls succeed singly. After them, a function is not batched.
@@ -36,10 +39,18 @@ class Executor:
         """Returns one result for each body."""
         source = self._repository.sources[index]
         name = (source["name"], self._service, source["entrypoints"][entrypoint]["name"])[naming]
+        is_check, operation = divmod(operation, _CHECK_FLAG)
         try:
+            if operation == _UNLOAD:
+                self._repository.unload(index)
+                return [(200, b"{}", 0, NO_PREDICTIONS)]
+            if operation == _LOAD and protocols.parse(bodies[0][0]).get("parameters"):
+                raise RequestError("a model cannot be loaded with other files or settings; use fnode service update")
+            function = _without_weights(source) if is_check else self._repository.get(index)[entrypoint]
+            if is_check and (function is None or operation == _LOAD):
+                return [_NEEDS_MODEL] * len(bodies)
             if operation not in protocols.BY_OPERATION:
-                return [self._manage(operation, name, index, entrypoint, bodies[0][0])]
-            function = self._repository.get(index)[entrypoint]
+                return [(200, to_json(_describe(operation, function, name, source["label"])), 0, NO_PREDICTIONS)]
         except Exception as error:
             return [_failure(error)] * len(bodies)
         protocol = protocols.BY_OPERATION[operation]
@@ -48,7 +59,7 @@ class Executor:
             try:
                 request = protocol(body, json_length, function, name, source["label"])
                 request.rows = rows
-                results.append(request)
+                results.append(_NEEDS_MODEL if is_check else request)
             except RequestError as error:
                 results.append(_failure(error))
             except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError) as error:
@@ -74,21 +85,17 @@ class Executor:
         except Exception as error:
             return _failure(error)
 
-    def _manage(self, operation: int, name: str, index: int, entrypoint: int, body: bytes) -> tuple:
-        source = self._repository.sources[index]
-        answer = {}
-        if operation == _UNLOAD:
-            self._repository.unload(index)
-        elif operation == _LOAD and protocols.parse(body).get("parameters"):
-            raise RequestError("a model cannot be loaded with other files or settings; use fnode service update")
-        else:
-            function = self._repository.get(index)[entrypoint]
-            if operation == _METADATA:
-                versions = [source["label"]] if source["label"] else []
-                answer = dict(function.metadata(), name=name, versions=versions)
-            elif operation == _CONFIG:
-                answer = protocols.triton_config(name, function.metadata())
-        return 200, to_json(answer), 0, NO_PREDICTIONS
+
+def _without_weights(source: dict) -> Any:
+    from . import tasks
+
+    return tasks.without_weights(source)
+
+
+def _describe(operation: int, function: Any, name: str, label: str) -> dict:
+    if operation == _METADATA:
+        return dict(function.metadata(), name=name, versions=[label] if label else [])
+    return protocols.triton_config(name, function.metadata()) if operation == _CONFIG else {}
 
 
 def _success(request: protocols.Request, value: Any) -> tuple:

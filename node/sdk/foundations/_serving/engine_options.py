@@ -5,6 +5,8 @@ A rule has the fields of `OptionRule` in node/crates/replica/src/openai.rs.
 
 from __future__ import annotations
 
+import re
+
 CHAT, COMPLETIONS, RESPONSES = "/v1/chat/completions", "/v1/completions", "/v1/responses"
 EMBEDDINGS = "/v1/embeddings"
 
@@ -98,14 +100,22 @@ _DIFFERENCES: dict = {
 }
 
 
+def _reads(template: str, variable: str) -> bool:
+    """Whether a tag has the variable. A word of the text or a key of a message does not count."""
+    return bool(re.search(r"""\{[{%][^{}]*?(?<![\w.'"|])""" + variable + r"\b", template))
+
+
 def rules(engine: str, path: str, template: str, has_images: bool) -> dict:
     """The rule for each option of a route. `template` is the chat template, which drops what it does not mention."""
     names = {*_OF_ALL[path].split(), *_MORE.get((engine, path), "").split()}
-    if "tools" not in template:
-        names -= {"tools", "tool_choice", "parallel_tool_calls"}
+    dropped = set() if _reads(template, "tools") else names & {"tools", "tool_choice", "parallel_tool_calls"}
     if "enable_thinking" not in template:
         names -= {"chat_template_kwargs"}
     found = {name: {**_RULES[name], **_DIFFERENCES.get((engine, path, name), {})} for name in names}
+    for name in dropped:
+        found[name] = {
+            "reason": f"the chat template of this model has no tools; leave out {name}, or use another model"
+        }
     for name in names & {"messages", "input"}:
         found[name]["parts"] = _TEXT_PARTS + ["image_url", "input_image"] * has_images
     for name, value in _NEUTRAL.items():

@@ -27,7 +27,7 @@ _PROCESS_BYTES = 1280 << 20
 # A GPU is taken to hold a second copy of a model up to this size.
 _SMALL_BYTES = 1 << 30
 _GGUF_HEADER_BYTES = 64 << 20
-_ONLY_EMBEDDINGS = "it computes embeddings, at " + EMBEDDINGS
+_ONLY_EMBEDDINGS = f"it computes embeddings and writes no text, so call {EMBEDDINGS} or choose a language model"
 TOKENIZER_FILES = ("tokenizer_config.json", "tokenizer.json", "vocab.txt", "vocab.json", "spiece.model")
 
 
@@ -70,7 +70,8 @@ def _offer(commands: dict, paths: list, template: str = "", has_images: bool = F
         }
         for name, command in commands.items()
     ]
-    hint = "it generates text" if template else "it generates text without a chat template, at " + COMPLETIONS
+    lack = "computes no embeddings" if template else "has neither embeddings nor a chat template"
+    hint = f"it writes text and {lack}, so call {paths[0]} or choose another model"
     return {"engines": engines, "openai_hint": _ONLY_EMBEDDINGS if EMBEDDINGS in paths else hint}
 
 

@@ -185,7 +185,9 @@ class Embeddings(Request):
         fields = {key: value for key, value in parse(body).items() if value is not None and key not in ("model", "user")}
         texts, self._format, self._name = fields.pop("input", None), fields.pop("encoding_format", "float"), name
         texts = texts if isinstance(texts, list) else [texts]
-        if not texts or not all(isinstance(text, str) for text in texts):
+        if texts in ([], [None]):
+            raise RequestError("input is empty; send a text")
+        if not all(isinstance(text, str) for text in texts):
             raise RequestError("input must be a string or a list of strings, and not tokens")
         if self._format not in ("float", "base64"):
             raise RequestError("encoding_format must be float or base64")
