@@ -8,12 +8,19 @@ import transformers
 TEMPLATE = "{% for it in messages %}{{ it.role }}:{{ it.content }};{% endfor %}{% if add_generation_prompt %}assistant:{% endif %}"
 CHAT = [{"role": "user", "content": "Name three colours."}]
 CONTEXT = 4096
+TOOL_TEMPLATE = (
+    "{% for tool in tools or [] %}{{ tool.function.name }}({{ tool.function.description }});{% endfor %}"
+    "{% for it in messages %}{{ it.role }}:{{ it.content or '' }}{% for call in it.tool_calls or [] %}"
+    '<call>{"name":"{{ call.function.name }}","arguments":{{ call.function.arguments | tojson }}}</call>'
+    "{% endfor %}<|endoftext|>{% endfor %}{% if add_generation_prompt %}assistant:{% endif %}"
+)
 
 
-def tiny(directory):
-    """Saves a model that writes only letters and signs, and never ends by itself."""
+def tiny(directory, phrase=None):
+    """Saves a model that writes only letters and signs, and never ends by itself. With a phrase, it says only that."""
     torch.manual_seed(0)
     words = [*sorted(tokenizers.pre_tokenizers.ByteLevel.alphabet()), "ĀĀ", "<|endoftext|>"]
+    words[150] = phrase or words[150]
     inner = tokenizers.Tokenizer(tokenizers.models.BPE({word: id for id, word in enumerate(words)}, [("Ā", "Ā")]))
     inner.pre_tokenizer = tokenizers.pre_tokenizers.ByteLevel(add_prefix_space=False)
     inner.decoder = tokenizers.decoders.ByteLevel()
@@ -25,7 +32,24 @@ def tiny(directory):
     model = transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=258, **sizes, **more)).eval()
     model.lm_head.weight.data[94:] = 0
     model.lm_head.weight.data *= 6
+    if phrase:
+        model.model.embed_tokens.weight.data[:] = 100 * torch.eye(64)[(torch.arange(258) == 150).long()]
+        model.lm_head.weight.data[[150, 257]] = 10 * torch.eye(64)[:2]
     model.save_pretrained(directory)
+    tokenizer.save_pretrained(directory)
+    return model, tokenizer
+
+
+def tool_caller(directory):
+    """Saves a model that always calls add(a=1)."""
+    model, tokenizer = tiny(directory, '<call>{"name":"add","arguments":{"a":1}}</call>')
+    calls = {"open": "<call>", "close": "</call>", "repeats": True, "content": "json"}
+    fields = {
+        "tool_calls": dict(calls, transform={"type": "function", "function": "{content}"}),
+        "content": {"close": "<|endoftext|>", "content": "text"},
+    }
+    tokenizer.chat_template = TOOL_TEMPLATE
+    tokenizer.response_template = {"start_anchor": "assistant:", "fields": fields}
     tokenizer.save_pretrained(directory)
     return model, tokenizer
 
@@ -46,7 +70,7 @@ def save_gguf(model, tokenizer, path, pooling=None):
         "token_merges": ["Ā Ā"],
         "bos_token_id": 257,
         "eos_token_id": 257,
-        **({"pooling_type": pooling} if pooling else {"chat_template": TEMPLATE}),
+        **({"pooling_type": pooling} if pooling else {"chat_template": tokenizer.chat_template}),
     }
     for name, value in facts.items():
         getattr(writer, "add_" + name)(value)

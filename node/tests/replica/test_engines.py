@@ -51,8 +51,9 @@ CHAT = [{"role": "user", "content": "a"}]
 
 
 class Vllm(Case):
-    def serve(self, name, **variables):
-        return self.start(FILES, models(name), {"PYTHONPATH": f".:{ROOT / 'node/sdk'}", **variables}).ready()
+    def serve(self, name, files=(), timeout_s=0, **variables):
+        variables["PYTHONPATH"] = f".:{ROOT / 'node/sdk'}"
+        return self.start({**FILES, **dict(files)}, models(name), variables, timeout_s=timeout_s).ready()
 
     def test_it_gets_only_options_that_it_obeys(self):
         replica = self.serve("base", CUDA_VISIBLE_DEVICES="0,1")
@@ -84,6 +85,26 @@ class Vllm(Case):
             [seen["served_model_name"], seen["max_lora_rank"], seen["gpu_memory_utilization"]],
             [["demo:base"], 32, 0.25],
         )
+
+    def test_tools_need_a_template_that_reads_them(self):
+        body = {"messages": CHAT, "tools": [{"type": "function", "function": {"name": "add"}}]}
+        for template, status in (("{%- if tools %}", 200), ("{{ it['tools'] }} No tools. {{ it.tools }}", 400)):
+            replica = self.serve("base", {"base/chat_template.jinja": template})
+            self.assertEqual(replica.call("/v1/chat/completions", body)[0], status)
+
+    def test_only_a_call_that_needs_the_weights_takes_the_gpu(self):
+        replica = self.serve("tuned", {"torch.py": "raise MemoryError"}, CUDA_VISIBLE_DEVICES="0")
+        self.assertIn("model in tuned.", replica.status()["entrypoints"][0]["description"])
+        self.assertEqual(replica.call("/v2/models/demo")[1]["platform"], "transformers")
+        self.assertEqual(replica.call("/predict", {"messages": CHAT, "x": 1})[0], 400)
+        self.assertNotIn("stopping vLLM", replica.log())
+        replica.call("/predict", {"messages": CHAT})
+        self.assertIn("stopping vLLM", replica.log())
+
+    def test_a_worker_may_load_for_longer_than_a_request_waits(self):
+        replica = self.serve("base", {"torch.py": "import signal; signal.pause()"}, 1, CUDA_VISIBLE_DEVICES="0")
+        self.assertEqual([replica.call("/predict", {"messages": CHAT})[0] for _ in range(3)], [504] * 3)
+        self.assertNotIn("exceeded the timeout", replica.log())
 
     def test_a_client_leaves_and_the_engine_is_unloaded_and_dies(self):
         replica = self.serve("base")

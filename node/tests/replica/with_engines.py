@@ -8,11 +8,13 @@ import tempfile
 import time
 
 import gguf
+import httpx2
+import openai
 import peft
 import psutil
 import safetensors.torch
 import torch
-from language_models import CHAT, CONTEXT, greedy, save_gguf, tiny
+from language_models import CHAT, CONTEXT, greedy, save_gguf, tiny, tool_caller
 from support import ROOT, Case, Replica, models, until
 
 VARIABLES = {
@@ -25,7 +27,12 @@ BODIES = {
     "completions": {"prompt": "Once", "max_tokens": 24},
     "responses": {"input": CHAT[0]["content"], "max_output_tokens": 24},
 }
-FUNCTION = {"name": "add", "parameters": {"type": "object", "properties": {}}}
+FUNCTION = {
+    "name": "add",
+    "description": "Adds.",
+    "parameters": {"type": "object", "properties": {"a": {"type": "integer"}}},
+}
+GREEDY = {"model": "demo", "temperature": 0}
 # Each of these must change the answer, or be refused.
 OPTIONS = [
     *({name: 2} for name in ("n", "best_of", "temperature", "max_tokens", "max_output_tokens", "unknown")),
@@ -76,6 +83,37 @@ class Tiny(Case):
         )
         return "".join(text_of(json.loads(event)) for event in events)
 
+    def client(self):
+        http = httpx2.Client(transport=httpx2.HTTPTransport(uds=str(self.replica.base / "http.sock")), timeout=300)
+        return self.enterContext(
+            openai.OpenAI(base_url="http://localhost/v1", api_key="a", http_client=http, max_retries=0)
+        )
+
+    def create(self, route, **options):
+        client = self.client()
+        resource = client.chat.completions if route == "chat/completions" else getattr(client, route)
+        return resource.create(**{**GREEDY, **BODIES[route], **options})
+
+    def count(self, prompt, **options):
+        if not isinstance(prompt, str):
+            prompt = self.tokenizer.apply_chat_template(prompt, add_generation_prompt=True, tokenize=False, **options)
+        return len(self.tokenizer(prompt).input_ids)
+
+    def check_usage(self, route, read, written, **options):
+        *chunks, last = self.create(route, stream=True, stream_options={"include_usage": True}, **options)
+        self.assertEqual(last.choices, [])
+        for usage in (last.usage, self.create(route, **options).usage):
+            self.assertEqual(
+                (usage.prompt_tokens, usage.completion_tokens, usage.total_tokens), (read, written, read + written)
+            )
+        for without in (None, {"include_usage": False}):
+            chunks += self.create(route, stream=True, stream_options=without, **options)
+        self.assertEqual([it for it in chunks if it.usage or not it.choices], [])
+
+    def check_refusal(self, words, route, status=400, **options):
+        answer = self.replica.call("/v1/" + route, {**BODIES.get(route, {}), **options})
+        self.assertEqual((answer[0], words in answer[1].get("error", "")), (status, True), answer)
+
     def expected(self, route):
         return greedy(self.model, self.tokenizer, BODIES[route].get("prompt", CHAT), 24)
 
@@ -113,7 +151,81 @@ class OfEachEngine:
             for stop in (whole[5:8], whole[-2:], whole[:2] + "never", *held):
                 for stream in (False, True):
                     with self.subTest(route=route, stop=stop, stream=stream):
-                        self.assertEqual(self.text(route, stop=[stop], stream=stream), whole.partition(stop)[0])
+                        for given in (stop, [stop, ""]):
+                            self.assertEqual(self.text(route, stop=given, stream=stream), whole.partition(stop)[0])
+
+    def test_usage(self):
+        self.check_usage("completions", self.count("Once"), 24)
+        self.check_usage("chat/completions", self.count(CHAT), 24)
+
+    def test_only_a_cut_text_finishes_with_length(self):
+        for route in ("chat/completions", "completions"):
+            ends = [({}, "length"), ({"logit_bias": {"257": 100}}, "stop"), ({"stop": self.expected(route)[0]}, "stop")]
+            for options, reason in ends:
+                with self.subTest(route=route, options=options):
+                    *_, last = self.create(route, max_tokens=1, stream=True, **options)
+                    for answer in (last, self.create(route, max_tokens=1, **options)):
+                        self.assertEqual(answer.choices[0].finish_reason, reason)
+
+    def test_a_cut_response_is_incomplete(self):
+        with self.client().responses.stream(**GREEDY, **BODIES["responses"]) as stream:
+            events, final = list(stream), stream.get_final_response()
+        self.assertEqual([it.sequence_number for it in events], list(range(len(events))))
+        texts = [it.snapshot for it in events if it.type == "response.output_text.delta"]
+        self.assertEqual([texts[-1], final.output_text], [self.expected("responses")] * 2)
+        by_context = self.create("responses", input="a" * (CONTEXT - 20), max_output_tokens=None)
+        for it in (final, self.create("responses"), by_context):
+            self.assertEqual([it.status, it.output[0].status], ["incomplete"] * 2)
+            self.assertEqual(it.incomplete_details.reason, "max_output_tokens")
+
+    def test_a_developer_is_the_system(self):
+        system, developer = ([{"role": role, "content": "Be brief."}, *CHAT] for role in ("system", "developer"))
+        for route, key in (("chat/completions", "messages"), ("responses", "input")):
+            answer = self.ask(route, **{key: developer})[1]
+            self.assertEqual(text_of(answer), greedy(self.model, self.tokenizer, system, 24))
+            self.assertEqual(answer["usage"]["total_tokens"], self.count(system) + 24)
+
+    def test_errors_have_a_cause_and_a_remedy(self):
+        long, chat = "a" * 5000, [{"role": "user", "content": "a" * 5000}]
+        for route, key, value in (
+            ("completions", "prompt", long),
+            ("chat/completions", "messages", chat),
+            ("responses", "input", chat),
+        ):
+            for stream in (False, True):
+                words = f"has {self.count(value)} tokens, but the context of the model holds {CONTEXT}; shorten"
+                self.check_refusal(words, route, stream=stream, **{key: value})
+        for empty in ("", [], [""], [[]]):
+            self.check_refusal("prompt is empty", "completions", prompt=empty)
+            self.check_refusal("input is empty", "responses", input=empty)
+        self.check_refusal("computes no embeddings, so call /v1/chat/completions", "embeddings", 404, input="a")
+        self.check_refusal("template of this model has no tools", "responses", tools=[dict(FUNCTION, type="function")])
+
+    def test_tools_reach_the_template_and_their_calls_come_back(self):
+        self.model, self.tokenizer = tool_caller(self.directory / "caller")
+        save_gguf(self.model, self.tokenizer, self.directory / "caller.gguf")
+        self.replica = self.serve("caller.gguf" if isinstance(self, LlamaCpp) else "caller").ready()
+        tools, flat = [{"type": "function", "function": FUNCTION}], [dict(FUNCTION, type="function")]
+        chat, response = self.create("chat/completions", tools=tools), self.create("responses", tools=flat)
+        self.assertEqual([chat.usage.prompt_tokens, response.usage.input_tokens], [self.count(CHAT, tools=tools)] * 2)
+        self.assertEqual([chat.choices[0].finish_reason, response.status], ["tool_calls", "completed"])
+        message = chat.choices[0].message
+        calls = [message.tool_calls[0].function, response.output[-1]]
+        with self.client().chat.completions.stream(messages=CHAT, tools=tools, **GREEDY) as stream:
+            calls.append(stream.get_final_completion().choices[0].message.tool_calls[0].function)
+        with self.client().responses.stream(input=CHAT, tools=flat, **GREEDY) as stream:
+            done = [(it.output_index, it.item.type) for it in stream if it.type == "response.output_item.done"]
+            output = stream.get_final_response().output
+        self.assertEqual(done, [(place, it.type) for place, it in enumerate(output)])
+        calls += [it for it in output if it.type == "function_call"]
+        self.assertEqual([(it.name, json.loads(it.arguments)) for it in calls], [("add", {"a": 1})] * 4)
+        result = {"role": "tool", "tool_call_id": message.tool_calls[0].id, "content": "one"}
+        called = {"role": "assistant", "tool_calls": [{"function": {"name": "add", "arguments": {"a": 1}}}]}
+        usage = self.create("chat/completions", messages=[*CHAT, message, result], tools=tools).usage
+        self.assertEqual(usage.prompt_tokens, self.count([*CHAT, called, result], tools=tools))
+        self.check_refusal("none is built in", "responses", tools=[{"type": "web_search"}])
+        if isinstance(self, Transformers):
+            self.check_refusal("set strict to false", "responses", tools=[dict(flat[0], strict=True)])
 
     def test_a_wrong_request_is_no_error_of_the_server(self):
         image = [{"type": "image_url", "image_url": {"url": "data:,"}}]
@@ -172,9 +284,40 @@ class LlamaCpp(OfEachEngine, Tiny):
         save_gguf(cls.model, cls.tokenizer, cls.directory / "tiny.gguf")
         cls.replica = cls.serve("tiny.gguf").ready()
 
+    def test_several_choices(self):
+        prompts = ["Once", "Twice upon"]
+        self.check_usage("chat/completions", self.count(CHAT), 3 * 24, n=3)
+        self.check_usage("completions", sum(map(self.count, prompts)), 4 * 24, prompt=prompts, n=2)
+        self.check_usage("completions", 3, 24, prompt=[1, 2, 3])
+        expected = [greedy(self.model, self.tokenizer, prompt, 24) for prompt in prompts for _ in range(2)]
+        choices = self.create("completions", prompt=prompts, n=2).choices
+        self.assertEqual([(it.index, it.text) for it in choices], list(enumerate(expected)))
+        a, b = ([it.text for it in self.create("completions", n=6, temperature=2, seed=1).choices] for _ in range(2))
+        self.assertEqual((a, len(set(a))), (b, 6))
+        self.check_refusal("lower n", "completions", n=2000)
+        self.check_refusal("lower n", "completions", n=100, stream=True)
+
+    def test_the_number_of_alternatives(self):
+        self.assertIsNone(self.create("chat/completions", top_logprobs=0).choices[0].logprobs)
+        for count in (None, 0, 2):
+            options = {"logprobs": True, "top_logprobs": count, "max_tokens": 2}
+            answers = [
+                self.create("chat/completions", **options),
+                *self.create("chat/completions", stream=True, **options),
+            ]
+            tokens = [token for it in answers if it.choices[0].logprobs for token in it.choices[0].logprobs.content]
+            self.assertEqual([len(token.top_logprobs) for token in tokens], [count or 0] * 4)
+
+    def test_a_format_needs_its_schema(self):
+        self.check_refusal("needs json_schema.schema", "chat/completions", response_format={"type": "json_schema"})
+
     def test_embeddings(self):
         save_gguf(self.model, self.tokenizer, self.directory / "mean.gguf", gguf.PoolingType.MEAN)
-        answer = self.serve("mean.gguf").ready().call("/v1/embeddings", {"input": "Once"})[1]
+        self.replica = self.serve("mean.gguf").ready()
+        self.check_refusal("input is empty", "embeddings", input=[])
+        self.check_refusal("has 5000 tokens", "embeddings", input="a" * 5000)
+        self.check_refusal("writes no text, so call /v1/embeddings", "chat/completions", 404)
+        answer = self.replica.call("/v1/embeddings", {"input": "Once"})[1]
         mean = self.model.model(**self.tokenizer("Once", return_tensors="pt")).last_hidden_state[0].mean(0)
         torch.testing.assert_close(torch.tensor(answer["data"][0]["embedding"]), mean / mean.norm(), atol=1e-3, rtol=0)
 
@@ -185,6 +328,11 @@ class LlamaCpp(OfEachEngine, Tiny):
 
 
 class Adapters(Tiny):
+    def calls_without_weights(self):
+        wrong = [b"{", {}, {"inputs": []}, {"inputs": "a", "x": 1}, {"inputs": "a", "max_tokens": "x"}]
+        calls = [("/v2/models/demo", None), ("/v2/models/tuned/config", None), ("/invocations", {"x": "a"})]
+        return [self.replica.call(*call) for call in calls + [("/predict", body) for body in wrong]]
+
     def test_an_adapter_with_memory_for_one_copy(self):
         of_base = self.expected("completions")
         self.model = peft.get_peft_model(self.model, peft.LoraConfig(task_type="CAUSAL_LM", init_lora_weights=False))
@@ -193,8 +341,12 @@ class Adapters(Tiny):
         self.assertNotEqual(expected, of_base)
         self.assertIn("--model tuned --model BASE", self.serve("tuned").failure())
         self.replica = self.serve("tuned", "base", memory_bytes=2 << 30, timeout_s=540).ready()
+        before = self.calls_without_weights()
+        self.assertEqual([status for status, _ in before], [200] * 2 + [400] * 6)
+        self.assertNotIn("stopping", self.replica.log())
         answer = self.replica.call("/predict", {"inputs": "Once", "max_tokens": 24, "temperature": 0})[1]
         self.assertEqual(answer, [{"generated_text": "Once" + expected}])
+        self.assertEqual(before, self.calls_without_weights())
         self.assertEqual(self.text("completions"), expected)
         self.assertEqual(self.replica.log().count("starting transformers serve"), 2)
 

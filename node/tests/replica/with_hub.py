@@ -54,6 +54,9 @@ class ThroughAnotherNode(Case):
         chunks = client.chat.completions.create(messages=CHAT, max_tokens=8, stream=True, **common)
         self.assertEqual("".join(chunk.choices[0].delta.content or "" for chunk in chunks), expected)
         self.assertEqual(client.responses.create(input=CHAT, max_output_tokens=8, **common).output_text, expected)
+        with client.responses.stream(input=CHAT, max_output_tokens=2, **common) as stream:
+            response = stream.get_final_response()
+        self.assertEqual((response.output_text, response.status), (greedy(model, tokenizer, CHAT, 2), "incomplete"))
         text = client.completions.create(prompt="Once upon", max_tokens=8, **common).choices[0].text
         self.assertEqual(text, greedy(model, tokenizer, "Once upon", 8))
         with self.assertRaisesRegex(openai.BadRequestError, "store"):
@@ -75,6 +78,10 @@ class ThroughAnotherNode(Case):
             numpy.testing.assert_allclose([it.embedding for it in answer.data], expected, atol=1e-6)
         for wrong in ({"input": [[1, 2]]}, {"input": "a", "dimensions": 999}, {"input": "a", "extra_body": {"x": 1}}):
             self.assertRaises(openai.BadRequestError, client.embeddings.create, model="mini", **wrong)
+        with self.assertRaisesRegex(openai.BadRequestError, "input is empty"):
+            client.embeddings.create(model="mini", input=[])
+        with self.assertRaisesRegex(openai.NotFoundError, "call /v1/embeddings"):
+            client.chat.completions.create(model="mini", messages=CHAT)
 
     def test_a_gguf_file(self):
         own, path = tiny(self.lab.base / "whole"), self.lab.base / "tiny.gguf"
