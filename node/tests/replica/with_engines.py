@@ -308,6 +308,10 @@ class LlamaCpp(OfEachEngine, Tiny):
             tokens = [token for it in answers if it.choices[0].logprobs for token in it.choices[0].logprobs.content]
             self.assertEqual([len(token.top_logprobs) for token in tokens], [count or 0] * 4)
 
+    def test_a_request_may_follow_a_stream_at_once(self):
+        texts = self.replica.threads.map(lambda _: self.text("completions", stream=True, max_tokens=1), range(500))
+        self.assertEqual(set(texts), {self.expected("completions")[0]})
+
     def test_a_format_needs_its_schema(self):
         self.check_refusal("needs json_schema.schema", "chat/completions", response_format={"type": "json_schema"})
 

@@ -421,7 +421,10 @@ impl Proxy {
                     if !response.status().is_server_error() {
                         self.doubts.store(self.doubts.load(Ordering::Relaxed).saturating_sub(1), Ordering::Relaxed);
                     }
-                    tokio::spawn(self.clone().keep(sender));
+                    // llama.cpp closes its connection after a stream, without notice.
+                    if !header(response.headers(), "content-type").starts_with("text/event-stream") {
+                        tokio::spawn(self.clone().keep(sender));
+                    }
                     return Ok(response);
                 }
                 Err(mut error) => match error.take_message() {

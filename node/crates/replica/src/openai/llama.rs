@@ -19,8 +19,6 @@ pub(crate) const NAME: &str = "llama.cpp";
 const CHOICES_MAX: u64 = 1_024;
 /// Number of choices of one request that the engine has at the same time.
 const CHOICES_AT_ONCE: usize = 16;
-/// Each failure uses up one closed connection, and the proxy keeps up to this many.
-const RETRIES_MAX: usize = 64;
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// The tokens that a prompt and its answer may have. The engine chooses fewer than the model has if memory is short.
@@ -87,21 +85,6 @@ impl LlamaCall<'_> {
         Ok(response::ok(&AnswerCorrector::new(expectation).join(answers)))
     }
 
-    /// The engine closes its connection after a stream, without notice. The next request may be on its way by then.
-    async fn post(&self, fields: &BodyFields<'_>) -> Result<ReplicaResponse, HttpError> {
-        let attempt = || self.proxy.post(self.path, with_model(fields, self.model));
-        let error = match attempt().await {
-            Err(error) if error.status == StatusCode::BAD_GATEWAY => error,
-            result => return result,
-        };
-        for _ in 0..RETRIES_MAX {
-            if let Ok(response) = attempt().await {
-                return Ok(response);
-            }
-        }
-        Err(error)
-    }
-
     /// `changes` apply only to options that the request has.
     async fn send(&self, mut changes: Vec<(&'static str, Value)>) -> Result<ReplicaResponse, HttpError> {
         // Completions ignore a single string, and an empty one would end every text at once.
@@ -117,7 +100,7 @@ impl LlamaCall<'_> {
                 *field = text;
             }
         }
-        let response = self.post(&fields).await?;
+        let response = self.proxy.post(self.path, with_model(&fields, self.model)).await?;
         match response.status() {
             StatusCode::OK => Ok(response),
             status => Err(explain(status, &read(response, ANSWER_BYTES_MAX).await?["error"])),
