@@ -255,7 +255,7 @@ class Data:
         options = ["--model", "writer", "--no-env", "--node", node]
         self.lab.run(node, "service", "start", "writer", *options, timeout=demo_train.PATIENCE_S)
         request = json.dumps({"prompt": demo_train.PROMPT})
-        text: str = json.loads(self.lab.run(node, "service", "call", "writer", "predict", request))["text"]
+        text: str = json.loads(self.lab.run(node, "service", "call", "writer", "predict", request))[0]["generated_text"]
         if not text.startswith(demo_train.PROMPT):
             raise Failed(f"the model answers {text!r}")
         return text
