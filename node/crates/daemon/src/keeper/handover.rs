@@ -15,6 +15,7 @@ use super::{FileKeeper, Sight};
 use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::replication::secret_copies::named_secrets;
+use crate::spawn::lock;
 
 /// Time for which a handover waits for a node that restarts, in milliseconds.
 const RESTART_MS: u64 = 20_000;
@@ -77,6 +78,11 @@ impl FileKeeper {
             state.at_risk.into_iter().chain(too_few).filter(|it| sight(&it.project)).take(LISTED_MAX).collect();
         state.is_reachable = members.disks.all[leaving].away_ms.is_none();
         state.repaired_bytes = members.statuses.iter().map(|it| it.storage.repaired_bytes).sum();
+        // The keepers rest after their pass for the drain, and miss what the node's last jobs store afterwards.
+        let before = lock(&self.state).handed_over_bytes.replace(state.repaired_bytes);
+        if state.copying.items > 0 && before == Some(state.repaired_bytes) {
+            self.wake_all();
+        }
         Ok(state)
     }
 

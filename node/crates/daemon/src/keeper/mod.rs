@@ -87,6 +87,8 @@ struct KeeperState {
     /// When repairs last failed without any progress.
     failed_at: Option<Instant>,
     repaired_bytes: u64,
+    /// The repaired bytes of all members at the last look at a handover.
+    handed_over_bytes: Option<u64>,
     damaged: Vec<DamagedFile>,
     /// The last clean-up has found no way to get below `blobs_max`.
     is_stuck_above_limit: bool,
