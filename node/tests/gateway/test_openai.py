@@ -232,6 +232,9 @@ class Machines(unittest.TestCase):
         for name in names:
             self.assertEqual(call(f"{url}/responses", {"model": name, "crash": True}).status, 502)
         self.serve(lab, "new")
+        self.assertRaisesRegex(ConnectionError, "call another node", list, tokens(on_full, model="new"))
+        for path in "/v1/models/new", "/services/new/predict", "/v2/models/new":
+            self.assertEqual(call(on_full.replace("/v1", path)).status, 503)
         for name in [*names, "asleep", "new"]:
             self.assertEqual(list(tokens(url, model=name)), [name])
 

@@ -68,7 +68,7 @@ pub(super) async fn respond(
     let Some((target, rest)) = found else {
         // Strangers do not learn which services exist.
         let checked = access::check_without_token(client.is_user, client.is_tls, request.method(), request.headers());
-        return checked.err().unwrap_or(GatewayError::UnknownService).response();
+        return checked.err().unwrap_or_else(|| shared.targets.unknown(GatewayError::UnknownService)).response();
     };
     let is_cors = target.is_public() && request.headers().contains_key(ORIGIN);
     let mut response =

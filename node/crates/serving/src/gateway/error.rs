@@ -89,7 +89,7 @@ impl GatewayError {
             Self::Stopped => (S::SERVICE_UNAVAILABLE, "the service is stopped; see fnode service show"),
             Self::DiskFull => (
                 S::SERVICE_UNAVAILABLE,
-                "the disk of this node is full, so it cannot check tokens or find new replicas; \
+                "the disk of this node is full, so it cannot check tokens or find new services and replicas; \
                  call another node, or free some space",
             ),
             Self::NoReplica => (S::SERVICE_UNAVAILABLE, "the service has no ready replica; see fnode service show"),

@@ -126,7 +126,7 @@ impl Gateway {
     pub async fn forward(&self, name: &str, request: Request<Body>) -> Response<Body> {
         match self.0.targets.get(name) {
             Some(target) => dispatch::dispatch(&self.0, target, &Client::internal(), None, request).await,
-            None => GatewayError::UnknownService.response(),
+            None => self.0.targets.unknown(GatewayError::UnknownService).response(),
         }
     }
 

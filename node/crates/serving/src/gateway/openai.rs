@@ -115,7 +115,7 @@ fn find(
     match (found.next(), found.next()) {
         (Some(target), None) => Ok(target.clone()),
         (Some(_), Some(_)) => Err(GatewayError::AmbiguousModel),
-        (None, _) => Err(GatewayError::UnknownModel),
+        (None, _) => Err(shared.targets.unknown(GatewayError::UnknownModel)),
     }
 }
 

@@ -95,6 +95,11 @@ impl Targets {
         self.directory.is_stale()
     }
 
+    /// The error for a name that this node does not know. With a full disk, it does not learn of new services.
+    pub(super) fn unknown(&self, error: GatewayError) -> GatewayError {
+        if self.is_stale() { GatewayError::DiskFull } else { error }
+    }
+
     /// Refuses a token of which this node would not know that it was revoked or replaced.
     pub(super) fn check_current(&self, headers: &hyper::HeaderMap) -> Result<(), GatewayError> {
         let is_token = |key: &str| key.starts_with(TOKEN_PREFIX) || self.all().iter().any(|target| target.accepts(key));
