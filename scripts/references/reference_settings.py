@@ -26,7 +26,7 @@ MEANINGS = {
     "job_disk_max": "Stop a running job whose files are larger than this size",
     "gpu_idle_warn": "Warn if a job has left [a GPU idle](../guides/gpus.md#idle-cards) for this time, or `off`",
     "gpu_idle_stop": "Stop a job that has left all its GPUs idle for this time, or `off`",
-    "page": "ADDRESS:PORT at which [invited people](../operate/access.md#open-the-tls-port) open the web page",
+    "page": "ADDRESS:PORT at which [invited people](../operate/access.md#open-the-tls-port) open the web UI",
     "page_cert": "File with the TLS certificate for `page`. Without it, the node signs one itself",
     "page_key": "File with the key of that certificate",
     "page_names": "The host name in links to `page`, and a wildcard [for tools](../operate/access.md#tools-in-the-lab)",

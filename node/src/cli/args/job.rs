@@ -103,7 +103,7 @@ pub(crate) enum JobCommand {
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode job edit 0193c2 --priority 10\n  \
-            fnode job edit 0193c2 --timeout 3d      also while it runs\n  \
+            fnode job edit 0193c2 --timeout 3d      even while it runs\n  \
             fnode job edit 0193c2 --array-limit 8")]
     Edit(EditArgs),
     /// Submit a job again, with the files of that time or with new ones

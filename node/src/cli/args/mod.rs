@@ -214,7 +214,7 @@ pub(crate) enum Command {
     /// Work in JupyterLab or another tool on any node, in the browser
     #[command(subcommand)]
     Workspace(WorkspaceCommand),
-    /// Open the web page of the cluster in a browser
+    /// Open the web UI of the cluster in a browser
     #[command(after_help = page::EXAMPLES)]
     Page(PageArgs),
     /// Send a message to Slack, Teams or any URL when jobs start or end
@@ -269,7 +269,7 @@ pub(crate) enum Command {
     #[command(subcommand_required = true)]
     #[command(subcommand)]
     Project(ProjectCommand),
-    /// Show as whom you act, with your rights and your quota
+    /// Show as whom you act, with your permissions and your quota
     #[command(after_help = "EXAMPLES:\n  fnode whoami\n  fnode whoami --json")]
     Whoami,
     /// Connect a laptop without a node to the lab. This command is in the Python package fnode-client

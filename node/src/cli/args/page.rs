@@ -38,7 +38,7 @@ pub(crate) struct LoginArgs {
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct PageArgs {
-    /// A link to a screen of the page, also one of another node. The new link leads to that screen
+    /// A link to a screen of the web UI, even one of another node. The new link leads to that screen
     #[arg(value_name = "LINK", value_parser = screen_of, conflicts_with_all = ["token", "end"])]
     pub(crate) screen: Option<String>,
     /// Print the link and open no browser

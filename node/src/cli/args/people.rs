@@ -82,7 +82,7 @@ pub(crate) struct UserArgs {
     /// Let the user manage users and quotas, and use every project
     #[arg(long, conflicts_with = "no_admin")]
     pub(crate) admin: bool,
-    /// Take these rights away
+    /// Take these permissions away
     #[arg(long)]
     pub(crate) no_admin: bool,
     /// Refuse all requests of the user, and of the user's tokens and jobs
@@ -208,7 +208,7 @@ pub(crate) struct TokenArgs {
     /// The only project that the token can use [default: all projects of its user]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
-    /// The highest level that the token has [default: write with --project, else all rights of its user]
+    /// The highest level that the token has [default: write with --project, else all permissions of its user]
     #[arg(long, value_enum)]
     pub(crate) scope: Option<AccessLevel>,
     /// The user as whom the token acts. Only admins may name another one

@@ -27,7 +27,7 @@ Steps that have succeeded are kept with their outputs, unless they come after a 
 EXAMPLES:
   fnode pipeline retry digits --watch
   fnode pipeline retry digits --fresh         with the code and the file as they are now
-  fnode pipeline retry digits --from train    also if train has succeeded";
+  fnode pipeline retry digits --from train    even if train has succeeded";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PipelineCommand {

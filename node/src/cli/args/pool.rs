@@ -32,7 +32,7 @@ pub(crate) enum PoolCommand {
     /// Ask for no more machines, and cancel those that wait. Running ones continue
     #[command(after_help = "EXAMPLES:\n  fnode pool pause hpc\n  fnode pool pause hpc --json")]
     Pause(PoolName),
-    /// Ask for machines again, also after failures
+    /// Ask for machines again, even after failures
     #[command(after_help = "EXAMPLES:\n  fnode pool resume hpc\n  fnode pool resume hpc --json")]
     Resume(PoolName),
     /// Stop the machines of a pool, and then remove it

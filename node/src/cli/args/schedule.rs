@@ -57,7 +57,7 @@ pub(crate) enum ScheduleCommand {
     /// Start runs again, from the next scheduled time
     #[command(after_help = "EXAMPLES:\n  fnode schedule resume nightly\n  fnode schedule resume nightly --json")]
     Resume(ScheduleName),
-    /// Start a run now, also if the schedule is paused
+    /// Start a run now, even if the schedule is paused
     #[command(after_help = "EXAMPLES:\n  fnode schedule run nightly\n  fnode schedule run nightly --follow")]
     Run {
         #[command(flatten)]

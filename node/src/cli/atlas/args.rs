@@ -384,7 +384,7 @@ pub(crate) struct ServerStartArgs {
     /// Let jobs use the GPUs of this machine
     #[arg(short = 'g', long = "gpu")]
     pub(crate) gpus: bool,
-    /// Port of the API and the web page on this machine
+    /// Port of the API and the web UI on this machine
     #[arg(short = 'd', value_name = "PORT", value_parser = clap::value_parser!(u16))]
     pub(crate) page_port: Option<u16>,
     /// No effect: access to the node is controlled by its token

@@ -215,7 +215,7 @@ fn token_text(token: &TokenInfo) -> String {
     let TokenInfo { id, user, project, scope, expires_unix_ms, .. } = token;
     let place = project.as_ref().map_or_else(|| "in all projects".to_owned(), |name| format!("only in project {name}"));
     let rights = if *scope == AccessLevel::Admin {
-        "all rights of that user".to_owned()
+        "all permissions of that user".to_owned()
     } else {
         format!("the scope {}", serde_text(scope))
     };
