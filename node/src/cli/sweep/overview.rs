@@ -9,6 +9,7 @@ use crate::cli::jobs::track::shortened;
 use crate::cli::jobs::track::shown;
 use crate::cli::output::time::{counted, length, now_unix_ms};
 use crate::cli::output::{Printer, clean, screen, table};
+use api::job::{JobDetails, JobPage};
 use api::sweep::{
     ParameterInfo, RungInfo, SweepDetails, SweepLine, SweepStatus, TrialCounts, TrialInfo, TrialQuery, TrialStatus,
 };
@@ -25,6 +26,7 @@ pub(super) struct Overview {
     pub(super) sweep: SweepDetails,
     running: Vec<TrialInfo>,
     first_failed: Option<TrialInfo>,
+    reused: Option<String>,
 }
 
 impl Overview {
@@ -38,7 +40,9 @@ impl Overview {
         if counts.failed > 0 {
             first_failed = trials::page(client, id, &first(TrialStatus::Failed, 1)).await?.trials.pop();
         }
-        Ok(Self { sweep, running, first_failed })
+        // A round that cannot be read, such as a deleted one, must not hide the sweep.
+        let reused = reused(client, &sweep).await.unwrap_or_default();
+        Ok(Self { sweep, running, first_failed, reused })
     }
 
     pub(super) fn text(&self, output: Printer) -> String {
@@ -63,6 +67,7 @@ impl Overview {
             ("", counts(line.trials)),
             ("time", time(sweep)),
         ];
+        rows.extend(self.reused.clone().map(|text| ("reused", text)));
         if let Some(best) = &line.best {
             let result = output.paint(&clean(&result(line, best), &[]), Color::Green);
             let step = best.step.filter(|_| has_steps(line)).map(|step| format!(" at step {step}"));
@@ -91,6 +96,21 @@ impl Overview {
         let lines: Vec<String> = curve.lines().map(|line| output.paint(line, Color::Cyan)).collect();
         format!("BEST {} SO FAR\n{}", clean(&metric(line), &[]), lines.join("\n"))
     }
+}
+
+/// Says how many trials of an ended sweep did not have to run. It reads only the first page of each round.
+async fn reused(client: &mut Client, sweep: &SweepDetails) -> Result<Option<String>, CliError> {
+    let (mut count, mut is_partial) = (0, false);
+    for round in sweep.rounds.iter().filter(|_| sweep.line.ended_unix_ms.is_some()) {
+        let job: JobDetails = client.get(&format!("/jobs/{round}")).await?;
+        if job.options.iter().any(|word| word.starts_with("--cache")) {
+            let page: JobPage = client.get(&format!("/jobs/{round}/members?limit=1000")).await?;
+            count += page.jobs.iter().filter(|job| job.reused_from.is_some()).count();
+            is_partial |= !page.next.is_empty();
+        }
+    }
+    let (bound, total) = (if is_partial { "at least " } else { "" }, counted(sweep.line.trials.total, "trial"));
+    Ok((count > 0).then(|| format!("{bound}{count} of {total}, from earlier jobs")))
 }
 
 pub(super) fn state_colour(state: SweepStatus) -> Color {

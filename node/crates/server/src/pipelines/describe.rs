@@ -84,6 +84,17 @@ fn in_detail(node: &NodeHandle, mut step: StepInfo) -> Result<StepInfo, NodeErro
         let failed = step.job.as_ref().and_then(|job| job.array).map_or(0, |counts| counts.failed);
         step.reason.extend((failed > 0).then(|| format!("; {failed} failed, see fnode sweep trials")));
     }
+    if step.state == StepStatus::Completed && !spec.array.is_empty() && spec.options.cache.is_some() {
+        let mut reused = 0_u64;
+        for job in daemon::in_batches(None, |after, max| node.jobs().jobs_of(id, after, max)) {
+            reused += u64::from(proto::reuse::origin(&job?.1).is_some());
+        }
+        if reused > 0 {
+            let kind = if step.sweep.is_some() { "trials" } else { "jobs" };
+            let gap = if step.reason.is_empty() { "" } else { "; " };
+            step.reason = format!("{reused} of {} {kind} reused{gap}{}", spec.len(), step.reason);
+        }
+    }
     Ok(step)
 }
 
