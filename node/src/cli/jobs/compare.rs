@@ -13,7 +13,7 @@ use crate::cli::args::CompareArgs;
 use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::output::{Printer, screen, table_as_titled};
+use crate::cli::output::{Printer, say, screen, table_as_titled};
 use api::blob::Outputs;
 use api::job::JobDetails;
 use api::record::RecordInfo;
@@ -28,6 +28,8 @@ const KIND_MAX: usize = 8;
 const JOB_WIDTH: usize = 20;
 /// Columns that are different for every job and therefore not compared.
 const OWN: [&str; 4] = ["job", "submitted_unix_ms", "started_unix_ms", "ended_unix_ms"];
+/// Columns that are only empty if they were not recorded.
+const RECORDED: [&str; 6] = ["hostname", "os", "cpu", "cpu_threads", "memory_bytes", "python"];
 
 /// The output of the command.
 #[derive(Debug, Serialize)]
@@ -69,6 +71,11 @@ pub(crate) async fn compare(mut client: Client, args: &CompareArgs, output: Prin
             }
         }
     }
+    if all.iter().any(has_packages) && !output.is_json() {
+        for (job, _) in args.jobs.iter().zip(&all).filter(|(_, values)| !has_packages(values)) {
+            say(&format!("fnode: the packages of {job} were not recorded, so they are not compared"));
+        }
+    }
     let rows = rows(&all).into_iter().filter(|row| args.all || row.differs).collect();
     let comparison = Comparison { jobs: jobs.iter().map(|job| job.line.id.clone()).collect(), rows };
     output.finish(&comparison, |comparison| text(comparison, &jobs, args.all))
@@ -99,6 +106,16 @@ fn values(job: &JobDetails) -> Values {
     values
 }
 
+fn has_packages(values: &Values) -> bool {
+    values.keys().any(|name| name.starts_with("package "))
+}
+
+/// Whether the job has the property, or is known to lack it.
+fn is_known(values: &Values, name: &str) -> bool {
+    values.contains_key(name)
+        || if name.starts_with("package ") { has_packages(values) } else { !RECORDED.contains(&name) }
+}
+
 /// A row for every property of any job. The order is that of the fixed columns, then by name.
 fn rows(all: &[Values]) -> Vec<CompareRow> {
     let names: BTreeSet<&String> = all.iter().flat_map(Values::keys).collect();
@@ -107,7 +124,9 @@ fn rows(all: &[Values]) -> Vec<CompareRow> {
     names.sort_by_key(|name| place(name));
     let row = |name: &String| {
         let values: Vec<Value> = all.iter().map(|values| values.get(name).cloned().unwrap_or_default()).collect();
-        CompareRow { name: name.clone(), differs: values.windows(2).any(|pair| pair[0] != pair[1]), values }
+        let known: Vec<_> =
+            values.iter().zip(all).filter(|(_, job)| is_known(job, name)).map(|(value, _)| value).collect();
+        CompareRow { name: name.clone(), differs: known.windows(2).any(|pair| pair[0] != pair[1]), values }
     };
     names.into_iter().map(row).collect()
 }
@@ -211,6 +230,13 @@ mod tests {
             row("params.lr", [json!(1), Value::Null], true),
         ];
         assert_eq!(rows(&[one, two]), wanted);
+    }
+
+    #[test]
+    fn a_missing_package_differs_only_if_packages_were_recorded() {
+        let with = |name: &str| Values::from([(format!("package {name}"), json!("1"))]);
+        assert!(!rows(&[with("a"), Values::new(), with("a")])[0].differs);
+        assert!(rows(&[with("a"), Values::new(), with("b")])[0].differs);
     }
 
     #[test]
