@@ -92,7 +92,15 @@ impl Printer {
         self.cell(state.as_str(), colour)
     }
 
-    /// A text outside of tables, with a colour if colours are enabled.
+    /// Like [`fields`], with a colour for the field `state`, up to its reason.
+    pub(crate) fn fields(self, pairs: &[(&str, String)], state_colour: Color) -> String {
+        styled_fields(pairs, &|line| {
+            let (state, reason) = line.split_at(line.find(':').unwrap_or(line.len()));
+            self.paint(state, state_colour) + reason
+        })
+    }
+
+    /// A text with a colour if colours are enabled. [`fields`], tables and [`say`] would escape it.
     pub(crate) fn paint(self, text: &str, colour: Color) -> String {
         let code = match colour {
             Color::Red => 31,
@@ -218,12 +226,18 @@ pub(super) fn clean(text: &str, keeps: &[char]) -> String {
 
 /// Aligned lines with names and values. Empty values are left out.
 pub(crate) fn fields(pairs: &[(&str, String)]) -> String {
+    styled_fields(pairs, &str::to_owned)
+}
+
+fn styled_fields(pairs: &[(&str, String)], style_state: &dyn Fn(&str) -> String) -> String {
     let width = pairs.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name.len()).max().unwrap_or(0);
     let mut text = String::new();
     for (name, value) in pairs.iter().filter(|(_, value)| !value.is_empty()) {
         for (at, line) in value.lines().enumerate() {
             let name = if at == 0 { name } else { "" };
-            text.push_str(&screen::hanging(&format!("{name:width$}  "), &clean(line, &['\t'])));
+            let line = clean(line, &['\t']);
+            let line = if name == "state" { style_state(&line) } else { line };
+            text.push_str(&screen::hanging(&format!("{name:width$}  "), &line));
         }
     }
     text

@@ -4,7 +4,7 @@ use comfy_table::{Cell, Color};
 use serde_json::{Map, Value};
 
 use crate::cli::output::time::{ago, now_unix_ms};
-use crate::cli::output::{Printer, fields, serde_text, table};
+use crate::cli::output::{Printer, serde_text, table};
 use api::service::{ReplicaInfo, RevisionInfo, ServiceDetails, ServiceInfo, ServiceStatus, TrafficInfo};
 
 /// Maximum length of an example body. Longer ones do not fit into a line.
@@ -30,12 +30,12 @@ pub(super) fn list(services: &[ServiceInfo], output: Printer) -> String {
 
 /// What a user needs after a change: the state, and how to send a request.
 pub(super) fn summary(details: &ServiceDetails, output: Printer) -> String {
-    fields(&summary_fields(details, output))
+    output.fields(&summary_fields(details), colour(details.service.state))
 }
 
 pub(super) fn overview(details: &ServiceDetails, output: Printer) -> String {
     let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
-    let mut pairs = summary_fields(details, output);
+    let mut pairs = summary_fields(details);
     pairs.extend([
         ("project", details.service.project.clone()),
         ("user", details.service.user.clone()),
@@ -45,7 +45,10 @@ pub(super) fn overview(details: &ServiceDetails, output: Printer) -> String {
         ("entrypoints", details.entrypoints.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>().join(", ")),
     ]);
     let titles = ["revision", "source", "share", "requests/s", "errors/s", "median", "p99", "age", "rejected"];
-    let mut parts = vec![fields(&pairs), table(&titles, details.revisions.iter().map(revision_row))];
+    let mut parts = vec![
+        output.fields(&pairs, colour(details.service.state)),
+        table(&titles, details.revisions.iter().map(revision_row)),
+    ];
     if !details.replicas.is_empty() {
         let titles = ["replica", "revision", "state", "node", "requests", "age", "reason"];
         parts.push(table(&titles, details.replicas.iter().map(replica_row)));
@@ -53,9 +56,9 @@ pub(super) fn overview(details: &ServiceDetails, output: Printer) -> String {
     parts.iter().map(|part| part.trim_end()).collect::<Vec<_>>().join("\n\n")
 }
 
-fn summary_fields(details: &ServiceDetails, output: Printer) -> Vec<(&'static str, String)> {
+fn summary_fields(details: &ServiceDetails) -> Vec<(&'static str, String)> {
     let service = &details.service;
-    let state = output.paint(&serde_text(&service.state), colour(service.state));
+    let state = serde_text(&service.state);
     let active = details.revisions.iter().filter(|revision| revision.percent > 0 || revision.is_shadow);
     let shares: Vec<String> = active
         .map(|revision| format!("revision {} ({}): {}", revision.number, revision.source, share(revision)))

@@ -7,7 +7,7 @@ use comfy_table::{Cell, Color};
 use proto::ByteSize;
 
 use crate::cli::output::time::{ago, counted, date, exact, now_unix_ms};
-use crate::cli::output::{Printer, fields, serde_text, table};
+use crate::cli::output::{Printer, serde_text, table};
 
 pub(super) fn list(workspaces: &[WorkspaceInfo], output: Printer) -> String {
     if workspaces.is_empty() {
@@ -33,14 +33,14 @@ pub(super) fn summary(info: &WorkspaceInfo, output: Printer) -> String {
 }
 
 pub(super) fn summary_with(info: &WorkspaceInfo, url: Option<&str>, output: Printer) -> String {
-    let mut pairs = summary_fields(info, output);
+    let mut pairs = summary_fields(info);
     pairs.push(("open", url.unwrap_or_default().to_owned()));
-    fields(&pairs)
+    output.fields(&pairs, colour(info.state))
 }
 
 pub(super) fn overview(details: &WorkspaceDetails, output: Printer) -> String {
     let info = &details.workspace;
-    let mut pairs = summary_fields(info, output);
+    let mut pairs = summary_fields(info);
     let memory = if info.memory_bytes > 0 { format!(", {}", ByteSize(info.memory_bytes)) } else { String::new() };
     pairs.extend([
         ("project", info.project.clone()),
@@ -60,16 +60,16 @@ pub(super) fn overview(details: &WorkspaceDetails, output: Printer) -> String {
         ]
     };
     if details.saves.is_empty() {
-        return fields(&pairs);
+        return output.fields(&pairs, colour(info.state));
     }
     format!(
         "{}\n{}",
-        fields(&pairs),
+        output.fields(&pairs, colour(info.state)),
         table(&["save", "time", "node", "files", "size", "note"], details.saves.iter().map(row))
     )
 }
 
-fn summary_fields(info: &WorkspaceInfo, output: Printer) -> Vec<(&'static str, String)> {
+fn summary_fields(info: &WorkspaceInfo) -> Vec<(&'static str, String)> {
     let saved = |save: &SaveInfo| {
         let (age, size) = (ago(save.saved_unix_ms, now_unix_ms()), ByteSize(save.total_bytes));
         format!("{}, {age} ago, {}, {size}, on {}", save.id, counted(save.files, "file"), counted(save.copies, "node"))
@@ -88,7 +88,7 @@ fn summary_fields(info: &WorkspaceInfo, output: Printer) -> Vec<(&'static str, S
     };
     vec![
         ("workspace", info.name.clone()),
-        ("state", output.paint(&serde_text(&info.state), colour(info.state))),
+        ("state", serde_text(&info.state)),
         ("reason", info.reason.clone()),
         ("warning", info.warnings.join("\n")),
         ("node", node(info).to_owned()),
