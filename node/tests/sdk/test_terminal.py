@@ -16,7 +16,7 @@ import urllib.parse
 import urllib.request
 
 import support
-from lab import Lab
+from lab import Lab, until
 from support import tiers
 
 from foundations._errors import brief
@@ -43,7 +43,7 @@ def width(line):
 
 
 def on_terminal(command, columns, variables=None):
-    """The standard output of a command in a terminal, without colours."""
+    """The standard output of a command in a terminal. Colours are removed afterwards."""
     ours, theirs = os.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("4H", 24, columns, 0, 0))
     output = b""
@@ -54,6 +54,7 @@ def on_terminal(command, columns, variables=None):
                 output += piece
     # A single node is a risk for `fnode storage`.
     assert process.returncode == 0 or (output and "storage" in command), command
+    assert rb"\u{1b}" not in output, output
     return re.sub(r"\x1b\[[\d;]*m|\r", "", output.decode())
 
 
@@ -76,7 +77,7 @@ class Terminal(unittest.TestCase):
         cls.lab = Lab.of(cls)
         cls.lab.start("a", "--cpus", "4", "--label", "room=" + "r" * 60, config='page = "127.0.0.1:0"\n')
         ada = cls.ada = cls.lab.colleague("ada", "a")
-        cls.variables = {**cls.lab.environment, "FNODE_USER": "ada"}
+        cls.variables = {**cls.lab.environment, "FNODE_USER": "ada", "NO_COLOR": "", "TERM": "xterm"}
         fixed = {f"option-{number:03}": {"value": 1} for number in range(120)}
         sweep = {"program": "train.py", "method": "grid", "metric": {"name": "val_loss", "goal": "minimize"}}
         ada.write("p/train.py", TRAIN)
@@ -145,6 +146,47 @@ class Terminal(unittest.TestCase):
         self.assertIn("OPTION_077", self.shown(*cases[0], "--sort", "param:option_077").splitlines()[0])
         compared = self.shown("job", "compare", *self.runs)
         self.assertRegex(compared, r"(?s)option_120 +1 +2 +3\nmetrics.val_loss.*option_120 +4\n.*--all")
+
+    def test_services_and_workspaces_are_readable(self):
+        self.shown("workspace", "start", "desk", str(self.ada.home / "p"), "--gpus", "8", "--no-wait")
+        self.shown("workspace", "show", "desk")
+        options = "--project", "wide", "--gpus", "8", "--min", "3", "--max", "3", "--no-wait"
+        self.shown("service", "start", "three", str(self.ada.home / "p"), *options, "--", "true")
+        until(lambda: self.shown("service", "show", "three").count("as above") == 2)
+        self.assertNotIn("as above", self.ada.run("service", "show", "three"))
+        self.assertIn("/services/three", self.shown("service", "list", "--project", "wide"))
+
+    def test_narrow_lists_keep_what_they_are_read_for(self):
+        self.assertRegex(self.shown("sweep", "list"), "^SWEEP .*TRIALS +BEST")
+        for kind in "sweep", "pipeline":
+            short = self.shown(kind, "list").splitlines()[1].split()[0]
+            self.assertEqual(len(short), 18)
+            self.shown(kind, "show", short)
+        self.lab.run("a", "user", "add", "carl")
+        self.assertRegex(self.shown("audit"), "^TIME +USER .*ACTION")
+
+    def test_given_parameters_and_metrics_that_differ_have_columns(self):
+        for rate in 1, 2:
+            code = f"import foundations as f; f.log_metrics(dict(val_loss=1, **{{c * 9: {rate} for c in 'abcdef'}}))"
+            given = json.dumps({"opt": {"rate": rate}})
+            self.ada.run("submit", "p", "--project", "given", "--params", given, "--wait", "--", "python3", "-c", code)
+        for words in ("--params",), ("--where", "param:opt.rate > 0"):
+            self.assertRegex(self.ada.run("jobs", "--project", "given", *words), r"OPT.RATE\n.* 2\n.* 1\n")
+        self.assertRegex(self.shown("jobs", "--project", "given", "--params", "--metrics"), r"^(?!.*VAL_LOSS).*RATE +AAA")
+        self.assertNotIn("OPTION-120", self.ada.run("jobs", "search", "--params"))
+
+    def test_trials_show_their_parameters_and_their_reuse(self):
+        self.ada.write("r/t.py", "import foundations; foundations.log_metric('loss', 1)")
+        sweep = {"program": "t.py", "method": "grid", "metric": {"name": "loss", "goal": "minimize"}}
+        self.ada.write("r/s.yaml", json.dumps({**sweep, "parameters": {"depth": [4, 5]}}))
+        self.ada.write("r/p.yaml", json.dumps({"cache": True, "steps": {"tune": {"sweep": "s.yaml"}}}))
+        for name, check in ("first", self.assertNotRegex), ("second", self.assertRegex):
+            check(self.ada.run("pipeline", "run", "p.yaml", "--name", name, "--wait", cwd="r"), "2 of 2 trials reused")
+            check(self.shown("sweep", "show", f"{name}.tune"), "reused +2 of 2 trials")
+            self.assertRegex(self.ada.run("jobs", f"{name}.tune", "--params"), r"DEPTH\n.* 4\n.* 5\n")
+
+    def test_packages_that_were_not_recorded_are_no_difference(self):
+        self.assertNotRegex(self.ada.run("job", "compare", self.runs[0], "waits"), r"(?m)^(package|python) ")
 
     def test_the_tables_of_a_laptop_fit(self):
         self.lab.run("a", "user", "add", "bob")

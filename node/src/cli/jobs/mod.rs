@@ -16,8 +16,6 @@ mod relevance;
 pub(crate) mod rerun;
 pub(crate) mod track;
 
-use std::collections::BTreeSet;
-
 use comfy_table::Cell;
 use hyper::Method;
 use proto::ByteSize;
@@ -42,12 +40,11 @@ const PAGE: u32 = 1_000;
 const COMMAND_MAX: usize = 40;
 /// Maximum number of characters of a variable, label or tag in `job show`. `--json` has all of them.
 const VALUE_MAX: usize = 200;
-/// Number of characters of a job id in lists. They contain the time in milliseconds and twelve random bits.
-const ID_SHOWN: usize = 18;
 
 pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -> Result<Exit, CliError> {
     let mut all = JobPage::default();
     let wanted = args.limit as usize;
+    let has_params = shows_params(args) && !output.is_json();
     let mut rounds = match args.array.as_ref().or(args.parent.as_ref()) {
         Some(job) => find_work(&mut client, job, "kind=job").await?.jobs,
         None => vec![String::new()],
@@ -57,7 +54,12 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
     }
     while let Some(above) = rounds.first().filter(|_| all.jobs.len() < wanted) {
         let left = u32::try_from(wanted - all.jobs.len()).unwrap_or(PAGE).min(PAGE);
-        let page: JobPage = client.get(&page_path(args, above, left, &all.next)).await?;
+        // Only the record has the parameters of the submission.
+        let path = page_path(args, above, left, &all.next) + if has_params { "&record=1" } else { "" };
+        let mut page: JobPage = client.get(&path).await?;
+        if has_params {
+            page.jobs.iter_mut().for_each(track::add_given_params);
+        }
         all.jobs.extend(page.jobs);
         all.next = page.next;
         if all.next.is_empty() {
@@ -69,6 +71,10 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
         say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
     }
     Ok(Exit::Done)
+}
+
+fn shows_params(args: &ListArgs) -> bool {
+    args.params || args.sort.iter().chain(&args.condition).any(|text| text.contains("param:"))
 }
 
 /// The path of a page. `above` is the id of the array or of the parent if the arguments name one.
@@ -143,7 +149,7 @@ pub(crate) fn lines_table(jobs: &[JobLine], output: Printer) -> String {
 /// A table of jobs with their parameters or metrics.
 fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
     let query = [&args.sort, &args.condition].map(|text| text.as_deref().unwrap_or_default()).join(" ");
-    let (params, metrics) = (args.params || query.contains("param:"), args.metrics || query.contains("metric:"));
+    let (params, metrics) = (shows_params(args), args.metrics || query.contains("metric:"));
     let mut columns = if params { track::param_columns(jobs) } else { Vec::new() };
     let param_count = columns.len();
     columns.extend(track::metric_columns(jobs, metrics, &query));
@@ -159,25 +165,14 @@ fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
     let state = if all_completed { ColumnRank::Minor(0) } else { ColumnRank::Usual(1) };
     let mut ranks = vec![ColumnRank::Vital, ColumnRank::Minor(usize::MAX), ColumnRank::Usual(0), state];
     if screen::width().is_some() {
-        ranks.extend(track::ranks(jobs, &names[..param_count], &names[param_count..], &query));
+        ranks.extend(track::ranks(jobs, &names[..param_count], &columns[param_count..], &query));
     }
     let titles = ["job", "project", "name", "state"].iter().chain(&names).map(|name| clean(name, &[]).to_uppercase());
     ranked_table(&titles.collect::<Vec<_>>(), &ranks, rows)
 }
 
-/// Shortens the ids of jobs. If two of them would be equal, all ids are complete.
 pub(super) fn shown_ids(jobs: &[JobLine]) -> Vec<String> {
-    let cut = |id: &str| {
-        let (group, member) = id.split_once('/').map_or((id, ""), |(group, member)| (group, member));
-        let group = group.get(..ID_SHOWN).unwrap_or(group);
-        if member.is_empty() { group.to_owned() } else { format!("{group}/{member}") }
-    };
-    let groups: BTreeSet<&str> = jobs.iter().map(|job| job.id.split('/').next().unwrap_or_default()).collect();
-    let cuts: BTreeSet<String> = groups.iter().map(|id| cut(id)).collect();
-    if cuts.len() < groups.len() {
-        return jobs.iter().map(|job| job.id.clone()).collect();
-    }
-    jobs.iter().map(|job| cut(&job.id)).collect()
+    screen::short_ids(jobs.iter().map(|job| job.id.clone()).collect())
 }
 
 fn state_cell(job: &JobLine, output: Printer) -> Cell {

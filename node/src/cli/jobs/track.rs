@@ -15,6 +15,27 @@ use api::track::MetricInfo;
 /// Maximum length of a value in tables. `--json` prints complete values.
 const VALUE_MAX: usize = 24;
 
+/// Adds the parameters from `--params`, a file or a sweep to those that the job has logged. The names of nested ones are
+/// joined with dots, as in `--where`.
+pub(super) fn add_given_params(job: &mut JobLine) {
+    let mut params = std::mem::take(&mut job.tracking.params);
+    let mut open = Vec::from_iter(job.tracking.all_params(&job.recorded.take().unwrap_or_default().params_json));
+    let mut given = serde_json::Map::new();
+    while let Some((name, value)) = open.pop() {
+        match value.as_object().filter(|_| super::columns::special(&value).is_none()) {
+            Some(nested) => open.extend(nested.iter().map(|(key, value)| (format!("{name}.{key}"), value.clone()))),
+            None => {
+                // A script that gets `batch-size` logs it as `batch_size`.
+                let logged = name.replace(['-', '.'], "_");
+                let name = if params.get(&logged) == Some(&value) { logged } else { name };
+                params.entry(name.clone()).or_insert_with(|| value.clone());
+                given.insert(name, value);
+            }
+        }
+    }
+    (job.tracking.params, job.tracking.input_params) = (params, Some(given.into()));
+}
+
 /// The title and the cells of a column for each parameter.
 pub(crate) fn param_columns(jobs: &[JobLine]) -> Vec<(String, Vec<String>)> {
     let names: BTreeSet<&String> =
@@ -56,7 +77,12 @@ pub(crate) fn metric_columns(jobs: &[JobLine], all: bool, query: &str) -> Vec<(S
 
 /// The ranks of the columns of parameters, and then of metrics. Two parameters that differ alternate with a metric, after
 /// the columns that `query` names.
-pub(super) fn ranks(jobs: &[JobLine], params: &[&str], metrics: &[&str], query: &str) -> Vec<ColumnRank> {
+pub(super) fn ranks(
+    jobs: &[JobLine],
+    params: &[&str],
+    metrics: &[(String, Vec<String>)],
+    query: &str,
+) -> Vec<ColumnRank> {
     fn place<T: Ord>(all: &[T], at: usize) -> usize {
         all.iter().enumerate().filter(|(other, value)| (*value, *other) < (&all[at], at)).count()
     }
@@ -72,11 +98,18 @@ pub(super) fn ranks(jobs: &[JobLine], params: &[&str], metrics: &[&str], query: 
         Err(()) if has_reasons => ColumnRank::Noise,
         _ => ColumnRank::Minor(place(&reasons, at)),
     });
-    let order: Vec<_> = metrics.iter().map(|title| relevance::of_metric(title)).collect();
-    let of_metrics = metrics.iter().enumerate().map(|(at, title)| {
-        let name = title.split_once(':').map_or(*title, |(_, name)| name);
+    let is_equal = |cells: &[String]| {
+        let known: Vec<_> = cells.iter().filter(|cell| !cell.is_empty()).collect();
+        known.len() > 1 && known.iter().all(|cell| *cell == known[0])
+    };
+    let order: Vec<_> = metrics.iter().map(|(title, cells)| (is_equal(cells), relevance::of_metric(title))).collect();
+    let any_differs = order.iter().any(|(is_equal, _)| !is_equal);
+    let of_metrics = metrics.iter().enumerate().map(|(at, (title, cells))| {
+        let name = title.split_once(':').map_or(title.as_str(), |(_, name)| name);
         if is_named(title) || is_named(&format!("metric:{name}")) {
             ColumnRank::Vital
+        } else if any_differs && is_equal(cells) {
+            ColumnRank::Noise
         } else {
             ColumnRank::Usual(2 * place(&order, at))
         }

@@ -1,5 +1,7 @@
 //! Fits text to the terminal. If standard output is a pipe or a file, nothing is wrapped or left out.
 
+use std::collections::BTreeSet;
+
 pub(crate) use console::measure_text_width as width_of;
 
 /// Ends each note about something that a terminal does not show.
@@ -7,6 +9,8 @@ pub(crate) const THE_REST: &str = "| cat or --json shows all";
 /// Maximum number of lines of a list within the description of an object.
 pub(crate) const LINES_MAX: usize = 12;
 const WIDTH_MIN: usize = 20;
+/// Number of characters of a job id in lists. They contain the time in milliseconds and twelve random bits.
+const ID_SHOWN: usize = 18;
 
 /// The number of columns of the terminal. `None` without one, and if it does not know its size.
 pub(crate) fn width() -> Option<usize> {
@@ -26,6 +30,21 @@ pub(crate) fn cut(text: &str, width: usize) -> String {
     let start = places().map(|at| &text[..at]).take_while(|start| width_of(start) < width - tail).last();
     let end = places().rev().map(|at| &text[at..]).take_while(|end| width_of(end) <= tail).last();
     format!("{}…{}", start.unwrap_or_default(), end.unwrap_or_default())
+}
+
+/// Shortens the ids of jobs. If two of them would be equal, all ids are complete.
+pub(crate) fn short_ids(ids: Vec<String>) -> Vec<String> {
+    let cut = |id: &str| {
+        let (group, member) = id.split_once('/').map_or((id, ""), |(group, member)| (group, member));
+        let group = group.get(..ID_SHOWN).unwrap_or(group);
+        if member.is_empty() { group.to_owned() } else { format!("{group}/{member}") }
+    };
+    let groups: BTreeSet<&str> = ids.iter().map(|id| id.split('/').next().unwrap_or_default()).collect();
+    let cuts: BTreeSet<String> = groups.iter().map(|id| cut(id)).collect();
+    if cuts.len() < groups.len() {
+        return ids;
+    }
+    ids.iter().map(|id| cut(id)).collect()
 }
 
 /// A label and a line of text, which continues below its own beginning. The result ends with a line break.

@@ -14,7 +14,15 @@ const SENTENCES: [&str; 12] = [
 const WHOLE: [&str; 10] =
     ["IMPORTANCE", "MEMORY FREE", "JOB", "SWEEP", "PIPELINE", "REPLICA", "RUN", "URL", "LARGEST JOBS", "BACKUP"];
 /// Columns that give way to others, unless they are the first.
-const MINOR: [&str; 9] = ["ID", "JOB", "PROJECT", "USER", "SUBMITTED", "COMMAND", "LABELS", "MADE BY", "SEARCH"];
+const MINOR: [&str; 10] =
+    ["ID", "FROM", "JOB", "PROJECT", "USER", "SUBMITTED", "COMMAND", "LABELS", "MADE BY", "SEARCH"];
+/// The columns for which people read a list, by the first title of that list.
+const VITAL: [(&str, &str); 5] =
+    [("SWEEP", "TRIALS"), ("SWEEP", "BEST"), ("SERVICE", "URL"), ("TIME", "USER"), ("TIME", "ACTION")];
+/// First columns with ids of which commands accept the start.
+const IDS: [&str; 3] = ["SWEEP", "PIPELINE", "REPLICA"];
+/// Columns in which a wrapped sentence is not repeated in the next row.
+const REASONS: [&str; 4] = ["DETAIL", "REASON", "WHY", "MISSING"];
 /// Width down to which a column shrinks. Numbers and sizes stay whole.
 const SHRUNK: usize = 18;
 /// In a table with more columns, those with equal values are only noise.
@@ -74,7 +82,23 @@ fn fitted(rows: &[Vec<Cell>], ranks: &[ColumnRank], width: usize) -> Option<Stri
     if needs.iter().map(|need| need.full + GAP).sum::<usize>() <= width + GAP {
         return None;
     }
+    let mut rows = rows.to_vec();
+    if IDS.contains(&titles[0].as_str()) {
+        let ids = screen::short_ids(rows[1..].iter().map(|row| row[0].content()).collect());
+        rows[1..].iter_mut().zip(ids).for_each(|(row, id)| row[0] = Cell::new(id));
+        needs[0] = need(&rows, 0);
+    }
     let widths = share(&needs, width);
+    for at in (0..titles.len()).filter(|&at| REASONS.contains(&titles[at].as_str())) {
+        let mut above = String::new();
+        for cell in rows.iter_mut().filter_map(|row| row.get_mut(at)) {
+            let text = cell.content();
+            if text == above && width_of(&text) > widths[at] {
+                *cell = Cell::new("as above");
+            }
+            above = text;
+        }
+    }
     let mut is_cut = false;
     let mut fit = |(at, cell): (usize, &Cell)| {
         let (text, width) = (cell.content(), *widths.get(at).filter(|width| **width > 0)?);
@@ -102,6 +126,7 @@ fn need(rows: &[Vec<Cell>], at: usize) -> ColumnNeed {
     let is_equal = cells.len() > 1 && cells.iter().all(|cell| *cell == cells[0]);
     let rank = match title {
         _ if at == 0 || title == "NAME" || SENTENCES.contains(&title) => ColumnRank::Vital,
+        _ if VITAL.contains(&(rows[0][0].content().as_str(), title)) => ColumnRank::Vital,
         "PROJECT" | "USER" if cells.iter().any(|cell| !cell.is_empty() && *cell != cells[0]) => ColumnRank::Usual(0),
         _ if MINOR.contains(&title) => ColumnRank::Minor(is_equal.into()),
         _ if is_equal && rows[0].len() > COLUMNS_MANY => ColumnRank::Noise,
