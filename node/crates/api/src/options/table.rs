@@ -266,7 +266,7 @@ options! {
         "after" "JOB[:TRIGGER]" => list!(after, values::after, |it| format!("{}:{}", it.job, word_text(&it.trigger))),
     }
     "Saving work" {
-        /// Reuse the results of a job with the same files, command, inputs and packages, and offer the own ones
+        /// Reuse the results of a job with the same files, command, inputs and packages, and let others reuse these
         "cache" => flag!(cache = true),
         /// Directory or file of the project in which the job saves, for example outputs, last.pt or . for all. It is copied to a
         /// second node after each save, and restored if the job runs again. Can be repeated [default: $FNODE_CHECKPOINT_DIR]
