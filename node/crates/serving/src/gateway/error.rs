@@ -33,6 +33,9 @@ pub(super) enum GatewayError {
     Timeout,
 }
 
+const DISK_FULL: &str = "the disk of this node is full, so it cannot check tokens or find new services and replicas; \
+                         call another node, or free some space";
+
 impl GatewayError {
     fn describe(self) -> (StatusCode, &'static str) {
         use StatusCode as S;
@@ -87,11 +90,7 @@ impl GatewayError {
             Self::TooManyWaiting => (S::TOO_MANY_REQUESTS, "too many requests wait for a replica; try again later"),
             Self::TooManyUploads => (S::TOO_MANY_REQUESTS, "too many uploads are unfinished; try again later"),
             Self::Stopped => (S::SERVICE_UNAVAILABLE, "the service is stopped; see fnode service show"),
-            Self::DiskFull => (
-                S::SERVICE_UNAVAILABLE,
-                "the disk of this node is full, so it cannot check tokens or find new services and replicas; \
-                 call another node, or free some space",
-            ),
+            Self::DiskFull => (S::SERVICE_UNAVAILABLE, DISK_FULL),
             Self::NoReplica => (S::SERVICE_UNAVAILABLE, "the service has no ready replica; see fnode service show"),
             Self::WaitedTooLong => (
                 S::SERVICE_UNAVAILABLE,
