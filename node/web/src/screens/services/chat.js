@@ -100,8 +100,8 @@ export function Chat({ url, service }) {
   const code = () => html`
     <${Command} text=${CALLS[view](service.openai_url, requestOf(service.name, before, question, settings))} />
     <p class="hint">
-      This works on the machine of this node. Other machines need the address of a gateway with TLS, and a token in
-      <code>FNODE_TOKEN</code>.
+      This works on the machine of this node. Other machines need a token in <code>FNODE_TOKEN</code>, and the address
+      of a gateway with TLS.
     </p>
   `;
   const views = html`<${Segments}
