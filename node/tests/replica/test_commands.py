@@ -112,6 +112,8 @@ class Commands(Case):
                 with replica.open("/plain/endless") as response:
                     server = int(response.readline())
                     if is_stopped:
+                        replica.process.terminate()
+                        until(lambda replica=replica: "--drain-timeout" in replica.log(), "the replica names the option")
                         os.killpg(replica.process.pid, signal.SIGTERM)
                     else:
                         os.kill(server, signal.SIGKILL)
