@@ -64,7 +64,7 @@ class Gpus(cases.Nodes):
         """Waits for the end of a job. Returns its variables about devices, by the first word of their names."""
         until(lambda: self.job(job)["state"] in ("completed", "failed"))
         lines = [line.split("_VISIBLE_DEVICES=") for line in self.fnode("logs", job).splitlines()]
-        self.assertEqual(self.job(job)["state"], "completed", lines)
+        self.assertEqual(self.job(job)["state"], "completed", self.job(job))
         return dict(line for line in lines if len(line) == 2)
 
     def cuda(self, *options):
