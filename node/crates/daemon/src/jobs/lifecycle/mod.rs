@@ -280,6 +280,13 @@ impl LocalAttempts {
         self.table.remove(&attempt);
         self.jobs.tracks.end(attempt);
         let dir = layout::attempt_dir(&self.jobs.context.home, attempt);
+        // The same attempt may be offered again before the removal is done, so its path must be free at once.
+        let aside = dir.with_file_name(format!("discarded-{:016x}", rand::random::<u64>()));
+        let dir = match std::fs::rename(&dir, &aside) {
+            Ok(()) => aside,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
+            Err(_) => dir,
+        };
         spawn::blocking(move || job_files::remove_tree(dir));
     }
 
