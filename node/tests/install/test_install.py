@@ -108,6 +108,8 @@ class Install(unittest.TestCase):
         self.assertEqual((job["state"], job["metrics"]["loss"]["last"]), ("completed", 0.5))
 
     def follow_the_tutorial(self, program):
+        # A node of root runs the colleague's service with another account, which must reach the program.
+        self.dir.chmod(0o755)
         test = ["-B", "-m", "unittest", "test_pages.Pages.test_docs_start_tutorial"]
         self.command(sys.executable, *test, PYTHONPATH=str(ROOT / "node/tests/docs"), FNODE_BIN=str(program))
 

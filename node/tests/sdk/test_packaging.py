@@ -117,6 +117,8 @@ class Packages(support.Case):
 
         pages = os.path.join(support.REPOSITORY, "node/tests/docs")
         tutorial = [python, "-B", "-m", "unittest", "test_pages.Pages.test_docs_start_tutorial"]
+        # A node of root runs the colleague's service with another account, which must reach the program.
+        os.chmod(self.path(""), 0o755)
         self.command("env", "PYTHONPATH=" + pages, "FNODE_BIN=" + fnode, *tutorial)
 
     def test_the_wheel_lists_its_files_with_their_hashes(self):
