@@ -1,6 +1,9 @@
 """What a laptop decides without a node: addresses, the choice of the transport, and the names and texts of Windows."""
 
+import contextlib
+import io
 import os
+import re
 import socket
 import time
 from unittest import mock
@@ -9,7 +12,7 @@ import support
 
 from foundations import _client, _home, _system
 from foundations._errors import ConfigurationError, DaemonError, NoDaemonError, SubmissionError
-from foundations._laptop import download, listing, login, slips, submit, text, transport
+from foundations._laptop import cli, download, listing, login, slips, submit, text, transport
 
 PIN = "3f" * 32
 
@@ -131,6 +134,16 @@ class Windows(support.Case):
         self.write("a.txt", "first")
         self.assertEqual(download._free_place(self.dir, "a.txt", warnings.append), self.path("a~.txt"))
         self.assertEqual(len(warnings), 5)
+
+
+class Help(support.Case):
+    def test_all_commands_are_in_groups_with_the_daily_ones_first(self):
+        (commands,) = (action.choices for action in cli._parser()._actions if action.choices)
+        for arguments in [], ["--help"]:
+            with contextlib.redirect_stdout(io.StringIO()) as output, self.assertRaisesRegex(SystemExit, "0"):
+                cli.main(arguments)
+            self.assertIn("commands:\n Daily work\n  submit ", output.getvalue())
+            self.assertCountEqual(re.findall(r"(?m)^  (\w\S+)  +[A-Z]", output.getvalue()), list(commands))
 
 
 class Warnings(support.Case):

@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -266,6 +267,23 @@ class Commands(Lab):
         self.write("p/run.sh", "echo\n", newline="\r\n")
         warnings = self.laptop("submit", "p", "--", "sh", "run.sh").stderr
         self.assertRegex(warnings, r"(?s)run.sh has Windows line ends.*git ignores \.env")
+
+    def test_parameters_in_lists_are_those_of_the_program(self):
+        def columns(table):
+            titles, cells = table.lower().splitlines()
+            found = re.finditer(r"batch.size|model\S*|seed", titles)
+            return {title[0]: cells[title.start() :].split()[0] for title in found}
+
+        self.log_in()
+        self.write("p/train.py", "import foundations\nfoundations.log_params({'batch_size': 8, 'seed': 2})")
+        given = json.dumps({"batch-size": 8, "seed": 1, "model": {"depth": 3}})
+        self.laptop("submit", "p", "--name", "fit", "--wait", "--params", given, "--", "python3", "train.py")
+        for options in ["--params"], ["--sort", "param:seed"]:
+            expected = columns(self.run_program(self.lab.command("one", "jobs", *options)).stdout)
+            self.assertEqual(expected, {"batch_size": "8", "model.depth": "3", "seed": "2"})
+            self.assertEqual(columns(self.laptop("jobs", *options).stdout), expected)
+        self.assertIn("batch_size=8, model.depth=3, seed=2", self.laptop("show", "fit").stdout)
+        self.assertNotIn("recorded", self.json("jobs", "--params")["jobs"][0])
 
     def test_logs_and_files_of_a_running_job(self):
         self.log_in()

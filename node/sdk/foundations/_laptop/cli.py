@@ -13,7 +13,7 @@ import signal
 import ssl
 import sys
 import time
-from typing import Any, NoReturn, Sequence
+from typing import Any, Mapping, NoReturn, Sequence
 
 from .. import __version__, _client, _home, _system
 from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError, brief
@@ -24,6 +24,12 @@ from .text import counted, printable, size_text
 
 _ENDED = ("completed", "failed", "stopped", "skipped")
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
+_NOT_FINITE = ({"f": "nan"}, {"f": "inf"}, {"f": "-inf"})
+_GROUPS = {
+    "Daily work": ("submit", "jobs", "show", "logs", "wait", "stop", "job"),
+    "Interactive work": ("forward", "ssh-config", "ssh-proxy"),
+    "Setup": ("login", "secret"),
+}
 _EXAMPLES = """EXAMPLES:
   fnode login https://lab-a:4682
   fnode submit --gpus 1 --follow -- python train.py
@@ -61,7 +67,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         while "--sort" in words[:-1]:
             at = words.index("--sort")
             words[at : at + 2] = ["--sort=" + words[at + 1]]
-        options = _parser().parse_args(words, argparse.Namespace(json=False, kind=""))
+        options = _parser().parse_args(words or ["--help"], argparse.Namespace(json=False, kind=""))
         return options.run(options) or 0
     except KeyboardInterrupt:
         return 130
@@ -85,10 +91,10 @@ def _parser() -> argparse.ArgumentParser:
     style: dict[str, Any] = {"epilog": _EXAMPLES, "formatter_class": argparse.RawDescriptionHelpFormatter}
     style["allow_abbrev"] = False
     as_json: dict[str, Any] = {"action": "store_true", "default": argparse.SUPPRESS, "help": "Print the result as JSON"}
-    top = _Parser(prog="fnode", description="Use the machines of a lab from a laptop", **style)
+    top = _Parser(prog="fnode", usage="fnode [OPTIONS] COMMAND", **style)
     top.add_argument("--version", "-V", action="version", version=f"fnode {__version__}")
     top.add_argument("--json", **as_json)
-    commands = top.add_subparsers(metavar="COMMAND", required=True)
+    commands = top.add_subparsers(prog="fnode", metavar="COMMAND", required=True, help=argparse.SUPPRESS)
     one = add(
         commands, "login", "Connect to a lab. The token comes from FNODE_TOKEN, standard input or a prompt", _login
     )
@@ -98,7 +104,7 @@ def _parser() -> argparse.ArgumentParser:
     one.add_argument("--fingerprint", metavar="SHA256", help="Fingerprint that the certificate of the node must have")
     one.add_argument("--forget", action="store_true", help="Remove the token and the list of nodes from this machine")
     add(commands, "submit", "Run a command in a copy of a directory", None)
-    job = commands.add_parser("job", help="Show a job, wait for it, or get its files", **style)
+    job = commands.add_parser("job", description="Show a job, wait for it, or get its files", **style)
     job.set_defaults(kind="job")
     verbs = job.add_subparsers(metavar="COMMAND", required=True)
     for group, name in (commands, "jobs"), (verbs, "list"):
@@ -136,7 +142,7 @@ def _parser() -> argparse.ArgumentParser:
     one.add_argument("--to", metavar="DIR", help="Directory for the files [default: the id of the job]")
     one.add_argument("--whole", action="store_true", help="Also copy the submitted files")
     add(verbs, "files", "List the files of a job", _files, None)
-    secret = commands.add_parser("secret", help="Manage your secrets. The token needs --secrets", **style)
+    secret = commands.add_parser("secret", description="Manage your secrets. The token needs --secrets", **style)
     verbs = secret.add_subparsers(metavar="COMMAND", required=True)
     for name, method, summary in ("set", "PUT", "Store a secret from standard input"), ("remove", "DELETE", "Delete a secret"):
         one = add(verbs, name, summary, _change_secret)
@@ -144,13 +150,23 @@ def _parser() -> argparse.ArgumentParser:
         one.set_defaults(method=method)
     add(verbs, "list", "List the names of your secrets", _secrets)
     _add_sessions(lambda *arguments: add(commands, *arguments))
+    top.description = _overview(commands.choices)
     return top
 
 
+def _overview(commands: Mapping[str, argparse.ArgumentParser]) -> str:
+    """Lists the commands in groups, which `argparse` cannot do. Each has the first sentence of its description."""
+    groups = [
+        f" {title}" + "".join(f"\n  {name:12}{str(commands[name].description).partition('. ')[0]}" for name in names)
+        for title, names in _GROUPS.items()
+    ]
+    return "Use the machines of a lab from a laptop\n\ncommands:\n" + "\n\n".join(groups)
+
+
 def _add_sessions(add: Any) -> None:
-    one = add("forward", "Make ports of a running job reachable on localhost, for all users of this machine", _forward, None)
+    one = add("forward", "Make ports of a running job available here. All local users can connect", _forward, None)
     one.add_argument("ports", nargs="+", type=sessions.port_pair, metavar="[LOCAL:]PORT", help="Port of the job")
-    add("ssh-config", "Print the settings with which ssh, scp and VS Code reach the host JOB.fnode", _ssh_config)
+    add("ssh-config", "Print the settings for ssh, scp and VS Code. The host is JOB.fnode", _ssh_config)
     one = add("ssh-proxy", "Connect ssh to a running job. The settings of ssh-config call this", _ssh_proxy)
     one.add_argument("--key", required=True, metavar="PATH", help="Private key of ssh. It is created if it is missing")
     one.add_argument("--config-home", metavar="DIR", help="The XDG_CONFIG_HOME of fnode login")
@@ -345,6 +361,9 @@ def _jobs(options: argparse.Namespace) -> None:
         _say(message)
     filters = {name: getattr(options, name) for name in ("project", "state", "node", "name", "user", "sort")}
     filters.update(filter=options.where, within_s=str(options.age or ""), all="true" * options.all)
+    options.params = options.params or "param:" in options.sort + options.where
+    # Only the record has the parameters of the submission.
+    filters["record"] = "1" * (options.params and not options.json)
     path = f"/jobs/{_client.segment(options.array)}/members" if options.array else "/jobs"
     jobs: list[dict[str, Any]] = []
     after = ""
@@ -367,7 +386,7 @@ def _jobs(options: argparse.Namespace) -> None:
 
 def _logged(job: dict[str, Any], options: argparse.Namespace) -> dict[tuple[int, str], Any]:
     """The wanted parameters and metrics of a job. The keys have the order and the title of their columns."""
-    cells = {(0, name): value for name, value in job.get("params", {}).items() if options.params}
+    cells = {(0, name): value for name, value in _params(job).items()} if options.params else {}
     for name, metric in job.get("metrics", {}).items() if options.metrics else ():
         chosen = metric.get("summary", "last")
         cells[1, f"{chosen}:{name}" if metric["count"] > 1 else name] = metric.get(chosen, "")
@@ -375,6 +394,27 @@ def _logged(job: dict[str, Any], options: argparse.Namespace) -> dict[tuple[int,
         if value is not None and any(it in options.sort + options.where for it in (name, name.replace("_step:", ":"))):
             cells[1, name] = value
     return cells
+
+
+def _params(job: dict[str, Any]) -> dict[str, Any]:
+    """The logged parameters, and those of a sweep, a file or the command. Nested names are joined with dots."""
+    params = dict(job.get("params", {}))
+    given: dict[str, Any] = {}
+    submitted = None
+    with contextlib.suppress(ValueError):
+        submitted = json.loads(job.get("recorded", job).get("params_json", ""))
+    for source in submitted, job.get("input_params"):
+        given.update(source if isinstance(source, dict) else {})
+    pending = sorted(given.items())
+    while pending:
+        name, value = pending.pop()
+        # A script that gets `batch-size` logs it as `batch_size`.
+        logged = re.sub("[-.]", "_", name)
+        if isinstance(value, dict) and value not in _NOT_FINITE:
+            pending += [(f"{name}.{key}", nested) for key, nested in value.items()]
+        elif (logged, value) not in params.items():
+            params.setdefault(name, value)
+    return dict(sorted({**job.get("command_params", {}), **params}.items()))
 
 
 def _value(value: Any) -> str:
@@ -421,7 +461,7 @@ def _show(options: argparse.Namespace) -> None:
     metrics: dict[str, Any] = {}
     for name, metric in job.get("metrics", {}).items():
         metrics.update(statistics({name: metric}) if metric["count"] > 1 else {name: metric["last"]})
-    params = job.get("params", {})
+    params = _params(job)
     if sys.stdout.isatty():
         given = re.findall(r"\w[\w.]*", re.sub(r"\b-", "_", fields["command"]))
         params = dict(sorted(params.items(), key=lambda pair: pair[0] not in given))
