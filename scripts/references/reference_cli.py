@@ -18,6 +18,7 @@ COLUMNS = "110"
 # An entry starts with at most this indentation. The further lines of its description have more.
 ENTRY = re.compile(r"^ {2,6}(?=\S)", re.MULTILINE)
 GROUP_TITLE = re.compile(r"^ \S.*", re.MULTILINE)
+POSSIBLE_VALUES = re.compile(r"\.?\s+Possible values:((?:\n +\S.*)+)")
 # These commands only name their replacement, whatever their arguments are.
 WITHOUT_HELP = [["foundations", "serving"]]
 
@@ -80,7 +81,15 @@ def _entries(body: str) -> Iterator[tuple[str, str]]:
     for entry in ENTRY.split(body)[1:]:
         name, description = re.split(r" {2,}|\n", entry + "\n", maxsplit=1)
         if name not in ("help", "-h, --help"):
-            yield name, prose(description)
+            yield name, prose(POSSIBLE_VALUES.sub(_values_in_one_line, description))
+
+
+def _values_in_one_line(found: re.Match[str]) -> str:
+    """A cell of a table cannot hold a list."""
+    values = [item.partition(":") for item in re.split(r"\n +- ", found[1])[1:]]
+    return ". Possible values: " + ", ".join(
+        code(name.strip()) + (f" ({meaning.strip()})" if meaning else "") for name, _, meaning in values
+    )
 
 
 def _notes(text: str) -> Iterator[str]:

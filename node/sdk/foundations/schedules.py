@@ -96,7 +96,7 @@ class Schedule:
         return self
 
     def run(self) -> str:
-        """Starts a run now, also if the schedule is paused. Returns the id of its job or pipeline.
+        """Starts a run now, even if the schedule is paused. Returns the id of its job or pipeline.
 
         :raises RefusedError: an earlier run has not ended, and `overlap` is ``skip``.
         """

@@ -100,7 +100,7 @@ class DataContract:
     def validate(self, dataframe_to_validate: Any, inference_period: Any = None) -> Dict[str, Any]:
         """Runs the tests, and returns Orbit's report with the further key ``passed``.
 
-        In a job, the results are also stored for the web page.
+        In a job, the results are also stored for the web UI.
 
         :param inference_period: the date or period of the data. The default is the present time.
         """

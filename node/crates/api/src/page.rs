@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What a person may do on the page.
+/// What a person may do in the web UI.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -23,7 +23,7 @@ pub enum Role {
 pub struct LinkRequest {
     /// Name of the person. Empty: the calling user.
     pub user: String,
-    /// The rights of an invited person, who uses the page for the lab. `null`: the link is for the caller.
+    /// The permissions of an invited person, who uses the TLS port. `null`: the link is for the caller.
     pub invite: Option<Role>,
     /// Whether to create a token for programs instead of a link for a browser.
     pub token: bool,
@@ -36,7 +36,7 @@ pub struct PageLink {
     /// The value for `Authorization: Bearer`, if it was requested.
     pub token: Option<String>,
     pub expires_unix_ms: u64,
-    /// SHA-256 fingerprint of the certificate of the page for the lab.
+    /// SHA-256 fingerprint of the certificate of the TLS port.
     pub fingerprint: Option<String>,
 }
 
@@ -63,14 +63,14 @@ pub struct LoginResponse {
 pub struct SessionInfo {
     pub user: String,
     pub role: Role,
-    /// Whether the session has the rights of an admin of the cluster.
+    /// Whether the session has the permissions of a cluster admin.
     #[serde(default)]
     pub is_admin: bool,
     /// Name of the answering node.
     pub node: String,
     /// Name of the cluster.
     pub cluster: String,
-    /// Address at which other machines reach the page of this node. Absent if it is not open to the lab.
+    /// Address at which other machines reach the web UI of this node. Absent if it is not open to the lab.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lab_url: Option<String>,
 }
@@ -86,7 +86,7 @@ pub struct EndSessionsQuery {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SavedView {
-    /// The address of the view in the page, after `#`. It starts with `/`.
+    /// The address of the view in the web UI, after `#`. It starts with `/`.
     pub route: String,
 }
 
@@ -159,7 +159,7 @@ pub struct ToolLink {
     /// A secret host name below `localhost`, to be used with the port of the API. `null` if the job does not accept
     /// connections yet.
     pub host: Option<String>,
-    /// Replaces `host` for a browser on the page for the lab: a link into the tool that works once.
+    /// Replaces `host` for a browser on the TLS port: a link into the tool that works once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
 }

@@ -110,7 +110,7 @@ pub struct Identity {
     pub user: UserInfo,
     /// How the node knows the caller, for example `account`, `page`, `job ID` or `token ID`.
     pub via: String,
-    /// Whether this request has the rights of an admin. Jobs and tokens for one project never have them.
+    /// Whether this request has admin permissions. Jobs and tokens for one project never have them.
     pub is_admin: bool,
     /// Whether the caller may configure and stop the answering node.
     pub is_node_owner: bool,
@@ -196,7 +196,7 @@ pub struct TokenRequest {
     pub user: String,
     /// The only project that the token can use. Empty: all projects of its user.
     pub project: String,
-    /// `null`: `write` for a token with a project, else all rights of its user.
+    /// `null`: `write` for a token with a project, else all permissions of its user.
     pub scope: Option<AccessLevel>,
     /// Lifetime in seconds. `null`: 90 days.
     pub ttl_s: Option<u64>,
@@ -250,7 +250,7 @@ pub struct AuditEntry {
     pub from: String,
     /// The method and the route, such as `POST /jobs/{id}/stop`.
     pub action: String,
-    /// The object, and for changes of rights what was set.
+    /// The object, and for a change of permissions the new value.
     pub target: String,
     pub project: String,
     /// HTTP status of the response. 0 if the client left before it.

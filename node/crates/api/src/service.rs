@@ -290,7 +290,7 @@ pub struct ParameterInfo {
     pub example: Value,
 }
 
-/// `POST /services/{name}/calls`: one request to the service, for the web page.
+/// `POST /services/{name}/calls`: one request to the service, for the web UI.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CallRequest {

@@ -341,7 +341,7 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/diff", Reader, "Get the uncommitted changes of the git checkout that a job was submitted from", record::diff),
         log,
         Route::new(M::GET, "/jobs/{id}/series", Reader, "List the names of a job's metrics", track::names).asks::<SeriesNamesQuery>().gives::<SeriesNames>(),
-        Route::new(M::GET, "/jobs/{id}/series/{key}", Reader, "Get the points of a metric, also while the job runs", track::series).asks::<SeriesQuery>().gives::<MetricSeries>(),
+        Route::new(M::GET, "/jobs/{id}/series/{key}", Reader, "Get the points of a metric, even while the job runs", track::series).asks::<SeriesQuery>().gives::<MetricSeries>(),
         points,
         Route::new(M::GET, "/jobs/{id}/artifacts", Reader, "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
         Route::new(M::GET, "/jobs/{id}/artifacts/{file}", Reader, "Get the content of an artifact", track::artifact),
@@ -372,8 +372,8 @@ fn page_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/log/search", Reader, "Find lines in the log of a job", log_search::search).asks::<LogSearchQuery>().gives::<LogMatches>(),
         Route::new(M::GET, "/jobs/{id}/files", Reader, "List the outputs of a job without fetching them", blobs::output_files).gives::<Outputs>(),
         Route::new(M::GET, "/jobs/{id}/files/{file}", Reader, "Get the content of an output", blobs::output_content),
-        Route::new(M::GET, "/jobs/{id}/directory", Reader, "List the directory of a job, also while it runs", directory::list).asks::<DirectoryQuery>().gives::<DirectoryPage>(),
-        Route::new(M::GET, "/jobs/{id}/directory/{file}", Reader, "Get a file of a job, also while it runs. The body ends early if the job overwrites the file meanwhile", directory::content).asks::<DirectoryFileQuery>(),
+        Route::new(M::GET, "/jobs/{id}/directory", Reader, "List the directory of a job, even while it runs", directory::list).asks::<DirectoryQuery>().gives::<DirectoryPage>(),
+        Route::new(M::GET, "/jobs/{id}/directory/{file}", Reader, "Get a file of a job, even while it runs. The body ends early if the job overwrites the file meanwhile", directory::content).asks::<DirectoryFileQuery>(),
         Route::new(M::GET, "/jobs/{id}/bundle/{file}", Reader, "Get the content of a submitted file", blobs::bundle_content),
         Route::new(M::POST, "/jobs/{id}/tool", JobUser, "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>(),
         Route::new(M::POST, "/tensorboards", AnyUser, "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>(),
@@ -384,7 +384,7 @@ fn page_routes() -> Vec<Route> {
         Route::new(M::PUT, "/webhooks/{name}", Owner, "Add or replace a webhook", webhooks::put).takes::<Webhook>().gives::<Done>(),
         Route::new(M::DELETE, "/webhooks/{name}", Owner, "Remove a webhook", webhooks::remove).gives::<Done>(),
         Route::new(M::POST, "/webhooks/{name}/test", Owner, "Send a test message to a webhook", webhooks::test).gives::<Done>(),
-        Route::new(M::POST, "/page/links", Visitor, "Create a link to the page, or a token", login::link).may_take::<LinkRequest>().gives::<PageLink>(),
+        Route::new(M::POST, "/page/links", Visitor, "Create a link to the web UI, or a token", login::link).may_take::<LinkRequest>().gives::<PageLink>(),
         Route::new(M::POST, "/page/login", Reader, "Exchange the code of a link for a session", login::log_in).takes::<LoginRequest>().at_most(1 << 10).gives::<LoginResponse>(),
         Route::new(M::GET, "/page/session", Reader, "Get the person of this session", login::show).gives::<SessionInfo>(),
         Route::new(M::DELETE, "/page/session", Reader, "End this session", login::log_out).gives::<Done>(),
@@ -396,7 +396,7 @@ fn page_routes() -> Vec<Route> {
 fn people_routes() -> Vec<Route> {
     use Method as M;
     vec![
-        Route::new(M::GET, "/whoami", Reader, "Get the user and the rights of this request", users::whoami).gives::<Identity>(),
+        Route::new(M::GET, "/whoami", Reader, "Get the user and the permissions of this request", users::whoami).gives::<Identity>(),
         Route::new(M::GET, "/users", Reader, "List the users with their quotas and what they use", users::list).gives::<UserList>(),
         Route::new(M::POST, "/users", Admin, "Add a user", users::add).takes::<AddUserRequest>().gives::<Done>(),
         Route::new(M::GET, "/users/{name}", Reader, "Get a user", users::show).gives::<UserInfo>(),

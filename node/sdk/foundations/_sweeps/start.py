@@ -87,11 +87,11 @@ def sweep(
     :param constraints: conditions that all trials meet, such as ``"layers * width <= 4096"``.
     :param warm_start: earlier sweeps from whose results ``tpe`` learns.
     :param max_concurrent: maximum number of trials that run at the same time. The default is as many as fit.
-    :param max_time: seconds or a text such as ``"2h"``, after which the sweep ends. `timeout` is that of one trial.
+    :param max_time: seconds or a string such as ``"2h"``, after which the sweep ends. `timeout` is that of one trial.
     :param max_failures: the number of failed trials at which the sweep ends. `retries` is the number for one trial.
     :param stop_at: the sweep ends when a trial reaches this value of the objective.
     :param name: a name for `get_sweep` and the command line.
-    :param cpus: what each trial needs, with `memory`, `gpus` and `gpu_memory`. Sizes are texts such as ``"8GiB"``.
+    :param cpus: what each trial needs, with `memory`, `gpus` and `gpu_memory`. Sizes are strings such as ``"8GiB"``.
     :param gpu_model: model of the GPUs, such as ``"a100"``. `gpu_vendor` is ``nvidia``, ``amd`` or ``intel``.
     :param gpu_share: memory of a GPU for each trial, such as ``"6GiB"``. Several trials then run on one GPU.
     :param image: container image in which the trials run. It needs the same Python version as this process.

@@ -90,7 +90,7 @@ def log_metrics(
 
 
 def progress(step: float, total: float) -> None:
-    """Reports how much of its work the job has done. The web page and ``fnode job show`` derive the time left from it.
+    """Reports how much of its work the job has done. The web UI and ``fnode job show`` derive the time left from it.
 
     :param step: the number of steps that are done, for example epochs.
     :param total: the number of all steps.

@@ -28,7 +28,7 @@ def log_param(key: str, value: JsonValue) -> None:
     """Stores a parameter with the job. It replaces an earlier one with the same key.
 
     :param key: name of the parameter. A value that is not a string is converted to one.
-    :param value: any JSON value, also a list or dict. Scalars and arrays of numpy become numbers and lists.
+    :param value: any JSON value, including a list or dict. Scalars and arrays of numpy become numbers and lists.
     :raises TypeError: JSON has no such value.
     :raises ValueError: the value is longer than 64 KiB.
     :raises TrackError: the parameter could not be stored.

@@ -12,7 +12,7 @@ from .metrics import _step_text
 
 
 def log_text(key: str, text: str, step: int = 0) -> None:
-    """Stores a text of any length as the artifact ``media/KEY/step_N.txt``. The web UI shows it over the steps.
+    """Stores a string of any length as the artifact ``media/KEY/step_N.txt``. The web UI shows it over the steps.
 
     :param key: name of the series.
     :param text: the text. A step can have several.

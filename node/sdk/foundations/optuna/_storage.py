@@ -129,7 +129,7 @@ class Storage:
         return int(super().create_new_study(directions, study_name))  # type: ignore[misc]
 
     def get_study_id_from_name(self, study_name: str) -> int:
-        """Finds a study, also one that was just created on another node."""
+        """Finds a study, even one that was just created on another node."""
         with self._thread_lock:
             self._read(everywhere=True)
             study_id: int = super().get_study_id_from_name(study_name)  # type: ignore[misc]

@@ -228,7 +228,7 @@ class Experiment:
         return self._writer
 
     def write_stdout(self, stdout: str) -> None:
-        """Adds a text to `stdout_path`."""
+        """Adds a string to `stdout_path`."""
         with open(self.stdout_path, "a", encoding="utf-8", errors="replace") as file:
             file.write(stdout)
 

@@ -51,7 +51,7 @@ pub(crate) struct PageArgs {
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) invite: Option<String>,
     /// What the invited person may do
-    #[arg(long, value_name = "RIGHT", value_enum, default_value = "read", requires = "invite")]
+    #[arg(long, value_name = "PERMISSION", value_enum, default_value = "read", requires = "invite")]
     pub(crate) may: Role,
     /// Print a token for programs instead of a link. It is valid for a year
     #[arg(long)]

@@ -259,7 +259,7 @@ options! {
             |job, given| job.set_priority(given.map(values::priority).transpose()?),
             job.given_priority().as_ref().map(i32::to_string)
         ),
-        /// Use only what is idle, also beyond your quota. The job saves and gives way to others without using a retry
+        /// Use only what is idle, even beyond your quota. The job saves and gives way to others without using a retry
         "preemptible" => flag!(preemptible = true),
         /// Start after other work; repeatable. TRIGGER is all_succeeded (default), all_failed, all_done, one_succeeded,
         /// one_failed or one_done

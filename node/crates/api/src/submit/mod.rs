@@ -160,7 +160,7 @@ pub struct SubmitRequest {
     /// Signal that warns the job before its timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signal: Option<SignalInfo>,
-    /// Whether the job only uses what is idle, also beyond its quotas, and gives way to other jobs.
+    /// Whether the job only uses what is idle, even beyond its quotas, and gives way to other jobs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub preemptible: bool,
     /// Whether the job may run on temporary nodes whose remaining time covers its timeout.

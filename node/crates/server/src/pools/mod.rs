@@ -37,7 +37,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(M::GET, "/pools/{name}", Reader, "Get a pool with its allocations", show).gives::<PoolInfo>(),
         Route::new(M::DELETE, "/pools/{name}", Admin, "Stop the machines of a pool, and then remove it", remove).asks::<RemovePoolQuery>().gives::<Done>(),
         Route::new(M::POST, "/pools/{name}/pause", Admin, "Ask for no more machines", pause).gives::<PoolInfo>(),
-        Route::new(M::POST, "/pools/{name}/resume", Admin, "Ask for machines again, also after failures", resume).gives::<PoolInfo>(),
+        Route::new(M::POST, "/pools/{name}/resume", Admin, "Ask for machines again, even after failures", resume).gives::<PoolInfo>(),
         Route::new(M::POST, "/pools/{name}/script", Owner, "Renew the ticket of a pool, and get the script for one machine", script).gives::<PoolScript>(),
     ]
 }
