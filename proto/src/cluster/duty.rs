@@ -57,7 +57,7 @@ impl Nodes<'_> {
         // Temporary nodes come last, so they serve their own jobs only while they reach no permanent node.
         let all_agree = able.iter().all(|(_, seen)| seen.advert.is_none() || seen.has(Feature::PermanentDuties));
         able.sort_by_cached_key(|&(&node, seen)| {
-            let is_full = seen.advert.is_some() && seen.capacity.is_disk_full();
+            let is_full = seen.is_disk_full();
             let comes_later = match duty {
                 Duty::Schedule => is_full,
                 Duty::Service => all_agree && is_full,

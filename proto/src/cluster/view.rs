@@ -323,7 +323,7 @@ impl View {
 
     fn has_room_as_seen(&self, node: NodeId, seen: &NodeView) -> bool {
         let is_up = node == self.me || seen.presence() == Presence::Up;
-        is_up && !self.is_temporary(node) && !(seen.advert.is_some() && seen.capacity.is_disk_full())
+        is_up && !self.is_temporary(node) && !seen.is_disk_full()
     }
 
     /// The requirements that `node` does not meet when `used` is reserved. This includes reasons that concern the node
@@ -360,6 +360,12 @@ impl NodeView {
             (None, _) if self.spoke_after_death_at.is_some() => Presence::Up,
             (None, _) => Presence::Down,
         }
+    }
+
+    /// Whether its last advert shows a full disk. False if none was received.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.advert.is_some() && self.capacity.is_disk_full()
     }
 
     /// Whether the node accepts jobs, according to its advert and to `fnode node drain`.

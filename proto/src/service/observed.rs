@@ -90,7 +90,7 @@ impl ReplicaJob {
         let is_lost = worker.is_some_and(|worker| nodes.presence(worker) == Presence::Down);
         // A coordinator with a full disk cannot write the outcome. A replica has only one attempt, so that one decides.
         let coordinator = group.claim.and_then(|claim| nodes.all.get(&claim.coordinator));
-        let is_stuck = coordinator.is_some_and(|seen| seen.advert.is_some() && seen.capacity.is_disk_full());
+        let is_stuck = coordinator.is_some_and(|seen| seen.is_disk_full());
         let ending = job.and_then(|job| match &job.outcome {
             Some(outcome) => Some(&outcome.ending),
             None => job.counted()?.1.finished.as_ref().filter(|_| is_stuck).map(|finished| &finished.ending),

@@ -18,7 +18,7 @@ impl Versions {
     async fn candidates(&self, series: &str) -> Result<Vec<NodeId>, NodeError> {
         let mut nodes = self.context.event_loop.view().await?.nodes;
         nodes.retain(|&node, seen| node != self.context.me && seen.connected && !seen.is_temporary());
-        nodes.retain(|_, seen| seen.advert.is_none() || !seen.capacity.is_disk_full());
+        nodes.retain(|_, seen| !seen.is_disk_full());
         let mut order = ranked(series, nodes.keys().copied().collect());
         order.sort_by_key(|node| nodes[node].record.is_drained());
         Ok(order)

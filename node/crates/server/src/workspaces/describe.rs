@@ -34,7 +34,7 @@ impl Surroundings {
     pub(super) async fn read(node: &NodeHandle) -> Result<Self, ApiError> {
         let ((view, names), handle) = (view(node).await?, node.clone());
         let reachable = view.nodes.iter().filter(|&(&id, seen)| seen.connected || id == view.me);
-        let full = reachable.filter(|(_, seen)| seen.advert.is_some() && seen.capacity.is_disk_full());
+        let full = reachable.filter(|(_, seen)| seen.is_disk_full());
         let full = full.map(|(&id, _)| id).collect();
         let mut renamed = blocking(move || handle.versions().workspace_names()).await?;
         renamed.retain(|it| it.lost_name.is_some());
