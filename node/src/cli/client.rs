@@ -4,6 +4,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
 
 use api::job::{JobLine, JobPage};
@@ -26,7 +27,7 @@ use super::versions::pinning;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
 use api::job::names::{CONTEXT_HEADER, NOTE_HEADER};
 use server::is_proof;
-use server::{API_PREFIX, ApiFile, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
+use server::{API_PREFIX, ApiFile, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER, WARNING_HEADER};
 
 /// Maximum time to wait for the headers of a response. It is longer than any time limit of the daemon, so that errors
 /// of the daemon are received.
@@ -35,6 +36,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(90);
 const PROOF_TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum size of a response in memory. It is enough for 1000 jobs with long commands.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// A command shows the warning of its node once, although each response has it.
+static WARNED: Once = Once::new();
 
 thread_local! {
     /// A command may send the same name several times.
@@ -259,6 +263,9 @@ impl Client {
         };
         self.sender = Some(sender);
         self.check_version(&response)?;
+        if let Some(warning) = response.headers().get(WARNING_HEADER).and_then(|value| value.to_str().ok()) {
+            WARNED.call_once(|| super::output::say(&format!("fnode: warning: {warning}")));
+        }
         if let Some(note) = response.headers().get(NOTE_HEADER)
             && LAST_NOTE.replace(Some(note.clone())).as_ref() != Some(note)
         {

@@ -202,7 +202,7 @@ class Machines(unittest.TestCase):
         self.assertIn('"chat"', lab.execute([*lab.inside("a"), *curl, f"{local}/models"]).stdout)
         self.assertIn("needs TLS", lab.execute([*lab.inside("b"), *curl, f"{remote}/models"]).stdout)
 
-    def test_a_full_disk_blocks_no_service_and_lets_no_revoked_token_in(self):
+    def lab_with_small_disk(self):
         lab = Lab.of(self, isolated=False)
         home = lab.home("full")
         home.mkdir()
@@ -213,6 +213,28 @@ class Machines(unittest.TestCase):
         lab.start("a", "--cpus", "4")
         lab.start("full")
         lab.meet()
+        return lab, home
+
+    def test_commands_say_that_the_disk_of_their_node_is_full(self):
+        lab, home = self.lab_with_small_disk()
+        subprocess.run(["mount", "-o", f"remount,size={shutil.disk_usage(home).used + (1 << 20)}", home], check=True)
+        self.assertRaises(OSError, (home / "filler").write_bytes, bytes(16 << 20))
+        job = lab.json("a", "submit", "--no-bundle", "--node", "a", "--", "true")["id"]
+        warning = r"\Afnode: warning: the disk of this node is full, .*; use another node.*\n"
+        self.assertRegex(lab.refused("full", "job", "show", job), warning + r"fnode: there is no job .*\n\Z")
+        status = lab.call("full", "--json", "status")
+        self.assertRegex(status.stderr, warning + r"\Z")
+        self.assertEqual(json.loads(status.stdout)["node"]["name"], "full")
+        self.assertEqual(lab.call("a", "status").stderr, "")
+        self.assertIn("full tries again later: its disk is full", lab.run("a", "gc"))
+        refusal = lab.refused("full", "backup", lab.shared / "backup")
+        self.assertRegex(refusal, r"fnode: the disk of \S+ is full.*; free some")
+
+        subprocess.run(["mount", "-o", "remount,size=2g", home], check=True)
+        until(lambda: lab.call("full", "job", "show", job).stderr == "")
+
+    def test_a_full_disk_blocks_no_service_and_lets_no_revoked_token_in(self):
+        lab, home = self.lab_with_small_disk()
         # The name decides which node controls a service.
         names, key = [f"m{number}" for number in range(6)], lab.run("a", "token", "create", "key").strip()
         for name in names:

@@ -70,6 +70,8 @@ pub const API_PREFIX: &str = "/api/fnode/v1";
 pub const ATLAS_PREFIX: &str = "/api/v2beta";
 /// Response header with the version of the daemon's software.
 pub const VERSION_HEADER: &str = "fnode-version";
+/// Response header with a problem of the node that affects all its answers. A client shows it once.
+pub const WARNING_HEADER: &str = "fnode-warning";
 /// Response header of a log: the attempt that wrote it, as `EPOCH.NUMBER`.
 pub const ATTEMPT_HEADER: &str = "fnode-attempt";
 /// Response header of a log: the position of the first byte of the response in the log.

@@ -82,6 +82,8 @@ impl Backups {
         self.versions.catch_up().await?;
         let (dir, providers) = (context.home.backup_scratch(), context.event_loop.providers().await?);
         let _ = std::fs::remove_dir_all(&dir);
+        // The snapshot passes through this disk, wherever the backup goes.
+        context.store.check_room()?;
         let link = context.blob_link.to_store(BlobStore::open(&dir)?);
         let stored = repository.stored().await?;
         let mut run = BackupRun { context, repository: &repository, link, providers, stored, report, new_bytes: 0 };

@@ -97,7 +97,11 @@ async fn erase(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, NodeError> {
     let knows_all = learn_deletions(cleanup).await?;
     let freed = erase_known(cleanup).await?;
     if !knows_all {
-        return Err(NodeError::Invalid("a node answers too slowly, so a deletion may not have arrived".to_owned()));
+        let why = match cleanup.context.store.check_room() {
+            Ok(()) => "a node answers too slowly, so a deletion may not have arrived",
+            Err(_) => "its disk is full, so a deletion may not have arrived; free some space there",
+        };
+        return Err(NodeError::Invalid(why.to_owned()));
     }
     Ok(freed)
 }

@@ -26,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::CHALLENGE_HEADER;
 use crate::PROOF_HEADER;
 use crate::VERSION_HEADER;
+use crate::WARNING_HEADER;
 use crate::auth::accounts::Users;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::{Caller, Guard, not_admitted};
@@ -50,6 +51,8 @@ pub(crate) const STRANGER_HEAD_MAX: Duration = Duration::from_secs(5);
 const BUFFER_MAX: usize = 64 << 10;
 /// Maximum number of names that a response explains.
 const NOTES_MAX: usize = 5;
+const STALE_WARNING: &str = "the disk of this node is full, so its answers may be out of date; \
+    use another node, or free some space (fnode gc --dry-run lists what fills it)";
 
 /// The other end of a connection on loopback, on systems where the kernel reports it.
 #[derive(Clone)]
@@ -171,6 +174,11 @@ impl Responder {
             run_upgrade(self.call_handler(caller, request, &mut visit).await.into_response())
         };
         visit.end(&response);
+        // An error about a full disk needs no second line.
+        let may_mislead = !matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::INSUFFICIENT_STORAGE);
+        if has_tried && may_mislead && self.shared.api.node.misses_changes().await {
+            response.headers_mut().insert(WARNING_HEADER, HeaderValue::from_static(STALE_WARNING));
+        }
         for (name, value) in [
             (VERSION_HEADER, env!("CARGO_PKG_VERSION")),
             ("x-content-type-options", "nosniff"),
