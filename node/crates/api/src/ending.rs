@@ -130,6 +130,9 @@ fn text(ending: &Ending, signal: &str) -> String {
             StartFailure::NotExecutable(path) if path.contains(".ipynb") => {
                 format!("not executable: {path:?}{}", command_hint(path))
             }
+            StartFailure::NotExecutable(path) if path.starts_with('/') || !path.contains('/') => format!(
+                "not executable: {path:?}; the job's account needs the permission x on this program and on its directories"
+            ),
             StartFailure::NotExecutable(path) => {
                 format!("not executable: {path:?}; run chmod +x on it, or name its interpreter")
             }
