@@ -3,17 +3,27 @@
 import glob
 import json
 import os
+from unittest import mock
 
 import support
 
 import foundations
 from foundations._cache.hashing.object_graph import Node
+from foundations._cache.tracing.directory_watch import DirectoryWatch
 
 
 class Cached(support.Case):
     def setUp(self):
         super().setUp()
         self.ran = []
+        # The project of these functions is the checkout. With inotify, what other tests read there would be an input.
+        add = DirectoryWatch.add
+
+        def add_unless_shared(watch, root, is_deep):
+            is_shared = (root + os.sep).startswith(support.REPOSITORY + os.sep) and not root.startswith(self.dir)
+            return [] if is_shared else add(watch, root, is_deep)
+
+        self.enter(mock.patch.object(DirectoryWatch, "add", add_unless_shared))
 
     def counted(self, result=None, **options):
         """Returns a cached function that adds its argument to `self.ran` whenever it really runs."""
