@@ -118,7 +118,7 @@ impl fmt::Display for StorageError {
             }
             Why::Denied(StoreReport { text, .. }) => write!(
                 f,
-                "{place} refuses this node's credentials: {text}; give them the rights to read, write and delete there, or {}",
+                "{place} refuses this node's credentials: {text}; give them the permissions to read, write and delete there, or {}",
                 credentials(place.kind)
             ),
             Why::NoBucket => write!(f, "the bucket of {place} does not exist; create it, or correct the end point"),

@@ -41,7 +41,9 @@ pub(crate) fn may_use_secret(name: &str, caller: &Caller) -> Result<(), ApiError
     let (why, hint) = match (caller, secret_parts(name).1) {
         (Caller::Job(job), _) if job.secrets.contains(name) => return Ok(()),
         (Caller::Job(_), _) => ("was not given to this job".to_owned(), "submit this job with --secret as well"),
-        (_, Some(user)) if !is_caller(user) => (format!("is personal, and needs the rights of {user}"), TOKEN_HINT),
+        (_, Some(user)) if !is_caller(user) => {
+            (format!("is personal, and needs the permissions of {user}"), TOKEN_HINT)
+        }
         (Caller::User { .. }, None) if token_user().as_deref() != Some(own_name()) => {
             ("belongs to the owner of this node".to_owned(), TOKEN_HINT)
         }

@@ -54,7 +54,7 @@ pub(crate) async fn adopt(node: &NodeHandle, caller: &Caller, spec: &mut GroupSp
     // Such an input does not say from which project it comes.
     let has_mlflow_model = proto::version::inputs(spec).iter().any(|input| input.label.starts_with("mlflow"));
     if has_mlflow_model && !visible().is_everything() && require_identity("", spec).is_err() {
-        let message = "the job has a model of MLflow that was found with other rights than yours";
+        let message = "the job has a model of MLflow that was found with other permissions than yours";
         return Err(forbidden(message.to_owned(), "submit a new job, and name the model with --model"));
     }
     spec.user = user_for(caller, &spec.user).await?;
@@ -74,7 +74,7 @@ pub(crate) fn require_user(what: &str, user: &str) -> Result<(), ApiError> {
     if may_name(user) {
         return Ok(());
     }
-    Err(forbidden(format!("{what} runs with the rights of {user}"), "ask that user, or start your own"))
+    Err(forbidden(format!("{what} runs with the permissions of {user}"), "ask that user, or start your own"))
 }
 
 fn require_identity(what: &str, spec: &GroupSpec) -> Result<(), ApiError> {

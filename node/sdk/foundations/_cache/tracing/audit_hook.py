@@ -205,7 +205,7 @@ def _on_set_rights(arguments: Any) -> None:
             trace.native.before_write(location[0])
             with pause_tracing():
                 if location[0] not in trace.written_files and not trace.native.is_scratch(location[0]):
-                    trace.refuse(f"it changes the rights of {location[0]}. Do that outside of the call.")
+                    trace.refuse(f"it changes the permissions of {location[0]}. Do that outside of the call.")
 
 
 def _on_set_time(arguments: Any) -> None:

@@ -66,7 +66,7 @@ export function askForToken({ user = session.value.user, project = '' } = {}) {
       name="scope"
       options=${LEVELS}
       initial="write"
-      hint="It never has more rights than its user."
+      hint="It never has more permissions than its user."
     />
     <${Choice} label="Secrets" name="secrets" options=${SECRETS} initial="no" />
     <${Choice} label="Expires after" name="days" options=${LIFETIMES} initial="90" />
