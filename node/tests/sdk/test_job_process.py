@@ -172,22 +172,6 @@ class JobProcess(cases.Nodes):
         script = "cat {}/x 2>/dev/null || echo closed; ln -s / ${{TMPDIR%/*/*}}/x 2>/dev/null || echo closed"
         self.assertEqual(self.output(script.format(home), FNODE_USER="stranger-two"), "closed\nclosed")
 
-    @unittest.skipUnless(IS_ROOT, "only root starts jobs as other users")
-    def test_the_record_names_the_python_that_the_account_could_execute(self):
-        closed, linked, shared = folders = [self.lab.shared / name for name in ("closed", "linked", "shared")]
-        for folder in folders:
-            folder.mkdir()
-        for folder, version in ((closed, "3.40.1"), (shared, "3.41.2")):
-            (folder / "python3").write_text(f"#!/bin/sh\necho {version}\n")
-            (folder / "python3").chmod(0o755)
-        (linked / "python3").symlink_to(closed / "python3")
-        closed.chmod(0o700)
-        self.start(FNODE_JOBS_AS="submitter", PATH=os.pathsep.join(map(str, [*folders, "/usr/bin", "/bin"])))
-        for user, version in (("root", "3.40.1"), ("stranger-one", "3.41.2")):
-            job = json.loads(self.outcome("--json", "submit", "--", "python3", FNODE_USER=user).stdout)["id"]
-            self.assertEqual(self.ended(job)["attempts"][0]["runtime_info"]["python"], version)
-            self.assertEqual(self.fnode("logs", job).strip(), version)
-
     def test_threads_follow_the_cpus_unless_somebody_sets_them(self):
         self.start("[env]\nRAYON_NUM_THREADS = 5", OMP_NUM_THREADS="64")
         names = ("OMP_NUM_THREADS", "LOKY_MAX_CPU_COUNT", "NUMBA_NUM_THREADS", "RAYON_NUM_THREADS", "MKL_NUM_THREADS")

@@ -55,12 +55,7 @@ fn ask_python(jobs: &Jobs, python: PathBuf) -> String {
 /// Answers the question of [`key_of`]. Blocks.
 pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
     let [_, version, is_exact, user, program] = key.splitn(5, '\n').collect::<Vec<_>>()[..] else { return Vec::new() };
-    let account = jobs.accounts.of(user);
     let pythons = match version {
-        // Another account gets a later Python on the `PATH` if it cannot execute the first one.
-        "" if account.is_some() => {
-            ["python3".into(), "python".into()].into_iter().chain(jobs.environments.interpreter("", true)).collect()
-        }
         "" => vec!["python3".into(), "python".into()],
         version => Vec::from_iter(jobs.environments.interpreter(version, jobs.accounts.are_used())),
     };
@@ -71,6 +66,7 @@ pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
         let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         found.extend(names.filter(|name| name.ends_with(".dist-info") || name.ends_with(".egg-info")));
     }
+    let account = jobs.accounts.of(user);
     let home = account.as_ref().map_or(&jobs.own_home, |it| &it.home).clone();
     let home = home.or_else(|| crate::jobs::attempt::homes::kept(&jobs.context.home, user, account.as_ref()));
     found.extend(home.iter().filter(|_| is_exact == "false").flat_map(|home| packages::packages(&home.join(".local"))));

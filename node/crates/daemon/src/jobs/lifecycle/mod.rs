@@ -403,11 +403,10 @@ impl LocalAttempts {
             return;
         }
         if layout::is_bare(&live.run.spec) {
-            let runtime_info = self.jobs.runtime_infos.plain(&self.jobs, &live.run, None);
             self.table.remove(&ended.attempt);
             self.ended.push((ended.attempt, Remains::Nothing));
             let mut collected = Collected::from(finished(ended));
-            collected.runtime_info(runtime_info);
+            collected.runtime_info(self.jobs.runtime_infos.plain(&self.jobs, None));
             report_end(collected, reports);
             return;
         }
