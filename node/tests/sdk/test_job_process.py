@@ -172,6 +172,46 @@ class JobProcess(cases.Nodes):
         script = "cat {}/x 2>/dev/null || echo closed; ln -s / ${{TMPDIR%/*/*}}/x 2>/dev/null || echo closed"
         self.assertEqual(self.output(script.format(home), FNODE_USER="stranger-two"), "closed\nclosed")
 
+    def start_with_a_closed_python(self):
+        """Root gets Python 3.40.1. Other accounts get 3.41.2, which has no program `python`, as on Debian."""
+        closed, linked, shared = folders = [self.lab.shared / name for name in ("closed", "linked", "shared")]
+        for folder in folders:
+            folder.mkdir()
+        for folder, version in ((closed, "3.40.1"), (shared, "3.41.2")):
+            (folder / "python3").write_text(f"#!/bin/sh\necho {version}\n")
+            (folder / "python3").chmod(0o755)
+        for link in (closed / "python", linked / "python3"):
+            link.symlink_to(closed / "python3")
+        closed.chmod(0o700)
+        self.start(FNODE_JOBS_AS="submitter", PATH=os.pathsep.join(map(str, [*folders, "/usr/bin", "/bin"])))
+
+    def run_as(self, user, *arguments):
+        """Returns the record and the log of the job."""
+        job = json.loads(self.outcome("--json", "submit", *arguments, FNODE_USER=user).stdout)["id"]
+        return self.ended(job), self.fnode("logs", job).strip()
+
+    @unittest.skipUnless(IS_ROOT, "only root starts jobs as other users")
+    def test_a_job_gets_and_records_the_python_that_its_account_can_execute(self):
+        self.start_with_a_closed_python()
+        for user, version in (("root", "3.40.1"), ("stranger-one", "3.41.2")):
+            for program in ["python3"] if shutil.which("python", path="/usr/bin") else ["python3", "python"]:
+                record, log = self.run_as(user, "--", program)
+                self.assertEqual((record["attempts"][0]["runtime_info"]["python"], log), (version, version))
+
+    @unittest.skipUnless(IS_ROOT, "only root starts jobs as other users")
+    def test_only_those_who_get_a_substitute_for_the_python_of_the_node_reuse_its_results(self):
+        self.start_with_a_closed_python()
+
+        def run(user, script):
+            record, log = self.run_as(user, "--cache", "--", "python3", script)
+            return "reused" if "reused_from" in json.dumps(record) else "ran", log
+
+        self.assertEqual(run("stranger-one", "a.py"), ("ran", "3.41.2"))
+        self.assertEqual(run("stranger-two", "a.py"), ("reused", "3.41.2"))
+        self.assertEqual(run("root", "a.py"), ("ran", "3.40.1"))
+        self.assertEqual(run("root", "b.py"), ("ran", "3.40.1"))
+        self.assertEqual(run("stranger-one", "b.py"), ("reused", "3.40.1"))
+
     def test_threads_follow_the_cpus_unless_somebody_sets_them(self):
         self.start("[env]\nRAYON_NUM_THREADS = 5", OMP_NUM_THREADS="64")
         names = ("OMP_NUM_THREADS", "LOKY_MAX_CPU_COUNT", "NUMBA_NUM_THREADS", "RAYON_NUM_THREADS", "MKL_NUM_THREADS")

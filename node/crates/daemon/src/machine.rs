@@ -24,7 +24,8 @@ pub(crate) struct Machine {
     engine_labels: Arc<Mutex<BTreeMap<String, String>>>,
     last: Arc<Mutex<Capacity>>,
     listener: Arc<OnceLock<CapacityListener>>,
-    python: Arc<OnceLock<String>>,
+    /// For the node's own account, and for others.
+    python: Arc<[OnceLock<String>; 2]>,
     /// The limits of the owner at the start, and now.
     limits: Arc<Mutex<(Caps, Caps)>>,
     /// The GPUs that jobs have reserved.
@@ -106,8 +107,8 @@ impl Machine {
     }
 
     /// The full version of `python3` on this machine, or an empty text if there is none. The first call blocks.
-    pub(crate) fn python(&self) -> String {
-        self.python.get_or_init(|| self.inventory.python_version()).clone()
+    pub(crate) fn python(&self, is_for_others: bool) -> String {
+        self.python[usize::from(is_for_others)].get_or_init(|| self.inventory.python_version(is_for_others)).clone()
     }
 
     pub(crate) fn set_reserved_gpus(&self, gpus: &BTreeSet<String>) {

@@ -87,6 +87,11 @@ impl Accounts {
         self.is_off.store(true, Ordering::Relaxed);
     }
 
+    /// Whether jobs of `name` run as another user than the node, by the last lookup. It does not block.
+    pub(crate) fn is_other(&self, name: &str) -> bool {
+        self.are_used() && lock(&self.known).get(name).map_or(!matches!(name, "" | "root"), |(_, user)| user.is_some())
+    }
+
     /// Whether [`Self::of`] can return without a lookup.
     pub(crate) fn is_known(&self, name: &str) -> bool {
         !self.are_used() || lock(&self.known).get(name).is_some_and(|(since, _)| since.elapsed() < KNOWN_MAX)

@@ -92,7 +92,7 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
         collected.finished.log = Some(log);
         collected.inline = inline;
     }
-    let runtime_info = jobs.runtime_infos.plain(jobs, summary_of_trial(run, collected.update.as_deref_mut()));
+    let runtime_info = jobs.runtime_infos.plain(jobs, run, summary_of_trial(run, collected.update.as_deref_mut()));
     collected.runtime_info(runtime_info);
     Some(collected)
 }
@@ -149,7 +149,7 @@ pub(crate) async fn collect(
             jobs.archives.enqueue_job(run, jobs.has_account_of(run));
         }
         let trial = summary_of_trial(run, update.as_mut());
-        let runtime_info = has_started.then(|| jobs.runtime_infos.of(jobs, run.attempt, trial));
+        let runtime_info = has_started.then(|| jobs.runtime_infos.of(jobs, run, trial));
         Ok((log, update, runtime_info))
     };
     let (log, update, runtime_info) = until_stored(jobs, run, &ended, rest).await?;

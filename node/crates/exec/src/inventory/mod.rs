@@ -117,10 +117,10 @@ impl Inventory {
     }
 
     /// Returns the full version of the default `python3`, for example `3.11.7`. Empty if there is none. May execute the
-    /// interpreter once.
+    /// interpreter once. With `is_for_others`, it is the first one that other accounts can execute.
     #[must_use]
-    pub fn python_version(&self) -> String {
-        let pythons = self.pythons();
+    pub fn python_version(&self, is_for_others: bool) -> String {
+        let pythons = if is_for_others { Pythons::find(&self.search.for_other_users()) } else { self.pythons() };
         let version = |python: &Interpreter| full_version(&python.path, self.search.cache.as_deref());
         pythons.get("").and_then(version).unwrap_or_default()
     }

@@ -81,8 +81,10 @@ impl PythonSearch {
     /// The same directories, without those that other users of this machine cannot access.
     #[must_use]
     pub fn for_other_users(&self) -> Self {
-        let open = env::split_paths(&self.path).filter(|dir| command::is_open_to_all(dir));
         let is_open = |root: &PathBuf| command::is_open_to_all(root);
+        // The interpreter of a virtual environment is a link, which may lead into a closed directory.
+        let has_closed_python = |dir: &PathBuf| dir.join("python3").exists() && !is_open(&dir.join("python3"));
+        let open = env::split_paths(&self.path).filter(|dir| is_open(dir) && !has_closed_python(dir));
         Self {
             path: env::join_paths(open).unwrap_or_default(),
             pyenv_root: self.pyenv_root.clone().filter(is_open),

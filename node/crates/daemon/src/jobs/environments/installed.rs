@@ -32,6 +32,11 @@ fn digest(lines: &[String]) -> String {
     ContentId::of(lines.join("\n").as_bytes()).short()
 }
 
+/// The digests that a node's answer for `key` allows. An environment answers with its packages.
+fn digests_in(key: &str, answer: &[String]) -> Vec<String> {
+    if key.starts_with(OF_NODE) { answer.chunks(1).map(digest).collect() } else { vec![digest(answer)] }
+}
+
 /// The key with which nodes are asked what they would give to a job.
 fn key_of(spec: &GroupSpec) -> String {
     let is_exact = spec.environment.as_ref().is_some_and(|it| it.rule == EnvironmentRule::Exact);
@@ -52,27 +57,42 @@ fn ask_python(jobs: &Jobs, python: PathBuf) -> String {
     known.entry(python).or_insert_with_key(ask).1.clone()
 }
 
-/// Answers the question of [`key_of`]. Blocks.
+/// The version in an answer of [`ask_python`], and the packages in its directories unless `is_exact`. Blocks.
+fn contents(answer: &str, is_exact: bool) -> impl Iterator<Item = String> {
+    let entries = answer.lines().skip(1).filter(move |_| !is_exact).flat_map(std::fs::read_dir).flatten();
+    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let packages = names.filter(|name| name.ends_with(".dist-info") || name.ends_with(".egg-info"));
+    answer.lines().take(1).map(str::to_owned).chain(packages)
+}
+
+/// Answers the question of [`key_of`] with the digest of what the job would get. If its account cannot execute the
+/// node's Python, it gets a substitute. A second digest then stands for the node's Python, whose results it may reuse.
+/// Blocks.
 pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
     let [_, version, is_exact, user, program] = key.splitn(5, '\n').collect::<Vec<_>>()[..] else { return Vec::new() };
+    let (is_exact, account) = (is_exact == "true", jobs.accounts.of(user));
+    let interpreter = |is_for_others| jobs.environments.interpreter(version, is_for_others).ok();
     let pythons = match version {
-        "" => vec!["python3".into(), "python".into()],
-        version => Vec::from_iter(jobs.environments.interpreter(version, jobs.accounts.are_used())),
+        "" => [Some("python3".into()), Some("python".into())],
+        // Environments are built with the second one.
+        _ => [false, jobs.accounts.are_used()].map(interpreter),
     };
+    let answers = pythons.map(|python| python.map(|python| ask_python(jobs, python)).unwrap_or_default());
     let mut found = BTreeSet::from([std::env::consts::ARCH.to_owned()]);
-    for answer in pythons.into_iter().map(|python| ask_python(jobs, python)) {
-        found.extend(answer.lines().next().map(str::to_owned));
-        let entries = answer.lines().skip(1).filter(|_| is_exact == "false").flat_map(std::fs::read_dir).flatten();
-        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        found.extend(names.filter(|name| name.ends_with(".dist-info") || name.ends_with(".egg-info")));
-    }
-    let account = jobs.accounts.of(user);
+    found.extend(answers.iter().flat_map(|answer| contents(answer, is_exact)));
     let home = account.as_ref().map_or(&jobs.own_home, |it| &it.home).clone();
     let home = home.or_else(|| crate::jobs::attempt::homes::kept(&jobs.context.home, user, account.as_ref()));
-    found.extend(home.iter().filter(|_| is_exact == "false").flat_map(|home| packages::packages(&home.join(".local"))));
+    found.extend(home.iter().filter(|_| !is_exact).flat_map(|home| packages::packages(&home.join(".local"))));
     // The program may be in an environment of its user, so the node must not run it.
     found.extend(Path::new(program).ancestors().nth(2).into_iter().flat_map(packages::packages));
-    vec![digest(&Vec::from_iter(found))]
+    let own = digest(&Vec::from_iter(found));
+    let of_account = account.and_then(|_| interpreter(true)).map(|python| ask_python(jobs, python));
+    let substitute = of_account.filter(|answer| *answer != answers[0]).map(|answer| {
+        // The account may still reach the node's Python through a group, so that one counts, too.
+        let both: BTreeSet<String> = contents(&answer, is_exact).chain([own.clone()]).collect();
+        digest(&Vec::from_iter(both))
+    });
+    substitute.into_iter().chain([own]).collect()
 }
 
 /// Whether the job's list of packages allows no other versions than the `installed` ones. Blocks.
@@ -93,7 +113,8 @@ pub(crate) async fn record(jobs: &Arc<Jobs>, run: &Run, built: Option<Arc<Enviro
     let look = move || {
         let mut digests = BTreeMap::new();
         if spec.image.is_none() {
-            digests.insert(key_of(&spec), digest(&of_node(&shared, &key_of(&spec))));
+            let key = key_of(&spec);
+            digests.extend(digests_in(&key, &of_node(&shared, &key)).into_iter().next().map(|had| (key, had)));
         }
         if let Some(built) = built
             && let installed = packages::packages(&built.root)
@@ -128,7 +149,7 @@ impl InstalledSurvey {
                 // Built environments travel, so any node may have them.
                 let nodes = connected(jobs, key.starts_with(OF_NODE).then_some(spec)).await?;
                 let answers = join_all(nodes.iter().map(|&node| jobs.packages_of_environment(node, &key))).await;
-                let digests = answers.iter().flatten().map(|lines| digest(lines)).collect();
+                let digests = answers.iter().flatten().flat_map(|lines| digests_in(&key, lines)).collect();
                 self.0.insert(key.clone(), (!nodes.is_empty()).then_some(digests));
             }
             if self.0[&key].as_ref().is_some_and(|now| !now.contains(&had)) {

@@ -403,10 +403,11 @@ impl LocalAttempts {
             return;
         }
         if layout::is_bare(&live.run.spec) {
+            let runtime_info = self.jobs.runtime_infos.plain(&self.jobs, &live.run, None);
             self.table.remove(&ended.attempt);
             self.ended.push((ended.attempt, Remains::Nothing));
             let mut collected = Collected::from(finished(ended));
-            collected.runtime_info(self.jobs.runtime_infos.plain(&self.jobs, None));
+            collected.runtime_info(runtime_info);
             report_end(collected, reports);
             return;
         }

@@ -39,6 +39,7 @@ use crate::spawn;
 use crate::workspaces::Hosted;
 use directories::AttemptDir;
 use exec::environment::{Environment, PROJECT_VARIABLE};
+use exec::inventory::command::is_open_to_all;
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 use variables::variables;
 
@@ -421,11 +422,12 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
     if let Some(sdk) = &jobs.programs.sdk {
         sdk.note_job(&spec.command);
     }
+    let command = command(jobs, spec, &env, user.is_some());
     // The process that waits for an external process must be allowed to pass signals on to it.
     let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
     let mut start = StartOrder {
         attempt: run.attempt,
-        command: meeting::launched(jobs, spec, trials::with_params_path(command(jobs, spec, &env), spec, &cwd)),
+        command: meeting::launched(jobs, spec, trials::with_params_path(command, spec, &cwd)),
         cwd,
         env,
         stdout: output.clone(),
@@ -443,10 +445,11 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
 }
 
 /// The command that the runner starts. For an external process, which runs already, it is a process that waits for it.
-fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec<String> {
+fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>, is_for_others: bool) -> Vec<String> {
+    let lacks_python = || !env.get("PATH").is_some_and(|path| has_python(jobs, path, is_for_others));
     match &spec.external_process {
         // Debian and Ubuntu have no program `python`, but many projects and all of Foundations use this name.
-        None if spec.command.first().is_some_and(|program| program == "python" && !is_on_path(program, env)) => {
+        None if spec.command.first().is_some_and(|program| program == "python") && lacks_python() => {
             [&["python3".to_owned()], &spec.command[1..]].concat()
         }
         None if spec.command == api::replica::COMMAND || api::job::session::is_shell(&spec.command) => {
@@ -460,6 +463,11 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec
     }
 }
 
-fn is_on_path(program: &str, env: &BTreeMap<String, String>) -> bool {
-    env.get("PATH").is_some_and(|path| std::env::split_paths(path).any(|dir| dir.join(program).exists()))
+/// Whether a job with this `PATH` can start `python`. Another account may not reach the directories of the node's `PATH`.
+fn has_python(jobs: &Jobs, path: &str, is_for_others: bool) -> bool {
+    let is_of_node = |dir: &Path| std::env::split_paths(&jobs.programs.variables["PATH"]).any(|own| own == dir);
+    std::env::split_paths(path).any(|dir| {
+        let python = dir.join("python");
+        if is_for_others && is_of_node(&dir) { is_open_to_all(&python) } else { python.exists() }
+    })
 }

@@ -28,8 +28,9 @@ const FILE: &str = "runtime_info";
 /// The runtime information that the log already contains.
 #[derive(Default)]
 pub(crate) struct RuntimeInfos {
-    /// The encoded information for attempts without GPUs and without an environment of their own.
-    plain: OnceLock<Vec<u8>>,
+    /// The encoded information for attempts without GPUs and without an environment of their own. The second one is for
+    /// other accounts than the node's, which may not be able to execute its Python.
+    plain: OnceLock<[Vec<u8>; 2]>,
     logged: Mutex<BTreeSet<ContentId>>,
     /// The trials of a sweep usually have the same packages, so these are converted only once.
     last_moved: Mutex<Option<Arc<MovedPackages>>>,
@@ -78,10 +79,10 @@ fn move_packages(record: &str, info: &[u8]) -> Option<MovedPackages> {
 }
 
 /// The information about this machine. Blocks, because it may run Python to get its version.
-fn this_machine(jobs: &Jobs) -> RuntimeInfo {
+fn this_machine(jobs: &Jobs, is_for_others: bool) -> RuntimeInfo {
     RuntimeInfo {
         memory_bytes: memory_total(Path::new("/")),
-        python: jobs.machine.python(),
+        python: jobs.machine.python(is_for_others),
         ..RuntimeInfo::of_facts(&jobs.machine.capacity().facts)
     }
 }
@@ -107,7 +108,7 @@ pub(crate) fn note(jobs: &Jobs, run: &Run, environment: Option<&Environment>) {
     if environment.is_none() && run.reservation.gpus.is_empty() && requested.is_empty() {
         return;
     }
-    let mut with = this_machine(jobs);
+    let mut with = this_machine(jobs, jobs.accounts.is_other(&run.spec.user));
     if !requested.is_empty() {
         with.python.clone_from(requested);
     }
@@ -129,8 +130,15 @@ pub(crate) fn note(jobs: &Jobs, run: &Run, environment: Option<&Environment>) {
 impl RuntimeInfos {
     /// Collects the information for attempts that have nothing special. Blocks.
     pub(crate) fn warm(&self, jobs: &Jobs) {
-        let plain = self.plain.get_or_init(|| encode(this_machine(jobs)));
-        self.is_logged(jobs, ContentId::of(plain));
+        for is_for_others in [false, true] {
+            self.is_logged(jobs, ContentId::of(self.plain_bytes(jobs, is_for_others)));
+        }
+    }
+
+    /// Blocks until [`Self::warm`] has finished.
+    fn plain_bytes(&self, jobs: &Jobs, is_for_others: bool) -> &[u8] {
+        let collect = || [false, jobs.accounts.are_used()].map(|others| encode(this_machine(jobs, others)));
+        &self.plain.get_or_init(collect)[usize::from(is_for_others)]
     }
 
     /// Whether [`Self::warm`] has finished.
@@ -139,18 +147,19 @@ impl RuntimeInfos {
     }
 
     /// The information for an attempt that has nothing special. `None` if it has not been collected yet.
-    pub(crate) fn plain(&self, jobs: &Jobs, trial: Option<&mut Summary>) -> Option<StoredInfo> {
-        self.plain.get().map(|bytes| self.stored_info(jobs, bytes, trial))
+    pub(crate) fn plain(&self, jobs: &Jobs, run: &Run, trial: Option<&mut Summary>) -> Option<StoredInfo> {
+        let is_for_others = jobs.accounts.is_other(&run.spec.user);
+        self.has_plain().then(|| self.stored_info(jobs, self.plain_bytes(jobs, is_for_others), trial))
     }
 
     /// The information for an attempt that has ended. Blocks.
-    pub(crate) fn of(&self, jobs: &Jobs, attempt: AttemptId, trial: Option<&mut Summary>) -> StoredInfo {
-        match job_files::read(&path(&jobs.context.home, attempt)) {
+    pub(crate) fn of(&self, jobs: &Jobs, run: &Run, trial: Option<&mut Summary>) -> StoredInfo {
+        match job_files::read(&path(&jobs.context.home, run.attempt)) {
             // The job may be able to change this file, so invalid contents are ignored.
             Ok(own) if own.len() <= INLINE_MAX && serde_json::from_slice::<RuntimeInfo>(&own).is_ok() => {
                 self.stored_info(jobs, &own, trial)
             }
-            _ => self.stored_info(jobs, self.plain.get_or_init(|| encode(this_machine(jobs))), trial),
+            _ => self.stored_info(jobs, self.plain_bytes(jobs, jobs.accounts.is_other(&run.spec.user)), trial),
         }
     }
 
