@@ -75,8 +75,7 @@ def background(name, command, timeout_s=BUILD_TIMEOUT_S, **more):
 
 def preparations():
     yield Step("format", ["cargo", "fmt", "--all", "--check"], QUICK, cpus=0)
-    # With huge pages, the allocator of rustc causes a third of the page faults.
-    variables = {**linted_build.VARIABLES, "MALLOC_CONF": "thp:always,metadata_thp:always"}
+    variables = {**linted_build.VARIABLES, **linted_build.HUGE_PAGES}
     yield Step("build", cargo("test", "--no-run"), QUICK, cpus=CPUS, variables=variables, timeout_s=BUILD_TIMEOUT_S)
     yield Step("lints and types of Python", ["scripts/lint", "python"], QUICK, cpus=0)
     yield tool("web", tier=QUICK, skip="" if shutil.which("npm") else "it needs npm")

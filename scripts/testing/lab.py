@@ -66,7 +66,7 @@ def build(profile: str = "release") -> Path:
     command = build_command(profile)
     if profile != "demo" and not sys.stderr.isatty():
         command.append("--quiet")
-    variables = linted_build.variables_if_installed() if profile == "dev" else {}
+    variables = {**linted_build.HUGE_PAGES, **(linted_build.variables_if_installed() if profile == "dev" else {})}
     if subprocess.run(command, cwd=ROOT, env={**os.environ, **variables}, check=False).returncode != 0:
         sys.exit("fnode was not built; the reason is above")
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))

@@ -13,6 +13,8 @@ import sys
 
 # Builds share our crates only if they agree on these variables. A lint does not keep the tests from running.
 VARIABLES = {"RUSTC_WORKSPACE_WRAPPER": "clippy-driver", "CLIPPY_ARGS": "--cap-lints=warn"}
+# With huge pages, the allocator of rustc causes a third of the page faults.
+HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
 
 
 def variables_if_installed() -> dict[str, str]:
