@@ -6,6 +6,7 @@ import os
 import socket
 
 from labs import DataCase
+from lab import Failed
 
 TRAINING = """
 echo trained; head -c 100001 /dev/urandom > weights.bin; cp weights.bin copy; chmod +x copy; ln -s weights.bin latest
@@ -137,6 +138,22 @@ class Restore(DataCase):
         self.assertEqual(self.incomplete("backup", self.place)["backup"]["affected"], lacking)
         self.assertEqual({it.stat().st_size for it in self.place.rglob("*") if it.stat().st_size > 50_000}, set(sizes.values()))
         self.assertEqual(self.incomplete("restore", self.place, node="new")["affected"], lacking)
+
+    def test_a_job_waits_until_the_machine_that_it_names_has_joined_again(self):
+        self.lab.start("b")
+        self.lab.meet()
+        self.ok("node", "drain", "b")
+        job = self.lab.json("a", "submit", "--no-bundle", "--node", "b", "--", "true")["id"]
+        self.ok("backup", self.place)
+        self.lab.stop("b")
+        self.lab.run("new", "restore", self.place)
+        self.lab.start("new", join=False)
+        self.lab.run("new", "submit", "--no-bundle", "--wait", "--", "true")
+        with self.assertRaisesRegex(Failed, 'another cluster with the name "a"'):
+            self.lab.restart("b", ticket=self.lab.ticket("new"))
+        self.assertEqual(self.lab.json("new", "job", "show", job)["state"], "queued")
+        self.lab.start("b-again", "--name", "b", ticket=self.lab.ticket("new"))
+        self.lab.run("new", "wait", job)
 
     def test_schedules_and_pools_are_listed_and_can_be_paused(self):
         for name in ("yearly", "resting"):

@@ -22,6 +22,9 @@ use crate::time::Timestamp;
 /// attempts do not count as lost.
 pub const ADOPTION_GRACE: Duration = Duration::from_secs(30);
 
+/// The label of the members that a restore has removed. Their machines are expected to join again under the same names.
+pub const BEFORE_RESTORE_LABEL: &str = "fnode.restore/before";
+
 /// Maximum total size of the paths that nodes look for, in bytes. Each node lists the paths that it has in its advert.
 const DATA_WANTED_BYTES: usize = 256 << 10;
 
@@ -34,7 +37,7 @@ pub struct View {
     pub nodes: BTreeMap<NodeId, NodeView>,
     /// Members that were removed from the cluster. Their messages are ignored.
     pub removed: BTreeSet<NodeId>,
-    /// Their names.
+    /// Their names, except for those with [`BEFORE_RESTORE_LABEL`].
     pub removed_names: BTreeSet<String>,
     /// Temporary nodes that have left.
     pub retired: BTreeSet<NodeId>,
@@ -199,7 +202,9 @@ impl View {
                 if record.removed && *node != self.me {
                     self.nodes.remove(node);
                     self.removed.insert(*node);
-                    self.removed_names.extend(record.joined.map(|(_, name, _)| name));
+                    if !record.labels.is_some_and(|(_, labels)| labels.contains_key(BEFORE_RESTORE_LABEL)) {
+                        self.removed_names.extend(record.joined.map(|(_, name, _)| name));
+                    }
                 } else {
                     if record.is_retired() {
                         self.retired.insert(*node)
@@ -486,6 +491,20 @@ mod tests {
             view.nodes.get_mut(&node).expect("a peer").liveness = Some(Liveness::Down);
             let first = ranked.into_iter().find(|&node| view.is_up(node));
             assert_eq!(view.next_coordinator(group(7)), first);
+        }
+    }
+
+    #[test]
+    fn the_name_of_a_member_that_a_restore_has_removed_may_return() {
+        let position = Position { log: LogId { author: ME, incarnation: 1 }, seq: 1 };
+        let stamp = Stamp { hlc: crate::Hlc::default(), position, event: 0 };
+        let (mut view, names) = (View::new(ME), BTreeSet::from(["beta".to_owned()]));
+        for (node, label, is_gone) in [(TWO, BEFORE_RESTORE_LABEL, false), (THREE, "rack", true)] {
+            let joined = Some((stamp, "beta".to_owned(), String::new()));
+            let labels = Some((stamp, BTreeMap::from([(label.to_owned(), String::new())])));
+            let record = NodeRecord { removed: true, joined, labels, drained: None };
+            view.on_record(&RecordKey::Node(node), Record::Node(record));
+            assert_eq!(view.are_removed(&names), is_gone);
         }
     }
 

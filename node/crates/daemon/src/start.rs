@@ -121,9 +121,7 @@ pub enum StartError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The node already belongs to another cluster, which has other members.
-    #[error(
-        "cannot join: the ticket is for cluster \"{theirs}\", but this node belongs to \"{ours}\" with {others} other nodes; start with another --home, or ask a member of \"{ours}\" for a ticket (fnode invite)"
-    )]
+    #[error("cannot join: {}", other_cluster(theirs, ours, *others))]
     OtherCluster {
         /// Name of the ticket's cluster.
         theirs: String,
@@ -151,6 +149,18 @@ pub enum StartError {
         /// Number of addresses that were tried.
         addrs: usize,
     },
+}
+
+fn other_cluster(theirs: &str, ours: &str, others: usize) -> String {
+    if theirs == ours {
+        return format!(
+            "the ticket is for another cluster with the name \"{ours}\", such as a restored one; to join it, start with an empty data directory (--home)"
+        );
+    }
+    format!(
+        "the ticket is for cluster \"{theirs}\", but this node is one of {} in \"{ours}\"; start with another --home, or ask a member of \"{ours}\" for a ticket (fnode invite)",
+        others + 1
+    )
 }
 
 /// Starts a node. It accepts jobs when this function returns.

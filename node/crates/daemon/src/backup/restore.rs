@@ -13,6 +13,7 @@ use proto::event::Event;
 use proto::log::Log;
 use proto::pool::{Mode, POOLS, Pool};
 use proto::schedule::{SCHEDULES, Schedule};
+use proto::view::BEFORE_RESTORE_LABEL;
 use proto::{ByteSize, ContentId};
 
 use super::OnProgress;
@@ -212,8 +213,14 @@ async fn make_node(backup: &OpenBackup<'_>, home: &Home, is_paused: bool) -> Res
     let incarnation = store.bump_incarnation(unix_ms())?;
     let mut log =
         Log::new(Identity::from_seed(keys.secret_key()), incarnation, heads.collect(), hlc.unwrap_or_default());
-    let members = store.nodes()?.into_iter().filter(|(_, record)| !record.removed);
-    let mut events: VecDeque<Event> = members.map(|(node, _)| Event::MemberRemoved { node }).collect();
+    let mut events = VecDeque::new();
+    for (node, record) in store.nodes()? {
+        // With this label, jobs that name the node wait until its machine has joined again.
+        let mut labels = record.labels.map(|(_, labels)| labels).unwrap_or_default();
+        labels.insert(BEFORE_RESTORE_LABEL.to_owned(), String::new());
+        events.push_back(Event::MemberLabelled { node, labels });
+        events.extend((!record.removed).then_some(Event::MemberRemoved { node }));
+    }
     if is_paused {
         events.extend(pauses(backup)?.into_iter().flat_map(BTreeMap::into_values));
     }
