@@ -187,7 +187,10 @@ fn detail(job: &JobLine) -> String {
             "has ended, but its files are not stored yet; see fnode job show".to_owned()
         }
         (None, _) if !job.reason.is_empty() => job.reason.clone(),
-        (None, Some(ending)) if job.reused_from.is_some() => ending.text.clone(),
+        (None, Some(ending)) if job.reused_from.is_some() => match screen::width() {
+            Some(_) => format!("reused from {}", screen::short_ids(Vec::from_iter(job.reused_from.clone())).concat()),
+            None => ending.text.clone(),
+        },
         (None, Some(ending)) if matches!(job.state, JobStatus::Failed | JobStatus::Skipped) => {
             cut(&job.failure().unwrap_or_else(|| ending.text.clone()), COMMAND_MAX)
         }

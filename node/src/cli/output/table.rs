@@ -25,6 +25,8 @@ const IDS: [&str; 3] = ["SWEEP", "PIPELINE", "REPLICA"];
 const REASONS: [&str; 4] = ["DETAIL", "REASON", "WHY", "MISSING"];
 /// Width down to which a column shrinks. Numbers and sizes stay whole.
 const SHRUNK: usize = 18;
+/// The same for vital columns, if they do not all fit otherwise.
+const SHRUNK_MIN: usize = 9;
 /// In a table with more columns, those with equal values are only noise.
 const COLUMNS_MANY: usize = 16;
 /// Maximum number of missing columns that the note names.
@@ -44,9 +46,16 @@ pub(crate) enum ColumnRank {
 /// What a column needs.
 struct ColumnNeed {
     rank: ColumnRank,
-    min: usize,
     full: usize,
+    is_whole: bool,
     is_empty: bool,
+}
+
+impl ColumnNeed {
+    /// Its least width if columns shrink down to `shrunk`.
+    fn min(&self, shrunk: usize) -> usize {
+        if self.is_whole { self.full } else { self.full.min(shrunk) }
+    }
 }
 
 pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
@@ -133,9 +142,9 @@ fn need(rows: &[Vec<Cell>], at: usize) -> ColumnNeed {
         _ => ColumnRank::Usual(is_equal.into()),
     };
     let full = texts.iter().map(|text| width_of(text)).max().unwrap_or(0).max(1);
-    let is_whole = WHOLE.contains(&title) || cells.iter().any(|cell| api::text::parse_time(cell).is_some());
+    let has_times = !SENTENCES.contains(&title) && cells.iter().any(|cell| api::text::parse_time(cell).is_some());
     let is_empty = at > 0 && cells.iter().all(String::is_empty);
-    ColumnNeed { rank, min: if is_whole { full } else { full.min(SHRUNK) }, full, is_empty }
+    ColumnNeed { rank, full, is_whole: has_times || WHOLE.contains(&title), is_empty }
 }
 
 /// The width of each column. It is 0 for those that are left out.
@@ -145,10 +154,13 @@ fn share(needs: &[ColumnNeed], width: usize) -> Vec<usize> {
     order.sort_by_key(|&at| needs[at].rank);
     let (mut widths, mut room) = (vec![0; needs.len()], width + GAP);
     let (major, minor) = order.split_at(order.partition_point(|&at| needs[at].rank < ColumnRank::Minor(0)));
+    let vital = || order.iter().map(|&at| &needs[at]).filter(|need| need.rank == ColumnRank::Vital);
+    let all_fit = |&shrunk: &usize| vital().map(|need| need.min(shrunk) + GAP).sum::<usize>() <= width + GAP;
+    let vital_shrunk = (SHRUNK_MIN..=SHRUNK).rev().find(all_fit).unwrap_or(SHRUNK_MIN);
     // The important columns get a readable width before the minor ones get any.
     for (columns, max) in [(major, 2 * SHRUNK), (minor, width)] {
         for &at in columns {
-            let min = needs[at].min.min(width);
+            let min = needs[at].min(if needs[at].rank == ColumnRank::Vital { vital_shrunk } else { SHRUNK }).min(width);
             if let Some(left) = room.checked_sub(min + GAP) {
                 (widths[at], room) = (min, left);
             }
@@ -172,4 +184,28 @@ fn render(rows: Vec<Vec<Cell>>, widths: &[usize]) -> String {
     // The cells still have the space beside the removed borders.
     let text = table.to_string();
     text.lines().map(|line| line.strip_prefix(' ').unwrap_or(line).trim_end()).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(rows: &[&[&str]], width: usize) -> String {
+        let rows: Vec<Vec<Cell>> = rows.iter().map(|row| row.iter().map(Cell::new).collect()).collect();
+        fitted(&rows, &[], width).unwrap()
+    }
+
+    #[test]
+    fn a_column_of_sentences_is_wrapped_even_if_one_of_them_is_a_time() {
+        let long = "word ".repeat(40);
+        let text = shown(&[&["WHAT", "FINDING"], &["clock", "2026-03-01 10:00:00"], &["disk", &long]], 80);
+        assert_eq!(text.matches("word").count(), 40, "{text}");
+    }
+
+    #[test]
+    fn a_long_name_does_not_displace_the_state() {
+        let row = ["01935f3a-0b1c-7aaa", "p", "a-long-name-of-a-job", "completed"];
+        let text = shown(&[&["JOB", "PROJECT", "NAME", "STATE"], &row], 40);
+        assert!(text.contains("01935f3a-0b1c-7aaa") && text.contains("completed"), "{text}");
+    }
 }
