@@ -165,6 +165,12 @@ class Terminal(unittest.TestCase):
         self.lab.run("a", "user", "add", "carl")
         self.assertRegex(self.shown("audit"), "^TIME +USER .*ACTION")
 
+    def test_doctor_shows_its_findings(self):
+        self.assertRegex(self.shown("doctor"), "^WHAT +VERDICT +FINDING\n")
+
+    def test_whoami_names_the_user_of_the_environment(self):
+        self.assertRegex(self.shown("whoami"), "submits as +ada, because of FNODE_USER")
+
     def test_given_parameters_and_metrics_that_differ_have_columns(self):
         for rate in 1, 2:
             code = f"import foundations as f; f.log_metrics(dict(val_loss=1, **{{c * 9: {rate} for c in 'abcdef'}}))"
@@ -183,6 +189,7 @@ class Terminal(unittest.TestCase):
         for name, check in ("first", self.assertNotRegex), ("second", self.assertRegex):
             check(self.ada.run("pipeline", "run", "p.yaml", "--name", name, "--wait", cwd="r"), "2 of 2 trials reused")
             check(self.shown("sweep", "show", f"{name}.tune"), "reused +2 of 2 trials")
+            check(self.shown("jobs", f"{name}.tune", columns=140), r"reused from [\w-]{18}/0")
             self.assertRegex(self.ada.run("jobs", f"{name}.tune", "--params"), r"DEPTH\n.* 4\n.* 5\n")
 
     def test_packages_that_were_not_recorded_are_no_difference(self):

@@ -25,6 +25,10 @@ pub(crate) async fn whoami(mut client: Client, output: Printer) -> Result<Exit, 
     output.finish(&client.get("/whoami").await?, |me: &Identity| {
         let mut rows = user_rows(&me.user);
         rows.insert(1, ("known by", me.via.clone()));
+        let named = crate::cli::named_user();
+        if !named.is_empty() && named != me.user.name && (me.is_node_owner || me.user.is_admin) {
+            rows.insert(2, ("submits as", format!("{named}, because of FNODE_USER or FOUNDATIONS_USER")));
+        }
         rows.push(("only project", me.project.clone().unwrap_or_default()));
         rows.push(("scope", if me.scope == AccessLevel::Admin { String::new() } else { serde_text(&me.scope) }));
         rows.push(("owner of", if me.is_node_owner { format!("node {}", me.node) } else { String::new() }));

@@ -38,7 +38,13 @@ pub(super) async fn present(
             say(&format!("\nfnode: pipeline {id} continues; stop it with: fnode pipeline stop {id}"));
             return Ok(Exit::Interrupted);
         };
-        pipeline = ended?;
+        pipeline = ended.inspect_err(|error| {
+            if is_passing(error) {
+                say(&format!(
+                    "fnode: pipeline {id} was accepted, and is not stopped; wait for it with: fnode wait {id}"
+                ));
+            }
+        })?;
     }
     output.print(&pipeline, |pipeline| text(pipeline, output))?;
     Ok(if follows && pipeline.line.state != PipelineStatus::Completed { Exit::Failed } else { Exit::Done })
