@@ -78,7 +78,9 @@ fn free_name(node: &NodeHandle, name: String) -> Result<String, ApiError> {
     if taken.contains(&name) {
         return Err(conflict(
             format!("service {name} already exists"),
-            &format!("change it with: fnode service update {name}"),
+            &format!(
+                "change it with: fnode service update {name}, or if it is stopped, start it with: fnode service start {name}"
+            ),
         ));
     }
     check_room(taken.len(), SERVICES_MAX, "service")?;
