@@ -89,7 +89,7 @@ fn checked(rights: &Rights, request: TokenRequest) -> Result<Token, ApiError> {
     let is_owner_or_token = user == actor.user && (actor.node_account.is_some() || rights.token().is_some());
     if !is_added(policy, &user) && !is_owner_or_token {
         let hint = "an admin must add the user first: fnode user add";
-        return Err(ErrorBody::new(ErrorCode::Forbidden, format!("user {user:?} was not added"), hint).into());
+        return Err(ErrorBody::new(ErrorCode::Forbidden, format!("there is no user {user:?}"), hint).into());
     }
     let project = Some(request.project).filter(|project| !project.is_empty());
     let scope = request.scope.map_or(if project.is_some() { Level::Write } else { Level::Admin }, Level::from);

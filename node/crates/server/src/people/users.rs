@@ -102,7 +102,7 @@ pub(crate) async fn change(
     let edit = Edit::as_admin(&node, &rights).await?;
     if !is_added(&edit.rights.policy, &name) {
         let hint = "add the user with these settings: fnode user add";
-        return Err(ErrorBody::not_found(format!("user {name:?} was not added"), hint).into());
+        return Err(ErrorBody::not_found(format!("there is no user {name:?}"), hint).into());
     }
     save(edit, &name, change, "set", format!("user {name} was changed")).await
 }
