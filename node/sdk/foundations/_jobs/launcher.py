@@ -28,6 +28,11 @@ async def dask_teardown(scheduler):
         if scheduler.workers:
             await asyncio.sleep(0.1)
 """
+# A worker runs this before it closes its connections. A heartbeat that is still on its way then fails, which is no error.
+QUIET_DASK_WORKER = """import logging
+def dask_teardown(worker):
+    logging.getLogger("distributed.worker").addFilter(lambda record: "during heartbeat" not in str(record.msg))
+"""
 # Ray refuses a smaller object store.
 RAY_STORE_MIN = 80 << 20
 WAIT_FOR_RAY = "import ray, time; ray.init()\nwhile sum(node['Alive'] for node in ray.nodes()) < {}: time.sleep(0.2)"
@@ -129,7 +134,8 @@ def start_dask(is_first: bool) -> str:
     for index in range(workers):
         card = {"CUDA_VISIBLE_DEVICES": cards[index]} if len(cards) == gpus else {}
         limits = ["--nthreads", str(threads), "--memory-limit", str(memory or "auto")]
-        start([*dask, "worker", *common, *limits, "--no-dashboard"], **quiet, **card, OMP_NUM_THREADS="1")
+        options = [*common, *limits, "--no-dashboard", "--preload", QUIET_DASK_WORKER]
+        start([*dask, "worker", *options], **quiet, **card, OMP_NUM_THREADS="1")
     return WAIT_FOR_DASK.format(workers * number("FNODE_NODES"))
 
 
