@@ -45,7 +45,7 @@ fn runs_as_root(context: &Context) -> bool {
 fn logind_removes_shared_memory() -> bool {
     let manager = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
     let mut ask = Command::new("busctl");
-    ask.args(["--timeout=1", "get-property"]).args(manager).arg("RemoveIPC");
+    ask.args(["--timeout=8", "get-property"]).args(manager).arg("RemoveIPC");
     Path::new("/run/systemd/seats").exists() && ask.output().is_ok_and(|answer| answer.stdout == b"b true\n")
 }
 

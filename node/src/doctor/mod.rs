@@ -19,10 +19,8 @@ use api::{Finding, Verdict};
 
 use exec::inventory::gpu::ProbeProgram;
 
-/// Maximum duration of a check. All checks run at the same time.
-pub const CHECK_LIMIT: Duration = Duration::from_secs(2);
-/// Loading a Vulkan driver from a slow disk can take seconds.
-const VULKAN_LIMIT: Duration = Duration::from_secs(8);
+/// Maximum duration of a check. All checks run at the same time. On a busy machine or a slow disk, they take seconds.
+pub const CHECK_LIMIT: Duration = Duration::from_secs(10);
 
 /// Properties of the node that the checks need.
 #[derive(Clone, Debug)]
@@ -103,7 +101,7 @@ const CHECKS: [(&str, CheckFn, Duration); 22] = [
     ("gpu devices", gpu::devices, CHECK_LIMIT),
     ("gpu permissions", gpu::permissions, CHECK_LIMIT),
     ("nvml", gpu::nvml, Duration::from_secs(19)),
-    ("vulkan", gpu::vulkan, VULKAN_LIMIT),
+    ("vulkan", gpu::vulkan, CHECK_LIMIT),
     ("addresses", network::addresses, CHECK_LIMIT),
     ("port", network::port, CHECK_LIMIT),
     ("mdns", network::mdns, CHECK_LIMIT),
@@ -155,7 +153,7 @@ mod tests {
         context.probe = ProbeProgram::new("/no/such/probe", []);
         let start = Instant::now();
         let found = checks(&context);
-        assert!(start.elapsed() < VULKAN_LIMIT + CHECK_LIMIT);
+        assert!(start.elapsed() < CHECK_LIMIT);
         assert_eq!(found.len(), CHECKS.len());
         for check in &found {
             eprintln!("{check:?}");
