@@ -139,6 +139,10 @@ pub(crate) fn explain_usage_of(command: clap::Command, error: &clap::Error, args
             let mut line = String::new();
             for part in parts {
                 let part = part.strip_prefix("tip: ").unwrap_or(part);
+                // After a mistyped option, this tip of clap would make it the program of a job.
+                if part.starts_with("to pass '") && line.contains("a similar argument") {
+                    continue;
+                }
                 let separator = if line.is_empty() {
                     ""
                 } else if line.ends_with(':') {

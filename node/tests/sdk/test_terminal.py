@@ -42,12 +42,13 @@ def width(line):
     return sum(1 + (unicodedata.east_asian_width(character) in "WF") for character in line)
 
 
-def on_terminal(command, columns, variables=None):
+def on_terminal(command, columns, variables=None, with_notes=False):
     """The standard output of a command in a terminal. Colours are removed afterwards."""
     ours, theirs = os.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("4H", 24, columns, 0, 0))
     output = b""
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=theirs, env=variables) as process:
+    notes = theirs if with_notes else None
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=theirs, stderr=notes, env=variables) as process:
         os.close(theirs)
         with open(ours, "rb", 0) as terminal, contextlib.suppress(OSError):
             while piece := terminal.read(65536):
@@ -164,6 +165,14 @@ class Terminal(unittest.TestCase):
             self.shown(kind, "show", short)
         self.lab.run("a", "user", "add", "carl")
         self.assertRegex(self.shown("audit"), "^TIME +USER .*ACTION")
+
+    def test_a_list_says_why_rows_or_values_are_missing(self):
+        for words, hint in (("--where", "metric:acuracy > 0"), "no job matches"), (("--params",), "is one row"):
+            self.assertIn(hint, on_terminal(self.lab.command("a", "jobs", *words), 80, self.variables, with_notes=True))
+            self.assertNotIn(hint, self.ada.call("jobs", *words).stderr)
+
+    def test_a_mistyped_option_gets_only_the_similar_one(self):
+        self.assertRegex(self.ada.refused("submit", "--gpu", "1", "--", "true"), "'--gpus'; see fnode submit --help")
 
     def test_doctor_shows_its_findings(self):
         self.assertRegex(self.shown("doctor"), "^WHAT +VERDICT +FINDING\n")

@@ -16,9 +16,8 @@ EXAMPLES:
   fnode jobs --project mnist --state failed --age 2d
   fnode jobs --state unfinished --node alpha --json
   fnode jobs --metrics --sort metric:loss   the smallest last loss first
-  fnode jobs --sort min:eval/loss           by the best value of each job, with its step
+  fnode jobs --sort min:eval/loss           by the best value of each job
   fnode jobs --sort -duration,user -n 10
-
   fnode jobs --parent 0193c2         the jobs of its parallel stages";
 pub(crate) const EXPORT_EXAMPLES: &str = "\
 The table has a row for each job, and columns for its details, parameters, tags and metrics.

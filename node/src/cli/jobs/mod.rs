@@ -67,10 +67,22 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
         }
     }
     output.print(&all, |all| list_table(&all.jobs, args, output))?;
+    if let Some(hint) = list_hint(&all.jobs, args).filter(|_| screen::width().is_some() && !output.is_json()) {
+        say(&format!("fnode: {hint}"));
+    }
     if !rounds.is_empty() && !output.is_json() {
         say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
     }
     Ok(Exit::Done)
+}
+
+/// Explains a list that has no rows, or rows without values.
+fn list_hint(jobs: &[JobLine], args: &ListArgs) -> Option<&'static str> {
+    if jobs.is_empty() && args.condition.is_some() {
+        return Some("no job matches; check the names in --where with: fnode jobs --params --metrics");
+    }
+    let has_arrays = (args.params || args.metrics) && jobs.iter().any(|job| job.array.is_some());
+    has_arrays.then_some("a sweep or an array is one row; for its jobs, use: fnode jobs NAME --params --metrics")
 }
 
 fn shows_params(args: &ListArgs) -> bool {
