@@ -89,9 +89,7 @@ impl GatewayError {
             Self::Full => (S::TOO_MANY_REQUESTS, "all replicas are full; try again later, or add replicas"),
             Self::TooManyWaiting => (S::TOO_MANY_REQUESTS, "too many requests wait for a replica; try again later"),
             Self::TooManyUploads => (S::TOO_MANY_REQUESTS, "too many uploads are unfinished; try again later"),
-            Self::Stopped => {
-                (S::SERVICE_UNAVAILABLE, "the service is stopped; start it with: fnode service start NAME")
-            }
+            Self::Stopped => (S::SERVICE_UNAVAILABLE, "the service is stopped; use: fnode service start NAME"),
             Self::DiskFull => (S::SERVICE_UNAVAILABLE, DISK_FULL),
             Self::NoReplica => (S::SERVICE_UNAVAILABLE, "the service has no ready replica; see fnode service show"),
             Self::WaitedTooLong => (
