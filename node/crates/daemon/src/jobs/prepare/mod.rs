@@ -56,7 +56,7 @@ impl From<JobOrder> for Prepared {
     }
 }
 
-/// Prepares an attempt for which [`is_simple`] is true.
+/// Prepares an attempt for which `is_simple` is true.
 pub(crate) fn prepare_simple(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
     make_dirs(jobs, run)?;
     with_new_dir(jobs, run)
