@@ -125,6 +125,7 @@ pub(crate) struct AddArgs {
     pub(crate) name: String,
     /// A file, a directory, an http or https URL, hf://OWNER/NAME[@REVISION], s3://BUCKET/PATH, or a model of MLflow.
     /// With --from-job, a path in the job's directory
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are part of the help")]
     #[arg(value_name = "SOURCE")]
     pub(crate) source: Option<String>,
     /// Take the files that this job has left, without copying them
