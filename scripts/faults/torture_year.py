@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 
 import demo_train
-from lab import Failed, Lab, faketime, until
+from lab import Failed, Lab, faketime, files_with, until
 from torture_machines import STUCK_S, mount
 from torture_year_data import SHORT_LOG, Data
-from torture_year_disks import Disks, files_with, flip, holders
+from torture_year_disks import Disks, flip, holders
 
 RESERVE_MIB = 272
 # What each machine can store beside the reserve. `c` and `f` have no room for the large dataset or the trained model.
@@ -261,7 +261,7 @@ class Year:
         self.settle()
         self.lab.run(node, "shutdown", "--jobs")
         self.lab.kill(node)
-        segment = next(files_with(journal, marker))
+        segment = files_with(journal, marker)[0]
         flip(segment, segment.read_bytes().index(marker))
         self.switch_on(node)
         self.lab.storage(node, "check")

@@ -7,11 +7,11 @@ import contextlib
 import dataclasses
 import hashlib
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from lab import Failed
+from lab import Failed, files_with
 
 # Markers and hashes are looked for in this many bytes at the start of a stored file.
 HEAD_BYTES = 1 << 20
@@ -34,13 +34,6 @@ class Promise:
 def open_unnoticed(path: Path) -> BinaryIO:
     """Clean-up spares files that were read lately, so the oracle must not change that time."""
     return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOATIME), "rb")
-
-
-def files_with(directory: Path, wanted: bytes) -> Iterator[Path]:
-    for path in sorted(directory.rglob("*")):
-        with contextlib.suppress(FileNotFoundError):
-            if path.is_file() and wanted in path.read_bytes():
-                yield path
 
 
 def flip(path: Path, offset: int) -> None:

@@ -96,6 +96,30 @@ def until(poll: Callable[[], Any], what: object = "", seconds: float = DEADLINE_
     return found
 
 
+def files_below(directory: Path) -> list[Path]:
+    """All files in a directory of a running node. If the node moves a directory meanwhile, the search starts again."""
+
+    def on_error(error: OSError) -> None:
+        if isinstance(error, FileNotFoundError):
+            raise error
+
+    while directory.is_dir():
+        with contextlib.suppress(FileNotFoundError):
+            paths = (Path(at, name) for at, _, names in os.walk(directory, onerror=on_error) for name in names)
+            return sorted(path for path in paths if path.is_file())
+    return []
+
+
+def files_with(directory: Path, wanted: bytes) -> list[Path]:
+    """Those of the `files_below` that contain these bytes."""
+    found = []
+    for path in files_below(directory):
+        with contextlib.suppress(FileNotFoundError):
+            if wanted in path.read_bytes():
+                found.append(path)
+    return found
+
+
 def faketime() -> dict[str, str]:
     """The variables with which FAKETIME shifts the date of a program. Its timers and the times of files stay right."""
     pattern = "faketime/libfaketimeMT.so.1"

@@ -6,7 +6,7 @@ import random
 import shutil
 
 from commands import CommandCase
-from lab import until
+from lab import files_below, until
 from tiers import gate, sample, slow
 
 MLFLOW_RUNS = """
@@ -149,7 +149,7 @@ class Jobs(CommandCase):
         first = self.done(self.ada)["id"]
         expected = self.results(self.bob, first)
         until(lambda: len(self.ada.json("job", "show", first)["held_by"]) == 2)
-        for path in [path for node in "ab" for path in (self.lab.home(node) / "blobs").rglob("*") if path.is_file()]:
+        for path in [path for node in "ab" for path in files_below(self.lab.home(node) / "blobs")]:
             if path.read_bytes() == expected["files"]["out.txt"].encode():
                 path.unlink()
         self.assertEqual(self.results(self.bob, self.runs_because("has its files on no node", self.bob)), expected)

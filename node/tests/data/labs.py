@@ -7,20 +7,14 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "training"))
 
-from nodes import NodesCase, tiers  # noqa: F401
+from nodes import NodesCase, files_below, files_with, tiers  # noqa: F401
 
 
 class DataCase(NodesCase):
     def found(self, text, *nodes):
         """The files in the data directories that contain `text`."""
-        paths = []
-        for path in (path for node in nodes for path in self.lab.home(node).rglob("*")):
-            try:
-                if path.is_file() and text.encode() in path.read_bytes():
-                    paths.append(str(path.relative_to(self.lab.base)))
-            except FileNotFoundError:
-                continue
-        return paths
+        paths = (path for node in nodes for path in files_with(self.lab.home(node), text.encode()))
+        return [str(path.relative_to(self.lab.base)) for path in paths]
 
     def run_job(self, script, *options):
         job = self.submit(script, *options)
@@ -45,7 +39,7 @@ class DataCase(NodesCase):
 
     def flip(self, directory, size, cut_to=None):
         """Changes the last bit of the file with this size, and returns its path."""
-        (path,) = (path for path in directory.rglob("*") if path.is_file() and path.stat().st_size == size)
+        (path,) = (path for path in files_below(directory) if path.is_file() and path.stat().st_size == size)
         content, mode = path.read_bytes(), path.stat().st_mode
         path.chmod(0o600)
         # A node may set the file aside as soon as it has changed.

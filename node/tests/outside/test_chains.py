@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
-from lab import Lab, until
+from lab import Lab, files_below, until
 
 SIZE = 12 << 20
 RECEIVERS = ["c", "d", "e", "f"]
@@ -104,7 +104,7 @@ class Chains(unittest.TestCase):
 
         until(is_erased, "the erasure")
         starts = {path.read_bytes()[:64] for path in (self.ada.home / "images").iterdir()}
-        return [path for path in self.lab.home("c").glob("blobs/**/*") if path.is_file() and path.read_bytes()[:64] in starts]
+        return [path for path in files_below(self.lab.home("c") / "blobs") if path.read_bytes()[:64] in starts]
 
     def test_the_transfer_of_a_stopped_job_ends_and_can_be_erased(self):
         self.lab.network.limit("c", 2, queue_ms=20)

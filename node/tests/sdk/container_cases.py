@@ -16,7 +16,7 @@ import tarfile
 import unittest
 
 import support
-from lab import Lab, until
+from lab import Lab, files_below, until
 from support import tiers
 
 IS_ROOT = os.geteuid() == 0
@@ -387,7 +387,7 @@ class Scenarios:
 
     def test_a_tag_of_the_engine_is_resolved_and_stored_at_the_submission(self):
         def layers(node):
-            large = [path.stat().st_size for path in self.lab.home(node).glob("blobs/*/**/*") if path.is_file()]
+            large = [path.stat().st_size for path in files_below(self.lab.home(node) / "blobs")]
             return [size for size in large if 500_000 < size < (self.dir / "1.tar").stat().st_size]
 
         self.call(self.engine, "load", "--input", "2.tar")
