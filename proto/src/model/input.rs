@@ -17,7 +17,7 @@ pub enum AssetKind {
 impl AssetKind {
     pub const ALL: [Self; 2] = [Self::Dataset, Self::Model];
 
-    /// The collection with an [`Asset`] for each name. It is also the directory in which jobs find their inputs.
+    /// The collection with an `Asset` for each name. It is also the directory in which jobs find their inputs.
     #[must_use]
     pub fn plural(self) -> &'static str {
         match self {
@@ -42,7 +42,7 @@ pub struct Input {
     pub label: String,
     #[serde(with = "as_text")]
     pub manifest: ContentId,
-    /// A [`Pattern`]. Empty: all files.
+    /// A `Pattern`. Empty: all files.
     pub pattern: String,
     /// Path in the job's directory.
     pub path: String,
@@ -69,7 +69,7 @@ pub struct StepInput {
     pub step: String,
     /// Path in the job's directory.
     pub path: String,
-    /// A [`Pattern`]. Empty: all files.
+    /// A `Pattern`. Empty: all files.
     pub pattern: String,
 }
 
@@ -78,7 +78,7 @@ pub struct StepInput {
 #[serde(default)]
 pub struct Plan {
     pub inputs: Vec<(GroupId, StepInput)>,
-    /// The job with the metric, and the text of the [`Condition`].
+    /// The job with the metric, and the text of the `Condition`.
     pub condition: Option<(GroupId, String)>,
     /// Whether all these jobs have ended when the step starts.
     pub follows_all: bool,

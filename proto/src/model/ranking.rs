@@ -15,7 +15,7 @@ pub fn rank_for(key: &[u8], node: NodeId) -> [u8; 32] {
     *blake3::Hasher::new().update(key).update(&node.0).finalize().as_bytes()
 }
 
-/// The [`Item::key`] of everything in a collection of documents.
+/// The `Item::key` of everything in a collection of documents.
 #[must_use]
 pub fn placement_key(collection: &str) -> GroupId {
     GroupId(ContentId::of(collection.as_bytes()).0.first_chunk().copied().unwrap_or_default())

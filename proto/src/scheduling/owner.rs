@@ -1,6 +1,6 @@
 //! Owner first: while the owner of a desktop uses it, the jobs of others are paused there, and no new ones start.
 //!
-//! The daemon reports what it sees to a [`Desktop`], and publishes the result in the facts of its [`Capacity`]. Every
+//! The daemon reports what it sees to a [`Desktop`], and publishes the result in the facts of its `Capacity`. Every
 //! node derives from these facts whom the desktop admits and which jobs are paused, so nothing is written to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
