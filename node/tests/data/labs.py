@@ -7,7 +7,8 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "training"))
 
-from nodes import NodesCase, files_below, files_with, tiers  # noqa: F401
+from nodes import NodesCase, tiers  # noqa: F401
+from lab import files_below, files_with
 
 
 class DataCase(NodesCase):

@@ -9,7 +9,7 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
 import tiers  # noqa: F401
-from lab import DEADLINE_S, Lab, files_below, files_with, until  # noqa: F401
+from lab import DEADLINE_S, Lab, until
 
 PATIENCE_S = DEADLINE_S
 TWO = ("--nodes", "2")
