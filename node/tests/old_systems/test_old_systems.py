@@ -102,6 +102,8 @@ class OldSystems(unittest.TestCase):
             self.skipTest("this kernel has no binfmt_misc for user namespaces")
         # The standard library for Arm is compiled, too, so the test needs no target from rustup.
         variables = {"RUSTC_BOOTSTRAP": "1", "CARGO_UNSTABLE_BUILD_STD": "std"}
+        # Some macros depend on RUSTC_BOOTSTRAP. In a shared directory, the next ordinary build would start from scratch.
+        variables["CARGO_BUILD_BUILD_DIR"] = str(TARGET / "arm-build")
         variables.update(PATH=f"{TARGET}/rust-source/bin:{os.environ['PATH']}", QEMU_LD_PREFIX=str(system("2.28", "aarch64")))
         with mock.patch.dict(os.environ, variables):
             self.program = build("aarch64")
