@@ -207,8 +207,9 @@ class Files(unittest.TestCase):
             self.write(name, "")
             self.assertIn(name, self.run_code("show(lambda: subprocess.getoutput('ls *.csv'))"))
 
-    def test_an_open_file_outside_of_the_watch_prevents_storing(self):
-        self.write("../store/a.bin", "a")
+    def run_with_open_file(self, name):
+        """The call has a file outside of the watch open until that is noticed."""
+        self.write(f"../store/{name}", "a")
         code = f"""
             import time
             from foundations._cache.tracing.trace import active_traces
@@ -219,9 +220,15 @@ class Files(unittest.TestCase):
                 while not active_traces()[0].native._unwatched and time.monotonic() < deadline:
                     time.sleep(0.01)
 
-            show(hold, b"{self.base}/store/a.bin"[::-1])
+            show(hold, b"{self.base}/store/{name}"[::-1])
             """
-        self.assertIn("a.bin, whose directory was not watched", self.run_code(code))
+        return self.run_code(code)
+
+    def test_an_open_file_outside_of_the_watch_prevents_storing(self):
+        self.assertIn("a.bin, whose directory was not watched", self.run_with_open_file("a.bin"))
+
+    def test_a_python_that_is_seen_while_it_starts_does_not_prevent_storing(self):
+        self.assertEqual([self.run_with_open_file("pyvenv.cfg").split()[0] for _ in range(2)], ["ran", "hit"])
 
     def test_equal_directories_differ_if_the_call_uses_their_place(self):
         for split in ("train", "val"):

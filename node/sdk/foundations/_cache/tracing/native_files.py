@@ -37,6 +37,8 @@ _NATIVE_FORMATS = ("parquet", "hdf", "HDFStore", "feather", "_orc", "spss", "mmr
 _WHOLE_FORMATS = (".pt", ".pth", ".ckpt", ".safetensors", ".parquet", ".feather", ".arrow", ".onnx", ".png", ".jpg")
 # People save these files while a call runs.
 _EDITED_FORMATS = (".py", ".ipynb", ".md", ".swp", "~")
+# A child process has these files open while Python starts and imports. They are no data.
+_PYTHON_FILES = (".py", ".pyc", "/pyvenv.cfg")
 # Maximum number of files with one suffix that are searched for paths. Images, sounds and weights contain none.
 _SEARCHED_FILES_MAX = 30
 _UNSEARCHED_FORMATS = frozenset("jpg jpeg JPEG png tif tiff wav flac mp3 mp4 safetensors so".split())
@@ -527,7 +529,7 @@ class NativeFiles:
     def _check_unwatched(self) -> None:
         trace = self._trace
         paths = {path for path in self._unwatched if os.path.isfile(path) and not is_system_path(path)}
-        paths = {path for path in paths if not path.endswith((".py", ".pyc")) and ".so" not in os.path.basename(path)}
+        paths = {path for path in paths if not path.endswith(_PYTHON_FILES) and ".so" not in os.path.basename(path)}
         paths = {path for path in paths if not path.startswith("/usr/") and not self.is_scratch(path)}
         for path in paths and paths.difference(map(os.path.realpath, [*trace.read_files, *trace.written_files])):
             trace.refuse(f"it uses {path}, whose directory was not watched. Pass this directory as an argument.")
