@@ -499,18 +499,18 @@ class OneNode(Lab):
 
         definition = {"method": "random", "max_trials": 1, "metric": "loss", "parameters": {"p": [1, 2]}}
         sweep = self.ok("POST", "/sweeps", {"definition": definition, "job": job("vision", gpus=9)}, who="ada")["id"]
-        self.refused("rights of ada", "POST", f"/sweeps/{sweep}/extend", {"trials": 1}, who="wil")
+        self.refused("permissions of ada", "POST", f"/sweeps/{sweep}/extend", {"trials": 1}, who="wil")
 
         steps = {"steps": [{"name": "a", "job": job("")}]}
         self.ok("POST", "/pipelines", {"name": "adas", "project": "vision", "definition": steps}, who="ada")
-        self.refused("rights of ada", "POST", "/pipelines/adas/retry", {"definition": steps}, who="wil")
+        self.refused("permissions of ada", "POST", "/pipelines/adas/retry", {"definition": steps}, who="wil")
         self.ok("POST", "/pipelines", {"name": "cis", "project": "open", "definition": steps}, who="ci")
         retried = self.ok("POST", "/pipelines/cis/retry", {"from": ["a"]}, who="ada")
         self.assertEqual(rights(retried["steps"][0]["job"]["id"]), ("ada", "open"))
 
         for name, who, project in ("adas", "ada", "vision"), ("wide", "ada", "open"), ("cis", "ci", "open"):
             self.ok("POST", "/workspaces", {"name": name, "job": job(project, command=[], gpus=9)}, who=who)
-        self.refused("rights of ada", "POST", "/workspaces", {"name": "adas", "tools": {"x": "id"}}, who="wil")
+        self.refused("permissions of ada", "POST", "/workspaces", {"name": "adas", "tools": {"x": "id"}}, who="wil")
         self.refused("no such limit", "POST", "/workspaces", {"name": "wide", "tools": {"x": "id"}}, who="ci")
         self.refused("no such limit", "POST", "/workspaces/wide/links", {}, who="ci")
         self.ok("POST", "/workspaces/cis/stop", who="ci")
