@@ -13,6 +13,8 @@ SKIPS = [
         "Python package, test_(cache|cache_key|jobs|ml_lab|optuna|orbit|stages|tensorboard|tracking)",
         "(cloudpickle|numpy|Optuna|pandas|polars|pytest|scikit-learn|TensorBoard) is not installed.*",
     ),
+    ("Python package, test_services", "scikit-learn is not installed"),
+    ("Python package, test_model_packages", "scikit-learn, pandas or cloudpickle is not installed"),
     # The step for test_jobs runs this test without pandas.
     ("arrays and tables in the package", "pandas is installed"),
     # Mixed clusters need the programs of earlier releases, which only the thorough run builds.
