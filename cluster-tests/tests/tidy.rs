@@ -43,12 +43,9 @@ const FEATURES: [&str; 13] = [
 /// The modules of the daemon that features may use. Each uses only those before it, and no feature.
 const BELOW_FEATURES: &[&str] = &[
     "spawn",
-    "home",
-    "private_files",
     "files_disk",
     "recent_ends",
     "secrets",
-    "sdk",
     "machine",
     "error",
     "bundle",
@@ -233,6 +230,25 @@ fn layers_depend_on_proto_alone() {
     }
     // The name of the package itself is a value, not the first word of a line.
     assert_none("crates of node/crates depend on each other", &found);
+}
+
+/// Otherwise an edit of the daemon or of a Python file would compile much more.
+#[test]
+fn the_command_line_and_the_embedded_files_stand_beside_the_daemon() {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(root().join("node/crates")).expect("the crates") {
+        let folder = entry.expect("a folder that was just listed can be read").path();
+        let manifest = fs::read_to_string(folder.join("Cargo.toml")).expect("a crate has a manifest");
+        let is_of_cli = ["cli", "local", "api"].iter().any(|name| folder.ends_with(name));
+        let is_banned = |name: &&str| {
+            ["assets", "cli"].contains(name)
+                || (is_of_cli && ["controllers", "daemon", "server", "serving"].contains(name))
+        };
+        let lines = manifest.lines().take_while(|line| *line != "[dev-dependencies]");
+        let names = lines.filter_map(|line| words(line).next());
+        found.extend(names.filter(is_banned).map(|name| format!("{}: {name}", folder.display())));
+    }
+    assert_none("let the crate `node` pass this down, or move it to `local`", &found);
 }
 
 #[test]

@@ -1,11 +1,19 @@
 //! The `fnode` binary. It acts as `foundations` or `atlas-server` when it is started under these names. Internal
 //! commands are dispatched first, because the runner needs a process in which nothing is initialised.
 
+mod first_node;
 mod hypot;
+mod program;
+mod restore;
+mod settings;
+mod start;
+mod temporary;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
+
+use program::Fnode;
 
 fn main() -> ExitCode {
     let mut args = std::env::args_os();
@@ -17,10 +25,10 @@ fn main() -> ExitCode {
         Some(arg) if arg == exec::session::COMMAND => exec::session::main(args),
         Some(arg) if arg == exec::share::COMMAND => exec::share::main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
-        Some(arg) if arg == "batch" => node::cli::batch(args),
+        Some(arg) if arg == "batch" => cli::batch(args),
         Some(arg) if arg == "replica" => replica::main(),
-        Some(arg) if arg == "gpu-probe" => node::cli::gpu_probe(args),
-        Some(arg) if arg == "sdk-request" => node::cli::sdk_request(args),
+        Some(arg) if arg == "gpu-probe" => cli::gpu_probe(args),
+        Some(arg) if arg == "sdk-request" => cli::sdk_request(args),
         _ => command(&name),
     }
 }
@@ -29,8 +37,8 @@ fn main() -> ExitCode {
 fn command(name: &OsString) -> ExitCode {
     let args = std::env::args_os();
     match Path::new(name).file_name().and_then(|name| name.to_str()) {
-        Some("foundations") => node::cli::foundations(args),
-        Some("atlas-server") => node::cli::atlas_server(args),
-        _ => node::cli::main(args),
+        Some("foundations") => cli::foundations(args, &Fnode),
+        Some("atlas-server") => cli::atlas_server(args, &Fnode),
+        _ => cli::main(args, &Fnode),
     }
 }

@@ -5,7 +5,7 @@ import unittest
 
 from stand_in import ROOT
 
-CLIENT = runpy.run_path(str(ROOT / "node/src/cli/versions/hub_client.py"))
+CLIENT = runpy.run_path(str(ROOT / "node/crates/cli/src/versions/hub_client.py"))
 LAYOUTS = """
 config.json model.safetensors -pytorch_model.bin -tf_model.h5 -flax_model.msgpack -rust_model.ot -64.tflite -a.mlpackage/weight.bin
 pytorch_model.bin spiece.model -tf_model.h5 -onnx/model.onnx -onnx/model.onnx_data -onnx/config.json sparse_linear.pt

@@ -285,3 +285,6 @@ pub struct LimitRequest {
     /// Maximum number of GPUs for jobs.
     pub gpus: Option<u32>,
 }
+
+/// The fact of a node that lists the nodes which it cannot reach, with their addresses: `beta (192.0.2.7:4680)`.
+pub const UNREACHABLE_FACT: &str = "cannot reach for files";

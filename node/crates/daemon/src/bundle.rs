@@ -6,8 +6,8 @@ use proto::job::{BundleRef, StartFailure};
 use proto::{ContentId, Manifest, codec};
 
 use crate::error::NodeError;
-use crate::home::ARTIFACTS_DIR;
 use blobs::{BlobStore, PackError, UnpackError};
+use local::home::ARTIFACTS_DIR;
 
 /// Maximum size of a manifest. It is the maximum size of an encoded value.
 const MANIFEST_MAX: u64 = codec::BODY_MAX as u64 + 64;

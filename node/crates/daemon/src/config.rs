@@ -12,9 +12,9 @@ use proto::snapshotting::SnapshotRules;
 use crate::archive::Places;
 use crate::cache::trust::CacheTrust;
 use crate::cleanup::Retention;
-use crate::home::Home;
 use crate::jobs::accounts::JobUsers;
 use crate::jobs::containers::ContainerConfig;
+use local::home::Home;
 
 /// Default port for connections between nodes.
 pub const P2P_PORT: u16 = 4680;
@@ -76,6 +76,8 @@ pub struct Config {
     pub temporary: Option<crate::temporary::TemporaryConfig>,
     /// Which container engines may be used.
     pub containers: ContainerConfig,
+    /// The package `foundations`, which every job can import.
+    pub python_package: local::EmbeddedFiles,
     /// Path of this program, which is also used to start the runner.
     pub exe: PathBuf,
     /// Arguments with which the runner restarts this daemon after a crash.

@@ -9,9 +9,9 @@ use tokio::sync::broadcast;
 
 use crate::blob_link::BlobLink;
 use crate::event_loop::EventLoop;
-use crate::home::Home;
 use crate::peer_messages::encode_control_message;
 use blobs::BlobStore;
+use local::home::Home;
 use net::{Multiaddr, NetHandle};
 use store::Store;
 
@@ -87,9 +87,4 @@ impl Context {
     }
 }
 
-/// Milliseconds since 1970 according to the clock of this machine.
-#[must_use]
-pub fn unix_ms() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
+pub use local::unix_ms;

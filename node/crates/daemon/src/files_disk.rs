@@ -8,8 +8,8 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use exec::inventory::machine::disk_free;
 use proto::{ByteSize, NodeId};
 
-use crate::home::Home;
-use crate::private_files::write_private;
+use local::home::Home;
+use local::private_files::write_private;
 
 /// The name of both markers. They contain the id of the node.
 const MARKER: &str = "files-disk";

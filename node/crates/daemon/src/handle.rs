@@ -21,7 +21,6 @@ use crate::context::{Context, NodeNews};
 use crate::counters::Counters;
 use crate::error::NodeError;
 use crate::event_loop::{LoopCommand, ViewSnapshot};
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::requests::Accepted;
 use crate::journals::Journals;
@@ -30,6 +29,7 @@ use crate::replication::Replication;
 use crate::sweeps::Sweeps;
 use crate::versions::Versions;
 use blobs::BlobStore;
+use local::home::Home;
 use store::{GroupFilter, ProjectSummary};
 
 /// The policy (`people.rs`), and the number of changes that it includes.

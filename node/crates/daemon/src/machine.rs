@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use proto::Capacity;
 
 use crate::files_disk::free_for_jobs;
-use crate::home::Home;
 use crate::spawn::lock;
 use exec::inventory::gpu::{Benchmark, GpuReport, GpuUsage};
 use exec::inventory::{Caps, Inventory};
+use local::home::Home;
 
 type CapacityListener = Box<dyn Fn(Capacity) + Send + Sync>;
 

@@ -7,10 +7,8 @@ use std::path::PathBuf;
 
 use proto::ContentId;
 
-use crate::private_files::write_private;
-
-/// Maximum length of a secret in bytes. It must fit into an environment variable.
-pub const SECRET_MAX: usize = 64 << 10;
+use api::secret::SECRET_MAX;
+use local::private_files::write_private;
 
 /// The secrets of this node.
 #[derive(Clone, Debug)]

@@ -7,7 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use exec::session::{CHUNK_MAX, SHELL_SOCKET, SessionFrame, SessionOrder, SessionTarget};
+use exec::session::{SHELL_SOCKET, SessionFrame, SessionOrder, SessionTarget};
+use local::pass_on;
 use net::{BulkProtocol, BulkStream};
 use proto::core_io::Run;
 use proto::{JobId, NodeId};
@@ -146,15 +147,4 @@ pub(crate) async fn serve(node: &NodeHandle, mut stream: BulkStream) -> io::Resu
     };
     refusal.write(&mut stream).await?;
     stream.shutdown().await
-}
-
-/// Copies the bytes of a session in both directions.
-///
-/// # Errors
-/// One of the streams has failed.
-pub async fn pass_on(
-    client: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    job: &mut (impl AsyncRead + AsyncWrite + Unpin),
-) -> io::Result<()> {
-    tokio::io::copy_bidirectional_with_sizes(client, job, 2 * CHUNK_MAX, 2 * CHUNK_MAX).await.map(drop)
 }

@@ -6,7 +6,6 @@
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
@@ -56,10 +55,7 @@ impl<T: 'static> Future for TaskHandle<T> {
     }
 }
 
-/// Locks a mutex, even if a thread has panicked while it held the lock.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+pub use local::lock;
 
 /// Waits until `wake`, or forever if there is no such time.
 pub(crate) async fn sleep_until(wake: Option<tokio::time::Instant>) {

@@ -35,7 +35,6 @@ use crate::context::Context;
 use crate::context::unix_ms;
 use crate::event_loop::EventLoop;
 use crate::handle::NodeHandle;
-use crate::home::Home;
 use crate::jobs::accounts::{self, Accounts};
 use crate::jobs::clients::tokens::JobTokens;
 use crate::jobs::lifecycle::LocalAttempts;
@@ -51,6 +50,7 @@ use exec::client::{RunnerError, RunnerHandle, RunnerLaunch};
 use exec::environment::{EnvironmentError, Environments};
 use exec::inventory::Caps;
 use exec::runner::RunnerFiles;
+use local::home::Home;
 use net::{self, DialError, IdentityError, Multiaddr, Net, NetConfig, NetError, NetHandle};
 use objects::{Credentials, CredentialsError, Objects};
 use store::{Recovered, Store, StoreError};
@@ -257,7 +257,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         clones: Default::default(),
     });
     // Jobs that do not import the package can run without it.
-    let sdk = crate::sdk::Unpacked::open(&config.home.sdk()).map(Arc::new);
+    let sdk = local::sdk::Unpacked::open(config.python_package.clone(), &config.home.sdk()).map(Arc::new);
     let sdk =
         sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
     let containers = crate::jobs::containers::Containers::new(config.containers.clone());

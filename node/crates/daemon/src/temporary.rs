@@ -11,7 +11,7 @@ use proto::{Capacity, NodeId};
 use crate::bundle::contents;
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
-use crate::home::Home;
+use local::home::Home;
 
 /// The fact with the time at which a temporary node ends, in milliseconds since 1970.
 pub const UNTIL_FACT: &str = "fnode.temporary/until";

@@ -26,7 +26,6 @@ mod images;
 mod laptops;
 mod lookup;
 mod mlflow;
-pub mod near;
 mod page;
 mod page_size;
 mod people;
@@ -53,37 +52,19 @@ use std::sync::Arc;
 
 use daemon::NodeHandle;
 
-pub use auth::accounts::{Users, name_of};
-pub use auth::guard::is_proof;
 pub use http::gateway_access::default_gateway;
-pub use http::listener::{ApiFile, ApiListener, ListenError, Sharing};
+pub use http::listener::{ApiListener, ListenError, Sharing};
 pub use http::openapi::document;
 pub use mlflow::backup::find_model_in_backup;
+pub use page::assets::WebFiles;
 pub use page::tls::{Certificate, LabConfig};
 pub use routes::described_routes;
 pub use serving::directory::Directory;
-pub use submission::package_files::PackageFiles;
 
-/// Prefix of all paths of the API.
-pub const API_PREFIX: &str = "/api/fnode/v1";
-/// Prefix of the paths that are compatible with the Atlas tracker.
-pub const ATLAS_PREFIX: &str = "/api/v2beta";
-/// Response header with the version of the daemon's software.
-pub const VERSION_HEADER: &str = "fnode-version";
-/// Response header with a problem of the node that affects all its answers. A client shows it once.
-pub const WARNING_HEADER: &str = "fnode-warning";
-/// Response header of a log: the attempt that wrote it, as `EPOCH.NUMBER`.
-pub const ATTEMPT_HEADER: &str = "fnode-attempt";
-/// Response header of a log: the position of the first byte of the response in the log.
-pub const OFFSET_HEADER: &str = "fnode-offset";
-
-/// Request header with a random challenge. A client on loopback sends it before its token, to check that it talks to
-/// the right node.
-pub const CHALLENGE_HEADER: &str = "fnode-challenge";
-/// Response header with the answer to the challenge. Only a process that knows the token can compute it.
-pub const PROOF_HEADER: &str = "fnode-proof";
-/// Path of the socket that other users of the machine connect to.
-pub const SHARED_SOCKET: &str = "/run/fnode/api.sock";
+pub use api::http::{
+    API_PREFIX, ATLAS_PREFIX, ATTEMPT_HEADER, CHALLENGE_HEADER, OFFSET_HEADER, PROOF_HEADER, SHARED_SOCKET,
+    VERSION_HEADER, WARNING_HEADER,
+};
 
 /// State that every handler can use. Cheap to clone.
 #[derive(Clone)]
@@ -106,4 +87,5 @@ pub struct Facts {
     pub settings: Vec<api::node::SettingInfo>,
     /// Whether this start has created the cluster.
     pub is_new_cluster: bool,
+    pub web: WebFiles,
 }

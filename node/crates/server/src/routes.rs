@@ -61,6 +61,7 @@ use api::people::{
 };
 use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::search::{Curves, CurvesRequest, LogMatches, LogSearchQuery, SearchRequest, SearchResponse};
+use api::secret::SECRET_MAX;
 use api::service::{
     CallRequest, CallResponse, HistoryQuery, RollbackRequest, ServiceDetails, ServiceHistory, ServiceQuery,
     ServiceSettingsRequest, Services, StartServiceRequest, UpdateServiceRequest,
@@ -82,7 +83,6 @@ use api::{
     CollectRequest, Collected, Done, EventInfo, EventQuery, Findings, Invitation, InviteRequest, SecretNames,
     ShutdownRequest,
 };
-use daemon::SECRET_MAX;
 
 /// Maximum size of a JSON request. The largest valid job specification fits, even if every character is escaped.
 const JSON_MAX: usize = 2 << 20;

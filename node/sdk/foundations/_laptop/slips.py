@@ -16,7 +16,7 @@ from .listing import Entry
 
 _LARGE_BYTES = 100 << 20
 _CREDENTIAL_MAX = 64 << 10
-# The names of `looks_like_credential` in `node/src/cli/submit/bundle_warnings.rs`.
+# The names of `looks_like_credential` in `node/crates/cli/src/submit/bundle_warnings.rs`.
 _CREDENTIAL = re.compile(
     r"(^|[\W_])(secrets?|credentials?|token|passwords?|apikey|env)([^\w/][^/]*|_[^/]*)?$"
     r"|(netrc|\.(envrc|npmrc|pypirc|pgpass|pem|key|p12|pfx))$|(^|/)(id_(rsa|ecdsa|ed25519)|kaggle\.json|kubeconfig)$"

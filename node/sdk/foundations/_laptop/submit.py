@@ -17,7 +17,7 @@ from .transport import HttpsTransport, shared
 
 _PARAMETERS_FILE = "foundations_job_parameters.json"
 _PARAMETERS_MAX = 128 << 10
-# The files among which `node/src/cli/submit/package_files.rs` chooses, and those that it reads to do that.
+# The files among which `node/crates/local/src/package_files.rs` chooses, and those that it reads to do that.
 _PACKAGE_FILE = re.compile(
     r"(?i)(config/|requirements/)?([^/]*requirements[^/]*\.txt|(env|conda)[^/]*\.ya?ml|setup\.(py|cfg)|Pipfile"
     r"|[^/]*\.(toml|lock))|requirements/[^/]*\.txt"
@@ -28,7 +28,7 @@ _COPY_MAX = 1 << 20
 
 
 class Submission:
-    """The steps of one submission. `body` is a ``PlanInput`` of ``node/src/cli/atlas/plan.rs``."""
+    """The steps of one submission. `body` is a ``PlanInput`` of ``node/crates/cli/src/atlas/plan.rs``."""
 
     def __init__(self, transport: HttpsTransport, body: dict[str, Any], say: Say, directory: str | None = None) -> None:
         """Checks the options. Without `directory`, they name it."""

@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::upload_queue::{Subject, UploadTask};
 use super::{ArchiveFailure, Archives, Ran};
 use crate::error::NodeError;
-use crate::home::ARTIFACTS_DIR;
+use local::home::ARTIFACTS_DIR;
 use objects::{EndPoint, Place, VARIABLES, key};
 
 /// Name of the file with the job's record. It is uploaded last, so its existence shows that the archive is complete.

@@ -15,7 +15,7 @@ use store::Store;
 use super::repository::{BackupIndex, Content, Repository, path_of, store_failed};
 use super::{Meter, OnProgress, SMALL_AT_ONCE, SMALL_MAX};
 use crate::error::NodeError;
-use crate::home::Home;
+use local::home::Home;
 
 /// The records of a backup, and the way to its files.
 pub struct OpenBackup<'a> {

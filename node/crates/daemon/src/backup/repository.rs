@@ -10,7 +10,7 @@ use objects::{Credentials, Objects, OnWait, Patience, Place, StorageError, Why};
 use proto::ContentId;
 
 use crate::error::{NodeError, blocking};
-use crate::home::Home;
+use local::home::Home;
 
 /// Version of the layout.
 pub(super) const FORMAT: u32 = 1;

@@ -24,9 +24,9 @@ use crate::bundle::read_manifest;
 use crate::cluster::Cluster;
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::home::Home;
 use crate::replication::secret_copies::named_secrets;
 use crate::secrets::Secrets;
+use local::home::Home;
 
 #[derive(Clone, Copy)]
 pub struct RestoreOptions {

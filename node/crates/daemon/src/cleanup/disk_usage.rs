@@ -5,7 +5,7 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::home::Home;
+use local::home::Home;
 
 /// Unit of `MetadataExt::blocks` in bytes.
 const BLOCK: u64 = 512;

@@ -21,8 +21,8 @@ use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::lineage::lineage;
 use crate::cluster::net_orders::NetOrders;
 use crate::context::Context;
-use crate::private_files::LatestFile;
 use crate::spawn;
+use local::private_files::LatestFile;
 use net::{GateRules, NetCommand};
 
 /// Maximum delay before a new secret is written to the disk. It is written earlier if no job of a removed node runs

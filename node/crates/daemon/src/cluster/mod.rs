@@ -17,7 +17,7 @@ use proto::ticket::Secret;
 use proto::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::private_files::write_private;
+use local::private_files::write_private;
 
 /// The cluster, as a member knows it.
 #[derive(Clone, Debug)]

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use proto::NodeId;
 use proto::message::ADDRESSED_MAX;
 
-use crate::private_files::LatestFile;
 use crate::spawn;
+use local::private_files::LatestFile;
 use net::Multiaddr;
 
 /// Maximum number of addresses that are stored for one peer.

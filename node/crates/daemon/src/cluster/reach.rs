@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::node::UNREACHABLE_FACT;
 use futures::future::join_all;
 use proto::NodeId;
 use proto::membership::Liveness;
@@ -15,8 +16,6 @@ use crate::context::Context;
 use crate::machine::Machine;
 use net::{BulkError, BulkProtocol, Multiaddr};
 
-/// The name of the fact. Its value lists the nodes with their addresses: `beta (192.0.2.7:4680)`.
-pub const UNREACHABLE_FACT: &str = "cannot reach for files";
 /// The name of the fact that a node with `--dial-only` has.
 const CONNECTIONS_FACT: &str = "connections";
 /// Pause before the unreachable nodes are dialled again.

@@ -16,9 +16,9 @@ use std::{fs, io};
 
 use rustix::fs::Mode;
 
-use crate::home::Home;
 use crate::spawn::lock;
 use exec::protocol::Account;
+use local::home::Home;
 
 /// Lowest user ID of people. Lower ones belong to services of the machine, and jobs must not get their rights.
 pub(super) const PEOPLE_MIN: u32 = 1_000;

@@ -83,7 +83,7 @@ pub(crate) struct Programs {
     pub(crate) exe: PathBuf,
     /// The Python package `foundations`, which is added to the `PYTHONPATH` of jobs. `None` if it could not be
     /// unpacked.
-    pub(crate) sdk: Option<Arc<crate::sdk::Unpacked>>,
+    pub(crate) sdk: Option<Arc<local::sdk::Unpacked>>,
     pub(crate) tokens: clients::tokens::JobTokens,
     pub(crate) containers: containers::Containers,
     /// The variables that all jobs get from this node.

@@ -17,10 +17,10 @@ use super::FileKeeper;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::files_disk;
-use crate::home::Home;
 use crate::peer_messages::keeper::KeeperRequest;
-use crate::private_files::write_private;
 use crate::spawn::lock;
+use local::home::Home;
+use local::private_files::write_private;
 
 const DAY_MS: u64 = 86_400_000;
 /// Time from the start of one check to that of the next.

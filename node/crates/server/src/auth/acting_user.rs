@@ -2,11 +2,11 @@
 
 use api::error::{ErrorBody, ErrorCode};
 
-use crate::auth::accounts::name_of;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::rights::may_name;
 use crate::error::ApiError;
+use local::accounts::name_of;
 
 /// Maximum length of the name of a user, in characters.
 const USER_MAX: usize = 64;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, Uri};
-use ring::hmac;
+use local::api_file::proof;
 use serving::gateway::is_loopback;
 
 use crate::auth::sessions::{Person, Sessions};
@@ -54,20 +54,6 @@ pub(crate) struct Guard {
     pub(crate) token: String,
     /// Address of the API on loopback.
     pub(crate) addr: SocketAddr,
-}
-
-/// The answer to `challenge` from the node that listens on `addr` (`127.0.0.1:PORT`). Only a process that knows the
-/// token can compute it, and it does not reveal the token. It depends on the address, so that a program on another
-/// port cannot forward the challenge to the node.
-pub(crate) fn proof(token: &str, addr: &str, challenge: &str) -> String {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes());
-    let tag = hmac::sign(&key, format!("fnode {addr} {challenge}").as_bytes());
-    proto::id::hex(tag.as_ref())
-}
-
-/// Whether `proof_given` is the correct answer to `challenge`. The comparison takes the same time for all values.
-pub fn is_proof(token: &str, addr: &str, challenge: &str, proof_given: &[u8]) -> bool {
-    blake3::hash(proof(token, addr, challenge).as_bytes()) == blake3::hash(proof_given)
 }
 
 impl Guard {
@@ -151,6 +137,7 @@ mod tests {
     use axum::http::HeaderName;
 
     use super::*;
+    use local::api_file::is_proof;
 
     const TCP: Caller = Caller::Anonymous { is_tls: false };
 

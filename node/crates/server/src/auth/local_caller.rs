@@ -7,9 +7,9 @@ use daemon::NodeHandle;
 use daemon::jobs::running::processes::{ProcessOrigin, SocketPeer};
 use daemon::spawn;
 
-use crate::auth::accounts::Users;
 use crate::auth::guard::Caller;
 use crate::auth::tcp_holder::Holder;
+use local::accounts::Users;
 
 pub(crate) fn is_owner(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::getuid().as_raw()

@@ -1,7 +1,6 @@
 //! Who sends a request, and what this caller may do. `guard.rs` authenticates, and `rights/` has the checks that all
 //! features use.
 
-pub(crate) mod accounts;
 pub(crate) mod acting_user;
 pub(crate) mod blocking;
 pub(crate) mod guard;

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with};
 
-use super::accounts::name_of;
+use local::accounts::name_of;
 
 /// `SOCK_DIAG_BY_FAMILY`: type of the request and of the response.
 const BY_FAMILY: u16 = 20;

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::metric::{METRIC_KINDS, metric_cell};
-use crate::near::nearest;
 use api::error::ErrorBody;
 use api::job::JobLine;
+use api::near::nearest;
 
 /// Maximum number of columns to sort by. More columns have no effect, because no two jobs are equal in all of them.
 const COLUMNS_MAX: usize = 8;

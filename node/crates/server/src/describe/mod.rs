@@ -59,7 +59,7 @@ impl Names {
         });
         let present = view.nodes.iter().filter_map(|(node, seen)| Some((*node, Present::of(&seen.capacity)?)));
         let notes = view.nodes.iter().map(|(node, seen)| (*node, seen.capacity.gpu_notes()));
-        let unreachable = |seen: &NodeView| seen.capacity.facts.get(daemon::UNREACHABLE_FACT).cloned();
+        let unreachable = |seen: &NodeView| seen.capacity.facts.get(api::node::UNREACHABLE_FACT).cloned();
         Self {
             names: recorded.chain(reported).collect(),
             present: present.collect(),

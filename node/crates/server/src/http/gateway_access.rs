@@ -15,7 +15,6 @@ use serving::gateway::{ChangeCall, GATEWAY_PORT, Gateway, GatewayConfig, MayRead
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
-use crate::auth::accounts::Users;
 use crate::auth::guard::Caller;
 use crate::auth::local_caller::{is_owner, local_caller};
 use crate::auth::rights::{self, Level, Rights};
@@ -24,6 +23,7 @@ use crate::auth::tcp_holder::holder;
 use crate::error::ApiError;
 use crate::people::audit::{Audit, Visit};
 use crate::services::entrypoints;
+use local::accounts::Users;
 
 /// Limits the searches for the process of a connection. Each one reads the open files of all processes.
 static SEARCHES: Semaphore = Semaphore::const_new(2);

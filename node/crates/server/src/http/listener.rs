@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use serde::{Deserialize, Serialize};
+use local::api_file::ApiFile;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -24,7 +24,6 @@ use tokio_util::task::TaskTracker;
 
 use super::responder::{LocalCaller, Responder, STRANGER_HEAD_MAX};
 use crate::Api;
-use crate::auth::accounts::{Users, own_name};
 use crate::auth::guard::{Caller, Guard};
 use crate::auth::local_caller::{caller, is_owner, local_caller};
 use crate::auth::rights::as_node;
@@ -38,6 +37,7 @@ use crate::search::JobIndex;
 use crate::state::RouterState;
 use daemon::jobs::running::processes::SocketPeer;
 use daemon::{Home, NodeHandle};
+use local::accounts::{Users, own_name};
 
 /// Connections on the socket in the data directory. This is enough for all terminals of a busy user and for the jobs.
 const OWNER_SOCKET_LIMITS: ListenerLimits = ListenerLimits { owner: 256, others: 256, each: 64 };
@@ -51,25 +51,6 @@ const LAB_LIMITS: ListenerLimits = ListenerLimits { owner: 0, others: 256, each:
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time for unfinished responses when the node shuts down.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
-
-/// Content of `api.json` in the data directory (mode 0600): the address of the API on loopback and its token.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ApiFile {
-    /// Address on loopback, `127.0.0.1:PORT`.
-    pub addr: String,
-    /// The value that `Authorization: Bearer` must have.
-    pub token: String,
-    /// Version of the daemon's software.
-    pub version: String,
-    /// Process id of the daemon.
-    pub pid: u32,
-    /// Path of the API's Unix socket. Absent if the path would be too long for a socket.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub socket: Option<PathBuf>,
-    /// Path of the `fnode` program, for programs that start it.
-    #[serde(default)]
-    pub binary: PathBuf,
-}
 
 /// Access for other people than the owner.
 #[derive(Clone, Debug, Default)]
@@ -146,20 +127,6 @@ pub enum ListenError {
     },
 }
 
-impl ApiFile {
-    /// Reads the file in the data directory `home`. `None` if it does not exist or cannot be read.
-    #[must_use]
-    pub fn read(home: &Path) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(Home::new(home).api()).ok()?).ok()
-    }
-
-    /// Replaces the file. Only its owner can read it.
-    fn write(&self, path: &Path) -> Result<(), ListenError> {
-        let write = || daemon::write_private(path, (serde_json::to_string(self)? + "\n").as_bytes());
-        write().map_err(|source| ListenError::File { verb: "write", path: path.to_owned(), source })
-    }
-}
-
 impl ApiListener {
     /// Opens the TCP port at `addr`. The port may be 0. This does not change the data directory, because it may still
     /// belong to another daemon.
@@ -220,7 +187,8 @@ impl ApiListener {
             socket: self.socket(),
             binary: std::env::current_exe().unwrap_or_default(),
         };
-        file.write(&self.home.api())
+        let path = self.home.api();
+        file.write(&path).map_err(|source| ListenError::File { verb: "write", path, source })
     }
 
     /// `None` if the path of the data directory is too long for a socket. The command line then uses loopback.
@@ -486,29 +454,6 @@ impl HttpServer {
         self.connections.spawn(async move {
             responder.serve(stream, caller.await, local, None, None).await;
             drop(slot);
-        });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use fixtures::attack::attack_lenient;
-    use fixtures::golden::{Sample, check};
-
-    #[test]
-    fn golden_api_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = Home::new(dir.path()).api();
-        let (addr, token) = ("127.0.0.1:4681".to_owned(), "0f".repeat(32));
-        let file =
-            ApiFile { addr, token, version: "0.1.0".to_owned(), pid: 4_711, socket: None, binary: "/bin/fnode".into() };
-        file.write(&path).unwrap();
-        let text = std::fs::read_to_string(&path).unwrap();
-        check("http.ApiFile", &[Sample::text("api.json", &file, &text)]);
-        attack_lenient("api.json", text.as_bytes(), 20, |bytes| {
-            std::fs::write(&path, bytes).unwrap();
-            ApiFile::read(dir.path()).is_some()
         });
     }
 }

@@ -27,7 +27,6 @@ use crate::CHALLENGE_HEADER;
 use crate::PROOF_HEADER;
 use crate::VERSION_HEADER;
 use crate::WARNING_HEADER;
-use crate::auth::accounts::Users;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::{Caller, Guard, not_admitted};
 use crate::auth::rights;
@@ -42,6 +41,7 @@ use crate::people::audit::Visit;
 use crate::routes::router;
 use crate::state::RouterState;
 use crate::workspaces::browser;
+use local::accounts::Users;
 
 /// Maximum time to send the headers of a request. This is also the maximum time between two requests on a connection.
 const HEAD_MAX: Duration = Duration::from_secs(30);

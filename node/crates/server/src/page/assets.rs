@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use api::error::ErrorBody;
 use axum::body::{Body, HttpBody as _};
@@ -17,8 +17,9 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rust_embed::RustEmbed;
+use local::EmbeddedFiles;
 
+use crate::Api;
 use crate::error::{ApiError, Path};
 
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
@@ -31,38 +32,55 @@ pub(crate) const SANDBOX_POLICY: &str = "sandbox allow-scripts; default-src 'non
 /// Sizes of responses that are compressed, in bytes. Larger ones would take too long.
 const COMPRESSED: std::ops::Range<u64> = 600..(256 << 10);
 
-#[derive(RustEmbed)]
-#[folder = "../../web/src/"]
-struct Files;
-
 static DIRECTORY: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os("FNODE_WEB_DIR").map(PathBuf::from));
-static VERSION: LazyLock<String> = LazyLock::new(|| {
-    let hashes: Vec<u8> =
-        Files::iter().filter_map(|name| Files::get(&name)).flat_map(|file| file.metadata.sha256_hash()).collect();
-    blake3::hash(&hashes).to_hex()[..12].to_owned()
-});
 
-pub(crate) async fn index() -> Result<Response, ApiError> {
-    let html = String::from_utf8_lossy(&read("index.html")?).replace("/ui/VERSION/", &format!("/ui/{}/", *VERSION));
+/// The files of the web UI.
+#[derive(Clone, Debug, Default)]
+pub struct WebFiles {
+    files: EmbeddedFiles,
+    /// Computed at the first request, so that a node without visitors never loads the files.
+    version: OnceLock<String>,
+}
+
+impl WebFiles {
+    #[must_use]
+    pub fn new(files: EmbeddedFiles) -> Self {
+        Self { files, version: OnceLock::new() }
+    }
+
+    fn version(&self) -> &str {
+        self.version.get_or_init(|| {
+            let hashes: Vec<u8> = self.files.values().flat_map(|file| *blake3::hash(file).as_bytes()).collect();
+            blake3::hash(&hashes).to_hex()[..12].to_owned()
+        })
+    }
+}
+
+pub(crate) async fn index(api: Api) -> Result<Response, ApiError> {
+    let web = &api.facts.web;
+    let html =
+        String::from_utf8_lossy(&read(web, "index.html")?).replace("/ui/VERSION/", &format!("/ui/{}/", web.version()));
     Ok(([(CONTENT_TYPE, "text/html; charset=utf-8"), (CONTENT_SECURITY_POLICY, PAGE_POLICY)], html).into_response())
 }
 
-pub(crate) async fn file(Path((version, name)): Path<(String, String)>) -> Result<Response, ApiError> {
+pub(crate) async fn file(api: Api, Path((version, name)): Path<(String, String)>) -> Result<Response, ApiError> {
     let media_type = match name.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     };
-    let caching = if DIRECTORY.is_none() && version == *VERSION { "max-age=31536000, immutable" } else { "no-store" };
-    Ok(([(CONTENT_TYPE, media_type), (CACHE_CONTROL, caching)], read(&name)?).into_response())
+    let web = &api.facts.web;
+    let caching =
+        if DIRECTORY.is_none() && version == web.version() { "max-age=31536000, immutable" } else { "no-store" };
+    Ok(([(CONTENT_TYPE, media_type), (CACHE_CONTROL, caching)], read(web, &name)?).into_response())
 }
 
-fn read(name: &str) -> Result<Cow<'static, [u8]>, ErrorBody> {
+fn read(web: &WebFiles, name: &str) -> Result<Cow<'static, [u8]>, ErrorBody> {
     let bytes = match &*DIRECTORY {
         Some(_) if name.starts_with('/') || name.contains("..") => None,
         Some(directory) => std::fs::read(directory.join(name)).ok().map(Cow::Owned),
-        None => Files::get(name).map(|file| file.data),
+        None => web.files.get(name).cloned(),
     };
     bytes.ok_or_else(|| ErrorBody::not_found("the page has no such file", "reload the page"))
 }

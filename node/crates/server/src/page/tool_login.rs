@@ -16,12 +16,12 @@ use hyper::body::Incoming;
 use proto::workspace::is_name;
 use proto::{GroupId, GroupSpec};
 
-use crate::auth::accounts::Users;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::{Caller, not_admitted};
 use crate::auth::rights::{Level, Rights};
 use crate::auth::sessions::{Person, Purpose, Sessions};
 use crate::error::ApiError;
+use local::accounts::Users;
 
 pub(crate) const CODE_LIFETIME: Duration = Duration::from_secs(600);
 const COOKIE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);

@@ -26,7 +26,6 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::origins::ToolOwner;
 use super::tool_login::{self, CODE_LIFETIME, LOGIN_PREFIX, LoginState, ToolLogin};
-use crate::auth::accounts::Users;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::sessions::{Person, Purpose, new_secret};
@@ -34,6 +33,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::job_id;
 use crate::state::RouterState;
 use crate::submission;
+use local::accounts::Users;
 
 /// Maximum number of host names. The oldest one is dropped for a new one.
 const HOSTS_MAX: usize = 256;

@@ -3,7 +3,6 @@
 
 mod batch;
 pub(crate) mod earlier;
-pub(crate) mod package_files;
 pub(crate) mod reuse;
 pub(crate) mod secrets;
 pub(crate) mod work;
@@ -167,7 +166,7 @@ pub(crate) async fn fit_to_environment(node: &NodeHandle, spec: &mut GroupSpec) 
                 _ => None,
             };
             if choices.packages.is_some() {
-                wanted = package_files::PackageFiles::of(&files).for_job(&asked, &read)?.0;
+                wanted = local::package_files::PackageFiles::of(&files).for_job(&asked, &read)?.0;
             }
             wanted.iter_mut().for_each(|it| it.rule = choices.rule.map_or(it.rule, Into::into));
             let is_project = wanted.as_ref().is_some_and(|it| needs_project(&os_path(&it.path), &read));

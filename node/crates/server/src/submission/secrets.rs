@@ -8,10 +8,10 @@ use api::submit::SubmitRequest;
 use daemon::NodeHandle;
 use proto::job_options::secret_parts;
 
-use crate::auth::accounts::own_name;
 use crate::auth::guard::Caller;
 use crate::auth::rights::current;
 use crate::error::ApiError;
+use local::accounts::own_name;
 
 pub(crate) const TOKEN_HINT: &str = "for secrets of your own, use a token from: fnode token create NAME --secrets";
 

@@ -18,7 +18,6 @@ use proto::JobId;
 use proto::workspace::{StoredWorkspace, is_name};
 
 use super::{describe, find, find_own, require_rights, spec_of};
-use crate::auth::accounts::Users;
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
@@ -27,6 +26,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path};
 use crate::page::origins::ToolOwner;
 use crate::page::tool_login::{self, CODE_LIFETIME, LOGIN_PREFIX, LoginState, ToolLogin};
 use crate::state::RouterState;
+use local::accounts::Users;
 
 pub(crate) async fn link(
     RouterState { api, page, .. }: RouterState,

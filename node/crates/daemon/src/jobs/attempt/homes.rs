@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use rustix::fs::{Access, access};
 
-use crate::home::Home;
 use crate::jobs::accounts::{self, User};
+use local::home::Home;
 
 /// Maximum length of a user's name that is the name of a directory. Longer ones are hashed.
 const NAME_MAX: usize = 64;

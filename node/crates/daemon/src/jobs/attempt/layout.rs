@@ -14,8 +14,8 @@ use proto::{AttemptId, GroupSpec, JobRole, Member, codec};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
-use crate::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR, Home};
 use crate::jobs::Jobs;
+use local::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR, Home};
 
 /// The parameters file of Foundations, which existing projects read.
 pub(crate) const PARAMS_FILE: &str = proto::sweep::command::PARAMS_FILE;

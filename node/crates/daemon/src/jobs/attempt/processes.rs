@@ -138,7 +138,7 @@ impl JobProcesses {
     }
 
     /// Whether the runner can mount the directories of jobs at their fixed path.
-    pub(crate) fn has_fixed_path(&self, home: &crate::home::Home) -> bool {
+    pub(crate) fn has_fixed_path(&self, home: &local::home::Home) -> bool {
         let mut known = lock(&self.known);
         let Some(runner) = known.runner else { return false };
         let read = || exec::runner::RunnerFiles::new(&home.run()).is_ok_and(|files| files.has_fixed_path(runner));

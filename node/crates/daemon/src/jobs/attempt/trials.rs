@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, note_in_log, track_path};
 use exec::protocol::LOG_MODE;
+use local::home::Home;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
 const PAUSED_FILE: &str = "paused";

@@ -19,9 +19,9 @@ use super::listing::{examine, has_git_credentials, version, walk};
 use super::store::make_links_relative;
 use super::submitted;
 use crate::bundle::read_manifest;
-use crate::home::ARTIFACTS_DIR;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, note_in_log, work_dir};
+use local::home::ARTIFACTS_DIR;
 
 /// Programs write their best model right after a save. The checkpoint waits this long until such a file is closed.
 const CLOSING_MAX: Duration = Duration::from_secs(20);

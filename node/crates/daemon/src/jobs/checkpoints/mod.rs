@@ -22,9 +22,9 @@ use proto::core_io::Run;
 use proto::record::Checkpoint;
 use proto::workspace::WorkspaceOrigin;
 
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, is_mounted, shared_dir, work_dir};
+use local::home::Home;
 
 /// What this daemon knows about the checkpoints of one attempt.
 pub(crate) struct Saving {

@@ -20,13 +20,13 @@ use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile};
 
 use crate::bundle;
 use crate::error::{NodeError, blocking};
-use crate::home::ARTIFACTS_DIR;
 use crate::jobs::Jobs;
 use crate::jobs::clients::{client_runs, receive};
 use crate::jobs::tracks::tracking;
 use crate::jobs::tracks::tracking::{REVISION_BASE, SERIES_FILE, revision};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn::lock;
+use local::home::ARTIFACTS_DIR;
 
 /// Maximum number of drafts in memory. Each has one open file.
 const DRAFTS_MAX: usize = 128;

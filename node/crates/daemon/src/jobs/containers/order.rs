@@ -198,7 +198,7 @@ fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result
     std::fs::create_dir_all(&artifacts)?;
     let mut readable = vec![dir.clone(), home.run(), home.sdk(), home.blobs(), jobs.programs.exe.clone()];
     readable.extend(jobs.programs.containers.config.mounts.iter().cloned());
-    let placed = [work.clone(), dir.join("tmp"), artifacts.clone(), dir.join(crate::home::CHECKPOINTS_DIR)].into_iter();
+    let placed = [work.clone(), dir.join("tmp"), artifacts.clone(), dir.join(local::home::CHECKPOINTS_DIR)].into_iter();
     let placed =
         placed.filter(|real| real.exists()).filter_map(|real| Some((real.clone(), exec::place::fixed(&real)?)));
     let writable = [work.clone(), dir.join("tmp"), track, artifacts, home.cache()];

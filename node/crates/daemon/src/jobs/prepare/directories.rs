@@ -16,10 +16,10 @@ use proto::sweep::trial::is_trial;
 use proto::{GroupId, Member};
 use rustix::fs::{AtFlags, CWD, OFlags, Timespec, Timestamps};
 
-use crate::home::{CHECKPOINTS_DIR, HOMES_DIR, Home};
 use crate::jobs::attempt::layout;
 use crate::jobs::prepare;
 use exec::protocol::LOG_MODE;
+use local::home::{CHECKPOINTS_DIR, HOMES_DIR, Home};
 
 /// Maximum number of unused directories that are kept. Beyond it, the oldest one is removed.
 const SPARE_MAX: usize = 64;

@@ -46,13 +46,6 @@ pub(crate) fn variables(configured: &BTreeMap<String, String>) -> BTreeMap<Strin
 }
 
 fn is_inherited(name: &str) -> bool {
-    NAMES.contains(&name) || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && !is_credential(name))
-}
-
-/// Whether the name of a variable suggests that its value is secret.
-#[must_use]
-pub fn is_credential(name: &str) -> bool {
-    let has = |words: &[&str]| name.split('_').any(|word| words.contains(&word));
-    // `HF_HUB_DISABLE_IMPLICIT_TOKEN` is a switch.
-    has(&["TOKEN", "TOKENS", "SECRET", "PASSWORD", "KEY", "CREDENTIALS"]) && !has(&["DISABLE"])
+    NAMES.contains(&name)
+        || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && !api::secret::is_credential(name))
 }

@@ -24,7 +24,6 @@ use proto::{GroupId, GroupSpec, NodeId};
 use crate::bundle::unpack_failure;
 use crate::error::NodeError;
 use crate::error::system;
-use crate::home::{CHECKPOINTS_DIR, Home};
 use crate::jobs::Jobs;
 use crate::jobs::accounts::{self, User};
 use crate::jobs::attempt::layout::{
@@ -41,6 +40,7 @@ use directories::AttemptDir;
 use exec::environment::{Environment, PROJECT_VARIABLE};
 use exec::inventory::command::is_open_to_all;
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
+use local::home::{CHECKPOINTS_DIR, Home};
 use variables::variables;
 
 /// A prepared attempt.

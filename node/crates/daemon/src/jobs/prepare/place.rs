@@ -5,9 +5,9 @@ use exec::protocol::{StartOrder, WARM_VARIABLE};
 use proto::core_io::Run;
 use proto::{GroupSpec, JobRole};
 
-use crate::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR};
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, is_bare, note_in_log};
+use local::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR};
 
 /// Tells a server for warm starts that its jobs need mount namespaces.
 const WARM_ROOT_VARIABLE: &str = "FNODE_WARM_ROOT";

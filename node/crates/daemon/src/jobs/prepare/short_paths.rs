@@ -16,9 +16,9 @@ use rand::distr::{Alphanumeric, SampleString as _};
 use rustix::fs::{Mode, OFlags, symlinkat};
 use rustix::process::geteuid;
 
-use crate::home::Home;
 use crate::jobs::accounts::PEOPLE_MIN;
 use crate::spawn::lock;
+use local::home::Home;
 
 /// Where the directory of the links is made. A link in memory costs a tenth of one on a disk.
 const PARENTS: [&str; 2] = ["/dev/shm", "/tmp"];

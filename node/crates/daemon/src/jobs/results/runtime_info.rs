@@ -13,11 +13,11 @@ use proto::track::Summary;
 use proto::{AttemptId, ContentId};
 use serde_json::value::RawValue;
 
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::attempt_dir;
 use exec::environment::{Environment, packages};
 use exec::inventory::machine::memory_total;
+use local::home::Home;
 
 /// Maximum number of hashes that are remembered as written. Beyond it, they are looked up in the log again.
 const LOGGED_MAX: usize = 1_024;

@@ -23,7 +23,6 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional_wi
 use tokio::net::UnixStream;
 
 use crate::error::system;
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{INPUTS_LINK, attempt_dir, is_mounted, note_in_log, shared_dir, sharing_link};
 use crate::jobs::attempt::processes::{ProcessOrigin, SocketPeer};
@@ -31,6 +30,7 @@ use crate::jobs::attempt::ranks::{ask, until};
 use crate::peer_messages::payloads::RankQuestion;
 use crate::peer_messages::write_message;
 use crate::spawn;
+use local::home::Home;
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 const BUFFER_BYTES: usize = 256 << 10;

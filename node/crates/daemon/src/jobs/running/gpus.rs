@@ -18,11 +18,11 @@ use proto::job_options::GRACE_DEFAULT;
 use proto::owner::{ACTIVE_FACT, pauses};
 use proto::{AttemptId, ByteSize, JobRole, Timestamp};
 
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
 use crate::recent_ends::millis;
 use crate::spawn;
+use local::home::Home;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A file in the attempt's directory. It survives a restart of the daemon.

@@ -15,10 +15,10 @@ use proto::job_options::TimeoutWarning;
 use rustix::process::Signal;
 
 use crate::context::unix_ms;
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, is_mounted, note_in_log};
 use crate::spawn;
+use local::home::Home;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
 const WARNED_FILE: &str = "warned";

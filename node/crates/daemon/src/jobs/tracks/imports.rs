@@ -18,13 +18,13 @@ use proto::{AttemptId, JobRole};
 
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
-use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{
     artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, track_path, work_dir,
 };
 use crate::spawn;
 use crate::spawn::lock;
+use local::home::Home;
 
 /// Interval between two reads. It is shorter for a trial that a scheduler may stop.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -22,7 +22,6 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::bundle::contents;
 use crate::context::unix_ms;
-use crate::home::{ARTIFACTS_DIR, Home};
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::attempt_dir;
 pub use crate::jobs::attempt::layout::{artifacts_dir, track_path};
@@ -33,6 +32,7 @@ use crate::spawn::lock;
 use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore, PackError};
 use exec::process::ProcessTable;
+use local::home::{ARTIFACTS_DIR, Home};
 use metrics::{Sealed, Series, TagChange, TrackReader, Uploads};
 
 /// Interval between two reads of the track files.

@@ -8,10 +8,10 @@ use daemon::{NodeHandle, unix_ms};
 use proto::people::{Actor, Level, Policy, Token};
 
 use super::tokens::{id_of, invalid_token, token_of};
-use crate::auth::accounts::own_name;
 use crate::auth::guard::Caller;
 use crate::auth::sessions::Person;
 use crate::error::ApiError;
+use local::accounts::own_name;
 
 pub(crate) struct Rights {
     pub(crate) policy: Arc<Policy>,

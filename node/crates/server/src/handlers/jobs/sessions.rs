@@ -12,7 +12,7 @@ use axum::http::header::{CONNECTION, UPGRADE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use daemon::NodeHandle;
-use daemon::sessions::{SessionError, pass_on};
+use daemon::sessions::SessionError;
 use exec::session::{SessionOrder, SessionTarget, TerminalOrder};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -64,7 +64,7 @@ pub(crate) async fn open(
     let body = Body::from_stream(futures::stream::once(async move {
         if let Ok(client) = upgrade.await {
             // The client learns of a failure by the end of the connection.
-            let _ = pass_on(&mut TokioIo::new(client), &mut inside).await;
+            let _ = local::pass_on(&mut TokioIo::new(client), &mut inside).await;
         }
         drop(permit);
         Ok::<_, Infallible>(Bytes::new())

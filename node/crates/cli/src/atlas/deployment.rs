@@ -1,0 +1,76 @@
+//! Where a configuration with `job_deployment_env: ssh`, `gcp` or `aws` runs its jobs.
+
+use std::path::Path;
+
+use super::config::DEPLOYMENT;
+use super::console::Console;
+use super::error::AtlasError;
+use crate::client::Client;
+use crate::hosts::HOST_LABEL;
+use api::node::{NodeStatus, Nodes};
+use yaml::{Map, read_map};
+
+/// The option of `fnode submit` that sends a job to the place of its configuration. If the cluster lacks that place,
+/// there is only a warning. A place in the `options` of the caller has precedence.
+pub(super) async fn option(
+    client: &mut Client,
+    config: Option<&Path>,
+    options: &[String],
+    console: Console,
+) -> Result<Option<String>, AtlasError> {
+    let Some(settings) = settings(config, options)? else { return Ok(None) };
+    let (missing, command) = match settings.text(&[DEPLOYMENT]) {
+        Some("ssh") => {
+            let ssh = |key| settings.text(&["ssh_config", key]);
+            let host = ssh("host").unwrap_or("HOST");
+            let nodes: Nodes = client.get("/nodes").await?;
+            if let Some(node) = find_node(&nodes.nodes, host) {
+                console.info(&format!("The job runs on node {}, which is the ssh host {host}.", node.name));
+                return Ok(Some(format!("--node={}", node.id)));
+            }
+            let user = ssh("user").map(|user| format!("{user}@")).unwrap_or_default();
+            (format!("the ssh host {host} is not a node"), format!("fnode node add {user}{host}"))
+        }
+        Some(cloud @ ("gcp" | "aws")) => {
+            // An older daemon has no pools, and refuses the request.
+            let answer: serde_json::Value = client.get("/pools").await.unwrap_or_default();
+            if answer["pools"].as_array().into_iter().flatten().any(|pool| pool["name"] == cloud) {
+                return Ok(Some(format!("--pool={cloud}")));
+            }
+            (
+                format!("there is no pool {cloud}"),
+                format!("fnode pool add {cloud} --skypilot --time 4h --max-nodes 1 -- --infra {cloud}"),
+            )
+        }
+        _ => return Ok(None),
+    };
+    console.warning(&format!("{missing}, so the job runs on this cluster; add it with: {command}"));
+    Ok(None)
+}
+
+/// A laptop's submission is read without the cluster, so its place is not looked up.
+pub(super) fn warn_laptop(config: Option<&Path>, options: &[String], console: Console) -> Result<(), AtlasError> {
+    if let Some(kind @ ("ssh" | "gcp" | "aws")) =
+        settings(config, options)?.as_ref().and_then(|it| it.text(&[DEPLOYMENT]))
+    {
+        let remedy = "choose its place with the option node or pool";
+        console.warning(&format!("a laptop ignores {DEPLOYMENT}: {kind}, so the job runs on this cluster; {remedy}"));
+    }
+    Ok(())
+}
+
+/// `None` if the options already choose a place.
+fn settings(config: Option<&Path>, options: &[String]) -> Result<Option<Map>, AtlasError> {
+    let is_placed = options.iter().any(|option| option.starts_with("--node=") || option.starts_with("--pool="));
+    Ok(config.filter(|_| !is_placed).map(read_map).transpose()?)
+}
+
+/// The node that was added as `host`, or else the only one with this name or address.
+fn find_node<'a>(nodes: &'a [NodeStatus], host: &str) -> Option<&'a NodeStatus> {
+    let added = nodes.iter().find(|node| node.labels.get(HOST_LABEL).is_some_and(|label| label == host));
+    // Every machine has the addresses of loopback.
+    let is_loopback = host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback());
+    let has_address = |node: &NodeStatus| node.addrs.iter().any(|addr| addr.split('/').nth(2) == Some(host));
+    let mut others = nodes.iter().filter(|node| node.name == host || (!is_loopback && has_address(node)));
+    added.or_else(|| others.next().filter(|_| others.next().is_none()))
+}

@@ -1,0 +1,98 @@
+//! `fnode sdk-request plan DIR`: all of a submission that needs neither a daemon nor the files of the bundle. A node
+//! runs it for a laptop, in a directory with copies of a few files.
+//!
+//! It runs with the rights of the node. So it must open no path that the arguments name: `DIR` replaces their directory,
+//! and the laptop has replaced the name of a file with parameters by its text.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::Path;
+
+use clap::Parser as _;
+use proto::blob::FileKind;
+use proto::{ContentId, Manifest, ManifestFile};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::console::Console;
+use super::error::AtlasError;
+use super::params;
+use super::submission::Submission;
+use crate::args::{Cli, Command, SubmitArgs};
+use crate::error::{CliError, explain_usage};
+use crate::exit::Exit;
+use crate::submit::{files, request, slips};
+use api::submit::SubmitRequest;
+use local::package_files::PackageFiles;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PlanInput {
+    /// The arguments of `fnode submit`. They are not used if there is a `submission`.
+    arguments: Vec<String>,
+    submission: Option<Submission>,
+    /// Whether the jobs get their own parameters later, as the trials of a sweep do.
+    is_template: bool,
+    /// Whether a node of the cluster can run containers.
+    has_engine: bool,
+    /// The files of the bundle that may list packages. `None` until the laptop has read its directory.
+    package_files: Option<BTreeSet<String>>,
+}
+
+/// The `request` without its bundle, and what the laptop needs to know to complete it. Or only the `help`.
+pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasError> {
+    let (mut args, is_json, is_local) = if let Some(submission) = input.submission {
+        let (args, is_local) = submission.plan(directory, input.is_template, input.has_engine, Console::json())?;
+        (args, false, is_local)
+    } else {
+        let words = ["fnode", "submit"].into_iter().chain(input.arguments.iter().map(String::as_str));
+        let words: Vec<OsString> = words.map(OsString::from).collect();
+        match Cli::try_parse_from(&words) {
+            Ok(Cli { common, command: Command::Submit(args) }) => (*args, common.json, false),
+            Ok(_) => return Err(CliError::Wrong("the arguments are not a valid submission".to_owned()).into()),
+            Err(error) => {
+                let (text, exit) = explain_usage(&error, &words);
+                let line = text.trim_end().trim_start_matches("fnode: ").to_owned();
+                return if matches!(exit, Exit::Done) {
+                    Ok(json!({"help": text}))
+                } else {
+                    Err(CliError::Wrong(line).into())
+                };
+            }
+        }
+    };
+    let given = args.dir.replace(directory.to_owned()).unwrap_or_else(|| ".".into());
+    // Also without a bundle, `directory` has the name of the default project.
+    let no_bundle = args.files().is_none();
+    args.options = args.options.without("no-bundle");
+    let request = checked_request(&args, input.package_files)?;
+    // The laptop sends this file empty, so a text is what the submission has written.
+    let params_file = std::fs::read_to_string(directory.join(params::FILE)).unwrap_or_default();
+    Ok(json!({
+        "request": request, "dir": given.to_string_lossy(), "no_bundle": no_bundle, "params_file": params_file,
+        "is_local": is_local, "json": is_json, "follow": args.follow, "wait": args.wait, "propagate": args.propagate,
+    }))
+}
+
+fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -> Result<SubmitRequest, CliError> {
+    if args.options.has("active-env") {
+        let what = "--active-env needs a node on this machine, because its packages must fit Linux";
+        return Err(CliError::usage(what, "list the packages in a requirements.txt"));
+    }
+    if args.options.value("params").is_some_and(|text| !text.trim_start().starts_with(['{', '['])) {
+        return Err(CliError::usage("--params is not a JSON object", "use a file with one, or JSON text"));
+    }
+    let mut request = request(args)?;
+    request.check().map_err(CliError::Refused)?;
+    let Some(paths) = package_files else { return Ok(request) };
+    let kind = FileKind::File { content: ContentId([0; 32]), size: 0, executable: false };
+    let files = paths.into_iter().map(|path| ManifestFile { path, kind: kind.clone() }).collect();
+    let manifest = Manifest { files, removed: Vec::new() };
+    manifest.check().map_err(|error| CliError::Wrong(error.to_string()))?;
+    if !args.command.iter().any(|word| word.starts_with('/') || word.contains("=/") || word.contains("..")) {
+        slips::warn(args.dir(), &args.command);
+    }
+    let environment = files::environment(&PackageFiles::of(&manifest), args.dir(), &request, false)?;
+    request.set_files(String::new(), environment, None);
+    Ok(request)
+}

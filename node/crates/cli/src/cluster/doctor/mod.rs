@@ -1,0 +1,182 @@
+//! `fnode doctor --cluster`: tries the hardware of a lab with real jobs.
+//!
+//! This file chooses the jobs, `probe.py` is their program, `probes.rs` runs them, and `report.rs` shows the results.
+
+mod probes;
+pub(super) mod report;
+
+use std::collections::BTreeMap;
+
+use api::node::{AcceptingState, GpuInfo, NodeStatus, Nodes, PresenceState};
+use api::submit::{NodeCountInfo, SubmitRequest};
+use api::{Finding, Verdict};
+use futures::future::try_join_all;
+
+use crate::args::{DoctorArgs, SubmitArgs};
+use crate::client::{Client, segment};
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::jobs::follow::interruptible;
+use crate::options::of_values;
+use crate::output::{Printer, say, serde_text};
+use crate::submit::prepare_job;
+use probes::{ProbeResult, Probes, finding};
+
+/// What the checks of one node have found.
+struct NodeResult<'a> {
+    node: &'a NodeStatus,
+    findings: Vec<Finding>,
+    runs_jobs: bool,
+    has_torch: bool,
+    /// The vendor of a card that has computed.
+    vendor: Option<&'a str>,
+}
+
+pub(crate) async fn check_cluster(mut client: Client, args: &DoctorArgs, output: Printer) -> Result<Exit, CliError> {
+    let mut nodes = client.get::<Nodes>("/nodes").await?.nodes;
+    let mut chosen = Vec::new();
+    for name in args.options.request().nodes {
+        chosen.push(client.get::<NodeStatus>(&format!("/nodes/{}", segment(&name))).await?.id);
+    }
+    let template = template(&mut client, args, output).await?;
+    let private = report::private_words(&nodes, &template);
+    nodes.retain(|node| chosen.is_empty() || chosen.contains(&node.id));
+    let probes = Probes::new(client, template);
+    let findings = interruptible(check_all(&probes, &nodes)).await;
+    probes.stop_all().await;
+    let Some(findings) = findings.transpose()? else { return Ok(Exit::Interrupted) };
+    report::print(&findings, Some(&report::for_others(&nodes, &findings, &private)), output)
+}
+
+/// What all jobs have in common. Their files are sent once.
+async fn template(client: &mut Client, args: &DoctorArgs, output: Printer) -> Result<SubmitRequest, CliError> {
+    let project = crate::project_or_default(None)?.unwrap_or_else(|| "doctor".to_owned());
+    let options = of_values([("project", project.as_str()), ("timeout", "15m")])?.then(&args.options);
+    // `--active-env` needs a directory, and that needs a file.
+    let empty = tempfile::tempdir().and_then(|dir| std::fs::write(dir.path().join("empty"), "").map(|()| dir));
+    let remedy = "set TMPDIR to a writable directory";
+    let empty = empty.map_err(|source| CliError::File { verb: "write", path: std::env::temp_dir(), source, remedy })?;
+    let dir =
+        args.dir.clone().unwrap_or_else(|| if options.has("packages") { ".".into() } else { empty.path().into() });
+    let args = SubmitArgs { dir: Some(dir), command: vec!["true".to_owned()], options, ..SubmitArgs::default() };
+    Ok(prepare_job(client, &args, output.is_json()).await?.0)
+}
+
+async fn check_all(probes: &Probes, nodes: &[NodeStatus]) -> Result<Vec<Finding>, CliError> {
+    say("fnode: checking torch and the GPUs; a node may have to install packages first");
+    let mut results = try_join_all(nodes.iter().map(|node| check_node(probes, node))).await?;
+    let mut findings: Vec<Finding> = results.iter().flat_map(|result| result.findings.clone()).collect();
+    results.retain(|result| result.runs_jobs);
+    say("fnode: checking checkpoints and links");
+    findings.extend(
+        try_join_all(ring(&results).map(|(from, to)| move_checkpoint(probes, from.node, to.node))).await?.concat(),
+    );
+    let mut sites = BTreeMap::<_, Vec<_>>::new();
+    for result in &results {
+        let pool = result.node.temporary.as_ref().and_then(|temporary| temporary.pool.as_ref());
+        sites.entry(result.node.labels.get("site").or(pool)).or_default().push(result);
+    }
+    for site in sites.values() {
+        if let [alone] = site[..] {
+            let subject = format!("{}: link", alone.node.name);
+            findings.push(finding(&subject, Verdict::Skipped, "no other node of its site has run a job", ""));
+            continue;
+        }
+        // One pair at a time, because pairs share the network.
+        for (one, other) in ring(site).skip(usize::from(site.len() == 2)) {
+            findings.extend(check_pair(probes, one, other).await?);
+        }
+    }
+    Ok(findings)
+}
+
+/// Each item with the next one, and the last with the first.
+fn ring<T>(items: &[T]) -> impl Iterator<Item = (&T, &T)> {
+    items.iter().zip(items.iter().cycle().skip(1))
+}
+
+async fn check_node<'a>(probes: &Probes, node: &'a NodeStatus) -> Result<NodeResult<'a>, CliError> {
+    let mut result = NodeResult { node, findings: Vec::new(), runs_jobs: false, has_torch: false, vendor: None };
+    let obstacle = if node.presence != PresenceState::Alive {
+        Some((Verdict::Bad, format!("its state is {}", serde_text(&node.presence)), "run fnode doctor there"))
+    } else if matches!(node.accepting, AcceptingState::Paused | AcceptingState::Draining) || node.cpu_milli == 0 {
+        Some((Verdict::Skipped, "it accepts no jobs".to_owned(), "see fnode node show"))
+    } else {
+        None
+    };
+    if let Some((verdict, text, remedy)) = obstacle {
+        result.findings.push(finding(&node.name, verdict, &text, remedy));
+        return Ok(result);
+    }
+    let probed = probes.run(&probes.request("torch", &[node])).await?;
+    (result.runs_jobs, result.has_torch) = (!probed.lines.is_empty(), probed.has_passed("torch"));
+    result.findings = probed.findings(&node.name, "torch");
+    let (free, mut cards) = (node.gpus.iter().filter(|gpu| result.has_torch && gpu.is_free()).count(), Vec::new());
+    if free > 0 {
+        let mut request = SubmitRequest { gpus: 1, ..probes.request("card", &[node]) };
+        request.cpu_milli = (request.cpu_milli / free as u32).max(1);
+        cards = probes.run_together(&request, free).await?;
+    }
+    for gpu in &node.gpus {
+        let subject = format!("{}: GPU {}", node.name, gpu.number);
+        let Some(at) = cards.iter().position(|card| card.assigned() == Some(&gpu.uuid)) else {
+            let why =
+                if result.has_torch { "no job got it, because it is in use or drained" } else { "it needs torch" };
+            result.findings.push(finding(&subject, Verdict::Skipped, why, ""));
+            continue;
+        };
+        let found = judge_card(&cards.remove(at), gpu);
+        result.vendor = result.vendor.or((found.verdict != Verdict::Bad).then_some(&gpu.vendor));
+        result.findings.push(Finding { subject, ..found });
+    }
+    let unplaced = cards.iter().flat_map(|card| card.findings(&node.name, "GPU"));
+    result.findings.extend(unplaced.filter(|found| found.verdict > Verdict::Skipped));
+    let subject = format!("{}: GPUs", node.name);
+    result
+        .findings
+        .extend(node.gpu_notes.iter().map(|note| finding(&subject, Verdict::Warning, note, "see fnode node show")));
+    Ok(result)
+}
+
+/// Compares the card that has computed with the assigned one.
+fn judge_card(probed: &ProbeResult, gpu: &GpuInfo) -> Finding {
+    let Some(line) = probed.lines.first().filter(|line| line.finding.verdict == Verdict::Good) else {
+        return probed.findings("", "GPU").swap_remove(0);
+    };
+    // Only the ids of NVIDIA's cards are UUIDs. The instances of one card have the same address.
+    let uuid = gpu.uuid.strip_prefix("GPU-").or(gpu.uuid.strip_prefix("MIG-")).filter(|_| !line.uuid.is_empty());
+    let (wanted, seen) = uuid.map_or((gpu.pci.as_str(), &line.pci), |uuid| (uuid, &line.uuid));
+    let text = &line.finding.text;
+    if seen.is_empty() || wanted.is_empty() {
+        finding("", Verdict::Warning, &format!("{text}, but torch does not say which card it is"), "use a newer torch")
+    } else if wanted.eq_ignore_ascii_case(seen) {
+        finding("", Verdict::Good, &format!("{text}, and is the assigned card"), "")
+    } else {
+        let remedy = "remove what changes CUDA_VISIBLE_DEVICES or CUDA_DEVICE_ORDER in jobs, or send the report below";
+        finding("", Verdict::Bad, &format!("the job was assigned {wanted}, but has computed on {seen}"), remedy)
+    }
+}
+
+async fn move_checkpoint(probes: &Probes, from: &NodeStatus, to: &NodeStatus) -> Result<Vec<Finding>, CliError> {
+    let request = SubmitRequest { nodes: [from.id.clone()].into(), ..probes.request("save", &[from, to]) };
+    let mut probed = probes.run(&request).await?;
+    if probed.has_passed("checkpoint") {
+        probed = probes.resume(&probed, "restore", to).await?;
+    }
+    Ok(probed.findings(&format!("{} to {}", from.name, to.name), "checkpoint"))
+}
+
+async fn check_pair(probes: &Probes, one: &NodeResult<'_>, other: &NodeResult<'_>) -> Result<Vec<Finding>, CliError> {
+    let (place, has_torch) = (format!("{} and {}", other.node.name, one.node.name), one.has_torch && other.has_torch);
+    let mut request = probes.request(if has_torch { "reduce" } else { "link" }, &[one.node, other.node]);
+    (request.node_count, request.processes) = (Some(NodeCountInfo { min: 2, max: 2 }), Some(1));
+    if let Some(vendor) = one.vendor.filter(|vendor| other.vendor == Some(vendor) && ["nvidia", "amd"].contains(vendor))
+    {
+        of_values([("gpu-vendor", vendor), ("gpu-model", "any")])?.apply(&mut request);
+    }
+    let mut findings = probes.run(&request).await?.findings(&place, "ranks");
+    if !has_torch {
+        findings.push(finding(&format!("{place}: reduce"), Verdict::Skipped, "it needs torch", ""));
+    }
+    Ok(findings)
+}

@@ -1,0 +1,156 @@
+//! Checks of memory, the limit of open files, control groups, and the isolation of jobs from the files of the node.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use proto::ByteSize;
+use rustix::process::{Resource, getrlimit};
+
+use super::{CheckResult, Context};
+use exec::inventory::cgroup::{Cgroups, Delegation};
+use exec::inventory::machine;
+use exec::runner::{RunnerFiles, can_hide_files, can_scope_signals};
+
+/// With less memory, even a small job makes the machine swap.
+const MEMORY_WARN: u64 = 1 << 30;
+/// Each peer needs two connections. A job needs a few files for its log and its copies, and the database a few dozen.
+const FILES_WARN: u64 = 4_096;
+
+pub(super) fn memory(context: &Context) -> CheckResult {
+    let root = Path::new("/");
+    let (total, available) = (machine::memory_total(root), machine::memory_available(root));
+    let mut finding = format!("{} of {} available", ByteSize(available), ByteSize(total));
+    if let Some(limit) = Cgroups::of_this_process(root).memory_limit().filter(|&limit| limit < total) {
+        finding += &format!("; the control group limits it to {}", ByteSize(limit));
+    }
+    if available < MEMORY_WARN {
+        CheckResult::warn(finding, "stop programs that you do not need, or limit the memory for jobs with --memory")
+    } else if runs_as_root(context) && logind_removes_shared_memory() {
+        CheckResult::warn(
+            finding + "; the jobs of a user lose their shared memory when this user logs out of the machine",
+            "set RemoveIPC=no in /etc/systemd/logind.conf, and restart systemd-logind",
+        )
+    } else {
+        CheckResult::ok(finding)
+    }
+}
+
+/// Only such a node starts jobs as people, outside of their logins.
+fn runs_as_root(context: &Context) -> bool {
+    context.home.metadata().map_or(rustix::process::geteuid().is_root(), |home| home.uid() == 0)
+}
+
+/// The default differs between distributions, so logind is asked instead of its files.
+fn logind_removes_shared_memory() -> bool {
+    let manager = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
+    let mut ask = Command::new("busctl");
+    ask.args(["--timeout=8", "get-property"]).args(manager).arg("RemoveIPC");
+    Path::new("/run/systemd/seats").exists() && ask.output().is_ok_and(|answer| answer.stdout == b"b true\n")
+}
+
+pub(super) fn open_files(_: &Context) -> CheckResult {
+    let limit = getrlimit(Resource::Nofile);
+    let show = |limit: Option<u64>| limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string());
+    let finding = format!("{}, can be raised to {}", show(limit.current), show(limit.maximum));
+    if limit.maximum.is_some_and(|maximum| maximum < FILES_WARN) {
+        CheckResult::warn(finding, "set LimitNOFILE=65536 in the systemd unit, or nofile in /etc/security/limits.conf")
+    } else {
+        CheckResult::ok(finding)
+    }
+}
+
+pub(super) fn locked_memory(context: &Context) -> CheckResult {
+    if !Path::new("/dev/infiniband").exists() {
+        return CheckResult::skipped("this machine has no InfiniBand");
+    }
+    // Jobs get the hard limit of the runner, which may be a part of a service.
+    let runner =
+        RunnerFiles::new(&local::home::Home::new(&context.home).run()).ok().and_then(|files| files.live_runner());
+    let process = runner.map_or_else(|| "self".to_owned(), |runner| runner.process.pid.to_string());
+    let limits = std::fs::read_to_string(format!("/proc/{process}/limits")).unwrap_or_default();
+    let hard = limits.lines().find_map(|line| line.strip_prefix("Max locked memory")?.split_whitespace().nth(1));
+    match hard.map(str::parse) {
+        None => CheckResult::skipped("the limits of the runner cannot be read"),
+        Some(Err(_)) => CheckResult::ok("unlimited"),
+        Some(Ok(bytes)) => CheckResult::warn(
+            format!("jobs may lock only {}, which is too little for NCCL over InfiniBand", ByteSize(bytes)),
+            "set LimitMEMLOCK=infinity in the systemd unit, or memlock in /etc/security/limits.conf; when no job runs, \
+             stop the node with fnode shutdown --jobs, and start it again",
+        ),
+    }
+}
+
+pub(super) fn cgroup(context: &Context) -> CheckResult {
+    // The runner of the system service is in another cgroup than this command.
+    let runner =
+        RunnerFiles::new(&local::home::Home::new(&context.home).run()).ok().and_then(|files| files.live_runner());
+    if let Some(group) = runner.and_then(|runner| exec::runner::delegated_cgroup(runner.process.pid)) {
+        return CheckResult::ok(format!("version 2, delegated at {group}"));
+    }
+    let fallback = "the limits of jobs are enforced by rlimits and a watchdog, not by the kernel";
+    let unit = "run fnode as the system service, which needs D-Bus (docs/start/install.md)";
+    match Cgroups::of_this_process(Path::new("/")).delegation() {
+        Delegation::Delegated { group, controllers } => {
+            let missing: Vec<&str> =
+                ["cpu", "memory"].into_iter().filter(|name| !controllers.iter().any(|has| has == name)).collect();
+            if missing.is_empty() {
+                CheckResult::ok(format!("version 2, delegated at {}: {}", group.display(), controllers.join(" ")))
+            } else {
+                let finding = format!("version 2, delegated without {}: {fallback}", missing.join(" and "));
+                CheckResult::warn(finding, unit)
+            }
+        }
+        Delegation::NotDelegated { .. } => {
+            CheckResult::warn(format!("version 2, but this user cannot create subgroups: {fallback}"), unit)
+        }
+        Delegation::Version1 => CheckResult::warn(
+            format!("version 1: {fallback}"),
+            "boot with systemd.unified_cgroup_hierarchy=1 to use version 2",
+        ),
+        Delegation::Absent => CheckResult::skipped(format!("there are no control groups: {fallback}")),
+    }
+}
+
+pub(super) fn isolation(context: &Context) -> CheckResult {
+    let signals = if can_scope_signals() {
+        "jobs cannot send signals to the node or to each other"
+    } else {
+        "jobs cannot send signals to the node, but to each other (Linux 6.12 prevents this)"
+    };
+    if can_hide_files() {
+        let files = RunnerFiles::new(&local::home::Home::new(&context.home).run());
+        if files.is_ok_and(|files| files.live_runner().is_some_and(|runner| !files.has_fixed_path(runner.process))) {
+            return CheckResult::warn(
+                "the path of a job changes with each attempt, because the runner is old or has no mount namespace",
+                "when no job runs, stop the node with fnode shutdown --jobs, and start it without FNODE_ISOLATION=0",
+            );
+        }
+        return CheckResult::ok(format!("the keys and secrets of the node are hidden from jobs; {signals}"));
+    }
+    CheckResult::warn(
+        format!(
+            "jobs can read the keys and secrets of the node, because this user cannot create namespaces; {signals}"
+        ),
+        if std::fs::read("/proc/sys/kernel/apparmor_restrict_unprivileged_userns").is_ok_and(|value| value == b"1\n") {
+            "install the AppArmor profile of fnode (docs/concepts/isolation.md), or run fnode as root"
+        } else {
+            "allow user namespaces (sysctl user.max_user_namespaces), or run fnode as root"
+        },
+    )
+}
+
+pub(super) fn shared_directory(context: &Context) -> CheckResult {
+    match (&context.shared_directory, exec::share::try_mount(None).map_err(|error| error.to_string())) {
+        (Some(dir), _) if dir.is_dir() => CheckResult::ok(format!("ranks share their files in {}", dir.display())),
+        (Some(dir), _) => CheckResult::warn(format!("{} is missing", dir.display()), "correct shared_directory"),
+        (None, Ok(())) => CheckResult::ok("ranks can mount the directory of rank 0"),
+        (None, Err(why)) => {
+            let (cause, remedy) = why.split_once("; ").unwrap_or((&why, "set shared_directory"));
+            CheckResult::warn(
+                format!("this node cannot run jobs with --shared-directory: {cause}"),
+                format!("{remedy}, and restart the node"),
+            )
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! `fnode job get`: copies the files of a job to a directory. The files are written to a temporary directory first, so
+//! a file with the requested name is always complete. This file copies stored files, and `get_live.rs` those of a
+//! running job.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use http_body_util::BodyExt as _;
+use indicatif::ProgressBar;
+use proto::ByteSize;
+use serde::Serialize;
+
+use super::find_job::find_job;
+use super::get_live::{self, LiveCopy};
+use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
+use crate::args::GetArgs;
+use crate::client::{Client, query, segment};
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::output::place::{Aside, check_free, create, make_room};
+use crate::output::time::counted;
+use crate::output::{Printer, clean, say};
+use crate::submit::bundle::bar;
+use api::blob::{BlobCheck, FetchEvent, OutputFile, OutputKind, Outputs};
+use api::error::ErrorCode;
+use api::job::JobDetails;
+
+/// The output of the command.
+#[derive(Serialize)]
+struct Got {
+    job: String,
+    dir: String,
+    files: usize,
+    total_bytes: u64,
+    /// Submitted files that the job removed.
+    removed: Vec<String>,
+    /// The running attempt whose files these are. `None` for stored files.
+    attempt: Option<String>,
+}
+
+/// Which stored files of a job are meant.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct WantedFiles<'a> {
+    /// The submitted files, too.
+    pub(crate) whole: bool,
+    /// Empty for the result of the job.
+    pub(crate) attempt: &'a str,
+}
+
+impl WantedFiles<'_> {
+    fn of(args: &GetArgs) -> WantedFiles<'_> {
+        WantedFiles {
+            whole: args.whole || !args.paths.is_empty(),
+            attempt: args.attempt.as_deref().unwrap_or_default(),
+        }
+    }
+
+    fn query(self) -> String {
+        query(&[("whole", if self.whole { "1" } else { "" }.to_owned()), ("attempt", self.attempt.to_owned())])
+    }
+}
+
+pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.job).await?;
+    for _ in 0..RESTARTS_MAX {
+        let Some(got) = get_once(&mut client, &id, args, output.is_json()).await? else { continue };
+        return output.finish(&got, |got| {
+            let (files, size) = (counted(got.files, "file"), ByteSize(got.total_bytes));
+            let state = if got.attempt.is_some() { "running " } else { "" };
+            format!("copied {files}, {size} of {state}job {} to {}", got.job, got.dir)
+        });
+    }
+    Err(restarts_too_often(&id))
+}
+
+/// `None` if the attempt has ended meanwhile. Nothing is kept then, so that files of two states are not mixed.
+async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Option<Got>, CliError> {
+    if args.paths.is_empty() {
+        match outputs(client, id, WantedFiles::of(args), is_quiet).await {
+            Err(error) if error.has_code(ErrorCode::Conflict) => {}
+            outputs => return get_stored(client, outputs?, args, is_quiet).await.map(Some),
+        }
+    }
+    let listed = list(client, id, &args.paths, args.paths.is_empty() && !args.whole).await?;
+    if let Some(attempt) = &listed.attempt {
+        let dest = destination(&listed.job, args)?;
+        let JobDetails { line, .. } = client.get(&format!("/jobs/{}", segment(id))).await?;
+        if line.waits_for_storage {
+            say(&format!("fnode: {}", clean(&line.reason, &[])));
+        }
+        let copy = get_live::copy(client, &listed, attempt, &dest, is_quiet).await?;
+        let Some(LiveCopy { aside, files, total_bytes }) = copy else { return Ok(None) };
+        aside.move_to(&dest)?;
+        let JobFiles { job, attempt, .. } = listed;
+        return Ok(Some(Got {
+            job,
+            dir: dest.display().to_string(),
+            files,
+            total_bytes,
+            removed: Vec::new(),
+            attempt,
+        }));
+    }
+    if args.paths.is_empty() {
+        let outputs = outputs(client, id, WantedFiles::of(args), is_quiet).await?;
+        return get_stored(client, outputs, args, is_quiet).await.map(Some);
+    }
+    let JobFiles { job, total_bytes, files, .. } = listed;
+    let files = files.into_iter().map(|entry| entry.file).collect();
+    for path in &args.paths {
+        fetch_to_node(client, &job, &query(&[("path", path.clone())]), is_quiet).await?;
+    }
+    let outputs = Outputs { job, manifest: String::new(), total_bytes, files, removed: Vec::new() };
+    get_stored(client, outputs, args, is_quiet).await.map(Some)
+}
+
+async fn get_stored(client: &mut Client, outputs: Outputs, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
+    let dest = destination(&outputs.job, args)?;
+    copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?.move_to(&dest)?;
+    let Outputs { job, files, total_bytes, removed, .. } = outputs;
+    Ok(Got { job, dir: dest.display().to_string(), files: files.len(), total_bytes, removed, attempt: None })
+}
+
+fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {
+    let dest = args.to.clone().unwrap_or_else(|| PathBuf::from(job.replace('/', ".")));
+    if args.paths.is_empty() || !dest.is_dir() {
+        check_free(&dest)?;
+    }
+    Ok(dest)
+}
+
+/// The list of files that a job created or changed. The daemon has fetched all of them.
+pub(crate) async fn outputs(
+    client: &mut Client,
+    job: &str,
+    wanted: WantedFiles<'_>,
+    is_quiet: bool,
+) -> Result<Outputs, CliError> {
+    fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
+    client.get(&format!("/jobs/{}/outputs{}", segment(job), wanted.query())).await
+}
+
+/// Copies the files to a temporary directory on the file system of `dest`. `wanted` must have the same value as for
+/// [`outputs`].
+pub(crate) async fn copy(
+    client: &mut Client,
+    outputs: &Outputs,
+    wanted: WantedFiles<'_>,
+    dest: &Path,
+    is_quiet: bool,
+) -> Result<Aside, CliError> {
+    let mut aside = Aside::new(dest)?;
+    let root = aside.files();
+    let bar = bar("fetching", is_quiet);
+    bar.set_length(outputs.total_bytes);
+    for file in outputs.files.iter().filter(|file| file.kind == OutputKind::File) {
+        let mut written = write(client, &root, file, &bar).await?;
+        // The daemon removes a damaged copy, and fetches the file from another node.
+        if matches!(written, Ok(false)) {
+            let _ = client.post::<BlobCheck>(&format!("/blobs/{}/check", segment(&file.content)), &()).await;
+            if fetch_to_node(client, &outputs.job, &wanted.query(), is_quiet).await.is_ok() {
+                written = write(client, &root, file, &ProgressBar::hidden()).await?;
+            }
+        }
+        if matches!(written, Ok(false)) {
+            let path = clean(&file.path, &[]);
+            return Err(client.broken(format!("has a damaged copy of {path}, and no other node has an intact one")));
+        }
+        if let Err(error) = written {
+            bar.suspend(|| aside.failures.add_unwritable(&file.path, &error));
+        }
+    }
+    bar.finish_and_clear();
+    aside.add_others(&outputs.files);
+    Ok(aside)
+}
+
+/// Lets the daemon fetch the files from other nodes. This has no time limit, because it can take long. Existing files
+/// are not fetched again. The query selects the files.
+async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), CliError> {
+    let route = format!("/jobs/{}/outputs/fetch{query}", segment(job));
+    let response = client.open(&route).await?;
+    let bar = bar("from other nodes", is_quiet);
+    let take = |FetchEvent { bytes_done, bytes_total, done, error }| {
+        bar.set_length(bytes_total);
+        bar.set_position(bytes_done);
+        error.map_or(Ok(done.then(|| bar.finish_and_clear())), |error| Err(CliError::Refused(error)))
+    };
+    client.follow(response, take).await
+}
+
+/// Leaves the complete file, or none. The inner result is about the user's disk. It is false if the content does not
+/// match the hash.
+async fn write(
+    client: &mut Client,
+    root: &Path,
+    file: &OutputFile,
+    bar: &ProgressBar,
+) -> Result<io::Result<bool>, CliError> {
+    let (mut to, path) = match make_room(root, &file.path).and_then(|path| Ok((create(&path, file.executable)?, path)))
+    {
+        Ok(created) => created,
+        Err(error) => return Ok(Err(error)),
+    };
+    let route = format!("/blobs/{}", segment(&file.content));
+    let mut body = match client.open(&route).await {
+        // The daemon has just set a damaged copy aside.
+        Err(error) if error.has_code(ErrorCode::NotFound) => return Ok(fs::remove_file(path).map(|()| false)),
+        response => response?.into_body(),
+    };
+    let mut hasher = blake3::Hasher::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| client.broken(format!("closed the connection while it sent {:?}", file.path)))?;
+        let Ok(data) = frame.into_data() else { continue };
+        hasher.update(&data);
+        if let Err(error) = to.write_all(&data) {
+            return Ok(fs::remove_file(path).and(Err(error)));
+        }
+        bar.inc(data.len() as u64);
+    }
+    let is_intact = hasher.finalize().to_hex().as_str() == file.content;
+    Ok(if is_intact { Ok(true) } else { fs::remove_file(path).map(|()| false) })
+}

@@ -1,0 +1,40 @@
+//! `fnode job`: passes each of its subcommands to the file that executes it.
+
+use api::job::MarkRequest;
+
+use super::{compare, follow, get, graph, job_files, record, rerun};
+use crate::args::JobCommand;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::jobs;
+use crate::output::Printer;
+
+pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) -> Result<Exit, CliError> {
+    match command {
+        JobCommand::List(args) => jobs::list(client, &args, output).await,
+        JobCommand::Show(args) => jobs::show(client, &args, output).await,
+        JobCommand::Graph(args) => graph::graph(client, &args, output).await,
+        JobCommand::Compare(args) => compare::compare(client, &args, output).await,
+        JobCommand::Diff(args) => record::diff(client, &args.job, output).await,
+        JobCommand::Explain(args) => jobs::explain(client, &args, output).await,
+        JobCommand::Wait(args) => follow::wait_to_end(client, &args.jobs, args.timeout, args.propagate, output).await,
+        JobCommand::Stop(args) => jobs::stop(client, &args, output).await,
+        JobCommand::Hold(args) => jobs::hold(client, &args, true, output).await,
+        JobCommand::Release(args) => jobs::hold(client, &args, false, output).await,
+        JobCommand::Edit(args) => jobs::edit(client, args, output).await,
+        JobCommand::Rerun(args) => rerun::rerun(client, &args, output).await,
+        JobCommand::Files(args) => job_files::files(client, &args, output).await,
+        JobCommand::Get(args) => get::get(client, &args, output).await,
+        JobCommand::Archive(args) => {
+            jobs::mark(client, &args, |on| MarkRequest { archived: Some(on), ..MarkRequest::default() }, output).await
+        }
+        JobCommand::Keep(args) => {
+            jobs::mark(client, &args, |on| MarkRequest { kept: Some(on), ..MarkRequest::default() }, output).await
+        }
+        JobCommand::Delete(args) => jobs::delete(client, &args, output).await,
+        JobCommand::Tag(args) => jobs::tag(client, args, output).await,
+        JobCommand::Note(args) => jobs::note(client, args, output).await,
+        JobCommand::Logs(args) => follow::logs(client, &args, output).await,
+    }
+}

@@ -1,0 +1,586 @@
+//! Commands for jobs: lists, details, explanations and changes.
+
+pub(crate) mod columns;
+pub(crate) mod compare;
+pub(crate) mod export;
+pub(crate) mod fetching;
+pub(crate) mod find_job;
+pub(crate) mod follow;
+pub(crate) mod get;
+pub(crate) mod get_live;
+pub(crate) mod graph;
+pub(crate) mod job_command;
+pub(crate) mod job_files;
+pub(crate) mod record;
+mod relevance;
+pub(crate) mod rerun;
+pub(crate) mod track;
+
+use comfy_table::Cell;
+use hyper::Method;
+use proto::ByteSize;
+
+use super::args::{EditArgs, ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
+use super::client::{Client, query, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::{ColumnRank, Printer, clean, fields, print_done, ranked_table, say, screen, table};
+use crate::output::time::{ago, counted, date, length, now_unix_ms};
+use api::explain::JobExplanation;
+use api::job::{
+    ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
+};
+use api::submit::EditRequest;
+use api::track::ScriptError;
+use find_job::{find_job, find_work};
+
+/// Number of jobs per request.
+const PAGE: u32 = 1_000;
+/// Maximum length of a command in lists. `job show` prints the whole command.
+const COMMAND_MAX: usize = 40;
+/// Maximum number of characters of a variable, label or tag in `job show`. `--json` has all of them.
+const VALUE_MAX: usize = 200;
+
+pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -> Result<Exit, CliError> {
+    let mut all = JobPage::default();
+    let wanted = args.limit as usize;
+    let has_params = shows_params(args) && !output.is_json();
+    let mut rounds = match args.array.as_ref().or(args.parent.as_ref()) {
+        Some(job) => find_work(&mut client, job, "kind=job").await?.jobs,
+        None => vec![String::new()],
+    };
+    if rounds.len() > 1 && args.sort.is_some() {
+        say("fnode: each round of the sweep is sorted by itself; fnode sweep trials sorts all trials");
+    }
+    while let Some(above) = rounds.first().filter(|_| all.jobs.len() < wanted) {
+        let left = u32::try_from(wanted - all.jobs.len()).unwrap_or(PAGE).min(PAGE);
+        // Only the record has the parameters of the submission.
+        let path = page_path(args, above, left, &all.next) + if has_params { "&record=1" } else { "" };
+        let mut page: JobPage = client.get(&path).await?;
+        if has_params {
+            page.jobs.iter_mut().for_each(track::add_given_params);
+        }
+        all.jobs.extend(page.jobs);
+        all.next = page.next;
+        if all.next.is_empty() {
+            rounds.remove(0);
+        }
+    }
+    output.print(&all, |all| list_table(&all.jobs, args, output))?;
+    if let Some(hint) = list_hint(&all.jobs, args).filter(|_| screen::width().is_some() && !output.is_json()) {
+        say(&format!("fnode: {hint}"));
+    }
+    if !rounds.is_empty() && !output.is_json() {
+        say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
+    }
+    Ok(Exit::Done)
+}
+
+/// Explains a list that has no rows, or rows without values.
+fn list_hint(jobs: &[JobLine], args: &ListArgs) -> Option<&'static str> {
+    if jobs.is_empty() && args.condition.is_some() {
+        return Some("no job matches; check the names in --where with: fnode jobs --params --metrics");
+    }
+    let has_arrays = (args.params || args.metrics) && jobs.iter().any(|job| job.array.is_some());
+    has_arrays.then_some("a sweep or an array is one row; for its jobs, use: fnode jobs NAME --params --metrics")
+}
+
+fn shows_params(args: &ListArgs) -> bool {
+    args.params || args.sort.iter().chain(&args.condition).any(|text| text.contains("param:"))
+}
+
+/// The path of a page. `above` is the id of the array or of the parent if the arguments name one.
+fn page_path(args: &ListArgs, above: &str, limit: u32, after: &str) -> String {
+    let sort = args.sort.clone().unwrap_or_default();
+    let more = [("sort", sort), ("limit", limit.to_string()), ("after", after.to_owned()), ("reasons", "1".to_owned())];
+    match &args.array {
+        Some(_) => {
+            let state = ("state", args.filter.state.clone().unwrap_or_default());
+            format!("/jobs/{}/members{}", segment(above), query(&[&[state], &more[..]].concat()))
+        }
+        None => {
+            let parts = if args.parts { "true".to_owned() } else { String::new() };
+            let parts = vec![
+                ("parts", parts),
+                ("parent", above.to_owned()),
+                ("filter", args.condition.clone().unwrap_or_default()),
+            ];
+            format!("/jobs{}", query(&[filter_pairs(&args.filter), parts, more.to_vec()].concat()))
+        }
+    }
+}
+
+/// Earlier releases send only one path.
+fn saved_paths(job: &JobDetails) -> String {
+    job.checkpoint_path.clone().filter(|_| job.checkpoint_paths.is_empty()).unwrap_or(job.checkpoint_paths.join(", "))
+}
+
+fn progress_text(progress: api::overview::Progress) -> String {
+    let left = progress.left_ms.map(|ms| format!(", about {} left", length(ms))).unwrap_or_default();
+    format!("{} %{left}", progress.per_mille / 10)
+}
+
+/// The query parameters for the filter.
+pub(super) fn filter_pairs(filter: &FilterArgs) -> Vec<(&'static str, String)> {
+    let text = |given: &Option<String>| given.clone().unwrap_or_default();
+    vec![
+        ("state", text(&filter.state)),
+        ("project", text(&filter.of.project)),
+        ("node", text(&filter.node)),
+        ("name", text(&filter.name)),
+        ("user", text(&filter.of.user)),
+        ("within_s", filter.age.map_or_else(String::new, |age| age.as_secs().max(1).to_string())),
+        ("all", if filter.all { "true".to_owned() } else { String::new() }),
+    ]
+}
+
+/// A table of jobs. An array is one row.
+pub(crate) fn lines_table(jobs: &[JobLine], output: Printer) -> String {
+    let now = now_unix_ms();
+    let short: Vec<String> = shown_ids(jobs);
+    let rows = jobs.iter().zip(short).map(|(job, id)| {
+        let state = state_cell(job, output);
+        let duration = job.duration_ms(now).map(length).unwrap_or_default();
+        vec![
+            Cell::new(id),
+            Cell::new(&job.project),
+            Cell::new(&job.name),
+            state,
+            Cell::new(detail(job)),
+            Cell::new(job.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+            Cell::new(format!("{} ago", ago(job.submitted_unix_ms, now))),
+            Cell::new(duration),
+            Cell::new(command(&job.command)),
+        ]
+    });
+    let has_note = screen::width().is_some() && jobs.iter().any(|job| job.provisional);
+    let note = if has_note { "\n(* only stored on this node)" } else { "" };
+    table(&["job", "project", "name", "state", "detail", "node", "submitted", "took", "command"], rows) + note
+}
+
+/// A table of jobs with their parameters or metrics.
+fn list_table(jobs: &[JobLine], args: &ListArgs, output: Printer) -> String {
+    let query = [&args.sort, &args.condition].map(|text| text.as_deref().unwrap_or_default()).join(" ");
+    let (params, metrics) = (shows_params(args), args.metrics || query.contains("metric:"));
+    let mut columns = if params { track::param_columns(jobs) } else { Vec::new() };
+    let param_count = columns.len();
+    columns.extend(track::metric_columns(jobs, metrics, &query));
+    if !params && !metrics && columns.is_empty() {
+        return lines_table(jobs, output);
+    }
+    let rows = jobs.iter().zip(shown_ids(jobs)).enumerate().map(|(at, (job, id))| {
+        let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
+        first.into_iter().chain(columns.iter().map(|(_, cells)| Cell::new(&cells[at]))).collect::<Vec<_>>()
+    });
+    let names: Vec<&str> = columns.iter().map(|(title, _)| title.as_str()).collect();
+    let all_completed = jobs.iter().all(|job| job.state == JobStatus::Completed);
+    let state = if all_completed { ColumnRank::Minor(0) } else { ColumnRank::Usual(1) };
+    let mut ranks = vec![ColumnRank::Vital, ColumnRank::Minor(usize::MAX), ColumnRank::Usual(0), state];
+    if screen::width().is_some() {
+        ranks.extend(track::ranks(jobs, &names[..param_count], &columns[param_count..], &query));
+    }
+    let titles = ["job", "project", "name", "state"].iter().chain(&names).map(|name| clean(name, &[]).to_uppercase());
+    ranked_table(&titles.collect::<Vec<_>>(), &ranks, rows)
+}
+
+pub(super) fn shown_ids(jobs: &[JobLine]) -> Vec<String> {
+    screen::short_ids(jobs.iter().map(|job| job.id.clone()).collect())
+}
+
+fn state_cell(job: &JobLine, output: Printer) -> Cell {
+    if job.paused.is_empty() { output.state(job.state) } else { output.cell("paused", comfy_table::Color::Yellow) }
+}
+
+fn detail(job: &JobLine) -> String {
+    let detail = match (&job.array, &job.ending) {
+        (Some(counts), _) if job.reason.is_empty() => counts_text(counts),
+        (Some(counts), _) => format!("{}; {}", counts_text(counts), job.reason),
+        (None, _) if job.waits_for_storage => {
+            "has ended, but its files are not stored yet; see fnode job show".to_owned()
+        }
+        (None, _) if !job.reason.is_empty() => job.reason.clone(),
+        (None, Some(ending)) if job.reused_from.is_some() => match screen::width() {
+            Some(_) => format!("reused from {}", screen::short_ids(Vec::from_iter(job.reused_from.clone())).concat()),
+            None => ending.text.clone(),
+        },
+        (None, Some(ending)) if matches!(job.state, JobStatus::Failed | JobStatus::Skipped) => {
+            cut(&job.failure().unwrap_or_else(|| ending.text.clone()), COMMAND_MAX)
+        }
+        _ => String::new(),
+    };
+    let note = if job.provisional && screen::width().is_some() { " *" } else { alone(job) };
+    format!("{detail}{note}").trim_start().to_owned()
+}
+
+/// A note for a result that only this node has stored. It can still change.
+pub(crate) fn alone(job: &JobLine) -> &'static str {
+    if job.provisional { " (only stored on this node)" } else { "" }
+}
+
+/// The number of jobs by state, such as `12/100 completed, 3 running`.
+fn counts_text(counts: &Counts) -> String {
+    let mut parts = vec![format!("{}/{} completed", counts.completed, counts.total)];
+    let named = [
+        (counts.queued, "queued"),
+        (counts.preparing, "preparing"),
+        (counts.running, "running"),
+        (counts.failed, "failed"),
+        (counts.stopped, "stopped"),
+        (counts.skipped, "skipped"),
+    ];
+    parts.extend(named.iter().filter(|(count, _)| *count > 0).map(|(count, name)| format!("{count} {name}")));
+    parts.join(", ")
+}
+
+fn command(words: &[String]) -> String {
+    cut(&words.join(" ").replace(['\n', '\t'], " "), COMMAND_MAX)
+}
+
+fn cut(text: &str, max: usize) -> String {
+    if text.chars().count() <= max {
+        return text.to_owned();
+    }
+    text.chars().take(max - 1).chain(['…']).collect()
+}
+
+pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.job).await?;
+    let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
+    output.finish(&job, job_text)
+}
+
+/// The parent of a replica is its service, whose id no command takes.
+fn parent_text(line: &JobLine) -> String {
+    let is_replica = line.parent.is_some() && line.command == api::replica::COMMAND;
+    match line.name.rsplit_once('@').filter(|_| is_replica) {
+        Some((service, revision)) => format!("service {service}, revision {revision}"),
+        None => line.parent.clone().unwrap_or_default(),
+    }
+}
+
+fn job_text(job: &JobDetails) -> String {
+    let line = &job.line;
+    let pairs = |map: &std::collections::BTreeMap<String, String>| {
+        let texts = map.iter().map(|(key, value)| match value.as_str() {
+            "" => key.clone(),
+            text => format!("{key}={}", cut(text, VALUE_MAX)),
+        });
+        screen::first(texts)
+    };
+    let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
+    let after: Vec<String> =
+        job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger))).collect();
+    let count = |count: u32| if count == 0 { String::new() } else { count.to_string() };
+    let runtime_info = job.attempts.last().and_then(|last| last.runtime_info.as_ref());
+    fields(&[
+        ("job", line.id.clone()),
+        ("project", line.project.clone()),
+        ("name", line.name.clone()),
+        ("user", line.user.clone()),
+        ("part of", parent_text(line)),
+        ("state", state_text(line)),
+        ("progress", job.progress.map(progress_text).unwrap_or_default()),
+        ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+        ("command", screen::paragraph(line.command.join(" "))),
+        ("indices", job.array_limit.map_or_else(|| job.indices.clone(), |jobs| format!("{}%{jobs}", job.indices))),
+        ("submitted", date(line.submitted_unix_ms)),
+        ("started", line.started_unix_ms.map(date).unwrap_or_default()),
+        ("ended", line.ended_unix_ms.map(date).unwrap_or_default()),
+        ("needs", needs(job)),
+        ("labels", pairs(&job.labels)),
+        ("nodes", job.nodes.iter().cloned().collect::<Vec<_>>().join("\n")),
+        ("data", job.data.iter().cloned().collect::<Vec<_>>().join("\n")),
+        ("read", super::versions::links_text(&job.read)),
+        ("made", super::versions::links_text(&job.made)),
+        ("inputs", job.options.iter().filter_map(|word| word.strip_prefix("--input=")).collect::<Vec<_>>().join(" ")),
+        ("after", after.join("\n")),
+        ("env", pairs(&job.env)),
+        ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),
+        ("params given", track::given_params(job)),
+        ("params", track::params(job)),
+        ("metrics", track::metrics(&job.line.tracking.metrics)),
+        ("left out", track::left_out(job)),
+        ("used", track::system(job)),
+        ("artifacts", track::artifacts(job)),
+        ("error", line.tracking.error.as_ref().map(ScriptError::text).unwrap_or_default()),
+        ("timeout", if job.timeout_s == 0 { String::new() } else { length(job.timeout_s * 1_000) }),
+        ("signal", job.signal.as_ref().map(signal_text).unwrap_or_default()),
+        ("grace", job.grace_s.map(|grace_s| length(grace_s * 1_000)).unwrap_or_default()),
+        ("retries", count(job.retries)),
+        ("priority", if job.priority == 0 { String::new() } else { job.priority.to_string() }),
+        ("code", job.checkout.as_ref().map(|checkout| record::checkout(&line.id, checkout)).unwrap_or_default()),
+        ("bundle", job.bundle.as_ref().map(bundle_text).unwrap_or_default()),
+        ("image", job.image.clone().unwrap_or_default()),
+        ("environment", job.environment.as_ref().map(|environment| environment.path.clone()).unwrap_or_default()),
+        ("ran with", runtime_info.map(record::runtime_info).unwrap_or_default()),
+        ("outputs", job.outputs.as_ref().map(bundle_text).unwrap_or_default()),
+        ("resumes", job.resumes.clone().unwrap_or_default()),
+        ("saves in", saved_paths(job)),
+        ("checkpoint", job.checkpoint.as_ref().map(checkpoint_text).unwrap_or_default()),
+        ("held by", job.held_by.as_deref().map(held_by).unwrap_or_default()),
+        ("expired", job.expired_unix_ms.map(date).unwrap_or_default()),
+        ("archive", job.archive.as_ref().map(archive).unwrap_or_default()),
+        ("coordinator", job.coordinator.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+        ("tags", pairs(&line.tags)),
+        ("note", job.note.clone()),
+        ("marks", marks_text(job)),
+        ("attempts", job.attempts.iter().map(|attempt| attempt_text(attempt, &size)).collect::<Vec<_>>().join("\n")),
+    ])
+}
+
+fn bundle_text(bundle: &api::blob::BundleInfo) -> String {
+    let id = &bundle.manifest[..bundle.manifest.len().min(10)];
+    format!("{}, {}, {id}", counted(bundle.files, "file"), ByteSize(bundle.total_bytes))
+}
+
+fn signal_text(signal: &api::submit::SignalInfo) -> String {
+    format!("{}, {} before the timeout", signal.name, length(signal.before_s * 1_000))
+}
+
+/// The state of a job, and how it ended.
+fn state_text(line: &JobLine) -> String {
+    let state = line.state.as_str();
+    let text = match (&line.ending, &line.array) {
+        (_, Some(counts)) if line.reason.is_empty() => format!("{state}: {}", counts_text(counts)),
+        (_, Some(counts)) => format!("{state}: {}; {}", counts_text(counts), line.reason),
+        (None, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
+        (Some(ending), _) if ending.text != state => format!("{state}: {}", ending.text),
+        _ => state.to_owned(),
+    };
+    format!("{text}{}", alone(line))
+}
+
+/// The checkpoint from which the job would continue.
+fn checkpoint_text(checkpoint: &CheckpointInfo) -> String {
+    let CheckpointInfo { attempt, node, saved_unix_ms, total_bytes, files } = checkpoint;
+    let at = date(*saved_unix_ms);
+    format!("{}, {} of attempt {attempt} on {}, {at}", counted(*files, "file"), ByteSize(*total_bytes), node.name)
+}
+
+/// The nodes that have stored the outputs of the job.
+fn held_by(names: &[String]) -> String {
+    match names {
+        [] => "no reachable node; see fnode status".to_owned(),
+        [one] => format!("1 node: {one}; if this node is lost, the files of the job are lost"),
+        several => format!("{} nodes: {}", several.len(), several.join(", ")),
+    }
+}
+
+/// The archive of the job, or why it does not exist yet.
+fn archive(archive: &ArchiveInfo) -> String {
+    let ArchiveInfo { place, archived_unix_ms, pending, why } = archive;
+    match (archived_unix_ms, pending, why.as_str()) {
+        (Some(at), ..) => format!("{place}, {}", date(*at)),
+        (None, true, "") => format!("{place}, upload is pending"),
+        (None, true, why) => format!("not archived yet, will be retried: {why}"),
+        (None, false, why) => format!("currently unknown: {why}"),
+    }
+}
+
+fn marks_text(job: &JobDetails) -> String {
+    let marks = [
+        (job.line.archived, "archived"),
+        (job.kept, "kept"),
+        (job.on_hold, "on hold"),
+        (job.preemptible, "preemptible"),
+        (job.outside && !job.interruptible, "may run outside"),
+        (job.interruptible, "interruptible"),
+        (job.stop_requested, "asked to stop"),
+    ];
+    marks.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect::<Vec<_>>().join(", ")
+}
+
+fn needs(job: &JobDetails) -> String {
+    let mut parts = vec![format!("{} CPUs", f64::from(job.cpu_milli) / 1_000.0)];
+    if job.memory_bytes > 0 {
+        parts.push(format!("{} memory", memory_text(job.memory_bytes)));
+    }
+    if job.gpus > 0 {
+        let memory =
+            if job.gpu_memory_bytes > 0 { format!(" with {}", ByteSize(job.gpu_memory_bytes)) } else { String::new() };
+        let kind: String = job.gpu_vendor.iter().chain(&job.gpu_model).flat_map(|word| [word, " "]).collect();
+        let share = job.gpu_share_bytes.map(|bytes| format!("a share of {} of ", ByteSize(bytes))).unwrap_or_default();
+        parts.push(format!("{share}{} {kind}GPUs{memory}", job.gpus));
+    }
+    if !job.python.is_empty() {
+        parts.push(format!("Python {}", job.python));
+    }
+    parts.extend(job.processes.map(|count| format!("{count} processes")));
+    parts.extend(job.engine.map(|engine| super::output::serde_text(&engine)));
+    let nodes = job.node_count.filter(|count| count.max > 1).map(|count| format!(" on each of {count} nodes"));
+    parts.join(", ") + &nodes.unwrap_or_default()
+}
+
+/// Prints a size in the unit that the user probably used: 3 GB must not become 2.8 GiB.
+fn memory_text(bytes: u64) -> String {
+    const TENTH_OF_GB: u64 = 100_000_000;
+    if bytes > 0 && bytes.is_multiple_of(TENTH_OF_GB) {
+        return format!("{} GB", bytes as f64 / 1e9);
+    }
+    ByteSize(bytes).to_string()
+}
+
+fn attempt_text(attempt: &AttemptInfo, size: &impl Fn(u64) -> String) -> String {
+    let how = attempt.ending.as_ref().map_or_else(|| "running".to_owned(), |ending| ending.text.clone());
+    let duration = match (attempt.started_unix_ms, attempt.ended_unix_ms) {
+        (Some(started), Some(ended)) => format!(", took {}", length(ended.saturating_sub(started))),
+        _ => String::new(),
+    };
+    let used = if attempt.cpu_ms > 0 { format!(", CPU {}", length(attempt.cpu_ms)) } else { String::new() };
+    let memory = match size(attempt.memory_max_bytes) {
+        text if text.is_empty() => text,
+        text => format!(", at most {text}"),
+    };
+    let of_rank = |it: &api::submit::RankInfo| {
+        format!(
+            "\n  rank {} on {}: {}",
+            it.rank,
+            it.node.name,
+            it.ending.as_ref().map_or("running", |ending| &ending.text)
+        )
+    };
+    let ranks: String = attempt.ranks.iter().map(of_rank).collect();
+    format!("{} on {}: {how}{duration}{used}{memory}{ranks}", attempt.id, attempt.node.name)
+}
+
+pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.job).await?;
+    let explanation: JobExplanation = client.get(&format!("/jobs/{}/explanation", segment(&id))).await?;
+    output.finish(&explanation, explanation_text)
+}
+
+fn explanation_text(explanation: &JobExplanation) -> String {
+    let mut text = fields(&[
+        ("job", explanation.job.clone()),
+        ("state", explanation.state.as_str().to_owned()),
+        ("why", explanation.summary.clone()),
+        ("help", explanation.help.clone()),
+        ("coordinator", explanation.coordinator.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+        ("waits for", explanation.waits_for.join("\n")),
+    ]);
+    if explanation.state == JobStatus::Queued && !explanation.nodes.is_empty() {
+        let rows = explanation.nodes.iter().map(|near| {
+            let lacks = if near.lacks.is_empty() { "fits now".to_owned() } else { near.lacks.join(", ") };
+            let fits_later = match (near.lacks.is_empty(), near.is_passing) {
+                (true, _) => "",
+                (false, true) => "yes",
+                (false, false) => "no",
+            };
+            vec![Cell::new(&near.node.name), Cell::new(fits_later), Cell::new(lacks)]
+        });
+        text.push('\n');
+        text.push_str(&table(&["node", "fits later", "missing"], rows));
+    }
+    text
+}
+
+pub(crate) async fn stop(client: Client, args: &StopArgs, output: Printer) -> Result<Exit, CliError> {
+    change_each(client, &args.jobs, (Method::POST, "stop"), &(), output).await
+}
+
+pub(crate) async fn hold(client: Client, args: &StopArgs, on_hold: bool, output: Printer) -> Result<Exit, CliError> {
+    let request = EditRequest { on_hold: Some(on_hold), ..EditRequest::default() };
+    change_each(client, &args.jobs, (Method::PATCH, "scheduling"), &request, output).await
+}
+
+pub(crate) async fn edit(client: Client, args: EditArgs, output: Printer) -> Result<Exit, CliError> {
+    let EditArgs { job, priority, timeout, array_limit } = args;
+    let request = EditRequest { on_hold: None, priority, timeout_s: timeout, array_limit };
+    change_each(client, &[job], (Method::PATCH, "scheduling"), &request, output).await
+}
+
+async fn change_each(
+    mut client: Client,
+    jobs: &[String],
+    (method, route): (Method, &str),
+    request: &impl serde::Serialize,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    super::work::each(jobs, output, async |job, output| {
+        print_done(
+            &client.json(method.clone(), &format!("/jobs/{}/{route}", segment(job)), Some(request)).await?,
+            output,
+        )
+    })
+    .await
+}
+
+pub(crate) async fn mark(
+    client: Client,
+    args: &MarkArgs,
+    request: impl Fn(bool) -> MarkRequest,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    change_each(client, &args.jobs, (Method::PATCH, "marks"), &request(!args.undo), output).await
+}
+
+pub(crate) async fn delete(
+    mut client: Client,
+    args: &crate::args::DeleteArgs,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.which.job).await?;
+    let path = format!("/jobs/{}", segment(&id));
+    if !args.yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        let api::storage::KeptJobs { jobs } = client.get(&format!("{path}/kept")).await?;
+        if let Some(kept) = jobs.first()
+            && !super::cluster::confirmed(&format!("Job {kept} is kept. Delete {id} with all its files?"))?
+        {
+            return Err(CliError::usage("nothing was deleted", "answer y, or use --yes"));
+        }
+    }
+    print_done(&client.delete(&path).await?, output)
+}
+
+pub(crate) async fn tag(client: Client, args: TagArgs, output: Printer) -> Result<Exit, CliError> {
+    let request = MarkRequest {
+        tags: args.tags.into_iter().collect(),
+        untag: args.remove.into_iter().collect(),
+        ..MarkRequest::default()
+    };
+    change_each(client, &[args.job], (Method::PATCH, "marks"), &request, output).await
+}
+
+pub(crate) async fn note(client: Client, args: NoteArgs, output: Printer) -> Result<Exit, CliError> {
+    let request = MarkRequest { note: Some(args.text), ..MarkRequest::default() };
+    change_each(client, &[args.job], (Method::PATCH, "marks"), &request, output).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(id: &str) -> JobLine {
+        JobLine { id: id.to_owned(), ..JobLine::default() }
+    }
+
+    #[test]
+    fn memory_is_shown_in_the_unit_of_the_request() {
+        let shown = [3_000_000_000, 1_500_000_000, 100_000_000, 2 << 30, 64 << 20].map(memory_text);
+        assert_eq!(shown, ["3 GB", "1.5 GB", "0.1 GB", "2.0 GiB", "64.0 MiB"]);
+    }
+
+    #[test]
+    fn ids_are_shortened_only_if_they_stay_unique() {
+        let (a, b) = ("01935f3a-0b1c-7aaa-8000-000000000001", "01935f3a-0b1c-7bbb-8000-000000000001");
+        assert_eq!(shown_ids(&[line(a), line(b)]), ["01935f3a-0b1c-7aaa", "01935f3a-0b1c-7bbb"]);
+        let twin = "01935f3a-0b1c-7aaa-8000-000000000002";
+        assert_eq!(shown_ids(&[line(a), line(twin)]), [a, twin]);
+        assert_eq!(shown_ids(&[line(&format!("{a}/7"))]), ["01935f3a-0b1c-7aaa/7"]);
+    }
+
+    #[test]
+    fn an_array_is_one_row_with_counts() {
+        let counts = Counts { total: 100, completed: 85, running: 3, queued: 12, ..Counts::default() };
+        assert_eq!(counts_text(&counts), "85/100 completed, 12 queued, 3 running");
+        let array = JobLine { array: Some(counts), state: JobStatus::Running, ..line("x") };
+        let text = lines_table(&[array], Printer::new(false));
+        assert_eq!(text.lines().count(), 2, "{text}");
+    }
+
+    #[test]
+    fn long_commands_are_shortened_between_characters() {
+        assert_eq!(cut("äöü", 3), "äöü");
+        assert_eq!(cut("äöüx", 3), "äö…");
+    }
+}

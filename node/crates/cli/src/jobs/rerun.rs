@@ -1,0 +1,76 @@
+//! `fnode job rerun`: submits a job again, with the files of that time or with new ones.
+
+use super::find_job::find_job;
+use super::follow;
+use crate::args::RerunArgs;
+use crate::client::{Client, segment};
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::output::time::date;
+use crate::output::{Printer, fields, say};
+use crate::submit::{files, sbatch};
+use api::job::JobDetails;
+use api::submit::{RerunRequest, SubmitResponse};
+
+pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.job).await?;
+    let earlier: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
+    let mut request = RerunRequest { resume: args.resume, failed: args.failed, ..RerunRequest::default() };
+    if args.command.first().is_some_and(|first| first.starts_with('-') || first.contains('=')) {
+        check_takes_arguments(&earlier.line.command)?;
+        request.arguments.clone_from(&args.command);
+    } else if !args.command.is_empty() {
+        request.command = Some(args.command.clone());
+    }
+    let mut job = files::asked_for(&earlier)?;
+    request.options =
+        files::change(&mut client, &mut job, &args.options, args.fresh.as_deref(), output.is_json()).await?.words();
+    if sbatch::is_batch(&earlier.line.command) && args.options.has("cpus memory gpus nodes array signal") {
+        say("fnode: warning: the script keeps its earlier SLURM_* variables; for new ones, use fnode submit --sbatch");
+    }
+    if let Some(dir) = &args.fresh {
+        let shown = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.clone());
+        say(&format!("fnode: the job runs with the files of {}", shown.display()));
+        (request.bundle, request.environment, request.checkout) =
+            (Some(job.bundle.clone()), job.environment, job.checkout);
+    }
+    let response: SubmitResponse = client.post(&format!("/jobs/{}/rerun", segment(&id)), &request).await?;
+    if args.fresh.is_none() && !job.bundle.is_empty() {
+        let submitted = date(earlier.line.submitted_unix_ms);
+        say(&format!("fnode: the job runs with the files of {submitted}; for those of a directory, use --fresh DIR"));
+    }
+    if !args.resume && earlier.checkpoint.is_some() {
+        say("fnode: the job starts from the beginning; to continue from the checkpoint instead, use --resume");
+    }
+    if !response.warning.is_empty() {
+        say(&format!("fnode: warning: {}", response.warning));
+    }
+    if args.follow && job.array.is_empty() {
+        return follow::follow_to_end(client, &response.id, &follow::LogStart::default(), false, output).await;
+    }
+    if args.follow || args.wait {
+        return follow::wait_to_end(client, &[response.id], None, false, output).await;
+    }
+    output.finish(&response, |response| {
+        fields(&[("job", response.id.clone()), ("next", format!("fnode logs -f {0}    fnode stop {0}", response.id))])
+    })
+}
+
+/// A shell would ignore arguments after its script.
+fn check_takes_arguments(command: &[String]) -> Result<(), CliError> {
+    match command {
+        [] => Err(CliError::usage("the job runs the command of its image", "write the whole command after --")),
+        [shell, .., option, _]
+            if shell.ends_with("sh")
+                && option.starts_with('-')
+                && !option.starts_with("--")
+                && option.ends_with('c') =>
+        {
+            Err(CliError::usage(
+                format!("{shell} {option} would ignore further arguments"),
+                "write the whole command after --",
+            ))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,252 @@
+//! The command line. It uses only the HTTP API of the node. [`NodeProgram`] has the commands that need more.
+//!
+//! Start with `args.rs`, which defines the commands, and [`main`]. Each group of commands has its own file.
+//! `error.rs` converts errors to a message and an exit code.
+//!
+//! The command line asks questions only on a terminal, and every result is also available with `--json`.
+
+pub mod args;
+mod atlas;
+mod cache;
+pub mod client;
+pub mod cluster;
+pub mod data_directory;
+pub mod doctor;
+mod environment;
+pub mod error;
+pub mod exit;
+mod guess;
+mod hosts;
+mod image;
+mod jobs;
+mod options;
+pub mod output;
+mod page;
+mod pipeline;
+mod pool;
+mod program;
+mod schedule;
+mod sdk;
+mod service;
+mod session;
+pub mod settings;
+mod submit;
+mod sweep;
+pub mod text_file;
+mod values;
+mod versions;
+mod webhook;
+mod work;
+mod workspace;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, Parser as _};
+
+pub use atlas::{atlas_server, foundations, sdk_request};
+pub use jobs::follow::interruptible;
+pub use program::{NextSettings, NodeProgram};
+pub use submit::bundle::bar;
+pub use submit::sbatch::job::main as batch;
+
+use args::{Cli, Command, ConfigCommand, NodeCommand, SdkCommand};
+use client::{Client, SharedSocket, When};
+use error::{CliError, explain, explain_usage, plain};
+use exit::Exit;
+use output::{Printer, say, write_out};
+use settings::{SOCKET_VARIABLE, Setting, SettingOrigin, Variables, home};
+
+use api::ShutdownRequest;
+use api::http::SHARED_SOCKET;
+use exec::inventory::gpu::{ProbeArgs, probe_main};
+use proto::version::AssetKind;
+
+/// Runs the command line `args`, which includes the name of the program, and returns the exit status.
+#[must_use]
+pub fn main(args: impl IntoIterator<Item = OsString>, node: &dyn NodeProgram) -> ExitCode {
+    let args: Vec<OsString> = args.into_iter().collect();
+    let cli = match Cli::try_parse_from(&args) {
+        Ok(cli) => cli,
+        Err(error) => return refuse(&error, &args).into(),
+    };
+    let exit = match run(cli, node) {
+        Ok(exit) => exit,
+        Err(error) => {
+            let (line, exit) = explain(&error);
+            if let Some(line) = line {
+                say(&format!("fnode: {line}"));
+            }
+            exit
+        }
+    };
+    exit.into()
+}
+
+/// `fnode gpu-probe`: an internal command that runs GPU drivers in a child process, because they may crash.
+#[must_use]
+pub fn gpu_probe(args: impl Iterator<Item = OsString>) -> ExitCode {
+    #[derive(clap::Parser)]
+    struct Probe {
+        #[command(flatten)]
+        args: ProbeArgs,
+    }
+    match Probe::try_parse_from(std::iter::once("gpu-probe".into()).chain(args)) {
+        Ok(probe) => probe_main(&probe.args),
+        Err(error) => refuse(&error, &[]).into(),
+    }
+}
+
+/// Prints help texts and the version to standard output, and errors about arguments to standard error.
+fn refuse(error: &clap::Error, args: &[OsString]) -> Exit {
+    let (text, exit) = explain_usage(error, args);
+    match exit {
+        Exit::Done => drop(write_out(text.as_bytes())),
+        _ => say(text.trim_end()),
+    }
+    exit
+}
+
+fn run(cli: Cli, node: &dyn NodeProgram) -> Result<Exit, CliError> {
+    let output = Printer::new(cli.common.json);
+    let variables = |name: &str| std::env::var(name).ok();
+    if let Command::Completion(args) = &cli.command {
+        let mut script = Vec::new();
+        clap_complete::generate(args.shell, &mut Cli::command(), "fnode", &mut script);
+        write_out(&script)?;
+        return Ok(Exit::Done);
+    }
+    let home = home(cli.common.home.as_deref(), &variables)?;
+    match cli.command {
+        Command::Start(args) => node.start(home, *args, output),
+        Command::Config(ConfigCommand::Show) => {
+            // Another node that serves the whole machine has its own settings.
+            let client = Client::new(&home.value);
+            let next = node.next_settings(home)?.shown;
+            small_runtime()?.block_on(cluster::config::show(client, next, output))
+        }
+        Command::Sdk(SdkCommand::Install(args)) => sdk::install(&node.python_package(), &args, output),
+        Command::Doctor(args) if !args.cluster => {
+            let settings = node.next_settings(home.clone())?;
+            small_runtime()?.block_on(cluster::doctor(Client::new(&home.value), &settings, output))
+        }
+        Command::Restore(args) => node.restore(&home, &args, output),
+        // This only connects to the daemon of the data directory. If that one has already stopped, the command must
+        // not stop the node that serves the whole machine.
+        Command::Shutdown(args) => {
+            let request = ShutdownRequest { stop_jobs: args.jobs, leave_within_s: None };
+            small_runtime()?.block_on(cluster::shutdown(Client::new(&home.value), &request, output))
+        }
+        Command::Node(NodeCommand::Ticket(args)) => node.new_ticket(&args, output),
+        Command::Node(NodeCommand::Init(args)) => node.init(&home.value, &args, output),
+        Command::Leave(args) => small_runtime()?.block_on(cluster::temporary::leave(&home, &args, output)),
+        command => small_runtime()?.block_on(ask(command, client(&home, &variables), output)),
+    }
+}
+
+/// A client for the daemon of the data directory, or for the node that serves the whole machine.
+fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
+    let shared = match (&home.origin, variables(SOCKET_VARIABLE).filter(|path| !path.is_empty())) {
+        (SettingOrigin::Flag(_), _) => None,
+        (_, Some(path)) => Some(SharedSocket { path: path.into(), when: When::First }),
+        (SettingOrigin::Default, None) => Some(SharedSocket { path: SHARED_SOCKET.into(), when: When::NoDaemon }),
+        (_, None) => None,
+    };
+    Client::new(&home.value).with_shared(shared).with_token(variables("FNODE_TOKEN")).with_names(false)
+}
+
+/// The user for jobs and notes from the environment. Inside a job, this is the user of the job. Empty: the calling
+/// user.
+fn named_user() -> String {
+    let named = |name| std::env::var(name).ok().filter(|user| !user.is_empty());
+    named("FNODE_USER").or_else(|| named("FOUNDATIONS_USER")).unwrap_or_default()
+}
+
+/// The project of the job in which this command runs. It is the default for everything that the command creates,
+/// because the work of a closed project must stay in it.
+fn project_of_job() -> Option<String> {
+    let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    set("FNODE_JOB_ID").and(set("FNODE_PROJECT"))
+}
+
+/// The project for the work of a directory: the given one, that of the calling job, or the setting `default_project`.
+/// `None`: the name of the directory is used.
+fn project_or_default(given: Option<&str>) -> Result<Option<String>, CliError> {
+    match given.map(str::to_owned).or_else(project_of_job) {
+        Some(project) => Ok(Some(project)),
+        None => atlas::config::ConfigDirs::of_process().default_project().map_err(|error| CliError::Wrong(error.0)),
+    }
+}
+
+/// Executes the commands that need the daemon.
+async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
+    let client = if command.changes_work() { client.with_names(true) } else { client };
+    match command {
+        Command::Submit(args) => submit::sbatch::submit(client, *args, output).await,
+        Command::Jobs(args) => jobs::list(client, &args, output).await,
+        Command::Export(args) => jobs::export::export(client, &args, output).await,
+        Command::Job(command) => jobs::job_command::job(client, command, output).await,
+        Command::Show(args) => work::show(client, &args.job, output).await,
+        Command::Wait(args) => work::wait(client, &args, output).await,
+        Command::Stop(args) => work::stop(client, &args.jobs, output).await,
+        Command::Logs(args) => work::logs(client, args, output).await,
+        Command::Shell(args) => session::shell::shell(client, *args).await,
+        Command::Exec(args) => session::exec(client, args).await,
+        Command::Forward(args) => session::forward::forward(client, &args, output).await,
+        Command::SshConfig => session::ssh::config(&client, output),
+        Command::SshProxy(args) => session::ssh::proxy(client, args).await,
+        Command::Pipeline(command) => pipeline::pipeline(client, command, output).await,
+        Command::Sweep(command) => sweep::sweep(client, command, output).await,
+        Command::Pool(command) => pool::pool(client, command, output).await,
+        Command::Schedule(command) => schedule::schedule(client, command, output).await,
+        Command::Service(command) => service::service(client, command, output).await,
+        Command::Workspace(command) => workspace::workspace(client, command, output).await,
+        Command::Dataset(command) => versions::run(client, AssetKind::Dataset, command, output).await,
+        Command::Model(command) => versions::run(client, AssetKind::Model, command, output).await,
+        Command::Status(args) => cluster::status(client, &args, output).await,
+        Command::Node(command) => cluster::node(client, command, output).await,
+        Command::Cache(command) => cache::cache(client, command, output).await,
+        Command::Project(command) => cluster::project(client, command, output).await,
+        Command::Image(command) => image::image(client, command, output).await,
+        Command::Whoami => cluster::people::whoami(client, output).await,
+        Command::Login(_) => {
+            let what = "this program uses the node of its own machine, and needs no login";
+            Err(CliError::usage(what, "join the lab with fnode start, or install the wheel fnode-client instead"))
+        }
+        Command::User(command) => cluster::people::user(client, command, output).await,
+        Command::Token(command) => cluster::people::token(client, command, output).await,
+        Command::Audit(args) => cluster::people::audit(client, args, output).await,
+        Command::Usage(args) => cluster::usage::usage(client, args, output).await,
+        Command::Secret(command) => cluster::secret(client, command, output).await,
+        Command::Invite(args) => cluster::invite(client, &args, output).await,
+        Command::Pause => cluster::pause(client, "/pause", output).await,
+        Command::Resume => cluster::pause(client, "/resume", output).await,
+        Command::Limit(args) => cluster::config::limit(client, &args, output).await,
+        Command::Page(args) => page::page(client, &args, output).await,
+        Command::Webhook(command) => webhook::webhook(client, command, output).await,
+        Command::Env(command) => environment::env(client, command, output).await,
+        Command::Gc(args) => cluster::gc::gc(client, &args, output).await,
+        Command::Storage(args) => cluster::storage::storage(client, args, output).await,
+        Command::Backup(args) => cluster::backup::backup(client, &args, output).await,
+        Command::Doctor(args) => cluster::doctor::check_cluster(client, &args, output).await,
+        Command::Version => cluster::version(client, output).await,
+        // The other commands do not need the daemon and were executed before.
+        Command::Start(_)
+        | Command::Config(_)
+        | Command::Completion(_)
+        | Command::Restore(_)
+        | Command::Sdk(_)
+        | Command::Leave(_)
+        | Command::Shutdown(_) => Ok(Exit::Done),
+    }
+}
+
+/// A runtime with a single thread. It is enough for a client and starts quickly, so that a submission takes only a
+/// few milliseconds.
+pub fn small_runtime() -> Result<tokio::runtime::Runtime, CliError> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| CliError::Start(format!("cannot start: {}", plain(&error))))
+}

@@ -1,0 +1,195 @@
+//! Puts listed files on the user's disk, for all commands that copy files. Names and links are written as they are.
+//! Nothing is written through a link, and a file that cannot be written does not stop the others.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt as _, symlink};
+use std::path::{Component, Path, PathBuf};
+
+use api::blob::{OutputFile, OutputKind};
+use api::error::{ErrorBody, ErrorCode};
+use proto::blob::os_path;
+
+use super::time::counted;
+use crate::error::{CliError, plain};
+use crate::output::{clean, say};
+
+/// Maximum number of files whose failure is printed. On a full disk, all of them fail for the same reason.
+const FAILURES_SHOWN: usize = 10;
+
+/// Creates the directories above a listed path, and returns its place below `root`.
+pub(crate) fn make_room(root: &Path, listed: &str) -> io::Result<PathBuf> {
+    let mut place = root.to_owned();
+    for (depth, part) in os_path(listed).components().enumerate() {
+        let Component::Normal(name) = part else { return Err(io::Error::other("it is outside of the directory")) };
+        if depth > 0 {
+            make_directory(&place)?;
+        }
+        place.push(name);
+    }
+    Ok(place)
+}
+
+/// Unlike `create_dir_all`, this does not accept a link to a directory.
+pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
+    if is_directory(path) { Ok(()) } else { fs::create_dir(path) }
+}
+
+fn is_directory(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|meta| meta.is_dir())
+}
+
+/// Creates a file that must not exist. A link in its place is an error, too.
+pub(crate) fn create(path: &Path, is_executable: bool) -> io::Result<File> {
+    File::options().write(true).create_new(true).mode(if is_executable { 0o777 } else { 0o666 }).open(path)
+}
+
+/// The files that were not copied.
+#[derive(Default)]
+pub(crate) struct Failures(usize);
+
+impl Failures {
+    pub(crate) fn add(&mut self, why: &str) {
+        self.0 += 1;
+        if self.0 <= FAILURES_SHOWN {
+            say(&format!("fnode: {}", clean(why, &[])));
+        }
+    }
+
+    pub(crate) fn add_unwritable(&mut self, path: &str, error: &io::Error) {
+        self.add(&format!("cannot write {path}: {}", plain(error)));
+    }
+
+    /// Fails if a file is missing in `dest`.
+    pub(crate) fn check(&self, dest: &Path) -> Result<(), CliError> {
+        if self.0 == 0 {
+            return Ok(());
+        }
+        let message =
+            format!("{} could not be copied, and all others are in {}", counted(self.0, "file"), dest.display());
+        Err(CliError::Refused(ErrorBody::new(ErrorCode::Conflict, message, "remove the cause and repeat the command")))
+    }
+}
+
+/// A temporary directory on the file system of the destination. Dropping it removes the files that were not moved.
+pub struct Aside {
+    directory: tempfile::TempDir,
+    pub(crate) failures: Failures,
+}
+
+impl Aside {
+    pub fn new(dest: &Path) -> Result<Self, CliError> {
+        let is_used = fs::read_dir(dest).is_ok_and(|mut entries| entries.next().is_some());
+        let parent = dest.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let make = || {
+            fs::create_dir_all(parent)?;
+            let directory =
+                tempfile::Builder::new().prefix(".fnode-get-").tempdir_in(if is_used { dest } else { parent })?;
+            let aside = Self { directory, failures: Failures::default() };
+            fs::create_dir(aside.files()).map(|()| aside)
+        };
+        make().map_err(|source| file_error(dest, source))
+    }
+
+    /// The directory with the files.
+    pub fn files(&self) -> PathBuf {
+        self.directory.path().join("files")
+    }
+
+    /// Creates the links and the empty directories of a list. They come after the files, because a file system that
+    /// ignores case can hold only one of two names, and a file is worth more.
+    pub(crate) fn add_others<'a>(&mut self, files: impl IntoIterator<Item = &'a OutputFile>) {
+        for file in files.into_iter().filter(|file| file.kind != OutputKind::File) {
+            let made = make_room(&self.files(), &file.path).and_then(|place| match file.kind {
+                OutputKind::Link => symlink(os_path(&file.target), place),
+                _ => make_directory(&place),
+            });
+            if let Err(error) = made {
+                self.failures.add_unwritable(&file.path, &error);
+            }
+        }
+    }
+
+    /// Moves the files to `dest`, where they replace files and links with the same name. Fails afterwards if one is
+    /// missing.
+    pub fn move_to(mut self, dest: &Path) -> Result<(), CliError> {
+        let moved =
+            if dest.is_dir() { merge(&self.files(), dest, &mut self.failures) } else { fs::rename(self.files(), dest) };
+        moved.map_err(|source| file_error(dest, source))?;
+        self.failures.check(dest)
+    }
+}
+
+fn merge(from: &Path, to: &Path, failures: &mut Failures) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let moved = match is_directory(&from) {
+            true if is_directory(&to) => merge(&from, &to, failures),
+            true if to.is_symlink() => fs::remove_file(&to).and_then(|()| fs::rename(&from, &to)),
+            _ => fs::rename(&from, &to),
+        };
+        if let Err(error) = moved {
+            failures.add_unwritable(&to.to_string_lossy(), &error);
+        }
+    }
+    Ok(())
+}
+
+pub fn check_free(dest: &Path) -> Result<(), CliError> {
+    let is_free = match fs::read_dir(dest) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    };
+    if is_free {
+        return Ok(());
+    }
+    Err(CliError::usage(format!("{} already exists", dest.display()), "choose another directory with --to DIR"))
+}
+
+pub(crate) fn file_error(path: &Path, source: io::Error) -> CliError {
+    let remedy = "free some space or choose another directory with --to DIR";
+    CliError::File { verb: "write", path: path.to_owned(), source, remedy }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(root: &Path, listed: &str, text: &str) {
+        fs::write(make_room(root, listed).unwrap(), text).unwrap();
+    }
+
+    #[test]
+    fn no_path_leads_out_of_the_directory_or_through_a_link() {
+        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        symlink(outside.path(), root.path().join("link")).unwrap();
+        symlink(outside.path().join("new"), root.path().join("dangling")).unwrap();
+        for listed in ["../x", "/x", "a/../../x", "link/x", "link/a/x", "dangling/x"] {
+            assert!(make_room(root.path(), listed).is_err(), "{listed}");
+        }
+        assert!(create(&make_room(root.path(), "dangling").unwrap(), false).is_err());
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn files_are_merged_into_an_existing_directory_and_replace_its_links() {
+        let (dest, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for (listed, text) in [("a/same", "old"), ("a/other", "stays"), ("blocked/x", "stays")] {
+            write(dest.path(), listed, text);
+        }
+        symlink(outside.path(), dest.path().join("link")).unwrap();
+        let aside = Aside::new(dest.path()).unwrap();
+        for listed in ["a/new", "a/same", "blocked", "link/x"] {
+            write(&aside.files(), listed, "new");
+        }
+        let error = aside.move_to(dest.path()).unwrap_err().to_string();
+        assert!(error.starts_with("1 file could not be copied"), "{error}");
+        let read = |listed: &str| fs::read_to_string(dest.path().join(listed)).unwrap();
+        assert_eq!(
+            ["a/new", "a/same", "link/x", "a/other", "blocked/x"].map(read),
+            ["new", "new", "new", "stays", "stays"]
+        );
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,83 @@
+//! `fnode page`: opens the web page in a browser, and invites other people to it.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use api::Done;
+use api::page::{LinkRequest, PageLink};
+
+use super::args::PageArgs;
+use super::client::{Client, query};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::{Printer, say};
+use crate::output::time::date;
+
+pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
+    if let Some(user) = &args.end {
+        let path = format!("/page/sessions{}", query(&[("user", user.clone())]));
+        let done: Done = client.delete(&path).await?;
+        return output.finish(&done, |done| done.done.clone());
+    }
+    open_screen(client, args, args.screen.as_deref().unwrap_or_default(), output).await
+}
+
+/// Creates a link, and opens it if possible. `screen` is a path such as `/services/digits`. Empty: the first screen.
+pub(crate) async fn open_screen(
+    mut client: Client,
+    args: &PageArgs,
+    screen: &str,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    let user = args.invite.clone().unwrap_or_else(super::named_user);
+    let request = LinkRequest { user, invite: args.invite.as_ref().map(|_| args.may), token: args.token };
+    let mut link: PageLink = client.post("/page/links", &request).await?;
+    if !screen.is_empty() {
+        link.url = format!("{}&screen={screen}", link.url);
+    }
+    output.print(&link, |link| link.token.clone().unwrap_or_else(|| link.url.clone()))?;
+    if output.is_json() {
+        // The JSON contains everything.
+    } else if args.token {
+        say(&format!("fnode: this token is for {} and is valid until {}", link.url, date(link.expires_unix_ms)));
+    } else if let Some(fingerprint) = &link.fingerprint {
+        say(&format!("fnode: the link works once, until {}", date(link.expires_unix_ms)));
+        say(&format!("fnode: if the browser warns, compare the SHA-256 fingerprint of the certificate: {fingerprint}"));
+    } else if args.stay || args.print {
+        say("fnode: the link works once, within 10 minutes");
+    } else if has_display() {
+        // If this fails, the user can still open the printed link.
+        let _ = open_browser(client.home(), &link.url);
+    } else {
+        let addr = link.url.split('/').nth(2).unwrap_or_default();
+        let (port, system) = (addr.rsplit(':').next().unwrap_or_default(), rustix::system::uname());
+        let host = system.nodename().to_string_lossy();
+        say(&format!(
+            "fnode: for a browser on another machine, run there: ssh -t -L {port}:{addr} {host} fnode page --stay"
+        ));
+    }
+    if args.stay {
+        let _ = tokio::signal::ctrl_c().await;
+    }
+    Ok(Exit::Done)
+}
+
+pub(crate) fn has_display() -> bool {
+    ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| std::env::var_os(name).is_some())
+}
+
+/// Other users can read the arguments of the browser, so it gets a private file that leads to the link.
+pub(crate) fn open_browser(home: &Path, url: &str) -> std::io::Result<()> {
+    let (file, url) = (home.join("page.html"), url.replace('&', "&amp;"));
+    local::private_files::write_private(
+        &file,
+        format!("<!doctype html><meta http-equiv=\"refresh\" content=\"0;url={url}\">").as_bytes(),
+    )?;
+    Command::new("xdg-open")
+        .arg(file)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .map(drop)
+}

@@ -1,0 +1,161 @@
+//! `fnode pipeline …`. `file.rs` and `options.rs` read the file of a pipeline, and `show.rs` prints and follows it.
+
+mod file;
+mod options;
+mod show;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use api::pipeline::{PipelineDetails, PipelineRequest, Pipelines, RetryRequest};
+use api::submit::SubmitRequest;
+use proto::GroupId;
+
+use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
+use super::client::{Client, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::{Printer, print_done, say};
+use super::submit::prepare_job;
+use super::values::Pair;
+use crate::jobs::follow::{is_passing, reconnect};
+use crate::output::time::now_unix_ms;
+pub(super) use file::Choices;
+use file::PipelineFile;
+
+/// Number of times to repeat a submission without a response. The request has an id, so it only adds missing steps.
+const REPEATS_MAX: u32 = 3;
+
+pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, output: Printer) -> Result<Exit, CliError> {
+    match command {
+        PipelineCommand::Run(args) => run(client, &args, output).await,
+        PipelineCommand::Retry(args) => retry(client, &args, output).await,
+        PipelineCommand::List { of, limit } => {
+            let query = of.query(&mut client, &[("limit", limit.to_string())]).await?;
+            let list: Pipelines = client.get(&format!("/pipelines{query}")).await?;
+            output.print(&list, |list| show::list_text(list, output))?;
+            if list.more && !output.is_json() {
+                say("fnode: there are more pipelines; show them with --limit, or choose a --project");
+            }
+            Ok(Exit::Done)
+        }
+        PipelineCommand::Show { name, then } => {
+            let pipeline = client.get(&path(&name.pipeline)).await?;
+            show::present(client, pipeline, then, output).await
+        }
+        PipelineCommand::Stop(name) => {
+            print_done(&client.post(&format!("{}/stop", path(&name.pipeline)), &()).await?, output)
+        }
+        PipelineCommand::Remove(name) => print_done(&client.delete(&path(&name.pipeline)).await?, output),
+    }
+}
+
+fn path(pipeline: &str) -> String {
+    format!("/pipelines/{}", segment(pipeline))
+}
+
+/// Reads a pipeline, and says which one it is if others have its name.
+async fn find(client: &mut Client, given: &str) -> Result<PipelineDetails, CliError> {
+    let pipeline: PipelineDetails = client.get(&path(given)).await?;
+    pipeline.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
+    Ok(pipeline)
+}
+
+/// Like `fnode pipeline show --watch`.
+pub(super) async fn watch(mut client: Client, id: &str, output: Printer) -> Result<Exit, CliError> {
+    let pipeline = client.get(&path(id)).await?;
+    show::present(client, pipeline, PipelineFollowArgs { watch: true, wait: false }, output).await
+}
+
+/// The parameters of an earlier definition whose values did not come from its file.
+pub(super) fn chosen(params: &BTreeMap<String, String>, names: &BTreeSet<String>) -> Vec<Pair> {
+    params.clone().into_iter().filter(|(name, _)| names.contains(name)).collect()
+}
+
+async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Result<Exit, CliError> {
+    let (name, project, dir) = (args.name.as_deref(), args.project.as_deref(), args.dir.as_deref());
+    let file =
+        PipelineFile::read(&args.file, &Choices { params: &args.params, name, project, dir, ..Choices::default() })?;
+    if args.dry_run {
+        let (preview, text) = (file.request.clone(), show::preview_text(&file));
+        if preview.definition.steps.iter().all(|step| !step.job.cache) {
+            return output.finish(&preview, |_| text.clone());
+        }
+        let pipeline = Some(send_files(&mut client, file, output.is_json()).await?);
+        let request = api::forecast::ForecastRequest { pipeline, ..Default::default() };
+        return super::submit::forecast::finish(client, &request, (preview, text), output).await;
+    }
+    let request = send_files(&mut client, file, output.is_json()).await?;
+    let mut repeats = 0;
+    let pipeline = loop {
+        match client.post("/pipelines", &request).await {
+            Err(error @ CliError::NoDaemon(_)) if repeats == 0 => return Err(error),
+            Err(error) if is_passing(&error) && repeats < REPEATS_MAX => {
+                say(&format!("fnode: the submission of pipeline {} was interrupted; trying again", request.id));
+                reconnect(&mut client, error).await?;
+            }
+            response => break response?,
+        }
+        repeats += 1;
+    };
+    show::present(client, pipeline, args.then, output).await
+}
+
+/// Reads a file, and sends its directories. Schedules use this.
+pub(super) async fn request_of_file(
+    client: &mut Client,
+    file: &Path,
+    choices: &Choices<'_>,
+    is_quiet: bool,
+) -> Result<PipelineRequest, CliError> {
+    let file = PipelineFile::read(file, choices)?;
+    send_files(client, file, is_quiet).await
+}
+
+/// Sends the directories of the steps, and returns the complete request.
+async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
+    let mut request = file.request;
+    // Steps with the same directory get the same files, also if these change in the meantime.
+    let mut sent: BTreeMap<String, SubmitRequest> = BTreeMap::new();
+    for (step, args) in request.definition.steps.iter_mut().zip(&file.jobs) {
+        let job = &mut step.job;
+        let key = format!("{:?}", (args.files(), job.packages(), job.rule(), &job.python, &job.image));
+        if !sent.contains_key(&key) {
+            sent.insert(key.clone(), prepare_job(client, args, is_quiet).await?.0);
+        }
+        let SubmitRequest { bundle, checkout, environment, python, .. } = sent[&key].clone();
+        job.python = python;
+        job.set_files(bundle, environment, checkout);
+        super::submit::files::leave_out_definition(job, args.dir.as_deref(), Path::new(&request.definition.file));
+    }
+    request.id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
+    request.user = super::named_user();
+    Ok(request)
+}
+
+async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) -> Result<Exit, CliError> {
+    let earlier = find(&mut client, &args.name.pipeline).await?;
+    let mut job = SubmitRequest { project: earlier.line.project.clone(), ..SubmitRequest::default() };
+    let options =
+        super::submit::files::change(&mut client, &mut job, &args.options, None, output.is_json()).await?.words();
+    let mut request = RetryRequest { from: args.from.clone(), definition: None, options, restart: args.restart };
+    if let Some(fresh) = &args.fresh {
+        if fresh.is_none() && !Path::new(&earlier.file).is_file() {
+            return Err(CliError::usage("the file of the pipeline is not on this machine", "name one: --fresh FILE"));
+        }
+        let choices = Choices {
+            params: &args.params,
+            earlier_params: chosen(&earlier.params, &earlier.chosen),
+            name: Some(&earlier.line.name),
+            project: Some(&earlier.line.project),
+            dir: args.dir.as_deref(),
+        };
+        let file = PipelineFile::read(&fresh.clone().unwrap_or_else(|| PathBuf::from(&earlier.file)), &choices)?;
+        request.definition = Some(send_files(&mut client, file, output.is_json()).await?.definition);
+    }
+    let pipeline = client.post(&format!("{}/retry", path(&earlier.line.id)), &request).await?;
+    if args.fresh.is_none() {
+        say("fnode: the steps run with the files that were sent earlier; for the present ones, use --fresh");
+    }
+    show::present(client, pipeline, args.then, output).await
+}

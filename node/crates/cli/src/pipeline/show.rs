@@ -1,0 +1,179 @@
+//! Prints pipelines, and follows one to its end. Ctrl-C ends the command, and the pipeline continues. If the daemon
+//! restarts, the command reconnects.
+
+use std::time::Duration;
+
+use api::pipeline::{PipelineDetails, PipelineLine, PipelineStatus, Pipelines, StepInfo, StepStatus};
+use api::submit::TriggerOption;
+use comfy_table::{Cell, Color};
+use serde::de::IgnoredAny;
+
+use super::file::PipelineFile;
+use super::path;
+use crate::args::PipelineFollowArgs;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::jobs::follow::{interruptible, is_passing, reconnect};
+use crate::output::time::{ago, counted, length, now_unix_ms};
+use crate::output::{Printer, fields, say, serde_text, table};
+
+/// Seconds for which a request waits for the end of a step, while the progress is shown and while it is not.
+const WATCH_S: u64 = 1;
+const WAIT_S: u64 = 30;
+/// Minimum time between two requests.
+const PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) async fn present(
+    mut client: Client,
+    mut pipeline: PipelineDetails,
+    then: PipelineFollowArgs,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    pipeline.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
+    let follows = then.watch || then.wait;
+    if follows {
+        let id = pipeline.line.id.clone();
+        let Some(ended) = interruptible(follow(&mut client, pipeline, then.watch)).await else {
+            say(&format!("\nfnode: pipeline {id} continues; stop it with: fnode pipeline stop {id}"));
+            return Ok(Exit::Interrupted);
+        };
+        pipeline = ended.inspect_err(|error| {
+            if is_passing(error) {
+                say(&format!(
+                    "fnode: pipeline {id} was accepted, and is not stopped; wait for it with: fnode wait {id}"
+                ));
+            }
+        })?;
+    }
+    output.print(&pipeline, |pipeline| text(pipeline, output))?;
+    Ok(if follows && pipeline.line.state != PipelineStatus::Completed { Exit::Failed } else { Exit::Done })
+}
+
+async fn follow(
+    client: &mut Client,
+    mut pipeline: PipelineDetails,
+    is_shown: bool,
+) -> Result<PipelineDetails, CliError> {
+    let mut shown: Vec<String> = Vec::new();
+    while pipeline.line.state == PipelineStatus::Running {
+        let lines: Vec<String> = pipeline.steps.iter().filter(|_| is_shown).map(progress).collect();
+        lines.iter().filter(|line| !shown.contains(line)).for_each(|line| say(line));
+        shown = lines;
+        match next(client, &pipeline, if is_shown { WATCH_S } else { WAIT_S }).await {
+            Ok(next) => pipeline = next,
+            Err(error) if is_passing(&error) => reconnect(client, error).await?,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(pipeline)
+}
+
+/// Waits a while for the end of a step, and reads the pipeline again.
+async fn next(client: &mut Client, pipeline: &PipelineDetails, seconds: u64) -> Result<PipelineDetails, CliError> {
+    tokio::time::sleep(PAUSE).await;
+    if let Some(job) = pipeline.steps.iter().find_map(|step| step.job.as_ref().filter(|_| step.state.is_active())) {
+        client.get::<IgnoredAny>(&format!("/jobs/{}/wait?timeout_s={seconds}", job.id)).await?;
+    }
+    client.get(&path(&pipeline.line.id)).await
+}
+
+fn progress(step: &StepInfo) -> String {
+    let node = step.job.as_ref().and_then(|job| job.node.as_ref()).filter(|_| step.state == StepStatus::Running);
+    let node = node.map(|node| format!(" on {}", node.name)).unwrap_or_default();
+    let reason = if step.reason.is_empty() { String::new() } else { format!(" ({})", step.reason) };
+    format!("{}: {}{node}{reason}", step.name, step.state.as_str())
+}
+
+fn text(pipeline: &PipelineDetails, output: Printer) -> String {
+    let PipelineLine { id, name, project, user, state, retries, .. } = &pipeline.line;
+    let params: Vec<String> = pipeline.params.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let failed = pipeline.steps.iter().find(|step| step.state == StepStatus::Failed).and_then(|step| step.job.as_ref());
+    let next = match (state, failed) {
+        (PipelineStatus::Completed, _) => String::new(),
+        (PipelineStatus::Running, _) => format!("fnode pipeline show --watch {id}"),
+        (_, Some(job)) if job.array.is_none() => format!("fnode logs {}    fnode pipeline retry {id}", job.id),
+        _ => format!("fnode pipeline retry {id}"),
+    };
+    let head = fields(&[
+        ("pipeline", format!("{name} ({id})")),
+        ("project", format!("{project}, by {user}")),
+        ("state", serde_text(state)),
+        ("params", params.join(" ")),
+        ("retries", if *retries == 0 { String::new() } else { retries.to_string() }),
+        ("next", next),
+        (
+            "",
+            if *state == PipelineStatus::Failed { "after a change of the code, retry with --fresh" } else { "" }.into(),
+        ),
+    ]);
+    let rows = pipeline.steps.iter().map(|step| row(step, output));
+    format!("{head}\n{}", table(&["step", "state", "needs", "job", "node", "time", "detail"], rows))
+}
+
+fn row(step: &StepInfo, output: Printer) -> Vec<Cell> {
+    let colour = match step.state {
+        StepStatus::Completed => Color::Green,
+        StepStatus::Failed | StepStatus::Missing => Color::Red,
+        StepStatus::Running => Color::Cyan,
+        StepStatus::Queued | StepStatus::Waiting => Color::Yellow,
+        StepStatus::Skipped | StepStatus::Stopped => Color::DarkGrey,
+    };
+    let job = step.job.clone().unwrap_or_default();
+    let took = |started: u64| length(job.ended_unix_ms.unwrap_or_else(now_unix_ms).saturating_sub(started));
+    vec![
+        Cell::new(&step.name),
+        output.cell(step.state.as_str(), colour),
+        Cell::new(step.needs.join(", ")),
+        Cell::new(step.sweep.as_ref().map_or(job.id.clone(), |sweep| format!("sweep {sweep}"))),
+        Cell::new(job.node.as_ref().map_or("", |node| &node.name)),
+        Cell::new(job.started_unix_ms.map(took).unwrap_or_default()),
+        Cell::new(match step.reason.as_str() {
+            "" if step.is_reused => "kept from an earlier try",
+            "" if step.is_continued => "continued from its checkpoint",
+            reason => reason,
+        }),
+    ]
+}
+
+pub(super) fn list_text(list: &Pipelines, output: Printer) -> String {
+    if list.pipelines.is_empty() {
+        return "no pipelines; start one with: fnode pipeline run FILE".to_owned();
+    }
+    let row = |line: &PipelineLine| {
+        let colour = match line.state {
+            PipelineStatus::Completed => Color::Green,
+            PipelineStatus::Running => Color::Cyan,
+            PipelineStatus::Stopped => Color::DarkGrey,
+            PipelineStatus::Failed | PipelineStatus::Incomplete => Color::Red,
+        };
+        let counts: Vec<String> = line.counts.iter().map(|(state, count)| format!("{count} {state}")).collect();
+        vec![
+            Cell::new(&line.id),
+            Cell::new(&line.name),
+            Cell::new(&line.project),
+            Cell::new(&line.user),
+            output.cell(&serde_text(&line.state), colour),
+            Cell::new(counts.join(", ")),
+            Cell::new(ago(line.submitted_unix_ms, now_unix_ms())),
+        ]
+    };
+    table(&["pipeline", "name", "project", "user", "state", "steps", "age"], list.pipelines.iter().map(row))
+}
+
+pub(super) fn preview_text(file: &PipelineFile) -> String {
+    let steps = &file.request.definition.steps;
+    let rows = file.graph.iter().filter_map(|step| {
+        let request = steps.iter().find(|request| request.name == step.name)?;
+        let when = (request.when != TriggerOption::AllSucceeded).then(|| serde_text(&request.when));
+        let conditions: Vec<String> =
+            when.into_iter().chain(Some(step.condition.clone()).filter(|it| !it.is_empty())).collect();
+        let cells = [step.name.clone(), step.needs.join(", "), conditions.join(", "), request.job.command.join(" ")];
+        Some(cells.map(Cell::new).into())
+    });
+    let head = fields(&[
+        ("pipeline", format!("{} in project {}", file.request.name, file.request.project)),
+        ("steps", format!("{}; nothing was submitted", counted(steps.len(), "step"))),
+    ]);
+    format!("{head}\n{}", table(&["step", "needs", "if", "command"], rows))
+}

@@ -1,0 +1,86 @@
+//! The texts about schedules.
+
+use std::time::Duration;
+
+use comfy_table::Cell;
+
+use crate::output::time::{counted, date, exact, length, now_unix_ms};
+use crate::output::{Printer, fields, serde_text, table};
+use api::schedule::{ScheduleDetails, ScheduleInfo, SchedulePreview, TickInfo, TickTime};
+
+/// Number of rows of the history that are shown by default.
+const ROWS: usize = 10;
+
+pub(super) fn list(schedules: &[ScheduleInfo], output: Printer) -> String {
+    if schedules.is_empty() {
+        return "there are no schedules; add one with: fnode schedule add \"0 2 * * *\" . -- COMMAND".to_owned();
+    }
+    let row = |one: &ScheduleInfo| {
+        let next = one.next.first().map_or_else(|| serde_text(&one.state), |next| next.local.clone());
+        let texts = [one.name.clone(), one.project.clone(), one.user.clone(), one.words.clone(), next];
+        let last = one.last.as_ref().map_or_else(|| Cell::new(""), |last| state(last, output));
+        texts.into_iter().map(Cell::new).chain([last]).collect()
+    };
+    table(&["name", "project", "user", "when", "next", "last"], schedules.iter().map(row))
+}
+
+pub(super) fn summary(details: &ScheduleDetails) -> String {
+    fields(&first_fields(&details.schedule))
+}
+
+fn first_fields(schedule: &ScheduleInfo) -> Vec<(&'static str, String)> {
+    let mut lines = vec![
+        ("schedule", schedule.name.clone()),
+        ("state", serde_text(&schedule.state)),
+        ("when", format!("{}, {} ({})", schedule.words, schedule.timezone, schedule.pattern)),
+    ];
+    lines.extend(next_fields(&schedule.next));
+    lines
+}
+
+fn next_fields(next: &[TickTime]) -> impl Iterator<Item = (&'static str, String)> {
+    next.iter().enumerate().map(|(at, time)| match at {
+        0 => ("next", format!("{} (in {})", time.local, length(time.unix_ms.saturating_sub(now_unix_ms())))),
+        _ => ("", time.local.clone()),
+    })
+}
+
+pub(super) fn preview(preview: &SchedulePreview) -> String {
+    let when = ("when", format!("{}, {}", preview.words, preview.timezone));
+    fields(&std::iter::once(when).chain(next_fields(&preview.next)).collect::<Vec<_>>())
+}
+
+pub(super) fn overview(details: &ScheduleDetails, all: bool, output: Printer) -> String {
+    let schedule = &details.schedule;
+    let duration = |seconds| (seconds > 0).then(|| format!("up to {}", exact(Duration::from_secs(seconds))));
+    let mut lines = first_fields(schedule);
+    lines.extend([
+        ("project", schedule.project.clone()),
+        ("user", schedule.user.clone()),
+        ("command", schedule.command.join(" ")),
+        ("overlap", serde_text(&schedule.overlap)),
+        ("catch-up", duration(schedule.catch_up_s).unwrap_or_else(|| "never".to_owned())),
+        ("jitter", duration(schedule.jitter_s).unwrap_or_default()),
+        ("start", schedule.start_unix_ms.map(date).unwrap_or_default()),
+        ("end", schedule.end_unix_ms.map(date).unwrap_or_default()),
+        ("fired by", format!("{}, or another node if that one fails", details.node)),
+    ]);
+    if details.history.is_empty() {
+        return fields(&lines);
+    }
+    let row = |row: &TickInfo| {
+        let since = row.first.as_ref().map(|first| format!("{} since {}: ", counted(row.count, "tick"), first.local));
+        let run = row.job.as_ref().or(row.pipeline.as_ref()).map_or("", String::as_str);
+        let reason = format!("{}{}", since.unwrap_or_default(), row.reason);
+        vec![Cell::new(&row.tick.local), state(row, output), Cell::new(run), Cell::new(reason)]
+    };
+    let rows = details.history.iter().take(if all { usize::MAX } else { ROWS }).map(row);
+    format!("{}\n{}", fields(&lines), table(&["tick", "state", "run", "reason"], rows))
+}
+
+fn state(row: &TickInfo, output: Printer) -> Cell {
+    match row.state {
+        Some(state) => output.state(state),
+        None => Cell::new(if row.job.is_some() || row.pipeline.is_some() { "deleted" } else { "skipped" }),
+    }
+}

@@ -1,0 +1,103 @@
+//! `fnode schedule …`. `requests.rs` converts options to requests, and `describe.rs` has the texts. `foundations monitor`
+//! uses these, too.
+
+mod describe;
+mod requests;
+
+use hyper::Method;
+
+use super::args::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
+use super::client::{Client, query, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::{Printer, fields, print_done, say};
+use crate::jobs::follow;
+use crate::jobs::follow::LogStart;
+use api::Done;
+use api::schedule::{
+    AddScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo, check_name,
+};
+
+pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Printer) -> Result<Exit, CliError> {
+    let details = match command {
+        ScheduleCommand::Add(args) => add(&mut client, *args, output).await?,
+        ScheduleCommand::Edit(args) => edit(&mut client, *args, output).await?,
+        ScheduleCommand::Pause(schedule) => set_paused(&mut client, &schedule.name, true).await?,
+        ScheduleCommand::Resume(schedule) => set_paused(&mut client, &schedule.name, false).await?,
+        ScheduleCommand::Run { schedule, follow } => return run(client, &schedule.name, follow, output).await,
+        ScheduleCommand::Remove(schedule) => return print_done(&remove(&mut client, &schedule.name).await?, output),
+        ScheduleCommand::Show { schedule, all } => {
+            let details = details(&mut client, &schedule.name).await?;
+            return output.finish(&details, |details| describe::overview(details, all, output));
+        }
+        ScheduleCommand::List { of } => {
+            let path = format!("/schedules{}", of.query(&mut client, &[]).await?);
+            let all: Schedules = client.get(&path).await?;
+            return output.finish(&all, |all| describe::list(&all.schedules, output));
+        }
+        ScheduleCommand::Preview { pattern, timezone, start, count } => {
+            let after = requests::time(start.as_deref(), &timezone)?.unwrap_or(0).saturating_sub(1).to_string();
+            let asked =
+                [("pattern", pattern), ("timezone", timezone), ("after_unix_ms", after), ("count", count.to_string())];
+            let preview: SchedulePreview = client.get(&format!("/schedule-preview{}", query(&asked))).await?;
+            return output.finish(&preview, describe::preview);
+        }
+    };
+    if !details.warning.is_empty() {
+        say(&format!("fnode: warning: {}", details.warning));
+    }
+    output.finish(&details, describe::summary)
+}
+
+fn route(name: &str) -> String {
+    format!("/schedules/{}", segment(name))
+}
+
+pub(super) async fn details(client: &mut Client, name: &str) -> Result<ScheduleDetails, CliError> {
+    client.get(&route(name)).await
+}
+
+pub(super) async fn set_paused(client: &mut Client, name: &str, paused: bool) -> Result<ScheduleDetails, CliError> {
+    let settings = ScheduleSettings { paused: Some(paused), ..ScheduleSettings::default() };
+    client.json(Method::PATCH, &route(name), Some(&settings)).await
+}
+
+pub(super) async fn remove(client: &mut Client, name: &str) -> Result<Done, CliError> {
+    client.delete(&route(name)).await
+}
+
+async fn add(client: &mut Client, args: ScheduleAddArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
+    let name = args.options.job.options.value("name").unwrap_or_default().to_owned();
+    if !name.is_empty() {
+        check_name(&name).map_err(CliError::Refused)?;
+    }
+    let settings = requests::settings(client, Some(args.pattern), args.options, None, output.is_json()).await?;
+    let settings = ScheduleSettings { paused: Some(args.paused), ..settings };
+    client.post("/schedules", &AddScheduleRequest { name, settings }).await
+}
+
+async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
+    let old = details(client, &args.schedule).await?;
+    let settings = requests::settings(client, args.pattern, args.options, Some(&old), output.is_json()).await?;
+    if settings == ScheduleSettings::default() {
+        return Err(CliError::usage("there is nothing to change", "give --pattern, a directory, or another option"));
+    }
+    client.json(Method::PATCH, &route(&args.schedule), Some(&settings)).await
+}
+
+async fn run(mut client: Client, name: &str, follows: bool, output: Printer) -> Result<Exit, CliError> {
+    let run: TickInfo = client.json(Method::POST, &format!("{}/run", route(name)), None::<&()>).await?;
+    let text = match (&run.job, &run.pipeline) {
+        (Some(job), _) if follows => {
+            say(&format!("job {job}"));
+            return follow::follow_to_end(client, job, &LogStart::default(), false, output).await;
+        }
+        (None, Some(id)) if follows => return super::pipeline::watch(client, id, output).await,
+        (Some(job), _) => fields(&[("job", job.clone()), ("next", format!("fnode logs -f {job}"))]),
+        (None, pipeline) => {
+            let id = pipeline.clone().unwrap_or_default();
+            fields(&[("pipeline", id.clone()), ("next", format!("fnode pipeline show {id}"))])
+        }
+    };
+    output.finish(&run, |_| text)
+}

@@ -1,0 +1,134 @@
+//! Converts the options of `fnode schedule add` and `edit` to the settings of a schedule.
+
+use std::path::{Path, PathBuf};
+
+use proto::schedule::{TimeError, Timetable};
+
+use crate::args::{ScheduleOptions, SubmitArgs};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::options::of_values;
+use crate::pipeline::{Choices, chosen, request_of_file};
+use crate::submit::{files, prepare_job, sbatch};
+use crate::values::Pair;
+use api::pipeline::PipelineRequest;
+use api::schedule::{ScheduleDetails, ScheduleSettings};
+
+/// Sends the files, and returns the settings that the user has given. `old` is the schedule that is edited.
+pub(super) async fn settings(
+    client: &mut Client,
+    pattern: Option<String>,
+    options: ScheduleOptions,
+    old: Option<&ScheduleDetails>,
+    is_quiet: bool,
+) -> Result<ScheduleSettings, CliError> {
+    let mut job = options.job;
+    let waits = [(job.follow, "follow"), (job.wait, "wait"), (job.propagate, "propagate"), (job.dry_run, "dry-run")];
+    if let Some((_, option)) = waits.into_iter().find(|option| option.0) {
+        let remedy = "leave it out; fnode schedule run --follow tries a schedule";
+        return Err(CliError::usage(format!("a schedule cannot have --{option}"), remedy));
+    }
+    // Check the times before a large directory is sent.
+    let zone = options.timezone.as_deref().or(old.map(|old| old.schedule.timezone.as_str())).unwrap_or("UTC");
+    Timetable::new(pattern.as_deref().unwrap_or("@daily"), zone).map_err(refuse)?;
+    let mut settings = ScheduleSettings {
+        pattern,
+        start_unix_ms: time(options.start.as_deref(), zone)?,
+        end_unix_ms: time(options.end.as_deref(), zone)?,
+        timezone: options.timezone,
+        overlap: options.overlap,
+        catch_up_s: options.catch_up,
+        jitter_s: options.jitter,
+        ..ScheduleSettings::default()
+    };
+    if !job.sbatch.is_empty() {
+        // The script is one of the files.
+        job.dir = Some(job.dir().to_owned());
+        sbatch::expand(&mut job)?;
+    }
+    let is_unchanged = job.options.is_empty() && job.dir.is_none() && job.command.is_empty();
+    job.options = of_values(old.map(|old| ("project", old.schedule.project.as_str())))?.then(&job.options);
+    let has_command = !job.command.is_empty() || job.options.has("image");
+    let (old_pipeline, params) = (old.and_then(|old| old.pipeline.as_ref()), &options.pipeline_params);
+    if options.pipeline.is_some() || (old_pipeline.is_some() && !has_command) {
+        let file = pipeline_file(options.pipeline, &job, old_pipeline)?;
+        settings.pipeline = pipeline(client, file, &job, params, old_pipeline, is_quiet).await?;
+        settings.pipeline.take_if(|new| is_unchanged && Some(&*new) == old_pipeline);
+        return Ok(settings);
+    }
+    if !params.is_empty() {
+        return Err(CliError::usage("--param needs a pipeline", "give --pipeline FILE, or use --params for a job"));
+    }
+    match old.map(|old| old.job.as_ref()) {
+        Some(_) if is_unchanged => {}
+        Some(Some(old)) => {
+            let new = settings.job.insert(old.clone());
+            files::change(client, new, &job.options, job.dir.as_deref(), is_quiet).await?;
+            new.check_files().map_err(CliError::Refused)?;
+            if !job.command.is_empty() {
+                new.command = job.command;
+            }
+        }
+        _ if !has_command => {
+            return Err(CliError::usage("there is nothing to run", "give a command after --, or --pipeline FILE"));
+        }
+        _ => settings.job = Some(prepare_job(client, &job, is_quiet).await?.0),
+    }
+    Ok(settings)
+}
+
+/// The file to read: the `named` one, or that of the `old` pipeline in the directory that was given.
+fn pipeline_file(
+    named: Option<PathBuf>,
+    job: &SubmitArgs,
+
+    old: Option<&PipelineRequest>,
+) -> Result<Option<PathBuf>, CliError> {
+    if !job.options.clone().without("name project").is_empty()
+        || !job.command.is_empty()
+        || (job.dir.is_some() && named.is_some())
+    {
+        let remedy = "write them in its file, and set its parameters with --param NAME=VALUE";
+        return Err(CliError::usage("a pipeline has no command and no options of jobs", remedy));
+    }
+    let Some((old, dir)) = old.zip(job.dir.as_ref()) else { return Ok(named) };
+    let file = dir.join(Path::new(&old.definition.file).file_name().unwrap_or_default());
+    if !file.is_file() {
+        let what = format!("the schedule runs a pipeline, but there is no file {}", file.display());
+        return Err(CliError::usage(what, "name its file with --pipeline FILE"));
+    }
+    Ok(Some(file))
+}
+
+/// The pipeline in `file`, or else the `old` one. It keeps the name and the chosen parameters of the old one.
+async fn pipeline(
+    client: &mut Client,
+    file: Option<PathBuf>,
+    job: &SubmitArgs,
+    params: &[Pair],
+    old: Option<&PipelineRequest>,
+    is_quiet: bool,
+) -> Result<Option<PipelineRequest>, CliError> {
+    let name = job.options.value("name").filter(|name| !name.is_empty()).or(old.map(|old| old.name.as_str()));
+    let project = job.options.value("project");
+    if let Some(file) = file {
+        let earlier_params = old.map(|old| chosen(&old.definition.params, &old.definition.chosen)).unwrap_or_default();
+        let choices = Choices { params, earlier_params, name, project, dir: None };
+        return request_of_file(client, &file, &choices, is_quiet).await.map(Some);
+    }
+    if !params.is_empty() {
+        let remedy = "give its directory or --pipeline FILE as well";
+        return Err(CliError::usage("for new parameters, the file of the pipeline must be read again", remedy));
+    }
+    let (name, project) = (name.unwrap_or_default().to_owned(), project.unwrap_or_default().to_owned());
+    Ok(old.map(|old| PipelineRequest { name, project, ..old.clone() }))
+}
+
+/// `none` becomes 0, which removes a limit.
+pub(super) fn time(text: Option<&str>, zone: &str) -> Result<Option<u64>, CliError> {
+    text.map(|text| if text == "none" { Ok(0) } else { Timetable::parse_time(text, zone).map_err(refuse) }).transpose()
+}
+
+fn refuse(error: TimeError) -> CliError {
+    CliError::usage(error.to_string(), error.hint())
+}

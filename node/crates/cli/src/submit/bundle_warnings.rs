@@ -1,0 +1,111 @@
+//! Warns about what a submitted directory has that its user probably does not mean to send: credentials and large
+//! directories that git ignores, and links to places that other nodes may lack.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use proto::blob::FileKind;
+use proto::{ByteSize, Manifest};
+
+use crate::output::say;
+
+/// Ignored directories from this size on are named.
+const LARGE_BYTES: u64 = 100 << 20;
+/// Larger files are no credentials.
+const CREDENTIAL_MAX: u64 = 64 << 10;
+/// Maximum number of paths in one warning.
+const NAMED_MAX: usize = 5;
+
+fn looks_like_credential(path: &str) -> bool {
+    let path = path.to_lowercase();
+    let name = path.rsplit('/').next().unwrap_or_default();
+    let has_ending = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
+    let words = ["secret", "secrets", "credential", "credentials", "token", "password", "passwords", "apikey", "env"];
+    let has_word = name.split(|character: char| !character.is_alphanumeric()).any(|word| words.contains(&word));
+    let is_known = has_ending(&["netrc", ".envrc", ".npmrc", ".pypirc", ".pgpass", ".pem", ".key", ".p12", ".pfx"])
+        || ["id_rsa", "id_ecdsa", "id_ed25519", "kaggle.json", "kubeconfig"].contains(&name)
+        || ["api_key", "api-key", "service_account", "service-account"].iter().any(|part| name.contains(part))
+        || path.split('/').any(|part| [".ssh", ".aws", "secrets", ".secrets"].contains(&part));
+    let is_code = has_ending(&[".py", ".h", ".js"]) && !name.starts_with("secret") && !name.starts_with("credential");
+    (has_word || is_known) && !is_code && !has_ending(&[".example", ".sample", ".template", ".pub"])
+}
+
+fn listed(paths: &[String]) -> String {
+    let named: Vec<String> = paths.iter().take(NAMED_MAX).map(|path| path.escape_debug().to_string()).collect();
+    let more = if paths.len() > NAMED_MAX { format!(" and {} more", paths.len() - NAMED_MAX) } else { String::new() };
+    format!("{}{more}", named.join(", "))
+}
+
+/// Warns about files of the bundle that git ignores. `dir` is its directory.
+pub(crate) fn warn_about_ignored(dir: &Path, manifest: &Manifest) {
+    let sized = manifest.files.iter().filter_map(|file| match file.kind {
+        FileKind::File { size, .. } => Some((file.path.as_str(), size)),
+        _ => None,
+    });
+    let is_credential = |(path, size): (&str, u64)| (1..=CREDENTIAL_MAX).contains(&size) && looks_like_credential(path);
+    if manifest.total_bytes() < LARGE_BYTES && !sized.clone().any(is_credential) {
+        return;
+    }
+    let seen = blobs::seen_by_git(dir);
+    let (mut credentials, mut sizes) = (Vec::new(), BTreeMap::<&str, u64>::new());
+    for (path, size) in sized {
+        let mut on_the_way = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);
+        let Some(ignored) = on_the_way.find(|part| !seen.contains(*part)) else { continue };
+        // Git may ignore all files of a directory instead of the directory, as with `data/*`.
+        let directory = if ignored == path { path.rsplit_once('/').map_or(path, |(above, _)| above) } else { ignored };
+        *sizes.entry(directory).or_default() += size;
+        credentials.extend(is_credential((path, size)).then(|| path.to_owned()));
+    }
+    if !credentials.is_empty() {
+        say(&format!(
+            "fnode: warning: git ignores {}, but the job gets a copy that your colleagues can read; leave credentials \
+             out with .fnodeignore, and pass them with --secret",
+            listed(&credentials)
+        ));
+    }
+    let large = sizes.into_iter().filter(|(_, size)| *size >= LARGE_BYTES);
+    let large: Vec<String> = large.map(|(path, size)| format!("{path} ({})", ByteSize(size))).collect();
+    if !large.is_empty() {
+        say(&format!(
+            "fnode: warning: git ignores {}, but the job gets a copy; leave out what it does not need with .fnodeignore",
+            listed(&large)
+        ));
+    }
+}
+
+/// The links of a bundle that lead out of it, with their targets.
+pub(crate) fn outside_links(manifest: &Manifest) -> Vec<(String, String)> {
+    let links = manifest.files.iter().filter_map(|file| match &file.kind {
+        FileKind::Link(target) if target.starts_with('/') => Some((file.path.clone(), target.clone())),
+        _ => None,
+    });
+    links.collect()
+}
+
+/// Warns about links whose targets the job does not require with `--data`.
+pub(crate) fn warn_about_links(links: &[(String, String)], data: &[String]) {
+    let is_required =
+        |target: &Path| data.iter().any(|path| target.starts_with(path) || Path::new(path).starts_with(target));
+    let others: Vec<_> = links.iter().filter(|(_, target)| !is_required(Path::new(target))).collect();
+    if let Some((_, target)) = others.first() {
+        say(&format!(
+            "fnode: warning: the target of {} is not copied; to run only on nodes that have it, add --data {}",
+            listed(&others.iter().map(|(path, _)| path.clone()).collect::<Vec<_>>()),
+            target.escape_debug()
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_recognized_by_their_names() {
+        let usual =
+            ".env conf/.env.local prod.env .netrc hf_token.txt secrets.yaml secrets.py .aws/config keys/tls.pem";
+        let others = ".env.example tokenizer.json special_tokens_map.json env.py environment.yml id_rsa.pub model.pt";
+        assert!(usual.split(' ').all(looks_like_credential));
+        assert_eq!(others.split(' ').find(|path| looks_like_credential(path)), None);
+    }
+}

@@ -1,0 +1,296 @@
+//! `fnode submit`: creates the request from the arguments, sends the directory, and prints the response.
+
+pub(crate) mod active_environment;
+pub(crate) mod batches;
+pub(crate) mod bundle;
+pub(crate) mod bundle_warnings;
+pub(crate) mod checkout;
+pub(crate) mod files;
+pub(crate) mod forecast;
+mod launchers;
+pub(crate) mod sbatch;
+pub(crate) mod slips;
+
+use std::path::Path;
+
+use proto::{ByteSize, GroupId};
+use serde::Serialize;
+
+use super::args::SubmitArgs;
+use super::client::{Client, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::{Printer, fields, say};
+use crate::jobs::find_job::find_work;
+use crate::jobs::follow;
+use crate::jobs::follow::LogStart;
+use crate::output::time::{counted, now_unix_ms};
+use api::error::ErrorCode;
+use api::job::{JobDetails, JobStatus};
+use api::submit::{CACHE_MODE, SubmitRequest, SubmitResponse, check_project};
+use bundle::Sent;
+
+/// Number of times to repeat a submission without a response. This is safe because the request contains the id of the
+/// job.
+const REPEATS_MAX: u32 = 3;
+
+/// The output of `fnode submit`.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Submitted {
+    #[serde(flatten)]
+    pub(crate) answer: SubmitResponse,
+    /// The bundle. Absent with `--no-bundle`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bundle: Option<BundleLine>,
+    /// Size of the files that were sent. Files that the daemon already has are not sent again.
+    sent_bytes: u64,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct BundleLine {
+    manifest: String,
+    files: u32,
+    pub(crate) total_bytes: u64,
+    manifest_bytes: u64,
+}
+
+impl Submitted {
+    /// The size of the bundle, and how much of it was sent. Empty without a bundle.
+    pub(crate) fn bundle_text(&self) -> String {
+        let Some(bundle) = &self.bundle else { return String::new() };
+        let (all, sent) = (ByteSize(bundle.total_bytes), ByteSize(self.sent_bytes));
+        let (files, manifest) = (counted(bundle.files, "file"), ByteSize(bundle.manifest_bytes));
+        format!("{files}, {all}; sent {sent} and a manifest of {manifest}")
+    }
+
+    /// The nodes that have stored the submission.
+    pub(crate) fn holders_text(&self) -> String {
+        let held: Vec<&str> = self.answer.held_by.iter().map(|node| node.name.as_str()).collect();
+        match held.as_slice() {
+            [] => String::new(),
+            [one] => format!("1 node: {one}"),
+            several => format!("{} nodes: {}", several.len(), several.join(", ")),
+        }
+    }
+}
+
+pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+    let submitted = submit_job(&mut client, args, output.is_json()).await?;
+    if !submitted.answer.warning.is_empty() {
+        say(&format!("fnode: warning: {}", submitted.answer.warning));
+    }
+    let waits = args.follow || args.wait || args.propagate;
+    print_submitted(&submitted, args, output)?;
+    if !waits {
+        return Ok(Exit::Done);
+    }
+    finish(client, &submitted.answer, args, output).await
+}
+
+/// Sends the directory and submits the job. Prints only the progress, and nothing if `is_quiet` is set.
+pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
+    let (request, sent) = prepare_job(client, args, is_quiet).await?;
+    let response = post(client, "/jobs", &request, &request.id).await?;
+    Ok(submitted(response, sent.as_ref()))
+}
+
+/// Sends the directory, and returns the request that would submit it. Sweeps use it for their trials.
+pub(crate) async fn prepare_job(
+    client: &mut Client,
+    args: &SubmitArgs,
+    is_quiet: bool,
+) -> Result<(SubmitRequest, Option<Sent>), CliError> {
+    let mut request = request(args)?;
+    request.check().map_err(CliError::Refused)?;
+    for dependency in &mut request.after {
+        dependency.job = find_work(client, &dependency.job, "run=true").await?.id;
+    }
+    if let Some(image) = &request.image {
+        super::image::make_ready(client, image, &request.project, is_quiet).await?;
+    }
+    launchers::warn(args.files(), &request);
+    let Some(dir) = args.files() else { return Ok((request, None)) };
+    let sent = files::send(client, dir, &mut request, is_quiet).await?;
+    slips::warn(dir, &args.command);
+    active_environment::SUBMITTED_DIR.get_or_init(|| dir.to_owned());
+    Ok((request, Some(sent)))
+}
+
+/// Sends the request until there is a response. If the response of an earlier request was lost, the id shows that the
+/// job was accepted.
+pub(crate) async fn post(
+    client: &mut Client,
+    route: &str,
+    request: &impl Serialize,
+    id: &str,
+) -> Result<SubmitResponse, CliError> {
+    let mut repeats = 0;
+    loop {
+        match client.post(route, request).await {
+            Err(CliError::Broken { .. }) if repeats < REPEATS_MAX => repeats += 1,
+            Err(error) if repeats > 0 && error.has_code(ErrorCode::Conflict) => {
+                let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
+                return Ok(SubmitResponse {
+                    id: id.to_owned(),
+                    jobs: job.line.array.map_or(1, |counts| counts.total),
+                    held_by: Vec::new(),
+                    state: job.line.state,
+                    node: job.line.node,
+                    explanation: None,
+                    warning: String::new(),
+                });
+            }
+            response => return response,
+        }
+    }
+}
+
+pub(crate) fn submitted(response: SubmitResponse, sent: Option<&Sent>) -> Submitted {
+    let bundle = sent.map(|sent| BundleLine {
+        manifest: sent.answer.manifest.clone(),
+        files: sent.answer.files,
+        total_bytes: sent.answer.total_bytes,
+        manifest_bytes: sent.manifest_bytes,
+    });
+    Submitted { answer: response, bundle, sent_bytes: sent.map_or(0, |sent| sent.sent_bytes) }
+}
+
+/// Prints the result to standard output. If the command waits for the job, standard output is for the job, and the
+/// result goes to standard error.
+fn print_submitted(submitted: &Submitted, args: &SubmitArgs, output: Printer) -> Result<(), CliError> {
+    let waits = args.follow || args.wait || args.propagate;
+    match (output.is_json(), waits) {
+        // `--wait` prints exactly one JSON value: the job after its end.
+        (true, true) if !args.follow => Ok(()),
+        (true, true) => output.print_json_line(submitted),
+        (true, false) => output.print_json(submitted),
+        (false, true) => {
+            say(text(submitted, false).trim_end());
+            Ok(())
+        }
+        (false, false) => output.print(submitted, |submitted| text(submitted, true)),
+    }
+}
+
+fn text(submitted: &Submitted, with_next: bool) -> String {
+    let response = &submitted.answer;
+    let jobs =
+        if response.jobs > 1 { format!("{} ({} jobs)", response.id, response.jobs) } else { response.id.clone() };
+    let next = if with_next { format!("fnode logs -f {0}    fnode stop {0}", response.id) } else { String::new() };
+    fields(&[
+        ("job", jobs),
+        ("bundle", submitted.bundle_text()),
+        ("held by", submitted.holders_text()),
+        ("state", state_text(response)),
+        ("next", next),
+    ])
+}
+
+fn state_text(response: &SubmitResponse) -> String {
+    let at = response.node.as_ref().map(|node| format!(" on {}", node.name)).unwrap_or_default();
+    match (&response.explanation, response.state) {
+        (Some(explanation), JobStatus::Queued) => format!("queued: {}", explanation.summary),
+        (_, state) => format!("{}{at}", state.as_str()),
+    }
+}
+
+/// Follows the job or waits for its end. The exit code depends on the result of the job.
+async fn finish(
+    client: Client,
+    response: &SubmitResponse,
+    args: &SubmitArgs,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    let is_array = response.jobs > 1;
+    if args.follow && !is_array {
+        return follow::follow_to_end(client, &response.id, &LogStart::default(), args.propagate, output).await;
+    }
+    if args.follow {
+        say("fnode: each job of an array has its own log, see fnode logs JOB/INDEX; waiting for all jobs");
+    }
+    let ids = vec![response.id.clone()];
+    follow::wait_to_end(client, &ids, None, args.propagate, output).await
+}
+
+pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
+    if args.dry_run && args.sbatch.is_empty() {
+        return Err(CliError::usage("only fnode submit on a node makes a dry run", "leave out --dry-run"));
+    }
+    if !args.sbatch.is_empty() {
+        let what = "only a job, a step or a schedule that is submitted on a node can be a batch script";
+        return Err(CliError::usage(what, "submit it there, or give a command instead of --sbatch"));
+    }
+    let mut request = SubmitRequest {
+        id: GroupId::v7(now_unix_ms(), rand::random()).to_string(),
+        user: super::named_user(),
+        project: project(args)?,
+        command: args.command.clone(),
+        ..SubmitRequest::default()
+    };
+    super::options::with_params(&args.options)?.apply(&mut request);
+    // The cache mode of this process is inherited, unless `--env` sets another one.
+    if let Some(mode) = std::env::var(CACHE_MODE).ok().filter(|mode| !mode.is_empty()) {
+        request.env.entry(CACHE_MODE.to_owned()).or_insert(mode);
+    }
+    Ok(request)
+}
+
+/// The project from `--project`, or the default one, or else the name of the directory.
+fn project(args: &SubmitArgs) -> Result<String, CliError> {
+    if let Some(project) = super::project_or_default(args.options.value("project"))? {
+        return Ok(project);
+    }
+    args.files().map(check_directory).transpose()?;
+    let dir = args.files().unwrap_or(Path::new("."));
+    let full = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
+    let name = full.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
+    match check_project(&name) {
+        Ok(()) => Ok(name),
+        Err(_) => {
+            let what = format!("the name of {} cannot be used for a project", full.display());
+            Err(CliError::usage(what, "choose a name with --project NAME"))
+        }
+    }
+}
+
+/// Checks the directory first, because everything else depends on it.
+fn check_directory(dir: &Path) -> Result<(), CliError> {
+    let error = match std::fs::metadata(dir) {
+        Ok(meta) if meta.is_dir() => return Ok(()),
+        Ok(_) => blobs::PackError::NotADirectory(dir.to_owned()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => blobs::PackError::NotFound(dir.to_owned()),
+        Err(source) => blobs::PackError::Unreadable { path: dir.to_owned(), source },
+    };
+    let line = CliError::Pack(error).to_string();
+    if line.contains("; ") {
+        return Err(CliError::Wrong(line));
+    }
+    Err(CliError::usage(line, "use the directory with the files of the job, or --no-bundle"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::{Cli, Command};
+
+    fn parse(words: &[&str]) -> SubmitArgs {
+        let words = ["fnode", "submit"].iter().chain(words);
+        match Cli::try_parse_from(words).unwrap().command {
+            Command::Submit(args) => *args,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_default_project_is_the_name_of_the_directory() {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = tmp.path().join("mnist");
+        std::fs::create_dir(&dir).unwrap();
+        let args = parse(&[dir.to_str().unwrap(), "--", "true"]);
+        assert_eq!(project(&args).unwrap(), "mnist");
+        let root = parse(&["/", "--", "true"]);
+        assert!(project(&root).unwrap_err().to_string().ends_with("choose a name with --project NAME"));
+    }
+}

@@ -1,0 +1,135 @@
+//! `fnode show`, `stop`, `wait` and `logs`, which take any kind of work, and the filter that all lists have.
+
+use std::time::Duration;
+
+use api::job::JobDetails;
+use api::job::names::WorkInfo;
+use api::sweep::SweepDetails;
+use clap::Parser as _;
+use proto::names::WorkKind;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::args::{Cli, ListFilter, LogsArgs, WaitArgs};
+use super::client::{Client, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::jobs::find_job::find_work;
+use super::jobs::follow;
+use super::output::{Printer, say};
+
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Runs `fnode KIND WORDS… ID`.
+async fn run(client: &Client, work: &WorkInfo, words: &[&str], output: Printer) -> Result<Exit, CliError> {
+    let words = [&["fnode", work.kind.as_str()], words, &["--", &work.id]].concat();
+    let cli = Cli::try_parse_from(words).map_err(|error| CliError::Wrong(error.to_string()))?;
+    Box::pin(super::ask(cli.command, client.another(), output)).await
+}
+
+/// Returns the first exit code that is not 0. A refusal for one of several names does not keep back the others.
+pub(super) async fn each(
+    names: &[String],
+    output: Printer,
+    mut act: impl AsyncFnMut(&str, Printer) -> Result<Exit, CliError>,
+) -> Result<Exit, CliError> {
+    let mut first = Exit::Done;
+    for name in names {
+        let exit = match act(name, output.in_lines(names.len() > 1)).await {
+            Err(error @ CliError::Refused(_)) if names.len() > 1 => {
+                say(&format!("fnode: {}", crate::error::message(&error)));
+                Exit::Failed
+            }
+            Ok(Exit::Interrupted) => return Ok(Exit::Interrupted),
+            exit => exit?,
+        };
+        first = if first == Exit::Done { exit } else { first };
+    }
+    Ok(first)
+}
+
+pub(super) async fn show(mut client: Client, name: &str, output: Printer) -> Result<Exit, CliError> {
+    let work = find_work(&mut client, name, "").await?;
+    run(&client, &work, &["show"], output).await
+}
+
+pub(super) async fn stop(mut client: Client, names: &[String], output: Printer) -> Result<Exit, CliError> {
+    each(names, output, async |name, output| {
+        let mut work = find_work(&mut client, name, "").await?;
+        if work.kind == WorkKind::Schedule {
+            work = find_work(&mut client, name, "kind=schedule&run=true").await?;
+            say(&format!("fnode: this is the newest run; to start no further ones, use: fnode schedule pause {name}"));
+        }
+        run(&client, &work, &["stop"], output).await
+    })
+    .await
+}
+
+pub(super) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -> Result<Exit, CliError> {
+    let began = Instant::now();
+    each(&args.jobs, output, async |name, output| {
+        let work = find_work(&mut client, name, "run=true").await?;
+        let waited = async {
+            match work.kind {
+                WorkKind::Pipeline => run(&client, &work, &["show", "--wait"], output).await,
+                WorkKind::Service | WorkKind::Workspace => until_ready(&mut client, &work, output).await,
+                WorkKind::Job if args.propagate => run(&client, &work, &["wait", "--propagate"], output).await,
+                _ => run(&client, &work, &["wait"], output).await,
+            }
+        };
+        // Work that has already ended is reported even if no time is left.
+        let left = args.timeout.unwrap_or(Duration::MAX).saturating_sub(began.elapsed()).max(Duration::from_secs(1));
+        tokio::time::timeout(left, waited).await.unwrap_or_else(|_| {
+            let (kind, id) = (work.kind.as_str(), &work.id);
+            say(&format!("fnode: the time is over, and {kind} {id} continues; wait for it with: fnode wait {id}"));
+            Ok(Exit::Failed)
+        })
+    })
+    .await
+}
+
+async fn until_ready(client: &mut Client, work: &WorkInfo, output: Printer) -> Result<Exit, CliError> {
+    loop {
+        let details: Value = client.get(&format!("/{}s/{}", work.kind.as_str(), segment(&work.id))).await?;
+        match details.get("service").unwrap_or(&details)["state"].as_str() {
+            Some("starting" | "updating") => tokio::time::sleep(LOOK_EVERY).await,
+            Some("serving" | "idle" | "running") => return run(client, work, &["show"], output).await,
+            _ => return run(client, work, &["show"], output).await.map(|_| Exit::Failed),
+        }
+    }
+}
+
+pub(super) async fn logs(mut client: Client, args: LogsArgs, output: Printer) -> Result<Exit, CliError> {
+    let WorkInfo { kind, id, mut jobs, .. } = find_work(&mut client, &args.job, "run=true").await?;
+    if kind == WorkKind::Service {
+        return super::service::logs(client, args, None, output).await;
+    } else if kind == WorkKind::Sweep {
+        let best = client.get::<SweepDetails>(&format!("/sweeps/{id}")).await?.line.best;
+        let (which, trial) = best.map_or(("first", "0"), |_| ("best", "best"));
+        say(&format!("fnode: this is the {which} trial; for another one, use: fnode logs {}/NUMBER", args.job));
+        jobs = vec![format!("{id}/{trial}")];
+    }
+    each(&jobs, output, async |job, output| {
+        if kind == WorkKind::Pipeline {
+            let step = client.get::<JobDetails>(&format!("/jobs/{job}")).await?.line;
+            say(&format!("fnode: step {}", step.name));
+            if step.array.is_some() {
+                say(&format!("fnode: each of its jobs has its own log: fnode logs {job}/INDEX"));
+                return Ok(Exit::Done);
+            }
+        }
+        follow::logs(client.another(), &LogsArgs { job: job.to_owned(), ..args.clone() }, output).await
+    })
+    .await
+}
+
+impl ListFilter {
+    /// The query of a list. It fails for an unknown project, because an empty list would hide a typing error.
+    pub(super) async fn query(&self, client: &mut Client, more: &[(&str, String)]) -> Result<String, CliError> {
+        let [project, user] = [&self.project, &self.user].map(|given| given.clone().unwrap_or_default());
+        if !project.is_empty() {
+            client.get::<Value>(&format!("/jobs?limit=1&project={}", segment(&project))).await?;
+        }
+        Ok(super::client::query(&[&[("project", project), ("user", user)], more].concat()))
+    }
+}

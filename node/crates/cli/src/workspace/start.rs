@@ -1,0 +1,98 @@
+//! `fnode workspace start`: combines the options with those that the workspace has, waits, and opens it.
+
+use api::error::ErrorCode;
+use api::options::Options;
+use api::submit::{EnvironmentRuleOption, SubmitRequest};
+use api::workspace::{StartWorkspaceRequest, WorkspaceDetails, WorkspaceStatus};
+use serde::Serialize;
+
+use super::{describe, is_starting, link, open, route, wait};
+use crate::args::WorkspaceStartArgs;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::output::{Printer, say};
+use crate::service::requests::project_of;
+use crate::submit::{bundle, files};
+use crate::{named_user, project_or_default};
+
+#[derive(Serialize)]
+struct Started {
+    #[serde(flatten)]
+    details: WorkspaceDetails,
+    /// A link that works once. Absent if the caller cannot open the workspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
+}
+
+pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output: Printer) -> Result<Exit, CliError> {
+    let request = StartWorkspaceRequest {
+        name: args.name.clone(),
+        user: named_user(),
+        job: Some(job(&mut client, args, output).await?),
+        node: args.node.clone().unwrap_or_default(),
+        idle_s: args.idle,
+        save_every_s: args.save_every.map(|every| u32::try_from(every.as_secs()).unwrap_or(u32::MAX).max(1)),
+        tools: args.tools.iter().cloned().collect(),
+        from: args.from.clone().unwrap_or_default(),
+    };
+    let mut details = client.post("/workspaces", &request).await?;
+    if !args.no_wait {
+        details = wait(&mut client, details, is_starting, output).await?;
+    }
+    let is_fine = matches!(details.workspace.state, WorkspaceStatus::Starting | WorkspaceStatus::Running);
+    let link = match link(&mut client, &args.name, String::new()).await {
+        Err(error) if error.has_code(ErrorCode::Forbidden) => None,
+        link => Some(link?).filter(|_| is_fine),
+    };
+    let started = Started { details, url: link.as_ref().map(|link| link.url.clone()) };
+    let text = |it: &Started| describe::summary_with(&it.details.workspace, it.url.as_deref(), output);
+    output.print(&started, text)?;
+    if let Some(link) = &link {
+        open(&client, link, args.print, output);
+    }
+    Ok(if is_fine { Exit::Done } else { Exit::Failed })
+}
+
+/// The job of the workspace so far, or a new one, with the options that were given.
+async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
+    let (mut job, dir) = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
+        Err(error) if error.has_code(ErrorCode::NotFound) => (new_job(args)?, args.dir.as_deref()),
+        existing => {
+            if let Some(dir) = args.dir.as_ref().filter(|_| existing.is_ok() && !output.is_json()) {
+                say(&format!("fnode: workspace {} keeps its files; {} is not copied again", args.name, dir.display()));
+            }
+            (existing?.request, None)
+        }
+    };
+    let earlier = job.clone();
+    files::change(client, &mut job, &args.options, None, output.is_json()).await?;
+    if let Some(dir) = dir {
+        let sent =
+            bundle::send_with_repositories(client, dir, files::active(dir, &mut job)?.as_ref(), output.is_json())
+                .await?;
+        job.set_files(sent.answer.manifest, files::environment(&sent.packages, dir, &job, output.is_json())?, None);
+    } else if Options::of(&job) == Options::of(&earlier) {
+        // The same command opens a workspace that runs.
+        job = earlier;
+    }
+    if args.node.is_some() {
+        job.nodes = args.node.iter().filter(|_| args.only_there).cloned().collect();
+    }
+    if job.image.is_some() && job.environment.is_some() {
+        job.choose_packages(job.packages());
+    }
+    job.check_files().map_err(CliError::Refused)?;
+    Ok(job)
+}
+
+fn new_job(args: &WorkspaceStartArgs) -> Result<SubmitRequest, CliError> {
+    let project = project_or_default(None)?.or_else(|| args.dir.as_deref().map(project_of)).filter(|it| !it.is_empty());
+    let mut job =
+        SubmitRequest { project: project.unwrap_or_else(|| "default".to_owned()), ..SubmitRequest::default() };
+    if args.dir.is_some() {
+        // The node's packages stay visible, because JupyterLab is usually one of them.
+        job.set_rule(EnvironmentRuleOption::Lenient);
+    }
+    Ok(job)
+}

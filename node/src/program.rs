@@ -1,0 +1,49 @@
+//! Gives the command line the commands that need the code of the daemon.
+
+use std::path::{Path, PathBuf};
+
+use cli::args::{InitNodeArgs, NewTicketArgs, RestoreArgs, StartArgs};
+use cli::error::CliError;
+use cli::exit::Exit;
+use cli::output::Printer;
+use cli::settings::Setting;
+use cli::{NextSettings, NodeProgram};
+
+use crate::settings::Settings;
+use crate::{first_node, restore, start, temporary};
+
+pub(crate) struct Fnode;
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+impl NodeProgram for Fnode {
+    fn start(&self, home: Setting<PathBuf>, args: StartArgs, output: Printer) -> Result<Exit, CliError> {
+        if args.temporary.is_on {
+            return temporary::start(home, args, &variable, output);
+        }
+        start::start(Settings::for_start(home, &args, &variable)?, &args, output)
+    }
+
+    fn restore(&self, home: &Setting<PathBuf>, args: &RestoreArgs, output: Printer) -> Result<Exit, CliError> {
+        cli::small_runtime()?.block_on(restore::restore(home, args, output))
+    }
+
+    fn new_ticket(&self, args: &NewTicketArgs, output: Printer) -> Result<Exit, CliError> {
+        first_node::ticket(args, output)
+    }
+
+    fn init(&self, home: &Path, args: &InitNodeArgs, output: Printer) -> Result<Exit, CliError> {
+        first_node::init(home, args, output)
+    }
+
+    fn next_settings(&self, home: Setting<PathBuf>) -> Result<NextSettings, CliError> {
+        let all = Settings::read(home, &StartArgs::default(), &variable)?;
+        Ok(NextSettings { port: all.port(), shown: all.shown, shared_directory: all.config.shared_directory })
+    }
+
+    fn python_package(&self) -> local::EmbeddedFiles {
+        assets::python_package()
+    }
+}
