@@ -264,6 +264,6 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
         (args.overload, " --overload"),
     ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
-    println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{kind}{faults}");
+    println!("reproduce: cargo run --bin sim -- {what}{kind}{faults}");
     ExitCode::FAILURE
 }

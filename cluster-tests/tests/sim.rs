@@ -17,7 +17,7 @@ const ALL_SEEDS: u64 = 500;
 /// Seeds within which each injected bug must be found.
 const SEEDS_TO_FIND: &str = "0..600";
 
-/// The seeds of this tier of `scripts/test`. Run more with `cargo run -p cluster-tests --bin sim -- --seeds A..B`.
+/// The seeds of this tier of `scripts/test`. Run more with `cargo run --bin sim -- --seeds A..B`.
 fn seeds() -> Range<u64> {
     match std::env::var("FNODE_TEST_TIER").as_deref() {
         Ok("quick") => 0..20,
@@ -30,7 +30,7 @@ fn seeds() -> Range<u64> {
 fn no_accepted_job_and_no_outcome_is_lost_with_temporary_hosts() {
     for seed in 0..seeds().end / 4 {
         if let Err(failure) = run(&Plan::temporary(seed), 0) {
-            let command = format!("cargo run -p cluster-tests --bin sim -- --temporary --seed {seed}");
+            let command = format!("cargo run --bin sim -- --temporary --seed {seed}");
             panic!("seed {seed} broke {}\nreproduce: {command}", failure.violation);
         }
     }
@@ -40,7 +40,7 @@ fn no_accepted_job_and_no_outcome_is_lost_with_temporary_hosts() {
 fn overload_causes_no_death_and_no_second_run() {
     for seed in 0..seeds().end / 5 {
         if let Err(failure) = run(&Plan::overload(seed), 0) {
-            let command = format!("cargo run -p cluster-tests --bin sim -- --overload --seed {seed}");
+            let command = format!("cargo run --bin sim -- --overload --seed {seed}");
             panic!("seed {seed} broke {}\nreproduce: {command}", failure.violation);
         }
     }
@@ -53,7 +53,7 @@ fn every_invariant_holds_while_hosts_are_upgraded() {
         match run(&Plan::upgrades(seed), 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
-                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --upgrades --seed {seed}",
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --upgrades --seed {seed}",
                 failure.violation
             ),
         }
@@ -81,10 +81,9 @@ fn every_invariant_holds_in_every_seed() {
                     coverage.add(&report.coverage);
                     steps += report.steps;
                 }
-                Err(failure) => panic!(
-                    "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --seed {seed}",
-                    failure.violation
-                ),
+                Err(failure) => {
+                    panic!("seed {seed} broke {}\nreproduce: cargo run --bin sim -- --seed {seed}", failure.violation)
+                }
             }
         }
     };
@@ -110,7 +109,7 @@ fn every_invariant_holds_for_sweeps() {
         match run(&Plan::sweeps(seed), 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
-                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --sweeps --seed {seed}",
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --sweeps --seed {seed}",
                 failure.violation
             ),
         }
@@ -133,7 +132,7 @@ fn every_invariant_holds_for_services_and_versions() {
         match run(&Plan::services(seed), 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
-                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --services --seed {seed}",
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --services --seed {seed}",
                 failure.violation
             ),
         }
@@ -150,7 +149,7 @@ fn every_invariant_holds_for_schedules() {
         match run(&Plan::schedules(seed), 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
-                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --schedules --seed {seed}",
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --schedules --seed {seed}",
                 failure.violation
             ),
         }
@@ -166,7 +165,7 @@ fn every_invariant_holds_while_users_compete() {
         match run(&Plan::contention(seed), 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
-                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --contention --seed {seed}",
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --contention --seed {seed}",
                 failure.violation
             ),
         }
@@ -182,7 +181,7 @@ fn every_invariant_holds_for_jobs_on_several_nodes() {
         match run(&Plan::rounds(seed), 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
-                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --rounds --seed {seed}",
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --rounds --seed {seed}",
                 failure.violation
             ),
         }
@@ -198,7 +197,7 @@ fn no_file_is_lost_while_every_node_is_replaced_over_years() {
         match years::run(seed, 0) {
             Ok(report) => coverage.add(&report.coverage),
             Err(failure) => panic!(
-                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --years --seed {seed}",
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --years --seed {seed}",
                 failure.violation
             ),
         }
@@ -244,10 +243,9 @@ fn the_largest_states_stay_within_all_limits_and_come_to_an_end() {
                 let has_snapshots = report.coverage.of("snapshot fetched") > 0;
                 assert_eq!(has_snapshots, large == Large::Starts, "snapshots in {name}");
             }
-            Err(failure) => panic!(
-                "{name} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --large {name}",
-                failure.violation
-            ),
+            Err(failure) => {
+                panic!("{name} broke {}\nreproduce: cargo run --bin sim -- --large {name}", failure.violation)
+            }
         }
     }
 }

@@ -158,7 +158,7 @@ def shard(bench: Any) -> None:
 
 
 def week(bench: Any) -> None:
-    command = ["cargo", "run", "--locked", "--quiet", "-p", "cluster-tests", "--bin", "sim", "--", "--week"]
+    command = ["cargo", "run", "--locked", "--quiet", "--bin", "sim", "--", "--week"]
     ours, theirs = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
 
     def text(it: dict[str, Any]) -> str:

@@ -43,7 +43,7 @@ def measure(bench, python_with):
 def build_search():
     from lab import ROOT
 
-    argv = ["cargo", "build", "--locked", "--quiet", "-p", "api", "--example", "search", "--message-format", "json"]
+    argv = ["cargo", "build", "--locked", "--quiet", "--example", "search", "--message-format", "json"]
     built = subprocess.run(argv, cwd=ROOT, check=True, capture_output=True, text=True).stdout.splitlines()
     return next(filter(None, (json.loads(line).get("executable") for line in reversed(built))))
 

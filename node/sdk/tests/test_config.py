@@ -14,7 +14,7 @@ SAMPLES = os.path.join(os.path.dirname(os.path.abspath(__file__)), "configs")
 
 
 @unittest.skipUnless(
-    support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+    support.PROGRAM, "the program fnode is missing; run cargo build --bin fnode, or set FNODE_TEST_BIN"
 )
 class Files(support.Case):
     """Configuration files, which the program reads."""

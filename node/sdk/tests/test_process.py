@@ -303,7 +303,7 @@ class Problems(support.Case):
         self.assertOneWarning(self.script(text), "")
 
     @unittest.skipUnless(
-        support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+        support.PROGRAM, "the program fnode is missing; run cargo build --bin fnode, or set FNODE_TEST_BIN"
     )
     def test_an_invalid_object_store_is_ignored(self):
         requests = []

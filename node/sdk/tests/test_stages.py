@@ -183,7 +183,7 @@ class Graph(Case):
             foundations.create_stage(3)
 
     @unittest.skipUnless(
-        support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+        support.PROGRAM, "the program fnode is missing; run cargo build --bin fnode, or set FNODE_TEST_BIN"
     )
     def test_the_default_of_parallel(self):
         os.environ["FNODE_BIN"] = support.PROGRAM

@@ -257,7 +257,7 @@ class Deploy(Case):
 
 
 @unittest.skipUnless(
-    support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+    support.PROGRAM, "the program fnode is missing; run cargo build --bin fnode, or set FNODE_TEST_BIN"
 )
 class WithProgram(support.Case):
     """The requests are valid for the program, and its errors arrive."""

@@ -45,7 +45,7 @@ def documented(beginning, package):
 
 
 @unittest.skipUnless(
-    support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN"
+    support.PROGRAM, "the program fnode is missing; run cargo build --bin fnode, or set FNODE_TEST_BIN"
 )
 @unittest.skipUnless(all(map(shutil.which, TOOLS)), "one of these programs is missing: " + ", ".join(TOOLS))
 class Packages(support.Case):

@@ -70,7 +70,7 @@ def commands(*path):
 
 
 @tiers.slow
-@unittest.skipUnless(support.PROGRAM, "the program fnode is missing; run cargo build -p node, or set FNODE_TEST_BIN")
+@unittest.skipUnless(support.PROGRAM, "the program fnode is missing; run cargo build --bin fnode, or set FNODE_TEST_BIN")
 class Terminal(unittest.TestCase):
     @classmethod
     def setUpClass(cls):

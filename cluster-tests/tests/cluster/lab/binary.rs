@@ -16,7 +16,7 @@ pub(crate) fn fnode() -> &'static Path {
         if std::env::var_os("FNODE_TEST_IS_BUILT").is_none() && !is_fresh(&binary) {
             build(profile);
         }
-        assert!(binary.exists(), "{} is missing; build it with: cargo build -p node --bin fnode", binary.display());
+        assert!(binary.exists(), "{} is missing; build it with: cargo build --bin fnode", binary.display());
         binary
     })
 }
@@ -40,7 +40,9 @@ fn is_fresh(binary: &Path) -> bool {
     let changed = |path: &Path| path.metadata().and_then(|meta| meta.modified()).ok();
     let Some(built) = changed(binary) else { return false };
     let mut waiting: Vec<PathBuf> =
-        ["node/src", "node/crates", "node/Cargo.toml", "proto/src", "Cargo.lock"].map(|part| root().join(part)).into();
+        ["node/src", "node/crates", "node/sdk/foundations", "node/Cargo.toml", "proto/src", "Cargo.lock"]
+            .map(|part| root().join(part))
+            .into();
     while let Some(path) = waiting.pop() {
         if let Ok(entries) = std::fs::read_dir(&path) {
             waiting.extend(entries.flatten().map(|entry| entry.path()));
@@ -63,5 +65,5 @@ fn build(profile: &Path) {
         .current_dir(root())
         .status()
         .expect("cargo can be started");
-    assert!(status.success(), "fnode does not build; try: cargo build -p node --bin fnode");
+    assert!(status.success(), "fnode does not build; try: cargo build --bin fnode");
 }

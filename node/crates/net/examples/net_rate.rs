@@ -1,7 +1,7 @@
 //! Figures of the network on loopback: `cargo run --release -p net --example net_rate`.
 #![allow(clippy::unwrap_used, reason = "a figure that cannot be taken says where")]
 
-#[path = "../tests/swarm_peer/mod.rs"]
+#[path = "../tests/swarm/swarm_peer.rs"]
 mod swarm_peer;
 
 use std::time::{Duration, Instant};

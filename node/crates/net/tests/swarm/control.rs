@@ -1,14 +1,12 @@
 //! The control plane between real networks on loopback: order, reconnection, refusals, crossed dials.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
-mod swarm_peer;
-
 use std::time::Duration;
 
+use crate::swarm_peer::{Peer, config, pair, peer, secret, started};
 use bytes::Bytes;
 use net::{DialError, FRAME_MAX, NetCommand, NetError, NetEvent, NetIdentity, SendError, start};
 use proto::NodeId;
-use swarm_peer::{Peer, config, pair, peer, secret, started};
 use tokio::io::AsyncWriteExt as _;
 
 #[tokio::test]
@@ -88,7 +86,7 @@ async fn frames_queued_while_a_dial_is_in_progress_are_sent() {
     one.wants(&two).await;
     // Commands are handled in order, so the dial has started after this call.
     one.handle().order(NetCommand::Learn(NodeId([9; 32]), Vec::new())).await.unwrap();
-    let queued = tokio::time::timeout(swarm_peer::DEADLINE, async {
+    let queued = tokio::time::timeout(crate::swarm_peer::DEADLINE, async {
         while one.handle().send(two.id(), Bytes::from_static(b"early")).is_err() {
             tokio::task::yield_now().await;
         }

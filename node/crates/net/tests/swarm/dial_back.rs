@@ -1,10 +1,8 @@
 //! Tests of bulk streams to nodes that cannot be dialled.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
-mod swarm_peer;
-
+use crate::swarm_peer::{Peer, config, peer, started};
 use net::{BulkError, BulkProtocol, NetConfig, NetEvent, NetIdentity};
-use swarm_peer::{Peer, config, peer, started};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 async fn open_and_dial_only() -> (Peer, Peer) {

@@ -1,10 +1,8 @@
 //! Tests of two nodes that reach each other only through relays.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
-mod swarm_peer;
-
+use crate::swarm_peer::{Peer, config, peer, started};
 use net::{BulkProtocol, NetCommand, NetConfig, NetEvent, NetIdentity};
-use swarm_peer::{Peer, config, peer, started};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 async fn dial_only() -> Peer {

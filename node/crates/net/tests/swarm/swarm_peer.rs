@@ -1,5 +1,5 @@
 //! A test peer on loopback. Its waits have a deadline and print the received events on failure.
-#![allow(dead_code, reason = "each test binary uses a part")]
+#![allow(dead_code, reason = "the example uses only a part")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
 use std::collections::BTreeSet;

@@ -1,14 +1,12 @@
 //! Tests of bulk streams: concurrent opens, backpressure, errors and large transfers.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
-mod swarm_peer;
-
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use crate::swarm_peer::{Peer, config, pair, peer, started};
 use net::{BulkError, BulkProtocol, InboundBulk, NetCommand, NetHandle, NetIdentity};
 use proto::NodeId;
-use swarm_peer::{Peer, config, pair, peer, started};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;

@@ -1,16 +1,14 @@
 //! Tests of admission during the handshake, and of rotating the cluster secret.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
-mod swarm_peer;
-
 use std::collections::BTreeSet;
 
+use crate::swarm_peer::{DEADLINE, Peer, config, pair, peer, secret, started};
 use libp2p::futures::StreamExt as _;
 use libp2p::identity::{Keypair, ed25519};
 use libp2p::swarm::{SwarmEvent, dummy};
 use libp2p::{Swarm, SwarmBuilder, noise, tcp};
 use net::{BulkError, BulkProtocol, DialError, GateRules, Multiaddr, NetCommand, NetEvent, NetIdentity, peer_id_of};
-use swarm_peer::{DEADLINE, Peer, config, pair, peer, secret, started};
 
 /// Creates a foreign libp2p node. With `prologue`, it imitates the handshake of `fnode`.
 fn stranger(keys: Keypair, prologue: Option<Vec<u8>>) -> Swarm<dummy::Behaviour> {

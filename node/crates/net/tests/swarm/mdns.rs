@@ -1,12 +1,10 @@
 //! Nodes of one cluster on one LAN find each other; those of another cluster are seen and left alone.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
-mod swarm_peer;
-
 use std::process::Command;
 
+use crate::swarm_peer::{Peer, config, secret, started};
 use net::{NetEvent, NetIdentity};
-use swarm_peer::{Peer, config, secret, started};
 
 /// Set in the copy of the test that has a network of its own.
 const INSIDE: &str = "FNODE_TEST_OWN_NETWORK";
