@@ -80,7 +80,7 @@ def read_jobs(get, release):
 def read_files(get):
     """Reads the files of jobs and of the registered model by their names."""
     for job in get(ALL_JOBS)["jobs"]:
-        if job.get("name") in ("epochs", "unfinished", "ranks"):
+        if job.get("name") in ("epochs", "unfinished", "ranks", "reused", "follower"):
             path = f"/jobs/{quote(job['id'], safe='')}"
             get(f"{path}/log")
             for file in get(f"{path}/files")["files"]:

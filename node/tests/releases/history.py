@@ -7,7 +7,7 @@ paused, the service and the workspace are stopped, and the webhook belongs to a 
 import json
 import subprocess
 
-from nodes import API, FIRST, SECOND, until
+from nodes import API, FIRST, SECOND, THIRD, until
 
 TRAIN = """
 import os
@@ -75,6 +75,7 @@ pathlib.Path("report.txt").write_text(f"report {epoch}")
 foundations.save_artifact("report.txt", "report")
 sys.exit(epoch == 1)
 """
+CACHED = ["--cache", "--no-bundle", "--project", "project", "--wait"]
 ENDED = ("completed", "failed", "stopped")
 
 
@@ -99,6 +100,9 @@ def before_snapshot(nodes, release):
     if release not in (FIRST, SECOND):
         # Erasing makes a snapshot. The next snapshot needs the entries that follow it.
         for feature in (erasure, checkpoints, edits, ranks, pool):
+            feature(nodes)
+    if release not in (FIRST, SECOND, THIRD):
+        for feature in (reuse, logs_of_other_tools, personal_secret):
             feature(nodes)
 
 
@@ -275,6 +279,27 @@ def pool(nodes):
     commands = ["--start", "true", "--list", "true", "--stop", "true"]
     nodes.run("a", "pool", "add", "spare", *commands, "--time", "1h", "--max-nodes", "2", "--label", "site=far")
     nodes.run("a", "pool", "pause", "spare")
+
+
+def reuse(nodes):
+    for name in ("computed", "reused"):
+        nodes.submit("a", "seq 20000 > table.txt", "--name", name, *CACHED)
+    options = ["--name", "follower", "--input", "reused", "--files", "model.py", "--wait"]
+    nodes.submit("a", "cat inputs/*/table.txt | wc -l | tee lines.txt", *options)
+    script = "mkdir parts; for n in $(seq 40); do seq $n 900 > parts/$n; done; chmod +x parts/1; ln -s parts/2 latest"
+    nodes.submit("a", script, "--name", "parts", "--checkpoint", ".", "--wait")
+
+
+def logs_of_other_tools(nodes):
+    script = "printf 'step;loss\\n1;0.5\\n2;0.25\\n' > curve.csv"
+    nodes.submit("a", script, "--name", "csv", "--metrics", "curve.csv", "--wait")
+    nodes.submit("a", "python3 -c \"import foundations; foundations.log_text('sample', 'a text')\"", "--name", "text", "--wait")
+
+
+def personal_secret(nodes):
+    nodes.environment["FNODE_TOKEN"] = nodes.json("a", "token", "create", "own", "--user", "reader", "--secrets")["token"]
+    nodes.run("a", "secret", "set", "OWN_KEY", input="made-up")
+    del nodes.environment["FNODE_TOKEN"]
 
 
 def erasure(nodes):

@@ -8,7 +8,7 @@ import unittest
 from urllib.parse import quote
 
 import answers
-from nodes import FIRST, HERE, SECOND, THIRD, Nodes, current_program, lab, until
+from nodes import FIRST, FOURTH, HERE, SECOND, THIRD, Nodes, current_program, lab, until
 
 # The patterns match places in answers, as `answers.differences` prints them.
 NOT_STORED = [
@@ -165,16 +165,21 @@ class ThirdRelease(DataOfRelease, unittest.TestCase):
         self.assertIn("".join(f"{line}\n" for line in range(1, 10001)), self.nodes.run("a", "logs", job))
 
 
-class BackupOfThirdRelease(ThirdRelease):
+class FourthRelease(ThirdRelease):
+    release = FOURTH
+
+
+class BackupOfRelease:
     """Node `a` is restored from the backup that the release has made of its data directory."""
 
     not_stored = NOT_STORED + NOT_RESTORED
 
     def setUp(self):
         super().setUp()
-        # The release leaves large cached results out of its backups, also those that are kept.
+        # Backups leave large cached results out. The third release also leaves out those that are kept.
         (large,) = [entry for entry in self.recorded["/cache/entries"]["entries"] if entry["bytes"] > 16 << 10]
-        del self.recorded[f"/blobs/{large['content']}"], self.recorded[f"/cache/entries/{large['key']}/why"]
+        if self.release == THIRD:
+            del self.recorded[f"/blobs/{large['content']}"], self.recorded[f"/cache/entries/{large['key']}/why"]
         # The account that founded the old cluster is no admin of the new one.
         (owner,) = [user for user in self.recorded["/users"]["users"] if user["name"] == "owner"]
         del owner["is_admin"], owner["is_added"]
@@ -184,3 +189,11 @@ class BackupOfThirdRelease(ThirdRelease):
         unpack(HERE / self.release / "backup.tar.xz", place)
         self.nodes.run("a", "restore", place, "--check")
         self.nodes.run("a", "restore", place)
+
+
+class BackupOfThirdRelease(BackupOfRelease, ThirdRelease):
+    pass
+
+
+class BackupOfFourthRelease(BackupOfRelease, FourthRelease):
+    pass

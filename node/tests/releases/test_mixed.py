@@ -5,7 +5,7 @@ import subprocess
 import unittest
 
 from history import PIPELINE, SWEEP
-from nodes import FIRST, ROOT, SECOND, THIRD, Nodes, current_program, until
+from nodes import FIRST, FOURTH, ROOT, SECOND, THIRD, Nodes, current_program, until
 
 CONDITION = """
 steps:
@@ -20,8 +20,7 @@ steps:
 """
 
 
-@unittest.skipUnless(os.environ.get("FNODE_TEST_TIER") == "thorough", "needs FNODE_TEST_TIER=thorough")
-class MixedClusters(unittest.TestCase):
+class MixedCluster(unittest.TestCase):
     def setUp(self):
         self.nodes = Nodes(current_program())
         self.addCleanup(self.nodes.close)
@@ -48,6 +47,74 @@ class MixedClusters(unittest.TestCase):
 
         return until(lambda: [it for it in poll() if it.get("ended_unix_ms")], f"{kind} {name} has ended on {node}")[0]
 
+    def check_pipelines_and_sweeps_with(self, release):
+        self.start("old", release)
+        self.start("new", None)
+        for origin, worker in (("old", "new"), ("new", "old")):
+            self.nodes.write("pipeline.yaml", f"defaults: {{nodes: [{worker}]}}{PIPELINE}")
+            self.nodes.write("sweep.yaml", SWEEP)
+            self.nodes.run(origin, "pipeline", "run", "pipeline.yaml", "--name", origin)
+            self.nodes.run(origin, "sweep", "start", "sweep.yaml", "--name", origin, "--node", worker)
+            for reader in (origin, worker):
+                with self.subTest(origin=origin, reader=reader):
+                    self.assertEqual(self.ended(reader, "pipeline", origin)["counts"], {"completed": 2, "skipped": 1})
+                    self.assertEqual(self.steps(reader, origin)["fit"]["job"]["node"]["name"], worker)
+                    self.assertEqual(self.ended(reader, "sweep", origin)["state"], "completed")
+                    trials = self.nodes.json(reader, "sweep", "trials", origin)["trials"]
+                    found = sorted((trial["value"], trial["state"], trial["node"]) for trial in trials)
+                    self.assertEqual(found, [(value, "completed", worker) for value in (1, 2, 3)])
+
+    def check_files_travel_with(self, release):
+        self.start("new", None, "--advertise", "localhost")
+        self.start("old", release)
+        for origin, worker in (("old", "new"), ("new", "old")):
+            # Each direction needs a connection of its own. A node also uses the one that its peer has opened.
+            self.nodes.run("old", "shutdown")
+            self.nodes.restart("old")
+            self.nodes.meet()
+            content = os.urandom(1 << 20).hex()
+            self.nodes.write("large", content)
+            job = self.nodes.submit(origin, "cat large large > twice", "--node", worker)
+            self.nodes.reached(origin, job, "completed")
+            self.nodes.run(origin, "job", "get", job, "--to", self.nodes.base / f"from-{worker}")
+            self.assertTrue((self.nodes.base / f"from-{worker}/twice").read_text() == content * 2)
+
+    def check_upgrade_from(self, release):
+        names, gate = ("a", "b", "c"), self.nodes.shared / "gate"
+        for node in names:
+            self.start(node, release)
+        script = f"echo start; until [ -e {gate} ]; do sleep 0.05; done; echo end | tee result.txt"
+        running = self.nodes.submit("a", script, "--node", "b")
+        queued = self.nodes.submit("a", "echo queued", "--after", running)
+        self.nodes.reached("a", running, "running")
+        for node in names:
+            self.upgrade(node)
+            self.nodes.submit(node, "true", "--node", "c", "--wait")
+        gate.touch()
+        for node in names:
+            job = self.nodes.reached(node, running, "completed")
+            # Nodes of the first release start a job again after its daemon was restarted, also without an upgrade.
+            if release != FIRST:
+                self.assertEqual(len(job["attempts"]), 1, job["attempts"])
+            last = job["attempts"][-1]["id"]
+            self.assertEqual(self.nodes.run(node, "logs", running, "--attempt", last), "start\nend\n")
+            self.nodes.reached(node, queued, "completed")
+            self.nodes.run(node, "job", "get", running, "--to", self.nodes.base / f"from-{node}")
+            self.assertEqual((self.nodes.base / f"from-{node}/result.txt").read_text(), "end\n")
+
+
+class NewestRelease(MixedCluster):
+    def test_the_newest_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
+        self.check_pipelines_and_sweeps_with(FOURTH)
+
+    def test_files_travel_to_and_from_the_newest_release(self):
+        self.check_files_travel_with(FOURTH)
+
+    def test_a_job_runs_on_while_a_cluster_of_the_newest_release_is_upgraded(self):
+        self.check_upgrade_from(FOURTH)
+
+
+class EarlierReleases(MixedCluster):
     def test_a_step_with_a_condition_waits_for_the_upgrade_of_the_only_node_with_room(self):
         self.start("new", None, "--cpus", "1")
         self.start("veteran", FIRST)
@@ -89,43 +156,11 @@ class MixedClusters(unittest.TestCase):
         with self.assertRaisesRegex(Exception, "runner of an older release"):
             self.nodes.run("new", "exec", job["id"], "true")
 
-    def check_pipelines_and_sweeps_with(self, release):
-        self.start("old", release)
-        self.start("new", None)
-        for origin, worker in (("old", "new"), ("new", "old")):
-            self.nodes.write("pipeline.yaml", f"defaults: {{nodes: [{worker}]}}{PIPELINE}")
-            self.nodes.write("sweep.yaml", SWEEP)
-            self.nodes.run(origin, "pipeline", "run", "pipeline.yaml", "--name", origin)
-            self.nodes.run(origin, "sweep", "start", "sweep.yaml", "--name", origin, "--node", worker)
-            for reader in (origin, worker):
-                with self.subTest(origin=origin, reader=reader):
-                    self.assertEqual(self.ended(reader, "pipeline", origin)["counts"], {"completed": 2, "skipped": 1})
-                    self.assertEqual(self.steps(reader, origin)["fit"]["job"]["node"]["name"], worker)
-                    self.assertEqual(self.ended(reader, "sweep", origin)["state"], "completed")
-                    trials = self.nodes.json(reader, "sweep", "trials", origin)["trials"]
-                    found = sorted((trial["value"], trial["state"], trial["node"]) for trial in trials)
-                    self.assertEqual(found, [(value, "completed", worker) for value in (1, 2, 3)])
-
     def test_the_second_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
         self.check_pipelines_and_sweeps_with(SECOND)
 
     def test_the_third_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
         self.check_pipelines_and_sweeps_with(THIRD)
-
-    def check_files_travel_with(self, release):
-        self.start("new", None, "--advertise", "localhost")
-        self.start("old", release)
-        for origin, worker in (("old", "new"), ("new", "old")):
-            # Each direction needs a connection of its own. A node also uses the one that its peer has opened.
-            self.nodes.run("old", "shutdown")
-            self.nodes.restart("old")
-            self.nodes.meet()
-            content = os.urandom(1 << 20).hex()
-            self.nodes.write("large", content)
-            job = self.nodes.submit(origin, "cat large large > twice", "--node", worker)
-            self.nodes.reached(origin, job, "completed")
-            self.nodes.run(origin, "job", "get", job, "--to", self.nodes.base / f"from-{worker}")
-            self.assertTrue((self.nodes.base / f"from-{worker}/twice").read_text() == content * 2)
 
     def test_files_travel_to_and_from_the_first_release(self):
         self.check_files_travel_with(FIRST)
@@ -135,29 +170,6 @@ class MixedClusters(unittest.TestCase):
 
     def test_files_travel_to_and_from_the_third_release(self):
         self.check_files_travel_with(THIRD)
-
-    def check_upgrade_from(self, release):
-        names, gate = ("a", "b", "c"), self.nodes.shared / "gate"
-        for node in names:
-            self.start(node, release)
-        script = f"echo start; until [ -e {gate} ]; do sleep 0.05; done; echo end | tee result.txt"
-        running = self.nodes.submit("a", script, "--node", "b")
-        queued = self.nodes.submit("a", "echo queued", "--after", running)
-        self.nodes.reached("a", running, "running")
-        for node in names:
-            self.upgrade(node)
-            self.nodes.submit(node, "true", "--node", "c", "--wait")
-        gate.touch()
-        for node in names:
-            job = self.nodes.reached(node, running, "completed")
-            # Nodes of the first release start a job again after its daemon was restarted, also without an upgrade.
-            if release != FIRST:
-                self.assertEqual(len(job["attempts"]), 1, job["attempts"])
-            last = job["attempts"][-1]["id"]
-            self.assertEqual(self.nodes.run(node, "logs", running, "--attempt", last), "start\nend\n")
-            self.nodes.reached(node, queued, "completed")
-            self.nodes.run(node, "job", "get", running, "--to", self.nodes.base / f"from-{node}")
-            self.assertEqual((self.nodes.base / f"from-{node}/result.txt").read_text(), "end\n")
 
     def test_a_job_completes_although_a_cluster_of_the_first_release_is_upgraded(self):
         self.check_upgrade_from(FIRST)
