@@ -14,7 +14,7 @@ PATIENCE_S = 3600
 
 def measure(bench: Any) -> None:
     if not slurm.is_available():
-        bench.report.add("pools on Slurm", "-", "", note="as root: scripts/test-tools slurm")
+        bench.report.add("pools on Slurm", "-", "", note="as root: scripts/test --install slurm")
         return
     count = 20 if bench.quick else 1000
     with contextlib.closing(Lab(bench.program, isolated=False)) as lab, slurm.start(lab.base / "slurm") as engine:

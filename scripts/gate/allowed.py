@@ -7,7 +7,7 @@ import re
 # Patterns for the whole name of a step, and for the whole reason of a skip. Any other skip fails the run in CI.
 SKIPS = [
     # The machines of CI have no driver for Vulkan.
-    ("Rust tests", "no Vulkan adapter here .*"),
+    ("Rust, (commands and the HTTP API|unit tests of exec|slow tests)", "no Vulkan adapter here .*"),
     # Steps in target/science run these tests with their packages.
     (
         "Python package, test_(cache|cache_key|jobs|ml_lab|optuna|orbit|stages|tensorboard|tracking)",
@@ -17,8 +17,6 @@ SKIPS = [
     ("Python package, test_model_packages", "scikit-learn, pandas or cloudpickle is not installed"),
     # The step for test_jobs runs this test without pandas.
     ("arrays and tables in the package", "pandas is installed"),
-    # Mixed clusters need the programs of earlier releases, which only the thorough run builds.
-    ("releases", "needs FNODE_TEST_TIER=thorough"),
     ("Python package, test_functions", "the history of the repository is missing"),
     # No test may fail for lack of internet.
     ("hub, Transformers", "it needs the Hub .*"),
@@ -26,7 +24,7 @@ SKIPS = [
     ("Python package, test_containers", "another engine runs this scenario.*"),
 ]
 
-# The tests that get a second try, each with its reason. Rust tests would be listed in .config/nextest.toml.
+# The tests that get a second try, each with its reason.
 RETRIES = {
     "test_mapped_files_and_shared_pages_count_neither_for_the_limit_nor_in_figures": (
         "a busy node measures rarely, and without a measurement it reports the kernel's peak, which includes mapped files"

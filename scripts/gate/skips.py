@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
-from xml.etree import ElementTree
 
 # Rust has no way to skip a test that has begun. Such a test prints this line, and passes.
 RUST_SKIP = re.compile(r"^skipped: (.*)", re.MULTILINE)
@@ -13,12 +11,9 @@ NODE_SKIP = re.compile(r"^ *﹣ .* # (.*)", re.MULTILINE)
 NO_REASON = "no reason is given"
 
 
-def rust_skips(output: str, junit: Path | None) -> list[str]:
-    """One reason for each test, from the report of cargo-nextest, or else from `cargo test -- --show-output`."""
-    if junit and junit.exists():
-        printed = ["\n".join(case.itertext()) for case in ElementTree.parse(junit).iter("testcase")]
-    else:
-        printed = re.split(r"^---- \S+ stdout ----$", output, flags=re.MULTILINE)[1:]
+def rust_skips(output: str) -> list[str]:
+    """One reason for each test, from the output of rust_tests.py."""
+    printed = re.split(r"^---- \S+ stdout ----$", output, flags=re.MULTILINE)[1:]
     return ["; ".join(dict.fromkeys(found)) for text in printed if (found := RUST_SKIP.findall(text))]
 
 

@@ -13,7 +13,7 @@ import allowed
 import skips
 
 # Time after which a quiet run shows what it is waiting for.
-PROGRESS_S = 60
+PROGRESS_S = 30
 # Time for a step to stop its nodes after an interrupt.
 CLEANUP_S = 20
 # Size in characters of the output of failed steps that is repeated at the end. CI may keep only the last 12 KB.
@@ -21,9 +21,9 @@ RECAP_MAX = 8000
 
 
 class Tier(enum.IntEnum):
-    """Each tier contains the ones before it."""
+    """`CONTENTS` in command.py says what each tier adds."""
 
-    QUICK, GATE, THOROUGH = range(3)
+    QUICK, DEFAULT, GATE, THOROUGH, PACKAGING = range(5)
 
 
 @dataclasses.dataclass
@@ -36,28 +36,31 @@ class Step:
     needs: tuple = ()
     # Steps that must have ended, if they run at all. Their result does not matter.
     after: tuple = ()
-    # The name of a step and a pattern. That step must have printed a line that matches, or have ended.
-    after_line: tuple = ()
     # Steps that are run before this one, unless they belong to a later tier. It can do without them.
     wants: tuple = ()
     # Number of processors that it keeps busy. Steps with 0 do not wait for a free one.
     cpus: int = 1
     # Whether it gets only the processor time that the tests leave. This is for steps without deadlines.
     background: bool = False
-    # The path of the report in which cargo-nextest stores what the tests have printed.
-    junit: object = None
-    # If this is set, the step only prepares others. Outside of CI, a failure counts as a skip with this reason.
+    # The areas of the checkout that it reads; see inputs.py. Without any, a pass is not remembered.
+    inputs: tuple = ()
+    # Whether it builds or installs for other steps. It runs whenever one of them is selected, and counts as no test.
+    prepares: bool = False
+    # The directory that it fills for those steps, and the areas that say with what.
+    installs: object = None
+    pinned_in: tuple = ()
+    # If this is set, a failure outside of CI counts as a skip with this reason.
     if_it_fails: str = ""
     # If this is set, the step is skipped with this reason.
     skip: str = ""
-    directory: str = "."
+    directory: object = "."
     # Changes to the environment. None removes a variable.
     variables: dict = dataclasses.field(default_factory=dict)
     timeout_s: int = 3600
 
     def has_tests(self):
         """Other steps are one check, whose result is their exit code."""
-        return not {"unittest", "nextest", "--show-output", "--test", "scripts/test-mlflow"}.isdisjoint(self.command)
+        return not {"unittest", "--sources", "--test", "scripts/test-mlflow"}.isdisjoint(self.command)
 
 
 class Attempt:
@@ -67,8 +70,6 @@ class Attempt:
         self.step, self.is_retry, self.began = step, is_retry, time.monotonic()
         self.log = logs / (re.sub(r"[^\w.]+", "-", step.name) + (".retry.log" if is_retry else ".log"))
         variables = {name: str(value) for name, value in {**os.environ, **step.variables}.items() if value is not None}
-        if step.junit:
-            step.junit.unlink(missing_ok=True)
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
                 ["nice", "-n", "19" if step.background else "0", *step.command],
@@ -114,11 +115,11 @@ def stop(attempts):
 
 
 def without_passes(output):
-    return re.sub(r"^(?: *PASS \[.*| *✔ .*|.* \.\.\. ok)\n", "", output, flags=re.MULTILINE).rstrip()
+    return re.sub(r"^(?: *✔ .*|.* \.\.\. ok)\n", "", output, flags=re.MULTILINE).rstrip()
 
 
 def count_tests(output):
-    """Counts the results in the output of cargo-nextest, cargo test, unittest or node --test."""
+    """Counts the results in the output of cargo test, unittest or node --test."""
     counts = collections.Counter()
 
     def add(pattern, text, **kinds):
@@ -127,11 +128,6 @@ def count_tests(output):
                 counts[kinds[found["kind"]]] += int(found["number"])
 
     number_first = r"(?P<number>\d+) (?P<kind>[a-z]+)"
-    nextest = re.findall(r"^ *Summary \[.*?\](.*)", output, re.MULTILINE)
-    if nextest:
-        # What nextest calls skipped belongs to another step.
-        add(number_first, nextest[-1], passed="passed", failed="failed", timed="failed")
-        return +counts
     for line in re.findall(r"^test result: .*", output, re.MULTILINE):
         add(number_first, line, passed="passed", failed="failed", ignored="skipped")
     node = {"pass": "passed", "fail": "failed", "cancelled": "failed", "skipped": "skipped"}
@@ -146,9 +142,8 @@ def count_tests(output):
 
 
 def failed_tests(output):
-    """The names of the tests that have failed, in the output of cargo-nextest, cargo test, unittest or node --test."""
+    """The names of the tests that have failed, in the output of cargo test, unittest or node --test."""
     patterns = (
-        r"^ *(?:TRY \d+ )?(?:FAIL|TIMEOUT|TMT|SIG[A-Z]+) \[.*?\] +(?:\(.*?\) )?(.*)",
         r"^test (\S+) \.\.\. FAILED",
         r"^(?:FAIL|ERROR): (\w+ \(\S+\))",
         r"^ *✖ (.*) \([\d.]+ms\)$",
@@ -156,29 +151,16 @@ def failed_tests(output):
     return list(dict.fromkeys(name for pattern in patterns for name in re.findall(pattern, output, re.MULTILINE)))
 
 
-def select(steps, words, tier):
-    """Returns the steps of a tier, or those of any tier whose names contain a word, with what they need or want."""
-    by_name = {step.name: step for step in steps}
-    for step in steps:
-        unknown = {*step.needs, *step.wants, *step.after, *step.after_line[:1]} - set(by_name)
-        assert not unknown, f"{step.name} waits for steps that do not exist: {unknown}"
-        assert all(by_name[name].tier <= step.tier for name in step.needs), f"{step.name} needs a step of a later tier"
-    named = [name for name in by_name if any(word.lower() in name.lower() for word in words)]
-    waiting = named if words else [step.name for step in steps if step.tier <= tier]
-    selected = set()
-    while waiting:
-        step = by_name[waiting.pop()]
-        selected.add(step.name)
-        wanted = {name for name in step.wants if by_name[name].tier <= max(tier, step.tier)}
-        waiting += {*step.needs, *wanted} - selected
-    return [step for step in steps if step.name in selected]
-
-
 class Run:
     """Starts the steps in their order, as soon as their dependencies have ended and enough processors are free."""
 
-    def __init__(self, steps, cpus, logs, is_ci=False):
+    def __init__(self, steps, cpus, logs, is_ci=False, memory=None, closing_lines=()):
         self.waiting, self.cpus, self.logs, self.is_ci = list(steps), cpus, logs, is_ci
+        self.memory, self.closing_lines = memory, closing_lines
+        if memory:
+            self.waiting.sort(key=lambda step: not memory.last(step).get("has_failed"))
+        # The steps that the memory was asked for, and the durations of those that it knew.
+        self.looked_up, self.remembered = set(), []
         # The skips that allowed.py does not list, counted by step and reason.
         self.unlisted = collections.Counter()
         self.running = []
@@ -218,6 +200,11 @@ class Run:
         for (name, reason), count in self.unlisted.items():
             verdict = "failed, because scripts/gate/allowed.py does not list this skip" if self.is_ci else "not tested"
             print(f"{verdict}: {name}: {reason}" + (f" ({count} tests)" if count > 1 else ""))
+        for line in self.closing_lines:
+            print(line)
+        if self.remembered:
+            count, seconds = len(self.remembered), sum(self.remembered)
+            print(f"not repeated: {count} of the steps have passed with the same inputs, in {seconds:.0f} s; --fresh runs them")
         for name in self.flaky:
             print(f"FLAKY, a bug: passed only on its retry: {name}")
         for attempt in self.failures:
@@ -228,12 +215,7 @@ class Run:
         print(f"{self.counts['passed']} passed, {self.counts['failed']} failed, {self.counts['skipped']} skipped")
 
     def is_ready(self, step):
-        if any(name not in self.has_passed for name in self.names & {*step.needs, *step.wants, *step.after}):
-            return False
-        name, pattern = step.after_line or (None, None)
-        outputs = (attempt.output() for attempt in self.running if attempt.step.name == name)
-        is_over = name not in self.names or name in self.has_passed
-        return is_over or any(re.search(pattern, output, re.MULTILINE) for output in outputs)
+        return all(name in self.has_passed for name in self.names & {*step.needs, *step.wants, *step.after})
 
     def start_steps(self):
         before, is_full = len(self.waiting), False
@@ -245,6 +227,8 @@ class Run:
             if step.skip or reasons:
                 self.waiting.remove(step)
                 self.skip(step, step.skip or reasons[0])
+            elif self.recall(step):
+                self.waiting.remove(step)
             elif step.cpus and busy and (is_full or busy + step.cpus > self.cpus):
                 # Smaller steps must not overtake this one, or it would run last.
                 is_full = True
@@ -252,6 +236,20 @@ class Run:
                 self.waiting.remove(step)
                 self.running.append(Attempt(step, self.logs))
         return len(self.waiting) < before
+
+    def recall(self, step):
+        """Returns whether an earlier pass stands for the step. What that pass has skipped is named again."""
+        if not self.memory or step.name in self.looked_up:
+            return False
+        self.looked_up.add(step.name)
+        earlier = self.memory.recall(step)
+        if not earlier or (self.is_ci and not all(allowed.may_skip(step.name, reason) for reason in earlier["skips"])):
+            return False
+        for reason in earlier["skips"]:
+            self.judge_skip(step, reason)
+        self.has_passed[step.name] = True
+        self.remembered.append(earlier["seconds"])
+        return True
 
     def skip(self, step, reason):
         self.has_passed[step.name] = False
@@ -266,38 +264,35 @@ class Run:
         return "failed" if self.is_ci else "skipped"
 
     def count(self, step, output):
-        counts, silent = count_tests(output), skips.rust_skips(output, step.junit)
+        counts, silent = count_tests(output), skips.rust_skips(output)
         counts["passed"] -= len(silent)
         reasons = silent + skips.other_skips(output, counts.pop("skipped", 0))
         counts.update(self.judge_skip(step, reason) for reason in reasons)
-        return +counts
+        return +counts, reasons
 
     def finish(self, attempt, code):
         step, output = attempt.step, attempt.output()
         if code != 0 and step.if_it_fails and not self.is_ci:
             self.skip(step, f"{step.if_it_fails} (see {attempt.log})")
             return
-        # nextest repeats single tests by itself.
-        flaky = list(dict.fromkeys(re.findall(r"^ *FLAKY .*\] +(?:\(.*?\) )?(.*)", output, re.MULTILINE)))
-        if code != 0 or flaky:
+        if code != 0:
             self.first_failures.setdefault(step.name, attempt)
             print(f"\n---- output of {step.name}\n{without_passes(output)}\n---- end of {attempt.log}\n")
         if code != 0 and allowed.may_retry(failed_tests(output)) and not attempt.is_retry:
             self.say("again", f"{step.name}: failed after {attempt.seconds():.0f} s")
             self.running.append(Attempt(step, self.logs, is_retry=True))
             return
-        counts = self.count(step, output)
+        counts, reasons = self.count(step, output)
         text = "".join(f"{counts[kind]} {kind}, " for kind in ("passed", "failed", "skipped") if counts[kind])
         if code == 0 and step.has_tests() and not counts:
             code, text = 1, "it has run no test, "
-        if code == 0 and step.junit and not step.junit.exists():
-            code, text = 1, f"it has not written {step.junit}, "
         if code != 0:
             # It may have ended before it counted its tests.
             counts["failed"] = max(1, counts["failed"])
             self.failures.append(attempt)
-        elif not counts and not step.if_it_fails:
+        elif not counts and not step.prepares:
             counts["passed"] = 1
+        flaky = []
         if attempt.is_retry:
             # A retry that has failed proves nothing about the tests that it does not name, unless it has counted them.
             before, still = failed_tests(self.first_failures[step.name].output()), failed_tests(output)
@@ -306,6 +301,8 @@ class Run:
         self.flaky += [f"{step.name}: {name}" for name in flaky]
         self.counts += counts
         self.has_passed[step.name] = code == 0
+        if self.memory:
+            self.memory.record(step, not counts["failed"] and not flaky, attempt.seconds(), reasons)
         state = "FAILED" if counts["failed"] else "FLAKY" if flaky else "ok"
         self.say(state, f"{step.name}: {text}{attempt.seconds():.0f} s")
 

@@ -2,10 +2,11 @@
 
 Steps start in the order of `all_steps`. Long ones come first, so that no processor is idle at the end.
 
-A step belongs to the gate unless it names another tier. Within a step, FNODE_TEST_TIER chooses the tests: see tiers.py
-for Python and .config/nextest.toml for Rust. The gate has a real test of each feature in these steps:
+A step belongs to the gate unless it names another tier. Within a step, FNODE_TEST_TIER chooses the tests: see tiers.py.
+The inputs of Python tests follow from their command, and other steps name theirs.
+The gate has a real test of each feature in these steps:
 
-    Rust tests          the command line, the HTTP API, the routes of Atlas, jobs, arrays, dependencies, secrets, users
+    Rust                the command line, the HTTP API, the routes of Atlas, jobs, arrays, dependencies, secrets, users
                         and isolation, environments, the cache, sweeps, datasets and models, services, webhooks;
                         joining, removal, lost nodes, partitions, snapshots, second copies, archives; the simulator
     Python package      the feature that the module names, such as containers, pipelines, schedules or workspaces
@@ -17,32 +18,31 @@ for Python and .config/nextest.toml for Rust. The gate has a real test of each f
     the others          what they name: MLflow, Optuna, TensorBoard, the README, the references, the demonstration
 """
 
-import argparse
+from __future__ import annotations
+
 import os
 import pathlib
 import shutil
-import signal
 import subprocess
 import sys
+from typing import Any, Iterator, Sequence
 
-from suite_runner import Run, Step, Tier, select
+import checkout
+import inputs
+import rust_suites
+from inputs import ROOT
+from rust_suites import BUILD_TIMEOUT_S, CPUS, MOTO, TARGET
+from suite_runner import Step, Tier
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "testing"))
-import linted_build  # noqa: E402
-
-QUICK, GATE, THOROUGH = Tier
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
-CPUS = len(os.sched_getaffinity(0))
+QUICK, DEFAULT, GATE, THOROUGH, PACKAGING = Tier
 GIVEN_PROGRAM = os.environ.get("FNODE_TEST_BIN")
 PROGRAM = pathlib.Path(GIVEN_PROGRAM or TARGET / "debug" / "fnode").resolve()
 # The dependencies of steps that start nodes.
-BUILT = () if GIVEN_PROGRAM else ("build",)
+BUILT = () if GIVEN_PROGRAM else (rust_suites.PROGRAM,)
 SDK = ROOT / "node" / "sdk"
 # The tests of the Python package without nodes, and with them.
 UNIT_TESTS, SYSTEM_TESTS = SDK / "tests", ROOT / "node" / "tests" / "sdk"
 SCIENCE = TARGET / "science" / "bin" / "python"
-MOTO = TARGET / "moto" / "bin" / "moto_server"
 MLFLOW_VERSIONS = os.environ.get("MLFLOW_VERSIONS", "2.22.5 3.18.0").split()
 # The modules of these folders that take longest.
 SLOW_MODULES = """
@@ -51,35 +51,46 @@ SLOW_MODULES = """
 # The exceptions to the rule in `module_tier`.
 MODULE_TIERS = {
     **dict.fromkeys(["test_cache_cases", "test_notebook"], GATE),
-    **dict.fromkeys(["test_cache_fuzz", "test_cache_mutations", "test_packaging"], THOROUGH),
+    **dict.fromkeys(["test_cache_fuzz", "test_cache_mutations"], THOROUGH),
+    "test_packaging": PACKAGING,
     **dict.fromkeys(["test_image_ids", "test_jupyter_server"], THOROUGH),
 }
-BUILD_TIMEOUT_S = 2 * 3600
+NEWEST_RELEASE = "0f0d214"
+WEB = "node/web/"
+UNITTEST = [sys.executable, "-B", "-m", "unittest", "-v"]
 
 
-def succeeds(*command):
+def succeeds(*command: Any) -> bool:
     return bool(shutil.which(command[0])) and subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
-def cargo(command, *more):
-    return ["cargo", *command.split(), "--locked", "--workspace", *more]
+def tool(name: str, if_it_fails: str = "it cannot be installed", **more: Any) -> Step:
+    more = {"installs": TARGET / name, "pinned_in": ("scripts/test-tools",), "if_it_fails": if_it_fails, **more}
+    return Step(f"install {name}", [sys.executable, "scripts/test-tools", name], cpus=0, prepares=True, **more)
 
 
-def tool(name, if_it_fails="it cannot be installed", **more):
-    return Step(f"install {name}", ["scripts/test-tools", name], cpus=0, if_it_fails=if_it_fails, **more)
+def programs_of_releases() -> Iterator[Step]:
+    missing = "" if succeeds("scripts/build-older", "--is-there") else "their commits are not in this checkout"
+    more: dict[str, Any] = {"cpus": 0, "background": True, "prepares": True, "skip": missing, "timeout_s": 3 * BUILD_TIMEOUT_S}
+    more.update(needs=BUILT, pinned_in=("scripts/build-older",))
+    yield Step("newest release", ["scripts/build-older", NEWEST_RELEASE], THOROUGH, **more)
+    yield Step("earlier releases", ["scripts/build-older"], PACKAGING, after=("newest release",), **more)
 
 
-def background(name, command, timeout_s=BUILD_TIMEOUT_S, **more):
-    return Step(name, command, cpus=0, background=True, timeout_s=timeout_s, **more)
+def lints() -> Iterator[Step]:
+    lint, settings = [sys.executable, "-B", "scripts/lint"], "scripts/lint .config/unlinted.txt ruff.toml mypy.ini"
+    yield tool("lints", tier=QUICK)
+    more: dict[str, Any] = {"needs": ("install lints",), "cpus": 0, "inputs": ("* !*.rs !*.js !*.md", settings)}
+    yield Step("lints of Python", [*lint, "python"], QUICK, **more)
+    too_old = "" if sys.version_info >= (3, 10) else "mypy needs Python 3.10"
+    yield Step("types of Python", [*lint, "types"], QUICK, skip=too_old, **more)
+    more = {"installs": ROOT / WEB / "node_modules", "pinned_in": (f"{WEB}package*",)}
+    yield tool("web", tier=QUICK, skip="" if shutil.which("npm") else "it needs npm", **more)
+    more = {"needs": ("install web",), "cpus": 0, "inputs": ("*.js *.mjs", f"{WEB}package* {WEB}eslint*", settings)}
+    yield Step("lints of JavaScript", [*lint, "javascript"], QUICK, **more)
 
 
-def preparations():
-    yield Step("format", ["cargo", "fmt", "--all", "--check"], QUICK, cpus=0)
-    variables = {**linted_build.VARIABLES, **linted_build.HUGE_PAGES}
-    yield Step("build", cargo("test", "--no-run"), QUICK, cpus=CPUS, variables=variables, timeout_s=BUILD_TIMEOUT_S)
-    yield Step("lints and types of Python", ["scripts/lint", "python"], QUICK, cpus=0)
-    yield tool("web", tier=QUICK, skip="" if shutil.which("npm") else "it needs npm")
-    yield Step("lints of JavaScript", ["scripts/lint", "javascript"], QUICK, needs=("install web",), cpus=0)
+def preparations() -> Iterator[Step]:
     yield tool("moto", "it cannot be installed, so the tests of s3:// skip")
     yield tool("jupyter", "it cannot be installed, so notebooks are only tested in an imitation of IPython")
     yield tool("jupyterlab", "it cannot be installed, so workspaces are not tested in a browser", tier=THOROUGH)
@@ -90,70 +101,39 @@ def preparations():
         yield tool(f"mlflow-{version}", tier=mlflow_tier(version), needs=("install science",))
 
 
-def mlflow_tier(version):
+def mlflow_tier(version: str) -> Tier:
     return GATE if version == MLFLOW_VERSIONS[-1] else THOROUGH
 
 
-def rust_tests(tier):
-    if succeeds("cargo", "nextest", "--version"):
-        # Many tests wait for timeouts of real nodes, so more of them run than there are processors.
-        # It would not tell ignored tests from those of other tiers, so they run.
-        nextest = cargo("nextest run", "--run-ignored=all", "--test-threads", str(CPUS + 2))
-        profile = "default" if tier == THOROUGH else tier.name.lower()
-        most = [*nextest, "--profile", profile, "-E", "not test(upgrade::)"]
-        upgrades = [*nextest, "--profile", "upgrades", "-E", "test(upgrade::)"]
-        reports = [ROOT / "target" / "nextest" / name / "junit.xml" for name in (profile, "upgrades")]
-    else:
-        # Cargo alone cannot choose single tests for the gate, so that runs all of them.
-        plain, everything = cargo("test", "--lib", "--no-fail-fast"), ["--bins", "--tests"]
-        chosen = ["--test=proto", "--test=tidy"] if tier == QUICK else everything
-        most = [*plain, *chosen, "--", "--show-output", "--skip", "upgrade::"]
-        upgrades, reports = [*plain, *everything, "--", "--show-output", "upgrade::"], [None, None]
-    variables = {**linted_build.VARIABLES, "FNODE_TEST_MOTO": MOTO, "FNODE_TEST_IS_BUILT": "1"}
-    long = {"needs": ("build",), "cpus": CPUS, "timeout_s": BUILD_TIMEOUT_S, "junit": reports[0]}
-    yield Step("Rust tests", most, QUICK, wants=("install moto",), variables=variables, **long)
-    # Cargo locks the target directory while it compiles. This order keeps the tests from waiting for the slow checks.
-    begun = {"after_line": ("Rust tests", r"^ *(Starting|running) \d+ test")}
-    yield background("lints of Rust", [sys.executable, linted_build.__file__], after=("build",), tier=QUICK, **begun)
-    late = {"tier": THOROUGH, "needs": ("build",)}
-    doc_tests = cargo("test", "--doc", "--quiet")
-    yield background("Rust doc tests", doc_tests, after=("lints of Rust",), variables=variables, **late, **begun)
-    yield background(
-        "doc links",
-        cargo("doc", "--no-deps", "--document-private-items", "--quiet"),
-        tier=THOROUGH,
-        after=("lints of Rust", "Rust doc tests"),
-        variables={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"},
-    )
-    missing = "" if succeeds("scripts/build-older", "--is-there") else "their commits are not in this checkout"
-    yield background("earlier versions", ["scripts/build-older"], skip=missing, timeout_s=3 * BUILD_TIMEOUT_S, **late)
-    last = {"needs": ("earlier versions",), "after": ("doc links",), "variables": variables}
-    yield Step("Rust tests of upgrades", upgrades, THOROUGH, junit=reports[1], **last)
-    if seeds := os.environ.get("FNODE_SIM_SEEDS"):
-        sim = ["cargo", "run", "--locked", "--quiet", "-p", "cluster-tests", "--bin", "sim", "--", "--seeds", seeds]
-        more = {"needs": ("build",), "after": ("lints of Rust", "doc links"), "timeout_s": 24 * 3600}
-        yield Step(f"simulator, seeds {seeds}", sim, QUICK, variables=variables, **more)
-
-
-def compile_package(name, python, tier):
+def compile_package(name: str, python: object, tier: Tier) -> Step:
     """The tests write no compiled files, so each of their processes would compile the package again."""
     command = [python, "-m", "compileall", "-q", *sorted(SDK.glob("foundations*/"))]
-    return Step(name, command, tier, cpus=0, if_it_fails="the package cannot be compiled")
+    return Step(name, command, tier, cpus=0, prepares=True, if_it_fails="the package cannot be compiled")
 
 
-def module_path(module):
+def module_path(module: str) -> pathlib.Path:
     name = module.partition(".")[0] + ".py"
     return UNIT_TESTS / name if (UNIT_TESTS / name).exists() else SYSTEM_TESTS / name
 
 
-def sdk_tests(name, python, modules, wants=("compile the package",), variables=(), strict=True, **more):
+def sdk_tests(
+    name: str,
+    python: object,
+    modules: list[str],
+    wants: tuple[str, ...] = ("compile the package",),
+    variables: Any = (),
+    strict: bool = True,
+    **more: Any,
+) -> Step:
     command = [python, *(["-W", "error::ResourceWarning"] if strict else []), "-m", "unittest", "-v", *modules]
     variables = {"PYTHONDONTWRITEBYTECODE": "1", "FNODE_TEST_BIN": PROGRAM, **dict(variables)}
     directory = module_path(modules[0]).parent
+    if any(map(uses_program, modules)):
+        more.update(needs=(*BUILT, *more.get("needs", ())), inputs=inputs.PROGRAM)
     return Step(name, command, wants=wants, directory=directory, variables=variables, **more)
 
 
-def other_pythons():
+def other_pythons() -> Iterator[tuple[str, object]]:
     """Yields the version and the path of each other Python that is on the path or in pyenv."""
     pyenv = pathlib.Path(os.environ.get("PYENV_ROOT", "~/.pyenv")).expanduser()
     for minor in range(8, 15):
@@ -163,18 +143,22 @@ def other_pythons():
             yield f"3.{minor}", python
 
 
-def module_tier(module):
-    """Modules are quick unless they start the program."""
+def uses_program(module: str) -> bool:
     path = module_path(module)
-    uses_program = path.parent == SYSTEM_TESTS or "support.PROGRAM" in path.read_text("utf-8")
-    return MODULE_TIERS.get(module, GATE if uses_program else QUICK)
+    return path.parent == SYSTEM_TESTS or "support.PROGRAM" in path.read_text("utf-8")
 
 
-def python_tests():
+def module_tier(module: str) -> Tier:
+    """Modules are quick unless they start the program."""
+    return MODULE_TIERS.get(module, GATE if uses_program(module) else QUICK)
+
+
+def python_tests() -> Iterator[Step]:
     yield compile_package("compile the package", sys.executable, QUICK)
     modules = sorted(path.stem for folder in (UNIT_TESTS, SYSTEM_TESTS) for path in folder.glob("test_*.py"))
     for module in dict.fromkeys([*SLOW_MODULES, *modules]):
-        more = {"needs": BUILT, "tier": module_tier(module)}
+        tier = module_tier(module)
+        more: dict[str, Any] = {"tier": tier} if tier == QUICK else {"tier": tier, "needs": BUILT, "inputs": inputs.PROGRAM}
         if module == "test_notebook":
             more["wants"] = ("compile the package", "install jupyter")
             more["variables"] = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
@@ -186,8 +170,8 @@ def python_tests():
         yield sdk_tests(f"Python package, {module}", sys.executable, [module], **more)
 
 
-def python_tests_without_a_node():
-    yield Step("rules of the gate", discover("scripts/gate/tests"), after=("lints and types of Python",))
+def python_tests_without_a_node() -> Iterator[Step]:
+    yield Step("rules of the gate", discover("scripts/gate/tests"), needs=("install lints",), after=("types of Python",))
     modules = ["test_cache", "test_jobs", "test_stages.Results", "test_tracking.Numpy"]
     yield sdk_tests("arrays and tables in the package", SCIENCE, modules, needs=("install science",), strict=False)
     yield sdk_tests(
@@ -198,7 +182,7 @@ def python_tests_without_a_node():
         variables={"FNODE_TEST_CASES": "packages"},
         strict=False,
     )
-    more = {"needs": ("install training",), "variables": {"FNODE_TEST_CASES": "torch"}, "tier": THOROUGH}
+    more: dict[str, Any] = {"needs": ("install training",), "variables": {"FNODE_TEST_CASES": "torch"}, "tier": THOROUGH}
     training = TARGET / "training" / "bin" / "python"
     yield sdk_tests("cases of the cache with torch", training, ["test_cache_cases"], strict=False, **more)
     for version, python in other_pythons():
@@ -208,50 +192,63 @@ def python_tests_without_a_node():
         yield sdk_tests(f"Python {version} without a node", python, modules, wants=(compiled.name,), tier=THOROUGH)
 
 
-def with_nodes(name, command, needs=(), variables=(), **more):
+def with_nodes(
+    name: str,
+    command: list[Any],
+    needs: Sequence[str] = (),
+    variables: Any = (),
+    reads: Sequence[str] = (),
+    **more: Any,
+) -> Step:
     variables = {"FNODE_BIN": PROGRAM, **dict(variables)}
+    more.update(inputs=(*inputs.PROGRAM, inputs.LAB, *reads))
     return Step(name, command, needs=(*BUILT, *needs), variables=variables, **more)
 
 
-def discover(directory, *more, python=sys.executable):
+def discover(directory: str, *more: Any, python: object = sys.executable) -> list[Any]:
     return [python, "-B", "-m", "unittest", "discover", "-v", "-s", directory, *more]
 
 
-def modules_of(directory, title, in_gate):
+def modules_of(directory: str, title: str, in_gate: list[str]) -> Iterator[Step]:
     """A step for each module of a directory. The modules that are not named belong to the thorough run."""
     for path in sorted((ROOT / directory).glob("test_*.py")):
-        name, command = path.stem.removeprefix("test_"), [sys.executable, "-B", "-m", "unittest", "-v", path.stem]
-        wants = ("earlier versions",) if "scripts/build-older" in path.read_text() else ()
-        yield with_nodes(f"{title}, {name}", command, tier=GATE if name in in_gate else THOROUGH, directory=directory, wants=wants)
+        name, command = path.stem[len("test_") :], [*UNITTEST, path.stem]
+        yield with_nodes(f"{title}, {name}", command, tier=GATE if name in in_gate else THOROUGH, directory=directory)
 
 
-def web_tests():
+def web_tests() -> Iterator[Step]:
     web, node = ROOT / "node" / "web", ["node", "--test", "--test-concurrency=1", "--test-reporter=spec"]
     units = sorted(web.glob("tests/unit/*.test.js"))
-    yield Step("web page, unit tests", [*node, *units], QUICK, needs=("install web",), directory=web)
-    more = {"directory": web, "skip": "" if shutil.which("chromium") else "it needs chromium"}
+    yield Step("web page, unit tests", [*node, *units], QUICK, needs=("install web",), directory=web, inputs=(WEB,))
+    more: dict[str, Any] = {"directory": web, "skip": "" if shutil.which("chromium") else "it needs chromium"}
     for path in sorted(set(web.glob("tests/*/*.test.js")) - set(units)):
-        name = path.name.removesuffix(".test.js")
+        name = path.name[: -len(".test.js")]
         more.update(tier=GATE if name in ("jobs", "numbers") else THOROUGH)
         wanted = {"workspace": ("install jupyterlab",), "tools": ("install jupyterlab", "install science")}
-        more.update(wants=wanted.get(name, ()))
+        more.update(wants=wanted.get(name, ()), reads=(f"{WEB} !*.test.js", str(path.relative_to(ROOT))))
         yield with_nodes(f"web page, {name}", [*node, path], ["install web"], **more)
 
 
-def client_tests(is_thorough):
+def client_tests(is_thorough: bool) -> Iterator[Step]:
     """Suites in which other programs use real nodes."""
+    needs: Sequence[str]
+    command: list[Any]
+    variables: dict[str, object]
     for version in MLFLOW_VERSIONS:
         needs, variables = [f"install mlflow-{version}"], {"MLFLOW_VERSIONS": version}
-        yield with_nodes(f"MLflow {version}", ["scripts/test-mlflow"], needs, variables, tier=mlflow_tier(version))
+        more: dict[str, Any] = {"tier": mlflow_tier(version), "reads": ["scripts/test-mlflow node/tests/mlflow/"]}
+        yield with_nodes(f"MLflow {version}", ["scripts/test-mlflow"], needs, variables, **more)
     newest = f"mlflow-{MLFLOW_VERSIONS[-1]}"
     needs, variables = [f"install {newest}"], {"PYTHONPATH": TARGET / newest, "FNODE_TEST_MOTO": MOTO}
     pages = discover("node/tests/docs", python=SCIENCE)
-    first_pages = [*pages, "-k", "test_README", "-k", "tutorial", "-k", "test_links"]
-    yield with_nodes("examples of the README and the tutorial, and all links", first_pages, needs, variables)
-    more = {"tier": THOROUGH, "wants": ("install moto",), "after": ("Rust tests",), "cpus": 2}
+    more = {"directory": "node/tests/docs"}
+    yield Step("links of the manual", [*UNITTEST, "test_links"], QUICK, **more)
+    first_pages = [*UNITTEST, "test_pages", "-k", "test_README", "-k", "tutorial"]
+    more.update(tier=DEFAULT, reads=["README.md docs/start/tutorial.md"])
+    yield with_nodes("examples of the README and the tutorial", first_pages, **more)
+    more = {"tier": THOROUGH, "wants": ("install moto",), "cpus": 2, "reads": [inputs.MANUAL]}
     yield with_nodes("examples of the documentation", pages, needs, variables, **more)
-    yield with_nodes("references are current", ["scripts/reference", "--check"])
-    yield with_nodes("releases", discover("node/tests/releases"), wants=("earlier versions",))
+    yield with_nodes("references are current", ["scripts/reference", "--check"], reads=[inputs.REFERENCES])
     yield sdk_tests("Optuna studies", SCIENCE, ["test_optuna"], needs=(*BUILT, "install science"), strict=False)
     yield sdk_tests("TensorBoard", SCIENCE, ["test_tensorboard"], needs=(*BUILT, "install science"), strict=False)
     yield tool("receivers", tier=THOROUGH)
@@ -267,16 +264,16 @@ def client_tests(is_thorough):
     for step in modules_of("node/tests/sessions", "sessions", ["commands", "laptop"]):
         step.wants = ("install sshd",) * step.name.endswith("ssh")
         yield step
-    yield tool("windows", tier=THOROUGH)
-    command, needs = [sys.executable, "-B", "-m", "unittest", "-v", "with_windows"], ["install windows", "install sshd"]
-    yield with_nodes("the client with Python for Windows", command, needs, tier=THOROUGH, directory="node/tests/sessions")
+    yield tool("windows", tier=PACKAGING)
+    command, needs = [*UNITTEST, "with_windows"], ["install windows", "install sshd"]
+    yield with_nodes("the client with Python for Windows", command, needs, tier=PACKAGING, directory="node/tests/sessions")
     needs = (*BUILT, "install science")
     yield sdk_tests("the MNIST package", SCIENCE, ["test_services.ModelPackage"], needs=needs, strict=False, tier=THOROUGH)
     yield sdk_tests("data contracts", SCIENCE, ["test_orbit"], needs=needs, strict=False)
     modules = ["test_model_packages.Libraries"]
     yield sdk_tests("a model package of scikit-learn", SCIENCE, modules, needs=needs, strict=False, tier=THOROUGH)
     yield sdk_tests("the journey of ML Lab", SCIENCE, ["test_ml_lab.Journey"], needs=needs, strict=False)
-    replicas = [sys.executable, "-B", "-m", "unittest", "-v", "test_commands", "test_engines", "test_packages.Routes"]
+    replicas: list[Any] = [*UNITTEST, "test_commands", "test_engines", "test_packages.Routes"]
     yield with_nodes("replicas of commands and packages", replicas, directory="node/tests/replica")
     # The clients are installed without compiled files. Python writes those that it needs.
     replicas = [TARGET / "serving" / "bin" / "python", "-m", "unittest", "discover", "-v", "-s", "node/tests/replica"]
@@ -300,7 +297,7 @@ def client_tests(is_thorough):
     yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"], tier=THOROUGH)
 
 
-def logger_tests():
+def logger_tests() -> Iterator[Step]:
     """Programs that log to TensorBoard, W&B or a CSV file."""
     yield from modules_of("node/tests/loggers", "loggers", ["tables", "best"])
     yield tool("loggers", tier=THOROUGH, needs=("install training",))
@@ -308,23 +305,23 @@ def logger_tests():
     environments = {"tensorboard": "science", "wandb": "training", "torch": "training", "keras": "keras"}
     for name, environment in environments.items():
         command = [TARGET / environment / "bin" / "python", "-B", "-m", "unittest", "-v", f"with_{name}"]
-        more = {"tier": GATE if name == "tensorboard" else THOROUGH, "directory": "node/tests/loggers"}
+        more: dict[str, Any] = {"tier": GATE if name == "tensorboard" else THOROUGH, "directory": "node/tests/loggers"}
         if environment == "training":
             yield with_nodes(f"loggers, {name}", command, ["install loggers"], {"PYTHONPATH": TARGET / "loggers"}, **more)
         else:
             yield with_nodes(f"loggers, {name}", command, [f"install {environment}"], **more)
 
 
-def training_tests():
+def training_tests() -> Iterator[Step]:
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
     yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "hardware", "place", "ranks", "sbatch", "shared", "temporary"])
     yield tool("training", tier=THOROUGH)
     lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
-    more = {"needs": ["install training"], "tier": THOROUGH}
+    more: dict[str, Any] = {"needs": ["install training"], "tier": THOROUGH}
     yield with_nodes("training with Lightning", lightning, directory="node/tests/training", **more)
     ranks = [*lightning[:-1], "with_ranks.Frameworks"]
     yield with_nodes("training on several nodes", ranks, directory="node/tests/training", cpus=2, timeout_s=7200, **more)
-    batch = {"directory": "node/tests/training", "cpus": 2, "tier": THOROUGH}
+    batch: dict[str, Any] = {"directory": "node/tests/training", "cpus": 2, "tier": THOROUGH}
     yield with_nodes("batch scripts that train", [*lightning[:-1], "with_slurm.Frameworks"], ["install training"], **batch)
     compared = [sys.executable, *lightning[1:-1], "with_slurm.Comparison"]
     yield with_nodes("batch scripts beside a real Slurm", compared, ["install slurm"], **batch)
@@ -333,29 +330,32 @@ def training_tests():
     yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=7200, **more)
 
 
-def comparisons_by_hand():
+def comparisons_by_hand() -> Iterator[Step]:
     """Real frameworks as jobs and by hand. The gate has one case, with Orbax on two nodes."""
     yield tool("jax")
     for name, environment, tier in (("Jax", "jax", GATE), ("Torch", "training", THOROUGH)):
         command = [TARGET / environment / "bin" / "python", "-B", "-m", "unittest", "-v", f"with_frameworks.{name}"]
-        more = {"tier": tier, "directory": "node/tests/same", "timeout_s": 3600}
+        more: dict[str, Any] = {"tier": tier, "directory": "node/tests/same", "timeout_s": 3600}
         yield with_nodes(f"the same as by hand, {name}", command, [f"install {environment}"], **more)
 
 
-def environment_tests():
-    test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/environments"}
+def environment_tests() -> Iterator[Step]:
+    more: dict[str, Any] = {"directory": "node/tests/environments"}
     # That step also installs uv.
-    yield with_nodes("environments, submission", [*test, "test_submission"], wants=("install science",), **more)
-    yield with_nodes("environments, wishes", [*test, "test_wishes"], wants=("install science",), **more)
+    yield with_nodes("environments, submission", [*UNITTEST, "test_submission"], wants=("install science",), **more)
+    yield with_nodes("environments, wishes", [*UNITTEST, "test_wishes"], wants=("install science",), **more)
     for name in ("poetry", "build-wheels"):
         yield tool(name, tier=THOROUGH)
-    more.update(tier=THOROUGH, wants=("earlier versions",))
-    yield with_nodes("environments, tools", [*test, "test_tools"], ["install poetry", "install build-wheels"], **more)
+    needs = ["install poetry", "install build-wheels"]
+    yield with_nodes("environments, tools", [*UNITTEST, "test_tools"], needs, tier=THOROUGH, **more)
+    released = [*UNITTEST, "test_tools", "-k", "a_released_node"]
+    yield with_nodes("environments on a node of 0.2.0", released, [*needs, "earlier releases"], tier=PACKAGING, **more)
 
 
-def cache_tests():
+def cache_tests() -> Iterator[Step]:
     """Files and colleagues. The differential test uses the libraries that its Python has."""
-    test, more = ["-B", "-m", "unittest", "-v"], {"directory": "node/tests/cache"}
+    test = UNITTEST[1:]
+    more: dict[str, Any] = {"directory": "node/tests/cache"}
     yield with_nodes("cache, files", [SCIENCE, *test, "test_files", "test_differential"], ["install science"], **more)
     jupyter = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
     yield with_nodes("cache, sharing", [sys.executable, *test, "test_sharing"], ["install jupyter"], jupyter, **more)
@@ -367,9 +367,10 @@ def cache_tests():
     yield with_nodes("cache, libraries", command, ["install readers"], readers, tier=THOROUGH, timeout_s=3600, **more)
 
 
-def hub_tests():
+def hub_tests() -> Iterator[Step]:
     """Models of the Hub and files in S3. Only the last step leaves this machine."""
-    test, more = ["-B", "-m", "unittest", "-v"], {"directory": "node/tests/hub"}
+    test = UNITTEST[1:]
+    more: dict[str, Any] = {"directory": "node/tests/hub"}
     yield tool("hub")
     yield tool("hub-0", tier=THOROUGH)
     client, some = [TARGET / "hub/bin/python", *test], "-k Formats -k ask_together -k all_calls -k restricted".split()
@@ -382,7 +383,7 @@ def hub_tests():
     yield with_nodes("hub, Transformers", command, ["install training"], **more)
 
 
-def pool_tests():
+def pool_tests() -> Iterator[Step]:
     for name in ("slurm", "kubernetes"):
         yield tool(name, "it cannot be installed, so its pools are not tested", tier=THOROUGH)
     for step in modules_of("node/tests/pools", "pools", ["commands"]):
@@ -391,63 +392,94 @@ def pool_tests():
         yield step
 
 
-def system_tests():
-    test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/system"}
-    yield with_nodes("machines with a shared home", [*test, "test_machines"], **more)
-    yield with_nodes("the lab of the tests", [*test, "test_lab"], directory="node/tests/fixture")
-    yield Step("rules of the tests", [*test, "test_rules"], QUICK, directory="node/tests/fixture")
-    hosts = {"directory": "node/tests/hosts"}
-    yield with_nodes("a ticket before the first node", [*test, "test_ticket"], **hosts)
+def system_tests() -> Iterator[Step]:
+    more: dict[str, Any] = {"directory": "node/tests/system"}
+    yield with_nodes("machines with a shared home", [*UNITTEST, "test_machines"], **more)
+    yield with_nodes("the lab of the tests", [*UNITTEST, "test_lab"], directory="node/tests/fixture")
+    yield Step("rules of the tests", [*UNITTEST, "test_rules"], QUICK, directory="node/tests/fixture")
+    hosts: dict[str, Any] = {"directory": "node/tests/hosts"}
+    yield with_nodes("a ticket before the first node", [*UNITTEST, "test_ticket"], **hosts)
     hosts.update(tier=THOROUGH, wants=("install sshd", "install kubernetes"))
-    yield with_nodes("SSH hosts and the Helm chart", [*test, "test_ssh", "test_chart"], **hosts)
-    # It emulates a processor, which would slow down the nodes of the Rust tests.
-    more.update(tier=THOROUGH, wants=("earlier versions",), after=("Rust tests",), cpus=2, timeout_s=7200)
-    yield with_nodes("system service in a virtual machine", [*test, "test_systemd"], **more)
+    yield with_nodes("SSH hosts and the Helm chart", [*UNITTEST, "test_ssh", "test_chart"], **hosts)
+    more.update(tier=PACKAGING, wants=("earlier releases",), cpus=2, timeout_s=7200)
+    yield with_nodes("system service in a virtual machine", [*UNITTEST, "test_systemd"], **more)
 
 
-def random_faults(is_thorough):
-    # It has five busy nodes, which would slow down the nodes of the Rust tests.
+def random_faults(is_thorough: bool) -> Iterator[Step]:
     command = ["scripts/torture", "--minutes", "10" if is_thorough else "2", "--seed", "1"]
-    yield with_nodes("random faults", command, tier=THOROUGH, after=("Rust tests",), cpus=2)
-    yield tool("faketime", tier=THOROUGH)
-    command, needs = ["scripts/torture", "--year", "--seed", "1"], ["install faketime", "install training"]
-    yield with_nodes("a year of storage", command, needs, tier=THOROUGH, after=("Rust tests",), cpus=2, timeout_s=3600)
+    yield with_nodes("random faults", command, tier=THOROUGH, cpus=2)
+    command, needs = ["scripts/torture", "--year", "--seed", "1"], ["install training"]
+    yield with_nodes("a year of storage", command, needs, tier=THOROUGH, cpus=2, timeout_s=3600)
 
 
-def installations():
-    yield tool("actionlint", tier=THOROUGH)
+def installations() -> Iterator[Step]:
+    yield tool("actionlint", tier=PACKAGING)
     linters = TARGET / "actionlint" / "bin"
     command = [linters / "actionlint", "-shellcheck", linters / "shellcheck", ".github/workflows/release.yml"]
-    yield Step("release workflow", command, THOROUGH, needs=("install actionlint",), cpus=0)
+    yield Step("release workflow", command, PACKAGING, needs=("install actionlint",), cpus=0, inputs=(".github/",))
     # They compile the program, which would slow down every test that waits for a node.
-    yield Step("installations from git", discover("node/tests/install"), THOROUGH, cpus=CPUS + 1, timeout_s=3 * 3600)
-    yield tool("old-systems", tier=THOROUGH)
-    more = {"tier": THOROUGH, "cpus": CPUS + 1, "timeout_s": BUILD_TIMEOUT_S}
+    # pip and Cargo install the last commit, whatever the files are.
+    commit = "".join(checkout.git(ROOT, "rev-parse", "HEAD^{tree}") or [])
+    more: dict[str, Any] = {"cpus": CPUS + 1, "timeout_s": 3 * 3600, "inputs": inputs.PROGRAM, "variables": {"TESTED_TREE": commit}}
+    yield Step("installations from git", discover("node/tests/install"), PACKAGING, **more)
+    yield tool("old-systems", tier=PACKAGING)
+    more = {"tier": PACKAGING, "cpus": CPUS + 1, "timeout_s": BUILD_TIMEOUT_S}
     yield with_nodes("old systems", discover("node/tests/old_systems"), ["install old-systems"], **more)
 
 
-def dependency_checks():
+def dependency_checks() -> Iterator[Step]:
     # Without a prebuilt cargo-deny, this compiles for minutes.
     if_it_fails = "it cannot be installed (cargo install --locked cargo-deny)"
-    yield tool("cargo-deny", if_it_fails, tier=THOROUGH, after=("build",))
+    yield tool("cargo-deny", if_it_fails, tier=THOROUGH, after=rust_suites.BUILDS, installs=TARGET / "tools")
     deny = ["cargo", "deny", "--locked"]
-    options = {"tier": THOROUGH, "cpus": 0, "variables": {"PATH": f"{TARGET / 'tools' / 'bin'}:{os.environ['PATH']}"}}
+    options: dict[str, Any] = {"tier": THOROUGH, "cpus": 0, "variables": {"PATH": f"{TARGET / 'tools' / 'bin'}:{os.environ['PATH']}"}}
     installed = {"needs": ("install cargo-deny",), **options}
-    yield Step("licences, bans and sources", [*deny, "check", "licenses", "bans", "sources"], **installed)
+    check = [*deny, "check", "licenses", "bans", "sources"]
+    yield Step("licences, bans and sources", check, inputs=(inputs.CARGO, "deny.toml"), **installed)
     # The database is a git repository, which not every machine reaches.
     fetch = [*deny, "fetch", "db"]
-    yield Step("fetch advisories", fetch, if_it_fails="they cannot be reached", timeout_s=60, **installed)
+    yield Step("fetch advisories", fetch, prepares=True, if_it_fails="they cannot be reached", timeout_s=60, **installed)
     yield Step("advisories", [*deny, "check", "--disable-fetch", "advisories"], needs=("fetch advisories",), **options)
 
 
-def all_steps(tier):
+def release_tests() -> Iterator[Step]:
+    more: dict[str, Any] = {"directory": "node/tests/releases"}
+    yield with_nodes("releases, data", [*UNITTEST, "test_data", "-k", "test_everything"], tier=DEFAULT, **more)
+    yield with_nodes("releases, names", [*UNITTEST, "test_names", "test_python_aliases"], tier=DEFAULT, **more)
+    yield with_nodes("releases, new work on their data", [*UNITTEST, "test_data", "-k", "*.test_[!e]*"], **more)
+    newest, earlier = [*UNITTEST, "test_mixed.NewestRelease"], [*UNITTEST, "test_mixed.EarlierReleases"]
+    yield with_nodes("releases, beside the newest one", newest, ["newest release"], tier=THOROUGH, **more)
+    more.update(needs=["earlier releases"], tier=PACKAGING)
+    yield with_nodes("releases, beside earlier ones", earlier, **more)
+    more.update(directory="node/tests/training")
+    yield with_nodes("releases, the runner of 0.2.1", [*UNITTEST, "test_place.Upgrade"], **more)
+
+
+def inputs_in_command(step: Step) -> tuple[str, ...]:
+    """The inputs of the Python tests or of the script that a step runs."""
+    words = [str(word) for word in step.command]
+    if "unittest" not in words:
+        return tuple(inputs.SCRIPTS[word] for word in words if word in inputs.SCRIPTS)
+    folder = ROOT / str(words[words.index("-s") + 1] if "discover" in words else step.directory)
+    modules = (word.partition(".")[0] for word in words[words.index("unittest") :])
+    named = [module for module in modules if (folder / f"{module}.py").exists()]
+    return inputs.of_python_tests(str(folder.relative_to(ROOT)), named)
+
+
+def all_steps(tier: Tier) -> list[Step]:
     steps = [
+        *rust_suites.builds(),
+        *lints(),
         *preparations(),
-        *rust_tests(tier),
-        *random_faults(tier == THOROUGH),
+        *programs_of_releases(),
+        *rust_suites.checks(),
+        *rust_suites.tests_with_nodes(),
+        *rust_suites.simulations(),
+        *release_tests(),
+        *random_faults(tier >= THOROUGH),
         *system_tests(),
         *web_tests(),
-        *client_tests(tier == THOROUGH),
+        *client_tests(tier >= THOROUGH),
         *training_tests(),
         *comparisons_by_hand(),
         *logger_tests(),
@@ -456,44 +488,15 @@ def all_steps(tier):
         *pool_tests(),
         *cache_tests(),
         *hub_tests(),
+        *rust_suites.tests_without_nodes(),
         *python_tests_without_a_node(),
         *python_tests(),
         *dependency_checks(),
         *installations(),
     ]
     for step in steps:
-        step.variables = {**step.variables, "FNODE_TEST_TIER": max(tier, step.tier).name.lower()}
+        # The gate runs the same tests in a step as the tiers before it, so it repeats none of them.
+        depth = max(step.tier, THOROUGH) if tier >= THOROUGH else step.tier
+        step.variables = {"FNODE_TEST_TIER": depth.name.lower(), **step.variables}
+        step.inputs += inputs_in_command(step)
     return steps
-
-
-def main():
-    description = "Runs the gate: format, lints, unit tests, and a real test of every feature."
-    parser = argparse.ArgumentParser(prog="scripts/test", description=description, allow_abbrev=False)
-    parser.add_argument("words", nargs="*", metavar="WORD", help="run the steps of any tier whose names contain a word")
-    tiers, choice = parser.add_mutually_exclusive_group(), {"dest": "tier", "action": "store_const", "default": GATE}
-    tiers.add_argument("--quick", const=QUICK, help="run only lints, unit tests, golden files and some seeds", **choice)
-    tiers.add_argument("--thorough", const=THOROUGH, help="run everything, which takes hours", **choice)
-    parser.add_argument("--list", action="store_true", help="only print the names of the steps")
-    # One more than there are processors, because tests often wait.
-    jobs = "number of processors to keep busy [default: %(default)s]"
-    parser.add_argument("--jobs", type=int, default=CPUS + 1, metavar="N", help=jobs)
-    args = parser.parse_args()
-    os.chdir(ROOT)
-    steps = select(all_steps(args.tier), args.words, args.tier)
-    if not steps:
-        parser.error("no step has such a name; see scripts/test --thorough --list")
-    if args.list:
-        print("\n".join(step.name for step in steps))
-        return 0
-    logs = TARGET / "test-logs"
-    shutil.rmtree(logs, ignore_errors=True)
-    logs.mkdir(parents=True)
-    print(f"{len(steps)} steps; their output is in {logs}", flush=True)
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda number, _: sys.exit(128 + number))
-    is_ci = os.environ.get("CI", "").lower() not in ("", "0", "false")
-    return 0 if Run(steps, args.jobs, logs, is_ci).run() else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -20,7 +20,6 @@ import warnings
 from pathlib import Path
 from typing import Any, Callable, Mapping, Optional, Sequence
 
-import linted_build
 from lab_namespaces import FIREWALL, Namespace, Network, obstacle
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -28,6 +27,8 @@ ROOT = Path(__file__).resolve().parents[2]
 DEADLINE_S = int(os.environ.get("FNODE_TEST_DEADLINE", "300"))
 # Killed nodes must not restart, and the users of the tests have no accounts on this machine.
 SETTINGS = {"FNODE_RESPAWN": "0", "FNODE_JOBS_AS": "node", "FNODE_CONTAINERS": "off", "NO_COLOR": "1"}
+# With huge pages, the allocator of rustc causes a third of the page faults.
+HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
 Variables = Optional[Mapping[str, object]]
 _open_labs: list[Lab] = []
 
@@ -66,8 +67,7 @@ def build(profile: str = "release") -> Path:
     command = build_command(profile)
     if profile != "demo" and not sys.stderr.isatty():
         command.append("--quiet")
-    variables = {**linted_build.HUGE_PAGES, **(linted_build.variables_if_installed() if profile == "dev" else {})}
-    if subprocess.run(command, cwd=ROOT, env={**os.environ, **variables}, check=False).returncode != 0:
+    if subprocess.run(command, cwd=ROOT, env={**os.environ, **HUGE_PAGES}, check=False).returncode != 0:
         sys.exit("fnode was not built; the reason is above")
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     return (ROOT / target / ("debug" if profile == "dev" else profile) / "fnode").resolve()

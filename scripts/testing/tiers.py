@@ -8,7 +8,8 @@ from __future__ import annotations
 import os
 from typing import Any, TypeVar
 
-IS_THOROUGH = os.environ.get("FNODE_TEST_TIER", "thorough") == "thorough"
+TIER = os.environ.get("FNODE_TEST_TIER", "packaging")
+IS_THOROUGH = TIER in ("thorough", "packaging")
 T = TypeVar("T")
 _in_gate: set[Any] = set()
 
@@ -27,6 +28,11 @@ def gate(test: T) -> T:
     """Keeps a test of a slow class in the gate, because it is the one that covers its feature."""
     _in_gate.add(test)
     return test
+
+
+def packaging(test: T) -> T | None:
+    """Leaves a test with a node of a release before 0.3.0 to `scripts/test --packaging`, where a step must name it."""
+    return test if TIER == "packaging" else None
 
 
 def sample(cases: list[T]) -> list[T]:

@@ -89,7 +89,7 @@ class Page:
             if fence := FENCE.fullmatch(line):
                 indent, ticks, info = fence.groups()
                 language, _, file = info.partition(" ")
-                body = [inner.removeprefix(indent) for inner in _until(lines, ticks, number)]
+                body = [re.sub(f"^{indent}", "", inner) for inner in _until(lines, ticks, number)]
                 self.blocks.append(Block(number, language, body, file, reason))
                 reason = ""
             elif reason:
@@ -129,7 +129,7 @@ class Page:
             same = [other.line for other in self.blocks if other.file == block.file and other.line > block.line]
             later = [step.command for step in self.steps if block.line < step.line < min(same, default=float("inf"))]
             # Python imports a file by its name without the extension.
-            use = re.compile(rf"{re.escape(block.file)}|(import|from) {re.escape(block.file.removesuffix('.py'))}\b")
+            use = re.compile(rf"{re.escape(block.file)}|(import|from) {re.escape(re.sub('[.]py$', '', block.file))}\b")
             if not any(use.search(command) for command in later):
                 raise PageError(block.line, f"no later command or file uses {block.file}")
 

@@ -37,7 +37,7 @@ SETTINGS = {
 }
 
 
-@functools.cache
+@functools.lru_cache(maxsize=None)
 def program():
     return build("dev")
 
@@ -143,7 +143,7 @@ def _usage_error(words):
     return None if code == 0 or (code, message) == _without_home("status") else message
 
 
-@functools.cache
+@functools.lru_cache(maxsize=None)
 def _without_home(*arguments):
     """Without a data directory, the program ends as soon as it has parsed its arguments. So it changes nothing."""
     with tempfile.TemporaryDirectory() as empty:
@@ -168,7 +168,7 @@ def _unknown_option(help_text, words):
     return next((word for word in words if word.startswith("--") and word not in known), None)
 
 
-@functools.cache
+@functools.lru_cache(maxsize=None)
 def _help(*path):
     done = subprocess.run([program(), *path, "--help"], capture_output=True, text=True, check=False)
     return done.stdout if done.returncode == 0 else None

@@ -10,6 +10,8 @@ import unittest
 
 from projects import TARGET, TOOLS, ProjectCase
 
+import tiers
+
 SETUPTOOLS = '[build-system]\nrequires = ["setuptools"]\nbuild-backend = "setuptools.build_meta"\n'
 DEMO = '[project]\nname = "demo"\nversion = "0.1"\n'
 OWN = 'V = "from the project"\n'
@@ -106,6 +108,7 @@ class PipAndUv(ToolCase):
         for node in self.lab.nodes:
             self.assertRegex(self.python("", "--node", node), "could not be built: .*No module named 'no_torch'")
 
+    @tiers.packaging
     @unittest.skipUnless((TARGET / "older/01e73e6/fnode").exists(), "scripts/build-older builds it")
     def test_a_released_node_gets_only_the_jobs_that_it_builds_right(self):
         self.start("new", "uv")

@@ -87,7 +87,7 @@ def routes(document):
                 "response": {"oneOf": [json_schema(it) for code, it in operation["responses"].items() if code < "3"]},
             }
             shapes = {part: found for part, schema in parts.items() if (found := shape(schema, document))}
-            yield f"{method.upper()} {re.sub('{.*?}', '{}', path.removeprefix(API))}", shapes
+            yield f"{method.upper()} {re.sub('{.*?}', '{}', re.sub('^' + API, '', path))}", shapes
 
 
 def json_schema(body):

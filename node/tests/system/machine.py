@@ -16,7 +16,7 @@ import tempfile
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 RELEASE = os.environ.get("FNODE_TEST_DEBIAN", "bookworm")
-TOOLS = {"debootstrap": "debootstrap", "qemu-system-x86_64": "qemu-system-x86", "mke2fs": "e2fsprogs"}
+TOOLS = ["debootstrap", "qemu-system-x86_64", "mke2fs"]
 PACKAGES = (
     "linux-image-cloud-amd64 systemd-sysv udev dbus dbus-user-session apparmor procps iproute2 python3 git "
     "openssh-client openssh-server podman crun uidmap nfs-kernel-server"
@@ -61,14 +61,13 @@ def obstacle():
     """Why this machine cannot run the virtual one, or None."""
     if os.geteuid() != 0 or platform.machine() != "x86_64" or not shutil.which("apt-get"):
         return "it needs root on Debian or Ubuntu for x86-64"
+    if missing := [program for program in TOOLS if not shutil.which(program)]:
+        return f"it needs {', '.join(missing)}; add --install to scripts/test"
     return None
 
 
 def image():
     """The directory with the disk, the kernel and its initial file system."""
-    if missing := [package for program, package in TOOLS.items() if not shutil.which(program)]:
-        subprocess.run(["apt-get", "update", "-qq"], check=False)
-        subprocess.run(["apt-get", "install", "-qq", "--no-install-recommends", *missing], check=True)
     directory, contents = TARGET / f"debian-{RELEASE}", SETUP + AGENT + AGENT_UNIT
     stamp = directory / "installed"
     if stamp.exists() and stamp.read_text() == contents:

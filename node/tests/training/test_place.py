@@ -105,6 +105,7 @@ class Paths(NodesCase):
 @tiers.slow
 @unittest.skipIf(obstacle(), obstacle())
 class Upgrade(NodesCase):
+    @tiers.packaging
     @unittest.skipUnless(RELEASE.exists(), "scripts/build-older builds it")
     def test_the_runner_of_a_release_keeps_its_jobs_and_warns_new_ones(self):
         self.start()

@@ -1,0 +1,117 @@
+"""Says which files of the checkout a step reads. Its memory and `--changed` both rest on this.
+
+The inputs of a step are areas. An area is a text with patterns for paths: `*` also matches slashes, a folder ends with
+a slash, and a pattern after `!` takes paths out of that area. A path that no area names is an input of every step.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import functools
+import re
+from pathlib import Path
+from typing import Callable, Iterable, Sequence
+
+ROOT = Path(__file__).resolve().parents[2]
+# An area that begins with `*` belongs to a check of all files, such as a lint. It makes no path known.
+EVERYTHING = "*"
+CARGO = "Cargo.lock Cargo.toml proto/*Cargo.toml node/*Cargo.toml cluster-tests/Cargo.toml"
+PYTHON_PACKAGE = "node/sdk/ !node/sdk/tests/ !node/sdk/benches/ !node/sdk/COMPATIBILITY.md"
+WEB_UI = "node/web/src/"
+# The program, as a test without a browser sees it.
+PROGRAM = (
+    CARGO,
+    PYTHON_PACKAGE,
+    "proto/src/ node/src/ node/build.rs node/crates/*/src/ node/crates/*/build.rs !*/tests.rs !*_tests.rs",
+    f"{WEB_UI}index.html",
+)
+LAB = "scripts/testing/"
+DEMOS = "scripts/demo scripts/demos/"
+MANUAL = "README.md docs/ !docs/design/"
+REFERENCES = "scripts/reference scripts/references/ docs/reference/"
+PACKAGING = "pyproject.toml node/wheel/ scripts/package scripts/packaging/ LICENSE-*"
+SCRIPTS = {
+    "scripts/demo": DEMOS,
+    "scripts/fuzz-http": "scripts/fuzz-http",
+    "scripts/torture": "scripts/torture scripts/faults/",
+}
+# Only the checks of all files read these.
+ONLY_LINTED = """
+    ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md docs/design/ node/sdk/COMPATIBILITY.md node/sdk/benches/ node/examples/
+    cluster-tests/benches/ scripts/bench scripts/benchmarks/ scripts/fix scripts/mutants .cargo/mutants.toml .ci/run
+    .gitignore
+"""
+NO_TESTS = "!*/test_*.py !*/with_*.py"
+TRAINING_HELPERS, SDK_HELPERS = f"node/tests/training/ {NO_TESTS}", f"node/tests/sdk/ {NO_TESTS}"
+INSTALLATION = (PACKAGING, "README.md docs/start/install.md docs/start/tutorial.md node/tests/docs/")
+# What the Python tests in a folder or a module read outside of their folder.
+ALSO_READ = {
+    "node/sdk/tests/test_cache_records.py": ["node/crates/daemon/tests/"],
+    "node/sdk/tests/test_ml_lab_names.py": ["docs/start/ml-lab.md"],
+    "node/sdk/tests/test_package.py": ["Cargo.toml"],
+    "node/tests/data/": [TRAINING_HELPERS],
+    "node/tests/docs/test_links.py": [EVERYTHING],
+    "node/tests/docs/test_pages.py": ["scripts/ !scripts/*/*", DEMOS],
+    "node/tests/docs/test_reference.py": [REFERENCES],
+    "node/tests/fixture/test_rules.py": [EVERYTHING],
+    "node/tests/gateway/": [SDK_HELPERS],
+    "node/tests/hosts/": ["scripts/chart/"],
+    "node/tests/hub/test_s3.py": ["node/tests/data/bucket.py"],
+    "node/tests/install/": INSTALLATION,
+    "node/tests/loggers/": [TRAINING_HELPERS],
+    "node/tests/old_systems/": INSTALLATION,
+    "node/tests/same/": [TRAINING_HELPERS],
+    "node/tests/sdk/test_laptop.py": [PACKAGING],
+    "node/tests/sdk/test_packaging.py": [*INSTALLATION, DEMOS],
+    "node/tests/sdk/test_services.py": [DEMOS],
+    "node/tests/sdk/with_executors.py": [PACKAGING],
+    "node/tests/sessions/": [PACKAGING],
+    "node/tests/system/test_systemd.py": INSTALLATION,
+    "node/tests/training/test_hardware.py": [SDK_HELPERS],
+    "node/tests/training/with_slurm.py": ["docs/start/slurm.md"],
+    "scripts/gate/tests/": [EVERYTHING, "scripts/gate/ scripts/test scripts/test-tools"],
+}
+
+
+@functools.lru_cache(maxsize=None)
+def _matcher(area: str) -> Callable[[str], object]:
+    def any_of(patterns: Iterable[str]) -> str:
+        wholes = (pattern + "*" * pattern.endswith("/") for pattern in patterns)
+        return "|".join(map(fnmatch.translate, wholes)) or "(?!)"
+
+    excluded = any_of(word[1:] for word in area.split() if word[0] == "!")
+    return re.compile(f"(?!{excluded})(?:{any_of(word for word in area.split() if word[0] != '!')})").match
+
+
+def within(areas: Iterable[str], paths: Iterable[str]) -> set[str]:
+    """Those of the paths that lie in one of the areas."""
+    paths = list(paths)
+    return {path for area in set(areas) for path in filter(_matcher(area), paths)}
+
+
+def unknown(areas: Iterable[str], paths: Iterable[str]) -> set[str]:
+    paths = set(paths)
+    return paths - within([ONLY_LINTED, *(area for area in areas if not area.startswith("*"))], paths)
+
+
+def of_python_tests(folder: str, modules: Sequence[str]) -> tuple[str, ...]:
+    """The inputs of some modules in a folder of tests, or else of all. No test imports another module of tests."""
+    tests = [f"{folder}/{module}.py" for module in modules]
+    own = [f"{folder}/ !{folder}/test_*.py !{folder}/with_*.py", *tests] if tests else [f"{folder}/"]
+    readers = [it for it in ALSO_READ if it in (f"{folder}/", *tests) or (not tests and it.startswith(f"{folder}/"))]
+    shared = (LAB, PYTHON_PACKAGE, "node/sdk/tests/support.py")
+    return (*own, *shared, *(area for reader in readers for area in ALSO_READ[reader]))
+
+
+def of_crate(folder: str) -> tuple[str, ...]:
+    """The sources of a crate and of our crates that it uses."""
+    ours = dict(re.findall(r'^(\w+) = \{ path = "(.*?)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE))
+    found = [folder]
+    for crate in found:
+        manifest = (ROOT / crate / "Cargo.toml").read_text()
+        if crate != folder:
+            manifest = re.sub(r"(?ms)^\[dev-dependencies\].*?(?=^\[|\Z)", "", manifest)
+        used = {ours[name] for name in re.findall(r"^\w+", manifest, re.MULTILINE) if name in ours}
+        found += sorted(used - set(found))
+    embedded = [PYTHON_PACKAGE, WEB_UI] if ours["assets"] in found else []
+    return (CARGO, *(f"{crate}/src/ {crate}/build.rs" for crate in found), *embedded)
