@@ -23,7 +23,7 @@ import system_packages
 from suite_runner import Step
 
 # They decide what counts as a pass.
-JUDGES = "scripts/gate/suite_runner.py scripts/gate/skips.py scripts/gate/rust_tests.py"
+JUDGES = "scripts/gate/suite_runner.py scripts/gate/skips.py scripts/gate/rust_tests.py scripts/gate/rust_lints.py"
 VARIABLES = re.compile(r"(FNODE_|FOUNDATIONS_|CARGO_(?!TERM)|RUST|PYTHON|NODE_|LD_|LC_).*|LANG|TZ|TMPDIR|PATH|CC|CFLAGS")
 # Passes that are kept for each step, so that a return to another branch repeats nothing.
 PASSES_MAX = 8

@@ -57,12 +57,13 @@ def builds() -> Iterator[Step]:
 def checks() -> Iterator[Step]:
     yield Step("format", ["cargo", "fmt", "--all", "--check"], QUICK, cpus=0, inputs=SOURCES)
     more: dict[str, Any] = {"after": BUILDS, "timeout_s": BUILD_TIMEOUT_S, "inputs": SOURCES}
-    lints = cargo("clippy", "--all-targets", "--", "--deny=warnings")
-    yield Step("lints of Rust", lints, QUICK, variables=HUGE_PAGES, **more)
-    more.update(after=(*BUILDS, "lints of Rust"))
+    lints = [sys.executable, "-B", ROOT / "scripts/gate/rust_lints.py"]
+    yield Step("lints of Rust", [*lints, "--tests"], QUICK, **more)
+    yield Step("lints of Rust's examples", [*lints, "--examples", "--bench=*"], GATE, **more)
+    more.update(after=(*BUILDS, "lints of Rust", "lints of Rust's examples"))
     flags = {"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}
     links = cargo("doc", "--no-deps", "--document-private-items", "--quiet")
-    yield Step("doc links", links, GATE, variables=flags, **more)
+    yield Step("doc links", links, THOROUGH, variables=flags, **more)
     yield Step("Rust doc tests", cargo("test", "--doc", "--quiet"), THOROUGH, needs=(ALL,), **more)
 
 

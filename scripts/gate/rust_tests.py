@@ -1,6 +1,6 @@
 """Builds and runs tests of Rust. Each test has its own process and a deadline. The output is that of `cargo test`.
 
-Cargo only builds. So steps choose single tests, run side by side, and do not wait for the lock that clippy holds.
+Cargo only builds. So steps choose single tests, run side by side, and do not wait for its lock.
 """
 
 from __future__ import annotations

@@ -107,7 +107,7 @@ class Inputs(unittest.TestCase):
 
     def test_an_unknown_path_selects_the_whole_gate(self):
         gate = {step.name for step in self.steps if step.tier <= Tier.GATE and not step.prepares}
-        self.assertLessEqual(gate, self.affected(".cargo/config.toml"))
+        self.assertLessEqual(gate, self.affected("rust-toolchain.toml"))
 
     def test_every_step_has_inputs_and_every_module_of_tests_has_a_step(self):
         self.assertEqual([step.name for step in self.steps if not step.inputs and not step.prepares], ["advisories"])
