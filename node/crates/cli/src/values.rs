@@ -32,7 +32,7 @@ pub(crate) fn own_variable(key: &str) -> Result<String, String> {
         );
     };
     let value = value.into_string().map_err(|_| "its value is not UTF-8; write KEY=VALUE".to_owned())?;
-    if api::secret::is_credential(key) {
+    if api::submit::secret::is_credential(key) {
         eprintln!(
             "fnode: warning: everybody who can see the job can read {key}; use fnode secret set and --secret {key}"
         );

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use proto::ContentId;
 
-use api::secret::SECRET_MAX;
+use api::submit::secret::SECRET_MAX;
 use local::private_files::write_private;
 
 /// The secrets of this node.

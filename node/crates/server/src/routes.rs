@@ -61,11 +61,11 @@ use api::people::{
 };
 use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::search::{Curves, CurvesRequest, LogMatches, LogSearchQuery, SearchRequest, SearchResponse};
-use api::secret::SECRET_MAX;
 use api::service::{
     CallRequest, CallResponse, HistoryQuery, RollbackRequest, ServiceDetails, ServiceHistory, ServiceQuery,
     ServiceSettingsRequest, Services, StartServiceRequest, UpdateServiceRequest,
 };
+use api::submit::secret::SECRET_MAX;
 use api::submit::{EditRequest, RerunRequest, SubmitRequest, SubmitResponse};
 use api::sweep::{
     ExtendRequest, PreviewRequest, ReportRequest, ReportResponse, ResumeRequest, SweepDetails, SweepPreview,

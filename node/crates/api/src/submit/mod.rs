@@ -10,6 +10,7 @@ mod nodes;
 mod outside;
 mod rerun;
 mod saving;
+pub mod secret;
 
 use std::collections::{BTreeMap, BTreeSet};
 

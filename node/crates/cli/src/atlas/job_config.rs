@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::job_values::{JobValues, ram_bytes};
 use super::params::float_text;
-use api::near::nearest;
 use api::submit::GPUS_MAX;
+use api::text::near::nearest;
 use yaml::{ConfigError, Map, Plain, Rules, Value, YamlEntry};
 
 /// Name of the file.

@@ -348,7 +348,7 @@ pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: P
 
 /// Reads the value, without the line break that editors and `echo` add.
 fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
-    let max = api::secret::SECRET_MAX as u64 + 2;
+    let max = api::submit::secret::SECRET_MAX as u64 + 2;
     let mut value = Vec::new();
     let (path, read) = match &args.file {
         Some(path) => {
@@ -367,7 +367,7 @@ fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
     if value.ends_with(b"\n") {
         value.pop();
     }
-    if value.len() > api::secret::SECRET_MAX {
+    if value.len() > api::submit::secret::SECRET_MAX {
         return Err(CliError::usage(
             "the value is longer than 64 KiB",
             "store a file on the nodes and use its path with --data",

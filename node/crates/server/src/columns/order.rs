@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::metric::{METRIC_KINDS, metric_cell};
 use api::error::ErrorBody;
 use api::job::JobLine;
-use api::near::nearest;
+use api::text::near::nearest;
 
 /// Maximum number of columns to sort by. More columns have no effect, because no two jobs are equal in all of them.
 const COLUMNS_MAX: usize = 8;

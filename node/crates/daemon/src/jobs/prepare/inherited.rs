@@ -47,5 +47,5 @@ pub(crate) fn variables(configured: &BTreeMap<String, String>) -> BTreeMap<Strin
 
 fn is_inherited(name: &str) -> bool {
     NAMES.contains(&name)
-        || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && !api::secret::is_credential(name))
+        || (PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) && !api::submit::secret::is_credential(name))
 }
