@@ -23,6 +23,11 @@ BUILDS = ALL, RULES, PROGRAM = "build", "build of the rules", "build of the prog
 
 SLOW = "(^|::)slow::|the_largest_states|a_directory_with_many_small_files"
 LARGEST = "(^|::)largest::"
+# Without optimisation, each of these unit tests of proto takes ten seconds or more.
+LONG_RULES = """
+    no_busy_model_waits many_receivers_need the_latest_notes_are_kept the_name_of_a_snapshot_with_many_logs
+    two_nodes_with_equal_snapshots values_with_a_very_short_encoding
+""".split()
 # Clusters of real processes wait for timeouts, so the gate has one test for each of their features.
 MAIN_PATHS = """
     queued_jobs_survive_the_death a_job_whose_machine_is_lost_goes_on lost_copies_of_outputs_are_replaced
@@ -102,7 +107,9 @@ def simulations() -> Iterator[Step]:
 
 
 def tests_without_nodes() -> Iterator[Step]:
-    yield tests("proto, unit tests", QUICK, "proto/src/", build=RULES, inputs=inputs.of_crate("proto"))
+    rules: dict[str, Any] = {"build": RULES, "inputs": inputs.of_crate("proto")}
+    yield tests("proto, unit tests", QUICK, "proto/src/", skip="|".join([SLOW, *LONG_RULES]), **rules)
+    yield tests("Rust, long tests of rules", DEFAULT, "proto/src/", "|".join(LONG_RULES), **rules)
     areas = (*inputs.of_crate("proto/fixtures"), "proto/fixtures/")
     yield tests("Rust, golden files", QUICK, "proto/fixtures/", skip=f"{SLOW}|{LARGEST}", inputs=areas)
     yield tests("Rust, largest messages", GATE, "proto/fixtures/", LARGEST, inputs=areas)

@@ -77,7 +77,8 @@ class Pages(unittest.TestCase):
     def setUpClass(cls):
         reader.program()
         pool = concurrent.futures.ThreadPoolExecutor(min(os.cpu_count() + 1, 8))
-        cls.addClassCleanup(pool.shutdown, cancel_futures=True)
+        cls.addClassCleanup(pool.shutdown)
+        cls.addClassCleanup(lambda: [result.cancel() for result in cls.results.values()])
         cls.results = {name: pool.submit(mistakes, cls.paths[name].read_text("utf-8")) for name in cls.selected}
 
     def check(self):

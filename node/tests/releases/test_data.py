@@ -18,7 +18,7 @@ NOT_STORED = [
     r"^fnode cache stats \.hits",
     # The present machine and its ports.
     r"^fnode node show a \.(?!id$|name$|labels)",
-    r"^/services\S* .*\.url$",
+    r"^/services\S* .*\.(openai_)?url$",
 ]
 NOT_RESTORED = [
     # The restored node is a new member with the old name. It has no cache yet, and does not own the pool.

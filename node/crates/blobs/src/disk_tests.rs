@@ -398,6 +398,7 @@ fn a_large_blob_that_a_program_has_changed_is_never_used() {
     // A truncated blob is not an error of the bundle.
     fs::write(dir.join("large"), vec![9; 2 << 20]).unwrap();
     bench.pack(&dir).unwrap();
+    fs::set_permissions(bench.store.blob_path(id), fs::Permissions::from_mode(0o644)).unwrap();
     fs::write(bench.store.blob_path(id), "cut").unwrap();
     assert!(unpack().unwrap_err().is_repairable());
     assert_eq!(bench.store.has(id), None);
