@@ -195,7 +195,13 @@ impl Cache {
     /// [`NodeError`].
     pub async fn purge_cached(self: &Arc<Self>, key: CacheKey) -> Result<(), NodeError> {
         let cache = self.clone();
-        let head = move || Ok(cache.files.read(key).and_then(|(line, body)| head(&line, &body)));
+        let head = move || {
+            // The record file may be gone although the result is here.
+            if cache.files.read(key).is_none() {
+                cache::find_on_disk(&cache, key, None)?;
+            }
+            Ok(cache.files.read(key).and_then(|(line, body)| head(&line, &body)))
+        };
         let found_by = blocking(head).await?.and_then(|head| head.get("found_by")?.as_str()?.parse::<CacheKey>().ok());
         cache::purge(self, key).await?;
         match found_by {
