@@ -18,6 +18,8 @@ const QUIET: Duration = Duration::from_millis(6_500);
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// Minimum interval between two checkpoints that differ only in logs, if the job also has a save.
 const LOGS_EVERY: Duration = Duration::from_secs(30);
+/// Files that were written this often without a rest form a save of their own.
+const UNUSUAL_WRITES_MIN: u32 = 3;
 /// A large file that has shrunk by more than a tenth was probably cut off.
 const LARGE_BYTES: u64 = 1 << 20;
 /// The time of a change can be this much too early, in milliseconds, because file systems use a coarse clock.
@@ -75,6 +77,8 @@ pub struct SaveWatch {
     has_repeated: bool,
     /// When a large or open file that not every save has was last written. More files of its save may follow.
     unusual_at: Option<Duration>,
+    /// How often each such large file was written since they all have last rested.
+    unusual_writes: BTreeMap<String, u32>,
     logs_changed_at: Option<Duration>,
     stored_at: Option<Duration>,
     /// The size of the largest restored file, until the job writes one of half that size.
@@ -160,6 +164,9 @@ impl SaveWatch {
                 self.end_save(&before);
                 self.has_repeated = true;
             }
+            if file.size >= LARGE_BYTES && !(goes_on && before.get(path).is_some_and(|old| old.size >= LARGE_BYTES)) {
+                *self.unusual_writes.entry(role.clone()).or_default() += 1;
+            }
             self.current.insert(role.clone(), path.clone());
             self.newest = role;
             self.restored_bytes.take_if(|restored| file.size >= *restored / 2);
@@ -169,6 +176,8 @@ impl SaveWatch {
         if large.chain(&self.open).any(|path| !self.usual.contains_key(&role(path))) {
             self.unusual_at = Some(now);
         }
+        let is_restless = self.unusual_at.is_some_and(|at| now < at + QUIET);
+        self.unusual_writes.retain(|role, _| is_restless && !self.usual.contains_key(role));
         self.open.extend(changed.iter().map(|(path, _)| (*path).clone()));
         self.open.retain(|path| files.contains_key(path) && open.contains(path));
         if was_open || !self.is_same_save(&before) {
@@ -260,7 +269,13 @@ impl SaveWatch {
         let is_partial = self.saves >= 2 && self.lacks_files();
         let has_rested = last + if is_partial { PATIENCE } else { QUIET } <= now;
         let is_closed = self.has_repeated && self.closing.as_ref() == Some(&self.newest);
-        let is_settled = !self.lacks_files() && self.unusual_at.is_none_or(|at| at + QUIET <= now);
+        // Unusual files may never rest, as with a frequent best model. Their save is whole if all were written equally often.
+        let mut writes = self.unusual_writes.values();
+        let is_round_over =
+            writes.next().is_some_and(|&first| first >= UNUSUAL_WRITES_MIN && writes.all(|&it| it == first));
+        let is_between_rounds = is_round_over && self.current.keys().all(|role| self.usual.contains_key(role));
+        let is_settled =
+            !self.lacks_files() && (is_between_rounds || self.unusual_at.is_none_or(|at| at + QUIET <= now));
         let is_between_saves = is_settled && first + if is_closed { QUIET } else { PATIENCE } <= now;
         self.open.is_empty() && !self.seen.is_empty() && (has_rested || is_between_saves)
     }

@@ -259,3 +259,18 @@ fn no_kind_of_log_prevents_checkpoints_and_no_slow_save_passes_for_a_log() {
         assert!(stored.all(|(path, file)| path == "notes.pt" || file.size == chunk * chunks), "case {case}");
     }
 }
+
+#[test]
+fn a_frequent_best_model_does_not_prevent_checkpoints() {
+    for every in 2..8 {
+        let mut training = Training::default();
+        for epoch in 0..200 {
+            training.write("last.pt", 2 << 20);
+            if epoch % every == 0 {
+                training.write("best.pt", 2 << 20);
+            }
+            training.pass(1);
+        }
+        assert!(training.stored.len() >= 3, "with a best model in every {every} saves: {:?}", training.stored);
+    }
+}
