@@ -150,16 +150,17 @@ impl RunnerServer {
 
     fn on_signals(&mut self, now: Instant) {
         let arrived = self.signals.take();
+        // At a reboot, the jobs get the signal, too. How they exit then says nothing about their work.
+        if arrived.terminate {
+            note(format_args!("received a termination signal; stopping all attempts"));
+            self.attempts.shut_down(now);
+            self.ends_when_idle = true;
+        }
         if arrived.child {
             let daemon = &mut self.daemon;
             self.attempts.reap(now, |pid| {
                 daemon.on_child_ended(now, pid);
             });
-        }
-        if arrived.terminate {
-            note(format_args!("received a termination signal; stopping all attempts"));
-            self.attempts.shut_down(now);
-            self.ends_when_idle = true;
         }
     }
 
