@@ -204,6 +204,12 @@ impl Home {
         self.0.join("backup-scratch")
     }
 
+    /// The mount points to which backups have gone, one in each line.
+    #[must_use]
+    pub fn backup_mounts(&self) -> PathBuf {
+        self.0.join("backup-mounts")
+    }
+
     /// The log of the daemon if it runs in the background.
     #[must_use]
     pub fn daemon_log(&self) -> PathBuf {

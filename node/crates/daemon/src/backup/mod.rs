@@ -4,6 +4,7 @@
 
 mod contents;
 mod extract;
+mod mounts;
 mod opened;
 mod repository;
 mod restore;

@@ -78,6 +78,8 @@ impl Backups {
         let (context, _turn) = (&*self.context, self.running.try_lock().map_err(busy)?);
         let retry_for = request.retry_for_s.map(Duration::from_secs);
         let repository = Repository::open(&context.home, &request.place)?.with_retries(retry_for, on_wait);
+        let (home, place) = (context.home.clone(), request.place.clone());
+        blocking(move || super::mounts::check(&home, &place)).await?;
         let newest = check_place(context, &repository).await?;
         self.versions.catch_up().await?;
         let (dir, providers) = (context.home.backup_scratch(), context.event_loop.providers().await?);
@@ -92,6 +94,10 @@ impl Backups {
         // The names give the order, also after a clock was set back.
         let backup = BackupInfo { name: name_after(newest.as_deref()), ..saved? };
         repository.commit(&backup).await?;
+        let (home, place) = (context.home.clone(), request.place.clone());
+        if let Err(error) = blocking(move || Ok(super::mounts::remember(&home, &place))).await? {
+            tracing::warn!(%error, "the next backup will not notice if its disk is not mounted");
+        }
         let place = repository.place.to_string();
         let note =
             serde_json::json!({"unix_ms": unix_ms(), "place": place, "name": backup.name, "missing": backup.missing});
