@@ -107,6 +107,7 @@ fn a_job_that_writes_too_much_is_stopped() {
     let id = node.submit(&[], &["sh", "-c", "head -c 3000000 /dev/urandom > $TMPDIR/large; sleep 600"]);
     node.until(&["job", "show", &id], "/state", &"stopped".into());
     assert!(node.ok(&["logs", &id]).contains("(job_disk_max)"));
+    assert!(node.ok(&["job", "show", &id]).contains("(job_disk_max)"));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proto::event::Event;
+use proto::fields::{STOP_REASON, TaggedFields};
 use proto::{ByteSize, JobId};
 
 use super::disk_usage::bytes_below;
@@ -22,9 +23,12 @@ pub(crate) async fn enforce(cleanup: Arc<Cleanup>, max: ByteSize) {
     let mut stopped = BTreeSet::new();
     loop {
         let (started, shared, known) = (Instant::now(), cleanup.clone(), stopped.clone());
-        let Ok(too_large) = spawn::blocking(move || too_large(&shared, max, &known)).await else { return };
+        let Ok((too_large, reasons)) = spawn::blocking(move || too_large(&shared, max, &known)).await else { return };
         let pause = INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
         stopped.retain(|job| too_large.contains(job));
+        for reason in reasons {
+            let _ = cleanup.context.event_loop.write(reason).await;
+        }
         for job in too_large {
             if !stopped.contains(&job) && cleanup.context.event_loop.write(Event::StopRequested { job }).await.is_ok() {
                 stopped.insert(job);
@@ -34,17 +38,19 @@ pub(crate) async fn enforce(cleanup: Arc<Cleanup>, max: ByteSize) {
     }
 }
 
-/// The jobs above the limit. Writes the reason into the logs of those that were not `stopped` before.
-fn too_large(cleanup: &Cleanup, max: ByteSize, stopped: &BTreeSet<JobId>) -> BTreeSet<JobId> {
-    let mut jobs = BTreeSet::new();
+/// The jobs above the limit. Those that were not `stopped` before get the reason in their logs, and an event with it.
+fn too_large(cleanup: &Cleanup, max: ByteSize, stopped: &BTreeSet<JobId>) -> (BTreeSet<JobId>, Vec<Event>) {
+    let (mut jobs, mut reasons) = (BTreeSet::new(), Vec::new());
     for run in cleanup.jobs.running() {
         let dirs = [attempt_dir(&cleanup.context.home, run.attempt), checkpoint_dir(&cleanup.context.home, &run)];
         let separate = dirs.iter().filter(|dir| **dir == dirs[0] || !dir.starts_with(&dirs[0]));
         let used = ByteSize(separate.map(|dir| bytes_below(dir, None, &mut BTreeSet::new())).sum());
         if used > max && jobs.insert(run.attempt.job) && !stopped.contains(&run.attempt.job) {
-            let text = format!("stopping the job: its files take {used}, but this node allows {max} (job_disk_max)");
-            note_in_log(&cleanup.jobs, &run, &text);
+            let text = format!("its files take {used}, but this node allows {max} (job_disk_max)");
+            note_in_log(&cleanup.jobs, &run, &format!("stopping the job: {text}"));
+            let fields = TaggedFields::of(&STOP_REASON, &(run.attempt, text));
+            reasons.push(Event::JobFields { job: run.attempt.job, fields });
         }
     }
-    jobs
+    (jobs, reasons)
 }
