@@ -45,6 +45,9 @@ struct Args {
     /// Saturate processors, disks and links in place of all faults
     #[arg(long, conflicts_with = "large")]
     overload: bool,
+    /// Run endless jobs under pulled cables, slow upgrades and reboots
+    #[arg(long, conflicts_with = "large")]
+    long_work: bool,
     /// Instead, replace every node in turn over years, with unequal disks, wrong clocks and damage
     #[arg(long)]
     years: bool,
@@ -54,7 +57,7 @@ struct Args {
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I20`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I23`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -131,6 +134,7 @@ fn main() -> ExitCode {
             None if args.rounds => Plan::rounds(seed),
             None if args.temporary => Plan::temporary(seed),
             None if args.overload => Plan::overload(seed),
+            None if args.long_work => Plan::long_work(seed),
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
@@ -262,6 +266,7 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
         (args.rounds, " --rounds"),
         (args.temporary, " --temporary"),
         (args.overload, " --overload"),
+        (args.long_work, " --long-work"),
     ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
     println!("reproduce: cargo run --bin sim -- {what}{kind}{faults}");

@@ -37,6 +37,18 @@ fn no_accepted_job_and_no_outcome_is_lost_with_temporary_hosts() {
 }
 
 #[test]
+fn an_outage_costs_no_long_work() {
+    for seed in 0..seeds().end / 10 {
+        if let Err(failure) = run(&Plan::long_work(seed), 0) {
+            panic!(
+                "seed {seed} broke {}\nreproduce: cargo run --bin sim -- --long-work --seed {seed}",
+                failure.violation
+            );
+        }
+    }
+}
+
+#[test]
 fn overload_causes_no_death_and_no_second_run() {
     for seed in 0..seeds().end / 5 {
         if let Err(failure) = run(&Plan::overload(seed), 0) {
@@ -285,6 +297,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I18" => &["--temporary", "--seeds", SEEDS_TO_FIND],
         "I19" => &["--years", "--seeds", SEEDS_TO_FIND],
         "I20" | "once" => &["--overload", "--seeds", SEEDS_TO_FIND],
+        "I21" | "I22" | "I23" => &["--long-work", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ if invariant == "I17" || name == "own-claim-order" => &["--rounds", "--seeds", SEEDS_TO_FIND],
         _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],

@@ -89,10 +89,22 @@ pub enum InjectedBug {
     SlowMeansDead = 38,
     /// Once: repeats an offer while its refusal may be on the way.
     RepeatOffers = 39,
+    /// I21: replaces an attempt as soon as its node is declared dead.
+    NoPatience = 40,
+    /// I21: takes all other nodes for dead when its own cable is pulled.
+    MinorityJudges = 41,
+    /// I22: lets all copies of a job go on.
+    KeepCopies = 42,
+    /// I23: keeps the copy with the highest id.
+    YoungestSurvives = 43,
+    /// I23: leaves the checkpoint of a superseded copy as the newest one.
+    KeepLosersCheckpoint = 44,
+    /// I23: lets the failure of a copy end a job whose original may live.
+    FailAtOnce = 45,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 39] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 45] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -132,6 +144,12 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 39] = [
     (InjectedBug::TrustOwnClock, "trust-own-clock", "I19"),
     (InjectedBug::SlowMeansDead, "slow-means-dead", "I20"),
     (InjectedBug::RepeatOffers, "repeat-offers", "once"),
+    (InjectedBug::NoPatience, "no-patience", "I21"),
+    (InjectedBug::MinorityJudges, "minority-judges", "I21"),
+    (InjectedBug::KeepCopies, "keep-copies", "I22"),
+    (InjectedBug::YoungestSurvives, "youngest-survives", "I23"),
+    (InjectedBug::KeepLosersCheckpoint, "keep-losers-checkpoint", "I23"),
+    (InjectedBug::FailAtOnce, "fail-at-once", "I23"),
 ];
 
 #[cfg(debug_assertions)]

@@ -36,7 +36,9 @@ pub mod workspace;
 
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
 use cluster::{abilities, temporary_message};
-pub use cluster::{clones, duty, edits, keyring, membership, message, round_message, ticket, view};
+pub use cluster::{
+    clones, copy_message, duty, edits, keyring, membership, message, minority, patience, round_message, ticket, view,
+};
 pub use effects::core_io;
 use effects::outbox;
 pub use history::{cache_entry, collection, document, entry, erasure, event, log, project, record, snapshot};

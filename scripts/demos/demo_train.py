@@ -47,7 +47,7 @@ def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run
         lab.start("delta")
         lab.meet()
         options += ["--nodes", str(nodes), *sharing(lab, node)]
-    run_shown(lab, node, "submit", *options, str(PROJECT), "--", "torchrun" if nodes > 1 else "python3", "train.py")
+    run_shown(lab, node, "submit", "--lost-after", "10s", *options, str(PROJECT), "--", "torchrun" if nodes > 1 else "python3", "train.py")
     saved = until(lambda: len((now := job()).get("held_by", [])) == 2 and now, "a checkpoint on two nodes", PATIENCE_S)
     if saved["state"] != "running":
         raise Failed("the training has ended before its first checkpoint was stored")

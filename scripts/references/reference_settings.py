@@ -32,6 +32,8 @@ MEANINGS = {
     "page_names": "The host name in links to `page`, and a wildcard [for tools](../operate/access.md#tools-in-the-lab)",
     "env": "Table of [variables for all jobs](../operate/configuration.md#variables-for-jobs) on this node",
     "copies": "Number of permanent nodes that [keep each file](../operate/storage.md). The highest number of all nodes counts",
+    "lost_after": "Longest wait for a job on an unreachable node, before it starts again elsewhere",
+    "restart_grace": "Shortest wait for a job on a machine that answers while its daemon is down",
     "repair_after": "Time for which the copies on a silent node are not replaced",
     "copy_rate": "Maximum bytes per second for [background copies](../operate/network.md#background-copies)",
     "log_snapshot_every": "Number of new log entries after which a snapshot is made",

@@ -283,7 +283,7 @@ impl World {
         self.network.apart.clear();
     }
 
-    fn cut(&mut self, one: usize, other: usize, notice_us: u64) {
+    pub(crate) fn cut(&mut self, one: usize, other: usize, notice_us: u64) {
         let Some(epoch) = self.network.cut(one, other) else { return };
         for (host, peer) in [(one, other), (other, one)] {
             let after = self.rng.random_range(notice_us / 2..=notice_us);

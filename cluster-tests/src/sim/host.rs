@@ -41,6 +41,7 @@ pub(crate) struct Host {
     /// Whether the machine never returns.
     pub(crate) gone: bool,
     pub(crate) snapshot_rules: SnapshotRules,
+    patience: proto::patience::OutageWaits,
     /// Whether its disk was lost once. Data from before does not count.
     pub(crate) lost_disk: bool,
     /// Whether its disk is currently full.
@@ -122,6 +123,7 @@ impl Host {
             life: 0,
             gone: false,
             snapshot_rules: plan.snapshot_rules,
+            patience: plan.patience,
             lost_disk: false,
             software: SOFTWARE,
             disk_full: false,
@@ -151,7 +153,8 @@ impl Host {
             capacity: self.capacity.clone(),
             addrs: Vec::new(),
             seed: rng.random(),
-        });
+        })
+        .with_patience(self.patience);
         self.daemon = Some(Daemon { core, wake_us: 0, adopted: false, passes: PassSchedule::default() });
     }
 

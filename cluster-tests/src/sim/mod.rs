@@ -18,6 +18,7 @@ pub mod invariants;
 mod keeper;
 mod large;
 pub mod load;
+mod long_work;
 mod meter;
 mod network;
 mod outages;

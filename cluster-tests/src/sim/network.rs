@@ -9,6 +9,8 @@ pub(crate) struct Network {
     links: BTreeMap<(usize, usize), Link>,
     /// The machines on one side of a partition.
     pub(crate) apart: BTreeSet<usize>,
+    /// Further pairs of machines that cannot reach each other, the lower one first.
+    pub(crate) broken: BTreeSet<(usize, usize)>,
 }
 
 #[derive(Debug, Default)]
@@ -55,7 +57,7 @@ impl Network {
 
     /// Whether a partition separates the two machines.
     pub(crate) fn is_apart(&self, one: usize, other: usize) -> bool {
-        self.apart.contains(&one) != self.apart.contains(&other)
+        self.apart.contains(&one) != self.apart.contains(&other) || self.broken.contains(&pair(one, other))
     }
 
     fn link_mut(&mut self, one: usize, other: usize) -> &mut Link {

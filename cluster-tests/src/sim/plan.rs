@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use proto::patience::OutageWaits;
 use proto::snapshotting::SnapshotRules;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -97,8 +98,17 @@ pub struct Plan {
     pub overload: bool,
     /// Number of permanent hosts, if the others are temporary.
     pub permanent: Option<usize>,
+    /// Whether endless jobs and outages replace the random submissions and faults.
+    pub long_work: bool,
+    pub patience: OutageWaits,
 }
 
+/// Most runs last about a minute, and all waits must be able to end in them.
+const SHORT_PATIENCE: OutageWaits = OutageWaits {
+    lost_after: Duration::from_secs(4),
+    restart_grace: proto::view::ADOPTION_GRACE,
+    minority_max: Duration::from_secs(40),
+};
 /// Number of crashes of a daemon in a crash loop.
 pub(crate) const CRASH_LOOP_DEATHS: u32 = 100;
 
@@ -173,6 +183,8 @@ impl Plan {
             week: false,
             overload: false,
             permanent: None,
+            long_work: false,
+            patience: SHORT_PATIENCE,
         }
     }
 

@@ -21,7 +21,7 @@ impl World {
             self.checks.once.on_run(host, &self.hosts, run.attempt)?;
         }
         i14_features::check(host, &self.hosts[host], &run.spec)?;
-        self.checks.checkpoints.on_run(&run)?;
+        self.checks.checkpoints.on_run(&run, &self.hosts)?;
         if let Some(submission) = self.submissions.get(&run.attempt.job.group) {
             self.checks.sweeps.on_run(&run, &submission.spec, &self.hosts)?;
         }
@@ -53,6 +53,8 @@ impl World {
             return Ok(());
         }
         let spec = process.run.spec.clone();
+        let restored =
+            process.run.checkpoint.as_ref().and_then(|it| it.bundles.first()).map(|(_, it)| it.saved_unix_ms);
         let providers = process.run.providers.clone();
         if let Some(bundle) = spec.bundle {
             let providers: Vec<usize> = providers.iter().map(|node| self.index[node]).collect();
@@ -81,7 +83,8 @@ impl World {
             let life = self.hosts[host].life;
             self.after(CHECKPOINT_US, SimEvent::Checkpoint { host, life, attempt, saved_unix_ms: started_unix_ms });
         }
-        self.step(host, Input::Started { attempt, started_unix_ms })
+        self.step(host, Input::Started { attempt, started_unix_ms })?;
+        restored.map_or(Ok(()), |saved_unix_ms| self.step(host, Input::Restored { attempt, saved_unix_ms }))
     }
 
     /// Handles a checkpoint that a running job has written.

@@ -24,7 +24,7 @@ impl Plan {
 impl Host {
     pub(crate) fn with_release(mut self, index: usize, plan: &Plan) -> Self {
         match index % 3 {
-            _ if plan.contention => self.install_current_release(),
+            _ if plan.contention || plan.long_work => self.install_current_release(),
             _ if !plan.upgrades => {}
             1 if index < plan.hosts => self.software = FIRST_RELEASE,
             2 if index < plan.hosts => self.software = "0.2.0",

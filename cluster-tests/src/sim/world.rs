@@ -190,6 +190,9 @@ impl World {
 
     fn run(&mut self) -> Result<(), Violation> {
         self.start_hosts();
+        if self.plan.long_work {
+            return self.run_long_work();
+        }
         self.plan_workload();
         self.plan_faults();
         self.schedule(self.plan.phase_one_us, SimEvent::PhaseTwo);

@@ -21,6 +21,7 @@ use objects::Place;
 use proto::gpus::idle::IdleGpuRules;
 use proto::keeping::{COPIES, REPAIR_AFTER};
 use proto::owner::Policy;
+use proto::patience::OutageWaits;
 use proto::snapshotting::SnapshotRules;
 use server::{LabConfig, SHARED_SOCKET, Sharing, default_gateway};
 
@@ -92,6 +93,7 @@ impl Settings {
                 every: from.value("log_snapshot_every", parsers::positive, snapshots.every)?,
                 horizon: from.shown_as("log_horizon", values::retention, snapshots.horizon, time)?,
             },
+            patience: patience(&mut from)?,
             job_users: from.choice("jobs_as", &JOB_USERS)?,
             containers: ContainerConfig {
                 engines: from.choice("containers", &ENGINES)?.to_vec(),
@@ -155,6 +157,15 @@ fn sharing(from: &mut SettingSources<'_>, gateway: SocketAddr) -> Result<Sharing
         lab: from.optional("page", page, |page| page.addr.to_string(), "off")?,
         users: from.shown_as("users", str::parse, Users::default(), users)?,
         socket: from.value("socket", parsers::socket, SHARED_SOCKET.to_owned())?.into(),
+    })
+}
+
+fn patience(from: &mut SettingSources<'_>) -> Result<OutageWaits, CliError> {
+    let usual = OutageWaits::default();
+    Ok(OutageWaits {
+        lost_after: from.shown_as("lost_after", values::duration, usual.lost_after, time)?,
+        restart_grace: from.shown_as("restart_grace", values::duration, usual.restart_grace, time)?,
+        ..usual
     })
 }
 

@@ -20,7 +20,7 @@ SETS = [
     --gpu-vendor=nvidia --gpu-share=6GiB --python=3.10 --label=rack=b --node=a --data=/data --dataset=in=images@v1:*.txt
     --model=net@v1 --env=WORD=it's=-so --secret=KEY --params={"a":1} --packages=gpu.txt --environment=lenient --no-capture
     --no-outputs --warm --archive=file:///archive --cache-store=file:///cache --array=1-3%2 --timeout=2h --retries=2
-    --on-lost=fail --priority=-5 --after=EARLIER:all_done --checkpoint=out --grace=1m --signal=USR1@10m""",
+    --on-lost=fail --lost-after=7m --priority=-5 --after=EARLIER:all_done --checkpoint=out --grace=1m --signal=USR1@10m""",
     "--nodes=2:3 --processes=2 --shared-directory --hang-timeout=5m --outside --no-env --preemptible --priority=0 --input=old=ENDED:*.txt",
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
@@ -237,7 +237,7 @@ class Options(unittest.TestCase):
             code = f"foundations.schedules.add('@yearly', command, name={self.new_name()!r}, **options).run()"
             self.check(self.python(code, words), words)
 
-    LASTING = """name nodes processes engine shared-directory hang-timeout preemptible outside interruptible pool array after timeout signal
+    LASTING = """name nodes processes engine shared-directory hang-timeout preemptible outside interruptible pool array after timeout signal lost-after
         retries on-lost checkpoint no-outputs no-capture archive warm input cache files metrics"""
 
     def test_services(self):

@@ -10,17 +10,18 @@ pub mod parts;
 pub mod paths;
 pub mod saves;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::core_io::RunCheckpoint;
 use crate::event::Event;
 use crate::id::{AttemptId, JobId, Member, NodeId};
+use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::{BundleRef, Ending, GroupSpec};
 pub use crate::keeping::items::{kept, known};
 use crate::outbox::Out;
 use crate::output_replication::{JobArtifacts, providers};
-use crate::record::{AttemptKey, CHECKPOINTS_MAX, Checkpoint, CheckpointMap};
+use crate::record::{AttemptKey, AttemptRecord, CHECKPOINTS_MAX, Checkpoint, CheckpointMap, JobRecord};
 use crate::sweep::{Definition, TrialPlan};
 use crate::view::View;
 
@@ -32,7 +33,10 @@ pub const INHERITED: NodeId = NodeId([0; 32]);
 /// The last checkpoint of each attempt that this node wrote to its log, until the attempt ends.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
-    reported: BTreeMap<AttemptId, (u32, BundleRef)>,
+    /// With the key and the number that it got.
+    reported: BTreeMap<AttemptId, ((AttemptKey, u32), Checkpoint)>,
+    /// Attempts whose saves no longer count.
+    superseded: BTreeSet<AttemptId>,
 }
 
 impl Checkpoints {
@@ -46,32 +50,66 @@ impl Checkpoints {
         out: &mut Out,
     ) {
         let live = view.groups.get(&attempt.job.group);
-        let Some(live) = live.filter(|_| !view.has_outcome(attempt.job)) else {
-            // The job was stopped while this node was away, and can be resumed. Earlier numbers are not known any more.
-            return out.events.push(Event::CheckpointSaved { attempt, number: u32::MAX, bundle, saved_unix_ms });
-        };
-        let key = AttemptKey::of(attempt, view.me);
-        let record = live.jobs.get(&attempt.job.member);
-        let logged = record.and_then(|record| {
-            let of_attempt = record.checkpoints.range((key, 0)..=(key, u32::MAX));
-            of_attempt.map(|(&(_, number), checkpoint)| (number, checkpoint.bundle)).next_back()
-        });
-        let last = logged.max(self.reported.get(&attempt).copied());
-        // After a restart, the daemon knows earlier checkpoints only from the records.
-        if last.is_some_and(|(_, last_bundle)| last_bundle == bundle) {
+        let (own, record) =
+            (AttemptKey::of(attempt, view.me), live.and_then(|live| live.jobs.get(&attempt.job.member)));
+        if self.superseded.contains(&attempt)
+            || record.and_then(|it| it.attempts.get(&own)).is_some_and(AttemptRecord::is_superseded)
+        {
             return;
         }
-        let number = last.map_or(1, |(number, _)| number.saturating_add(1));
-        self.reported.insert(attempt, (number, bundle));
-        out.events.push(Event::CheckpointSaved { attempt, number, bundle, saved_unix_ms });
+        let reported = self.reported.get(&attempt).copied();
+        if view.has_outcome(attempt.job) {
+            // The job was stopped while this node was away, and can be resumed. Earlier numbers are not known any more.
+            let attempt = reported.map_or(attempt, |((key, _), _)| key.id(attempt.job));
+            return out.events.push(Event::CheckpointSaved { attempt, number: u32::MAX, bundle, saved_unix_ms });
+        }
+        // After a restart, the daemon knows earlier checkpoints only from the records.
+        let logged = record.and_then(|record| {
+            record.checkpoints.iter().rfind(|((key, _), _)| *key == own || record.saver(*key) == own)
+        });
+        let last = logged.map(|(&place, &checkpoint)| (place, checkpoint)).max(reported);
+        if last.is_some_and(|(_, last)| last.bundle == bundle) {
+            return;
+        }
+        let next = last.map_or((own, 1), |((key, number), _)| (key, number.saturating_add(1)));
+        let place = record.and_then(|record| above_superseded(next.0, record)).unwrap_or(next);
+        self.write(attempt, place, Checkpoint { bundle, saved_unix_ms }, out);
+    }
+
+    /// Writes the last checkpoint of a surviving attempt again, if those of a superseded copy have displaced it.
+    pub(crate) fn on_record(&mut self, job: JobId, record: &JobRecord, me: NodeId, out: &mut Out) {
+        for (key, attempt) in record.rounds().filter(|(key, it)| key.worker == me && it.finished.is_none()) {
+            if attempt.is_superseded() {
+                self.superseded.insert(key.id(job));
+            } else if let Some(&((used, _), checkpoint)) = self.reported.get(&key.id(job))
+                && let Some(place) = above_superseded(used, record)
+            {
+                self.write(key.id(job), place, checkpoint, out);
+            }
+        }
+    }
+
+    fn write(&mut self, attempt: AttemptId, (key, number): (AttemptKey, u32), checkpoint: Checkpoint, out: &mut Out) {
+        self.reported.insert(attempt, ((key, number), checkpoint));
+        let Checkpoint { bundle, saved_unix_ms } = checkpoint;
+        out.events.push(Event::CheckpointSaved { attempt: key.id(attempt.job), number, bundle, saved_unix_ms });
     }
 
     /// Removes attempts that have ended.
     pub(crate) fn forget(&mut self, attempts: &[AttemptId]) {
         for attempt in attempts {
             self.reported.remove(attempt);
+            self.superseded.remove(attempt);
         }
     }
+}
+
+/// The place for a checkpoint, if that of a superseded copy outranks the key `used`. All releases keep the greatest keys.
+fn above_superseded(used: AttemptKey, record: &JobRecord) -> Option<(AttemptKey, u32)> {
+    let &(top, _) = record.checkpoints.keys().next_back().filter(|(top, _)| *top > used)?;
+    let is_displaced = record.attempts.get(&record.saver(top))?.is_superseded();
+    let key = AttemptKey { epoch: top.epoch, number: record.last_number() + 1, worker: used.worker };
+    (is_displaced && !is_injected(InjectedBug::KeepLosersCheckpoint)).then_some((key, 1))
 }
 
 /// The specification and the checkpoints with which `job` runs. A trial gets its own parameters, and may continue from

@@ -2,12 +2,15 @@
 
 pub(crate) mod abilities;
 pub mod clones;
+pub mod copy_message;
 pub(crate) mod doubts;
 pub mod duty;
 pub mod edits;
 pub mod keyring;
 pub mod membership;
 pub mod message;
+pub mod minority;
+pub mod patience;
 mod retirement;
 pub mod round_message;
 pub(crate) mod temporary_message;

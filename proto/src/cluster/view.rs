@@ -14,11 +14,13 @@ use crate::log::VersionVector;
 use crate::members::EndedMembers;
 use crate::membership::Liveness;
 use crate::message::{Accepting, Advert};
+use crate::minority::{Absence, Side};
+use crate::patience::OutageWaits;
 use crate::people::{Ledger, PEOPLE, Policy};
 use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use crate::time::Timestamp;
 
-/// Time to wait for a daemon that refuses connections, because it may be restarting. During this time, its running
+/// Default time to wait for a daemon that refuses connections, because it may be restarting. During this time, its running
 /// attempts do not count as lost.
 pub const ADOPTION_GRACE: Duration = Duration::from_secs(30);
 
@@ -53,6 +55,7 @@ pub struct View {
     pub slowdown: u32,
     /// Time after which a waiting large job comes before younger jobs.
     pub overdue_after: Duration,
+    pub patience: OutageWaits,
 }
 
 /// What this node knows about a node.
@@ -84,6 +87,12 @@ pub struct NodeView {
     /// When it became unreachable, in milliseconds since 1970, measured by this node. `None` if it is reachable, or if
     /// it was already away when this daemon was started.
     pub away_since_unix_ms: Option<u64>,
+    /// Since when its attempts are awaited. Unlike `away_since_unix_ms`, every unreachable node has it.
+    pub absence: Option<Absence>,
+    /// Whether it is away after `fnode shutdown`, which leaves its jobs running.
+    pub has_announced_shutdown: bool,
+    /// Known only of the node that has the view.
+    pub side: Side,
 }
 
 /// A group with unfinished jobs.
@@ -128,6 +137,7 @@ impl View {
             ledger,
             slowdown: 1,
             overdue_after: Duration::from_hours(8),
+            patience: OutageWaits::default(),
         }
     }
 

@@ -59,6 +59,7 @@ impl Core {
                 Offered::Forked => out.effects.push(Effect::News(News::Quarantined(log.author))),
             }
         }
+        taken.iter().flat_map(VerifiedEntry::events).for_each(|event| self.worker.on_unstored(now, event));
         if !taken.is_empty() {
             self.store(now, taken, (Some(from), fresh), Vec::new(), out);
         }
@@ -191,6 +192,7 @@ impl Core {
         for (job, record) in jobs {
             if let Record::Job(record) = &record {
                 self.worker.on_record(now, job, record, &self.view, out);
+                self.checkpoints.on_record(job, record, self.view.me, out);
                 self.replicate_artifacts(now, job, record, out);
                 self.coordinator.on_trial_job(job, record);
             }

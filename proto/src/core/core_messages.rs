@@ -2,10 +2,11 @@
 
 use super::Core;
 use crate::cluster::doubts::DoubtMessage;
+use crate::copy_message::CopyMessage;
 use crate::core_io::{Effect, Now};
 use crate::entry::Position;
 use crate::event::Frame;
-use crate::id::{JobId, NodeId};
+use crate::id::{AttemptId, JobId, NodeId};
 use crate::log::VersionVector;
 use crate::message::{Message, Offer};
 use crate::outbox::Out;
@@ -57,7 +58,7 @@ impl Core {
             Message::Pull { group, count } => {
                 self.coordinator.on_pull(now, from, group, (count, None), &self.view, out)
             }
-            Message::Cancel(attempts) => self.worker.on_cancel(now, from, &attempts, out),
+            Message::Cancel(attempts) => self.on_cancel(now, from, attempts, out),
             Message::TakeOver { group, epoch } => self.worker.on_take_over(from, group, epoch, &self.view, out),
             Message::TakeOverReply { group, epoch, holding } => {
                 self.coordinator.on_take_over_reply(now, from, (group, epoch), &holding, &self.view, out);
@@ -70,6 +71,7 @@ impl Core {
             Message::Leaving => {
                 if let Some(seen) = self.view.nodes.get_mut(&from) {
                     seen.refused_at.get_or_insert(now.at);
+                    seen.has_announced_shutdown = true;
                     self.members_changed = true;
                 }
             }
@@ -122,9 +124,19 @@ impl Core {
         self.worker.on_offer(now, from, offer, &self.view, out);
     }
 
+    fn on_cancel(&mut self, now: Now, from: NodeId, mut attempts: Vec<AttemptId>, out: &mut Out) {
+        attempts.retain(|&attempt| !self.worker.outlasts_cancel(now, from, attempt, &self.view));
+        self.worker.on_cancel(now, from, &attempts, out);
+    }
+
     fn on_framed(&mut self, now: Now, from: NodeId, frame: &Frame, out: &mut Out) {
         if let Some(message) = DoubtMessage::of(frame) {
             return self.on_doubt_message(from, message, out);
+        }
+        match CopyMessage::of(frame) {
+            Some(CopyMessage::Ask(attempt)) => return self.worker.on_copy_question(now, from, attempt, out),
+            Some(CopyMessage::Runs(attempt, work)) => return self.coordinator.on_copy_runs(now, from, attempt, work),
+            None => {}
         }
         match RoundMessage::of(frame) {
             Some(RoundMessage::Outlook(job, outlook)) => self.coordinator.on_outlook(now, from, job, outlook),

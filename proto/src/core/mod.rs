@@ -249,6 +249,13 @@ impl Core {
         &self.view
     }
 
+    /// Replaces the default settings for outages.
+    #[must_use]
+    pub fn with_patience(mut self, patience: crate::patience::OutageWaits) -> Self {
+        self.view.patience = patience;
+        self
+    }
+
     /// For a simulation whose jobs are shorter than real ones by this factor.
     pub fn shorten_waits(&mut self, factor: u32) {
         self.view.overdue_after /= factor;
@@ -326,6 +333,9 @@ impl Core {
     /// Processes one input at the time `now`. Returns the effects that the daemon must execute, in this order.
     pub fn step(&mut self, now: Now, mut input: Input) -> Vec<Effect> {
         self.started_at.get_or_insert(now.at);
+        if let Input::Write { event, .. } = &input {
+            self.worker.on_unstored(now, event);
+        }
         match &mut input {
             Input::Write { event, .. } | Input::Tracked(event) if self.is_temporary() => {
                 self.temporary.handover.note(event)
@@ -418,6 +428,7 @@ impl Core {
                 self.worker.on_started(now, attempt, started_unix_ms);
                 self.worker.follow_timeout(attempt, &self.view, out);
             }
+            Input::Restored { attempt, saved_unix_ms } => self.worker.on_restored(attempt, saved_unix_ms),
             Input::RankPrepared(attempt) => self.worker.on_rank_prepared(attempt),
             Input::RankExited { attempt, has_succeeded } => self.worker.on_rank_exited(attempt, has_succeeded),
             Input::Checkpoint { attempt, bundle, saved_unix_ms } => {
@@ -453,6 +464,10 @@ impl Core {
         self.on_membership(now, news, out);
         self.refresh_liveness(now);
         self.look_at_suspects(now, out);
+        if self.view.count_absent(now) {
+            self.coordinator.on_side_changed(&self.view);
+            self.members_changed = true;
+        }
         self.reclaim_name();
         self.tend_temporary(now, out);
         self.replication.on_tick(now, &self.view, &mut self.rng, out);
@@ -460,7 +475,7 @@ impl Core {
         self.worker.on_tick(now, &self.view, out);
         self.output_replication.begin(now, &self.view, out);
         if std::mem::take(&mut self.members_changed) {
-            self.coordinator.mark_dirty();
+            self.coordinator.on_members_changed(now);
             self.take_over_orphans(out);
         }
         self.send_advert(now, out);
@@ -531,6 +546,9 @@ fn take_over_orphan(group: GroupId, live: &LiveGroup, view: &View, taking: &mut 
     // Do not write a claim twice, and do not repeat a claim that lost against another one.
     if claim.coordinator == view.me
         || view.can_coordinate(claim.coordinator, group)
+        || (view.side().defers
+            && view.nodes.get(&claim.coordinator).is_some_and(|seen| seen.absence.is_some())
+            && live.record.stop.is_none())
         || taking.get(&group).is_some_and(|&taken| taken >= epoch)
         || view.next_coordinator(group) != Some(view.me)
     {

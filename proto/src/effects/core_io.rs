@@ -124,6 +124,8 @@ pub enum Input {
         /// Milliseconds since 1970.
         started_unix_ms: u64,
     },
+    /// The started attempt continues from a checkpoint that was saved at this time.
+    Restored { attempt: AttemptId, saved_unix_ms: u64 },
     /// An attempt that is a rank of a round is prepared. Its process waits for [`Effect::StartRank`].
     RankPrepared(AttemptId),
     /// The processes of a rank have ended. Rank 0 then waits for [`Effect::EndRound`] before it stores its files.

@@ -96,6 +96,8 @@ features! {
     AllCpus: "all-cpus", "#SBATCH --exclusive",
     AllMemory: "all-memory", "#SBATCH --mem=0",
     Engines: "language-engines", "adapters, GGUF files, --openai-model and --openai-key",
+    /// It follows the rules of [`crate::patience`], and answers [`crate::copy_message::CopyMessage`].
+    Outages: "outages", "--lost-after",
 }
 
 impl Feature {

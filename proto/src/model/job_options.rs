@@ -104,6 +104,8 @@ options! {
     files: BTreeSet<String> => Reuse,
     /// Patterns of files that are read as CSV logs, whatever their names and columns are.
     metrics: BTreeSet<String> => NamedLogs,
+    /// Time for which an attempt on an unreachable node is awaited, in seconds. See [`crate::patience::OutageWaits::wait`].
+    lost_after_s: u64 => Outages,
 }
 
 /// The variable of a secret, and the user of a personal one. Such a secret is called `VARIABLE@USER`.

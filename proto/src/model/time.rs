@@ -82,6 +82,11 @@ pub struct Now {
     pub unix_ms: u64,
 }
 
+#[must_use]
+pub fn millis(age: Duration) -> u64 {
+    u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,8 +25,9 @@ pub const CIRCUMSTANCES: [&str; 12] = [
 ];
 /// Options that do not change a result, or that count by their content. All others count, also future ones.
 #[rustfmt::skip]
-const IGNORED_OPTIONS: [&str; 10] = [
+const IGNORED_OPTIONS: [&str; 11] = [
     "cache", "cache_trust", "files", "grace_s", "warning", "array_limit", "hang_s", "round", "job_inputs", "step",
+    "lost_after_s",
 ];
 /// Parts beyond this number share one hash.
 const PARTS_MAX: usize = 100;

@@ -68,6 +68,10 @@ pub fn firing_order(schedule: GroupId, nodes: Nodes<'_>) -> Vec<NodeId> {
 /// time starts at `ready_unix_ms` at the earliest, so nodes that wake up together do not all act at once.
 #[must_use]
 pub fn turn_unix_ms(schedule: GroupId, nodes: Nodes<'_>, due_unix_ms: u64, ready_unix_ms: u64) -> u64 {
+    if nodes.side().defers {
+        // The majority fires this tick.
+        return u64::MAX;
+    }
     let before = firing_order(schedule, nodes).into_iter().take_while(|&node| node != nodes.me).count();
     due_unix_ms.max(ready_unix_ms).saturating_add(before as u64 * STANDBY_MS)
 }

@@ -7,7 +7,7 @@ use crate::core_io::Now;
 use crate::id::{AttemptId, NodeId};
 use crate::job::LostReason;
 use crate::time::Timestamp;
-use crate::view::{ADOPTION_GRACE, Presence, View};
+use crate::view::{Presence, View};
 
 /// Interval at which a worker is asked about an offer without a reply. The offer itself is not repeated on a timer: a
 /// slow worker could refuse one copy and run the next, while the refusal sends the job to another node.
@@ -30,8 +30,6 @@ pub(crate) struct Assignment {
     pub(crate) version: (u64, u64),
     /// When to give the attempt up if its end has not arrived.
     pub(crate) missing_until: Option<Timestamp>,
-    /// Whether another rank of its round has failed. A restart of its daemon is then not worth waiting for.
-    pub(crate) is_broken: bool,
 }
 
 /// What to do with a job that is assigned to a worker.
@@ -39,6 +37,8 @@ pub(crate) enum Check {
     Fine,
     Ask,
     TakeBack,
+    /// It has started, and its worker cannot be reached.
+    Unreachable,
     Lost(LostReason),
 }
 
@@ -55,7 +55,6 @@ impl Assignment {
             started: false,
             version,
             missing_until: None,
-            is_broken: false,
         }
     }
 
@@ -71,7 +70,6 @@ impl Assignment {
             started: true,
             version: (0, 0),
             missing_until: None,
-            is_broken: false,
         }
     }
 
@@ -79,8 +77,7 @@ impl Assignment {
         match presence {
             Presence::Up => {}
             _ if !self.started => return Check::TakeBack,
-            Presence::DaemonDown(since) if now.at < since + ADOPTION_GRACE && !self.is_broken => return Check::Fine,
-            Presence::DaemonDown(_) | Presence::Down => return Check::Lost(LostReason::NodeDown),
+            Presence::DaemonDown(_) | Presence::Down => return Check::Unreachable,
         }
         if self.missing_until.is_some_and(|until| until <= now.at) {
             return if self.started { Check::Lost(LostReason::NotFound) } else { Check::TakeBack };

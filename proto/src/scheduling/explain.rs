@@ -88,7 +88,7 @@ pub(crate) fn explain(
         JobState::Queued if assignment.is_some() => JobState::Preparing,
         state => state,
     };
-    let running = live.jobs.get(&job.member).and_then(|record| record.running().next());
+    let running = live.jobs.get(&job.member).and_then(|record| record.running().next_back());
     let unfit = coordinator.unfit(job.group);
     let requirement = live.record.submitted.as_ref().map(|submitted| &submitted.spec.requirement);
     let mut nodes: Vec<(NodeId, Vec<UnmetRequirement>)> = view

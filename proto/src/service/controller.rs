@@ -105,6 +105,10 @@ impl Controller {
 
     /// The caller must store `state` if it has changed, and execute the orders.
     pub fn step(&mut self, now: Now, seen: &Observed<'_>, state: &mut ServiceState) -> Orders {
+        if seen.nodes.side().defers && seen.jobs.values().any(|job| job.phase == JobPhase::Unreachable) {
+            // These replicas probably serve the majority.
+            return Orders::default();
+        }
         let mut orders = Orders { stop: self.orphans(now.at, Some(seen.service.id), seen.jobs), ..Orders::default() };
         self.read_wishes(now.at, seen, state);
         adopt(seen, state);

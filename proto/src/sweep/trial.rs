@@ -42,8 +42,9 @@ impl TrialResult {
     pub fn of(definition: &Definition, record: &JobRecord) -> Self {
         // An attempt that resumed a trial may have had nothing left to do, so earlier attempts are read as well.
         let counted = record.counted().map(|(_, attempt)| attempt);
-        let summaries =
-            || counted.into_iter().chain(record.rounds().rev().map(|(_, attempt)| attempt)).filter_map(summary_of);
+        let summaries = || {
+            counted.into_iter().chain(record.valid_rounds().rev().map(|(_, attempt)| attempt)).filter_map(summary_of)
+        };
         let objective = |summary: &Summary| {
             let objective = definition.objective.as_ref()?;
             let metric = summary.view(&objective.metric)?;

@@ -1,5 +1,5 @@
 //! The invariants of the simulation, with one file each. Most are checked after every step, and some at the end.
-//! I19 is in [`super::years`], which has its own world. I20 belongs to `overload.rs`.
+//! I19 is in [`super::years`], which has its own world. I20 belongs to `overload.rs`, and I21 to I23 to `long_work.rs`.
 
 mod checkpoints;
 mod i10_sweeps;
@@ -34,7 +34,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I20`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I23`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,

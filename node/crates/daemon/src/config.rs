@@ -66,6 +66,7 @@ pub struct Config {
     pub places: Places,
     /// When snapshots of the log are made, and how long the log entries that they contain are kept.
     pub snapshot_rules: SnapshotRules,
+    pub patience: proto::patience::OutageWaits,
     /// As which users jobs run if the daemon runs as root.
     pub job_users: JobUsers,
     /// Which users' cached results the programs on this node may load.

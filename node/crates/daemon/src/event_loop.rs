@@ -95,6 +95,7 @@ pub struct ViewSnapshot {
     pub is_alone: bool,
     /// Nodes that the log contains but that are not members. They joined with a secret that had already been replaced.
     pub outsiders: BTreeSet<NodeId>,
+    pub patience: proto::patience::OutageWaits,
 }
 
 impl ViewSnapshot {

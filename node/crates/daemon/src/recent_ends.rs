@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use proto::GroupId;
 
@@ -32,13 +32,12 @@ impl RecentEnds {
     }
 }
 
-pub(crate) fn millis(age: Duration) -> u64 {
-    u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
-}
+pub(crate) use proto::time::millis;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     const DAY: u64 = 86_400_000;
     const NOW: u64 = 20_000 * DAY;

@@ -335,7 +335,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let net_orders = NetOrders::start(node.context.net.clone());
     let lifespan = config.temporary.as_ref().map(|temporary| TemporaryInput::Lifespan(temporary.lifespan()));
     let actor = LoopActor {
-        core,
+        core: core.with_patience(config.patience),
         attempts: LocalAttempts::new(node.jobs.clone(), runner, done),
         machine,
         admission: Admission::new(node.context.clone(), node.membership.clone(), net_orders.clone(), cluster, removed),

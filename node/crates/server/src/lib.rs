@@ -26,6 +26,7 @@ mod images;
 mod laptops;
 mod lookup;
 mod mlflow;
+mod outage;
 mod page;
 mod page_size;
 mod people;

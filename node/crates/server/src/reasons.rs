@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::job::{JobLine, JobStatus};
 use daemon::{NodeError, NodeHandle, StorageNotices, ViewSnapshot};
 use proto::explain::Explanation;
-use proto::job::OnLost;
 use proto::record::{GroupRecord, JobRecord};
 use proto::reuse::ReuseStage;
 use proto::{JobId, Member, NodeId};
@@ -15,6 +14,7 @@ use crate::describe::Names;
 use crate::error::ApiError;
 use crate::explain;
 use crate::lookup::has_ended;
+use crate::outage;
 
 /// Explains an unfinished job. `None` if it has ended or is unknown.
 pub(crate) async fn explanation_of(
@@ -92,11 +92,12 @@ pub(crate) async fn add_reasons(
                 line.fetching.as_ref().map_or("fetches files or installs packages".to_owned(), ToString::to_string)
             }
             JobStatus::Preparing if let Some(fetch) = &line.fetching => fetch.to_string(),
-            JobStatus::Queued => waiting(node, id, names).await?,
+            JobStatus::Queued => outage::with_deferral(waiting(node, id, names).await?, view),
             JobStatus::Running if let Some(counts) = line.array => {
                 let group = if counts.queued > 0 { node.group(id.group)? } else { None };
                 match group.and_then(|group| held_back_by_user(id, &group, None)) {
                     Some((reason, _)) => reason,
+                    None if let Some(text) = outage::of_array(node, id, view, names).await? => text,
                     None => paused_members(node, id, names).await?,
                 }
             }
@@ -162,13 +163,7 @@ async fn waiting(node: &NodeHandle, id: JobId, names: &Names) -> Result<String, 
 /// What happens to a job whose node cannot be reached, or else why it is paused, or else its warning. Usually empty.
 pub(crate) fn away(node: &NodeHandle, id: JobId, line: &JobLine, view: &ViewSnapshot) -> Result<String, ApiError> {
     let Some(worker) = &line.node else { return Ok(String::new()) };
-    let Some(text) = worker.id.parse::<NodeId>().ok().and_then(|id| explain::away(id, &worker.name, view)) else {
-        return Ok(if line.paused.is_empty() { &line.warning } else { &line.paused }.clone());
-    };
-    let submitted = node.group(id.group)?.and_then(|group| group.submitted);
-    let next = match submitted.map(|submitted| submitted.spec.on_lost) {
-        Some(OnLost::Fail) => "the job fails",
-        _ => "the job starts again on another node",
-    };
-    Ok(format!("{text}; if it does not return within 30 s, {next}"))
+    let Ok(worker) = worker.id.parse::<NodeId>().map(|id| (id, worker.name.as_str())) else { return Ok(String::new()) };
+    let usual = if line.paused.is_empty() { &line.warning } else { &line.paused };
+    Ok(outage::of_job(node, id, worker, view)?.unwrap_or_else(|| usual.clone()))
 }

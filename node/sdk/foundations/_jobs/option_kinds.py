@@ -48,6 +48,7 @@ KINDS = {
     "timeout": "duration",
     "retries": "single",
     "on_lost": "single",
+    "lost_after": "duration",
     "priority": "single",
     "preemptible": "flag",
     "after": "repeated",

@@ -498,7 +498,7 @@ impl JobRecord {
         let outcome = self.outcome.as_ref().and_then(|outcome| outcome.attempt);
         let by_outcome = outcome.map(|(attempt, worker)| AttemptKey::of(attempt, worker));
         let running = || self.running().next_back().copied();
-        let last = || self.rounds().next_back().map(|(key, _)| *key);
+        let last = || self.valid_rounds().next_back().map(|(key, _)| *key);
         let key = by_outcome.or_else(running).or_else(last)?;
         self.attempts.get_key_value(&key).map(|(key, attempt)| (*key, attempt))
     }
@@ -511,7 +511,7 @@ impl JobRecord {
     /// The last attempt whose result was reported by its worker.
     #[must_use]
     pub fn last_finished(&self) -> Option<AttemptKey> {
-        self.rounds().rfind(|(_, attempt)| attempt.finished.is_some()).map(|(key, _)| *key)
+        self.valid_rounds().rfind(|(_, attempt)| attempt.finished.is_some()).map(|(key, _)| *key)
     }
 
     /// Number of attempts that were given up and did not finish.
@@ -520,10 +520,11 @@ impl JobRecord {
         self.rounds().filter(|(_, attempt)| attempt.lost.is_some() && attempt.finished.is_none()).count()
     }
 
-    /// The highest attempt number; 0 if there was no attempt.
+    /// The highest number of an attempt or in the key of a checkpoint; 0 if there was no attempt.
     #[must_use]
     pub fn last_number(&self) -> u32 {
-        self.attempts.keys().map(|key| crate::round::round_number(key.number)).max().unwrap_or(0)
+        let keys = self.attempts.keys().chain(self.checkpoints.keys().map(|(key, _)| key));
+        keys.map(|key| crate::round::round_number(key.number)).max().unwrap_or(0)
     }
 }
 
@@ -579,9 +580,11 @@ impl Marks {
 }
 
 mod arrival;
+mod copies;
 mod merge;
 mod ranks;
 
+pub(crate) use copies::SUPERSEDED;
 pub(crate) use merge::latest_of;
 pub use merge::merge;
 

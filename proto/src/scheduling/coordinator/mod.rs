@@ -9,6 +9,7 @@
 //! have, `sharing.rs` applies shares and quotas, and `sweeps.rs` holds trials back until their sweep starts them.
 
 mod gathering;
+mod losses;
 mod placing;
 mod recount;
 mod screening;
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::assignment::{Assignment, Check};
+use crate::assignment::Assignment;
 use crate::backlog::Backlog;
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::core_io::{Effect, News, Now};
@@ -32,17 +33,15 @@ use crate::job::{Dependency, Ending, JobState, StartFailure};
 use crate::job_table::JobPhase;
 use crate::message::{Message, OfferReply};
 use crate::outbox::Out;
-use crate::record::{AttemptKey, Claim, GroupRecord, JobRecord};
+use crate::record::{Claim, GroupRecord, JobRecord};
 use crate::time::Timestamp;
 use crate::verdict::{JobVerdict, judge};
-use crate::view::{LiveGroup, Presence, View};
+use crate::view::{LiveGroup, View};
 
 use recount::Recount;
 
 /// After a worker refused a job, no such job is offered to it for this time. The worker can still ask for jobs itself.
 const REFUSED_FOR: Duration = Duration::from_millis(500);
-/// Interval at which workers are asked which jobs they have. This is needed because any message may be lost.
-const ASK_EVERY: Duration = Duration::from_millis(10_000);
 /// Interval at which dependencies are read from the store if their groups are not in memory.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(2_000);
 /// Within this time, a worker that is not overloaded answers every question and every offer.
@@ -87,6 +86,8 @@ pub(crate) struct Coordinator {
     needs_placement: bool,
     /// New jobs can be placed. They are placed in this step.
     urgent: bool,
+    /// When the jobs in doubt are judged next.
+    review_at: Timestamp,
     /// Until this time, replies or timeouts are expected.
     replies_due_until: Timestamp,
     /// When the waiting jobs were last announced. `None` if the other nodes know of no waiting jobs.
@@ -171,6 +172,8 @@ impl Coordinator {
     fn start_coordinating(&mut self, now: Now, group: GroupId, claim: Claim, fresh: bool, view: &View, out: &mut Out) {
         let spec = view.spec(group).expect("a group is coordinated only after its submission is known");
         let mut state = GroupState::new(claim, spec, &view.groups[&group]);
+        state.accepted_at = fresh.then_some(now.at);
+        state.note_side(view);
         if let Some(earlier) = self.groups.remove(&group) {
             // This node renewed its own claim. Outcomes that it decided before may not be in the log yet.
             for member in earlier.jobs.decided().iter() {
@@ -254,11 +257,21 @@ impl Coordinator {
         if state.jobs.phase(job.member) == JobPhase::Decided && !injected_bug::is_injected(InjectedBug::DecideTwice) {
             return;
         }
+        let (logged, presumed) = (record, state.presume(now, job, record, view, out));
+        let record = &*presumed;
+        state.reconcile(now, job, (logged, record), view, out);
         state.follow(now, job, record, view, out);
         let is_assigned = state.jobs.phase(job.member) == JobPhase::Assigned;
         match judge(&submitted.spec, job, record, live.is_stop_requested(job.member)) {
             // The job is still at a worker. The worker will report how it ended.
             JobVerdict::Done { ending: Ending::Stopped, .. } if is_assigned => {}
+            JobVerdict::Done { ending, .. }
+                if ending.state() == JobState::Failed
+                    && state.withholds_failure(now, &submitted.spec, logged, view) =>
+            {
+                state.jobs.dequeue(job.member);
+                state.doubted.entry(job.member).or_default();
+            }
             JobVerdict::Done { attempt, ending } => state.decide(job, attempt, ending, out),
             JobVerdict::Running => {}
             JobVerdict::Needed if !state.rules.is_held && state.closed.is_none() && view.is_on_hold(job) => {
@@ -271,6 +284,9 @@ impl Coordinator {
                     self.urgent |= state.sweep.is_some();
                 }
             }
+        }
+        if state.jobs.phase(job.member) == JobPhase::Decided {
+            state.give_up_rest(job, logged, view, out);
         }
     }
 
@@ -375,6 +391,7 @@ impl Coordinator {
     pub(crate) fn on_tick(&mut self, now: Now, own_seq: u64, view: &View, out: &mut Out) {
         self.end_recounts(now, view);
         self.unpark(now, view);
+        self.review(now, view, out);
         for group in self.active.iter().copied().collect::<Vec<_>>() {
             self.check_assignments(now, group, view, out);
             self.end_queued(now, group, view, out);
@@ -423,60 +440,6 @@ impl Coordinator {
         }
         self.followed_last = turn.last().copied();
         turn
-    }
-
-    /// Takes jobs back from lost workers, and asks about offers that were not answered.
-    fn check_assignments(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
-        let Some(state) = self.groups.get_mut(&group) else { return };
-        let mut presences: BTreeMap<NodeId, Presence> = BTreeMap::new();
-        let mut again: BTreeMap<NodeId, Vec<Member>> = BTreeMap::new();
-        let mut taken_back = Vec::new();
-        for (&member, assignment) in state.jobs.assignments() {
-            let presence = *presences.entry(assignment.worker).or_insert_with(|| view.presence(assignment.worker));
-            match assignment.check(now, presence, view) {
-                Check::Fine => {}
-                Check::Ask => again.entry(assignment.worker).or_default().push(member),
-                Check::TakeBack => taken_back.push((member, None)),
-                Check::Lost(reason) => taken_back.push((member, Some(reason))),
-            }
-        }
-        for (worker, _) in presences.into_iter().filter(|(_, presence)| *presence == Presence::Up) {
-            let asked = state.asked.entry(worker).or_insert(now.at);
-            if *asked + ASK_EVERY <= now.at {
-                *asked = now.at;
-                out.send(worker, Message::TakeOver { group, epoch: state.claim.epoch });
-            }
-        }
-        let mut unstarted = Vec::new();
-        for (member, lost) in taken_back {
-            let Assignment { attempt, worker, .. } = state.jobs.take_back(member).expect("the key was read above");
-            state.revoke(worker, attempt, view, out);
-            match lost {
-                // The job is checked again when this event returns as a changed record.
-                Some(reason) => {
-                    state.losing.insert((worker, attempt));
-                    out.events.push(Event::AttemptLost { attempt, worker, reason });
-                    // The other ranks of its round stop when they learn it, unless they are gone too.
-                    let record = view.groups.get(&group).and_then(|live| live.jobs.get(&member));
-                    let others = record.into_iter().flat_map(|it| it.other_ranks(AttemptKey::of(attempt, worker)));
-                    for (key, _) in others.filter(|(key, it)| it.is_running() && !view.is_up(key.worker)) {
-                        out.events.push(Event::AttemptLost {
-                            attempt: key.id(attempt.job),
-                            worker: key.worker,
-                            reason,
-                        });
-                    }
-                }
-                None => unstarted.push(member),
-            }
-        }
-        for member in unstarted {
-            self.judge_job(now, JobId { group, member }, view, out);
-        }
-        for (worker, members) in again {
-            self.ask_about(now, group, worker, &members, view, out);
-        }
-        self.index(group, view);
     }
 
     fn check_dependencies(&mut self, now: Now, group: GroupId, own_seq: u64, view: &View, out: &mut Out) {

@@ -1,7 +1,7 @@
 //! Placement of waiting jobs. They are offered to nodes with free resources. The remaining ones are announced to all
 //! nodes, which ask for jobs when they have room.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::backlog::{Class, ClassQueue};
 use crate::capacity::Reservation;
 use crate::codec::encode_body;
 use crate::core_io::Now;
-use crate::group_state::Closed;
+use crate::group_state::{Closed, GroupState};
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{Ending, GroupSpec};
 use crate::message::{Accepting, Demand, Message, Offer};
@@ -78,6 +78,8 @@ impl Coordinator {
         for (class, queue) in of_kind.filter(|(class, _)| rooms.may_fit(&class.requirement)) {
             queue.groups.keys().take(1).for_each(|&first| turns.add(first, class.clone()));
         }
+        // Each placement looks at these groups again, so their number is limited.
+        let mut unparked = 0..CHECKED_GROUPS_MAX;
         let is_shared = turns.has_several_users() || view.policy.limits_running();
         let mut ledger = if is_shared { self.ledger(view) } else { Ledger::default() };
         while let Some((group, class, turn_max)) = turns.next(&ledger, view) {
@@ -98,6 +100,7 @@ impl Coordinator {
                 is_busy(node)
                     || home.is_some_and(|home| home != node)
                     || state.is_unfit(node, now, self.node_came_at)
+                    || state.queued_for(now, node, view).next().is_none()
                     || view.missing_feature(node, spec).is_some()
             };
             let mut candidates = rooms.candidates(group, spec, &is_unfit);
@@ -105,19 +108,16 @@ impl Coordinator {
                 // No node has room for such a job, so the other groups of this class are skipped.
                 continue;
             }
-            let mut chosen: BTreeMap<NodeId, Vec<Member>> = BTreeMap::new();
             let offerable = state.offerable();
-            for (member, _) in state.jobs.queued().iter().zip(0..offerable.min(allowed).min(turn_max)) {
-                let Some(node) = rooms.choose(&mut candidates) else { break };
-                chosen.entry(node).or_default().push(member);
-            }
+            let nodes = (0..offerable.min(allowed).min(turn_max)).map_while(|_| rooms.choose(&mut candidates));
+            let chosen = distribute(now, state, nodes, view);
             let count = chosen.values().map(Vec::len).sum::<usize>() as u64;
             // The group gets another turn if only the share of its user has ended this one.
             let next = if count == turn_max && count < offerable { Some(group) } else { next };
             if is_shared {
                 ledger.change(spec, count.cast_signed(), 0);
             }
-            if chosen.is_empty() {
+            if chosen.is_empty() && !(self.has_fit_node(now, group, view) && unparked.next().is_some()) {
                 self.park(now, group, view);
             }
             for (node, members) in chosen {
@@ -160,6 +160,18 @@ impl Coordinator {
             self.end_queued(now, group, view, out);
             self.index(group, view);
         }
+    }
+
+    /// Whether a node could run jobs of the group if it had room. It can ask for them only while they are not parked.
+    fn has_fit_node(&self, now: Now, group: GroupId, view: &View) -> bool {
+        let (state, Some(spec)) = (&self.groups[&group], view.spec(group)) else { return false };
+        view.nodes.iter().any(|(&node, seen)| {
+            !state.is_unfit(node, now, self.node_came_at)
+                && state.queued_for(now, node, view).next().is_some()
+                && seen.capacity.has_disk_for(spec)
+                && view.missing_feature(node, spec).is_none()
+                && view.lacks(node, &spec.requirement, &Reservation::default()).is_empty()
+        })
     }
 
     /// Delays a group that does not fit the nodes with free resources. It is tried again when a node that could not
@@ -212,7 +224,10 @@ impl Coordinator {
                 continue;
             }
             let offerable = usize::try_from(state.offerable()).unwrap_or(usize::MAX);
-            let members: Vec<Member> = state.jobs.queued().iter().take(left.min(offerable)).collect();
+            let members: Vec<Member> = state.queued_for(now, from, view).take(left.min(offerable)).collect();
+            if members.is_empty() {
+                continue;
+            }
             left -= members.len();
             offered_groups.push(waiting);
             self.assign(now, waiting, from, &members, view, out);
@@ -343,6 +358,23 @@ impl Coordinator {
         let is_unfit = |group: &GroupId| self.groups[group].is_unfit(node, now, self.node_came_at);
         queue.is_useless(node, now.at) || (queue.groups.len() <= 8 && queue.groups.keys().all(is_unfit))
     }
+}
+
+/// Gives each of `nodes` the first queued job that it may get. A node appears once for each job that fits there.
+fn distribute(
+    now: Now,
+    state: &GroupState,
+    nodes: impl Iterator<Item = NodeId>,
+    view: &View,
+) -> BTreeMap<NodeId, Vec<Member>> {
+    let (mut queues, mut taken, mut chosen) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+    for node in nodes {
+        let queue = queues.entry(node).or_insert_with(|| state.queued_for(now, node, view));
+        if let Some(member) = queue.find(|&member| taken.insert(member)) {
+            chosen.entry(node).or_default().push(member);
+        }
+    }
+    chosen
 }
 
 /// Summarizes the waiting jobs of a class. It contains the id of the youngest group. This group is placed last, so the

@@ -159,7 +159,7 @@ impl Coordinator {
             let record = live.and_then(|live| live.jobs.get(&member));
             let key = AttemptKey::of(attempt, from);
             let logged = record.and_then(|record| record.attempts.get(&key));
-            let over = logged.is_some_and(|logged| logged.finished.is_some());
+            let over = logged.is_some_and(|logged| logged.finished.is_some() || logged.is_superseded());
             if over
                 || state.jobs.phase(member) == JobPhase::Decided
                 || live.is_some_and(|live| live.has_outcome(member))
@@ -171,8 +171,8 @@ impl Coordinator {
                     assignment.confirmed = true;
                     assignment.missing_until = None;
                 }
-                // The job was given to another worker in the meantime. If this attempt is already in the log, it
-                // continues until it ends or the job has an outcome.
+                // The job was given to another worker in the meantime. If this attempt is already in the log, the
+                // two copies are compared.
                 Some(_) if logged.is_none() => state.revoke(from, attempt, view, out),
                 Some(_) => {}
                 None => {

@@ -420,33 +420,32 @@ fn jobs_that_a_dead_node_had_not_started_are_offered_again_at_once() {
 }
 
 #[test]
-fn attempts_on_a_dead_node_are_retried_after_their_loss_is_in_the_log() {
+fn an_attempt_that_fits_nowhere_else_goes_on_when_its_node_returns() {
     let mut view = paused(&[TWO]);
     let mut coordinator = started(&mut view);
-    let two = view.nodes.get_mut(&TWO).expect("a peer");
-    (two.liveness, two.connected) = (Some(Liveness::Down), false);
-    let lost = Event::AttemptLost { attempt: attempt(7, 1, 1), worker: TWO, reason: LostReason::NodeDown };
-    assert_eq!(tick(&mut coordinator, at(50), &view), Did::wrote([lost]));
-    assert_eq!(tick(&mut coordinator, at(75), &view), Did::NOTHING, "reported once");
-    let given_up = AttemptRecord { lost: Some(LostReason::NodeDown), ..running() };
-    learned(&mut view, job(7), &record([(1, 1, TWO, given_up)]));
-    assert_eq!(did(|out| coordinator.on_job(at(80), job(7), &view, out)), Did::NOTHING);
-    let two = view.nodes.get_mut(&TWO).expect("a peer");
-    (two.liveness, two.connected) = (Some(Liveness::Alive), true);
-    tick(&mut coordinator, at(100), &view);
-    assert_eq!(work(&mut coordinator, at(100), &view), offers(TWO, 1, 2, &spec(1_000)));
+    for (ms, liveness, is_assigned) in
+        [(50, Liveness::Down, None), (400_000, Liveness::Down, Some(false)), (900_000, Liveness::Alive, Some(true))]
+    {
+        view.nodes.get_mut(&TWO).expect("a peer").liveness = Some(liveness);
+        view.count_absent(at(ms));
+        assert_eq!(tick(&mut coordinator, at(ms), &view).events, []);
+        assert!(is_assigned.is_none_or(|it| coordinator.assignment(job(7)) == it.then_some((attempt(7, 1, 1), TWO))));
+    }
+    assert_eq!(work(&mut coordinator, at(900_000), &view), Did::NOTHING);
 }
 
 #[test]
-fn jobs_of_a_node_without_daemon_are_lost_after_thirty_seconds() {
+fn a_job_is_replaced_after_its_wait_without_a_loss_in_the_log() {
     let mut view = paused(&[TWO]);
     let mut coordinator = started(&mut view);
+    view.on_advert(ME, advert(3, &capacity(4_000), Accepting::Yes));
     view.nodes.get_mut(&TWO).expect("a peer").refused_at = Some(at(50).at);
-    assert_eq!(tick(&mut coordinator, at(30_049), &view), Did::NOTHING);
-    let lost = Event::AttemptLost { attempt: attempt(7, 1, 1), worker: TWO, reason: LostReason::NodeDown };
-    let result = tick(&mut coordinator, at(30_050), &view);
-    let expected = Did { sends: vec![(TWO, Message::Cancel(vec![attempt(7, 1, 1)]))], ..Did::wrote([lost]) };
-    assert_eq!(result, expected);
+    view.patience.lost_after = Duration::from_secs(1);
+    view.count_absent(at(50));
+    for (ms, expected) in [(30_049, Did::NOTHING), (30_550, offers(ME, 1, 2, &spec(1_000)))] {
+        assert_eq!(tick(&mut coordinator, at(ms), &view), Did::NOTHING);
+        assert_eq!(work(&mut coordinator, at(ms), &view), expected);
+    }
 }
 
 #[test]
@@ -458,7 +457,10 @@ fn a_job_gets_one_outcome_which_stops_other_attempts() {
     let both = record([(1, 1, TWO, done), (1, 2, THREE, running())]);
     learned(&mut view, job(7), &both);
     let result = did(|out| coordinator.on_job(at(90), job(7), &view, out));
-    assert_eq!(result, decides(Member::Only, Some((attempt(7, 1, 1), TWO)), Ending::Exited { code: 0 }));
+    let decided = decides(Member::Only, Some((attempt(7, 1, 1), TWO)), Ending::Exited { code: 0 });
+    let events =
+        vec![Event::AttemptLost { attempt: attempt(7, 1, 2), worker: THREE, reason: crate::record::SUPERSEDED }];
+    assert_eq!(result, Did { events, sends: vec![(THREE, Message::Cancel(vec![attempt(7, 1, 2)]))], ..decided });
     assert_eq!(did(|out| coordinator.on_job(at(91), job(7), &view, out)), Did::NOTHING, "it is on its way");
     learned(&mut view, job(7), &with_outcome(both, ME, Ending::Exited { code: 0 }));
     let result = did(|out| coordinator.on_job(at(92), job(7), &view, out));

@@ -4,6 +4,10 @@
 //! Owned by [`crate::coordinator`], which communicates with other nodes. This file creates only outcomes and
 //! cancellations that follow from a record.
 
+mod copies;
+mod failures;
+mod unreachable;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -27,11 +31,16 @@ use crate::sweep::controller::Controller;
 use crate::time::Timestamp;
 use crate::view::{LiveGroup, View};
 
+use copies::Copies;
+use failures::NodeFailures;
+
 /// Time after which a node that could not prepare a job is offered jobs of the same group again. The time doubles with
 /// each failure. Disks may have free space again, and nodes with missing files may return.
 const UNFIT_MIN: Duration = Duration::from_millis(3_000);
 /// Maximum of this time.
 const UNFIT_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of queued jobs among which those for one node are searched.
+const LOOKED_AT_MAX: usize = 1 << 16;
 
 /// The state of a group that this node coordinates.
 #[derive(Debug)]
@@ -48,6 +57,15 @@ pub(crate) struct GroupState {
     pub(crate) losing: BTreeSet<(NodeId, AttemptId)>,
     /// Attempts that were taken back from unreachable workers. They are cancelled when the worker reconnects.
     pub(crate) revoked: BTreeSet<(NodeId, AttemptId)>,
+    /// The jobs that an outage has left in doubt. They are judged again from time to time.
+    pub(crate) doubted: BTreeMap<Member, Copies>,
+    /// When this daemon has accepted the group. `None` if it has taken the group over.
+    pub(crate) accepted_at: Option<Timestamp>,
+    /// Whether this node is in the minority, and the majority probably runs the group, too.
+    is_contested: bool,
+    /// Whether no job starts for that reason.
+    is_deferred: bool,
+    pub(crate) failures: NodeFailures,
     /// Nodes that could not prepare a job of this group.
     pub(crate) unfit: BTreeMap<NodeId, Unfit>,
     /// When each worker was last asked which jobs it has.
@@ -142,6 +160,11 @@ impl GroupState {
             closed: None,
             losing: BTreeSet::new(),
             revoked: BTreeSet::new(),
+            doubted: BTreeMap::new(),
+            accepted_at: None,
+            is_contested: false,
+            is_deferred: false,
+            failures: NodeFailures::default(),
             unfit: BTreeMap::new(),
             asked: BTreeMap::new(),
             recount: None,
@@ -176,7 +199,7 @@ impl GroupState {
     /// Whether jobs of the group may be offered.
     pub(crate) fn is_open(&self) -> bool {
         let is_sweep_open = self.sweep.as_ref().is_none_or(|sweep| sweep.controller.is_open());
-        let is_wanted = self.closed.is_none() && !self.rules.is_held;
+        let is_wanted = self.closed.is_none() && !self.rules.is_held && !self.is_deferred;
         self.recount.is_none() && self.waits_for.is_empty() && is_wanted && is_sweep_open
     }
 
@@ -184,6 +207,17 @@ impl GroupState {
     pub(crate) fn offerable(&self) -> u64 {
         let left = |limit: u32| u64::from(limit).saturating_sub(self.jobs.assignments().len() as u64);
         self.jobs.queued().len().min(self.rules.limit.map_or(u64::MAX, left))
+    }
+
+    /// The queued jobs that `node` may get, in their order.
+    pub(crate) fn queued_for<'a>(
+        &'a self,
+        now: Now,
+        node: NodeId,
+        view: &View,
+    ) -> impl Iterator<Item = Member> + use<'a> {
+        let looked_at = if self.failures.is_set_aside(now, node, view) { 0 } else { LOOKED_AT_MAX };
+        self.jobs.queued().iter().take(looked_at).filter(move |&member| !self.failures.avoids(now, member, node))
     }
 
     /// Whether `node` recently failed to prepare a job of this group. Missing files are tried again if a node was
@@ -210,7 +244,8 @@ impl GroupState {
     /// Whether the group must be checked in every tick.
     pub(crate) fn is_active(&self) -> bool {
         let is_ending = self.closed.is_some() && !self.jobs.queued().is_empty();
-        !self.jobs.assignments().is_empty() || !self.revoked.is_empty() || self.recount.is_some() || is_ending
+        let has_questions = !self.revoked.is_empty() || !self.doubted.is_empty() || self.recount.is_some();
+        !self.jobs.assignments().is_empty() || has_questions || is_ending
     }
 
     /// Whether the group waits for other jobs or has a parent job.
@@ -252,9 +287,13 @@ impl GroupState {
                     self.note_unfit(key.worker, why, now);
                 }
                 self.note_unfit_ranks(now, job, *key, record);
+                if let Some(finished) = &attempt.finished {
+                    self.failures.on_ended(now, key.worker, finished, view);
+                }
             }
         }
-        for key in record.running() {
+        let assigned = self.jobs.assignments().get(&job.member).map(|it| AttemptKey::of(it.attempt, it.worker));
+        for key in record.running().filter(|key| Some(**key) == assigned).chain(record.running()) {
             let id = key.id(job);
             if self.losing.contains(&(key.worker, id)) {
                 continue;
@@ -263,8 +302,6 @@ impl GroupState {
                 Some(assignment) if assignment.attempt == id && assignment.worker == key.worker => {
                     assignment.started = true;
                     assignment.confirmed = true;
-                    let mut ends = record.other_ranks(*key).filter_map(|(_, other)| other.finished.as_ref());
-                    assignment.is_broken = ends.any(|end| end.ending.state() != JobState::Completed);
                     return;
                 }
                 Some(assignment) if assignment.started => return,
@@ -301,12 +338,16 @@ impl GroupState {
             return;
         }
         let outcome = JobOutcome { member: job.member, attempt, ending };
-        out.outcomes.entry((job.group, self.claim.epoch)).or_default().push(outcome);
+        // Whatever the majority decides outranks epoch 0. Its later steps may have read the outputs already.
+        let epoch = if self.is_contested { 0 } else { self.claim.epoch };
+        out.outcomes.entry((job.group, epoch)).or_default().push(outcome);
     }
 
     /// Handles a job whose outcome is in the log. All its remaining attempts are cancelled.
     pub(crate) fn settle(&mut self, job: JobId, record: &JobRecord, out: &mut Out) {
         self.rounds.remove(&job.member);
+        self.doubted.remove(&job.member);
+        self.failures.forget(job.member);
         let assignment = self.jobs.settle(job.member).map(|assignment| (assignment.attempt, assignment.worker));
         let running = record.running().map(|key| (key.id(job), key.worker));
         for (attempt, worker) in running.chain(assignment).collect::<BTreeSet<_>>() {

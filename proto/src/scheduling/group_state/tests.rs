@@ -17,6 +17,7 @@ fn names(check: &Check) -> String {
         Check::Fine => "fine".to_owned(),
         Check::Ask => "ask".to_owned(),
         Check::TakeBack => "take back".to_owned(),
+        Check::Unreachable => "unreachable".to_owned(),
         Check::Lost(reason) => format!("lost: {reason:?}"),
     }
 }
@@ -53,9 +54,8 @@ fn assignments_depend_on_the_presence_and_the_replies_of_the_worker() {
         (&missing(&started), 500, Presence::Up, "lost: NotFound"),
         (&confirmed, 1, Presence::Down, "take back"),
         (&confirmed, 1, down(0), "take back"),
-        (&started, 1, Presence::Down, "lost: NodeDown"),
-        (&started, 29_999, down(0), "fine"),
-        (&started, 30_000, down(0), "lost: NodeDown"),
+        (&started, 1, Presence::Down, "unreachable"),
+        (&started, 1, down(0), "unreachable"),
     ] {
         assert_eq!(
             names(&assignment.check(at(now), presence, &view(&[TWO]))),

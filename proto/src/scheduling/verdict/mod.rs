@@ -46,6 +46,7 @@ pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: b
     if record.running().next().is_some() {
         return JobVerdict::Running;
     }
+    let finished = || finished().filter(|(key, _)| !record.attempts[key].is_superseded());
     if stop_requested {
         let last = finished().next_back();
         let attempt = last.map(|(key, _)| (key.id(job), key.worker));
@@ -83,7 +84,7 @@ pub fn visible_state(spec: &GroupSpec, job: JobId, record: &JobRecord) -> JobSta
 }
 
 /// Whether this ending counts as one of the job's retries.
-fn counts(ending: &Ending) -> bool {
+pub(crate) fn counts(ending: &Ending) -> bool {
     match ending {
         Ending::Lost(_) => injected_bug::is_injected(InjectedBug::LossesUseUpRetries),
         Ending::NotStarted(failure) => !is_node_specific(failure),
@@ -94,7 +95,7 @@ fn counts(ending: &Ending) -> bool {
 /// Number of successive attempts, up to the last one, that were lost soon after their start. A job that has run for
 /// longer is not responsible for failing machines or networks.
 fn crashes(record: &JobRecord) -> usize {
-    let attempts: Vec<&AttemptRecord> = record.rounds().map(|(_, attempt)| attempt).collect();
+    let attempts: Vec<&AttemptRecord> = record.valid_rounds().map(|(_, attempt)| attempt).collect();
     let starts = |from: usize| attempts[from..].iter().find_map(|attempt| attempt.started_unix_ms);
     let mut crashes = 0;
     for (at, attempt) in attempts.iter().enumerate() {

@@ -149,10 +149,17 @@ fn crashes_of_slowly_restarting_machines_are_detected() {
 #[test]
 fn an_attempt_that_was_given_up_has_the_reason_from_the_log() {
     let fails = GroupSpec { on_lost: OnLost::Fail, ..spec(1) };
-    for reason in [LostReason::NodeDown, LostReason::RunnerDown, LostReason::NotFound, LostReason::CrashLimit] {
+    for reason in [LostReason::NodeDown, LostReason::RunnerDown, LostReason::NotFound] {
         let given_up = AttemptRecord { lost: Some(reason), ..running() };
         let known = record([(1, 1, TWO, given_up)]);
         assert_eq!(judge(&fails, job(7), &known, false), done(1, Ending::Lost(reason)));
         assert_eq!(judge(&spec(1), job(7), &known, false), JobVerdict::Needed);
     }
+}
+
+#[test]
+fn the_failure_of_a_superseded_copy_uses_no_retry() {
+    let mut failed = crate::test_support::ended(crate::test_support::attempt(7, 1, 1), Ending::Exited { code: 1 });
+    failed.lost = Some(crate::record::SUPERSEDED);
+    assert_eq!(judge(&spec(1), job(7), &record([(1, 1, TWO, failed)]), false), JobVerdict::Needed);
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::capacity::{Capacity, Reservation};
 use crate::checkpoint::for_attempt;
+use crate::copy_message::CopyWork;
 use crate::core_io::{Effect, Now, Run};
 use crate::entry::Position;
 use crate::event::{AttemptFinished, Event};
@@ -37,6 +38,7 @@ const SUSPICIOUS_EPOCH: u32 = 3;
 /// not fit yet.
 const OVERTAKE_MAX: usize = 16;
 
+mod copies;
 mod edited;
 mod handover;
 mod invariants;
@@ -45,6 +47,7 @@ mod leaving;
 mod offers;
 mod preemption;
 mod ranks;
+mod stops;
 mod successors;
 
 /// The state of the worker.
@@ -57,6 +60,8 @@ pub(crate) struct Worker {
     accepting: Accepting,
     used: Reservation,
     slots: BTreeMap<AttemptId, Slot>,
+    /// The work that each started attempt had at some time.
+    work: BTreeMap<AttemptId, (Timestamp, CopyWork)>,
     waiting: AcceptedAttempts,
     announced: BTreeSet<AttemptId>,
     successors: successors::Successors,
@@ -67,6 +72,8 @@ pub(crate) struct Worker {
     /// Accepted CPUs for each user and project, in thousandths. Waiting jobs are included.
     shares: BTreeMap<String, BTreeMap<String, u64>>,
     fences: BTreeMap<GroupId, Claim>,
+    /// Jobs that a user has stopped, and when they end even if their records do not show that.
+    unstored_stops: BTreeMap<JobId, Timestamp>,
     pull: Pull,
     /// Start times that are not in the log yet. `due` says when to write them, in order.
     unreported: BTreeMap<AttemptId, u64>,
@@ -127,6 +134,7 @@ impl Worker {
             accepting: Accepting::Starting,
             used: Reservation::default(),
             slots: BTreeMap::new(),
+            work: BTreeMap::new(),
             waiting: AcceptedAttempts::default(),
             announced: BTreeSet::new(),
             successors: successors::Successors::default(),
@@ -135,6 +143,7 @@ impl Worker {
             ranks: BTreeMap::new(),
             shares: BTreeMap::new(),
             fences: BTreeMap::new(),
+            unstored_stops: BTreeMap::new(),
             pull: Pull::default(),
             unreported: BTreeMap::new(),
             due: VecDeque::new(),
@@ -331,6 +340,7 @@ impl Worker {
 
     pub(crate) fn on_started(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
         if self.slots.contains_key(&attempt) {
+            self.begin_work(now, attempt, started_unix_ms);
             self.unreported.insert(attempt, started_unix_ms);
             self.due.push_back((now.at + REPORT_START_AFTER, attempt));
         }
@@ -376,6 +386,7 @@ impl Worker {
     /// Releases the resources of an attempt, or passes them to its successor. The caller must update `waiting.order`.
     fn release(&mut self, now: Now, attempt: AttemptId, out: &mut Out) -> Option<Slot> {
         self.unreported.remove(&attempt);
+        self.work.remove(&attempt);
         let slot = self.slots.remove(&attempt)?;
         self.share(&slot.spec, -1);
         self.preemption.forget(attempt);
@@ -436,6 +447,8 @@ impl Worker {
                 self.report(Box::new(lost), Vec::new(), out);
             }
         }
+        self.halt_replaced(now, job, record, view, out);
+        out.events.extend(copies::restored_success(job, record, view.me));
         if record.outcome.is_some() || record.stop.is_some() {
             self.halt_where(now, out, |_| true, of_job(job));
         }
@@ -499,6 +512,7 @@ impl Worker {
                 out.events.push(Event::AttemptStarted { attempt, started_unix_ms });
             }
         }
+        self.halt_unstored(now, out);
         self.return_overdue(now, out);
         self.make_room(now, out);
         let slots = &self.slots;

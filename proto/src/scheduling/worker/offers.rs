@@ -40,7 +40,7 @@ impl Worker {
             let limit_s = self.time_limit_for(now, waiting, held.as_ref(), view);
             let is_in_time = |limit_s| spec.longest_s().is_some_and(|longest_s| longest_s <= limit_s);
             let fills_gap = |limit_s| is_in_time(limit_s) && self.fits_beside_planned(&spec.requirement);
-            let open = open && limit_s.is_none_or(fills_gap) && !view.is_on_hold(job) && !view.is_stop_requested(job);
+            let open = open && limit_s.is_none_or(fills_gap) && self.may_start(now, job, view);
             let is_blocked = self.is_blocked_by_claims(&spec.requirement);
             let fits = self.fits_beside_planned(&spec.requirement) && !is_blocked;
             let claims = std::mem::take(&mut is_wanted_claim) && !fits && self.may_claim(&spec.user, &spec.requirement);
@@ -96,6 +96,10 @@ impl Worker {
             from,
             Message::OfferReply(Box::new(OfferReply { group, epoch, accepted, refused, lacks: Vec::new() })),
         );
+    }
+
+    fn may_start(&self, now: Now, job: JobId, view: &View) -> bool {
+        !view.is_on_hold(job) && !view.is_stop_requested(job) && !self.runs_copy_of(now, job)
     }
 
     fn accept(&mut self, attempt: AttemptId, slot: Slot) {

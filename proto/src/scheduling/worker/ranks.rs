@@ -16,7 +16,7 @@ use crate::outbox::Out;
 use crate::record::{AttemptKey, AttemptRecord};
 use crate::round_message::{RankOrder, RankState, RoundMessage};
 use crate::time::Timestamp;
-use crate::view::{ADOPTION_GRACE, Presence, View};
+use crate::view::{Presence, View};
 
 const SEND_EVERY: Duration = Duration::from_secs(1);
 /// A rank without a connection is given up after this time, unless the round runs undisturbed. Two nodes may be unable
@@ -88,12 +88,11 @@ impl Rank {
             let is_gone = match view.presence(peer.node) {
                 Presence::Up if view.nodes[&peer.node].connected => is_awaited && peer.heard_at + PATIENCE <= now.at,
                 Presence::Up => is_awaited && peer.heard_at + SILENCE_MAX <= now.at,
-                // Its processes go on while its daemon restarts.
-                Presence::DaemonDown(since) => {
+                // Its processes go on while its daemon restarts, or while its cable is out.
+                Presence::DaemonDown(_) | Presence::Down => {
                     peer.heard_at = now.at;
-                    is_awaited || since + ADOPTION_GRACE <= now.at
+                    is_awaited || view.is_overdue(now, peer.node, &self.spec, record.and_then(|it| it.started_unix_ms))
                 }
-                Presence::Down => true,
             };
             let finished = record.and_then(|record| record.finished.as_ref()).map(|finished| finished.ending.clone());
             let ending = finished.or(record.and_then(|record| record.lost.map(Ending::Lost))).or(match peer.state {

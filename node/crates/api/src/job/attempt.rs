@@ -26,6 +26,9 @@ pub struct AttemptInfo {
     pub ending: Option<EndingInfo>,
     /// Whether this attempt decided the result of the job.
     pub counts: bool,
+    /// Whether it ran beside another attempt during an outage, and that one went on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_superseded: bool,
     /// Used CPU time, in milliseconds.
     pub cpu_ms: u64,
     /// Largest resident set size, in bytes.

@@ -47,7 +47,7 @@ const IN_THE_LAB: Refused = (
     "people rely on this work, so it cannot be preemptible or run outside; leave that out",
 );
 const NO_END: Refused = (
-    "array after timeout signal retries on-lost",
+    "array after timeout signal retries on-lost lost-after",
     "this work runs until it is stopped, and is replaced if it is lost; leave that out",
 );
 const NO_RESULTS: Refused = (

@@ -254,6 +254,8 @@ options! {
         "retries" "N" => field!(retries, |it| values::number(it, 0..=crate::submit::RETRIES_MAX), u32::to_string),
         /// What to do if the node of the job is lost: rerun or fail [default: rerun]
         "on-lost" "WHAT" => field!(on_lost, |it| values::word(it, "rerun or fail"), word_text),
+        /// Time to wait for an unreachable node before the job counts as lost [default: as long as it has run, at most 5m]
+        "lost-after" "DURATION" => optional!(lost_after_s, values::seconds, seconds_text),
         /// Jobs with a higher priority run first. This only affects your jobs of the same project
         "priority" "N" => single!(
             |job, given| job.set_priority(given.map(values::priority).transpose()?),

@@ -158,6 +158,9 @@ pub struct SubmitRequest {
     /// Time between SIGTERM and SIGKILL, in seconds. The default is 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace_s: Option<u64>,
+    /// Time for which an attempt on an unreachable node is awaited, in seconds. By default, as long as it has run, at most 300.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_after_s: Option<u64>,
     /// Signal that warns the job before its timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signal: Option<SignalInfo>,
@@ -392,6 +395,7 @@ impl SubmitRequest {
             checkpoint: saving::requested_paths(options).next(),
             more_checkpoints: saving::requested_paths(options).skip(1).collect(),
             grace_s: options.grace_s,
+            lost_after_s: options.lost_after_s,
             signal: options.warning.filter(|_| spec.timeout_s > 0).map(Into::into),
             preemptible: required.is_preemptible(),
             outside,

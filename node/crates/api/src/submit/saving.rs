@@ -94,6 +94,7 @@ impl SubmitRequest {
             files: Some(self.files.clone()).filter(|all| !all.is_empty()),
             metrics: Some(self.metrics.clone()).filter(|all| !all.is_empty()),
             grace_s: self.grace_s,
+            lost_after_s: self.lost_after_s,
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
             extras: Some(self.extras.clone()).filter(|all| !all.is_empty()),
             build_env: Some(self.build_env.clone()).filter(|all| !all.is_empty()),

@@ -55,6 +55,11 @@ pub(super) async fn drain(
 
 pub(super) async fn remove(mut client: Client, args: &RemoveNodeArgs, output: Printer) -> Result<Exit, CliError> {
     let node: NodeStatus = client.get(&format!("/nodes/{}", segment(&args.node))).await?;
+    let all: api::node::Nodes = client.get("/nodes").await?;
+    if let Some(dead) = all.nodes.iter().find(|other| other.name == args.node && other.id != node.id) {
+        let what = format!("{:?} matches several nodes: {:.8}, {:.8} (unreachable)", args.node, node.id, dead.id);
+        return Err(CliError::usage(what, "use one of these ids"));
+    }
     let path = format!("/nodes/{}?keep_jobs={}&force={}", node.id, args.keep_jobs, args.force);
     // A node that is shut out must not be able to delay that by slow answers.
     let patience = if args.force { FORCED_LOOK_MAX } else { Duration::MAX };

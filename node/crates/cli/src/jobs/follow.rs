@@ -1,6 +1,7 @@
 //! Follows the output of a job, waits for its end, and receives events of the cluster. Ctrl-C ends the command at
 //! once, and the job continues. If the daemon restarts, the command reconnects and no output is lost.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -20,11 +21,13 @@ use crate::jobs::alone;
 use crate::output::{Printer, say, write_out};
 use crate::submit::active_environment::explain_missing_module;
 use api::error::ErrorCode;
-use api::http::ATTEMPT_HEADER;
+use api::http::{ATTEMPT_HEADER, OFFSET_HEADER};
 use api::job::{AttemptInfo, JobDetails, JobStatus};
 
-/// Maximum time to wait for the daemon. If it was killed, its runner starts it again within seconds.
-const RECONNECT_MAX: Duration = Duration::from_secs(30);
+/// Maximum time to wait for the daemon. It is enough for an upgrade by hand.
+const RECONNECT_MAX: Duration = Duration::from_mins(15);
+/// A killed daemon is back within this time, because its runner starts it again. A longer wait is announced.
+const RECONNECT_QUIETLY: Duration = Duration::from_secs(5);
 /// Interval between two attempts to connect.
 const RECONNECT_EVERY: Duration = Duration::from_millis(200);
 /// Maximum duration of a request for the end of a job, in seconds. It is then repeated. The answer shows if files
@@ -64,6 +67,8 @@ struct LogPosition {
     offset: u64,
     /// The last attempt that has been read completely.
     read: String,
+    /// How far each earlier attempt was read. One that survives an outage is read again from there.
+    offsets: BTreeMap<String, u64>,
     /// The first bytes of an incomplete character. Only JSON output needs this.
     carried: Vec<u8>,
     /// Whether the last output had no line break at the end.
@@ -152,9 +157,12 @@ async fn print_earlier_logs(
     start: &LogStart,
     output: Printer,
 ) -> Result<(), CliError> {
-    let main = job.attempts.iter().position(|attempt| attempt.counts).unwrap_or(job.attempts.len().saturating_sub(1));
+    let last = || job.attempts.iter().rposition(|attempt| !attempt.is_superseded);
+    let main = job.attempts.iter().position(|attempt| attempt.counts).or_else(last).unwrap_or(0);
     let earlier = if is_lost_and_waits(job) { job.attempts.len() } else { main };
-    for attempt in job.attempts[..earlier].iter().filter(|attempt| attempt.started_unix_ms.is_some()) {
+    for attempt in
+        job.attempts[..earlier].iter().filter(|attempt| attempt.started_unix_ms.is_some() && !attempt.is_superseded)
+    {
         let (start, mut position) = (LogStart { attempt: attempt.id.clone(), ..start.clone() }, LogPosition::default());
         let rest = match print_log(client, &job.line.id, &start, &mut position, None, output).await {
             Err(CliError::Refused(body)) => format!("; {}", body.message),
@@ -297,7 +305,10 @@ async fn wait_quietly(
             Err(error) if !is_passing(&error) => return Err(error),
             _ if left.is_some_and(|left| left.is_zero()) => return Ok(None),
             Ok(_) => {}
-            Err(error) => reconnect(client, error).await?,
+            Err(error) => match tokio::time::timeout(left.unwrap_or(Duration::MAX), reconnect(client, error)).await {
+                Ok(reconnected) => reconnected?,
+                Err(_) => return Ok(None),
+            },
         }
     }
 }
@@ -330,7 +341,7 @@ async fn print_logs(
             // The log of this attempt is complete. Continue with the next attempt, if there is one.
             Ok(true) => {
                 position.read = std::mem::take(&mut position.attempt);
-                position.offset = 0;
+                position.offsets.insert(position.read.clone(), std::mem::take(&mut position.offset));
                 start = LogStart::default();
             }
             Ok(false) => {
@@ -383,6 +394,9 @@ async fn print_log(
         return Ok(false);
     };
     attempt.clone_into(&mut position.attempt);
+    let first = response.headers().get(OFFSET_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
+    position.offset = first.unwrap_or(position.offset);
+    let printed = position.offsets.get(attempt).copied().unwrap_or(0);
     if let Some(begun) = begun {
         begun()?;
     }
@@ -390,14 +404,15 @@ async fn print_log(
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| client.broken("closed the connection during a log".to_owned()))?;
         let Ok(data) = frame.into_data() else { continue };
+        let known = usize::try_from(printed.saturating_sub(position.offset)).unwrap_or(usize::MAX).min(data.len());
+        position.offset += data.len() as u64;
+        let data = data.slice(known..);
         FetchLine::clear();
         if output.is_json() {
             print_part(position, &data, output)?
         } else {
             write_out(&data)?
         }
-        // After a tail, the position in the log is not known, so reading cannot continue there.
-        position.offset += data.len() as u64;
         position.is_line_open = data.last().map_or(position.is_line_open, |last| *last != b'\n');
     }
     if output.is_json() && !position.carried.is_empty() {
@@ -432,13 +447,17 @@ pub(crate) fn is_passing(error: &CliError) -> bool {
 
 /// Waits until the daemon responds again. After the maximum time, returns the original error.
 pub(crate) async fn reconnect(client: &mut Client, error: CliError) -> Result<(), CliError> {
-    let deadline = Instant::now() + RECONNECT_MAX;
+    let (began, mut is_said) = (Instant::now(), false);
     loop {
         tokio::time::sleep(RECONNECT_EVERY).await;
         match client.get::<api::node::NodeInfo>("/node").await {
             Ok(_) => return Ok(()),
             Err(slow) if slow.has_code(ErrorCode::Timeout) => return Ok(()),
-            Err(_) if Instant::now() >= deadline => return Err(error),
+            Err(_) if began.elapsed() >= RECONNECT_MAX => return Err(error),
+            Err(_) if began.elapsed() >= RECONNECT_QUIETLY && !std::mem::replace(&mut is_said, true) => {
+                let time = humantime::format_duration(RECONNECT_MAX);
+                say(&format!("fnode: the daemon does not answer; waiting for it for up to {time}"));
+            }
             Err(_) => {}
         }
     }

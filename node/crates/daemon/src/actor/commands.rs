@@ -103,6 +103,7 @@ impl LoopActor {
     fn snapshot(&self) -> ViewSnapshot {
         let view = self.core.view();
         ViewSnapshot {
+            patience: view.patience,
             me: view.me,
             nodes: view.nodes.clone(),
             groups_unfinished: view.groups.len(),

@@ -26,14 +26,13 @@ const OUTPUTS_WITHIN_MS: u64 = 3_600_000;
 const RETRY_AFTER: Duration = Duration::from_secs(120);
 
 /// The newest checkpoint of each job, if its record may still follow. Rank 0 may need long to fetch the part of a
-/// higher rank.
+/// higher rank, and the survivor of an outage records its checkpoint again.
 fn unrecorded(noted: &[NotedCheckpoint], running: &[Arc<Run>]) -> Vec<ContentId> {
-    let is_part =
-        |one: &NotedCheckpoint| running.iter().any(|run| run.attempt.job == one.job && run.attempt.node_rank() > 0);
+    let runs = |one: &NotedCheckpoint| running.iter().any(|run| run.attempt.job == one.job);
     let is_newest = |one: &NotedCheckpoint| noted.iter().all(|other| other.job != one.job || other.age >= one.age);
     noted
         .iter()
-        .filter(|one| (one.age < RECORD_WITHIN || is_part(one)) && is_newest(one))
+        .filter(|one| (one.age < RECORD_WITHIN || runs(one)) && is_newest(one))
         .map(|one| one.manifest)
         .collect()
 }

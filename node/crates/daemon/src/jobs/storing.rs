@@ -30,6 +30,8 @@ pub(crate) struct Storing {
     pub(crate) notices: Mutex<StorageNotices>,
     pub(crate) imports: Mutex<Imports>,
     pub(crate) started: OnceLock<Started>,
+    /// When the checkpoint that it has got was saved.
+    pub(crate) restored_unix_ms: OnceLock<u64>,
     signalled_unix_ms: OnceLock<u64>,
     pub(crate) rank: crate::jobs::rounds::RankNotes,
     /// The last listing that this rank has sent to rank 0.

@@ -43,6 +43,8 @@ pub(crate) struct Names {
     present: BTreeMap<NodeId, Present>,
     gpu_notes: BTreeMap<NodeId, Vec<String>>,
     unreachable: BTreeMap<NodeId, String>,
+    /// The members that this node cannot reach.
+    absent: Vec<NodeId>,
     pub(crate) pools: Vec<(Pool, PoolState)>,
     /// The owners of pools that cannot be reached.
     absent_owners: Vec<NodeId>,
@@ -63,6 +65,7 @@ impl Names {
         Self {
             names: recorded.chain(reported).collect(),
             present: present.collect(),
+            absent: view.nodes.iter().filter(|(_, seen)| seen.absence.is_some()).map(|(&node, _)| node).collect(),
             gpu_notes: notes.filter(|(_, notes)| !notes.is_empty()).collect(),
             unreachable: view.nodes.iter().filter_map(|(node, seen)| Some((*node, unreachable(seen)?))).collect(),
             ..Self::default()
@@ -428,7 +431,7 @@ fn checkpoint(job: &JobRecord, names: &Names) -> Option<CheckpointInfo> {
     let (&(key, _), checkpoint) =
         job.checkpoints.last_key_value().filter(|_| job.state() != proto::JobState::Completed)?;
     Some(CheckpointInfo {
-        attempt: attempt_id(&key),
+        attempt: attempt_id(&job.saver(key)),
         node: names.of(key.worker),
         saved_unix_ms: checkpoint.saved_unix_ms,
         total_bytes: checkpoint.bundle.total_bytes,
@@ -449,14 +452,21 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
     let counts = job.outcome.is_some().then(|| job.counted().map(|(key, _)| key)).flatten();
     let info = |(key, attempt): (&AttemptKey, &AttemptRecord)| {
         let finished: Option<&AttemptFinished> = attempt.finished.as_deref();
-        let lost = attempt.lost.map(Ending::Lost);
+        let is_presumed_lost = job.is_replaced(*key) && names.absent.contains(&key.worker);
+        let lost = attempt.lost.or(is_presumed_lost.then_some(proto::job::LostReason::NodeDown)).map(Ending::Lost);
         let ending = finished.map(|finished| &finished.ending).or(lost.as_ref());
         let mut described = ending.map(|ending| ending_info(job, Some(*key), ending));
-        let has_gone_on = (job.outcome.is_none() && job.stop.is_none()) || job.last_number() > key.number;
+        let has_gone_on = (job.outcome.is_none() && job.stop.is_none())
+            || job.valid_rounds().any(|(later, _)| later.number > key.number);
         if let Some(it) = described.as_mut().filter(|_| has_gone_on && ending == Some(&Ending::Stopped)) {
             "ended, and the job went on; its log says why".clone_into(&mut it.text);
         }
+        if attempt.is_superseded() && counts != Some(*key) {
+            let own = finished.map_or(&Ending::Stopped, |finished| &finished.ending);
+            described = Some(EndingInfo { text: "superseded by another copy of the job".to_owned(), ..own.into() });
+        }
         AttemptInfo {
+            is_superseded: attempt.is_superseded(),
             id: attempt_id(key),
             node: names.of(key.worker),
             started_unix_ms: started(attempt),

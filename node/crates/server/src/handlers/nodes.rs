@@ -39,7 +39,7 @@ pub(crate) async fn remove(
     ValidQuery(query): ValidQuery<RemoveNodeQuery>,
 ) -> ApiResult<Done> {
     let (view, names) = view(&handle).await?;
-    let id = node_id(&view, &names, &node)?;
+    let id = crate::lookup::only_node_id(&view, &names, &node)?;
     if id == view.me {
         let hint = "remove it from another node, or stop it with: fnode shutdown";
         return Err(ErrorBody::new(ErrorCode::Conflict, "a node cannot remove itself", hint).into());

@@ -98,8 +98,17 @@ pub(crate) fn has_ended(id: JobId, group: &GroupRecord, job: Option<&JobRecord>)
     }
 }
 
-/// Finds a node by name, id or id prefix.
+/// Finds a node by name, id or id prefix. The name of a reinstalled machine means its living node.
 pub(crate) fn node_id(view: &ViewSnapshot, names: &Names, text: &str) -> Result<NodeId, ApiError> {
+    let mut living = view.nodes.iter().filter(|&(&id, seen)| seen.absence.is_none() && names.name(id) == text);
+    match (living.next(), living.next()) {
+        (Some((&id, _)), None) => Ok(id),
+        _ => only_node_id(view, names, text),
+    }
+}
+
+/// Like [`node_id`], but refuses a name that a dead node has, too. Whoever removes a node may mean that one.
+pub(crate) fn only_node_id(view: &ViewSnapshot, names: &Names, text: &str) -> Result<NodeId, ApiError> {
     // Shorter texts are only compared with names.
     const PREFIX_MIN: usize = 4;
     let ids: Vec<NodeId> = view.nodes.keys().copied().collect();
@@ -111,7 +120,8 @@ pub(crate) fn node_id(view: &ViewSnapshot, names: &Names, text: &str) -> Result<
         [one] => Ok(*one),
         [] => Err(ApiError(ErrorBody::not_found(format!("there is no node {text:?}"), "see fnode node list"))),
         several => {
-            let ids: Vec<String> = several.iter().map(NodeId::short).collect();
+            let state = |id| if view.nodes[id].absence.is_some() { " (unreachable)" } else { "" };
+            let ids: Vec<String> = several.iter().map(|id| id.short() + state(id)).collect();
             let message = format!("{text:?} matches several nodes: {}", ids.join(", "));
             Err(ApiError(ErrorBody::new(ErrorCode::Ambiguous, message, "use one of these ids")))
         }

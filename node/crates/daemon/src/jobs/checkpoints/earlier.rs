@@ -44,10 +44,10 @@ fn find(jobs: &Jobs, run: &Run) -> Option<EarlierAttempt> {
         let record = jobs.context.job(job).ok().flatten().unwrap_or_default();
         let is_earlier = |key: &AttemptKey| job != own || (key.epoch, key.number) < (epoch, round_number(number));
         let has_result = |it: &AttemptFinished| it.started_unix_ms > 0 || it.outputs.is_some();
-        let found = record.rounds().filter(|(key, _)| is_earlier(key)).rfind(|(key, attempt)| {
+        let found = record.valid_rounds().filter(|(key, _)| is_earlier(key)).rfind(|(key, attempt)| {
             let ending = attempt.finished.as_ref().map(|it| &it.ending);
             let is_lost = matches!(ending, None | Some(Ending::Lost(LostReason::NodeDown | LostReason::NotFound)));
-            is_outdated |= is_lost && record.checkpoints.keys().any(|(of, _)| of == *key);
+            is_outdated |= is_lost && record.checkpoints.keys().any(|(of, _)| record.saver(*of) == **key);
             attempt.finished.as_deref().is_some_and(has_result)
         });
         if let Some((&key, _)) = found {

@@ -256,6 +256,7 @@ fn continue_history(
     let storing = jobs.storing.of(run.attempt);
     let mut saving = lock(&storing.saving);
     (saving.last, saving.restored_from) = (Some(checkpoint), tried_first);
+    storing.restored_unix_ms.get_or_init(|| checkpoint.saved_unix_ms);
     Ok(())
 }
 

@@ -350,6 +350,10 @@ impl LocalAttempts {
                     }
                     let Started { attempt, started_unix_ms, .. } = started;
                     reports.push(TaskReport::Input(Input::Started { attempt, started_unix_ms }));
+                    let restored = self.jobs.storing.of(attempt).restored_unix_ms.get().copied();
+                    reports.extend(
+                        restored.map(|saved_unix_ms| TaskReport::Input(Input::Restored { attempt, saved_unix_ms })),
+                    );
                 }
                 Event::Ended(ended) => self.on_ended(ended, reports),
                 // The process ended before the order to stop arrived. The runner reports that end separately.

@@ -24,8 +24,8 @@ impl Jobs {
             return Ok(outputs);
         }
         let earlier =
-            record.rounds().rev().find_map(|(&key, attempt)| Some((key, attempt.finished.as_ref()?.outputs?)));
-        let saver = record.checkpoints.keys().next_back().map(|&(key, _)| key);
+            record.valid_rounds().rev().find_map(|(&key, attempt)| Some((key, attempt.finished.as_ref()?.outputs?)));
+        let saver = record.checkpoints.keys().next_back().map(|&(key, _)| record.saver(key));
         let is_outdated = outputs.is_none() && earlier.is_none_or(|(key, _)| Some(key) < saver);
         let outputs = outputs.or(earlier.map(|(_, outputs)| outputs));
         for checkpoint in known(spec, record) {

@@ -182,7 +182,7 @@ async fn saved_log(jobs: &Jobs, job: JobId, record: &JobRecord, wanted: Option<A
     let is_missing = match &attempt.finished {
         _ if record.checkpoints.is_empty() || key.node_rank() > 0 => false,
         Some(finished) => finished.log.is_none() && matches!(finished.ending, proto::Ending::Lost(_)),
-        None => attempt.lost.is_some() && (record.outcome.is_some() || is_away().await),
+        None => record.is_replaced(key) && (record.outcome.is_some() || is_away().await),
     };
     let log = if is_missing { jobs.log_in_checkpoint(key.id(job), record).await } else { None };
     Some(LogLocation::Sealed { log: log?, worker: key.worker })
@@ -196,7 +196,7 @@ fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Opti
         .and_then(|outcome| outcome.attempt)
         .map(|(attempt, worker)| AttemptKey::of(attempt, worker));
     let running = record.running().next_back().copied();
-    let last = record.rounds().next_back().map(|(key, _)| *key);
+    let last = record.valid_rounds().next_back().map(|(key, _)| *key);
     let key = match wanted.or(counted) {
         Some(key) => key,
         None if record.outcome.is_some() => match last {

@@ -46,6 +46,8 @@ pub(crate) async fn show(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
             let away = away(&node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
             if explanation.state != JobStatus::Queued && !away.is_empty() {
                 explanation.summary = away;
+            } else if explanation.state == JobStatus::Queued {
+                explanation.summary = crate::outage::with_deferral(explanation.summary, &view);
             }
             if explanation.state == JobStatus::Queued
                 && let Some(reason) = held_back(&node, id, &group)?

@@ -186,7 +186,14 @@ pub(crate) async fn find_attempt(
             }
             None => current(node, job, record.as_ref(), query.follow != 0, may_ask).await?,
         };
-        if let Some(key) = found.filter(|key| read_before.is_none_or(|read| (key.epoch, key.number) > read)) {
+        // After an outage, an earlier attempt can outlive the one that was read.
+        let is_survivor = |key: &AttemptKey, read| {
+            let is_decisive = |it: &JobRecord| it.outcome.is_some() || it.running().any(|running| running == key);
+            query.rank == 0 && (key.epoch, key.number) != read && record.as_ref().is_some_and(is_decisive)
+        };
+        let is_next =
+            |key: &AttemptKey| read_before.is_none_or(|read| (key.epoch, key.number) > read || is_survivor(key, read));
+        if let Some(key) = found.filter(is_next) {
             return Ok(Some(key));
         }
         if query.follow == 0 || has_ended(job, &group, record.as_ref()) || Instant::now() >= deadline {
@@ -304,7 +311,8 @@ impl LogCursor {
             loop {
                 let mut closing = reading.closing.clone();
                 let read = tokio::select! {
-                    _ = closing.wait_for(|&closing| closing) => return None,
+                    // A clean end would tell the client that the log is complete.
+                    _ = closing.wait_for(|&closing| closing) => return Some((Err(NodeError::Closing), None)),
                     read = reading.next() => read,
                 };
                 let chunk = match read {
@@ -325,7 +333,10 @@ impl LogCursor {
     }
 
     fn is_lost(&self) -> bool {
-        self.record().is_ok_and(|attempt| attempt.is_some_and(|attempt| attempt.lost.is_some()))
+        // While its replacement has failed, the job waits for this attempt.
+        let is_over =
+            |record: JobRecord| record.is_replaced(self.attempt) && record.running().next_back() != Some(&self.attempt);
+        self.node.job(self.job).is_ok_and(|record| record.is_some_and(is_over))
     }
 
     /// Whether an error must be returned to the client. The log of a lost attempt ends without an error.

@@ -40,7 +40,7 @@ pub(crate) async fn add_runtime_info(
     let stored = stored.await?;
     let (view, _) = view(node).await?;
     for ((attempt, (key, record)), stored) in details.attempts.iter_mut().zip(job.rounds()).zip(stored) {
-        let runs = record.finished.is_none() && record.lost.is_none();
+        let runs = record.finished.is_none() && attempt.ending.is_none();
         let now =
             || view.nodes.get(&key.worker).filter(|_| runs).map(|seen| RuntimeInfo::of_facts(&seen.capacity.facts));
         attempt.runtime_info = stored.or_else(now);

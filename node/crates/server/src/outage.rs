@@ -1,0 +1,102 @@
+//! Says what an outage means for a job: which node is unreachable, since when, and what happens next.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use daemon::{NodeError, NodeHandle, ViewSnapshot};
+use proto::duty::Nodes;
+use proto::job::{LostReason, OnLost};
+use proto::minority::Side;
+use proto::record::{AttemptKey, JobRecord};
+use proto::time::millis;
+use proto::verdict::{JobVerdict, judge};
+use proto::{GroupSpec, JobId, JobState, NodeId};
+
+use crate::describe::Names;
+use crate::explain::{away, clock_time};
+
+const MINORITY: &str = "this node reaches fewer than half of the nodes";
+
+fn side(view: &ViewSnapshot) -> Side {
+    Nodes { me: view.me, all: &view.nodes }.side()
+}
+
+/// `None` if no outage affects the job, which is shown as running on `worker`.
+pub(crate) fn of_job(
+    node: &NodeHandle,
+    job: JobId,
+    (worker, name): (NodeId, &str),
+    view: &ViewSnapshot,
+) -> Result<Option<String>, NodeError> {
+    let since = away(worker, name, view);
+    if since.is_none() && side(view).minority_since.is_none() {
+        return Ok(None);
+    }
+    let Some(submitted) = node.group(job.group)?.and_then(|group| group.submitted) else { return Ok(since) };
+    let record = node.job(job)?.unwrap_or_default();
+    Ok(match (since, record.running().rfind(|key| key.worker == worker)) {
+        (Some(since), Some(&key)) => Some(format!("{since}; {}", next((job, key), &submitted.spec, &record, view))),
+        (Some(since), None) => Some(since),
+        (None, _) => has_failed(job, &submitted.spec, &record).then(|| {
+            format!("it has failed here, but {MINORITY}, and they may run it; if they are gone: fnode node remove")
+        }),
+    })
+}
+
+fn has_failed(job: JobId, spec: &GroupSpec, record: &JobRecord) -> bool {
+    matches!(judge(spec, job, record, false), JobVerdict::Done { ending, .. } if ending.state() == JobState::Failed)
+}
+
+fn next((job, key): (JobId, AttemptKey), spec: &GroupSpec, record: &JobRecord, view: &ViewSnapshot) -> String {
+    let action = if spec.on_lost == OnLost::Fail { "the job fails" } else { "the job starts again on another node" };
+    let Some((seen, absence)) = view.nodes.get(&key.worker).and_then(|seen| Some((seen, seen.absence?))) else {
+        return action.to_owned();
+    };
+    let after = |wait: Duration| absence.unix_ms.saturating_add(millis(wait));
+    let mut presumed = record.clone();
+    presumed.attempts.values_mut().filter(|it| it.is_running()).for_each(|it| it.lost = Some(LostReason::NodeDown));
+    let would_fail = has_failed(job, spec, &presumed);
+    let must_give_up = would_fail || !proto::patience::may_have_copies(spec);
+    let deadline = after(view.patience.wait(spec, record.attempts[&key].started_unix_ms, seen));
+    if side(view).minority_since.is_some() && (side(view).defers || must_give_up) {
+        format!("{MINORITY}, so it leaves the job to them; if they are gone: fnode node remove")
+    } else if would_fail && record.is_replaced(key) {
+        let time = clock_time(after(view.patience.failure_delay()));
+        format!("its replacement has failed, so the job fails at {time} unless that node returns")
+    } else if daemon::unix_ms() < deadline || would_fail {
+        format!("if it does not return by {}, {action}", clock_time(deadline))
+    } else {
+        "the job starts again as soon as another node can run it, unless that one returns first".to_owned()
+    }
+}
+
+/// How many jobs of an array are on unreachable nodes. `None` if there are none.
+pub(crate) async fn of_array(
+    node: &NodeHandle,
+    array: JobId,
+    view: &ViewSnapshot,
+    names: &Names,
+) -> Result<Option<String>, NodeError> {
+    if view.nodes.values().all(|seen| seen.absence.is_none() || seen.used().cpu_milli == 0) {
+        return Ok(None);
+    }
+    let mut counts = BTreeMap::<NodeId, usize>::new();
+    for (member, _) in node.jobs().unfinished().await?.running.iter().filter(|(job, _)| job.group == array.group) {
+        if let Some(key) = node.job(*member)?.unwrap_or_default().running().next_back() {
+            *counts.entry(key.worker).or_default() += 1;
+        }
+    }
+    let text =
+        |(worker, count)| Some(format!("{}, with {count} of its jobs", away(worker, &names.name(worker), view)?));
+    Ok(counts.into_iter().filter_map(text).reduce(|all, next| format!("{all}; {next}")))
+}
+
+/// Adds to the reason of a queued job that this node may leave it to the majority.
+pub(crate) fn with_deferral(reason: String, view: &ViewSnapshot) -> String {
+    if !side(view).defers || side(view).minority_since.is_none() {
+        return reason;
+    }
+    let time = humantime::format_duration(view.patience.deferral());
+    let separator = if reason.is_empty() { "" } else { "; " };
+    format!("{reason}{separator}{MINORITY}, so jobs from before the outage wait for up to {time}")
+}

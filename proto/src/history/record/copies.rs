@@ -1,0 +1,35 @@
+//! The attempts of a job that have run at the same time, and which of them count.
+
+use crate::job::LostReason;
+use crate::record::{AttemptKey, AttemptRecord, JobRecord};
+
+/// Marks an attempt that was given up for a copy with more work. A new reason would change stored layouts. Releases use
+/// this one only for outcomes, and take such an attempt for lost.
+pub(crate) const SUPERSEDED: LostReason = LostReason::CrashLimit;
+
+impl AttemptRecord {
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        self.lost == Some(SUPERSEDED)
+    }
+}
+
+impl JobRecord {
+    /// The rounds whose results and failures belong to the job: all but the superseded ones.
+    pub fn valid_rounds(&self) -> impl DoubleEndedIterator<Item = (&AttemptKey, &AttemptRecord)> {
+        self.rounds().filter(|(_, attempt)| !attempt.is_superseded())
+    }
+
+    /// The attempt that has saved the checkpoints with this key. A survivor saves them under a key above its own.
+    #[must_use]
+    pub fn saver(&self, key: AttemptKey) -> AttemptKey {
+        self.rounds().map(|(it, _)| *it).rfind(|it| it.worker == key.worker && *it <= key).unwrap_or(key)
+    }
+
+    /// Whether the attempt was given up, or has no end although a later one has started.
+    #[must_use]
+    pub fn is_replaced(&self, key: AttemptKey) -> bool {
+        let has_successor = || key.node_rank() == 0 && self.valid_rounds().any(|(later, _)| *later > key);
+        self.attempts.get(&key).is_some_and(|it| it.lost.is_some() || (it.finished.is_none() && has_successor()))
+    }
+}

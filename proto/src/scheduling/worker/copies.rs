@@ -1,0 +1,103 @@
+//! The part of a worker in the choice between copies of a job. It says how much work an attempt has, ends one that was
+//! superseded, and defends a success against the failure of another copy.
+
+use std::time::Duration;
+
+use super::{Phase, Slot, Worker, of_job};
+use crate::copy_message::{CopyMessage, CopyWork};
+use crate::core_io::Now;
+use crate::event::{Event, JobOutcome};
+use crate::feature::Feature;
+use crate::id::{AttemptId, JobId, NodeId};
+use crate::job::JobState;
+use crate::outbox::Out;
+use crate::patience::may_have_copies;
+use crate::record::{AttemptKey, JobRecord};
+use crate::time::millis;
+use crate::view::View;
+
+/// A process of this age is worth a comparison with other copies, even if its offer was taken back.
+const WORTH_KEEPING_AFTER: Duration = Duration::from_secs(5);
+
+impl Worker {
+    /// From now on the monotonic clock counts, which stands still while the machine is suspended.
+    pub(super) fn begin_work(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
+        let work = CopyWork { ran_ms: now.unix_ms.saturating_sub(started_unix_ms), restored_unix_ms: 0 };
+        self.work.insert(attempt, (now.at, work));
+    }
+
+    pub(crate) fn on_restored(&mut self, attempt: AttemptId, saved_unix_ms: u64) {
+        self.work.entry(attempt).and_modify(|(_, work)| work.restored_unix_ms = saved_unix_ms);
+    }
+
+    /// `None` unless the process of the attempt runs, and is meant to go on.
+    fn work_of(&self, now: Now, attempt: AttemptId) -> Option<CopyWork> {
+        let goes_on =
+            matches!(self.slots.get(&attempt), Some(Slot { phase: Phase::Running { halted: false, .. }, .. }));
+        let &(since, work) = self.work.get(&attempt).filter(|_| goes_on)?;
+        Some(CopyWork { ran_ms: work.ran_ms + millis(now.at - since), ..work })
+    }
+
+    pub(crate) fn on_copy_question(&self, now: Now, from: NodeId, attempt: AttemptId, out: &mut Out) {
+        if let Some(work) = self.work_of(now, attempt) {
+            out.send(from, CopyMessage::Runs(attempt, work).into());
+        }
+    }
+
+    pub(super) fn runs_copy_of(&self, now: Now, job: JobId) -> bool {
+        self.work.range(of_job(job)).any(|(&attempt, _)| self.work_of(now, attempt).is_some())
+    }
+
+    /// Whether only the log ends this attempt. A coordinator that cancels it may not have read of its start yet.
+    pub(crate) fn outlasts_cancel(&self, now: Now, from: NodeId, attempt: AttemptId, view: &View) -> bool {
+        self.work_of(now, attempt).is_some_and(|work| work.ran_ms >= millis(WORTH_KEEPING_AFTER))
+            && view.nodes.get(&from).is_some_and(|seen| seen.has(Feature::Outages))
+            && !view.has_outcome(attempt.job)
+    }
+
+    /// Ends the attempts here that no longer count. A plain loss of other jobs may be the opinion of an earlier
+    /// release that was cut off, and must not end them.
+    pub(super) fn halt_replaced(&mut self, now: Now, job: JobId, record: &JobRecord, view: &View, out: &mut Out) {
+        for (key, attempt) in record.rounds().filter(|(key, it)| key.worker == view.me && it.lost.is_some()) {
+            let id = key.id(job);
+            let is_final = |slot: &Slot| !may_have_copies(&slot.spec) || view.is_temporary(view.me);
+            if attempt.is_superseded() || self.slots.get(&id).is_some_and(is_final) {
+                self.halt_where(now, out, |_| true, id..=id);
+            }
+        }
+    }
+}
+
+/// The outcome that replaces a failure, if an attempt on `me` has completed the job on the other side of an outage.
+pub(super) fn restored_success(job: JobId, record: &JobRecord, me: NodeId) -> Option<Event> {
+    let outcome = record.outcome.as_ref().filter(|outcome| outcome.ending.state() == JobState::Failed)?;
+    // The runs of tracking clients have epoch 0, and their clients may change their state.
+    let mut ends =
+        record.rounds().filter(|(key, _)| key.epoch > 0).filter_map(|(key, it)| Some((key, it.finished.as_ref()?)));
+    let (&AttemptKey { worker, .. }, end) = ends.find(|(_, end)| end.ending.state() == JobState::Completed)?;
+    let jobs =
+        vec![JobOutcome { member: job.member, attempt: Some((end.attempt, worker)), ending: end.ending.clone() }];
+    (worker == me).then_some(Event::Outcomes { group: job.group, epoch: outcome.claim.epoch.checked_add(1)?, jobs })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::Ending;
+    use crate::test_support::{ME, TWO, attempt, ended, group, job, record, with_outcome};
+
+    #[test]
+    fn the_worker_of_a_success_outbids_a_failure_but_no_stop() {
+        let (success, failure) = (Ending::Exited { code: 0 }, Ending::Exited { code: 1 });
+        let decided =
+            |ending| with_outcome(record([(1, 1, ME, ended(attempt(1, 1, 1), success.clone()))]), TWO, ending);
+        let failed = decided(failure);
+        let epoch = failed.outcome.as_ref().unwrap().claim.epoch + 1;
+        let jobs =
+            vec![JobOutcome { member: job(1).member, attempt: Some((attempt(1, 1, 1), ME)), ending: success.clone() }];
+        assert_eq!(restored_success(job(1), &failed, ME), Some(Event::Outcomes { group: group(1), epoch, jobs }));
+        assert_eq!(restored_success(job(1), &failed, TWO), None);
+        assert_eq!(restored_success(job(1), &decided(Ending::Stopped), ME), None);
+        assert_eq!(restored_success(job(1), &decided(success.clone()), ME), None);
+    }
+}
