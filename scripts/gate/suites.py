@@ -477,6 +477,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *rust_suites.simulations(),
         *release_tests(),
         *random_faults(tier >= THOROUGH),
+        *modules_of("node/tests/outages", "outages", ["cables", "machines"]),
         *system_tests(),
         *web_tests(),
         *client_tests(tier >= THOROUGH),

@@ -18,7 +18,7 @@ NEEDS = [
     ("chromium", "chromium", "^web page", Tier.GATE),
     ("curl", "curl", "gateway|MLflow|test_services|test_terminal|documentation|^web page", Tier.GATE),
     ("faketime", "faketime", "data, |the lab|test_combined|test_names|a year", Tier.GATE),
-    ("ip", "iproute2", f"{NETWORKS}|test_changed_files|test_containers|test_jupyter_server", Tier.GATE),
+    ("ip", "iproute2", f"{NETWORKS}|outages|test_changed_files|test_containers|test_jupyter_server", Tier.GATE),
     ("nft", "nftables", "outside|the lab", Tier.GATE),
     ("iptables", "iptables", "Rust, clusters|test_containers", Tier.GATE),
     ("podman", "podman runc catatonit uidmap slirp4netns", "test_containers|test_image_ids", Tier.GATE),

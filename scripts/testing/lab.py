@@ -27,6 +27,8 @@ ROOT = Path(__file__).resolve().parents[2]
 DEADLINE_S = int(os.environ.get("FNODE_TEST_DEADLINE", "300"))
 # Killed nodes must not restart, and the users of the tests have no accounts on this machine.
 SETTINGS = {"FNODE_RESPAWN": "0", "FNODE_JOBS_AS": "node", "FNODE_CONTAINERS": "off", "NO_COLOR": "1"}
+# Most tests with a lost node wait for what follows. Those of outages set this back.
+SETTINGS["FNODE_LOST_AFTER"] = "2s"
 # With huge pages, the allocator of rustc causes a third of the page faults.
 HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
 Variables = Optional[Mapping[str, object]]

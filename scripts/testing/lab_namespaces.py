@@ -86,6 +86,9 @@ class Network:
         for other in others.values():
             other.ip(self._neighbour(node))
 
+    def set_cable(self, node: str, is_plugged: bool) -> None:
+        self.switch.ip(f"link set port{self._number(node)} {'up' if is_plugged else 'down'}")
+
     def limit(self, node: str, mbit: float, queue_ms: int = 1000) -> None:
         """Limits the link of a node in both directions."""
         rule = ["root", "tbf", "rate", f"{mbit}mbit", "burst", "64kb", "latency", f"{queue_ms}ms"]

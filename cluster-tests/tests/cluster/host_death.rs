@@ -11,7 +11,7 @@ fn counting(record: &Value) -> Vec<&Value> {
 
 #[test]
 fn queued_jobs_survive_the_death_of_the_node_that_accepted_them() {
-    let mut lab = Lab::start(3);
+    let mut lab = Lab::start_with(3, &Launch::with_short_grace());
     // All six CPUs are busy until the file exists, so the next jobs stay in the queue of n0.
     let go = lab.path("go");
     let blockers = lab.submit_id(1, &["--array", "1-6"], &format!("until [ -e {} ]; do sleep 0.1; done", go.display()));

@@ -282,7 +282,7 @@ fn outputs_are_replicated_when_a_second_node_returns() {
 
 #[test]
 fn a_job_whose_machine_is_lost_goes_on_from_its_last_checkpoint() {
-    let mut lab = Lab::start(3);
+    let mut lab = Lab::start_with(3, &Launch::with_short_grace());
     for node in [0, 2] {
         lab.fnode(node, &["pause"]).ok();
     }

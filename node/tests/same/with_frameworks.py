@@ -60,7 +60,7 @@ class Comparison(RanksCase):
     def compare(self, program, way, nodes, is_interrupted):
         self.workers = "bcd"[: nodes + is_interrupted]
         # The frameworks listen on all addresses.
-        self.start("a", *self.workers, network=True)
+        self.start("a", *self.workers, network=True, loses_nodes=True)
         shutil.copytree(HERE / "programs", self.project, dirs_exist_ok=True, ignore=shutil.ignore_patterns("__pycache__"))
         key = (program, nodes, is_interrupted and program in INTERRUPTED_BY_HAND)
         if key not in _by_hand:

@@ -18,8 +18,11 @@ TWO = ("--nodes", "2")
 class NodesCase(unittest.TestCase):
     """Each test has its own nodes and a project directory. Node `a` takes the commands."""
 
-    def start(self, *names, **options):
+    def start(self, *names, loses_nodes=False, **options):
         self.lab = Lab.of(self, **options)
+        if loses_nodes:
+            # A killed node looks like a daemon that restarts, which is awaited for 30 s.
+            self.lab.environment["FNODE_RESTART_GRACE"] = "2s"
         self.project = self.lab.base / "project"
         self.write("README", "a project")
         for name in names:

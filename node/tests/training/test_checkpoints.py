@@ -172,7 +172,7 @@ class Results(NodesCase):
 @tiers.slow
 class History(NodesCase):
     def test_a_job_that_loses_its_node_has_one_curve_and_all_logs(self):
-        self.start("a", "b", "c")
+        self.start("a", "b", "c", loses_nodes=True)
         self.ok("pause")
         self.write("train.py", TRAIN)
         job = self.submit("python3 train.py")

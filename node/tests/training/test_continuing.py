@@ -125,7 +125,7 @@ class EarlierAttempts(ContinuingCase):
         self.check(self.resume(self.submit(self.SCRIPT)))
 
     def test_the_best_model_survives_its_node(self):
-        self.start("a", "b")
+        self.start("a", "b", loses_nodes=True)
         self.ok("pause")
         job, stopped = self.submit(self.SCRIPT), self.submit(self.SCRIPT, "--on-lost", "fail")
         self.copied(job), self.copied(stopped)

@@ -70,7 +70,7 @@ class Rounds(RanksCase):
         self.assertIn("it needs 3 nodes, but only 2 can run it", refused.stderr)
 
     def test_a_lost_node_uses_no_retry_and_all_parts_are_restored(self):
-        self.start("a", "b", "c", "d")
+        self.start("a", "b", "c", "d", loses_nodes=True)
         script = SAVE + 'echo found $(cat $C/part-* 2>/dev/null); [ $FNODE_ATTEMPT = 1 ] && { save 1; save 2; gate end; exit 1; }; echo 3 > $C/part-$NODE_RANK'
         for victim in (1, 0):
             job = self.submit(script, *TWO, *(word for name in "bcd" for word in ("--node", name)))

@@ -67,6 +67,13 @@ pub(crate) struct Lab {
     dir: TempDir,
 }
 
+impl Launch {
+    /// For tests that kill machines. On loopback, a dead machine looks like a daemon that restarts.
+    pub(crate) fn with_short_grace() -> Self {
+        Self { env: vec![("FNODE_RESTART_GRACE".to_owned(), "2s".to_owned())], ..Self::default() }
+    }
+}
+
 impl Default for Launch {
     fn default() -> Self {
         Self { cpus: 2, respawn: false, args: Vec::new(), env: Vec::new(), program: None }
@@ -146,6 +153,8 @@ impl Lab {
         command.args(arguments).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a descriptor")).stderr(log);
         command.envs(self.nodes[node].launch.env.iter().cloned());
+        // The tests with a lost node wait for what follows.
+        command.env("FNODE_LOST_AFTER", "2s");
         command.env("FNODE_RESPAWN", if self.nodes[node].launch.respawn { "1" } else { "0" });
         self.nodes[node].daemon = Some(command.spawn().expect("fnode can be started"));
     }

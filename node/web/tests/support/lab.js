@@ -70,6 +70,7 @@ class Node {
     const own = {
       FNODE_HOME: home,
       FNODE_RESPAWN: '0',
+      FNODE_LOST_AFTER: '2s',
       FNODE_JOBS_AS: 'node',
       FNODE_CONTAINERS: 'off',
       XDG_CACHE_HOME: `${home}-cache`,
