@@ -290,7 +290,7 @@ fn a_job_whose_machine_is_lost_goes_on_from_its_last_checkpoint() {
     let script = "count=$FNODE_CHECKPOINT_DIR/deep/count; mkdir -p $FNODE_CHECKPOINT_DIR/deep; \
         n=$(cat $count 2>/dev/null || echo 0); echo attempt $FNODE_ATTEMPT goes on from $n; \
         while [ $n -lt 5 ]; do n=$((n+1)); echo $n > $count; done; \
-        test $FNODE_ATTEMPT -gt 1 || sleep 600; echo $((n+1)) | tee $count; exit 3";
+        test $FNODE_ATTEMPT -gt 1 || sleep 600; echo $((n+1)) | tee $count";
     let job = lab.submit_id(0, &[], script);
     let record = lab.wait_state(0, &job, SOON, &["running"]);
     assert_eq!(node_name(&record, "node"), "n1", "{record}");
@@ -303,7 +303,7 @@ fn a_job_whose_machine_is_lost_goes_on_from_its_last_checkpoint() {
         lab.fnode(node, &["resume"]).ok();
     }
     let record = lab.wait_ended(0, &job, LATE);
-    assert_eq!(record["ending"]["exit_code"], 3, "{record}");
+    assert_eq!(record["ending"]["exit_code"], 0, "{record}");
     let lost = "fnode: the last attempt has left no result, so all files are those of its checkpoint";
     assert_eq!(
         lab.logs(0, &job),

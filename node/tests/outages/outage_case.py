@@ -17,8 +17,8 @@ TRAINING = """
     [ ! -e "$saves/state" ] || { read -r node step < "$saves/state"; echo "continues from $node $step"; }
     until [ -e "$1/$0-ends-on-$FNODE_NODE" ]; do
         step=$((step + 1))
-        echo "$FNODE_NODE $step" | tee "$saves/state"
-        touch "$saves/.fnode-complete"
+        echo "$FNODE_NODE $step"
+        [ -e "$saves/.fnode-complete" ] || { echo "$FNODE_NODE $step" > "$saves/state"; touch "$saves/.fnode-complete"; }
         sleep 1
     done
     echo "$FNODE_NODE" > model

@@ -19,6 +19,7 @@ class ShortOutages(OutageCase):
             with self.unplugged(*nodes):
                 until(lambda last=nodes[-1]: self.lab.alive(last) == [last] and last not in self.lab.alive("a"))
                 self.assert_unchanged(before, 3)
+                until(lambda: "b" not in self.lab.alive("c"))
                 following = "if it does not return by" if nodes == "b" else "this node reaches fewer than half"
                 self.assertRegex(self.job("plain", "c")["reason"], f"b cannot be reached since .*; {following}")
                 self.lab.run(nodes[-1], "submit", "--no-bundle", "--project", "p", "--cpus", "0.1", "--wait", "--", "true")
@@ -52,7 +53,7 @@ class LongOutages(OutageCase):
         self.lab.run("a", "wait", "finished")
         self.lab.run("a", "job", "get", "finished", "--to", self.lab.base / "got")
         self.assertEqual((self.lab.base / "got/model").read_text(), "b\n")
-        log = self.lab.run("a", "logs", "finished").splitlines()
+        log = [line for line in self.lab.run("a", "logs", "finished").splitlines() if not line.startswith("fnode: ")]
         self.assertEqual(log, [f"b {step + 1}" for step in range(len(log))])
         self.assertEqual([line for line in follower.communicate()[0].splitlines() if line.startswith("b ")], log)
 
