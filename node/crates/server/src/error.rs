@@ -12,7 +12,7 @@ use api::error::{ErrorBody, ErrorCode, ErrorResponse};
 use blobs::BlobError;
 use daemon::NodeError;
 use proto::people::{AccessError, Resource};
-use store::StoreError;
+use store::{StoreError, TableError};
 
 /// An error response.
 #[derive(Debug)]
@@ -55,7 +55,10 @@ impl From<NodeError> for ApiError {
         let text = error.to_string();
         let (message, hint) = text.split_once("; ").unwrap_or((&text, ""));
         let code = match &error {
-            NodeError::Closing => ErrorCode::ShuttingDown,
+            // Clients repeat their request after this code. The index is closed at a shutdown and during its repair.
+            NodeError::Closing | NodeError::Store(StoreError::Closed | StoreError::Index(TableError::Down)) => {
+                ErrorCode::ShuttingDown
+            }
             NodeError::Timeout => ErrorCode::Timeout,
             NodeError::Removed(_) => ErrorCode::Conflict,
             NodeError::Invalid(_) => ErrorCode::BadInput,

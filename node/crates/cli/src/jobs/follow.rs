@@ -345,10 +345,10 @@ async fn print_logs(
                 start = LogStart::default();
             }
             Ok(false) => {
-                let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
+                let job = get_patiently(client, &format!("/jobs/{}", segment(id))).await?;
                 if job.line.state.is_final() {
                     // Wait until a second node has stored the end of the job.
-                    let job = client.get(&format!("/jobs/{}/wait", segment(id))).await?;
+                    let job = get_patiently(client, &format!("/jobs/{}/wait", segment(id))).await?;
                     return Ok(Followed { job, is_line_open: position.is_line_open });
                 }
             }
@@ -443,6 +443,15 @@ pub(crate) fn is_passing(error: &CliError) -> bool {
     matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_) | CliError::Stranger { .. })
         || error.has_code(ErrorCode::ShuttingDown)
         || error.has_code(ErrorCode::Timeout)
+}
+
+async fn get_patiently(client: &mut Client, path: &str) -> Result<JobDetails, CliError> {
+    loop {
+        match client.get(path).await {
+            Err(error) if is_passing(&error) => reconnect(client, error).await?,
+            job => return job,
+        }
+    }
 }
 
 /// Waits until the daemon responds again. After the maximum time, returns the original error.
