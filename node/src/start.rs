@@ -43,6 +43,8 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
         say(&format!("fnode: --gpus {count} offers nothing, because this machine has no GPU; see fnode doctor"));
     }
     let dir = settings.home.value.clone();
+    // A first start has no reserve yet.
+    let _ = daemon::DiskReserve::of(&Home::new(&dir).store()).make_room();
     if args.detach {
         return detach(&settings, args, ticket.as_ref(), output).map_err(|error| on_full_disk(&dir, error));
     }

@@ -408,6 +408,8 @@ def system_tests() -> Iterator[Step]:
 def random_faults(is_thorough: bool) -> Iterator[Step]:
     command = ["scripts/torture", "--minutes", "10" if is_thorough else "2", "--seed", "1"]
     yield with_nodes("random faults", command, tier=THOROUGH, cpus=2)
+    command = ["scripts/torture", "--long-work", "--minutes", "3"]
+    yield with_nodes("outages under long work", command, tier=THOROUGH, timeout_s=3600)
     command, needs = ["scripts/torture", "--year", "--seed", "1"], ["install training"]
     yield with_nodes("a year of storage", command, needs, tier=THOROUGH, cpus=2, timeout_s=3600)
 

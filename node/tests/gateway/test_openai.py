@@ -213,6 +213,10 @@ class Machines(unittest.TestCase):
         lab.start("a", "--cpus", "4")
         lab.start("full")
         lab.meet()
+        # These tests are about a node that has used up its reserve.
+        until((home / "store/reserve").exists)
+        (home / "empty").symlink_to("/dev/null")
+        (home / "empty").replace(home / "store/reserve")
         return lab, home
 
     def test_commands_say_that_the_disk_of_their_node_is_full(self):

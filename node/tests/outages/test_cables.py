@@ -63,3 +63,20 @@ class LongOutages(OutageCase):
         again = self.lab.json("a", "job", "rerun", "resumed", "--resume")["id"]
         until(lambda: "continues from" in self.lab.run("a", "logs", again))
         self.assertIn("continues from b ", self.lab.run("a", "logs", again))
+
+
+class EqualHalves(OutageCase):
+    def test_a_failure_in_one_half_does_not_end_the_copy_in_the_other(self):
+        self.start("ab")
+        (self.lab.shared / "train-fails-on-b").touch()
+        for node in "ab":
+            self.lab.run(node, "pause")
+        self.submit("train")
+        with self.unplugged("b"):
+            until(lambda: all(self.lab.alive(node) == [node] for node in "ab"))
+            for node in "ab":
+                self.lab.run(node, "resume")
+            until(lambda: "it has failed here" in self.job("train", "b").get("reason", "") and self.has_steps("train", 2))
+            before = {"train": self.copies("train")}
+        until(lambda: any(attempt.get("is_superseded") for attempt in self.job("train")["attempts"]))
+        self.assert_unchanged(before, 2)

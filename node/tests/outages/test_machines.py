@@ -14,6 +14,7 @@ class Machines(OutageCase):
         array = self.submit("array", "--array", "1-30", "--retries", "1", script='[ "$FNODE_NODE" = a ] && sleep 0.2')
         self.lab.run("a", "wait", array)
         self.assertEqual(self.job(array)["array"]["completed"], 30)
+        self.assertIn("set aside b, because the jobs fail there", self.job(array)["reason"])
 
     def test_a_reboot_neither_completes_nor_fails_a_job(self):
         self.start("a", network=False)
@@ -61,23 +62,71 @@ class Machines(OutageCase):
         self.submit("there", "--node", "b", "--wait", script="true")
         self.assertRegex(self.lab.refused("a", "node", "remove", "b", "--yes"), r"\w{8} \(unreachable\)")
 
-    def test_a_job_that_has_filled_its_disk_can_be_stopped(self):
+    def small_disk(self, options="size=500m"):
         self.start("a", network=False)
         disk = self.lab.home("b")
         disk.mkdir()
-        if self.lab.execute(["mount", "-t", "tmpfs", "-o", "size=400m,mode=700", "none", disk]).returncode:
+        if self.lab.execute(["mount", "-t", "tmpfs", "-o", f"{options},mode=700", "none", disk]).returncode:
             self.skipTest("it needs root")
         self.addCleanup(self.lab.execute, ["umount", "--lazy", disk])
         self.lab.start("b")
         self.lab.meet()
-        self.submit("flood", "--node", "b", "--grace", "1s", script="while :; do yes; sleep 1; done")
-        until(lambda: os.statvfs(disk).f_bavail == 0, "the disk is full")
-        # These entries take the room that the journal still has in its last block.
-        for _ in range(4):
-            self.lab.run("a", "project", "note", "p", "x" * 4000)
-        self.assertTrue(self.copies("flood"))
-        self.lab.run("a", "stop", "flood")
-        until(lambda: not self.copies("flood"), "the job ends")
+        until((disk / "store/reserve").exists)
+        return disk
+
+    def test_a_node_works_from_its_reserve_and_stops_jobs_even_without_it(self):
+        disk = self.small_disk()
+        token = {"FNODE_TOKEN": self.lab.run("b", "token", "create", "key").strip()}
+        for node in "ab":
+            self.submit(f"stopped-at-{node}", "--node", "b", "--grace=1s", script="sleep 999; true")
+            until(lambda name=f"stopped-at-{node}": self.job(name)["state"] == "running" == self.job(name, "b")["state"])
+        self.lab.stop("b")
+        self.lab.execute(["cp", "/dev/zero", disk / "filler"])
+        self.lab.restart("b")
+        self.lab.meet()
+        self.lab.run("b", "jobs", variables=token)
+        until(lambda: "b: it takes no jobs, because its disk is full" in self.lab.run("a", "status"))
+        self.lab.run("a", "token", "revoke", "key")
+        until(lambda: self.lab.call("b", "jobs", variables=token).returncode)
+
+        (disk / "store/reserve").rename(disk / "used")
+        self.lab.execute(["cp", "/dev/zero", disk / "rest"])
+        for node in "ab":
+            self.lab.run(node, "stop", f"stopped-at-{node}")
+            until(lambda name=f"stopped-at-{node}": not self.copies(name), "the job ends")
+
+    def test_neither_a_log_nor_a_file_takes_the_reserve(self):
+        disk = self.small_disk()
+        self.submit("chatter", "--node", "b", "--wait", script="echo first; yes | head -c 600M; echo last >/dev/stderr")
+        self.assertRegex(self.lab.run("b", "logs", "chatter").replace("y\n", ""), r"(?s)\Afirst\n.*of output are missing.*last\n\Z")
+        self.submit("flood", "--node", "b", script='while :; do cat /dev/zero >> "$TMPDIR/flood"; sleep 0.2; done')
+        until(lambda: self.job("flood")["state"] == "stopped")
+        self.assertIn("goes on writing although the disk of b is full", self.job("flood")["ending"]["text"])
+        until(lambda: (disk / "store/reserve").stat().st_size > 32 << 20, "the reserve is filled again")
+
+    def test_the_status_names_a_lack_of_inodes(self):
+        disk = self.small_disk("nr_inodes=3000")
+        for number in range(os.statvfs(disk).f_favail - 20):
+            (disk / f"small-{number}").touch()
+        until(lambda: "b: it takes no jobs, because its disk has no free inodes" in self.lab.run("a", "status"))
+
+    def test_a_killed_job_names_its_shared_memory(self):
+        self.start("a", network=False)
+        path = f"/dev/shm/{self.lab.base.name}"
+        self.addCleanup(os.remove, path)
+        self.submit("loader", script=f"sleep 0.1; head -c 20M /dev/zero > {path}; kill -9 $$")
+        self.lab.refused("a", "wait", "loader")
+        self.assertRegex(self.lab.run("a", "logs", "loader"), f"of shared memory .*{path}")
+
+    def test_an_error_names_the_dead_node_that_has_the_files(self):
+        self.start("", network=False)
+        self.lab.start("a", "--blobs-max", "1MiB")
+        self.lab.start("holder")
+        self.lab.meet()
+        self.submit("train", "--node", "holder", "--wait", script="head -c 5M /dev/urandom > model")
+        self.lab.kill("holder")
+        self.lab.meet()
+        until(lambda: "may be on holder" in self.lab.refused("a", "job", "get", "train", "--to", self.lab.base / "got"))
 
     def test_a_backup_notices_that_its_disk_is_not_mounted(self):
         self.start("a", network=False)

@@ -124,6 +124,8 @@ fn writes_are_refused_at_once_while_the_disk_is_full() {
     node.ok(&["dataset", "add", "data", "data"]);
     let mut filler = std::fs::File::create(node.file("filler")).unwrap();
     std::io::copy(&mut std::io::repeat(0), &mut filler).unwrap_err();
+    std::fs::rename(node.home().join("store/reserve"), node.file("used-reserve")).unwrap();
+    std::io::copy(&mut std::io::repeat(0), &mut filler).unwrap_err();
     node.refused(&["dataset", "alias", "data@v1", "best"], 1, "the disk of ");
     node.ok(&["status"]);
     node.ok(&["gc"]);

@@ -132,6 +132,16 @@ class Gpus(cases.Nodes):
         until(lambda: self.job(own_fault)["state"] == "failed")
         self.assertEqual(len(self.job(own_fault)["attempts"]), 1)
 
+    def test_a_card_on_which_cuda_cannot_start_is_withdrawn_until_it_can(self):
+        self.cards(2)
+        fault = self.machine.break_cuda("GPU-0")
+        self.start(offers=2)
+        job = self.submit("--gpus", "1", script=f"test ${{CUDA_VISIBLE_DEVICES#GPU-}} != 0 || exit 1; {SHOW}")
+        self.assertEqual(self.variables(job)["CUDA"][-1], "1")
+        self.assertIn("CUDA cannot start on it (error 802)", self.fnode("status"))
+        fault.unlink()
+        self.assertEqual(self.variables(self.submit("--gpus", "2", script=SHOW))["CUDA"], "0,1")
+
     def resident(self, name, *options):
         """Submits a job that runs until the file `name`.end exists. It writes its process id into the file `name`."""
         script = f"cd {self.dir}; env; echo $$ > {name}.new; mv {name}.new {name}"

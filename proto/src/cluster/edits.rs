@@ -21,6 +21,8 @@ const ARRAY_LIMIT: &str = "fnode=array_limit";
 const MEMBERS: &str = "fnode=members";
 /// A warning of the worker, after the id of the attempt and a space. It is no edit.
 const WARNING: &str = "fnode=warning";
+/// The ids of the nodes on which the jobs of an array keep failing, separated by spaces. It is no edit, either.
+const SET_ASIDE: &str = "fnode=set-aside";
 
 /// One change. The priority and the limit only apply to a whole group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +63,12 @@ pub fn warning_event(attempt: AttemptId, text: Option<&str>) -> Event {
     Event::Marked { job: attempt.job, mark }
 }
 
+/// The event with which a coordinator shows the nodes that get no jobs of `group`.
+pub(crate) fn set_aside_event(group: GroupId, nodes: &[NodeId]) -> Event {
+    let value = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+    Event::Marked { job: JobId::only(group), mark: Mark::Tagged { key: SET_ASIDE.to_owned(), value } }
+}
+
 impl JobEdit {
     /// The events that make this change to `job`, or to a whole array.
     #[must_use]
@@ -94,6 +102,13 @@ impl Marks {
 }
 
 impl GroupRecord {
+    /// The nodes on which the jobs of this array fail, while they complete on another one.
+    #[must_use]
+    pub fn set_aside(&self) -> Vec<NodeId> {
+        let text = self.marks.tags.get(SET_ASIDE).and_then(|(_, text)| text.as_deref());
+        text.unwrap_or_default().split_whitespace().filter_map(|node| node.parse().ok()).collect()
+    }
+
     /// The warning about an attempt of the job with the record `job`.
     #[must_use]
     pub fn warning<'a>(&'a self, job: &'a JobRecord, attempt: AttemptId) -> Option<&'a str> {

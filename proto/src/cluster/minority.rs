@@ -1,6 +1,7 @@
 //! Notices when this node reaches fewer than half of the nodes. It is then probably the one that is cut off, and the
 //! others go on without it. Exactly half is no minority, so that a lab of two nodes recovers from a loss.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use crate::duty::Nodes;
@@ -11,6 +12,8 @@ use crate::view::{Presence, View};
 
 /// After an outage, the connections return within this time of each other.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
+/// More take-overs than the majority makes during one outage.
+const EPOCH_STRIDE: u32 = 100;
 
 /// When this node noticed that another one is unreachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,9 @@ pub struct Side {
     /// Whether it leaves alone all work that the others know.
     pub defers: bool,
     defers_until: Timestamp,
+    /// Set while it reaches exactly half of the nodes, and shortly afterwards. Both halves start the jobs that waited.
+    pub halved: Option<Absence>,
+    halved_until: Timestamp,
 }
 
 impl Nodes<'_> {
@@ -49,19 +55,42 @@ impl View {
             seen.absence = is_absent.then(|| seen.absence.unwrap_or(Absence { since: now.at, unix_ms: now.unix_ms }));
             seen.has_announced_shutdown &= is_absent;
         }
-        let before = self.side();
-        let (minority_since, defers_until) = match (before.minority_since, self.is_outnumbered(now)) {
+        let (before, balance) = (self.side(), self.balance(now));
+        let (minority_since, defers_until) = match (before.minority_since, balance.is_lt()) {
             (None, true) => (Some(now.at), now.at + self.patience.deferral()),
             (Some(since), false) => (None, now.at + (now.at - since).min(SETTLE_MAX).min(self.patience.lost_after)),
             _ => (before.minority_since, before.defers_until),
         };
         let is_anybody_absent = self.nodes.values().any(|seen| seen.absence.is_some());
-        let side = Side { minority_since, defers: now.at < defers_until && is_anybody_absent, defers_until };
+        let (halved, halved_until) = match before.halved {
+            halved if balance.is_eq() => {
+                (halved.or(Some(Absence { since: now.at, unix_ms: now.unix_ms })), Timestamp(u64::MAX))
+            }
+            Some(_) if now.at < before.halved_until => {
+                (before.halved, before.halved_until.min(now.at + SETTLE_MAX.min(self.patience.lost_after)))
+            }
+            _ => (None, Timestamp::default()),
+        };
+        let side = Side {
+            minority_since,
+            defers: now.at < defers_until && is_anybody_absent,
+            defers_until,
+            halved,
+            halved_until,
+        };
         self.nodes.entry(self.me).or_default().side = side;
         side != before
     }
 
-    fn is_outnumbered(&self, now: Now) -> bool {
+    /// The epoch with which this node takes a group over from `epoch`. Nodes on different sides of a split choose
+    /// different ones, so that their attempts have different ids.
+    pub(crate) fn epoch_after(&self, epoch: u32) -> u32 {
+        let lower = self.nodes.range(..=self.me).filter(|(_, seen)| !seen.is_temporary()).count() as u32;
+        epoch.saturating_add(if self.side().minority_since.is_some() { EPOCH_STRIDE * lower.max(1) } else { 1 })
+    }
+
+    /// Compares the nodes on this side with those on the other one.
+    fn balance(&self, now: Now) -> Ordering {
         let (began, deferral) = (self.side().minority_since.unwrap_or(now.at), self.patience.deferral());
         let (mut reached, mut suspects, mut silent) = (0, 0, 0);
         // A daemon that is known to be down is on no side.
@@ -77,7 +106,11 @@ impl View {
             }
         }
         // The nodes behind a cut are declared dead one by one.
-        silent > 0 && reached < silent + suspects && !is_injected(InjectedBug::MinorityJudges)
+        if silent == 0 || is_injected(InjectedBug::MinorityJudges) {
+            Ordering::Greater
+        } else {
+            u32::cmp(&reached, &(silent + suspects))
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::capacity::Reservation;
 use crate::id::NodeId;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::{GroupSpec, OnLost};
@@ -10,7 +11,7 @@ use crate::time::Now;
 use crate::view::{ADOPTION_GRACE, NodeView, Presence, View};
 
 /// The usual time from the last sign of a machine until it is declared dead.
-const NOTICED_AFTER: Duration = Duration::from_secs(6);
+pub(crate) const NOTICED_AFTER: Duration = Duration::from_secs(6);
 
 /// The settings of a node for outages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +89,16 @@ impl View {
         self.presence(node) != Presence::Up
             && !self.side().defers
             && self.patience.wait(spec, started_unix_ms, seen) <= self.absent_for(now, node)
+            && !(self.is_irreplaceable(seen, spec) && self.absent_for(now, node) < self.patience.failure_delay())
+    }
+
+    /// Whether a job on several nodes cannot start again without `absent`. Its other ranks hold their nodes while it
+    /// waits, so that wait has a limit.
+    fn is_irreplaceable(&self, absent: &NodeView, spec: &GroupSpec) -> bool {
+        let fitting =
+            self.nodes.keys().filter(|&&node| self.lacks(node, &spec.requirement, &Reservation::default()).is_empty());
+        let may_wait = spec.on_lost == OnLost::Rerun && spec.options.lost_after_s.is_none() && !absent.is_temporary();
+        may_wait && spec.options.nodes.is_some_and(|nodes| fitting.count() < nodes.min as usize)
     }
 }
 

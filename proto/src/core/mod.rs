@@ -542,18 +542,19 @@ impl Core {
 fn take_over_orphan(group: GroupId, live: &LiveGroup, view: &View, taking: &mut BTreeMap<GroupId, u32>, out: &mut Out) {
     let Some(claim) = live.record.claim.filter(|_| live.record.submitted.is_some()) else { return };
     // A member may have written the highest possible epoch. Then only the rank decides.
-    let epoch = claim.epoch.saturating_add(1);
+    let least = claim.epoch.saturating_add(1);
     // Do not write a claim twice, and do not repeat a claim that lost against another one.
     if claim.coordinator == view.me
         || view.can_coordinate(claim.coordinator, group)
         || (view.side().defers
             && view.nodes.get(&claim.coordinator).is_some_and(|seen| seen.absence.is_some())
             && live.record.stop.is_none())
-        || taking.get(&group).is_some_and(|&taken| taken >= epoch)
+        || taking.get(&group).is_some_and(|&taken| taken >= least)
         || view.next_coordinator(group) != Some(view.me)
     {
         return;
     }
+    let epoch = view.epoch_after(claim.epoch);
     taking.insert(group, epoch);
     out.events.push(Event::TookOver { group, epoch });
 }

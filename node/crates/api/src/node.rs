@@ -288,3 +288,5 @@ pub struct LimitRequest {
 
 /// The fact of a node that lists the nodes which it cannot reach, with their addresses: `beta (192.0.2.7:4680)`.
 pub const UNREACHABLE_FACT: &str = "cannot reach for files";
+/// The fact of a node that says why its disk has no room for jobs.
+pub const DISK_FACT: &str = "disk problem";

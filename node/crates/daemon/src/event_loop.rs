@@ -149,6 +149,25 @@ impl EventLoop {
         Ok(nodes.into_keys().filter(|node| *node != me && !outsiders.contains(node)).collect())
     }
 
+    /// The error for data that no connected node has. It names the nodes that may have it.
+    pub(crate) async fn unreachable(&self, what: String) -> NodeError {
+        const NAMED_MAX: usize = 5;
+        let mut absent = Vec::new();
+        for (&node, seen) in self.view().await.iter().flat_map(|view| &view.nodes) {
+            if seen.absence.is_some()
+                && absent.len() < NAMED_MAX
+                && let Ok((name, _)) = self.name_of(node).await
+            {
+                absent.push(name);
+            }
+        }
+        NodeError::Unreachable(if absent.is_empty() {
+            what
+        } else {
+            format!("{what}, which may be on {}", absent.join(" or "))
+        })
+    }
+
     /// The name of `node` for users, and whether this node is connected to it.
     pub(crate) async fn name_of(&self, node: NodeId) -> Result<(String, bool), NodeError> {
         let view = self.view().await?;

@@ -13,6 +13,8 @@ use local::private_files::write_private;
 
 /// The name of both markers. They contain the id of the node.
 const MARKER: &str = "files-disk";
+/// With fewer free inodes, not even a small job can be prepared and stored.
+const INODES_MIN: u64 = 100;
 
 /// Whether the files were on another disk, and that is not there now.
 pub(crate) fn is_missing(home: &Home) -> bool {
@@ -59,5 +61,26 @@ pub(crate) fn release(home: &Home) {
 
 /// The free space for a job, which works on one disk and stores its results on the other.
 pub(crate) fn free_for_jobs(home: &Home) -> ByteSize {
-    if is_missing(home) { ByteSize(0) } else { disk_free(home.dir()).min(disk_free(&home.blobs())) }
+    if is_missing(home) || lacks_inodes(home) {
+        ByteSize(0)
+    } else {
+        disk_free(home.dir()).min(disk_free(&home.blobs()))
+    }
+}
+
+/// Why the node takes no jobs, with the remedy.
+pub(crate) fn problem(home: &Home) -> Option<String> {
+    let cause = match free_for_jobs(home) {
+        free if free >= proto::capacity::DISK_RESERVE => return None,
+        _ if is_missing(home) => "the disk of its files is not mounted; mount it",
+        _ if lacks_inodes(home) => "its disk has no free inodes; remove small files (df -i)",
+        _ => "its disk is full; free some space (fnode gc)",
+    };
+    Some(format!("it takes no jobs, because {cause}"))
+}
+
+/// Some file systems, such as Btrfs, report no inodes at all.
+fn lacks_inodes(home: &Home) -> bool {
+    let disks = [home.dir(), &home.blobs()].map(rustix::fs::statvfs);
+    disks.iter().flatten().any(|disk| disk.f_files > 0 && disk.f_favail < INODES_MIN)
 }

@@ -200,9 +200,20 @@ impl NodeHandle {
         Ok(())
     }
 
+    /// The error for data that no connected node has. It names the nodes that may have it.
+    pub async fn unreachable(&self, what: String) -> NodeError {
+        self.context.event_loop.unreachable(what).await
+    }
+
+    /// Whether the disk has room for an entry of the log.
+    #[must_use]
+    pub fn can_record(&self) -> bool {
+        self.context.store.check_room().is_ok()
+    }
+
     /// Whether a full disk keeps this node from learning what other nodes write, such as the revocation of a token.
     pub async fn misses_changes(&self) -> bool {
-        self.context.store.check_room().is_err() && !self.view().await.is_ok_and(|view| view.nodes.len() <= 1)
+        !self.can_record() && !self.view().await.is_ok_and(|view| view.nodes.len() <= 1)
     }
 
     /// The state of the cluster, as this node sees it now.

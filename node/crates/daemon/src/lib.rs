@@ -79,6 +79,7 @@ pub use records::{add_lent, in_batches};
 pub use replication::Replication;
 pub use secrets::{SecretError, Secrets};
 pub use start::{Running, StartError, start};
+pub use store::DiskReserve;
 pub use store::JournalCheck;
 pub use sweeps::{ReportDecision, StoredSweeps, Sweeps, TrialReport};
 

@@ -132,6 +132,11 @@ impl Machine {
         self.read_gpus(Benchmark::Remembered, own, &mut lock(&self.gpu_notes))
     }
 
+    /// See [`Inventory::try_cuda`].
+    pub(crate) fn try_cuda(&self, cards: &BTreeSet<String>) {
+        self.inventory.try_cuda(cards);
+    }
+
     fn read_gpus(&self, benchmark: Benchmark, own: &BTreeSet<String>, logged: &mut Vec<String>) -> GpuReport {
         let mut report = self.inventory.probe_gpus(self.known_limits().1.gpus, benchmark);
         let of_others = &*lock(&self.reserved) - own;
@@ -160,6 +165,7 @@ impl Machine {
     pub(crate) fn refresh(&self, data_wanted: BTreeSet<String>) {
         let data = data_wanted.into_iter().filter(|path| Path::new(path).exists()).collect();
         let disk_free = free_for_jobs(&self.home);
+        self.set_facts([(api::node::DISK_FACT, crate::files_disk::problem(&self.home))]);
         self.change(|last| {
             last.labels.clone_from(&self.labels);
             last.labels.extend(lock(&self.engine_labels).clone());

@@ -383,9 +383,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         Err(error) => notices
             .push(format!("cannot open the cache socket: {error}; results that programs cache stay on this machine")),
     }
-    if let Some(max) = config.job_disk_max {
-        spawn::task(crate::cleanup::job_disk::enforce(node.cleanup.clone(), max));
-    }
+    spawn::task(crate::cleanup::job_disk::enforce(node.cleanup.clone(), config.job_disk_max));
     crate::jobs::clients::drafts::recover_all(&node.jobs).await;
     spawn::task(crate::jobs::clients::drafts::publish_when_due(node.jobs.clone()));
     node.keeper.start();

@@ -29,7 +29,7 @@ pub(crate) fn of_job(
     view: &ViewSnapshot,
 ) -> Result<Option<String>, NodeError> {
     let since = away(worker, name, view);
-    if since.is_none() && side(view).minority_since.is_none() {
+    if since.is_none() && side(view).minority_since.is_none() && side(view).halved.is_none() {
         return Ok(None);
     }
     let Some(submitted) = node.group(job.group)?.and_then(|group| group.submitted) else { return Ok(since) };
@@ -38,7 +38,8 @@ pub(crate) fn of_job(
         (Some(since), Some(&key)) => Some(format!("{since}; {}", next((job, key), &submitted.spec, &record, view))),
         (Some(since), None) => Some(since),
         (None, _) => has_failed(job, &submitted.spec, &record).then(|| {
-            format!("it has failed here, but {MINORITY}, and they may run it; if they are gone: fnode node remove")
+            let cause = if side(view).minority_since.is_some() { MINORITY } else { "half of the nodes were cut off" };
+            format!("it has failed here, but {cause}, and they may run it; if they are gone: fnode node remove")
         }),
     })
 }

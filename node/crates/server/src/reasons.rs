@@ -98,11 +98,12 @@ pub(crate) async fn add_reasons(
                 match group.and_then(|group| held_back_by_user(id, &group, None)) {
                     Some((reason, _)) => reason,
                     None if let Some(text) = outage::of_array(node, id, view, names).await? => text,
+                    None if !line.warning.is_empty() => line.warning.clone(),
                     None => paused_members(node, id, names).await?,
                 }
             }
             JobStatus::Running | JobStatus::Preparing => away(node, id, line, view)?,
-            _ => String::new(),
+            _ => line.warning.clone(),
         };
     }
     Ok(())

@@ -32,6 +32,7 @@ mod medium;
 mod places;
 mod query;
 mod recover;
+mod reserve;
 mod salvage;
 mod scan;
 mod sled_table;
@@ -57,6 +58,7 @@ pub use commits::CommitQueue;
 pub use damage::DamageFile;
 pub use error::{StoreError, TableError};
 pub use query::{GroupFilter, Parts, ProjectSummary};
+pub use reserve::DiskReserve;
 
 use frozen::LiveTable;
 use home::Home;
@@ -152,7 +154,7 @@ impl Store {
     /// error: they are reported in [`Recovered::notices`].
     pub fn open(dir: &Path) -> Result<(Self, Recovered), StoreError> {
         let home = Arc::new(Home::open(dir)?);
-        let medium = Arc::new(Directory::new(&home.journal()));
+        let medium = Arc::new(Directory::new(&home.journal(), DiskReserve::of(dir)));
         Self::start(medium, Box::new(SledSource::new(home.dir())), Some(home))
     }
 

@@ -10,6 +10,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::reserve::DiskReserve;
+
 /// Maximum number of segments that are kept open: the current one, and those that other nodes are reading.
 const OPEN_MAX: usize = 4;
 
@@ -71,7 +73,7 @@ pub(crate) trait Medium: Send + Sync + 'static {
     fn files_aside(&self) -> io::Result<Vec<u64>> {
         Ok(Vec::new())
     }
-    /// Returns the free space in bytes.
+    /// Returns the free space in bytes. A full disk first gets some from the reserve.
     fn free_bytes(&self) -> io::Result<u64>;
     /// Returns the path of the file for messages.
     fn path(&self, segment: u64) -> PathBuf;
@@ -81,13 +83,14 @@ pub(crate) trait Medium: Send + Sync + 'static {
 #[derive(Debug)]
 pub(crate) struct Directory {
     dir: PathBuf,
+    reserve: DiskReserve,
     open: Mutex<Vec<(u64, Arc<File>)>>,
 }
 
 impl Directory {
     /// Uses the directory `dir`, which must exist.
-    pub(crate) fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), open: Mutex::new(Vec::new()) }
+    pub(crate) fn new(dir: &Path, reserve: DiskReserve) -> Self {
+        Self { dir: dir.to_owned(), reserve, open: Mutex::new(Vec::new()) }
     }
 
     fn file(&self, segment: u64) -> io::Result<Arc<File>> {
@@ -162,8 +165,7 @@ impl Medium for Directory {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(&self.dir)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        self.reserve.make_room()
     }
 
     fn bases(&self) -> io::Result<Vec<u64>> {

@@ -1,6 +1,6 @@
 //! The attempts of a job that have run at the same time, and which of them count.
 
-use crate::job::LostReason;
+use crate::job::{JobState, LostReason};
 use crate::record::{AttemptKey, AttemptRecord, JobRecord};
 
 /// Marks an attempt that was given up for a copy with more work. A new reason would change stored layouts. Releases use
@@ -18,6 +18,17 @@ impl JobRecord {
     /// The rounds whose results and failures belong to the job: all but the superseded ones.
     pub fn valid_rounds(&self) -> impl DoubleEndedIterator<Item = (&AttemptKey, &AttemptRecord)> {
         self.rounds().filter(|(_, attempt)| !attempt.is_superseded())
+    }
+
+    /// Another copy that has completed too, but with other outputs. Later jobs on its side may have read those.
+    #[must_use]
+    pub fn rival_success(&self) -> Option<AttemptKey> {
+        let outputs = |attempt: &AttemptRecord| {
+            let end = attempt.finished.as_ref().filter(|end| end.ending.state() == JobState::Completed)?;
+            Some(end.outputs)
+        };
+        let kept = outputs(self.counted()?.1)?;
+        self.rounds().find(|(_, attempt)| outputs(attempt).is_some_and(|other| other != kept)).map(|(key, _)| *key)
     }
 
     /// The attempt that has saved the checkpoints with this key. A survivor saves them under a key above its own.

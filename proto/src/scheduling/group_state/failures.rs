@@ -21,6 +21,8 @@ const SUCCESSES_MIN: u32 = 2;
 /// The time until the node is tried again. It doubles with each try.
 const ASIDE_MIN: Duration = Duration::from_mins(1);
 const ASIDE_MAX: Duration = Duration::from_hours(1);
+/// The node then gets one job at a time, until one has completed or this time has passed without a failure.
+const TRIAL_TIME: Duration = Duration::from_mins(2);
 /// After a failure within this time, in milliseconds, the retry waits for another node even if that is busy.
 const QUICK_MS: u64 = 60_000;
 /// Other retries wait just long enough to find a free one.
@@ -74,13 +76,36 @@ impl NodeFailures {
         self.retries.remove(&member);
     }
 
-    /// Whether the jobs fail on `node`, while a node that still takes them completes them.
-    pub(crate) fn is_set_aside(&self, now: Now, node: NodeId, view: &View) -> bool {
-        let is_healthy = |(other, results): (&NodeId, &NodeResults)| {
-            let takes_jobs = || view.is_up(*other) && view.nodes[other].accepting() == Accepting::Yes;
+    /// How many further jobs `node` may get, if that is limited. `workers` has the node of each assigned job.
+    pub(crate) fn limit(
+        &self,
+        now: Now,
+        node: NodeId,
+        mut workers: impl Iterator<Item = NodeId> + Clone,
+        view: &View,
+    ) -> Option<usize> {
+        let results = self
+            .nodes
+            .get(&node)
+            .filter(|it| it.failed_in_a_row >= FAILURES_MIN && now.at < it.aside_until + TRIAL_TIME)?;
+        // The node would fail the whole queue before the first job completes elsewhere.
+        let is_promising = |other| view.is_up(other) && self.nodes.get(&other).is_none_or(|it| !it.has_failed);
+        let is_suspect = self.has_healthy_node(view) || (results.completed == 0 && workers.clone().any(is_promising));
+        is_suspect.then(|| usize::from(results.aside_until <= now.at && !workers.any(|worker| worker == node)))
+    }
+
+    /// The nodes on which the jobs fail, while a node that still takes them completes them.
+    pub(super) fn set_aside(&self, view: &View) -> Vec<NodeId> {
+        let failing =
+            self.nodes.iter().filter(|(_, it)| it.failed_in_a_row >= FAILURES_MIN && self.has_healthy_node(view));
+        failing.map(|(&node, _)| node).collect()
+    }
+
+    fn has_healthy_node(&self, view: &View) -> bool {
+        self.nodes.iter().any(|(node, results)| {
+            let takes_jobs = || view.is_up(*node) && view.nodes[node].accepting() == Accepting::Yes;
             !results.has_failed && results.completed >= SUCCESSES_MIN && takes_jobs()
-        };
-        self.nodes.get(&node).is_some_and(|results| now.at < results.aside_until) && self.nodes.iter().any(is_healthy)
+        })
     }
 
     /// Whether the retry of `member` waits for another node than `node`.
@@ -116,10 +141,22 @@ mod tests {
     }
 
     #[test]
+    fn a_failing_node_waits_for_the_results_of_others_and_then_gets_one_trial_job() {
+        let (failures, view) = after(&[(0, TWO, 1), (1, TWO, 1), (2, TWO, 1)]);
+        let limit = |ms, workers: &[NodeId]| failures.limit(at(ms), TWO, workers.iter().copied(), &view);
+        assert_eq!([limit(0, &[ME]), limit(0, &[TWO])], [Some(0), None]);
+        assert_eq!(
+            [limit(60_000, &[ME]), limit(60_000, &[ME, TWO]), limit(180_000, &[ME, TWO])],
+            [Some(1), Some(0), None]
+        );
+        assert_eq!(failures.set_aside(&view), [], "nothing is known about the script yet");
+    }
+
+    #[test]
     fn a_node_is_set_aside_only_beside_a_healthy_one() {
         let is_aside = |more: &[(u32, NodeId, u8)], ms| {
             let (failures, view) = after(&[&[(0, TWO, 1), (1, TWO, 1), (2, TWO, 1), (3, ME, 0)], more].concat());
-            failures.is_set_aside(at(ms), TWO, &view)
+            failures.limit(at(ms), TWO, std::iter::empty(), &view) == Some(0)
         };
         assert!(is_aside(&[(4, ME, 0)], 59_999));
         assert!(!is_aside(&[], 0) && !is_aside(&[(4, ME, 0)], 60_000));

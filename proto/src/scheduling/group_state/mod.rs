@@ -15,7 +15,7 @@ use crate::assignment::Assignment;
 use crate::capacity::UnmetRequirement;
 use crate::core_io::Now;
 use crate::dependency::DependencyStatus;
-use crate::edits::QueueRules;
+use crate::edits::{QueueRules, set_aside_event};
 use crate::entry::Position;
 use crate::event::JobOutcome;
 use crate::id::{AttemptId, JobId, Member, NodeId};
@@ -66,6 +66,8 @@ pub(crate) struct GroupState {
     /// Whether no job starts for that reason.
     is_deferred: bool,
     pub(crate) failures: NodeFailures,
+    /// The nodes that the log shows as set aside.
+    shown_aside: Vec<NodeId>,
     /// Nodes that could not prepare a job of this group.
     pub(crate) unfit: BTreeMap<NodeId, Unfit>,
     /// When each worker was last asked which jobs it has.
@@ -165,6 +167,7 @@ impl GroupState {
             is_contested: false,
             is_deferred: false,
             failures: NodeFailures::default(),
+            shown_aside: live.record.set_aside(),
             unfit: BTreeMap::new(),
             asked: BTreeMap::new(),
             recount: None,
@@ -216,8 +219,14 @@ impl GroupState {
         node: NodeId,
         view: &View,
     ) -> impl Iterator<Item = Member> + use<'a> {
-        let looked_at = if self.failures.is_set_aside(now, node, view) { 0 } else { LOOKED_AT_MAX };
-        self.jobs.queued().iter().take(looked_at).filter(move |&member| !self.failures.avoids(now, member, node))
+        let workers = self.jobs.assignments().values().map(|assignment| assignment.worker);
+        let limit = self.failures.limit(now, node, workers, view).unwrap_or(usize::MAX);
+        self.jobs
+            .queued()
+            .iter()
+            .take(LOOKED_AT_MAX)
+            .filter(move |&member| !self.failures.avoids(now, member, node))
+            .take(limit)
     }
 
     /// Whether `node` recently failed to prepare a job of this group. Missing files are tried again if a node was
@@ -289,6 +298,9 @@ impl GroupState {
                 self.note_unfit_ranks(now, job, *key, record);
                 if let Some(finished) = &attempt.finished {
                     self.failures.on_ended(now, key.worker, finished, view);
+                    let before = std::mem::replace(&mut self.shown_aside, self.failures.set_aside(view));
+                    out.events
+                        .extend((before != self.shown_aside).then(|| set_aside_event(job.group, &self.shown_aside)));
                 }
             }
         }

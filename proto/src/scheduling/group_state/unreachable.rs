@@ -9,11 +9,12 @@ use crate::core_io::Now;
 use crate::event::Event;
 use crate::id::JobId;
 use crate::injected_bug::{InjectedBug, is_injected};
-use crate::job::{GroupSpec, JobState, LostReason};
+use crate::job::{GroupSpec, JobState, LostReason, OnLost};
 use crate::outbox::Out;
-use crate::patience::may_have_copies;
+use crate::patience::{NOTICED_AFTER, may_have_copies};
 use crate::record::{AttemptKey, JobRecord, SUPERSEDED};
 use crate::role::JobRole;
+use crate::time::millis;
 use crate::view::View;
 
 enum AttemptFate {
@@ -83,13 +84,27 @@ impl GroupState {
         }
     }
 
+    /// Whether the job was waiting when the lab split into equal halves.
+    fn may_run_in_other_half(&self, record: &JobRecord, view: &View) -> bool {
+        view.side().halved.is_some_and(|split| {
+            let cut_unix_ms = split.unix_ms.saturating_sub(2 * millis(NOTICED_AFTER));
+            let started = record.rounds().next_back().and_then(|(_, attempt)| attempt.started_unix_ms);
+            self.accepted_at.is_none_or(|at| at < split.since)
+                && self.position.is_some_and(|position| view.is_held(position))
+                && started.is_none_or(|started| cut_unix_ms < started)
+        })
+    }
+
     /// Whether the job must not fail yet, because a healthy copy may run on the other side of an outage.
     pub(crate) fn withholds_failure(&self, now: Now, spec: &GroupSpec, record: &JobRecord, view: &View) -> bool {
         let is_minority = view.side().minority_since.is_some();
         let may_live =
             |key: &AttemptKey| is_minority || view.absent_for(now, key.worker) < view.patience.failure_delay();
         let is_replica = matches!(spec.role, JobRole::Replica { .. });
-        ((self.is_contested && !is_replica) || record.running().any(may_live)) && !is_injected(InjectedBug::FailAtOnce)
+        (((self.is_contested || (spec.on_lost == OnLost::Rerun && self.may_run_in_other_half(record, view)))
+            && !is_replica)
+            || record.running().any(may_live))
+            && !is_injected(InjectedBug::FailAtOnce)
     }
 }
 

@@ -182,6 +182,12 @@ fn status_text(status: &Status, output: Printer) -> String {
     for finding in crate::doctor::network::unreachable(&status.nodes) {
         text.push_str(&format!("\n\n{}; {}", finding.text, finding.remedy));
     }
+    for node in status.nodes.iter().filter(|node| node.presence == PresenceState::Alive) {
+        let cards = node.gpu_notes.iter().filter(|note| note.contains(" is not offered: ") && !note.contains("--gpus"));
+        for problem in node.facts.get(api::node::DISK_FACT).into_iter().chain(cards) {
+            text.extend(["\n\n", super::output::screen::hanging(&format!("{}: ", node.name), problem).trim_end()]);
+        }
+    }
     for risk in &status.storage_risks {
         let risk = super::output::screen::hanging("risk: ", &format!("{}; see fnode storage", risk.text));
         text.extend(["\n\n", risk.trim_end()]);

@@ -343,7 +343,7 @@ fn state_text(line: &JobLine) -> String {
     let text = match (&line.ending, &line.array) {
         (_, Some(counts)) if line.reason.is_empty() => format!("{state}: {}", counts_text(counts)),
         (_, Some(counts)) => format!("{state}: {}; {}", counts_text(counts), line.reason),
-        (None, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
+        (_, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
         (Some(ending), _) if ending.text != state => format!("{state}: {}", ending.text),
         _ => state.to_owned(),
     };

@@ -195,7 +195,7 @@ impl BlobLink {
         match fetch(&self.blobs, &missing, &providers, &opener, progress).await {
             Ok(_) => Ok(()),
             Err(FetchError::Store(error)) if error.is_disk_full() => Err(error.into()),
-            Err(_) => Err(NodeError::Unreachable(format!("blob {}", first.short()))),
+            Err(_) => Err(self.event_loop.unreachable(format!("blob {}", first.short())).await),
         }
     }
 

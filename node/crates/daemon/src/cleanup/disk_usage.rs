@@ -24,11 +24,12 @@ pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
     let environments = home.environments();
     let downloads = environments.join("cache");
     let logs = vec![home.daemon_log(), home.run().join("runner.log")];
-    let homes = home.homes();
+    let (homes, reserve) = (home.homes(), store::DiskReserve::of(&home.store()).path().to_owned());
     let parts = [
         ("files of jobs and large cached results", vec![home.blobs().canonicalize().unwrap_or_else(|_| home.blobs())]),
         ("small cached results", vec![home.cache()]),
         ("log of the cluster", vec![home.store()]),
+        ("reserve for a full disk", vec![reserve.clone()]),
         ("directories of running jobs", vec![home.jobs()]),
         ("home directories of jobs", vec![homes.clone()]),
         ("logs of this node", logs),
@@ -39,8 +40,8 @@ pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
     let mut usage: Vec<DiskUse> = parts
         .into_iter()
         .map(|(what, roots)| {
-            // These two lie inside of other parts.
-            let skipped = [&downloads, &homes]
+            // These three lie inside of other parts.
+            let skipped = [&downloads, &homes, &reserve]
                 .into_iter()
                 .find(|inner| roots.iter().any(|root| inner.parent() == Some(root.as_path())));
             let skipped = skipped.map(PathBuf::as_path);

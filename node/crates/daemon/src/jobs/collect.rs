@@ -29,7 +29,7 @@ use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::checkpoints::{earlier, has_own_files, parts};
 use crate::jobs::results::{log_times, runtime_info, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
-use crate::jobs::running::{gpus, leftovers, warning};
+use crate::jobs::running::{gpus, leftovers, shared_memory, warning};
 use crate::jobs::tracks::{imports, tracking};
 use crate::jobs::{Jobs, rounds};
 use crate::spawn;
@@ -169,10 +169,16 @@ async fn excuse_failed_gpu(jobs: &Jobs, run: &Run, ended: &mut Ended) {
         return;
     }
     let (machine, own) = (jobs.machine.clone(), run.reservation.clone());
-    let Ok(Some(fault)) = spawn::blocking(move || machine.check_gpus(&own.gpus).fault(&own.cards())).await else {
+    let has_failed = matches!(ended.ending, Ending::Exited { code: 1.. } | Ending::Signalled { .. } | Ending::TimedOut);
+    let check = move || {
+        if has_failed {
+            machine.try_cuda(&own.cards());
+        }
+        machine.check_gpus(&own.gpus).fault(&own.cards())
+    };
+    let Ok(Some(fault)) = spawn::blocking(check).await else {
         return;
     };
-    let has_failed = matches!(ended.ending, Ending::Exited { code: 1.. } | Ending::Signalled { .. } | Ending::TimedOut);
     if has_failed && run.spec.on_lost == OnLost::Rerun {
         ended.ending = Ending::Stopped;
         note_in_log(jobs, run, &format!("{fault}; the job runs again, and this uses no retry"));
@@ -229,6 +235,7 @@ fn decide_ending(
 ) -> (AttemptFinished, LastSave) {
     let last = ending::examine(jobs, run, &result);
     traceback::note(jobs, run.attempt, &result.ending);
+    shared_memory::note_leftovers(jobs, run, &result);
     if run.spec.external_process.is_some() {
         // The process that waited for the external one used almost nothing. The usage of the external process itself is
         // in its metrics.

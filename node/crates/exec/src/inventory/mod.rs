@@ -88,6 +88,11 @@ impl Inventory {
         self.survey.take(limit, benchmark)
     }
 
+    /// Starts CUDA on each of these cards. Later readings show a fault for those on which that fails. Blocks.
+    pub fn try_cuda(&self, ids: &std::collections::BTreeSet<String>) {
+        self.survey.try_cuda(ids);
+    }
+
     /// Sets the CPUs and the memory that the machine offers under other limits than those of the start.
     pub fn apply_limits(&self, limits: Caps, capacity: &mut Capacity) {
         let root = Path::new("/");

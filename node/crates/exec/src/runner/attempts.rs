@@ -8,6 +8,7 @@
 //! attempt has ended when all its processes have exited.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use proto::AttemptId;
@@ -17,6 +18,7 @@ use rustix::process::{Pid, Signal, test_kill_process, test_kill_process_group};
 use super::attempt::{Attempt, Cause, Phase};
 use super::cgroup::{Cgroup, Cgroups};
 use super::cleaner::Cleaner;
+use super::job_logs::JobLogs;
 use super::log::{note, unix_ms};
 use super::memory::{OomCount, Watchdog};
 use super::orphans::{Marks, Orphans};
@@ -47,6 +49,7 @@ pub(super) struct AttemptTable {
     spawner: Spawner,
     cgroups: Option<Cgroups>,
     cleaner: Cleaner,
+    pub(super) logs: JobLogs,
     waiting: WaitingOrders,
     warm: WarmStarts,
     reuse: reuse::Reuse,
@@ -78,6 +81,7 @@ impl AttemptTable {
             spawner,
             cgroups,
             cleaner: Cleaner::default(),
+            logs: JobLogs::new(),
             waiting: WaitingOrders::default(),
             warm: WarmStarts::default(),
             reuse: reuse::Reuse::default(),
@@ -369,16 +373,18 @@ impl AttemptTable {
 
     fn try_start(
         &mut self,
-        JobOrder { start: order, rights }: &JobOrder,
+        job @ JobOrder { start: order, rights }: &JobOrder,
         start: &StartMode<'_>,
         now: Instant,
     ) -> Result<(), StartFailure> {
         self.check_room()?;
+        let log = self.logs.open(job)?;
         let cgroup = self.make_cgroup(order);
         let oom_count = self.oom_count.recent(now);
         let place = ProcessMarks {
             tag: self.tags.next(),
             cgroup: cgroup.as_ref().map(Cgroup::procs),
+            log: log.as_ref().map(AsFd::as_fd),
             ..ProcessMarks::default()
         };
         let tag = place.tag;
@@ -527,6 +533,7 @@ impl AttemptTable {
 
     fn report(&mut self, ended: Ended) {
         self.is_urgent = true;
+        self.logs.close(ended.attempt);
         self.waiting.on_ended(ended.attempt);
         self.events.push(Event::Ended(ended.clone()));
         // An attempt that was rejected because of this limit is reported, but not stored.

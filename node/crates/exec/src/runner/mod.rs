@@ -18,6 +18,7 @@ mod daemon;
 mod endings;
 mod files;
 mod install;
+mod job_logs;
 mod jobs_unit;
 mod launch;
 mod log;

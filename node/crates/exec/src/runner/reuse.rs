@@ -14,6 +14,7 @@ use super::{Attempt, AttemptTable, Cgroup, Phase};
 use crate::memory::{MemoryUse, ResidentSizes};
 use crate::process::{TICKS_PER_SECOND, raw_pid, read_row, signal};
 use crate::protocol::{JobOrder, Started};
+use crate::runner::job_logs::JobLogs;
 use crate::runner::log::unix_ms;
 use crate::runner::sys::Reaped;
 use crate::runner::tags::kill_tagged;
@@ -68,7 +69,7 @@ impl Reuse {
     }
 
     /// Kills the idle processes of other job groups. Then gives `order` to the oldest idle process that fits, if any.
-    fn hand_over(&mut self, order: &JobOrder) -> Option<IdleProcess> {
+    fn hand_over(&mut self, order: &JobOrder, logs: &mut JobLogs) -> Option<IdleProcess> {
         // The job may need the memory that an idle process still holds.
         self.kill_idle(|idle| idle.reusable.group != order.start.attempt.job.group);
         self.next_due()?;
@@ -78,7 +79,8 @@ impl Reuse {
         // Somebody may have suspended the process while it waited. It is a child that has not been reaped, so its number
         // is still its own.
         let _ = kill_process(raw_pid(process.pid)?, Signal::CONT);
-        if self.idle[at].reusable.hand_over(&plan).is_none() {
+        let log = logs.open(order).ok()?;
+        if self.idle[at].reusable.hand_over(&plan, log.as_ref().map(|log| log.as_fd())).is_none() {
             self.kill_idle(|idle| idle.reusable.process == process);
             return None;
         }
@@ -129,7 +131,7 @@ impl AttemptTable {
 
     /// Starts `order` in an idle process. Returns false if it needs a new one.
     pub(super) fn start_in_idle_process(&mut self, order: &JobOrder, now: Instant) -> bool {
-        let Some(idle) = self.reuse.hand_over(order) else { return false };
+        let Some(idle) = self.reuse.hand_over(order, &mut self.logs) else { return false };
         let IdleProcess { reusable, cgroup, tag, cpu_ms, .. } = idle;
         let started = Started { attempt: order.start.attempt, process: reusable.process, started_unix_ms: unix_ms() };
         let attempt = Attempt::new(&order.start, started, (cgroup, tag), self.oom_count.recent(now), now);

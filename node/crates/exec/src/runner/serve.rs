@@ -52,6 +52,7 @@ struct Ready {
     connection: bool,
     pending: Vec<bool>,
     warm: bool,
+    logs: Vec<proto::AttemptId>,
 }
 
 impl RunnerServer {
@@ -89,6 +90,7 @@ impl RunnerServer {
     fn turn(&mut self) -> io::Result<bool> {
         let ready = self.wait()?;
         let now = Instant::now();
+        ready.logs.iter().for_each(|&attempt| self.attempts.logs.copy(attempt));
         // The last message of a server is read before its end is noticed.
         if ready.warm {
             self.attempts.receive_warm(now);
@@ -123,6 +125,8 @@ impl RunnerServer {
         fds.extend(connection.map(|connection| PollFd::from_borrowed_fd(connection.as_fd(), wanted(connection))));
         let servers = fds.len();
         fds.extend(self.attempts.warm_sockets().map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)));
+        let logs = fds.len();
+        fds.extend(self.attempts.logs.pipes().map(|(_, pipe)| PollFd::from_borrowed_fd(pipe, PollFlags::IN)));
         let timeout = self.next_due().map(|due| timespec(due.saturating_duration_since(Instant::now())));
         let is_interrupted = match poll(&mut fds, timeout.as_ref()) {
             Ok(_) => false,
@@ -136,7 +140,12 @@ impl RunnerServer {
             listener: is_ready(1),
             pending: (2..2 + pending).map(is_ready).collect(),
             connection: connection.is_some() && is_ready(2 + pending),
-            warm: (servers..fds.len()).any(is_ready),
+            warm: (servers..logs).any(is_ready),
+            logs: (logs..)
+                .zip(self.attempts.logs.pipes())
+                .filter(|(at, _)| is_ready(*at))
+                .map(|(_, (id, _))| id)
+                .collect(),
         })
     }
 

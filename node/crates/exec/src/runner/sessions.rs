@@ -38,7 +38,7 @@ impl AttemptTable {
         rights.may_signal = attempt.is_supervisor || order.may_signal;
         let cgroup = attempt.cgroup.as_ref().map(Cgroup::procs);
         let place =
-            ProcessMarks { tag: attempt.tag, cgroup, session_socket: Some(socket.as_fd()), server_socket: None };
+            ProcessMarks { tag: attempt.tag, cgroup, session_socket: Some(socket.as_fd()), ..ProcessMarks::default() };
         match self.spawner.spawn(&start, &rights, place) {
             Ok(agent) => {
                 self.orphans.adopt(agent.process.pid, order.attempt);

@@ -47,6 +47,8 @@ pub(super) struct ProcessMarks<'a> {
     pub(super) server_socket: Option<BorrowedFd<'a>>,
     /// The same for the agent of a session.
     pub(super) session_socket: Option<BorrowedFd<'a>>,
+    /// Replaces both outputs of the order (`job_logs.rs`).
+    pub(super) log: Option<BorrowedFd<'a>>,
 }
 
 /// A started process.
@@ -92,9 +94,10 @@ impl Spawner {
             // The job has the same user as the runner, so it can execute the first program that the runner can execute.
             programs.truncate(1);
         }
-        let (stdout, stderr) = outputs(order, rights.account.as_ref())?;
+        let (stdout, stderr) =
+            if place.log.is_some() { (None, None) } else { outputs(order, rights.account.as_ref())? };
         let null = self.null.as_fd();
-        let stdout = stdout.as_ref().map_or(null, File::as_fd);
+        let stdout = place.log.or(stdout.as_ref().map(File::as_fd)).unwrap_or(null);
         // A server belongs to no attempt. Its jobs write their own markers over this one.
         let marker = if place.server_socket.is_some() { "-".repeat(MARKER_ROOM) } else { order.attempt.to_string() };
         let texts = Texts::of(order, &programs, &marker, mounted)

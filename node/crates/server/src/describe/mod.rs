@@ -280,6 +280,11 @@ pub(crate) fn bare_line(
         let counts = counts(spec.len(), group.tally, preparing);
         line.state = group.sweep_state.map_or_else(|| counts.state(), JobStatus::from);
         line.array = Some(counts);
+        let aside: Vec<String> = group.set_aside().into_iter().map(|node| names.name(node)).collect();
+        if !aside.is_empty() {
+            line.warning =
+                format!("set aside {}, because the jobs fail there and complete elsewhere", aside.join(", "));
+        }
         return Some(line);
     }
     let Some(job) = job else {
@@ -317,6 +322,12 @@ pub(crate) fn bare_line(
                 reason.unwrap_or_else(|| "its condition is false, or a step that it needs did not succeed".to_owned());
         }
         line.ending = Some(ending);
+        if let Some(rival) = job.rival_success() {
+            let attempt = attempt_id(&rival);
+            line.warning = format!(
+                "attempt {attempt} has completed too, with other outputs, which later jobs may have read; run those again"
+            );
+        }
         line.reused_from = proto::reuse::origin(job).map(|(origin, _)| origin.to_string());
         line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));
     }

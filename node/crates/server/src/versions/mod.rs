@@ -350,8 +350,7 @@ pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<
             return Err(ErrorBody::not_found(message, hint).into());
         }
         if node.blobs().has(manifest).is_none() && node.replication().fetch_manifest(manifest).await.is_err() {
-            let message = format!("no node that can be reached has the {kind} {name}@{label}");
-            return Err(ErrorBody::new(ErrorCode::Unreachable, message, "was it removed? See fnode status").into());
+            return Err(node.unreachable(format!("the {kind} {name}@{label}")).await.into());
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 pub mod external_process;
 pub(crate) mod gpus;
 pub(crate) mod leftovers;
+pub(crate) mod shared_memory;
 pub(crate) mod warning;
 pub(crate) mod watch;
 

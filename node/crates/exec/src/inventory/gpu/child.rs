@@ -156,6 +156,13 @@ impl ProbeProgram {
         if score.is_plausible() { Ok(score) } else { Err(ProbeError::Garbled) }
     }
 
+    /// The result of `cuInit` for one card. `None` if it is not known.
+    pub(super) fn start_cuda(&self, id: &str, limit: Duration) -> Option<i32> {
+        let mut command = Command::new(&self.program);
+        command.args(&self.arguments).arg("--cuda").env("CUDA_VISIBLE_DEVICES", id);
+        command::run(&mut command, limit).ok()?.stdout.lines().next_back()?.parse().ok()
+    }
+
     fn ask(&self, arguments: &[&str], limit: Duration) -> Result<ProbeReport, ProbeError> {
         let mut command = Command::new(&self.program);
         command.args(&self.arguments).args(arguments);

@@ -5,6 +5,7 @@
 #[cfg(feature = "wgpu")]
 mod benchmark;
 mod child;
+mod cuda;
 mod join;
 mod nvml;
 mod probe;

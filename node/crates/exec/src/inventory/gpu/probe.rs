@@ -31,6 +31,9 @@ pub struct ProbeArgs {
     /// Also measure software adapters, which are never offered to jobs.
     #[arg(long)]
     pub software: bool,
+    /// Only start CUDA, and print its result code.
+    #[arg(long)]
+    pub cuda: bool,
 }
 
 /// Runs the probe in this process and prints its report. The exit code is 0 even if there is no adapter or no Vulkan
@@ -44,6 +47,10 @@ pub fn probe_main(args: &ProbeArgs) -> ExitCode {
         // `exit` is not used, because it would run the cleanup code of a driver that hangs.
         let _ = kill_process(getpid(), Signal::KILL);
     });
+    if args.cuda {
+        let printed = super::cuda::initialize().and_then(|code| writeln!(io::stdout(), "\n{code}").ok());
+        return printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     let printed = tokio::runtime::Builder::new_current_thread()
         .build()
         .map(|runtime| runtime.block_on(probe(args)))

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use proto::gpus::GpuVendor;
 
+use super::cuda::CudaFaults;
 use super::join::closed_text;
 use super::sysfs::closed;
 use super::{
@@ -36,6 +37,7 @@ pub struct GpuSurvey {
     cuda_visible: Option<String>,
     rocr_visible: Option<String>,
     history: Mutex<SurveyHistory>,
+    cuda_faults: CudaFaults,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +74,7 @@ impl GpuSurvey {
             cuda_visible: std::env::var("CUDA_VISIBLE_DEVICES").ok(),
             rocr_visible: std::env::var("ROCR_VISIBLE_DEVICES").ok(),
             history: Mutex::default(),
+            cuda_faults: CudaFaults::default(),
         }
     }
 
@@ -95,6 +98,7 @@ impl GpuSurvey {
             rocr_visible: self.rocr_visible.as_deref(),
         });
         history.complete(&mut gpus, nvidia_problem.as_deref());
+        self.cuda_faults.mark(&self.program, &mut gpus);
         if benchmark == Benchmark::Measure && std::mem::take(&mut history.needs_benchmark) {
             self.measure(&gpus, &mut history.scores);
         }
@@ -102,6 +106,10 @@ impl GpuSurvey {
         let unexplained = nvidia_problem.filter(|_| gpus.iter().all(|found| found.vendor != GpuVendor::Nvidia));
         let note = unexplained.or(limit.and_then(|limit| history.withhold(&mut gpus, limit as usize)));
         GpuReport { gpus, note, is_off: false, needs_benchmark: history.needs_benchmark }
+    }
+
+    pub(crate) fn try_cuda(&self, ids: &BTreeSet<String>) {
+        self.cuda_faults.try_cards(&self.program, ids);
     }
 
     /// See [`crate::inventory::Inventory::gpu_usage`].

@@ -12,7 +12,6 @@ use super::plan::{WarmKey, WarmPlan};
 use super::server::send;
 use crate::process::{ProcessRow, read_small};
 use crate::protocol::ProcessId;
-use crate::runner::spawn::outputs;
 
 /// Maximum number of jobs in one process. It limits leaks that are not measured, such as those of descriptors.
 const JOBS_MAX: u32 = 1_000;
@@ -82,10 +81,9 @@ impl ReusableProcess {
     }
 
     /// Gives the next job to the process. If this fails, no code of the job has run.
-    pub(in crate::runner) fn hand_over(&self, plan: &WarmPlan<'_>) -> Option<()> {
+    pub(in crate::runner) fn hand_over(&self, plan: &WarmPlan<'_>, log: Option<BorrowedFd<'_>>) -> Option<()> {
         let message = plan.message(self.process.pid, false)?;
-        let (log, _) = outputs(&plan.order.start, plan.order.rights.account.as_ref()).ok()?;
-        send(&self.socket, &message, log.as_ref(), None).ok().map(drop)
+        send(&self.socket, &message, log, None).ok().map(drop)
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! A server runs the code of packages, so it has the restrictions of a job, and its messages are not trusted.
 
-use std::fs::File;
 use std::io::IoSlice;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -18,7 +17,7 @@ use super::plan::WarmPlan;
 use super::reusable::ReusableProcess;
 use crate::process::{read_row, signal};
 use crate::protocol::{ProcessId, TEXT_MAX};
-use crate::runner::spawn::{ProcessMarks, Spawned, Spawner, outputs};
+use crate::runner::spawn::{ProcessMarks, Spawned, Spawner};
 use crate::runner::sys;
 use crate::runner::tags::kill_tagged;
 
@@ -101,7 +100,6 @@ impl WarmServer {
         let process = self.verify(self.spare?.pid)?;
         let (ours, theirs) = plan.allows_reuse().then(socket_pair).flatten().unzip();
         let message = plan.message(process.pid, theirs.is_some())?;
-        let (log, _) = outputs(&plan.order.start, plan.order.rights.account.as_ref()).ok()?;
         // The process cannot change its tag itself. Tags of servers are higher than those of jobs, because lowering a
         // limit needs no privileges.
         if !sys::lower_lock_limit(process.pid, place.tag?, plan.order.rights.account.as_ref()) {
@@ -111,7 +109,7 @@ impl WarmServer {
         let is_in_cgroup = place.cgroup.is_some_and(enter);
         // Somebody may have suspended the process while it waited. The job would then never start.
         signal(process, Signal::CONT);
-        if send(&self.socket, &message, log.as_ref(), theirs.as_ref()).is_err() {
+        if send(&self.socket, &message, place.log, theirs.as_ref()).is_err() {
             self.discard_spare();
             return None;
         }
@@ -125,8 +123,13 @@ fn socket_pair() -> Option<(OwnedFd, OwnedFd)> {
 }
 
 /// Sends a job with the descriptors of its log and of its own socket.
-pub(super) fn send(to: &OwnedFd, message: &[u8], log: Option<&File>, socket: Option<&OwnedFd>) -> Result<usize, Errno> {
-    let files: Vec<_> = log.map(File::as_fd).into_iter().chain(socket.map(OwnedFd::as_fd)).collect();
+pub(super) fn send(
+    to: &OwnedFd,
+    message: &[u8],
+    log: Option<BorrowedFd<'_>>,
+    socket: Option<&OwnedFd>,
+) -> Result<usize, Errno> {
+    let files: Vec<_> = log.into_iter().chain(socket.map(OwnedFd::as_fd)).collect();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(&files)) {

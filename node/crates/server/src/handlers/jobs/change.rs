@@ -42,7 +42,15 @@ pub(crate) async fn stop(node: NodeHandle, Path(id): Path<String>) -> ApiResult<
     }
     // A later round would start as soon as the one before it has ended, so it is stopped first.
     let jobs = later.into_iter().rev().chain((!has_ended).then_some(id));
-    node.write_all(jobs.map(|job| Event::StopRequested { job }).collect()).await?;
+    let events = jobs.map(|job| Event::StopRequested { job }).collect();
+    if !node.can_record() {
+        // The worker of this node acts on a request that waits for the disk.
+        daemon::spawn::task(async move { node.write_all(events).await });
+        let text =
+            format!("job {id} will be stopped if it runs on this node; other nodes learn it when this disk has room");
+        return Ok(done("stop", To::Job(id), text));
+    }
+    node.write_all(events).await?;
     Ok(done("stop", To::Job(id), format!("job {id} will be stopped")))
 }
 

@@ -1,0 +1,137 @@
+//! Copies the output of jobs into their logs. A job gets a pipe and not the file, because `>/dev/stderr` would truncate
+//! a file, and because a message in a loop must not fill the disk.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{PipeReader, Read as _, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+
+use proto::capacity::DISK_RESERVE;
+use proto::job::StartFailure;
+use proto::{AttemptId, ByteSize};
+use rustix::fs::{OFlags, fcntl_setfl, fstatvfs};
+use rustix::process::{Resource, getrlimit};
+
+use super::spawn::outputs;
+use crate::protocol::JobOrder;
+
+/// The usual capacity of a pipe. It is also the most output that waits in memory for room.
+const CHUNK_BYTES: usize = 64 << 10;
+/// A job can enlarge its pipe to this many chunks.
+const CHUNKS_MAX: usize = 16;
+/// A log up to this size is written as long as the disk takes it.
+const SHORT_BYTES: u64 = 1 << 20;
+/// A log up to this size only leaves as much for the journal.
+const USUAL_BYTES: u64 = 32 << 20;
+
+pub(super) struct JobLogs {
+    logs: BTreeMap<AttemptId, JobLog>,
+    /// Each log needs two descriptors. Further jobs write to their files themselves.
+    count_max: u64,
+    buffer: Vec<u8>,
+}
+
+struct JobLog {
+    /// `None` when all writers have closed it.
+    pipe: Option<PipeReader>,
+    file: File,
+    written: u64,
+    /// The newest output for which there was no room, and the number of bytes that were dropped before it.
+    waiting: Vec<u8>,
+    dropped: u64,
+}
+
+impl JobLogs {
+    pub(super) fn new() -> Self {
+        let count_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4;
+        Self { logs: BTreeMap::new(), count_max, buffer: vec![0; CHUNK_BYTES] }
+    }
+
+    /// Returns the descriptor for both outputs of the job. `None` if it has no log, or a separate one for each.
+    pub(super) fn open(&mut self, JobOrder { start, rights }: &JobOrder) -> Result<Option<OwnedFd>, StartFailure> {
+        if start.stdout != start.stderr {
+            return Ok(None);
+        }
+        let (Some(file), _) = outputs(start, rights.account.as_ref())? else { return Ok(None) };
+        let make_pipe = || {
+            let (reader, writer) = std::io::pipe().ok()?;
+            fcntl_setfl(&reader, OFlags::NONBLOCK).ok()?;
+            if let Some(owner) = &rights.account {
+                std::os::unix::fs::fchown(&writer, Some(owner.uid), Some(owner.gid)).ok()?;
+            }
+            Some((reader, writer))
+        };
+        let Some((reader, writer)) = ((self.logs.len() as u64) < self.count_max).then(make_pipe).flatten() else {
+            return Ok(Some(file.into()));
+        };
+        self.logs
+            .insert(start.attempt, JobLog { pipe: Some(reader), file, written: 0, waiting: Vec::new(), dropped: 0 });
+        Ok(Some(writer.into()))
+    }
+
+    /// The pipes on which the event loop must wait.
+    pub(super) fn pipes(&self) -> impl Iterator<Item = (AttemptId, BorrowedFd<'_>)> {
+        self.logs.iter().filter_map(|(&attempt, log)| Some((attempt, log.pipe.as_ref()?.as_fd())))
+    }
+
+    /// Copies one chunk, so that no job delays the others.
+    pub(super) fn copy(&mut self, attempt: AttemptId) {
+        if let Some(log) = self.logs.get_mut(&attempt) {
+            log.copy(&mut self.buffer);
+        }
+    }
+
+    /// Completes the log of an attempt that has ended. Its last words are kept even if it is too long.
+    pub(super) fn close(&mut self, attempt: AttemptId) {
+        let Some(mut log) = self.logs.remove(&attempt) else { return };
+        for _ in 0..CHUNKS_MAX {
+            if !log.copy(&mut self.buffer) {
+                break;
+            }
+        }
+        log.flush();
+    }
+}
+
+impl JobLog {
+    /// Returns whether there was any output.
+    fn copy(&mut self, buffer: &mut [u8]) -> bool {
+        let Some(Ok(len)) = self.pipe.as_mut().map(|pipe| pipe.read(buffer)) else { return false };
+        if len == 0 {
+            self.pipe = None;
+            return false;
+        }
+        let was_flowing = self.waiting.is_empty();
+        self.waiting.extend_from_slice(&buffer[..len]);
+        let free = || fstatvfs(&self.file).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        if self.written < SHORT_BYTES || has_room(self.written, free()) {
+            self.flush();
+        } else if was_flowing {
+            let _ = self.file.write_all(b"\nfnode: the log pauses, because it would fill the disk; the job goes on\n");
+        }
+        self.dropped += self.waiting.drain(..self.waiting.len().saturating_sub(CHUNK_BYTES)).len() as u64;
+        true
+    }
+
+    fn flush(&mut self) {
+        if self.dropped > 0 {
+            let text =
+                format!("\nfnode: {} of output are missing here, for lack of disk space\n", ByteSize(self.dropped));
+            if self.file.write_all(text.as_bytes()).is_err() {
+                return;
+            }
+            self.dropped = 0;
+        }
+        while !self.waiting.is_empty()
+            && let Ok(len @ 1..) = self.file.write(&self.waiting)
+        {
+            self.waiting.drain(..len);
+            self.written += len as u64;
+        }
+    }
+}
+
+/// Whether a log may grow. A long one leaves room for its copy in the store, and as much for other jobs.
+fn has_room(written: u64, free: u64) -> bool {
+    free > if written < USUAL_BYTES { USUAL_BYTES } else { DISK_RESERVE.0 + 2 * written }
+}

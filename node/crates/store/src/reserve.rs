@@ -1,0 +1,78 @@
+//! A file that holds disk space for the log. When other programs fill the disk, the store takes its room from this
+//! file. The node can then still start, record a stop, and learn that a token was revoked.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use proto::capacity::DISK_RESERVE;
+use rustix::fs::{FallocateFlags, fallocate};
+
+use super::writer::RESERVE_BYTES;
+
+const SIZE_MAX: u64 = 64 << 20;
+/// The free space that a large commit needs.
+const FREE_MIN: u64 = RESERVE_BYTES + (5 << 20);
+
+/// The reserve of the store in one directory.
+#[derive(Debug)]
+pub struct DiskReserve {
+    path: PathBuf,
+}
+
+/// Two threads must not release the same missing space twice.
+static RESIZING: Mutex<()> = Mutex::new(());
+
+impl DiskReserve {
+    #[must_use]
+    pub fn of(store: &Path) -> Self {
+        Self { path: store.join("reserve") }
+    }
+
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The bytes that it still holds.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.path.metadata().map_or(0, |meta| meta.len())
+    }
+
+    /// Grows it, but never so far that the disk would be too full for jobs.
+    ///
+    /// # Errors
+    /// The file system cannot set space aside.
+    pub fn fill(&self) -> io::Result<()> {
+        let _resizing = RESIZING.lock().unwrap_or_else(PoisonError::into_inner);
+        let size = self.size();
+        let wanted = SIZE_MAX.min((self.free_bytes()? + size).saturating_sub(DISK_RESERVE.0) / 2);
+        if size < wanted {
+            fallocate(File::options().create(true).append(true).open(&self.path)?, FallocateFlags::empty(), 0, wanted)?;
+        }
+        Ok(())
+    }
+
+    /// Releases what the next commit lacks, and returns the free space of the disk.
+    ///
+    /// # Errors
+    /// The directory of the store cannot be examined.
+    pub fn make_room(&self) -> io::Result<u64> {
+        let free = self.free_bytes()?;
+        if free >= FREE_MIN {
+            return Ok(free);
+        }
+        let _resizing = RESIZING.lock().unwrap_or_else(PoisonError::into_inner);
+        let rest = self.size().saturating_sub(FREE_MIN.saturating_sub(self.free_bytes()?));
+        // Without a reserve, the caller finds that the disk is full.
+        let _ = File::options().write(true).open(&self.path).and_then(|file| file.set_len(rest));
+        self.free_bytes()
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(self.path.parent().unwrap_or(&self.path))?;
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+}
