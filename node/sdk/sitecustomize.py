@@ -1,7 +1,8 @@
 """Python imports this module at its start in every process of a job, because the node adds it to ``PYTHONPATH``.
 
-It only waits for the import of a logger, the Hub's client or torch, and then connects it to the job. Every process pays
-for this module, so it imports nothing that Python has not loaded yet. It is not installed with the package.
+It waits for the import of a logger, the Hub's client or torch, and then connects it to the job.
+`_fnode_packages` gives the job its own packages. Every process pays for both modules, so they import nothing that Python
+has not loaded yet. They are not installed with the package.
 """
 
 import os
@@ -89,4 +90,6 @@ def _run_hidden_module() -> None:
 # A server for warm starts imports the packages for its jobs.
 if any("FNODE_" + name in os.environ for name in ("TRACK", "WARM_SERVER", "HUB_CACHE", "GPU_SHARE_BYTES")):
     sys.meta_path.insert(0, _LoggerFinder())
+if "FNODE_OWN_PACKAGES" in os.environ or "FNODE_WARM_SERVER" in os.environ:
+    __import__("_fnode_packages")
 _run_hidden_module()

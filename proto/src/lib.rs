@@ -11,6 +11,7 @@ pub mod checkpoint;
 mod cluster;
 pub mod core;
 pub mod dependency;
+pub mod directory;
 mod effects;
 mod history;
 pub mod injected_bug;

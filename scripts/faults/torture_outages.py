@@ -80,8 +80,8 @@ class Outages:
         ):
             lab.run("a", *words, cwd=project)
         command = lab.command("a", "shell", *small, "--", "sleep", "1d")
-        pipe = subprocess.PIPE
-        stack.callback(subprocess.Popen(command, env=lab.environment, cwd=project, stdin=pipe, stdout=pipe, stderr=pipe).kill)
+        _, tty = os.openpty()
+        stack.callback(subprocess.Popen(command, env=lab.environment, cwd=project, stdin=tty, stdout=tty, stderr=tty).kill)
         until(lambda: len({it.job for it in self.processes()}) == 10, lambda: f"all work runs: {self.processes()}")
         for node in "ac":
             lab.run(node, "resume")

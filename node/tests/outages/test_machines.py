@@ -104,6 +104,11 @@ class Machines(OutageCase):
         self.assertIn("goes on writing although the disk of b is full", self.job("flood")["ending"]["text"])
         until(lambda: (disk / "store/reserve").stat().st_size > 32 << 20, "the reserve is filled again")
 
+    def test_a_log_survives_the_removal_of_its_file(self):
+        self.start("a", network=False)
+        self.submit("train", "--wait", script='echo one; rm "$FNODE_ATTEMPT_DIR/log"; echo two')
+        self.assertEqual(self.lab.run("a", "logs", "train"), "one\ntwo\n")
+
     def test_the_status_names_a_lack_of_inodes(self):
         disk = self.small_disk("nr_inodes=3000")
         for number in range(os.statvfs(disk).f_favail - 20):

@@ -20,10 +20,11 @@ SETS = [
     --gpu-vendor=nvidia --gpu-share=6GiB --python=3.10 --label=rack=b --node=a --data=/data --dataset=in=images@v1:*.txt
     --model=net@v1 --env=WORD=it's=-so --secret=KEY --params={"a":1} --packages=gpu.txt --environment=lenient --no-capture
     --no-outputs --warm --archive=file:///archive --cache-store=file:///cache --array=1-3%2 --timeout=2h --retries=2
-    --on-lost=fail --lost-after=7m --priority=-5 --after=EARLIER:all_done --checkpoint=out --grace=1m --signal=USR1@10m""",
+    --on-lost=fail --lost-after=7m --priority=-5 --after=EARLIER:all_done --checkpoint=out --resume-args=again --grace=1m --signal=USR1@10m""",
     "--nodes=2:3 --processes=2 --shared-directory --hang-timeout=5m --outside --no-env --preemptible --priority=0 --input=old=ENDED:*.txt",
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
+    "--nodes=2 --separate-directories --chdir=extras --git",
     "--packages=extras/pyproject.toml --extra=gpu --build-env=FORCE_CUDA=1",
     "--cache --files=*.txt --metrics=scores.dat",
 ]
@@ -220,7 +221,7 @@ class Options(unittest.TestCase):
             words = [word for word in words if word != "."]
             return pipeline, self.json("pipeline", "retry", pipeline, "--from=only", *words)["steps"][0]["job"]["id"]
 
-        sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env files")
+        sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env files git")
         self.check_changes(sets, lambda words: self.pipeline(words)["id"], retry, "after", ["--fresh"])
 
     def test_schedules(self):
@@ -237,8 +238,8 @@ class Options(unittest.TestCase):
             code = f"foundations.schedules.add('@yearly', command, name={self.new_name()!r}, **options).run()"
             self.check(self.python(code, words), words)
 
-    LASTING = """name nodes processes engine shared-directory hang-timeout preemptible outside interruptible pool array after timeout signal lost-after
-        retries on-lost checkpoint no-outputs no-capture archive warm input cache files metrics"""
+    LASTING = """name nodes processes engine shared-directory separate-directories hang-timeout preemptible outside interruptible pool array after timeout signal lost-after
+        retries on-lost checkpoint no-outputs no-capture archive warm input cache files metrics chdir git resume-args"""
 
     def test_services(self):
         def start(words):
@@ -278,7 +279,7 @@ class Options(unittest.TestCase):
             self.check(start(name, UNRELATED), [*words, UNRELATED], own)
 
     def test_shells(self):
-        refuses = "nodes processes engine shared-directory hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint warm cache"
+        refuses = "nodes processes engine shared-directory separate-directories hang-timeout array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache"
         for words in self.taken("shell", refuses=refuses):
             command = self.lab.command("a", "shell", *self.files(words), *words)
             with subprocess.Popen(command, cwd=self.ada.home / "p", stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as shell:
@@ -290,6 +291,6 @@ class Options(unittest.TestCase):
     def test_python(self):
         for words in self.without("params"):
             self.check(self.python("foundations.submit(command=command, **options).job_name()", words), words, "environment")
-        for words in self.without("params array no-outputs nodes processes engine shared-directory hang-timeout"):
+        for words in self.without("params array no-outputs nodes processes engine shared-directory separate-directories hang-timeout"):
             code = CALL.format(keywords(words))
             self.check(self.ada.python(code, cwd=self.ada.home / "p").split()[-1], words, "environment array")

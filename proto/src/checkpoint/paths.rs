@@ -19,6 +19,13 @@ fn looks_like_file(path: &str) -> bool {
     SAVE_ENDINGS.into_iter().chain(FILE_ENDINGS.split(' ')).any(|ending| path.ends_with(ending))
 }
 
+/// Whether a file is probably a save of a training.
+#[must_use]
+pub fn looks_like_save(path: &str) -> bool {
+    SAVE_ENDINGS.into_iter().chain([".h5", ".msgpack"]).any(|ending| path.ends_with(ending))
+        || ["checkpoint", "ckpt"].iter().any(|word| path.contains(word))
+}
+
 impl JobOptions {
     /// Sets the paths of `--checkpoint`. The `submitted` files show what a path is. Otherwise its name does.
     pub fn set_saved_paths(&mut self, given: &[String], submitted: &Manifest) {

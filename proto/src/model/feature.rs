@@ -98,6 +98,8 @@ features! {
     Engines: "language-engines", "adapters, GGUF files, --openai-model and --openai-key",
     /// It follows the rules of [`crate::patience`], and answers [`crate::copy_message::CopyMessage`].
     Outages: "outages", "--lost-after",
+    StartOptions: "start-options", "--chdir and --resume-args",
+    InputsBeside: "inputs-beside", "inputs beside the directory of this job",
 }
 
 impl Feature {

@@ -38,6 +38,8 @@ pub const INSTALLED: FieldTag<(crate::AttemptId, BTreeMap<String, String>)> = Fi
 
 /// Why no job may reuse this one. It continues a sentence about the job.
 pub const UNREUSABLE: FieldTag<String> = FieldTag(34, PhantomData);
+/// That an attempt has not continued from its checkpoint, for people.
+pub const BEGAN_AGAIN: FieldTag<String> = FieldTag(35, PhantomData);
 
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -106,6 +106,10 @@ options! {
     metrics: BTreeSet<String> => NamedLogs,
     /// Time for which an attempt on an unreachable node is awaited, in seconds. See [`crate::patience::OutageWaits::wait`].
     lost_after_s: u64 => Outages,
+    /// The directory of the bundle in which the command starts.
+    chdir: String => StartOptions,
+    /// The arguments that the command also gets in an attempt that continues from a checkpoint.
+    resume_args: Vec<String> => StartOptions,
 }
 
 /// The variable of a secret, and the user of a personal one. Such a secret is called `VARIABLE@USER`.

@@ -186,3 +186,10 @@ pub fn is_skipped(spec: &GroupSpec, job: &JobRecord) -> bool {
 fn follows_all(trigger: Trigger) -> bool {
     matches!(trigger, Trigger::AllSucceeded | Trigger::AllFailed | Trigger::AllDone)
 }
+
+/// The paths of the inputs that are in the attempt's directory, beside that of the job.
+pub fn inputs_beside(spec: &GroupSpec) -> impl Iterator<Item = std::path::PathBuf> {
+    let outputs = job_inputs(spec).into_iter().map(|(_, input)| input.path);
+    let paths = crate::version::inputs(spec).into_iter().map(|input| input.path).chain(outputs);
+    paths.filter_map(|path| crate::directory::beside(&path).map(std::path::PathBuf::from))
+}

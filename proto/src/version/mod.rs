@@ -301,7 +301,10 @@ pub fn set_inputs(spec: &mut GroupSpec, inputs: &[Input]) {
 pub fn check_paths(inputs: &[Input]) -> Result<(), VersionError> {
     for (at, Input { path, .. }) in inputs.iter().enumerate() {
         let is_plain = |part: &str| !matches!(part, "" | "." | "..") && part.len() <= 255;
-        if path.len() > 1_024 || path.contains(char::is_control) || !path.split('/').all(is_plain) {
+        if path.len() > 1_024
+            || path.contains(char::is_control)
+            || !crate::directory::beside(path).unwrap_or(path).split('/').all(is_plain)
+        {
             return Err(VersionError::Path(path.clone()));
         }
         if inputs[..at].iter().any(|other| is_within(path, &other.path) || is_within(&other.path, path)) {

@@ -19,7 +19,7 @@ pub enum VersionError {
     Alias(String),
     #[error("{0:?} is not a valid pattern; write for example train/**/*.png, with at most 256 bytes")]
     Pattern(String),
-    #[error("{0:?} is not a path inside the job's directory; write for example data/train")]
+    #[error("{0:?} is not a path inside the job's directory; write for example data/train, or ../data beside it")]
     Path(String),
     #[error("two inputs would be at {0:?}; give one of them another path, as in PATH=NAME")]
     SamePath(String),

@@ -140,7 +140,10 @@ fn text(ending: &Ending, signal: &str) -> String {
                 format!("no reachable node has the file {} of its bundle", content.short())
             }
             StartFailure::DiskFull => "the disk of the node has no room for its bundle".to_owned(),
-            StartFailure::Environment(log) => format!("the environment could not be built: {}", installer_error(log)),
+            StartFailure::Environment(log) => format!(
+                "the environment could not be built: {}; if the node has the packages, use --no-env",
+                installer_error(log)
+            ),
             StartFailure::DataMissing(what) if what == proto::gpus::USABLE_GPU => {
                 "its GPU had failed or was in use".to_owned()
             }
@@ -252,7 +255,10 @@ mod tests {
     fn a_failed_build_shows_the_last_error_in_its_log() {
         let log = "Collecting x\nERROR: No matching distribution found for x\n\n".to_owned();
         let info = EndingInfo::from(&Ending::NotStarted(StartFailure::Environment(log)));
-        assert_eq!(info.text, "the environment could not be built: ERROR: No matching distribution found for x");
+        assert!(
+            info.text
+                .starts_with("the environment could not be built: ERROR: No matching distribution found for x; if")
+        );
         let of_uv = "error: Failed to read `x`\n  cause: Failed to read metadata\n  cause: invalid zip file\nhint: a\n";
         assert_eq!(installer_error(of_uv), "error: Failed to read `x`: invalid zip file");
         let of_build =

@@ -179,6 +179,9 @@ pub struct Curve {
     /// Only present on request. Absent while the job runs on a node of release 0.2.0 or earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub means: Option<CurveMeans>,
+    /// When each attempt after the first began, on the scale of `seconds`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempt_seconds: Vec<f64>,
 }
 
 /// The means of equal sections of a curve, each at the position of its middle point. Averages must use these, because

@@ -17,6 +17,7 @@ type FilesByPath = BTreeMap<Cow<'static, str>, Cow<'static, [u8]>>;
 #[include = "hydra_plugins/*"]
 #[include = "lab_client/*"]
 #[include = "sitecustomize.py"]
+#[include = "_fnode_packages.py"]
 #[exclude = "*.pyc"]
 struct PythonPackage;
 

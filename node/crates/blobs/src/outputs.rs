@@ -38,6 +38,8 @@ pub struct Outputs {
     pub skipped: Vec<Skipped>,
     /// Number of further files that were not collected.
     pub skipped_more: u64,
+    /// The files of the bundle of which at most the permissions have changed.
+    pub touched: Vec<String>,
 }
 
 /// A file that was not collected.
@@ -133,7 +135,7 @@ impl BlobStore {
             set_content(file, id, stamp.size);
             fresh.note(&entry.path, stamp, id, taken_ns);
             if original.get(&entry.path) == Some(file) && !is_written(entry, &cache) {
-                file.path.clear();
+                outputs.touched.push(std::mem::take(&mut file.path));
             }
         }
         manifest.files.retain(|file| !file.path.is_empty());

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use proto::blob::{FileKind, os_path};
+use proto::directory::ORDER_FILE;
 use proto::{ContentId, GroupId, Manifest};
 
 use super::pack::FILES_MAX;
@@ -83,12 +84,31 @@ fn regular(manifest: &Manifest) -> impl Iterator<Item = (usize, &str, i64)> {
     })
 }
 
+/// Moves times forward until the files have the order that they had for the submitter.
+fn in_order(mut times: Vec<i64>, order: &[Vec<String>], manifest: &Manifest) -> Vec<i64> {
+    let mut last = 0;
+    for group in order {
+        let files = group.iter().filter_map(|path| manifest.files.binary_search_by(|it| it.path.cmp(path)).ok());
+        last = files.clone().map(|at| times[at]).fold(last + STEP_NS, i64::max);
+        files.for_each(|at| times[at] = last);
+    }
+    times
+}
+
 impl BlobStore {
     /// The time for each entry of a job's bundle. Waits for the next second if a path has changed twice in this one.
     #[must_use]
     pub fn times_in(&self, checkout: &Checkout, manifest: &Manifest) -> Vec<SystemTime> {
-        let times = self.with_times(|given, now| given.choose(checkout, manifest, now));
+        let order = self.submitted_order(manifest).unwrap_or_default();
+        let times = self.with_times(|given, now| in_order(given.choose(checkout, manifest, now), &order, manifest));
         times.into_iter().map(|ns| time(ns - ns % STEP_NS)).collect()
+    }
+
+    fn submitted_order(&self, manifest: &Manifest) -> Option<Vec<Vec<String>>> {
+        let FileKind::File { content, .. } = manifest.get(ORDER_FILE)?.kind else { return None };
+        proto::version::from_text(
+            std::str::from_utf8(&self.read_small(content, proto::codec::BODY_MAX as u64).ok()?).ok()?,
+        )
     }
 
     /// A linked file has the time at which its blob was stored, with nanoseconds from its hash (`seal.rs`). This moves
@@ -164,7 +184,7 @@ impl GivenTimes {
         }
     }
 
-    /// All changed files get one time, so that `make` sees no order among them.
+    /// All changed files get one time, so that no order among them is invented.
     fn choose(&mut self, checkout: &Checkout, manifest: &Manifest, now: i64) -> Vec<i64> {
         let id = (checkout.submission, manifest.id());
         let earlier = self.submissions.iter().position(|(of, _)| *of == id).and_then(|at| self.submissions.remove(at));

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ignore::gitignore::Gitignore;
 use ignore::{DirEntry, WalkBuilder};
 use proto::blob::{os_path, path_text};
+use proto::directory::{FETCHED_MARK, MODES_FILE, ORDER_FILE};
 
 use super::error::PackError;
 use super::ignore_files::{self, IGNORE_FILE};
@@ -116,7 +117,8 @@ pub(super) fn walk(
         }
         files.push(path);
     }
-    let look = |path: &String| look_at(&root.join(os_path(path)));
+    let is_remote = job_files::caches_attributes(root);
+    let look = |path: &String| look_at(&root.join(os_path(path)), is_remote);
     in_parallel(&files, STATS_PER_THREAD, look, |at, kind| {
         kind.map(|kind| found.push(WalkedEntry::new(files[at].clone(), kind))).or_else(&mut odd)
     })?;
@@ -286,7 +288,8 @@ fn is_left_out(entry: &DirEntry, included: &Gitignore) -> bool {
     let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
     let name = entry.file_name();
     let by_default = if is_dir {
-        LEFT_OUT.iter().any(|&default| name == default) || entry.path().join(VENV_MARK).is_file()
+        LEFT_OUT.iter().any(|&default| name == default)
+            || [VENV_MARK, FETCHED_MARK].iter().any(|mark| entry.path().join(mark).is_file())
     } else {
         is_left_out_file(name.as_encoded_bytes()) || is_link_to_input(entry)
     };
@@ -299,11 +302,15 @@ fn is_link_to_input(entry: &DirEntry) -> bool {
 }
 
 fn is_left_out_file(name: &[u8]) -> bool {
-    name == DEFAULT_FILE.as_bytes() || name.ends_with(b".pyc")
+    [DEFAULT_FILE, FETCHED_MARK, MODES_FILE, ORDER_FILE].iter().any(|own| own.as_bytes() == name)
+        || name.ends_with(b".pyc")
 }
 
 /// Returns the type of an entry, or the reason why it is not supported.
-fn look_at(path: &Path) -> Result<WalkedKind, PackError> {
+fn look_at(path: &Path, is_remote: bool) -> Result<WalkedKind, PackError> {
+    if is_remote {
+        job_files::refresh_attributes(path);
+    }
     let unreadable = |source| PackError::Unreadable { path: path.to_owned(), source };
     let meta = fs::symlink_metadata(path).map_err(unreadable)?;
     kind_of(path, &meta, || fs::read_link(path))

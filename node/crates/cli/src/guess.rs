@@ -13,7 +13,7 @@ const COMMANDS: [(&[&str], &str); 16] = [
     (&["ps", "list", "ls", "queue", "squeue", "qstat", "history", "runs"], "fnode jobs"),
     (&["top", "htop", "watch", "monitor"], "fnode status --watch"),
     (&["get", "download", "fetch", "pull", "outputs"], "fnode job get JOB"),
-    (&["run", "sbatch", "srun", "qsub"], "fnode submit -- COMMAND"),
+    (&["sbatch", "srun", "qsub"], "fnode submit -- COMMAND"),
     (&["salloc", "qrsh", "interactive"], "fnode shell"),
     (&["ssh", "attach"], "fnode exec JOB"),
     (&["port-forward", "tunnel"], "fnode forward JOB PORT"),

@@ -25,6 +25,7 @@ mod page;
 mod pipeline;
 mod pool;
 mod program;
+mod run;
 mod schedule;
 mod sdk;
 mod service;
@@ -183,6 +184,7 @@ fn project_or_default(given: Option<&str>) -> Result<Option<String>, CliError> {
 async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
     let client = if command.changes_work() { client.with_names(true) } else { client };
     match command {
+        Command::Run(args) => run::run(client, *args, output).await,
         Command::Submit(args) => submit::sbatch::submit(client, *args, output).await,
         Command::Jobs(args) => jobs::list(client, &args, output).await,
         Command::Export(args) => jobs::export::export(client, &args, output).await,

@@ -8,6 +8,8 @@ use crate::line::{PROGRESS_METRIC, TrackLine, parse};
 
 /// A point without a step belongs to a save if it follows within this time, in milliseconds.
 const AFTER_SAVE_MS: u64 = 50;
+/// So many metrics are enough to see whether an attempt has begun again.
+const BEGINNINGS_MAX: usize = 100;
 
 /// Writes the start of the track file for an attempt that continues from a checkpoint. `earlier` is the track file in
 /// the checkpoint, and `saved_unix_ms` is the time of the save.
@@ -57,14 +59,29 @@ pub(super) struct Replacements {
     first_steps: BTreeMap<String, BTreeMap<u32, i64>>,
     /// Whether points that were already read have turned out to be replaced.
     pub(super) must_read_again: bool,
+    /// The very first step of each metric.
+    beginnings: BTreeMap<String, i64>,
+    /// For each attempt that has continued: the step at which all its metrics have begun again, if they have.
+    restarts: BTreeMap<u32, Option<i64>>,
 }
 
 impl Replacements {
+    pub(super) fn restart(&self) -> Option<i64> {
+        *self.restarts.get(&self.attempt)?
+    }
+
     /// Whether this point is replaced. `last_step` is the step of the metric's point before it.
     pub(super) fn is_replaced(&mut self, key: &str, step: i64, last_step: Option<i64>) -> bool {
+        if last_step.is_none() && self.beginnings.len() < BEGINNINGS_MAX {
+            self.beginnings.entry(key.to_owned()).or_insert(step);
+        }
         if self.attempt > 0 && self.first_steps.get(key).is_none_or(|steps| !steps.contains_key(&self.attempt)) {
             self.first_steps.entry(key.to_owned()).or_default().insert(self.attempt, step);
             self.must_read_again |= last_step.is_some_and(|last| step <= last);
+            if let Some(&first) = self.beginnings.get(key).filter(|&&first| last_step.is_some_and(|last| first < last))
+            {
+                self.restarts.entry(self.attempt).or_insert(Some(step)).take_if(|_| first < step);
+            }
         }
         self.first_steps.get(key).is_some_and(|steps| steps.range(self.attempt + 1..).any(|(_, &first)| first <= step))
     }

@@ -172,6 +172,12 @@ impl TrackReader {
         if self.must_read_again() && self.offset >= len { self.read() } else { Ok(true) }
     }
 
+    /// The step at which the last attempt has begun again, although it had a checkpoint with later ones.
+    #[must_use]
+    pub fn restart(&self) -> Option<i64> {
+        self.replacements.restart()
+    }
+
     fn must_read_again(&self) -> bool {
         self.replacements.must_read_again || self.curves.must_read_again
     }

@@ -140,11 +140,20 @@ def _job_return(future: Any, config: Any) -> Any:
 def _fetch_outputs(job_id: str, folder: str) -> None:
     client, route = _client.default(), f"/jobs/{_client.segment(job_id)}/files"
     try:
-        for file in client.request("GET", route)["files"]:
+        # Links come last, so that nothing is written through one.
+        for file in sorted(client.request("GET", route)["files"], key=lambda it: it["kind"] == "link"):
             path = file["path"]
             is_inside = not posixpath.relpath(path, folder).startswith("..") and path != outcome.FILE
-            if file["kind"] == "file" and is_inside:
-                Path(path).parent.mkdir(parents=True, exist_ok=True)
+            if not is_inside:
+                continue
+            Path(path).parent.mkdir(parents=True, exist_ok=True)
+            if os.path.islink(path) or os.path.isfile(path):
+                os.remove(path)
+            if file["kind"] == "link":
+                os.symlink(file["target"], path)
+            elif file["kind"] == "empty_directory":
+                os.makedirs(path, exist_ok=True)
+            else:
                 with open(path, "wb") as copy:
                     copy.writelines(client.download(f"{route}/{_client.segment(path)}"))
     except (DaemonError, OSError) as error:

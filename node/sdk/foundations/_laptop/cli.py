@@ -16,23 +16,23 @@ import time
 from typing import Any, Mapping, NoReturn, Sequence
 
 from .. import __version__, _client, _home, _system
-from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError, brief
+from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError, RefusedError, brief
 from .._jobs.deployment import _LogReader, _retry
 from .._jobs.metric_values import statistics
-from . import download, login, screen, sessions, submit, text, tracking, transport
+from . import download, login, run, screen, sessions, submit, text, tracking, transport
 from .text import counted, printable, size_text
 
 _ENDED = ("completed", "failed", "stopped", "skipped")
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 _NOT_FINITE = ({"f": "nan"}, {"f": "inf"}, {"f": "-inf"})
 _GROUPS = {
-    "Daily work": ("submit", "jobs", "show", "logs", "wait", "stop", "job"),
+    "Daily work": ("run", "submit", "jobs", "show", "logs", "wait", "stop", "job"),
     "Interactive work": ("forward", "ssh-config", "ssh-proxy"),
     "Setup": ("login", "secret"),
 }
 _EXAMPLES = """EXAMPLES:
   fnode login https://lab-a:4682
-  fnode submit --gpus 1 --follow -- python train.py
+  fnode run --gpus 1 -- python train.py
   fnode jobs --state running
   fnode logs 0193c2 --tail 20 -f
   fnode job get 0193c2 --to results
@@ -63,11 +63,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
         at = int(words[:1] == ["--json"])
         if words[at : at + 1] == ["submit"]:
             return _submit(words[:at] + words[at + 1 :])
+        if words[at : at + 1] == ["run"]:
+            return _run(words[:at] + words[at + 1 :])
         # `argparse` would take the value in `--sort -duration` for an option.
         while "--sort" in words[:-1]:
             at = words.index("--sort")
             words[at : at + 2] = ["--sort=" + words[at + 1]]
         options = _parser().parse_args(words or ["--help"], argparse.Namespace(json=False, kind=""))
+        if getattr(options, "job", "") is None:
+            options.job = _newest()
         return options.run(options) or 0
     except KeyboardInterrupt:
         return 130
@@ -103,6 +107,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     one.add_argument("--fingerprint", metavar="SHA256", help="Fingerprint that the certificate of the node must have")
     one.add_argument("--forget", action="store_true", help="Remove the token and the list of nodes from this machine")
+    add(commands, "run", "Run a command in the lab as if it ran here, and bring its files back", None)
     add(commands, "submit", "Run a command in a copy of a directory", None)
     job = commands.add_parser("job", description="Show a job, wait for it, or get its files", **style)
     job.set_defaults(kind="job")
@@ -123,7 +128,7 @@ def _parser() -> argparse.ArgumentParser:
         one.add_argument("--metrics", action="store_true", help="Show the last values of the metrics")
         one.add_argument("--limit", "-n", type=_count, default=50, metavar="N", help="Number of jobs [default: 50]")
         one.add_argument("array", nargs="?", metavar="ARRAY", help="List the jobs of this array")
-        one = add(group, "logs", "Print the output of a job", _logs, None)
+        one = add(group, "logs", "Print the output of a job", _logs, "?")
         one.add_argument("--follow", "-f", action="store_true", help="Go on until the job ends")
         one.add_argument("--tail", "-n", type=_count, metavar="LINES", help="Only the last lines")
         one.add_argument("--since", type=_seconds, metavar="DURATION", help="Only the lines of this time, such as 10m")
@@ -132,10 +137,10 @@ def _parser() -> argparse.ArgumentParser:
             "--rank", type=_rank, default=0, metavar="N", help="For a job on several nodes: the node, counted from 0"
         )
         add(group, "stop", "Stop jobs", _stop, "+")
-        add(group, "show", "Show the details of a job", _show, None)
+        add(group, "show", "Show the details of a job", _show, "?")
         one = add(group, "wait", "Wait until jobs have ended. The exit code is 1 unless all have completed", _wait, "+")
         one.add_argument("--propagate", action="store_true", help="Exit with the exit code of the job")
-    one = add(verbs, "get", "Copy files of a job into a directory, while it runs or after its end", _get, None)
+    one = add(verbs, "get", "Copy files of a job into a directory, while it runs or after its end", _get, "?")
     one.add_argument(
         "paths", nargs="*", metavar="PATH", help="Files and directories [default: all that the job changed]"
     )
@@ -286,8 +291,32 @@ def _secrets(options: argparse.Namespace) -> None:
     _print(options.json, found, "\n".join(found["names"]))
 
 
+def _newest() -> str:
+    """The user's newest job in the project of this directory, or of one above it."""
+    user = _connect().request("GET", "/whoami")["user"]["name"]
+    default = submit.Submission(transport.shared(), {"arguments": ["--", "true"]}, _say, os.getcwd()).plan["request"]["project"]
+    for project in filter(None, [default, *reversed(os.getcwd().split(os.sep)[:-1])]):
+        with contextlib.suppress(RefusedError):
+            for job in _connect().request("GET", "/jobs?" + _client.query(dict(project=project, user=user, limit="1")))["jobs"]:
+                _say(f"job {job['id']} is your newest in project {project}")
+                return str(job["id"])
+    raise ConfigurationError(f"you have no job in project {default}; name a JOB from fnode jobs")
+
+
+def _wants_help_without_lab(arguments: list[str]) -> bool:
+    return arguments in (["--help"], ["-h"]) and not (os.environ.get("FNODE_URL") or login.saved())
+
+
+def _run(arguments: list[str]) -> int:
+    if _wants_help_without_lab(arguments):
+        print(_SUBMIT_HELP.replace("submit", "run"))
+        return 0
+    _connect()
+    return run.run(transport.shared(), arguments, _say)
+
+
 def _submit(arguments: list[str]) -> int:
-    if arguments in (["--help"], ["-h"]) and not (os.environ.get("FNODE_URL") or login.saved()):
+    if _wants_help_without_lab(arguments):
         print(_SUBMIT_HELP)
         return 0
     client = _connect()
@@ -554,6 +583,8 @@ def _files(options: argparse.Namespace) -> None:
 def _get(options: argparse.Namespace) -> None:
     job = _connect().job(options.job)["id"]
     got = download.get(transport.shared(), job, options.paths, options.whole, options.to or job.replace("/", "."), _say)
+    if not options.to:
+        download.mark_fetched(got["dir"])
     what = f"{counted(got['files'], 'file')}, {size_text(got['total_bytes'])}"
     _print(options.json, got, f"copied {what} of {'running ' * bool(got['attempt'])}job {job} to {got['dir']}")
 

@@ -7,11 +7,12 @@ import functools
 import os
 import re
 import tempfile
-from typing import Any, Iterator, Sequence
+from typing import Any, Callable, Iterator, Sequence
 
 from .. import _client, _system
 from .._errors import CommandError, RefusedError
-from . import listing
+from . import listing, upload
+from .merge import Merge, is_in_repository
 from .plans import Say
 from .text import printable
 from .transport import HttpsTransport
@@ -24,8 +25,14 @@ _NOT_ON_WINDOWS = re.compile(
 
 def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, to: str, say: Say) -> dict[str, Any]:
     """Copies files of a job into the directory `to`. They appear there when all of them are complete."""
-    if os.path.lexists(to) and not (os.path.isdir(to) and (paths or not os.listdir(to))):
-        raise CommandError(f"{to} already exists; choose another directory with --to")
+    merge = None
+    if os.path.lexists(to) and not (os.path.isdir(to) and not os.listdir(to)):
+        details = _client.Client(transport).job(job)
+        merge = Merge(transport, details, to if paths else _root(to, details), say)
+        if not (os.path.isdir(to) and (paths or (not whole and (to == "." or merge.is_submitted_directory())))):
+            raise CommandError(f"{to} already exists; choose another directory with --to")
+        if not paths:
+            return bring_back(transport, details, merge, say)
     client, route = _client.Client(transport), "/jobs/" + _client.segment(job)
     files: dict[str, Any] = {}
     attempt = ""
@@ -49,26 +56,67 @@ def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, 
         raise CommandError(f"job {job} has created or changed no files; get the submitted ones with --whole")
     above = to if os.path.isdir(to) else os.path.dirname(os.path.abspath(to))
     os.makedirs(above, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".fnode-", dir=above) as aside:
-        made, total = [], 0
-        # Links are made last, so that nothing is written through one.
-        for path, file in sorted(files.items(), key=lambda item: (item[1]["kind"] == "link", item[0])):
-            place = _free_place(aside, path, say)
-            if file["kind"] == "file":
-                source = f"{route}/{part}/{_client.segment(path)}{query}"
-                total += transport.repeat(functools.partial(_write, client, source, place, file["executable"]))
-            elif file["kind"] == "empty_directory":
-                os.mkdir(place)
-            elif not _link(file["target"], place):
-                say(f"warning: this system refuses the link {path} to {file['target']}; it is left out")
+    with _downloaded(transport, f"{route}/{part}/{{}}{query}", files, above, say) as (made, total):
+        for path, _, place in made:
+            if merge and merge.protect(path, place):
                 continue
-            made.append(place)
-        for place in made:
-            target = os.path.join(to, os.path.relpath(place, aside))
+            target = os.path.join(to, *path.split("/"))
             os.makedirs(os.path.dirname(target), exist_ok=True)
             if not (os.path.isdir(target) and os.path.isdir(place) and not os.path.islink(place)):
                 os.replace(place, target)
     return {"job": job, "dir": to, "files": len(made), "total_bytes": total, "attempt": attempt or None}
+
+
+def bring_back(transport: HttpsTransport, job: dict[str, Any], merge: Merge, say: Say) -> dict[str, Any]:
+    """Applies the changes of a job to the directory that was submitted."""
+    if "ending" not in job:
+        raise CommandError(f"job {job['id']} has not ended, or is an array; name a PATH, or choose a new directory with --to")
+    client, route = _client.Client(transport), "/jobs/" + _client.segment(job["id"])
+    listed = client.request("GET", route + "/files")
+    files = {it["path"]: it for it in listed["files"] if not is_in_repository(it["path"])}
+    if any(it["path"] not in files and not it["path"].endswith(".git/index") for it in listed["files"]):
+        say(f"nothing is written into .git; for a copy of all files, use: fnode job get {job['id']}")
+    if files:
+        b"".join(client.download(route + "/outputs/fetch"))
+    with _downloaded(transport, route + "/files/{}", files, merge.root, say) as (made, total):
+        merge.apply(made, listed.get("removed", []))
+    counts = {"files": len(files.keys() - {listing.MODES_FILE}), "total_bytes": total, "removed": listed.get("removed", [])}
+    return {"job": job["id"], "dir": merge.root, **counts, "attempt": None, "conflicts": merge.conflicts}
+
+
+def mark_fetched(directory: str) -> None:
+    """Keeps a directory out of later bundles."""
+    open(os.path.join(directory, listing.FETCHED_MARK), "w").close()
+
+
+def _root(to: str, job: dict[str, Any]) -> str:
+    """The user may stand where the command has started."""
+    below = "".join(os.path.normpath(it.partition("=")[2]) for it in job["options"] if it.startswith("--chdir="))
+    full = os.path.realpath(to)
+    return full[: -len(below)] if below and full.endswith(os.sep + below) and not os.path.isdir(f"{to}/{below}") else to
+
+
+@contextlib.contextmanager
+def _downloaded(
+    transport: HttpsTransport, route: str, files: dict[str, Any], above: str, say: Say
+) -> Iterator[tuple[list[tuple[str, Any, str]], int]]:
+    """Yields the local path, the entry and a temporary copy of each file, and their size."""
+    with tempfile.TemporaryDirectory(prefix=".fnode-", dir=above) as temporary:
+        mark_fetched(temporary)
+        made, total, aside = [], 0, os.path.join(temporary, "files")
+        with upload.progress("fetching", sum(it.get("size_bytes", 0) for it in files.values())) as advance:
+            # Links are made last, so that nothing is written through one.
+            for path, file in sorted(files.items(), key=lambda item: (item[1]["kind"] == "link", item[0])):
+                place, source = _free_place(aside, path, say), route.format(_client.segment(path))
+                if file["kind"] == "file":
+                    total += transport.repeat(functools.partial(_write, transport, source, place, file["executable"], advance))
+                elif file["kind"] == "empty_directory":
+                    os.mkdir(place)
+                elif not _link(file["target"], place):
+                    say(f"warning: this system refuses the link {path} to {file['target']}; it is left out")
+                    continue
+                made.append((os.path.relpath(place, aside).replace(os.sep, "/"), file, place))
+        yield made, total
 
 
 def pages(client: _client.Client, route: str, filters: dict[str, str]) -> Iterator[dict[str, Any]]:
@@ -98,10 +146,12 @@ def _free_place(root: str, path: str, say: Say) -> str:
     return place
 
 
-def _write(client: _client.Client, source: str, place: str, is_executable: bool) -> int:
+def _write(transport: HttpsTransport, source: str, place: str, is_executable: bool, advance: Callable[[int], None]) -> int:
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | _system.OPEN_FLAGS
     with open(os.open(place, flags, 0o777 if is_executable else 0o666), "wb") as file:
-        return sum(map(file.write, client.download(source)))
+        for piece in _client.Client(transport).download(source):
+            advance(file.write(piece))
+        return file.tell()
 
 
 def _link(target: str, place: str) -> bool:

@@ -21,6 +21,8 @@ LEFT_OUT = frozenset(
 _ESCAPE_BASE = 0x10FF00
 # The reparse tag of a junction, which is Windows' link to a directory.
 _JUNCTION = 0xA0000003
+# As in `proto/src/directory.rs`.
+FETCHED_MARK, MODES_FILE, ORDER_FILE = ".fnode-fetched", ".fnode.modes", ".fnode.order"
 
 
 @dataclass
@@ -111,8 +113,8 @@ def _is_junction(item: os.DirEntry[str]) -> bool:
 
 def _is_left_out(item: os.DirEntry[str], is_directory: bool) -> bool:
     if is_directory:
-        return item.name in LEFT_OUT or os.path.isfile(os.path.join(item.path, "pyvenv.cfg"))
-    return item.name == ".DS_Store" or item.name.endswith(".pyc")
+        return item.name in LEFT_OUT or any(os.path.isfile(os.path.join(item.path, it)) for it in ("pyvenv.cfg", FETCHED_MARK))
+    return item.name in (".DS_Store", FETCHED_MARK, MODES_FILE, ORDER_FILE) or item.name.endswith(".pyc")
 
 
 def _entry(root: str, path: str, item: os.DirEntry[str]) -> Entry:

@@ -10,7 +10,7 @@ from typing import Any, Sequence
 from .. import _client, _console
 from .._atomic_file import atomic_file
 from .._errors import ConfigurationError, RefusedError, SubmissionError
-from . import checkout, hub, listing, plans, slips, text, upload
+from . import checkout, desk, hub, listing, plans, slips, text, upload
 from .listing import Entry
 from .plans import Copies, Say
 from .transport import HttpsTransport, shared
@@ -33,6 +33,7 @@ class Submission:
     def __init__(self, transport: HttpsTransport, body: dict[str, Any], say: Say, directory: str | None = None) -> None:
         """Checks the options. Without `directory`, they name it."""
         self._transport, self._client, self._body, self._say = transport, _client.Client(transport), body, say
+        body["umask"] = desk.umask()
         self._directory, self._copies = directory, Copies()
         self._entries: dict[str, Entry] = {}
         self.bundle: dict[str, Any] | None = None
@@ -62,7 +63,12 @@ class Submission:
         for warning in slips.about_files(root, self._entries, request["data"]):
             self._say("warning: " + warning)
         if self._entries:
+            for warning in desk.warnings(request, self._entries):
+                self._say("warning: " + warning)
             request["checkout"] = checkout.add_checkout(root, self._entries)
+            desk.add_order_of_times(request, self._entries)
+            if self.plan.get("git"):
+                desk.add_repository(root, self._entries)
         hub.provide(self._client, request, self._say)
         self._transport.repeat(self._send_files)
         self._transport.senders[request["bundle"][:10]] = lambda: upload.send_bundle(self._transport, self._entries)
@@ -148,7 +154,7 @@ def with_local_values(arguments: Sequence[str], say: Say) -> list[str]:
     while rest and rest[0] != "--":
         word = rest.pop(0)
         name, has_value, value = word.partition("=")
-        if name not in ("--env", "--params", "--packages", "--checkpoint") or not (has_value or rest):
+        if name not in ("--env", "--params", "--packages", "--checkpoint", "--chdir") or not (has_value or rest):
             words.append(word)
             continue
         value = value if has_value else rest.pop(0)
@@ -164,7 +170,7 @@ def with_local_values(arguments: Sequence[str], say: Say) -> list[str]:
             value = text.read(value)
             if not value.strip():
                 continue
-        elif name in ("--packages", "--checkpoint"):
+        elif name in ("--packages", "--checkpoint", "--chdir"):
             value = value.replace("\\", "/")
         words.append(f"{name}={value}")
     return words + rest

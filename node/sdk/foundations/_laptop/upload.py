@@ -91,7 +91,7 @@ def send_files(transport: HttpsTransport, files: Sequence[Entry], digests: Seque
     :raises FileChangedError: a file does not have its size, or its SHA-256 in `digests`.
     """
     batch, count = bytearray(), 0
-    with _progress(sum(entry.size for entry in files)) as advance:
+    with progress("sending", sum(entry.size for entry in files)) as advance:
         for index, entry in enumerate(files):
             is_full = count == _BATCH_FILES_MAX or len(batch) + 4 + entry.size > _BATCH_BYTES_MAX
             if count and (is_full or entry.size > _SMALL_MAX):
@@ -105,6 +105,12 @@ def send_files(transport: HttpsTransport, files: Sequence[Entry], digests: Seque
                 count += 1
     if count:
         yield from transport.upload("/blobs", [bytes(batch)], len(batch))["contents"]
+
+
+def known_content(cluster: str, path: str) -> str:
+    """The content id of a file, if this machine has ever sent such a file."""
+    with contextlib.closing(Memory(cluster)) as memory:
+        return memory.get(_digest(Entry("file", path), memory))
 
 
 def _described(path: str, entry: Entry) -> dict[str, Any]:
@@ -160,15 +166,15 @@ def _digest(entry: Entry, memory: Memory) -> str:
 
 
 @contextlib.contextmanager
-def _progress(total: int) -> Iterator[Callable[[int], None]]:
-    """Shows on a terminal how much is sent, if that takes more than a second."""
+def progress(verb: str, total: int) -> Iterator[Callable[[int], None]]:
+    """Shows on a terminal how much is done, if that takes more than a second."""
     done, shown_at, width = 0, time.monotonic(), 0
 
     def advance(count: int) -> None:
         nonlocal done, shown_at, width
         done += count
         if time.monotonic() - shown_at > 1 and sys.stderr is not None and sys.stderr.isatty():
-            line = f"sending {size_text(done)} of {size_text(total)}".ljust(width)
+            line = f"{verb} {size_text(done)} of {size_text(total)}".ljust(width)
             shown_at, width = time.monotonic(), len(line)
             print(line, end="\r", file=sys.stderr, flush=True)
 

@@ -137,8 +137,7 @@ class Template:
 
 def _find_own_packages(variables: Dict[str, str]) -> None:
     """Points the editable packages of the environment at the directory of this job."""
-    hook = sys.modules.get("_fnode_project")
-    if hook is not None:
+    for hook in filter(None, map(sys.modules.get, ("_fnode_project", "_fnode_packages"))):
         hook.activate(variables.get(hook.VARIABLE))
 
 

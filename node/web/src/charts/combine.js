@@ -97,7 +97,8 @@ export function against(curve, other) {
   const ruler = rulerOf(other);
   const xOf = isPaired ? (_, at) => other.means.ys[at] ?? null : (step) => valueAt(ruler, step);
   const means = curve.means && moved(curve.means, xOf);
-  return { ...curve, ...(isPaired ? means : moved(curve, xOf)), means };
+  const attempts = isPaired ? [] : curve.attempts?.map(xOf).filter((x) => x !== null);
+  return { ...curve, ...(isPaired ? means : moved(curve, xOf)), means, ...(curve.attempts && { attempts }) };
 }
 
 /** The range of steps outside of which no curve of the API has a value between `from` and `to`. */

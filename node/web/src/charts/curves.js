@@ -10,7 +10,7 @@ import { palette } from '../core/theme.js';
 import { useSize } from '../ui/basics.js';
 import { against, shapeOf, stepsWithin } from './combine.js';
 import { createPlot, formatX } from './plot.js';
-import { nearest, smoothed, toMeans, toPoints, withDetail, xExtent } from './series.js';
+import { attemptStarts, nearest, smoothed, toMeans, toPoints, withDetail, xExtent } from './series.js';
 import { LineKey } from './sparkline.js';
 
 export { ChartControls, useChartView, useTimeView } from './controls.js';
@@ -33,7 +33,8 @@ function useDetailed(request, rangeOf, every) {
     return (whole.data?.curves ?? []).map(({ job, key, count, ...coarse }) => {
       const fine = detail.data?.curves.find((curve) => curve.job === job && curve.key === key);
       const joined = (convert) => withDetail(convert(coarse, request.by_time), fine && convert(fine, request.by_time));
-      return { job, key, count, ...joined(toPoints), means: joined(toMeans) };
+      const attempts = attemptStarts(coarse, request.by_time);
+      return { job, key, count, attempts, ...joined(toPoints), means: joined(toMeans) };
     });
   }, [whole.data, detail.data, request.by_time]);
   const reasons = Object.values(whole.data?.errors ?? {});

@@ -115,7 +115,25 @@ function drawLines(plot, { lines, x, y, pointed }, isLog) {
   }
   for (const line of colored) drawLine(plot, line, x, isLog);
   for (const line of [...lines.filter(isBehind), ...colored]) drawGaps(plot, line.gaps ?? gapsOf(line), line.color);
+  for (const { attempts = [], color } of colored) drawAttempts(plot, attempts, color, colored.length === 1);
   ctx.restore();
+}
+
+/** A dashed line where an attempt begins. Only the last has a label, because several would overlap. */
+function drawAttempts(plot, starts, color, hasLabel) {
+  const [{ ctx, bbox }, ratio, lefts] = [plot, uPlot.pxRatio, starts.map((x) => plot.valToPos(x, 'x', true))];
+  if (!lefts.length) return;
+  [ctx.strokeStyle, ctx.globalAlpha, ctx.lineWidth] = [colorOf(color), 0.7, ratio];
+  ctx.setLineDash([3 * ratio, 3 * ratio]);
+  ctx.beginPath();
+  for (const left of lefts) {
+    ctx.moveTo(left, bbox.top);
+    ctx.lineTo(left, bbox.top + bbox.height);
+  }
+  ctx.stroke();
+  const isLate = lefts.at(-1) > bbox.left + bbox.width / 2;
+  [ctx.fillStyle, ctx.textAlign, ctx.textBaseline] = [colorOf('--text'), isLate ? 'right' : 'left', 'top'];
+  if (hasLabel) ctx.fillText('new attempt', lefts.at(-1) + (isLate ? -4 : 4) * ratio, bbox.top + 2 * ratio);
 }
 
 /** The area between two edges. A logarithmic axis cannot show values below its `floor`. */

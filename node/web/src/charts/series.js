@@ -15,6 +15,12 @@ export function toPoints({ steps, seconds, values }, byTime) {
   return { xs: order.map((at) => xs[at]), ys: order.map((at) => values[at]) };
 }
 
+/** The x values of the first point of each attempt that follows the points of another one. */
+export function attemptStarts({ steps, seconds, attempt_seconds: starts = [] }, byTime) {
+  const firsts = new Set(starts.map((start) => seconds.findIndex((second) => second >= start)));
+  return [...firsts].filter((at) => at > 0).map((at) => (byTime ? seconds : steps)[at]);
+}
+
 /** The index of the first value that is not less than `x`. */
 export function lowerBound(xs, x) {
   let [low, high] = [0, xs.length];

@@ -9,10 +9,15 @@ import { axisFor } from '../../src/charts/scales.js';
 import { pointRows, svgOf } from '../../src/charts/files.js';
 import { assignSlots, PINNED, rangeOf, sectionsOf, UNPREFIXED, withRange } from '../../src/charts/layout.js';
 import { lineStyle } from '../../src/charts/scales.js';
-import { yRange } from '../../src/charts/series.js';
+import { attemptStarts, yRange } from '../../src/charts/series.js';
 import { followersOf, settingsOf, spreadText } from '../../src/core/groups.js';
 
 const curve = (xs, ys, more) => ({ xs, ys, ...more });
+
+test('an attempt is marked at its first point, unless no earlier one has points', () => {
+  const points = { steps: [0, 1, 2, 3], seconds: [-9, -8, 1, 2], attempt_seconds: [-10, -3, 0, 5] };
+  deepEqual([attemptStarts(points, false), attemptStarts(points, true)], [[2], [1]]);
+});
 
 test('a summary has the sample deviation, and counts only finite numbers', () => {
   deepEqual(summarize([1, null, 3, { f: 'nan' }, 5, 'text']), { jobs: 3, mean: 3, deviation: 2, min: 1, max: 5 });

@@ -280,6 +280,9 @@ pub struct JobDetails {
     /// Whether the job does not start until a user releases it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub on_hold: bool,
+    /// For a rerun with the files of an earlier job: when these were submitted, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files_unix_ms: Option<u64>,
     /// Maximum duration of an attempt, in seconds. 0: no limit.
     pub timeout_s: u64,
     /// Time between SIGTERM and SIGKILL, in seconds. Absent if it is the default of 10 s.

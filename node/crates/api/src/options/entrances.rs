@@ -40,8 +40,10 @@ impl Entrance {
 }
 
 const SAME_WORK: Refused = ("project name", "it stays as it is; to change it, start new work");
-const ONE_NODE: Refused =
-    ("nodes processes engine shared-directory hang-timeout", "only a job can have ranks; use fnode submit");
+const ONE_NODE: Refused = (
+    "nodes processes engine shared-directory separate-directories hang-timeout",
+    "only a job can have ranks; use fnode submit",
+);
 const IN_THE_LAB: Refused = (
     "preemptible outside interruptible pool",
     "people rely on this work, so it cannot be preemptible or run outside; leave that out",
@@ -51,19 +53,21 @@ const NO_END: Refused = (
     "this work runs until it is stopped, and is replaced if it is lost; leave that out",
 );
 const NO_RESULTS: Refused = (
-    "checkpoint no-outputs no-capture archive warm cache files metrics",
+    "checkpoint no-outputs no-capture archive warm cache files metrics chdir git resume-args",
     "it is for jobs that compute a result; leave it out",
 );
 const LASTING: Refused = ("input", "this work outlasts the outputs of a job; add them as a dataset or a model");
 const NAMED: Refused = ("name", "the name is the first argument; leave out the option");
 
 pub const SUBMIT: Entrance = Entrance { refuses: &[], of: None, is_change: false, own: "", replaces: "" };
+pub const RUN: Entrance =
+    Entrance { refuses: &[("array", "each job of an array has its own output and files; use fnode submit")], ..SUBMIT };
 pub const RERUN: Entrance = Entrance { is_change: true, ..SUBMIT };
 pub const SHELL: Entrance = Entrance {
     refuses: &[
         ONE_NODE,
         (
-            "array retries on-lost preemptible outside interruptible pool checkpoint warm cache",
+            "array retries on-lost preemptible outside interruptible pool checkpoint resume-args warm cache",
             "a shell runs once, and cannot continue elsewhere; use fnode submit, and then fnode exec",
         ),
     ],
@@ -84,7 +88,7 @@ pub const PIPELINE_RETRY: Entrance = Entrance {
     refuses: &[
         SAME_WORK,
         (
-            "array no-outputs active-env files",
+            "array no-outputs active-env files git",
             "it changes the files of the steps; write it into the pipeline, and use --fresh",
         ),
     ],

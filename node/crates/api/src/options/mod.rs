@@ -20,8 +20,13 @@ const WORDS_MAX: usize = 5_000;
 /// Maximum number of datasets and models of a job.
 pub const INPUTS_MAX: usize = 64;
 /// An option, and those that cannot be given together with it. None of them is repeatable.
-const CONFLICTS: [(&str, &str); 3] =
-    [("packages", "no-env no-bundle active-env"), ("active-env", "no-env no-bundle"), ("image", "python active-env")];
+const CONFLICTS: [(&str, &str); 5] = [
+    ("shared-directory", "separate-directories"),
+    ("no-bundle", "chdir git"),
+    ("packages", "no-env no-bundle active-env"),
+    ("active-env", "no-env no-bundle"),
+    ("image", "python active-env"),
+];
 
 /// The declaration of an option.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use objects::VARIABLES;
 
 use super::values::{self, seconds_text, size_text, text, word_text};
 use super::{Access, JobOption};
-use crate::submit::{EnvironmentRuleOption, Packages, SubmitRequest, WARM_START, check_variable};
+use crate::submit::{Choices, EnvironmentRuleOption, Packages, SubmitRequest, WARM_START, check_variable};
 use crate::version::AssetKind;
 
 /// A field with a default value.
@@ -29,6 +29,16 @@ macro_rules! optional {
 macro_rules! flag {
     ($field:ident = $on:literal) => {
         single!(|job, given| job.$field = given.is_some() == $on, (job.$field == $on).then(String::new))
+    };
+}
+
+/// A flag that only matters at the submission.
+macro_rules! choice {
+    ($field:ident) => {
+        single!(
+            |job, given| Choices::edit(&mut job.env, |it| it.$field = given.is_some()),
+            Choices::of(&job.env).$field.then(String::new)
+        )
     };
 }
 
@@ -162,6 +172,8 @@ options! {
         "engine" "ENGINE" => optional!(engine, |it| values::word(it, "dask or ray"), word_text),
         /// Give all nodes one working directory, as on a shared file system. Training code usually expects this
         "shared-directory" => flag!(shared_directory = true),
+        /// Give each node its own copy of the directory. Without one of the two, fnode run shares, and fnode submit warns
+        "separate-directories" => choice!(has_separate_directories),
         /// Fail if no rank computes or writes for this time; none: never [default: 10m]
         "hang-timeout" "DURATION" => optional!(hang_timeout_s, values::seconds_or_none, seconds_text),
     }
@@ -206,6 +218,10 @@ options! {
         "params" "FILE|JSON" => field!(params, text, String::clone),
         /// Give the job only the files of DIR that match, for example train.py or src/; repeatable
         "files" "PATTERN" => list!(files, values::file_pattern, String::clone),
+        /// Start the command in this directory of DIR. The paths in other options stay relative to DIR
+        "chdir" "PATH" => optional!(chdir, values::subdirectory, String::clone),
+        /// Send .git too, for programs that ask git. Nothing is copied back into it
+        "git" => choice!(has_git),
         /// Run in an empty directory and send no files
         "no-bundle" => single!(
             |job, given| if given.is_some() { job.set_files(String::new(), None, None) },
@@ -279,6 +295,8 @@ options! {
             },
             job.checkpoint.iter().chain(&job.more_checkpoints).cloned()
         ),
+        /// Arguments that the command also gets after a checkpoint was restored, for example '--resume last.pt'
+        "resume-args" "ARGUMENTS" => field!(resume_args, values::arguments, |all: &Vec<String>| super::shell_line(all.iter().map(String::as_str))),
         /// Time to save between SIGTERM and SIGKILL when the job is stopped, moved or timed out [default: 10s]
         "grace" "DURATION" => optional!(grace_s, values::seconds, seconds_text),
         /// Send a signal before the timeout, for example USR1@10m. A job that has got it never counts as completed

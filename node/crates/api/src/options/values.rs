@@ -417,6 +417,27 @@ pub(crate) fn log_pattern(given: &str) -> Result<String, String> {
     file_pattern(given)
 }
 
+/// A path below the directory of a job, or `.`.
+pub(crate) fn subdirectory(given: &str) -> Result<String, String> {
+    let names: Vec<&str> = given.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    if given.is_empty()
+        || given.starts_with('/')
+        || names.contains(&"..")
+        || given.len() > 1_024
+        || given.contains(char::is_control)
+    {
+        return Err("it is not below the submitted directory; give a relative path such as examples/small".to_owned());
+    }
+    Ok(if names.is_empty() { ".".to_owned() } else { names.join("/") })
+}
+
+/// Splits a line as a shell does.
+pub(super) fn arguments(given: &str) -> Result<Vec<String>, String> {
+    shlex::split(given)
+        .filter(|words| !words.is_empty())
+        .ok_or_else(|| "it is empty, or a quote is not closed; write for example '--resume last.pt'".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

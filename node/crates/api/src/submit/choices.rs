@@ -18,6 +18,8 @@ pub const CHOICES: &str = "FOUNDATIONS_CHOICES";
 /// The file in a bundle that lists the packages of `--active-env`.
 pub const ACTIVE_PACKAGES: &str = ".fnode.requirements.txt";
 
+pub const USUAL_UMASK: u32 = 0o022;
+
 /// Where the Python packages of a job come from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -43,6 +45,19 @@ pub struct Choices {
     /// What the headers of a batch script ask for and the job does not get.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The umask of the submitter, unless it is the usual one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub umask: Option<u32>,
+    /// In a rerun: when its files were submitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_unix_ms: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_git: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_separate_directories: bool,
+    /// Whether the outputs get [`proto::directory::MODES_FILE`] if they need it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_modes: bool,
 }
 
 impl Choices {
@@ -116,7 +131,7 @@ impl SubmitRequest {
         let rule = Some(rule).filter(|&rule| environment.is_none() && rule != EnvironmentRuleOption::Exact);
         (self.bundle, self.environment, self.checkout) = (bundle, environment, checkout);
         let packages = Some(asked).filter(|asked| holds && *asked != self.evident_packages());
-        Choices::edit(&mut self.env, |it| (it.packages, it.rule) = (packages, rule));
+        Choices::edit(&mut self.env, |it| (it.packages, it.rule, it.files_unix_ms) = (packages, rule, None));
     }
 
     #[must_use]
@@ -131,6 +146,10 @@ impl SubmitRequest {
     pub fn set_rule(&mut self, rule: EnvironmentRuleOption) {
         self.environment.iter_mut().for_each(|environment| environment.rule = rule);
         Choices::edit(&mut self.env, |it| it.rule = self.environment.is_none().then_some(rule));
+    }
+
+    pub fn set_umask(&mut self, umask: u32) {
+        Choices::edit(&mut self.env, |it| it.umask = Some(umask & 0o077).filter(|&umask| umask != USUAL_UMASK));
     }
 
     pub fn set_python(&mut self, version: String) {

@@ -26,7 +26,7 @@ use super::job::JobStatus;
 use super::node::NodeRef;
 use super::record::CheckoutInfo;
 use super::version::InputRequest;
-pub use choices::{ACTIVE_PACKAGES, CHOICES, Choices, Packages};
+pub use choices::{ACTIVE_PACKAGES, CHOICES, Choices, Packages, USUAL_UMASK};
 pub use editing::EditRequest;
 use fields::check_python;
 pub use fields::{WARM_START, check_label, check_places, check_project, check_secret, check_variable, parse_array};
@@ -36,7 +36,7 @@ pub use nodes::{EngineOption, NodeCountInfo, RankInfo};
 
 pub use proto::reuse::CACHE_MODE;
 pub use rerun::RerunRequest;
-pub use saving::{SignalInfo, signal_name};
+pub use saving::{SignalInfo, check_takes_arguments, signal_name};
 
 /// Maximum number of CPUs, in thousandths. No machine has more, so a larger number is a typing error.
 pub const CPU_MILLI_MAX: u32 = 16_384 * 1_000;
@@ -201,6 +201,12 @@ pub struct SubmitRequest {
     /// Patterns of files that the job writes and that are read as CSV logs, whatever their names and columns are.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub metrics: BTreeSet<String>,
+    /// Directory of the bundle in which the command starts. Other paths stay relative to the bundle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chdir: Option<String>,
+    /// Arguments that are added to the command in an attempt that continues from a checkpoint.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resume_args: Vec<String>,
 }
 
 /// What happens to a job whose node is lost.
@@ -409,6 +415,8 @@ impl SubmitRequest {
             cache: options.cache.is_some(),
             files: options.files.clone().unwrap_or_default(),
             metrics: options.metrics.clone().unwrap_or_default(),
+            chdir: options.chdir.clone(),
+            resume_args: options.resume_args.clone().unwrap_or_default(),
         }
     }
 

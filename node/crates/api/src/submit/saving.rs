@@ -80,6 +80,10 @@ impl SubmitRequest {
             ));
         }
         self.check_build()?;
+        if !self.resume_args.is_empty() {
+            check_takes_arguments(&self.command, "move the line into a script, or test $FNODE_RESTORED in it")?;
+        }
+        let chdir = self.chdir.as_deref().map(crate::options::values::subdirectory).transpose();
         for pattern in &self.metrics {
             crate::options::values::log_pattern(pattern)
                 .map_err(|why| ErrorBody::bad_input(format!("--metrics: {why}"), ""))?;
@@ -95,6 +99,8 @@ impl SubmitRequest {
             metrics: Some(self.metrics.clone()).filter(|all| !all.is_empty()),
             grace_s: self.grace_s,
             lost_after_s: self.lost_after_s,
+            chdir: chdir.map_err(|why| ErrorBody::bad_input(format!("--chdir: {why}"), ""))?.filter(|path| path != "."),
+            resume_args: Some(self.resume_args.clone()).filter(|all| !all.is_empty()),
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
             extras: Some(self.extras.clone()).filter(|all| !all.is_empty()),
             build_env: Some(self.build_env.clone()).filter(|all| !all.is_empty()),
@@ -103,6 +109,23 @@ impl SubmitRequest {
         };
         options.set_saved_paths(&paths, &proto::Manifest::default());
         Ok(options)
+    }
+}
+
+/// # Errors
+/// Further arguments would not reach the program. A shell ignores those after its script.
+pub fn check_takes_arguments(command: &[String], remedy: &str) -> Result<(), ErrorBody> {
+    match command {
+        [] => Err(ErrorBody::bad_input("the job runs the command of its image", "write the whole command after --")),
+        [shell, .., option, _]
+            if shell.ends_with("sh")
+                && option.starts_with('-')
+                && !option.starts_with("--")
+                && option.ends_with('c') =>
+        {
+            Err(ErrorBody::bad_input(format!("{shell} {option} would ignore further arguments"), remedy))
+        }
+        _ => Ok(()),
     }
 }
 

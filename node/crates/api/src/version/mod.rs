@@ -240,7 +240,8 @@ pub struct InputRequest {
 
 impl InputRequest {
     /// Its path in the job's directory.
-    pub(crate) fn place(&self) -> String {
+    #[must_use]
+    pub fn place(&self) -> String {
         let of_hub = hub::HubAddress::parse(&self.reference).ok().map(|address| address.name());
         let name = match self.reference.strip_prefix("models:/") {
             Some(registered) => registered.split(['/', '@']).next(),

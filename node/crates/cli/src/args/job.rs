@@ -10,6 +10,9 @@ use api::options::{Options, entrances};
 
 use crate::values;
 
+/// Stands for a job that is not named. No argument can have this text.
+pub(crate) const NEWEST: &str = "\0";
+
 pub(crate) const LIST_EXAMPLES: &str = "\
 EXAMPLES:
   fnode jobs
@@ -127,6 +130,7 @@ pub(crate) enum JobCommand {
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode job get 0193c2                 what it created or changed, into ./0193c2…/\n  \
+            fnode job get --to .                 bring the changes of your newest job into this directory\n  \
             fnode job get 0193c2 --to results\n  \
             fnode job get 0193c2 checkpoint logs/loss.csv --to .\n  \
             fnode job get 0193c2 --whole\n  \
@@ -287,8 +291,9 @@ pub(crate) struct DeleteArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
-    #[arg(value_name = "JOB")]
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep [default: your newest
+    /// job in this project]
+    #[arg(value_name = "JOB", default_value = NEWEST, hide_default_value = true)]
     pub(crate) job: String,
 }
 
@@ -373,14 +378,15 @@ pub(crate) struct FilesArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
-    #[arg(value_name = "JOB")]
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep [default: your newest
+    /// job in this project]
+    #[arg(value_name = "JOB", default_value = NEWEST, hide_default_value = true)]
     pub(crate) job: String,
     /// Files or directories to copy. They keep their paths [default: what the job created or changed]
     #[arg(value_name = "PATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) paths: Vec<String>,
-    /// Directory for the files. Without PATH, it must be empty or not exist. With PATH, files in it are replaced
-    /// [default: the id of the job]
+    /// Directory for the files. The submitted directory gets the job's changes, as with fnode run. Another one must be empty
+    /// unless a PATH is given. Your edits of submitted files always stay [default: the id of the job]
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,
     /// Also copy the submitted files, to get the whole directory of the job
@@ -426,8 +432,9 @@ pub(crate) struct NoteArgs {
 
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct LogsArgs {
-    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
-    #[arg(value_name = "JOB")]
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep [default: your newest
+    /// job in this project]
+    #[arg(value_name = "JOB", default_value = NEWEST, hide_default_value = true)]
     pub(crate) job: String,
     /// Print new output until the job ends. Ctrl-C does not stop the job
     #[arg(long, short)]

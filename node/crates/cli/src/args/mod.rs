@@ -40,7 +40,7 @@ pub use hosts::{InitNodeArgs, NewTicketArgs};
 pub(crate) use image::ImageCommand;
 pub(crate) use job::{
     CompareArgs, DeleteArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs,
-    GraphArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs, WaitArgs,
+    GraphArgs, JobCommand, ListArgs, LogsArgs, MarkArgs, NEWEST, NoteArgs, RerunArgs, StopArgs, TagArgs, WaitArgs,
 };
 pub(crate) use node::{DrainArgs, LabelArgs, NodeCommand, RemoveNodeArgs};
 pub use node::{StartArgs, address};
@@ -151,6 +151,9 @@ pub(crate) enum Command {
     /// Check this machine for problems. With --cluster, check the GPUs and links of all nodes
     #[command(after_help = doctor::EXAMPLES)]
     Doctor(DoctorArgs),
+    /// Run a command in the lab as if it ran here: print its output, and bring its files back
+    #[command(after_help = submit::RUN_EXAMPLES, args = super::options::arguments(&api::options::entrances::RUN), mut_args = submit::for_run)]
+    Run(Box<SubmitArgs>),
     /// Submit a directory and a command as a job
     #[command(after_help = submit::EXAMPLES, args = super::options::arguments(&api::options::entrances::SUBMIT))]
     Submit(Box<SubmitArgs>),

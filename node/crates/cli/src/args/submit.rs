@@ -1,4 +1,4 @@
-//! Arguments and help texts of `fnode submit`.
+//! Arguments and help texts of `fnode submit` and `fnode run`.
 
 use std::path::{Path, PathBuf};
 
@@ -20,6 +20,24 @@ EXAMPLES:
   fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
   fnode submit --no-bundle --wait --propagate -- nvidia-smi";
+
+pub(crate) const RUN_EXAMPLES: &str = "\
+    The job runs in a copy of DIR, and starts where you stand in it. Afterwards DIR has its new, changed and removed files. \
+    A file that you have changed meanwhile stays, and the job's version goes beside it. The exit code is that of the job.
+
+Ctrl-C stops the job. If the terminal goes away, the job continues, and fnode job get --to . brings its files later.
+
+EXAMPLES:
+  fnode run --gpus 1 -- python train.py --epochs 10
+  fnode run ../.. -- python train.py           from a subdirectory of the project
+  fnode run --git -- dvc repro
+  fnode run --checkpoint runs --resume-args=--resume -- python train.py";
+
+/// `fnode run` always follows its job.
+pub(super) fn for_run(arg: clap::Arg) -> clap::Arg {
+    let is_hidden = arg.is_hide_set() || ["follow", "wait", "propagate"].contains(&arg.get_id().as_str());
+    arg.hide(is_hidden)
+}
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct SubmitArgs {

@@ -35,6 +35,9 @@ pub(super) struct PlanInput {
     is_template: bool,
     /// Whether a node of the cluster can run containers.
     has_engine: bool,
+    /// Whether the arguments are those of `fnode run`.
+    is_run: bool,
+    umask: Option<u32>,
     /// The files of the bundle that may list packages. `None` until the laptop has read its directory.
     package_files: Option<BTreeSet<String>>,
 }
@@ -45,10 +48,12 @@ pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
         let (args, is_local) = submission.plan(directory, input.is_template, input.has_engine, Console::json())?;
         (args, false, is_local)
     } else {
-        let words = ["fnode", "submit"].into_iter().chain(input.arguments.iter().map(String::as_str));
+        let words = ["fnode", if input.is_run { "run" } else { "submit" }]
+            .into_iter()
+            .chain(input.arguments.iter().map(String::as_str));
         let words: Vec<OsString> = words.map(OsString::from).collect();
         match Cli::try_parse_from(&words) {
-            Ok(Cli { common, command: Command::Submit(args) }) => (*args, common.json, false),
+            Ok(Cli { common, command: Command::Submit(args) | Command::Run(args) }) => (*args, common.json, false),
             Ok(_) => return Err(CliError::Wrong("the arguments are not a valid submission".to_owned()).into()),
             Err(error) => {
                 let (text, exit) = explain_usage(&error, &words);
@@ -65,11 +70,16 @@ pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
     // Also without a bundle, `directory` has the name of the default project.
     let no_bundle = args.files().is_none();
     args.options = args.options.without("no-bundle");
-    let request = checked_request(&args, input.package_files)?;
+    let mut request = checked_request(&args, input.package_files)?;
+    request.set_umask(input.umask.unwrap_or(api::submit::USUAL_UMASK));
+    if input.is_run {
+        crate::run::complete(&mut request)?;
+    }
     // The laptop sends this file empty, so a text is what the submission has written.
     let params_file = std::fs::read_to_string(directory.join(params::FILE)).unwrap_or_default();
     Ok(json!({
         "request": request, "dir": given.to_string_lossy(), "no_bundle": no_bundle, "params_file": params_file,
+        "git": args.options.has("git"),
         "is_local": is_local, "json": is_json, "follow": args.follow, "wait": args.wait, "propagate": args.propagate,
     }))
 }
@@ -90,7 +100,7 @@ fn checked_request(args: &SubmitArgs, package_files: Option<BTreeSet<String>>) -
     let manifest = Manifest { files, removed: Vec::new() };
     manifest.check().map_err(|error| CliError::Wrong(error.to_string()))?;
     if !args.command.iter().any(|word| word.starts_with('/') || word.contains("=/") || word.contains("..")) {
-        slips::warn(args.dir(), &args.command);
+        slips::warn(args.dir(), &request);
     }
     let environment = files::environment(&PackageFiles::of(&manifest), args.dir(), &request, false)?;
     request.set_files(String::new(), environment, None);

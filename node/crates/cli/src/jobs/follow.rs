@@ -18,6 +18,7 @@ use crate::client::{Client, query, segment};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::jobs::alone;
+use crate::output::notes::NoteFilter;
 use crate::output::{Printer, say, write_out};
 use crate::submit::active_environment::explain_missing_module;
 use api::error::ErrorCode;
@@ -41,6 +42,8 @@ pub(crate) struct LogStart {
     pub(crate) since_unix_ms: u64,
     pub(crate) attempt: String,
     pub(crate) rank: u32,
+    /// Whether the lines of the node go to standard error.
+    pub(crate) separates_notes: bool,
 }
 
 /// A part of a log as JSON.
@@ -73,6 +76,7 @@ struct LogPosition {
     carried: Vec<u8>,
     /// Whether the last output had no line break at the end.
     is_line_open: bool,
+    notes: Option<NoteFilter>,
 }
 
 /// Server-sent events of the cluster. Only their arrival is used.
@@ -102,6 +106,7 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         since_unix_ms: args.since.unwrap_or(0),
         attempt: args.attempt.clone().unwrap_or_default(),
         rank: args.rank,
+        separates_notes: false,
     };
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
@@ -314,7 +319,7 @@ async fn wait_quietly(
 }
 
 /// Prints the output of all attempts of a job until it ends. Returns the job.
-async fn follow(
+pub(crate) async fn follow(
     client: &mut Client,
     id: &str,
     start: &LogStart,
@@ -335,7 +340,7 @@ async fn print_logs(
     output: Printer,
     begin: Begun<'_>,
 ) -> Result<Followed, CliError> {
-    let mut position = LogPosition::default();
+    let mut position = LogPosition { notes: start.separates_notes.then(NoteFilter::default), ..LogPosition::default() };
     loop {
         match print_log(client, id, &start, &mut position, Some(&mut *begin), output).await {
             // The log of this attempt is complete. Continue with the next attempt, if there is one.
@@ -408,13 +413,14 @@ async fn print_log(
         position.offset += data.len() as u64;
         let data = data.slice(known..);
         FetchLine::clear();
-        if output.is_json() {
-            print_part(position, &data, output)?
-        } else {
-            write_out(&data)?
+        match &mut position.notes {
+            _ if output.is_json() => print_part(position, &data, output)?,
+            Some(notes) => notes.print(&data)?,
+            None => write_out(&data)?,
         }
         position.is_line_open = data.last().map_or(position.is_line_open, |last| *last != b'\n');
     }
+    position.notes.iter_mut().try_for_each(NoteFilter::finish)?;
     if output.is_json() && !position.carried.is_empty() {
         let rest = std::mem::take(&mut position.carried);
         output.print_json_line(&LogLine { log: &String::from_utf8_lossy(&rest) })?;
@@ -500,7 +506,7 @@ pub(crate) fn how(job: &JobDetails) -> String {
     format!("{how}{}", alone(&job.line))
 }
 
-fn exit_of(job: &JobDetails, propagate: bool) -> Exit {
+pub(crate) fn exit_of(job: &JobDetails, propagate: bool) -> Exit {
     let code = job.line.ending.as_ref().map_or(1, |ending| ending.exit_code);
     match job.line.state {
         JobStatus::Completed => Exit::Done,

@@ -9,16 +9,18 @@ use std::path::{Path, PathBuf};
 use http_body_util::BodyExt as _;
 use indicatif::ProgressBar;
 use proto::ByteSize;
+use proto::directory::{FETCHED_MARK, MODES_FILE, is_in_repository};
 use serde::Serialize;
 
 use super::find_job::find_job;
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
+use super::merge::Merge;
 use crate::args::GetArgs;
 use crate::client::{Client, query, segment};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output::place::{Aside, check_free, create, make_room};
+use crate::output::place::{Aside, check_free, create, file_error, make_room};
 use crate::output::time::counted;
 use crate::output::{Printer, clean, say};
 use crate::submit::bundle::bar;
@@ -28,7 +30,7 @@ use api::job::JobDetails;
 
 /// The output of the command.
 #[derive(Serialize)]
-struct Got {
+pub(crate) struct Got {
     job: String,
     dir: String,
     files: usize,
@@ -37,6 +39,21 @@ struct Got {
     removed: Vec<String>,
     /// The running attempt whose files these are. `None` for stored files.
     attempt: Option<String>,
+    /// The paths at which the user's own version was kept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conflicts: Vec<String>,
+}
+
+impl Got {
+    /// Empty if the job has changed nothing.
+    pub(crate) fn summary(&self) -> String {
+        let written = (self.files > 0)
+            .then(|| format!("; wrote {}, {}", counted(self.files, "file"), ByteSize(self.total_bytes)));
+        written
+            .into_iter()
+            .chain((!self.removed.is_empty()).then(|| format!("; removed {}", self.removed.len())))
+            .collect()
+    }
 }
 
 /// Which stored files of a job are meant.
@@ -64,7 +81,12 @@ impl WantedFiles<'_> {
 pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     for _ in 0..RESTARTS_MAX {
-        let Some(got) = get_once(&mut client, &id, args, output.is_json()).await? else { continue };
+        // The temporary directory is removed at Ctrl-C.
+        let Some(got) = crate::jobs::follow::interruptible(get_once(&mut client, &id, args, output.is_json())).await
+        else {
+            return Ok(Exit::Interrupted);
+        };
+        let Some(got) = got? else { continue };
         return output.finish(&got, |got| {
             let (files, size) = (counted(got.files, "file"), ByteSize(got.total_bytes));
             let state = if got.attempt.is_some() { "running " } else { "" };
@@ -76,6 +98,9 @@ pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> 
 
 /// `None` if the attempt has ended meanwhile. Nothing is kept then, so that files of two states are not mixed.
 async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Option<Got>, CliError> {
+    if let Some(merge) = merge_for(client, id, args).await? {
+        return bring_back(client, id, merge, is_quiet).await.map(Some);
+    }
     if args.paths.is_empty() {
         match outputs(client, id, WantedFiles::of(args), is_quiet).await {
             Err(error) if error.has_code(ErrorCode::Conflict) => {}
@@ -91,7 +116,7 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
         }
         let copy = get_live::copy(client, &listed, attempt, &dest, is_quiet).await?;
         let Some(LiveCopy { aside, files, total_bytes }) = copy else { return Ok(None) };
-        aside.move_to(&dest)?;
+        let conflicts = deliver(client, id, aside, listed.files.iter().map(|it| it.file.path.as_str()), args).await?;
         let JobFiles { job, attempt, .. } = listed;
         return Ok(Some(Got {
             job,
@@ -100,6 +125,7 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
             total_bytes,
             removed: Vec::new(),
             attempt,
+            conflicts,
         }));
     }
     if args.paths.is_empty() {
@@ -117,9 +143,90 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
 
 async fn get_stored(client: &mut Client, outputs: Outputs, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
     let dest = destination(&outputs.job, args)?;
-    copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?.move_to(&dest)?;
+    let aside = copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?;
+    let conflicts = deliver(client, &outputs.job, aside, outputs.files.iter().map(|it| it.path.as_str()), args).await?;
     let Outputs { job, files, total_bytes, removed, .. } = outputs;
-    Ok(Got { job, dir: dest.display().to_string(), files: files.len(), total_bytes, removed, attempt: None })
+    Ok(Got { job, dir: dest.display().to_string(), files: files.len(), total_bytes, removed, attempt: None, conflicts })
+}
+
+/// Moves copied files to their destination. Returns the paths at which the user's edits were kept.
+async fn deliver<'a>(
+    client: &mut Client,
+    id: &str,
+    aside: Aside,
+    paths: impl Iterator<Item = &'a str>,
+    args: &GetArgs,
+) -> Result<Vec<String>, CliError> {
+    let (dest, mut conflicts) = (destination(id, args)?, Vec::new());
+    if args.to.is_none() {
+        fs::write(aside.files().join(FETCHED_MARK), "").map_err(|error| file_error(&dest, error))?;
+    } else if check_free(&dest).is_err() {
+        let job = client.get(&format!("/jobs/{}", segment(id))).await?;
+        let mut merge = Merge::new(client, &job, &dest, None).await?;
+        merge.protect(paths, &aside).map_err(|error| file_error(&dest, error))?;
+        conflicts = merge.conflicts;
+    }
+    aside.move_to(&dest).map(|()| conflicts)
+}
+
+/// `None` unless all changes of the job are wanted in the directory that was submitted.
+async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Option<Merge>, CliError> {
+    let wants_changes = args.paths.is_empty() && !args.whole && args.attempt.is_none();
+    let dest = args.to.as_deref().filter(|dest| wants_changes && dest.is_dir() && check_free(dest).is_err());
+    let Some(full) = dest.and_then(|dest| dest.canonicalize().ok()) else { return Ok(None) };
+    let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
+    // The user may stand where the command has started.
+    let below = job
+        .options
+        .iter()
+        .find_map(|word| word.strip_prefix("--chdir="))
+        .filter(|below| full.ends_with(below) && !full.join(below).is_dir());
+    let root = below.and_then(|below| full.ancestors().nth(below.split('/').count())).or(dest).unwrap_or(&full);
+    let merge = Merge::new(client, &job, root, None).await?;
+    if job.line.array.is_some() || !(merge.is_submitted_directory() || dest == Some(Path::new("."))) {
+        return Ok(None);
+    }
+    if !job.line.state.is_final() {
+        return Err(CliError::usage(
+            format!("job {id} has not ended"),
+            "wait for it, name a PATH, or choose a new directory with --to",
+        ));
+    }
+    Ok(Some(merge))
+}
+
+/// Applies the changes of a job that has ended to the user's directory. Only differences are downloaded.
+pub(crate) async fn bring_back(
+    client: &mut Client,
+    id: &str,
+    mut merge: Merge,
+    is_quiet: bool,
+) -> Result<Got, CliError> {
+    let wanted = WantedFiles::default();
+    let mut all = match outputs(client, id, wanted, is_quiet).await {
+        // The job may only have removed files.
+        Err(error) if error.has_code(ErrorCode::NotFound) => {
+            client.get(&format!("/jobs/{}/files", segment(id))).await?
+        }
+        all => all?,
+    };
+    if !all.files.is_empty() || !all.removed.is_empty() {
+        let files: Vec<_> = all.files.iter().filter(|file| merge.needs(file)).cloned().collect();
+        let needed = Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, ..all.clone() };
+        let aside = copy(client, &needed, wanted, &merge.root, is_quiet).await?;
+        merge.apply(&all, aside)?;
+    }
+    all.files.retain(|file| file.path != MODES_FILE && !is_in_repository(&file.path));
+    let (dir, total_bytes) = (merge.root.display().to_string(), all.files.iter().map(|file| file.size_bytes).sum());
+    Ok(Got {
+        job: all.job,
+        dir,
+        files: all.files.len(),
+        total_bytes,
+        removed: all.removed,
+        attempt: None,
+        conflicts: merge.conflicts,
+    })
 }
 
 fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {

@@ -11,6 +11,7 @@ pub(crate) mod get_live;
 pub(crate) mod graph;
 pub(crate) mod job_command;
 pub(crate) mod job_files;
+pub(crate) mod merge;
 pub(crate) mod record;
 mod relevance;
 pub(crate) mod rerun;
@@ -198,7 +199,7 @@ fn detail(job: &JobLine) -> String {
         (None, _) if job.waits_for_storage => {
             "has ended, but its files are not stored yet; see fnode job show".to_owned()
         }
-        (None, _) if !job.reason.is_empty() => job.reason.clone(),
+        (None, _) if !job.reason.is_empty() && job.state != api::job::JobStatus::Failed => job.reason.clone(),
         (None, Some(ending)) if job.reused_from.is_some() => match screen::width() {
             Some(_) => format!("reused from {}", screen::short_ids(Vec::from_iter(job.reused_from.clone())).concat()),
             None => ending.text.clone(),
@@ -343,7 +344,8 @@ fn state_text(line: &JobLine) -> String {
     let text = match (&line.ending, &line.array) {
         (_, Some(counts)) if line.reason.is_empty() => format!("{state}: {}", counts_text(counts)),
         (_, Some(counts)) => format!("{state}: {}; {}", counts_text(counts), line.reason),
-        (_, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
+        (Some(ending), None) if !line.reason.is_empty() => format!("{state}: {}; {}", ending.text, line.reason),
+        (None, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
         (Some(ending), _) if ending.text != state => format!("{state}: {}", ending.text),
         _ => state.to_owned(),
     };

@@ -10,14 +10,14 @@ use crate::output::time::date;
 use crate::output::{Printer, fields, say};
 use crate::submit::{files, sbatch};
 use api::job::JobDetails;
-use api::submit::{RerunRequest, SubmitResponse};
+use api::submit::{RerunRequest, SubmitResponse, check_takes_arguments};
 
 pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let earlier: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     let mut request = RerunRequest { resume: args.resume, failed: args.failed, ..RerunRequest::default() };
     if args.command.first().is_some_and(|first| first.starts_with('-') || first.contains('=')) {
-        check_takes_arguments(&earlier.line.command)?;
+        check_takes_arguments(&earlier.line.command, "write the whole command after --").map_err(CliError::Refused)?;
         request.arguments.clone_from(&args.command);
     } else if !args.command.is_empty() {
         request.command = Some(args.command.clone());
@@ -36,7 +36,7 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
     }
     let response: SubmitResponse = client.post(&format!("/jobs/{}/rerun", segment(&id)), &request).await?;
     if args.fresh.is_none() && !job.bundle.is_empty() {
-        let submitted = date(earlier.line.submitted_unix_ms);
+        let submitted = date(earlier.files_unix_ms.unwrap_or(earlier.line.submitted_unix_ms));
         say(&format!("fnode: the job runs with the files of {submitted}; for those of a directory, use --fresh DIR"));
     }
     if !args.resume && earlier.checkpoint.is_some() {
@@ -54,23 +54,4 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
     output.finish(&response, |response| {
         fields(&[("job", response.id.clone()), ("next", format!("fnode logs -f {0}    fnode stop {0}", response.id))])
     })
-}
-
-/// A shell would ignore arguments after its script.
-fn check_takes_arguments(command: &[String]) -> Result<(), CliError> {
-    match command {
-        [] => Err(CliError::usage("the job runs the command of its image", "write the whole command after --")),
-        [shell, .., option, _]
-            if shell.ends_with("sh")
-                && option.starts_with('-')
-                && !option.starts_with("--")
-                && option.ends_with('c') =>
-        {
-            Err(CliError::usage(
-                format!("{shell} {option} would ignore further arguments"),
-                "write the whole command after --",
-            ))
-        }
-        _ => Ok(()),
-    }
 }

@@ -31,7 +31,9 @@ pub(crate) fn arguments(entrance: &'static Entrance) -> impl Iterator<Item = Arg
         match (option.is_flag(), entrance.is_change) {
             (true, true) => arg.value_name("false").num_args(0..=1).require_equals(true).default_missing_value("true"),
             (true, false) => arg.num_args(0).default_missing_value("true"),
-            (false, _) => arg.value_name(option.value_name).allow_hyphen_values(option.is_amount()),
+            (false, _) => arg
+                .value_name(option.value_name)
+                .allow_hyphen_values(option.is_amount() || option.name == "resume-args"),
         }
     })
 }

@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use api::blob::{OutputFile, OutputKind};
 use api::error::{ErrorBody, ErrorCode};
 use proto::blob::os_path;
+use proto::directory::FETCHED_MARK;
 
 use super::time::counted;
 use crate::error::{CliError, plain};
@@ -16,6 +17,7 @@ use crate::output::{clean, say};
 
 /// Maximum number of files whose failure is printed. On a full disk, all of them fail for the same reason.
 const FAILURES_SHOWN: usize = 10;
+const ASIDE_PREFIX: &str = ".fnode-get-";
 
 /// Creates the directories above a listed path, and returns its place below `root`.
 pub(crate) fn make_room(root: &Path, listed: &str) -> io::Result<PathBuf> {
@@ -35,7 +37,7 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     if is_directory(path) { Ok(()) } else { fs::create_dir(path) }
 }
 
-fn is_directory(path: &Path) -> bool {
+pub(crate) fn is_directory(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|meta| meta.is_dir())
 }
 
@@ -74,6 +76,8 @@ impl Failures {
 /// A temporary directory on the file system of the destination. Dropping it removes the files that were not moved.
 pub struct Aside {
     directory: tempfile::TempDir,
+    /// Its lock shows that the command still runs.
+    _mark: File,
     pub(crate) failures: Failures,
 }
 
@@ -83,9 +87,13 @@ impl Aside {
         let parent = dest.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let make = || {
             fs::create_dir_all(parent)?;
-            let directory =
-                tempfile::Builder::new().prefix(".fnode-get-").tempdir_in(if is_used { dest } else { parent })?;
-            let aside = Self { directory, failures: Failures::default() };
+            let above = if is_used { dest } else { parent };
+            remove_abandoned(above);
+            let directory = tempfile::Builder::new().prefix(ASIDE_PREFIX).tempdir_in(above)?;
+            let mark = File::create(directory.path().join(FETCHED_MARK))?;
+            // On a file system without locks, no such directory counts as abandoned.
+            let _ = mark.lock();
+            let aside = Self { directory, _mark: mark, failures: Failures::default() };
             fs::create_dir(aside.files()).map(|()| aside)
         };
         make().map_err(|source| file_error(dest, source))
@@ -117,6 +125,17 @@ impl Aside {
             if dest.is_dir() { merge(&self.files(), dest, &mut self.failures) } else { fs::rename(self.files(), dest) };
         moved.map_err(|source| file_error(dest, source))?;
         self.failures.check(dest)
+    }
+}
+
+/// Removes what killed commands have left in `dir`.
+fn remove_abandoned(dir: &Path) {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    for path in entries.filter(|it| it.file_name().to_string_lossy().starts_with(ASIDE_PREFIX)).map(|it| it.path()) {
+        let mark = || File::options().write(true).open(path.join(FETCHED_MARK));
+        if path.join("files").is_dir() && mark().is_ok_and(|mark| mark.try_lock().is_ok()) {
+            let _ = fs::remove_dir_all(path);
+        }
     }
 }
 

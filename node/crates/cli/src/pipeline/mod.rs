@@ -119,7 +119,18 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     let mut sent: BTreeMap<String, SubmitRequest> = BTreeMap::new();
     for (step, args) in request.definition.steps.iter_mut().zip(&file.jobs) {
         let job = &mut step.job;
-        let key = format!("{:?}", (args.files(), job.packages(), job.rule(), &job.python, &job.image));
+        let key = format!(
+            "{:?}",
+            (
+                args.files(),
+                job.packages(),
+                job.rule(),
+                &job.python,
+                &job.image,
+                args.options.has("git"),
+                super::submit::desk::compares_times(args.dir(), job)
+            )
+        );
         if !sent.contains_key(&key) {
             sent.insert(key.clone(), prepare_job(client, args, is_quiet).await?.0);
         }

@@ -25,6 +25,7 @@ use crate::output::say;
 use api::blob::{BlobResponse, BundleResponse};
 use api::error::{ErrorBody, ErrorCode};
 use api::record::{CheckoutInfo, DiffInfo};
+use api::submit::{Choices, SubmitRequest};
 use blobs::{DirSurvey, PackProgress, RESERVE_BYTES, survey};
 use local::package_files::PackageFiles;
 
@@ -46,6 +47,7 @@ pub(crate) struct Sent {
     pub(crate) checkout: Option<CheckoutInfo>,
     /// The links that lead out of the directory, with their targets.
     pub(crate) outside_links: Vec<(String, String)>,
+    pub(crate) files: proto::Manifest,
 }
 
 /// Sends the directory `dir` to the daemon as a bundle. The packages of `active` replace those that `dir` lists.
@@ -53,10 +55,18 @@ pub(crate) async fn send(
     client: &mut Client,
     dir: &Path,
     active: Option<&ActiveEnvironment>,
+    job: &SubmitRequest,
     is_quiet: bool,
 ) -> Result<Sent, CliError> {
+    let has_git = Choices::of(&job.env).has_git;
+    if has_git && !dir.join(".git").is_dir() {
+        return Err(CliError::usage(
+            format!("--git finds no directory .git in {}", dir.display()),
+            "submit the top of a clone, and use --chdir",
+        ));
+    }
     let looking = checkout::begin(dir);
-    let mut surveyed = hash(client, dir, false, is_quiet)?;
+    let mut surveyed = hash(client, dir, has_git, is_quiet)?;
     bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
     let looked = looking.join().ok().flatten();
     let mut generated = BTreeMap::new();
@@ -74,6 +84,9 @@ pub(crate) async fn send(
     if let Some(text) = active.map(ActiveEnvironment::requirements) {
         generated.insert(add_file(&mut surveyed, api::submit::ACTIVE_PACKAGES, &text), text);
     }
+    if let Some(text) = super::desk::order_of_times(&surveyed, job, checkout.as_ref().is_some_and(|it| !it.is_dirty)) {
+        generated.insert(add_file(&mut surveyed, proto::directory::ORDER_FILE, &text), text);
+    }
     add_description(&mut surveyed, &mut generated);
     Ok(Sent { checkout, ..store(client, &surveyed, generated, is_quiet).await? })
 }
@@ -86,9 +99,7 @@ pub(crate) async fn send_with_repositories(
     is_quiet: bool,
 ) -> Result<Sent, CliError> {
     let mut surveyed = hash(client, dir, true, is_quiet)?;
-    let mut without = surveyed.manifest.clone();
-    without.files.retain(|file| !file.path.split('/').any(|part| part == ".git"));
-    bundle_warnings::warn_about_ignored(&surveyed.dir, &without);
+    bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
     let checkout = surveyed.dir.ancestors().find(|above| above.join(".git").exists());
     if let Some(checkout) = checkout.filter(|_| surveyed.manifest.get(".git/HEAD").is_none()) {
         let (git, dir) = (checkout.join(".git"), dir.display());
@@ -153,7 +164,15 @@ async fn store(
     sent_bytes += upload(client, surveyed, &answer, is_quiet).await?;
     let packages = PackageFiles::of(&surveyed.manifest);
     let outside_links = bundle_warnings::outside_links(&surveyed.manifest);
-    Ok(Sent { answer, sent_bytes, manifest_bytes, packages, checkout: None, outside_links })
+    Ok(Sent {
+        answer,
+        sent_bytes,
+        manifest_bytes,
+        packages,
+        checkout: None,
+        outside_links,
+        files: surveyed.manifest.clone(),
+    })
 }
 
 /// Adds a file that is not in the directory to the bundle. Returns its content id.

@@ -38,8 +38,19 @@ fn listed(paths: &[String]) -> String {
 
 /// Warns about files of the bundle that git ignores. `dir` is its directory.
 pub(crate) fn warn_about_ignored(dir: &Path, manifest: &Manifest) {
+    let has_password = |config: String| {
+        config.split("https://").skip(1).any(|url| url.split('/').next().is_some_and(|host| host.contains('@')))
+    };
+    if manifest.get(".git/config").is_some() && std::fs::read_to_string(dir.join(".git/config")).is_ok_and(has_password)
+    {
+        say(
+            "fnode: warning: your colleagues can read the login in a URL of .git/config; use a credential helper of git",
+        );
+    }
     let sized = manifest.files.iter().filter_map(|file| match file.kind {
-        FileKind::File { size, .. } => Some((file.path.as_str(), size)),
+        FileKind::File { size, .. } if !proto::directory::is_in_repository(&file.path) => {
+            Some((file.path.as_str(), size))
+        }
         _ => None,
     });
     let is_credential = |(path, size): (&str, u64)| (1..=CREDENTIAL_MAX).contains(&size) && looks_like_credential(path);

@@ -26,7 +26,7 @@ pub(crate) async fn send(
     super::check_directory(dir)?;
     // Check that the daemon runs before a large directory is read.
     let _: NodeInfo = client.get("/node").await?;
-    let sent = bundle::send(client, dir, active(dir, job)?.as_ref(), is_quiet).await?;
+    let sent = bundle::send(client, dir, active(dir, job)?.as_ref(), job, is_quiet).await?;
     super::bundle_warnings::warn_about_links(&sent.outside_links, &Vec::from_iter(job.data.clone()));
     let environment = environment(&sent.packages, dir, job, is_quiet)?;
     job.set_files(sent.answer.manifest.clone(), environment, sent.checkout.clone());
@@ -60,7 +60,7 @@ pub(crate) fn environment(
 /// What was asked for a job, as far as new files depend on it.
 pub(crate) fn asked_for(job: &JobDetails) -> Result<SubmitRequest, CliError> {
     let bundle = job.bundle.as_ref().map(|bundle| bundle.manifest.clone()).unwrap_or_default();
-    let mut asked = SubmitRequest { bundle, ..of_words(&job.options)?.request() };
+    let mut asked = SubmitRequest { bundle, command: job.line.command.clone(), ..of_words(&job.options)?.request() };
     if asked.packages() == Packages::Automatic && job.environment.is_some() {
         asked.choose_packages(Packages::Automatic);
     }
@@ -76,6 +76,9 @@ pub(crate) async fn change(
     is_quiet: bool,
 ) -> Result<Options, CliError> {
     let mut given = with_params(given)?;
+    if dir.is_none() && given.value("git").is_some() && !Choices::of(&job.env).has_git {
+        return Err(CliError::usage("--git needs new files", "give the directory too, as with --fresh"));
+    }
     if let Some(dir) = dir
         && !given.has("no-env packages active-env")
         && ignored_its_packages(client, job, dir).await == Some(true)

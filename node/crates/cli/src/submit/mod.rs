@@ -5,9 +5,11 @@ pub(crate) mod batches;
 pub(crate) mod bundle;
 pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
+pub(crate) mod desk;
 pub(crate) mod files;
 pub(crate) mod forecast;
 mod launchers;
+pub(crate) mod path_hints;
 pub(crate) mod sbatch;
 pub(crate) mod slips;
 
@@ -89,7 +91,10 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
 
 /// Sends the directory and submits the job. Prints only the progress, and nothing if `is_quiet` is set.
 pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
-    let (request, sent) = prepare_job(client, args, is_quiet).await?;
+    let (mut request, sent) = prepare_job(client, args, is_quiet).await?;
+    if let Some(sent) = &sent {
+        desk::check_variables(args.dir(), &sent.files, &mut request, false);
+    }
     let response = post(client, "/jobs", &request, &request.id).await?;
     Ok(submitted(response, sent.as_ref()))
 }
@@ -111,7 +116,8 @@ pub(crate) async fn prepare_job(
     launchers::warn(args.files(), &request);
     let Some(dir) = args.files() else { return Ok((request, None)) };
     let sent = files::send(client, dir, &mut request, is_quiet).await?;
-    slips::warn(dir, &args.command);
+    slips::warn(dir, &request);
+    path_hints::warn(client, dir, &sent.files, &request).await;
     active_environment::SUBMITTED_DIR.get_or_init(|| dir.to_owned());
     Ok((request, Some(sent)))
 }
@@ -228,6 +234,7 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         ..SubmitRequest::default()
     };
     super::options::with_params(&args.options)?.apply(&mut request);
+    request.set_umask(desk::umask());
     // The cache mode of this process is inherited, unless `--env` sets another one.
     if let Some(mode) = std::env::var(CACHE_MODE).ok().filter(|mode| !mode.is_empty()) {
         request.env.entry(CACHE_MODE.to_owned()).or_insert(mode);

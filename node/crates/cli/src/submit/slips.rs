@@ -9,8 +9,11 @@ use crate::output::say;
 const SCRIPT_MAX: u64 = 64 << 10;
 
 /// `dir` is the submitted directory.
-pub(crate) fn warn(dir: &Path, command: &[String]) {
-    if let Some(slip) = find(dir, command) {
+pub(crate) fn warn(dir: &Path, job: &api::submit::SubmitRequest) {
+    // From a subdirectory, or with an input there, `..` may be right.
+    let may_lead_up = job.chdir.is_some() || job.inputs.iter().any(|input| input.place().starts_with("../"));
+    let slip = find(&dir.join(job.chdir.as_deref().unwrap_or_default()), &job.command);
+    if let Some(slip) = slip.filter(|slip| !(may_lead_up && slip.contains("outside the submitted"))) {
         say(&format!("fnode: warning: {slip}"));
     }
 }

@@ -26,8 +26,8 @@ use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::checkpoints::listing::has_git_credentials;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
-use crate::jobs::checkpoints::{earlier, has_own_files, parts};
-use crate::jobs::results::{log_times, runtime_info, traceback};
+use crate::jobs::checkpoints::{advice, earlier, has_own_files, parts};
+use crate::jobs::results::{edge, log_times, runtime_info, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::{gpus, leftovers, shared_memory, warning};
 use crate::jobs::tracks::{imports, tracking};
@@ -129,6 +129,7 @@ pub(crate) async fn collect(
         Ok(decide_ending(jobs, run, reported.clone(), is_replaced))
     };
     let (result, last) = until_stored(jobs, run, &ended, decide).await?;
+    advice::check_restart(jobs, run).await;
     let (mut collected, has_started) = (Collected::from(result.clone()), result.started_unix_ms > 0);
     let left = earlier::for_result(jobs, run).await;
     let files = move |jobs: &Jobs, run: &Run| store_files(jobs, run, &result, last, &left.outputs);
@@ -233,8 +234,12 @@ fn decide_ending(
     mut result: AttemptFinished,
     is_replaced: bool,
 ) -> (AttemptFinished, LastSave) {
+    if result.started_unix_ms > 0 {
+        edge::keep_files_beside(jobs, run);
+    }
     let last = ending::examine(jobs, run, &result);
     traceback::note(jobs, run.attempt, &result.ending);
+    traceback::note_remedy(jobs, run, &result.ending);
     shared_memory::note_leftovers(jobs, run, &result);
     if run.spec.external_process.is_some() {
         // The process that waited for the external one used almost nothing. The usage of the external process itself is
@@ -303,6 +308,7 @@ fn store_files(
         lock(&jobs.storing.of(run.attempt).saving).parts.add_beside(jobs, made.manifest.clone(), &restored);
     let (mut manifest, incomplete) = save.add_to(jobs, run, merged(left, &of_all_ranks), is_last);
     make_links_relative(&mut manifest, &layout::work_dir(&jobs.context.home, run), "");
+    let manifest = edge::with_modes(jobs, run, manifest, &made)?;
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
     let bundle = if is_empty { None } else { Some(store_manifest(&jobs.context.blobs, &manifest)?) };
     note_skipped(jobs, run, "output not stored", &made);

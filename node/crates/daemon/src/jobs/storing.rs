@@ -32,6 +32,8 @@ pub(crate) struct Storing {
     pub(crate) started: OnceLock<Started>,
     /// When the checkpoint that it has got was saved.
     pub(crate) restored_unix_ms: OnceLock<u64>,
+    /// Set when users have been told that it has not continued from there.
+    pub(crate) began_again: OnceLock<()>,
     signalled_unix_ms: OnceLock<u64>,
     pub(crate) rank: crate::jobs::rounds::RankNotes,
     /// The last listing that this rank has sent to rank 0.

@@ -31,17 +31,17 @@ pub(super) async fn follow(mut outcome: watch::Receiver<Option<BuildResult>>, fr
             }
             _ = tick.tick() => None,
         };
-        let (source, target) = (from.to_path_buf(), to.to_path_buf());
-        copied = blocking(move || copy_new(&source, &target, copied)).await?;
+        let (source, target, is_last) = (from.to_path_buf(), to.to_path_buf(), result.is_some());
+        copied = blocking(move || copy_new(&source, &target, copied, is_last)).await?;
         if let Some(result) = result {
             return result;
         }
     }
 }
 
-/// Appends the new part of `from` to `to`. Returns the number of bytes that are copied in total. Errors are ignored,
+/// Appends the new lines of `from` to `to`. Returns the number of bytes that are copied in total. Errors are ignored,
 /// because an unwritable log must not stop a build.
-fn copy_new(from: &Path, to: &Path, copied: u64) -> u64 {
+fn copy_new(from: &Path, to: &Path, copied: u64, is_last: bool) -> u64 {
     let copy = || -> std::io::Result<u64> {
         let mut source = File::open(from)?;
         let end = source.seek(SeekFrom::End(0))?.min(LOG_COPIED_MAX);
@@ -50,9 +50,19 @@ fn copy_new(from: &Path, to: &Path, copied: u64) -> u64 {
         }
         source.seek(SeekFrom::Start(copied))?;
         let mut target = job_files::append_to(to, LOG_MODE)?;
-        let new = std::io::copy(&mut source.take(end - copied), &mut target)?;
+        let mut bytes = Vec::new();
+        source.take(end - copied).read_to_end(&mut bytes)?;
+        if !is_last && end < LOG_COPIED_MAX {
+            bytes.truncate(memchr::memrchr(b'\n', &bytes).map_or(0, |at| at + 1));
+        }
+        // `fnode run` tells the output of the job from that of its node by this start of a line.
+        let marked = |line: &str| {
+            format!("fnode: {}\n", line.strip_prefix("fnode: ").map_or_else(|| format!("  {line}"), str::to_owned))
+        };
+        target.write_all(String::from_utf8_lossy(&bytes).lines().map(marked).collect::<String>().as_bytes())?;
+        let new = bytes.len() as u64;
         if copied + new >= LOG_COPIED_MAX {
-            writeln!(target, "\nfnode: the remaining log is in {}", from.display())?;
+            writeln!(target, "fnode: the remaining log is in {}", from.display())?;
         }
         Ok(new)
     };

@@ -92,6 +92,7 @@ fn install(order: &InstallOrder, command: &[OsString]) -> io::Result<ExitStatus>
     let launched = launch(
         &mut Stack::new(),
         &Launch {
+            umask: None,
             programs: &arguments[..1],
             arguments: &arguments,
             environment: &variables.collect::<Result<Vec<_>, _>>()?,

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{PipeReader, Read as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 
 use proto::capacity::DISK_RESERVE;
 use proto::job::StartFailure;
@@ -13,7 +15,7 @@ use rustix::fs::{OFlags, fcntl_setfl, fstatvfs};
 use rustix::process::{Resource, getrlimit};
 
 use super::spawn::outputs;
-use crate::protocol::JobOrder;
+use crate::protocol::{JobOrder, LOG_MODE, Output};
 
 /// The usual capacity of a pipe. It is also the most output that waits in memory for room.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -35,6 +37,7 @@ struct JobLog {
     /// `None` when all writers have closed it.
     pipe: Option<PipeReader>,
     file: File,
+    path: PathBuf,
     written: u64,
     /// The newest output for which there was no room, and the number of bytes that were dropped before it.
     waiting: Vec<u8>,
@@ -53,6 +56,7 @@ impl JobLogs {
             return Ok(None);
         }
         let (Some(file), _) = outputs(start, rights.account.as_ref())? else { return Ok(None) };
+        let Output::File(path) = &start.stdout else { return Ok(None) };
         let make_pipe = || {
             let (reader, writer) = std::io::pipe().ok()?;
             fcntl_setfl(&reader, OFlags::NONBLOCK).ok()?;
@@ -64,8 +68,10 @@ impl JobLogs {
         let Some((reader, writer)) = ((self.logs.len() as u64) < self.count_max).then(make_pipe).flatten() else {
             return Ok(Some(file.into()));
         };
-        self.logs
-            .insert(start.attempt, JobLog { pipe: Some(reader), file, written: 0, waiting: Vec::new(), dropped: 0 });
+        self.logs.insert(
+            start.attempt,
+            JobLog { pipe: Some(reader), file, path: path.clone(), written: 0, waiting: Vec::new(), dropped: 0 },
+        );
         Ok(Some(writer.into()))
     }
 
@@ -90,6 +96,12 @@ impl JobLogs {
             }
         }
         log.flush();
+        if log.written > 0 && log.file.metadata().is_ok_and(|meta| meta.nlink() == 0) {
+            // Somebody has removed the file. If its directory is gone too, nothing can be done.
+            let restore =
+                |mut removed: File| std::io::copy(&mut removed, &mut job_files::append_to(&log.path, LOG_MODE)?);
+            let _ = File::open(job_files::path_of(&log.file)).and_then(restore);
+        }
     }
 }
 

@@ -40,6 +40,7 @@ pub(super) struct Launch<'a> {
     /// Whether the process may send signals to processes that it did not start.
     pub(super) may_signal: bool,
     pub(super) account: Option<&'a Account>,
+    pub(super) umask: Option<u32>,
 }
 
 /// The step between fork and exec that failed.
@@ -83,6 +84,7 @@ struct RawLaunch<'a> {
     confinement: &'a Confinement,
     may_signal: bool,
     account: Option<&'a Account>,
+    umask: Option<u32>,
     is_in_cgroup: bool,
     failure: Option<(LaunchStep, c_int)>,
 }
@@ -119,6 +121,7 @@ pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched,
         confinement: launch.confinement,
         may_signal: launch.may_signal,
         account: launch.account,
+        umask: launch.umask,
         is_in_cgroup: false,
         failure: None,
     };
@@ -195,6 +198,9 @@ fn become_program(plan: &mut RawLaunch<'_>) -> (LaunchStep, c_int) {
                 set(libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()))?;
                 set(libc::syscall(libc::SYS_setresgid, group, group, group))?;
                 set(libc::syscall(libc::SYS_setresuid, user, user, user))?;
+            }
+            if let Some(umask) = plan.umask {
+                libc::umask(umask);
             }
             check(LaunchStep::Directory, libc::chdir(plan.directory))?;
             let mut none = std::mem::zeroed::<libc::sigset_t>();

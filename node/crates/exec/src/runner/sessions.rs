@@ -34,6 +34,10 @@ impl AttemptTable {
         let JobOrder { mut start, mut rights } = job.clone();
         let kind = if attempt.is_supervisor { CONTAINER_AGENT } else { AGENT };
         start.command = [OWN_PROGRAM, COMMAND, kind].map(str::to_owned).to_vec();
+        // A workspace saves only these files.
+        if let Some(files) = start.env.get("FNODE_WORKSPACE").and(start.env.get("FNODE_CHECKPOINT_DIR")) {
+            start.cwd = files.into();
+        }
         (start.stdout, start.stderr) = (Output::Null, Output::Null);
         rights.may_signal = attempt.is_supervisor || order.may_signal;
         let cgroup = attempt.cgroup.as_ref().map(Cgroup::procs);

@@ -17,7 +17,7 @@ use super::confine::Confinement;
 use super::launch::{Launch, LaunchStep, Stack, launch};
 use crate::place::{ROOT, real};
 use crate::process::{now_ticks, read_row};
-use crate::protocol::{Account, LOG_MODE, MARKER, Output, ProcessId, Rights, StartOrder, TEXT_MAX};
+use crate::protocol::{Account, LOG_MODE, MARKER, Output, ProcessId, Rights, StartOrder, TEXT_MAX, UMASK_VARIABLE};
 
 /// Search path if the environment of the order has no `PATH`. `execvp` uses the same one.
 const PATH_DEFAULT: &str = "/bin:/usr/bin";
@@ -122,6 +122,7 @@ impl Spawner {
                 confinement,
                 may_signal: rights.may_signal,
                 account: rights.account.as_ref(),
+                umask: order.env.get(UMASK_VARIABLE).and_then(|text| u32::from_str_radix(text, 8).ok()),
             },
         );
         self.oom_score.restore();

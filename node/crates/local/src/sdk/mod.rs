@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use bytecode::Compiler;
 use exec::file_stats::{self, FileStat, FileStats};
 
-/// Connects W&B in the processes of jobs. It is not installed with the package, because it would replace a user's own.
-const STARTUP_MODULE: &str = "sitecustomize.py";
+/// They run at the start of Python in jobs. They are not installed, because the first would replace a user's own.
+const STARTUP_MODULES: [&str; 2] = ["sitecustomize.py", "_fnode_packages.py"];
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
@@ -189,7 +189,7 @@ fn write_read_only(path: &Path, bytes: &[u8]) -> io::Result<fs::File> {
 /// The I/O error.
 pub fn write_to(package: &EmbeddedFiles, dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut written = Vec::new();
-    for (name, content) in package.iter().filter(|(name, _)| *name != STARTUP_MODULE) {
+    for (name, content) in package.iter().filter(|(name, _)| !STARTUP_MODULES.contains(&name.as_ref())) {
         let path = dir.join(name.as_ref());
         if let Some(parent) = path.parent() {
             std::fs::create_dir_all(parent)?;

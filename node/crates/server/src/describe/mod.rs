@@ -8,7 +8,7 @@ pub(crate) mod owner;
 use std::collections::BTreeMap;
 
 use proto::event::AttemptFinished;
-use proto::fields::{ROUND_CAUSE, SKIP_REASON, STOP_REASON};
+use proto::fields::{BEGAN_AGAIN, ROUND_CAUSE, SKIP_REASON, STOP_REASON};
 use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
@@ -313,6 +313,11 @@ pub(crate) fn bare_line(
         line.started_unix_ms = started(attempt);
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
     }
+    if let Ok(Some(text)) = job.fields.get(&BEGAN_AGAIN)
+        && line.warning.is_empty()
+    {
+        line.warning = text;
+    }
     if let Some(outcome) = &job.outcome {
         let mut ending = ending_info(job, outcome.attempt.map(|(it, on)| AttemptKey::of(it, on)), &outcome.ending);
         if proto::pipeline::is_skipped(spec, job) {
@@ -359,7 +364,7 @@ pub(crate) fn is_provisional(job: &JobRecord, view: &ViewSnapshot) -> bool {
     job.outcome.as_ref().is_some_and(|outcome| !view.is_held(outcome.position))
 }
 
-fn started(attempt: &AttemptRecord) -> Option<u64> {
+pub(crate) fn started(attempt: &AttemptRecord) -> Option<u64> {
     let finished = attempt.finished.as_ref().map(|finished| finished.started_unix_ms);
     attempt.started_unix_ms.or(finished).filter(|&started| started > 0)
 }
@@ -399,6 +404,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
         archive: None,
         coordinator: group.claim.map(|claim| names.of(claim.coordinator)),
         array_limit: group.array_limit(),
+        files_unix_ms: api::submit::Choices::of(&spec.env).files_unix_ms,
         on_hold: !line.state.is_final() && group.is_on_hold(job),
         timeout_s: group.edited_timeout_s(job).unwrap_or(spec.timeout_s),
         stop_requested: group.stop.is_some() || job.is_some_and(|job| job.stop.is_some()),

@@ -133,9 +133,25 @@ async fn derive(
     }
     let kept = earlier.map(|earlier| SubmitRequest::of_spec(earlier).job_inputs).unwrap_or_default();
     earlier::add_inputs(node, &mut spec, &request.job_inputs, &kept).await?;
+    let has_inputs_beside = proto::pipeline::inputs_beside(&spec).next().is_some();
+    Feature::InputsBeside.require(&mut spec.requirement, has_inputs_beside);
+    check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;
     reuse::fit_to_cache(node, &mut spec, bundle.as_ref().map(|(_, files)| files))?;
     Ok(spec)
+}
+
+fn check_start(spec: &GroupSpec, files: Option<&Manifest>) -> Result<(), ErrorBody> {
+    let Some(path) = &spec.options.chdir else { return Ok(()) };
+    if files.is_some_and(|all| {
+        !all.below(path).is_empty() || all.get(path).is_some_and(|it| it.kind == FileKind::EmptyDirectory)
+    }) {
+        return Ok(());
+    }
+    Err(ErrorBody::bad_input(
+        format!("the submitted files have no directory {path}"),
+        "correct --chdir, or see .fnodeignore",
+    ))
 }
 
 /// Checks that the checkpoint directory can be made among the files of a job, and keeps the job from nodes that cannot

@@ -1,6 +1,7 @@
 //! Where the files of an attempt are, and the notes that the node leaves among them.
 
 use std::io::Write as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use blobs::Outputs;
@@ -42,7 +43,7 @@ impl Enveloped for Note {
     const KIND: u16 = 40;
 }
 
-/// The directory of an attempt.
+/// The directory of an attempt. [`proto::directory::is_of_node`] must know all entries that the node makes in it.
 pub(crate) fn attempt_dir(home: &Home, attempt: AttemptId) -> PathBuf {
     home.jobs().join(attempt.file_name())
 }
@@ -67,7 +68,17 @@ fn files_dir(home: &Home, run: &Run) -> PathBuf {
     shared_dir(home, run).filter(|_| run.attempt.node_rank() == 0).unwrap_or_else(|| attempt_dir(home, run.attempt))
 }
 
-/// The working directory of the job's command.
+/// Where the command starts, if the files of the job are in `work`.
+pub(crate) fn start_dir(spec: &GroupSpec, work: &Path) -> PathBuf {
+    spec.options.chdir.as_ref().map_or_else(|| work.to_owned(), |below| work.join(below))
+}
+
+/// Whether other programs run before the command. They need the top of the job's directory.
+pub(crate) fn has_wrapper(spec: &GroupSpec) -> bool {
+    proto::sharing::wants_sharing(spec) || proto::image::has_image(spec)
+}
+
+/// The directory with the files of the job.
 pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
     let dir = files_dir(home, run);
     if is_bare(&run.spec) { dir } else { dir.join("work") }
@@ -194,7 +205,10 @@ pub fn artifacts_dir(home: &Home, attempt: AttemptId) -> PathBuf {
 pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
     let path = log_path(&jobs.context.home, run.attempt);
     if let Ok(mut file) = job_files::append_to(&path, LOG_MODE) {
-        let _ = writeln!(file, "fnode: {text}");
+        let mut last = [b'\n'];
+        let _ = job_files::open(&path, OFlags::RDONLY, 0)
+            .and_then(|log| log.read_at(&mut last, log.metadata()?.len().saturating_sub(1)));
+        let _ = file.write_all(format!("{}fnode: {text}\n", if last == [b'\n'] { "" } else { "\n" }).as_bytes());
     }
 }
 

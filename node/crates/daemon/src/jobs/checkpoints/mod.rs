@@ -2,6 +2,7 @@
 //! attempt runs, and `ending.rs` decides what it leaves. `beside.rs` and `earlier.rs` take the other outputs of a job
 //! from one attempt to the next. The rules are in [`proto::checkpoint`].
 
+pub(super) mod advice;
 mod beside;
 pub(super) mod earlier;
 pub(super) mod ending;

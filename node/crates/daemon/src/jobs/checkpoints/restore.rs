@@ -29,6 +29,8 @@ use crate::jobs::attempt::trials;
 use crate::spawn;
 use crate::spawn::lock;
 
+/// Is set in an attempt that has got a checkpoint.
+pub(crate) const RESTORED_VARIABLE: &str = "FNODE_RESTORED";
 /// Restored files are unpacked into this directory, and then moved among the submitted ones.
 const STAGING: &str = ".fnode-restoring";
 

@@ -9,6 +9,7 @@ use api::replica::{CONFIG_VARIABLE, CONTAINER_PORT_VARIABLE, ReplicaConfig, Repl
 use proto::core_io::Run;
 use proto::image::Image;
 use proto::job::StartFailure;
+use proto::pipeline::inputs_beside;
 use proto::version::from_text;
 use rustix::process::{getegid, geteuid, getgroups};
 
@@ -205,7 +206,19 @@ fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result
     let saves = run.spec.options.checkpoint.is_none().then(|| checkpoint_dir(home, run));
     let writable = writable.into_iter().chain(saves).chain(kept_home);
     let same = |is_writable| move |path: PathBuf| Mount { source: path.clone(), target: path, is_writable };
-    let mounts = readable.into_iter().filter(|path| path.exists()).map(same(false)).chain(writable.map(same(true)));
+    let tops: std::collections::BTreeSet<_> =
+        inputs_beside(&run.spec).filter_map(|path| path.iter().next().map(PathBuf::from)).collect();
+    let beside = tops.into_iter().map(|top| Mount {
+        source: dir.join(&top),
+        target: Path::new(exec::place::ROOT).join(top),
+        is_writable: false,
+    });
+    let mounts = readable
+        .into_iter()
+        .filter(|path| path.exists())
+        .map(same(false))
+        .chain(writable.map(same(true)))
+        .chain(beside);
     // Images that keep their own working directory find the files of the job here.
     let fixed = [(work, "/job".into()), (dir.join("tmp"), TEMPORARY.into())].into_iter().chain(placed);
     Ok(mounts.chain(fixed.map(|(source, target)| Mount { source, target, is_writable: true })).collect())

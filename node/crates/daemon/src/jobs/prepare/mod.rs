@@ -243,6 +243,10 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     if jobs.context.blobs.is_full() || crate::files_disk::is_missing(&jobs.context.home) {
         return Err(StartFailure::DiskFull);
     }
+    let run = &mut run.clone();
+    if env.contains_key(restore::RESTORED_VARIABLE) {
+        run.spec.command.extend(spec.options.resume_args.iter().flatten().cloned());
+    }
     waiting.watch(job, "its image", None, super::containers::wrap(jobs, run, order(jobs, run, env))).await
 }
 
@@ -253,9 +257,20 @@ async fn provide_inputs(
     inputs: Vec<proto::version::Input>,
     work: &Path,
 ) -> Result<(), StartFailure> {
-    for input in inputs {
-        let provide = jobs.versions.provide(&input, work);
+    let parent = attempt_dir(&jobs.context.home, run.attempt);
+    for mut input in inputs {
+        let beside = proto::directory::beside(&input.path).map(str::to_owned);
+        if beside.is_some() && matches!(run.spec.role, proto::JobRole::Workspace(_)) {
+            return Err(StartFailure::System(format!(
+                "a workspace has nothing at {}; choose a path inside it",
+                input.path
+            )));
+        }
+        let is_beside = beside.is_some();
+        input.path = beside.unwrap_or(input.path);
+        let provide = jobs.versions.provide(&input, if is_beside { &parent } else { work });
         match jobs.context.blob_link.waiting.watch(run.attempt.job, &input.path, None, provide).await {
+            Ok(()) if is_beside => {}
             Ok(()) => {
                 sharing::keep_local(&jobs.context.home, run, &work.join(&input.path)).map_err(|it| system(&it))?
             }
@@ -428,7 +443,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
     let mut start = StartOrder {
         attempt: run.attempt,
         command: meeting::launched(jobs, spec, trials::with_params_path(command, spec, &cwd)),
-        cwd,
+        cwd: if layout::has_wrapper(spec) { cwd } else { layout::start_dir(spec, &cwd) },
         env,
         stdout: output.clone(),
         stderr: output,

@@ -54,6 +54,9 @@ pub(crate) fn variables(
     if let Member::Index(index) = job.member {
         set("FNODE_ARRAY_INDEX", index.to_string());
     }
+    if let Some(umask) = api::submit::Choices::of(&spec.env).umask {
+        set(exec::protocol::UMASK_VARIABLE, format!("{umask:03o}"));
+    }
     if !is_bare {
         set("FNODE_JOB_DIR", text(work));
         set("FNODE_CHECKPOINT_DIR", text(checkpoint_dir(home, run)));
@@ -76,11 +79,17 @@ pub(crate) fn variables(
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
     hub::add_variables(&mut env);
+    // `sitecustomize.py` lets pip install there. Containers and workspaces have their own packages anyway.
+    if !is_bare && spec.image.is_none() && !matches!(spec.role, proto::JobRole::Workspace(_)) {
+        let own = text(attempt_dir(home, run.attempt).join("tmp/.packages"));
+        env.entry("PATH".to_owned()).or_default().push_str(&format!(":{own}/bin"));
+        env.extend([("FNODE_OWN_PACKAGES".to_owned(), own), ("FNODE_PATH".to_owned(), env["PATH"].clone())]);
+    }
     let given = with_that_of_node(jobs, env.remove("PYTHONPATH").unwrap_or_default());
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);
     env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), text(sdk))));
-    let path = python_path(&given, work, sdk);
+    let path = python_path(&given, &layout::start_dir(spec, work), sdk);
     env.extend((!path.is_empty()).then(|| ("PYTHONPATH".to_owned(), path)));
     env
 }

@@ -33,13 +33,32 @@ pub(crate) fn note(jobs: &Jobs, attempt: AttemptId, ending: &Ending) {
     }
 }
 
-fn copy_to_track(jobs: &Jobs, attempt: AttemptId) -> io::Result<()> {
+/// Names the option that helps if a job has failed for lack of something that it has by hand. Blocks.
+pub(crate) fn note_remedy(jobs: &Jobs, run: &proto::core_io::Run, ending: &Ending) {
+    let Some(Ok(log)) = matches!(ending, Ending::Exited { code: 1.. }).then(|| tail(jobs, run.attempt)) else { return };
+    let log = log.to_lowercase();
+    let has = |signs: &[&str]| {
+        log.lines().rev().take(LINES_AFTER_MAX).any(|line| signs.iter().any(|sign| line.contains(sign)))
+    };
+    let lacks_git = run.spec.checkout.is_some() && !layout::work_dir(&jobs.context.home, run).join(".git").is_dir();
+    if lacks_git && has(&["git repo", "gitrepository", "command '['git'", "command 'git "]) {
+        layout::note_in_log(jobs, run, "the job has no .git; submit the top of a clone with --git");
+    } else if has(&["read-only file system"]) && has(&["/environments/"]) {
+        layout::note_in_log(jobs, run, "jobs share this environment; python -m pip install adds a package for one job");
+    }
+}
+
+fn tail(jobs: &Jobs, attempt: AttemptId) -> io::Result<String> {
     let mut log = job_files::open(&layout::log_path(&jobs.context.home, attempt), OFlags::RDONLY, 0)?;
     let start = log.metadata()?.len().saturating_sub(TAIL_BYTES);
     log.seek(SeekFrom::Start(start))?;
     let mut tail = Vec::new();
     log.take(TAIL_BYTES).read_to_end(&mut tail)?;
-    let Some(ErrorNote { kind, message, traceback }) = find(&String::from_utf8_lossy(&tail)) else { return Ok(()) };
+    Ok(String::from_utf8_lossy(&tail).into_owned())
+}
+
+fn copy_to_track(jobs: &Jobs, attempt: AttemptId) -> io::Result<()> {
+    let Some(ErrorNote { kind, message, traceback }) = find(&tail(jobs, attempt)?) else { return Ok(()) };
     let line = serde_json::json!(["e", { "type": kind, "exception": message, "traceback": traceback }]);
     let mut track = job_files::append_to(&layout::track_path(&jobs.context.home, attempt), LOG_MODE)?;
     track.write_all(format!("{line}\n").as_bytes())

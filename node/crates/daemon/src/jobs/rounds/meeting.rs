@@ -21,6 +21,7 @@ use crate::jobs::Jobs;
 use crate::jobs::attempt::frameworks;
 use crate::jobs::attempt::layout::attempt_dir;
 use crate::jobs::attempt::ranks::{ask, until};
+use crate::jobs::checkpoints::restore::RESTORED_VARIABLE;
 use crate::jobs::checkpoints::restore::restore;
 use crate::peer_messages::payloads::RankQuestion;
 
@@ -95,6 +96,7 @@ pub(crate) async fn restore_and_meet(
         Some(&other) => direct_addresses(jobs, other).await?,
         None => (Ipv4Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()),
     };
+    let restored = |_| (RESTORED_VARIABLE.to_owned(), "1".to_owned());
     let meeting = if rank > 0 {
         let meeting = until(|| ask::<Meeting>(jobs, run, 0, RankQuestion::Meeting)).await;
         meeting.sharing.map(|method| super::sharing::begin(jobs, run, method)).transpose()?;
@@ -103,12 +105,13 @@ pub(crate) async fn restore_and_meet(
     } else {
         let checkpoint = restore(jobs, run, None).await?;
         if nodes.is_empty() {
-            return Ok(BTreeMap::new());
+            return Ok(BTreeMap::from_iter(checkpoint.map(restored)));
         }
         let chosen = Meeting { sharing, ..choose(&run.spec, checkpoint)? };
         jobs.storing.of(run.attempt).rank.meeting.get_or_init(|| chosen).clone()
     };
     let mut env = of_round(&run.spec, rank, (if rank == 0 { own } else { theirs }, meeting.port));
+    env.extend(meeting.checkpoint.map(restored));
     env.insert("FNODE_NODE_ADDR".to_owned(), own.to_string());
     let others = futures::future::join_all(nodes.iter().map(|&node| addresses(jobs, node))).await;
     let all: Vec<String> = others.iter().flatten().map(|pair| pair.0).chain([own]).map(|it| it.to_string()).collect();
@@ -164,6 +167,14 @@ fn of_round(spec: &GroupSpec, rank: usize, (address, port): (IpAddr, u16)) -> BT
 
 /// The command with the launcher of the Python package in front of it, if the job needs that.
 pub(crate) fn launched(jobs: &Jobs, spec: &GroupSpec, command: Vec<String>) -> Vec<String> {
+    let below =
+        spec.options.chdir.iter().filter(|_| crate::jobs::attempt::layout::has_wrapper(spec) && !command.is_empty());
+    let enter: Vec<_> =
+        below.flat_map(|path| ["sh", "-c", r#"cd "./$0" && exec "$@""#, path]).map(str::to_owned).collect();
+    [enter, with_launcher(jobs, spec, command)].concat()
+}
+
+fn with_launcher(jobs: &Jobs, spec: &GroupSpec, command: Vec<String>) -> Vec<String> {
     let mode = match (spec.options.engine, spec.options.processes) {
         (Some(ComputeEngine::Dask), _) => "dask",
         (Some(ComputeEngine::Ray), _) => "ray",

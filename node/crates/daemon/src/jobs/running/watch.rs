@@ -33,7 +33,8 @@ pub(crate) async fn watch(
     let round = Box::pin(crate::jobs::rounds::watch::watch(jobs.clone(), run.clone(), runner));
     let directory = Box::pin(crate::jobs::rounds::sharing::keep_connected(jobs.clone(), run.clone()));
     let warning = warn_before_timeout(jobs.clone(), run.clone());
-    tokio::join!(checkpoints, round, directory, warning, watch_log(jobs, run, began));
+    let advice = Box::pin(crate::jobs::checkpoints::advice::watch(jobs.clone(), run.clone()));
+    tokio::join!(checkpoints, advice, round, directory, warning, watch_log(jobs, run, began));
 }
 
 async fn watch_log(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant) {

@@ -15,7 +15,7 @@ const OPTIONS: [&str; 4] = ["-u", "-B", "-O", "-OO"];
 const OWN_PREFIXES: [&str; 7] =
     ["FNODE_", "FOUNDATIONS_", "LAB_PROJECT", "LAB_API_TOKEN", "TMPDIR", "MLFLOW_TRACKING_TOKEN", "MASTER_PORT"];
 /// Exceptions to [`OWN_PREFIXES`]. Jobs that differ in them must not share a server.
-const SHARED_PREFIXES: [&str; 4] = ["FNODE_HOME", "FNODE_USER", "FNODE_JOB_CPUS", "FNODE_WARM_"];
+const SHARED_PREFIXES: [&str; 5] = ["FNODE_UMASK", "FNODE_HOME", "FNODE_USER", "FNODE_JOB_CPUS", "FNODE_WARM_"];
 /// Says that the last descriptor of a message is the socket of a reusable process.
 const SOCKET_VARIABLE: &str = "FNODE_WARM_SOCKET";
 

@@ -58,13 +58,16 @@ async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Res
         seconds: page.points.iter().map(|point| (point.at_unix_ms as f64 - start_ms) / 1_000.0).collect(),
         values: page.points.iter().map(|point| Some(point.value).filter(|value| value.is_finite())).collect(),
     };
+    let starts = record.iter().flat_map(|job| job.valid_rounds()).filter_map(|(_, attempt)| describe::started(attempt));
+    let attempt_seconds = starts.skip(1).map(|at| (at as f64 - start_ms) / 1_000.0).collect();
+    let empty = Curve { job: job.to_owned(), attempt_seconds, ..Curve::default() };
     let (mut curves, ranked) = (Vec::new(), (id, request.rank as usize));
     for key in &request.keys {
         if request.only_means
             && let Ok(Some(page)) = node.jobs().reduced_range(ranked, key, range, Reduction::Means).await
         {
             let (count, means) = (page.count, Some(columns(page)));
-            curves.push(Curve { job: job.to_owned(), key: key.clone(), count, means, ..Curve::default() });
+            curves.push(Curve { key: key.clone(), count, means, ..empty.clone() });
             continue;
         }
         let Some(page) = node.jobs().reduced_range(ranked, key, range, Reduction::Peaks).await? else { continue };
@@ -75,7 +78,7 @@ async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Res
             true => node.jobs().reduced_range(ranked, key, range, Reduction::Means).await.unwrap_or_default(),
         };
         let (CurveMeans { count, steps, seconds, values }, means) = (columns(page), means.map(columns));
-        curves.push(Curve { job: job.to_owned(), key: key.clone(), count, steps, seconds, values, means });
+        curves.push(Curve { key: key.clone(), count, steps, seconds, values, means, ..empty.clone() });
     }
     Ok(curves)
 }

@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use daemon::NodeHandle;
 use proto::Member;
 use proto::checkpoint::parts::{SEPARATE, has_separate_directories};
-use proto::job::IndexRanges;
+use proto::checkpoint::paths::WHOLE;
+use proto::job::{Checkpoint, IndexRanges};
 
 use super::members::each_member;
 use crate::auth::blocking::blocking;
@@ -44,7 +45,11 @@ async fn warn_about_saves(node: &NodeHandle, response: &mut SubmitResponse) {
         warnings
             .push(format!("{what}, from which the job may continue; to start anew, leave it out with .fnodeignore"));
     }
-    warnings.extend(has_separate_directories(&spec).then(|| SEPARATE.to_owned()));
+    if has_separate_directories(&spec) && !Choices::of(&spec.env).has_separate_directories {
+        warnings.push(format!(
+            "{SEPARATE}. With --separate-directories, the Trainer needs save_on_each_node to load its best model"
+        ));
+    }
     warnings.retain(|text| !text.is_empty());
     response.warning = warnings.join(". Also, ");
 }
@@ -93,8 +98,10 @@ pub(crate) async fn rerun(
     if request.failed {
         spec.array = failed_indices(&node, id, &submitted.spec).await?;
     }
-    let resume =
+    let found =
         if request.resume { Some(resume_of(&node, (id, has_ended), &submitted.spec, job).await?) } else { None };
+    let (resume, takes_outputs) = found.unzip();
+    Choices::edit(&mut spec.env, |it| it.files_unix_ms = it.files_unix_ms.or(spec.bundle.map(|_| id.group.unix_ms())));
     spec.edit_options(|options| options.resume = resume);
     let options = request.options()?;
     if options.has("array") && (request.failed || request.resume) {
@@ -105,7 +112,10 @@ pub(crate) async fn rerun(
     let of_params = options.value("params").and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
     change(&node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
-    if spec.options.resume.is_some() {
+    if takes_outputs == Some(true) {
+        // Outputs are what a checkpoint of the whole directory has.
+        spec.edit_options(|options| options.set_saved_paths(&[WHOLE.to_owned()], &proto::Manifest::default()));
+    } else if spec.options.resume.is_some() {
         submission::earlier::check_continued(&submitted.spec, &spec)?;
     }
     // A rerun really runs, unless it is given --cache anew.
@@ -160,13 +170,13 @@ async fn failed_indices(node: &NodeHandle, id: proto::JobId, spec: &proto::Group
     Ok(failed)
 }
 
-/// The checkpoints from which a new job continues the job `id`.
+/// The checkpoints from which a new job continues the job `id`, and whether its outputs stand in for them.
 async fn resume_of(
     node: &NodeHandle,
     (id, has_ended): (proto::JobId, bool),
     spec: &proto::GroupSpec,
     record: Option<proto::record::JobRecord>,
-) -> Result<proto::job_options::Resume, ErrorBody> {
+) -> Result<(proto::job_options::Resume, bool), ErrorBody> {
     let refuse = |what: &str, hint: String| ErrorBody::new(ErrorCode::Conflict, format!("job {id} {what}"), hint);
     if !spec.contains(id.member) {
         return Err(refuse(
@@ -187,15 +197,18 @@ async fn resume_of(
     if record.state() == proto::JobState::Completed {
         checkpoints.truncate(1);
     }
-    if checkpoints.is_empty() {
-        return Err(refuse(
-            "has no checkpoint",
-            format!("to continue from other files, get them with fnode job get {id}, and submit them with the code"),
-        ));
+    let takes_outputs = checkpoints.is_empty();
+    if takes_outputs {
+        let mut ends = record.valid_rounds().rev().filter_map(|(_, attempt)| attempt.finished.as_deref());
+        let outputs = ends.find_map(|end| {
+            Some(Checkpoint { bundle: end.outputs.filter(|it| it.files > 0)?, saved_unix_ms: end.ended_unix_ms })
+        });
+        checkpoints
+            .push(outputs.ok_or_else(|| refuse("has no checkpoint and no outputs", "leave out --resume".to_owned()))?);
     }
     for checkpoint in &checkpoints {
         if node.replication().fetch_manifest(checkpoint.bundle.manifest).await.is_ok() {
-            return Ok(proto::job_options::Resume { job: id, checkpoints });
+            return Ok((proto::job_options::Resume { job: id, checkpoints }, takes_outputs));
         }
     }
     let hint = "try again when more nodes are up (fnode status), unless fnode gc has removed it".to_owned();

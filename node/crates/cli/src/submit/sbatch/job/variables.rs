@@ -14,7 +14,7 @@ pub(super) const HOSTS: &str = "FNODE_BATCH_HOSTS";
 pub(super) const NAMES: &str = "FNODE_BATCH_NAMES";
 /// The variables with paths that each node chooses.
 pub(super) const PLACES: &str = "PATH PYTHONPATH HOME TMPDIR VIRTUAL_ENV CONDA_PREFIX SLURM_SUBMIT_DIR FNODE_JOB_DIR \
-    FNODE_CHECKPOINT_DIR FNODE_ARTIFACTS_DIR FNODE_SDK FNODE_BIN";
+    FNODE_CHECKPOINT_DIR FNODE_ARTIFACTS_DIR FNODE_SDK FNODE_BIN FNODE_OWN_PACKAGES FNODE_PATH";
 /// What the node tells `torchrun`. In a batch script, its options must mean what they mean with Slurm.
 const OF_TORCHRUN: [&str; 5] =
     ["PET_NNODES", "PET_NODE_RANK", "PET_NPROC_PER_NODE", "PET_MASTER_ADDR", "PET_MASTER_PORT"];

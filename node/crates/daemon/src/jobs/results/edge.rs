@@ -1,0 +1,82 @@
+//! Keeps what the outputs of a job would otherwise lack: the files beside its directory, and unusual permissions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use api::submit::{Choices, USUAL_UMASK};
+use blobs::{BlobError, Outputs};
+use job_files::JobDirectory;
+use proto::blob::{FileKind, os_path};
+use proto::checkpoint::moves::ancestors;
+use proto::core_io::Run;
+use proto::directory::{MODES_FILE, is_of_node};
+use proto::{Manifest, ManifestFile};
+
+use crate::jobs::Jobs;
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log, work_dir};
+
+/// The directory among the outputs that gets the files.
+const BESIDE: &str = "fnode-beside";
+const NAMED_MAX: usize = 5;
+
+/// Moves what an ended job has written to `..` into its directory, and says so. Blocks.
+pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
+    let (parent, work) = (attempt_dir(&jobs.context.home, run.attempt), work_dir(&jobs.context.home, run));
+    let Some(opened) = JobDirectory::open(&parent).ok().filter(|_| run.spec.external_process.is_none()) else { return };
+    for input in proto::pipeline::inputs_beside(&run.spec) {
+        // The outputs of an array are a directory of links.
+        let members = opened.names(&input).unwrap_or_default().into_iter().map(|name| input.join(name));
+        members.filter(|path| opened.link_target(path).is_ok()).for_each(|link| drop(opened.remove(&link)));
+        let _ = input.ancestors().filter(|path| path.parent().is_some()).try_for_each(|path| opened.remove(path));
+    }
+    let mut names = opened.names(Path::new("")).unwrap_or_default();
+    names.retain(|name| !is_of_node(&name.to_string_lossy()));
+    if names.is_empty() {
+        return;
+    }
+    let numbered = std::iter::once(BESIDE.to_owned()).chain((2_u32..).map(|number| format!("{BESIDE}-{number}")));
+    let place = { numbered }.find(|name| work.join(name).symlink_metadata().is_err()).unwrap_or_default();
+    let is_kept = run.spec.keep_outputs
+        && !work.is_symlink()
+        && fs::create_dir(work.join(&place)).is_ok()
+        && names.iter().all(|name| fs::rename(parent.join(name), work.join(&place).join(name)).is_ok());
+    let shown: Vec<_> = names.iter().take(NAMED_MAX).map(|name| format!("../{}", name.display())).collect();
+    let fate = if is_kept { format!("its outputs have that in {place}/") } else { "that is not kept".to_owned() };
+    let remedy = "to keep such paths, submit the directory above, as in: fnode run .. -- COMMAND";
+    note_in_log(
+        jobs,
+        run,
+        &format!("warning: the job has written {} beside its directory, and {fate}; {remedy}", shown.join(", ")),
+    );
+}
+
+/// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
+pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outputs) -> Result<Manifest, BlobError> {
+    let choices = Choices::of(&run.spec.env);
+    let Some(Ok(dir)) = choices.keeps_modes.then(|| JobDirectory::open(&work_dir(&jobs.context.home, run))) else {
+        return Ok(outputs);
+    };
+    let files = outputs.files.iter().map(|file| &file.path).chain(&made.touched);
+    let paths: BTreeSet<&str> = files.flat_map(|path| ancestors(path).chain([path.as_str()])).collect();
+    let unusual = |path| {
+        let meta = dir.metadata(&os_path(path)).ok().filter(|meta| !meta.is_symlink())?;
+        // A large file has become its own blob, and has the mode of one.
+        let mode = (meta.is_dir() || meta.nlink() == 1).then(|| meta.mode() & 0o777)?;
+        let full = if mode & 0o100 == 0 { 0o666 } else { 0o777 };
+        choices.umask.into_iter().chain([USUAL_UMASK]).all(|umask| mode != full & !umask).then_some((path, mode))
+    };
+    let modes: BTreeMap<&str, u32> = paths.into_iter().filter_map(unusual).collect();
+    if modes.is_empty() {
+        return Ok(outputs);
+    }
+    let text = proto::version::to_text(&modes);
+    let kind = FileKind::File {
+        content: jobs.context.blobs.put_bytes(text.as_bytes())?,
+        size: text.len() as u64,
+        executable: false,
+    };
+    let files = vec![ManifestFile { path: MODES_FILE.to_owned(), kind }];
+    Ok(proto::checkpoint::files::merged(&outputs, &Manifest { files, removed: Vec::new() }))
+}

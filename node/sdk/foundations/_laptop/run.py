@@ -1,0 +1,98 @@
+"""``fnode run`` on a laptop: submits a job, follows it, and brings its changes back."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import json
+import os
+import pathlib
+import sys
+import threading
+from typing import Any, Iterable
+
+from .. import _client
+from .._errors import DaemonError
+from .._jobs.deployment import _LogReader, _retry
+from . import download, submit
+from .merge import Merge
+from .plans import Say
+from .text import counted
+from .transport import HttpsTransport
+
+_NOTE = b"fnode: "
+
+
+def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
+    arguments = submit.with_local_values(arguments, say)
+    submission = submit.Submission(transport, {"arguments": arguments, "is_run": True}, say)
+    plan, client = submission.plan, _client.default()
+    if "help" in plan:
+        print(plan["help"], end="")
+        return 0
+    root, here = pathlib.Path(plan["dir"]).resolve(), pathlib.Path.cwd().resolve()
+    if root in here.parents and "chdir" not in plan["request"]:
+        arguments.insert(0, "--chdir=" + here.relative_to(root).as_posix())
+    job_id = submission.submit()["id"]
+    say(f"job {job_id}")
+    try:
+        is_stopped = _follow(client, job_id, plan["json"], say)
+    except (KeyboardInterrupt, DaemonError, OSError):
+        say(f"the job does not need this command; after its end, use: fnode job get {job_id} --to {plan['dir']}")
+        raise
+    job, got = _retry(lambda: client.wait(job_id, 30)), None
+    if not plan["no_bundle"]:
+        got = download.bring_back(transport, job, Merge(transport, job, os.fspath(root), say), say)
+    if plan["json"]:
+        print(json.dumps({"job": job, "files": got}))
+    say(f"the job {job['state']}: {job['ending']['text']}" + (f"; wrote {counted(got['files'], 'file')}" if got else ""))
+    return 130 if is_stopped else 0 if job["state"] == "completed" else int(job["ending"]["exit_code"] or 1)
+
+
+def _follow(client: _client.Client, job: str, as_json: bool, say: Say) -> bool:
+    """Returns whether Ctrl-C has stopped the job. A thread reads the log, because Windows interrupts no read."""
+    errors: list[Exception] = []
+    ended, is_stopped, said = threading.Event(), False, ""
+
+    def read() -> None:
+        try:
+            _print(_LogReader(job, None).pieces(), as_json)
+        except Exception as error:
+            errors.append(error)
+        ended.set()
+
+    threading.Thread(target=read, daemon=True).start()
+    while not ended.is_set():
+        try:
+            with contextlib.suppress(DaemonError):
+                line: dict[str, Any] = {} if ended.wait(2) else client.job(job)
+                if said != (said := line.get("reason", "")) and said:
+                    say(f"{line['state']}: {said}")
+        except KeyboardInterrupt:
+            if is_stopped:
+                raise
+            is_stopped = True
+            client.request("POST", f"/jobs/{job}/stop")
+            say("the job is being stopped, and its files follow; press Ctrl-C again to leave")
+    if errors:
+        raise errors[0]
+    return is_stopped
+
+
+def _print(pieces: Iterable[bytes], as_json: bool) -> None:
+    """The lines of the node go to standard error."""
+    held, stream, decoder = b"", None, codecs.getincrementaldecoder("utf-8")("replace")
+    for piece in pieces:
+        if as_json:
+            print(json.dumps({"log": decoder.decode(piece)}), flush=True)
+            continue
+        lines, held = (held + piece).splitlines(keepends=True), b""
+        for line in lines:
+            if stream is None and _NOTE.startswith(line):
+                held = line
+                continue
+            stream = stream or (sys.stderr if line.startswith(_NOTE) else sys.stdout).buffer
+            stream.write(line)
+            stream.flush()
+            stream = None if line.endswith(b"\n") else stream
+    sys.stdout.buffer.write(held)

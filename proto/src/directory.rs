@@ -1,0 +1,117 @@
+//! The edge of a job's directory: what lies beside it, and how its changes come back into the user's directory.
+
+use crate::blob::FileKind;
+
+/// A file of a bundle with the paths of the others as JSON, in groups of equal modification times, the oldest first.
+pub const ORDER_FILE: &str = ".fnode.order";
+/// An output with the permissions that a manifest cannot hold, by path, as JSON.
+pub const MODES_FILE: &str = ".fnode.modes";
+/// Marks a folder that a fetch has made. Bundles leave it out.
+pub const FETCHED_MARK: &str = ".fnode-fetched";
+
+/// What a node puts beside the directory of a job.
+const OF_NODE: &str = "artifacts bin carried checkpoint checkpoints container-report ended given gpu-share-exceeded \
+    gpu-share-unenforced linked log log.times marks note paused points pruned restored runtime_info series tmp track warned work";
+
+#[must_use]
+pub fn is_of_node(name: &str) -> bool {
+    name.starts_with(".fnode") || OF_NODE.split(' ').any(|own| own == name)
+}
+
+/// For `../PATH`, the path in the parent of the job's directory. `None` also if the node needs that place.
+#[must_use]
+pub fn beside(path: &str) -> Option<&str> {
+    path.strip_prefix("../").filter(|rest| !is_of_node(rest.split('/').next().unwrap_or(rest)))
+}
+
+/// Whether a path leads into a repository, where a fetch never writes. Some file systems ignore case.
+#[must_use]
+pub fn is_in_repository(path: &str) -> bool {
+    path.split('/').any(|name| name.eq_ignore_ascii_case(".git"))
+}
+
+/// What the user's directory has at a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LocalEntry {
+    Absent,
+    /// `kind` is `None` for what equals no version of the job, such as a directory with files.
+    Present {
+        kind: Option<FileKind>,
+        is_older_than_job: bool,
+    },
+}
+
+/// What a fetch does with a path that the job has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchAction {
+    /// The user's directory has this content already.
+    Touch,
+    /// Only the user has changed it.
+    Skip,
+    Replace,
+    /// Both have changed it. The user's version stays, and the job's goes beside it.
+    PutBeside,
+    /// The job could not see the user's file, because it was not sent. That file moves aside.
+    Displace,
+}
+
+impl LocalEntry {
+    /// Whether it has the content of `version`. A change of the mode is no work that could be lost.
+    #[must_use]
+    pub fn equals(&self, version: Option<&FileKind>) -> bool {
+        match self {
+            Self::Absent => version.is_none(),
+            Self::Present { kind, .. } => {
+                kind.as_ref().zip(version).is_some_and(|(own, other)| has_same_content(own, other))
+            }
+        }
+    }
+
+    /// `given` is what the job got at this path, and `made` what it has left there.
+    #[must_use]
+    pub fn action(&self, given: Option<&FileKind>, made: &FileKind) -> FetchAction {
+        match (self, given) {
+            _ if self.equals(Some(made)) => FetchAction::Touch,
+            _ if self.equals(given) => FetchAction::Replace,
+            (_, Some(given)) if has_same_content(given, made) => FetchAction::Skip,
+            (Self::Present { is_older_than_job: true, .. }, None) => FetchAction::Displace,
+            _ => FetchAction::PutBeside,
+        }
+    }
+}
+
+fn has_same_content(one: &FileKind, other: &FileKind) -> bool {
+    match (one, other) {
+        (FileKind::File { content: one, .. }, FileKind::File { content: other, .. }) => one == other,
+        _ => one == other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fetch_replaces_only_what_the_job_was_given() {
+        let [given, made, edited] = ["given", "made", "edited"].map(|it| FileKind::Link(it.to_owned()));
+        let local =
+            |kind: &FileKind, is_older_than_job| LocalEntry::Present { kind: Some(kind.clone()), is_older_than_job };
+        assert_eq!(local(&given, false).action(Some(&given), &made), FetchAction::Replace);
+        assert_eq!(local(&made, false).action(Some(&given), &made), FetchAction::Touch);
+        assert_eq!(local(&edited, true).action(Some(&given), &made), FetchAction::PutBeside);
+        assert_eq!(local(&edited, false).action(Some(&given), &given), FetchAction::Skip);
+        assert_eq!(
+            [true, false].map(|old| local(&edited, old).action(None, &made)),
+            [FetchAction::Displace, FetchAction::PutBeside]
+        );
+        assert_eq!(
+            [None, Some(&given)].map(|it| LocalEntry::Absent.action(it, &made)),
+            [FetchAction::Replace, FetchAction::PutBeside]
+        );
+    }
+
+    #[test]
+    fn inputs_cannot_take_the_places_of_the_node() {
+        assert_eq!(["../data/x", "../work/x", "../log", "data"].map(beside), [Some("data/x"), None, None, None]);
+    }
+}
