@@ -41,7 +41,7 @@ class Anywhere:
         self.write({"code/own": "1", "datasets/x": "2"})
         self.sh("cat own ../datasets/x > ../both", "..", cwd="code")
         self.assertEqual(self.sh("cat ../both own", "--chdir", "code").stdout, "121")
-        self.assertIn("cdoe", self.sh("true", "--chdir", "cdoe", code=1).stderr)
+        self.assertIn("cdoe", self.sh("true", "--chdir", "cdoe", code=1 if self.is_laptop else 2).stderr)
 
     def test_files_beside_the_directory_are_kept(self):
         self.write({"code": ""})

@@ -6,6 +6,7 @@
 //! changes the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, the files are
 //! hashed.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -40,6 +41,8 @@ pub struct Outputs {
     pub skipped_more: u64,
     /// The files of the bundle of which at most the permissions have changed.
     pub touched: Vec<String>,
+    /// The permissions of files and directories as the job has left them, except 644 and 755.
+    pub modes: BTreeMap<String, u32>,
 }
 
 /// A file that was not collected.
@@ -106,7 +109,8 @@ impl BlobStore {
     /// [`PackError`], for example if the disk is full. The files stay in the directory, and a later call can succeed.
     pub fn collect(&self, how: Collecting<'_>) -> Result<Outputs, PackError> {
         let (mut outputs, taken_ns) = (Outputs::default(), now_ns());
-        let mut found = walk_job(how.dir, how.has_ended, |odd| {
+        let mut modes = BTreeMap::new();
+        let mut found = walk_job(how.dir, how.has_ended, &mut modes, |odd| {
             let (path, reason) = match odd {
                 PackError::Unreadable { ref source, .. } if !is_lasting(source) => return Err(odd),
                 odd => skip_reason(odd)?,
@@ -143,7 +147,7 @@ impl BlobStore {
             // Without the cache, the next call only reads all files again.
             let _ = fresh.save(self, &real);
         }
-        Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, ..outputs })
+        Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, modes, ..outputs })
     }
 
     /// The position in `found` of each regular file, with its hash and its stat unless it can never be read.

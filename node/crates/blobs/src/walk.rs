@@ -1,7 +1,7 @@
 //! Lists the entries of a directory for a manifest. Packing and collecting outputs use different rules. They also
 //! handle unsupported entries differently, so these are passed to the caller.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::io;
@@ -177,9 +177,10 @@ fn relative(root: &Path, entry: &DirEntry) -> String {
 pub(super) fn walk_job(
     root: &JobDirectory,
     unlocks: bool,
+    modes: &mut BTreeMap<String, u32>,
     odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    walk_inside(root, &TOOL_CACHES, Some(VENV_MARK), unlocks, odd)
+    walk_inside(root, &TOOL_CACHES, Some(VENV_MARK), unlocks, modes, odd)
 }
 
 /// Like [`walk_job`], but excludes only the byte code that Python makes again.
@@ -187,15 +188,17 @@ pub(super) fn walk_all_of_job(
     root: &JobDirectory,
     odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    walk_inside(root, &[], None, false, odd)
+    walk_inside(root, &[], None, false, &mut BTreeMap::new(), odd)
 }
 
 /// Leaves out byte code, and the directories that have one of the `excluded` names or that contain the file `mark`.
+/// `modes` gets the permissions other than 644 and 755.
 fn walk_inside(
     root: &JobDirectory,
     excluded: &[&str],
     mark: Option<&str>,
     unlocks: bool,
+    modes: &mut BTreeMap<String, u32>,
     mut odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
     let is_cache = |directory: &str| directory.rsplit('/').next() == Some("__pycache__");
@@ -225,6 +228,9 @@ fn walk_inside(
         for (name, meta) in entries {
             let name = &*path_text(Path::new(&name));
             let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
+            let mode =
+                meta.as_ref().ok().filter(|meta| !meta.is_symlink()).map(|meta| meta.permissions().mode() & 0o777);
+            modes.extend(mode.filter(|mode| ![0o644, 0o755].contains(mode)).map(|mode| (path.clone(), mode)));
             match look_inside(root, &path, meta) {
                 Ok(None) if excluded.contains(&name) => {}
                 Ok(None) if path.len() < PATH_LEN_MAX => pending.push(path),

@@ -73,7 +73,8 @@ class Merge:
                     modes = {listing.from_manifest(name): mode for name, mode in json.load(text).items()}
             else:
                 self._put(path, file, new)
-        known = {*kept, *self._given, *(it[0] for it in files)}.difference(self.conflicts)
+        given = (it for path in self._given for it in _ancestors(path + "/"))
+        known = {*kept, *given, *(it[0] for it in files)}.difference(self.conflicts)
         for path in sorted(known.intersection(modes), reverse=True):
             if not (is_in_repository(path) or self._obstacle(path) or os.path.islink(self._place(path))):
                 with contextlib.suppress(OSError):

@@ -45,7 +45,8 @@ def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
         got = download.bring_back(transport, job, Merge(transport, job, os.fspath(root), say), say)
     if plan["json"]:
         print(json.dumps({"job": job, "files": got}))
-    say(f"the job {job['state']}: {job['ending']['text']}" + (f"; wrote {counted(got['files'], 'file')}" if got else ""))
+    how = ": ".join(dict.fromkeys([job["state"], job["ending"]["text"]]))
+    say(f"the job {how}" + (f"; wrote {counted(got['files'], 'file')}" if got else ""))
     return 130 if is_stopped else 0 if job["state"] == "completed" else int(job["ending"]["exit_code"] or 1)
 
 

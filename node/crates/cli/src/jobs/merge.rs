@@ -262,7 +262,7 @@ impl Merge {
 
     fn set_modes(&self, modes: &BTreeMap<String, u32>, made: &Manifest) {
         for (path, mode) in modes.iter().rev() {
-            let is_known = made.get(path).is_some() || !made.below(path).is_empty() || self.given(path).is_some();
+            let is_known = [made, &self.given].iter().any(|it| it.get(path).is_some() || !it.below(path).is_empty());
             if is_known
                 && !is_in_repository(path)
                 && !self.conflicts.contains(path)

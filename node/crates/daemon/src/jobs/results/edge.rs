@@ -2,14 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use api::submit::{Choices, USUAL_UMASK};
 use blobs::{BlobError, Outputs};
 use job_files::JobDirectory;
 use proto::blob::{FileKind, os_path};
-use proto::checkpoint::moves::ancestors;
 use proto::core_io::Run;
 use proto::directory::{MODES_FILE, is_of_node};
 use proto::{Manifest, ManifestFile};
@@ -55,19 +53,15 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
 /// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
 pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outputs) -> Result<Manifest, BlobError> {
     let choices = Choices::of(&run.spec.env);
-    let Some(Ok(dir)) = choices.keeps_modes.then(|| JobDirectory::open(&work_dir(&jobs.context.home, run))) else {
+    if !choices.keeps_modes {
         return Ok(outputs);
+    }
+    let (touched, work) = (BTreeSet::from_iter(&made.touched), work_dir(&jobs.context.home, run));
+    let is_unusual = |&(path, mode): &(&String, &u32)| {
+        let usual = if mode & 0o100 == 0 { 0o666 } else { 0o777 } & !choices.umask.unwrap_or(USUAL_UMASK);
+        *mode != usual && (outputs.get(path).is_some() || touched.contains(path) || work.join(os_path(path)).is_dir())
     };
-    let files = outputs.files.iter().map(|file| &file.path).chain(&made.touched);
-    let paths: BTreeSet<&str> = files.flat_map(|path| ancestors(path).chain([path.as_str()])).collect();
-    let unusual = |path| {
-        let meta = dir.metadata(&os_path(path)).ok().filter(|meta| !meta.is_symlink())?;
-        // A large file has become its own blob, and has the mode of one.
-        let mode = (meta.is_dir() || meta.nlink() == 1).then(|| meta.mode() & 0o777)?;
-        let full = if mode & 0o100 == 0 { 0o666 } else { 0o777 };
-        choices.umask.into_iter().chain([USUAL_UMASK]).all(|umask| mode != full & !umask).then_some((path, mode))
-    };
-    let modes: BTreeMap<&str, u32> = paths.into_iter().filter_map(unusual).collect();
+    let modes: BTreeMap<_, _> = made.modes.iter().filter(is_unusual).collect();
     if modes.is_empty() {
         return Ok(outputs);
     }
