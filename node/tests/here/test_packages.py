@@ -28,6 +28,10 @@ class Packages(desk_case.DeskCase):
             self.assertIn("No module named 'second'", self.sh("python3 -c 'import second'", *options, code=1).stdout)
         self.assertEqual(self.sh("first").stdout, "first 1\n")
 
+    def test_the_packages_are_those_of_the_directory_in_which_the_job_starts(self):
+        self.write({"requirements.txt": self.wheel("near", 1), "app/requirements.txt": "." + self.wheel("near", 2)})
+        self.assertEqual(self.sh("near", "..", cwd="app").stdout, "near 2\n")
+
     def test_a_failed_build_names_the_way_without_one(self):
         self.write({"requirements.txt": "./absent-1-py3-none-any.whl"})
         done = self.lab.call("desk", "run", "--", "python3", "-V", cwd=self.project)

@@ -12,12 +12,14 @@ import desk_case
 
 class Anywhere:
     def test_ctrl_c_stops_the_job_and_brings_its_files(self):
-        self.write({"code": ""})
+        saves = "except KeyboardInterrupt: open('model', 'w').write('saved')"
+        self.write({"train.py": f"import time\ntry: print('waits', flush=True); time.sleep(999)\n{saves}"})
         self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
-        process = self.begin(f"trap 'echo saved > model; exit 1' TERM; {self.waits}")
+        process = self.begin("exec python3 train.py")
         process.send_signal(signal.SIGINT)
         messages = process.communicate()[1]
-        self.assertEqual((process.returncode, self.read("model")), (130, "saved\n"), messages)
+        self.assertEqual((process.returncode, self.read("model")), (130, "saved"), messages)
+        self.assertIn(b"stopped by", messages)
 
     def test_the_job_outlives_the_command_and_is_the_newest_one(self):
         self.write({"code": "sent", "old": ""})
@@ -133,6 +135,8 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.write({"train.py": TRAINING})
         self.fnode("run", "--name", "short", "--", "python3", "train.py", code=1)
         self.assertIn("\n789\n", self.fnode("job", "rerun", "short", "--resume", "--follow", "--", "--resume").stdout)
+        self.fnode("job", "get", "--to", ".")
+        self.assertEqual(self.read("last.pt"), "9")
 
     def test_a_wrong_checkpoint_path_is_reported_while_the_job_runs(self):
         self.write({"code": ""})

@@ -16,6 +16,24 @@ class Machines(OutageCase):
         self.assertEqual(self.job(array)["array"]["completed"], 30)
         self.assertIn("set aside b, because the jobs fail there", self.job(array)["reason"])
 
+    def test_a_copy_that_was_frozen_loses_to_one_that_went_on(self):
+        self.start()
+        self.train_on_b(train=["--lost-after", "1s"])
+        frozen = self.lab.processes("b")
+
+        def send(number):
+            for process in frozen:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(process, number)
+
+        with self.unplugged("b"):
+            send(signal.SIGSTOP)
+            until(lambda: len(self.copies("train")) == 2)
+            self.assert_unchanged({"train": self.copies("train")}, 30)
+            ahead = {it for it in self.copies("train") if it[0] != "b"}
+            send(signal.SIGCONT)
+        until(lambda: self.copies("train") == ahead, "only the replacement runs")
+
     def test_a_reboot_neither_completes_nor_fails_a_job(self):
         self.start("a", network=False)
         work = '[ -e "$1/rebooted" ] || { touch "$1/$0-$FNODE_ARRAY_INDEX"; sleep 999 & wait; }; echo >> "$1/models"'

@@ -333,6 +333,7 @@ impl Core {
     /// Processes one input at the time `now`. Returns the effects that the daemon must execute, in this order.
     pub fn step(&mut self, now: Now, mut input: Input) -> Vec<Effect> {
         self.started_at.get_or_insert(now.at);
+        self.worker.discount_standstill(now, now.at - self.tick_at.min(now.at));
         if let Input::Write { event, .. } = &input {
             self.worker.on_unstored(now, event);
         }

@@ -38,8 +38,10 @@ pub const INSTALLED: FieldTag<(crate::AttemptId, BTreeMap<String, String>)> = Fi
 
 /// Why no job may reuse this one. It continues a sentence about the job.
 pub const UNREUSABLE: FieldTag<String> = FieldTag(34, PhantomData);
-/// That an attempt has not continued from its checkpoint, for people.
-pub const BEGAN_AGAIN: FieldTag<String> = FieldTag(35, PhantomData);
+/// Why the result of a job may be wrong although it completes.
+pub const JOB_WARNING: FieldTag<String> = FieldTag(35, PhantomData);
+/// The stop that follows comes from Ctrl-C.
+pub const INTERRUPTED: FieldTag<bool> = FieldTag(36, PhantomData);
 
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -156,7 +156,10 @@ pub(crate) fn explain_usage_of(command: clap::Command, error: &clap::Error, args
             let is_command = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument)
                 && (help.starts_with("fnode submit") || help.starts_with("fnode run"));
             let hint = if is_command && !args.iter().any(|arg| arg == "--") {
-                "; write -- before the command of the job, for example: fnode submit -- python3 train.py"
+                &format!(
+                    "; write -- before the command of the job, for example: fnode {} -- python3 train.py",
+                    help.split(' ').nth(1).unwrap_or_default()
+                )
             } else {
                 ""
             };

@@ -97,7 +97,7 @@ pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printe
 pub(crate) fn complete(request: &mut SubmitRequest) -> Result<(), CliError> {
     let has_nodes = request.node_count.is_some_and(|count| count.max > 1);
     request.shared_directory |= has_nodes && !Choices::of(&request.env).has_separate_directories;
-    Choices::edit(&mut request.env, |it| it.keeps_modes = true);
+    Choices::edit(&mut request.env, |it| it.is_run = true);
     // A batch script can ask for an array.
     api::options::entrances::RUN.check_request(request, "").map_err(CliError::Refused)
 }
@@ -105,7 +105,7 @@ pub(crate) fn complete(request: &mut SubmitRequest) -> Result<(), CliError> {
 /// Stops the job at the first Ctrl-C. Returns at the second, or if the job cannot be stopped any more.
 async fn stop_at_interrupt(mut client: Client, id: &str, interrupts: &mut Signal, is_stopped: &mut bool) {
     interrupts.recv().await;
-    if let Err(error) = client.post::<api::Done>(&format!("/jobs/{id}/stop"), &()).await {
+    if let Err(error) = client.post::<api::Done>(&format!("/jobs/{id}/stop?interrupt=true"), &()).await {
         return say(&format!("\nfnode: {}", message(&error)));
     }
     *is_stopped = true;

@@ -59,11 +59,16 @@ impl PackageFiles {
         job: &SubmitRequest,
         read: ReadFile<'_>,
     ) -> Result<(Option<EnvironmentSpec>, Option<String>), ErrorBody> {
-        let packages = job.packages();
+        let (packages, nearest) = (job.packages(), self.nearest(job, read));
         let (path, note) = match &packages {
             Packages::None => (None, None),
             Packages::Active => (Some(ACTIVE_PACKAGES), None),
             Packages::File(path) => (Some(path.trim_start_matches("./")), None),
+            Packages::Automatic if let Some(path) = &nearest => {
+                let above =
+                    self.sort(job.rule(), read).0.map(|top| format!("; ignored: {top} (choose with --packages)"));
+                (Some(path.as_str()), Some(format!("the packages come from {path}{}", above.unwrap_or_default())))
+            }
             Packages::Automatic => self.choose(job.rule(), read),
         };
         for extra in &job.extras {
@@ -79,6 +84,16 @@ impl PackageFiles {
             ),
         })?;
         Ok((Some(EnvironmentSpec { path, content, python: job.python.clone(), rule: job.rule().into() }), note))
+    }
+
+    /// The file of the subdirectory in which the job starts, or of the next one above it.
+    fn nearest(&self, job: &SubmitRequest, read: ReadFile<'_>) -> Option<String> {
+        Path::new(job.chdir.as_ref()?).ancestors().filter(|dir| dir.file_name().is_some()).find_map(|dir| {
+            let inside =
+                |(path, id): &(String, _)| Some((Path::new(path).strip_prefix(dir).ok()?.to_str()?.to_owned(), *id));
+            let own = Self { files: self.files.iter().filter_map(inside).collect() };
+            Some(dir.join(own.sort(job.rule(), &|path| read(&dir.join(path))).0?).display().to_string())
+        })
     }
 
     /// The file to use, and a note that says which one it is and which ones are ignored.

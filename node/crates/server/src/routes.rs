@@ -331,7 +331,7 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/members", Reader, "List the jobs of an array", members::list).asks::<MemberQuery>().gives::<JobPage>(),
         Route::new(M::GET, "/jobs/{id}/explanation", Reader, "Explain why a job waits", explain::show).gives::<JobExplanation>(),
         Route::new(M::GET, "/jobs/{id}/wait", Reader, "Wait until a job has ended or the timeout has passed", jobs::wait).asks::<WaitQuery>().gives::<JobDetails>(),
-        Route::new(M::POST, "/jobs/{id}/stop", JobUser, "Stop a job", jobs::change::stop).gives::<Done>(),
+        Route::new(M::POST, "/jobs/{id}/stop", JobUser, "Stop a job", jobs::change::stop_or_interrupt).asks::<api::job::StopQuery>().gives::<Done>(),
         Route::new(M::POST, "/jobs/{id}/rerun", AnyUser, "Submit a job again, with the same or with new files", submit::rerun).may_take::<RerunRequest>().gives::<SubmitResponse>(),
         Route::new(M::POST, "/jobs/{id}/parts", JobUser, "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>(),
         Route::new(M::PATCH, "/jobs/{id}/marks", JobUser, "Change the note, the tags and other marks of a job", jobs::change::mark).takes::<MarkRequest>().gives::<Done>(),

@@ -15,7 +15,7 @@ import time
 from typing import Any, Sequence
 
 from .. import _client, _system
-from .._errors import SubmissionError
+from .._errors import DaemonError, SubmissionError
 from . import listing, upload
 from .plans import Say
 from .transport import HttpsTransport
@@ -53,6 +53,13 @@ class Merge:
         self._submitted = job.get("files_unix_ms", job["submitted_unix_ms"]) / 1000
         self._now = time.time()
         self.conflicts: list[str] = []
+        # What was fetched from the jobs that this one continues is no edit.
+        with contextlib.suppress(DaemonError):
+            while job.get("resumes"):
+                job = _client.Client(transport).job(job["resumes"])
+                for file in _client.Client(transport).request("GET", f"/jobs/{_client.segment(job['id'])}/files")["files"]:
+                    if self._equals(path := listing.from_manifest(file["path"]), file):
+                        self._given[path] = file
 
     def is_submitted_directory(self) -> bool:
         return any(os.path.lexists(self._place(path)) for path in self._given)
@@ -98,7 +105,10 @@ class Merge:
         return next((it for it in _ancestors(path) if os.path.lexists(at := self._place(it)) and not _is_directory(at)), "")
 
     def _is_as_given(self, path: str) -> bool:
-        given, place = self._given.get(path), self._place(path)
+        return self._equals(path, self._given.get(path))
+
+    def _equals(self, path: str, given: dict[str, Any] | None) -> bool:
+        place = self._place(path)
         if given is None or not os.path.lexists(place):
             return given is None and not os.path.lexists(place)
         if os.path.islink(place):

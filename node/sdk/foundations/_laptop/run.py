@@ -73,7 +73,7 @@ def _follow(client: _client.Client, job: str, as_json: bool, say: Say) -> bool:
             if is_stopped:
                 raise
             is_stopped = True
-            client.request("POST", f"/jobs/{job}/stop")
+            client.request("POST", f"/jobs/{job}/stop?interrupt=true")
             say("the job is being stopped, and its files follow; press Ctrl-C again to leave")
     if errors:
         raise errors[0]

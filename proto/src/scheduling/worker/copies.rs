@@ -18,8 +18,17 @@ use crate::view::View;
 
 /// A process of this age is worth a comparison with other copies, even if its offer was taken back.
 const WORTH_KEEPING_AFTER: Duration = Duration::from_secs(5);
+/// If a timer is this late, the machine has hung or was frozen.
+const STANDSTILL_MIN: Duration = Duration::from_secs(10);
 
 impl Worker {
+    /// Takes the time by which a timer is `late` out of the work of all attempts.
+    pub(crate) fn discount_standstill(&mut self, now: Now, late: Duration) {
+        if late >= STANDSTILL_MIN {
+            self.work.values_mut().for_each(|(since, _)| *since = now.at.min(*since + late));
+        }
+    }
+
     /// From now on the monotonic clock counts, which stands still while the machine is suspended.
     pub(super) fn begin_work(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
         let work = CopyWork { ran_ms: now.unix_ms.saturating_sub(started_unix_ms), restored_unix_ms: 0 };

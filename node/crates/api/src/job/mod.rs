@@ -199,6 +199,13 @@ pub struct JobQuery {
     pub after: String,
 }
 
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct StopQuery {
+    /// A job of `fnode run` first gets SIGINT, as from Ctrl-C. SIGTERM follows after its grace period.
+    pub interrupt: bool,
+}
+
 /// Filters of `GET /jobs/{id}/members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]

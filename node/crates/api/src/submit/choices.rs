@@ -55,9 +55,9 @@ pub struct Choices {
     pub has_git: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_separate_directories: bool,
-    /// Whether the outputs get [`proto::directory::MODES_FILE`] if they need it.
+    /// The job is of `fnode run`. It can get Ctrl-C, and its outputs may have [`proto::directory::MODES_FILE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_modes: bool,
+    pub is_run: bool,
 }
 
 impl Choices {

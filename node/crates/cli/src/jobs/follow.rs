@@ -503,7 +503,10 @@ pub(crate) fn how(job: &JobDetails) -> String {
         ),
         _ => state.to_owned(),
     };
-    format!("{how}{}", alone(&job.line))
+    let warning = Some(&job.line.warning)
+        .filter(|it| !it.is_empty())
+        .map(|it| format!(" (warning: {})", crate::output::clean(it, &[])));
+    format!("{how}{}{}", alone(&job.line), warning.unwrap_or_default())
 }
 
 pub(crate) fn exit_of(job: &JobDetails, propagate: bool) -> Exit {

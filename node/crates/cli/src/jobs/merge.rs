@@ -80,7 +80,24 @@ impl Merge {
             _ => manifest_of(&client.get(&format!("/jobs/{}/bundle", segment(id))).await?),
         };
         let tag = id.get(28..).unwrap_or(id).replace('/', ".");
-        Ok(Self { root: root.to_owned(), given, submitted_unix_ms, tag, now: SystemTime::now(), conflicts: Vec::new() })
+        let mut merge = Self {
+            root: root.to_owned(),
+            given,
+            submitted_unix_ms,
+            tag,
+            now: SystemTime::now(),
+            conflicts: Vec::new(),
+        };
+        // What was fetched from the jobs that this one continues is no edit.
+        let mut resumed = job.resumes.clone();
+        while let Some(route) = resumed.map(|id| format!("/jobs/{}", segment(&id))) {
+            let mut fetched =
+                client.get(&format!("{route}/files")).await.map(|it| manifest_of(&it)).unwrap_or_default();
+            fetched.files.retain(|it| merge.local(&it.path, Some(&it.kind)).equals(Some(&it.kind)));
+            merge.given = merge.given.overlaid(&Manifest { removed: Vec::new(), ..fetched });
+            resumed = client.get::<JobDetails>(&route).await.ok().and_then(|it| it.resumes);
+        }
+        Ok(merge)
     }
 
     /// Whether the directory has any of the submitted files.

@@ -127,6 +127,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
                 job.rule(),
                 &job.python,
                 &job.image,
+                &job.chdir,
                 args.options.has("git"),
                 super::submit::desk::compares_times(args.dir(), job)
             )

@@ -108,6 +108,9 @@ fn variables_in(text: &str) -> impl Iterator<Item = &str> {
 
 /// Names the variables that are set here and read by the code. With `passes`, the job gets those that are harmless.
 pub(crate) fn check_variables(dir: &Path, files: &Manifest, job: &mut SubmitRequest, passes: bool) {
+    if let Some(path) = job.env.get("PYTHONPATH").filter(|_| passes).map(|path| relative(dir, job, path)) {
+        job.env.insert("PYTHONPATH".to_owned(), path);
+    }
     let is_open = |name: &str| {
         let is_given = job.env.contains_key(name) || job.secrets.contains(name);
         !is_given

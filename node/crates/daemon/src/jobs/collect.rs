@@ -29,7 +29,7 @@ use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::checkpoints::{advice, earlier, has_own_files, parts};
 use crate::jobs::results::{edge, log_times, runtime_info, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
-use crate::jobs::running::{gpus, leftovers, shared_memory, warning};
+use crate::jobs::running::{gpus, interrupt, leftovers, shared_memory, warning};
 use crate::jobs::tracks::{imports, tracking};
 use crate::jobs::{Jobs, rounds};
 use crate::spawn;
@@ -116,6 +116,9 @@ pub(crate) async fn collect(
     }
     if proto::image::has_image(&run.spec) {
         jobs.end_container(&mut ended).await;
+    }
+    if interrupt::was_interrupted(jobs, run) {
+        ended.ending = Ending::Stopped;
     }
     excuse_failed_gpu(jobs, run, &mut ended).await;
     let hang = rounds::ending::note_hang(jobs, &mut ended);

@@ -8,7 +8,7 @@ pub(crate) mod owner;
 use std::collections::BTreeMap;
 
 use proto::event::AttemptFinished;
-use proto::fields::{BEGAN_AGAIN, ROUND_CAUSE, SKIP_REASON, STOP_REASON};
+use proto::fields::{JOB_WARNING, ROUND_CAUSE, SKIP_REASON, STOP_REASON};
 use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
@@ -313,7 +313,7 @@ pub(crate) fn bare_line(
         line.started_unix_ms = started(attempt);
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
     }
-    if let Ok(Some(text)) = job.fields.get(&BEGAN_AGAIN)
+    if let Ok(Some(text)) = job.fields.get(&JOB_WARNING)
         && line.warning.is_empty()
     {
         line.warning = text;

@@ -9,7 +9,7 @@ use proto::blob::path_text;
 use proto::checkpoint::paths::looks_like_save;
 use proto::core_io::Run;
 use proto::event::Event;
-use proto::fields::{BEGAN_AGAIN, TaggedFields};
+use proto::fields::{JOB_WARNING, TaggedFields};
 
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{note_in_log, work_dir};
@@ -53,7 +53,7 @@ pub(crate) async fn check_restart(jobs: &Arc<Jobs>, run: &Run) {
         let _ = jobs
             .context
             .event_loop
-            .write(Event::JobFields { job: attempt.job, fields: TaggedFields::of(&BEGAN_AGAIN, &text) })
+            .write(Event::JobFields { job: attempt.job, fields: TaggedFields::of(&JOB_WARNING, &text) })
             .await;
     }
 }

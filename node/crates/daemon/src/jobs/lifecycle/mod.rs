@@ -231,7 +231,11 @@ impl LocalAttempts {
             Some((AttemptStage::Ordered, run)) => {
                 // The order to start may be from the same turn. It must reach the runner before the order to stop.
                 self.flush();
-                self.jobs.stop_processes(&self.runner, &run);
+                if api::submit::Choices::of(&run.spec.env).is_run {
+                    spawn::task(crate::jobs::running::interrupt::stop(self.jobs.clone(), self.runner.clone(), run));
+                } else {
+                    self.jobs.stop_processes(&self.runner, &run);
+                }
             }
             Some((AttemptStage::Collecting, _)) | None => {}
         }

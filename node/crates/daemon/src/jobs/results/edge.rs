@@ -53,7 +53,7 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
 /// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
 pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outputs) -> Result<Manifest, BlobError> {
     let choices = Choices::of(&run.spec.env);
-    if !choices.keeps_modes {
+    if !choices.is_run {
         return Ok(outputs);
     }
     let (touched, work) = (BTreeSet::from_iter(&made.touched), work_dir(&jobs.context.home, run));

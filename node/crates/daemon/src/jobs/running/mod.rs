@@ -2,6 +2,7 @@
 
 pub mod external_process;
 pub(crate) mod gpus;
+pub(crate) mod interrupt;
 pub(crate) mod leftovers;
 pub(crate) mod shared_memory;
 pub(crate) mod warning;

@@ -63,13 +63,7 @@ pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
 fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), explains: bool) -> bool {
     let (home, name) = (&jobs.context.home, api::submit::signal_name(warning.signal));
     let Some(number) = Signal::from_named_raw(warning.signal.into()) else { return true };
-    let inside = exec::container::first_process(home.dir(), run.attempt).filter(|_| proto::image::has_image(&run.spec));
-    let first = inside.unwrap_or(started.process).pid;
-    let mut processes = ProcessTable::read().unwrap_or_default().below(&[first].into());
-    // The first process of a container passes signals on to its child. That of a mount is not the program.
-    if (inside.is_some() && processes.len() > 1 && is_init(first)) || is_mounted(home, run) {
-        processes.retain(|row| row.id.pid != first);
-    }
+    let mut processes = of_program(jobs, run, started);
     processes.retain(|row| handles(row, warning.signal));
     let handlers: BTreeSet<u32> = processes.iter().map(|row| row.id.pid).collect();
     // The workers of a data loader have inherited the handler of the training.
@@ -89,6 +83,19 @@ fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), e
         signal(row.id, number);
     }
     true
+}
+
+/// The processes of an attempt, without those that only wrap its command. Blocks.
+pub(super) fn of_program(jobs: &Jobs, run: &Run, started: Started) -> Vec<ProcessRow> {
+    let home = &jobs.context.home;
+    let inside = exec::container::first_process(home.dir(), run.attempt).filter(|_| proto::image::has_image(&run.spec));
+    let first = inside.unwrap_or(started.process).pid;
+    let mut processes = ProcessTable::read().unwrap_or_default().below(&[first].into());
+    // The first process of a container passes signals on to its child. That of a mount is not the program.
+    if (inside.is_some() && processes.len() > 1 && is_init(first)) || is_mounted(home, run) {
+        processes.retain(|row| row.id.pid != first);
+    }
+    processes
 }
 
 fn of_process(pid: u32, file: &str) -> String {

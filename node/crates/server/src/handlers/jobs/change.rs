@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 use crate::auth::blocking::blocking;
 use crate::describe::{self, Names};
 use crate::done::{To, done};
-use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::parts::{later_rounds, rounds};
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::mlflow::check_unregistered;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
-use api::job::{JobLine, MarkRequest};
+use api::job::{JobLine, MarkRequest, StopQuery};
 use api::submit::check_label;
 use daemon::jobs::clients::client_runs;
 use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeHandle, unix_ms};
 use proto::JobId;
 use proto::event::{Event, Mark};
-use proto::fields::EXPIRED;
+use proto::fields::{EXPIRED, INTERRUPTED, TaggedFields};
 use proto::output_replication::JobArtifacts;
 use store::{GroupFilter, Parts};
 
@@ -26,6 +26,18 @@ use store::{GroupFilter, Parts};
 const NOTE_MAX: usize = 4_096;
 /// Maximum number of tags of a job.
 const TAGS_MAX: usize = 64;
+
+pub(crate) async fn stop_or_interrupt(
+    node: NodeHandle,
+    Path(id): Path<String>,
+    ValidQuery(query): ValidQuery<StopQuery>,
+) -> ApiResult<Done> {
+    if query.interrupt && node.can_record() {
+        let (job, fields) = (job_id(&node, &id).await?, TaggedFields::of(&INTERRUPTED, &true));
+        node.write_all(vec![Event::JobFields { job, fields }]).await?;
+    }
+    stop(node, Path(id)).await
+}
 
 pub(crate) async fn stop(node: NodeHandle, Path(id): Path<String>) -> ApiResult<Done> {
     let id = job_id(&node, &id).await?;
