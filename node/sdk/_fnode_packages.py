@@ -39,8 +39,32 @@ def _modules(directory: str) -> "set[str]":
     return {it for it in names if it.endswith(".py") or os.path.exists(f"{directory}/{it}/__init__.py")}
 
 
+def _by_ending(path: str, job: str) -> "str | None":
+    """For a checkout that this machine cannot see: the longest end of `path` that the job has."""
+    names = path.strip("/").split("/")
+    copies = (os.path.join(job, *names[start:]) for start in range(len(names)))
+    return next((it for it in copies if _exists(it, os.F_OK) or _exists(it + ".py", os.F_OK)), None)
+
+
+def _unseen_checkouts(site: str, job: str) -> "list[str]":
+    """The job's copies of the directories in ``.pth`` files that Python has left out, because they are not here."""
+    copies = []
+    for name in (it for it in os.listdir(site) if it.endswith(".pth") and _exists(f"{site}/{it}", os.R_OK)):
+        with open(f"{site}/{name}", "rb") as file:
+            paths = [it for it in os.fsdecode(file.read()).splitlines() if it[:1] == "/" and not _exists(it, os.F_OK)]
+        package = name[: -len(".pth")].replace("__editable__.", "").replace("_editable_impl_", "").strip("_").split("-")[0]
+        for path in paths:
+            is_project = any(package.lower().encode() in it.lower().replace(b"-", b"_") for it in _identity(job))
+            copy = _by_ending(path, job) or job
+            copy = job if _exists(copy + "/__init__.py", os.F_OK) else copy
+            copies += [copy] if is_project or package in _modules(copy) else []
+    return copies
+
+
 def _in_copy(path: str, job: str) -> str:
     """The same place in the job's files, if `path` is in a checkout of a project that the job has too."""
+    if not _exists(path, os.F_OK) and not _exists(path + ".py", os.F_OK):
+        return _by_ending(path, job) or path
     root = path
     while not _identity(root):
         if root == os.path.dirname(root):
@@ -70,6 +94,8 @@ def activate(job: "str | None") -> None:
     for at in range(_first_site(), len(sys.path)):
         if "-packages" not in sys.path[at] and not sys.path[at].startswith(("__editable__", job)):
             sys.path[at] = _in_copy(sys.path[at], job)
+    for site in [it for it in sys.path if it.endswith("site-packages") and _exists(it + "/", os.R_OK)]:
+        sys.path += [it for it in _unseen_checkouts(site, job) if it not in sys.path]
     for name, finder in list(sys.modules.items()):
         if name.startswith("__editable__") and hasattr(finder, "MAPPING"):
             finder.MAPPING.update({package: _in_copy(path, job) for package, path in finder.MAPPING.items()})
@@ -100,11 +126,12 @@ def _run_pip_in(own: str) -> None:
     """Replaces this process. pip sees the shared packages from there, and never changes them."""
     import venv
 
+    if not _exists(own, os.F_OK):
+        print("fnode: pip changes the packages of this job only", file=sys.stderr, flush=True)
     venv.EnvBuilder(symlinks=True).create(own)
     shared = [it for it in sys.path[_first_site() :] if not it.startswith(own)]
     with open(f"{own}{_SITE}/fnode_shared.pth", "w") as file:
         file.write(f"import sys; sys.prefix.endswith('/.packages') and sys.path.extend({shared!a})\n")
-    print("fnode: pip changes the packages of this job only", file=sys.stderr, flush=True)
     python = "{}/bin/python{}.{}".format(own, *sys.version_info)
     os.execv(python, [python, "-m", "pip", *(it for it in sys.argv[1:] if it != "--user")])
 

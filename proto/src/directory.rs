@@ -30,6 +30,13 @@ pub fn is_in_repository(path: &str) -> bool {
     path.split('/').any(|name| name.eq_ignore_ascii_case(".git"))
 }
 
+/// Whether an editor has made a file for itself. Such files cost no hit of the cache.
+#[must_use]
+pub fn is_of_editor(path: &str) -> bool {
+    let is_swap = |name: &str| name.starts_with('.') && name.ends_with(".swp");
+    path.split('/').any(|name| [".idea", ".vscode"].contains(&name) || is_swap(name)) || path.ends_with('~')
+}
+
 /// What the user's directory has at a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalEntry {

@@ -29,7 +29,7 @@ class Packages(desk_case.DeskCase):
         self.assertEqual(self.sh("first").stdout, "first 1\n")
 
     def test_the_packages_are_those_of_the_directory_in_which_the_job_starts(self):
-        self.write({"requirements.txt": self.wheel("near", 1), "app/requirements.txt": "." + self.wheel("near", 2)})
+        self.write({"requirements.txt": self.wheel("near", 1), "app/requirements.txt": self.wheel("near", 2)})
         self.assertEqual(self.sh("near", "..", cwd="app").stdout, "near 2\n")
 
     def test_a_failed_build_names_the_way_without_one(self):
@@ -39,7 +39,11 @@ class Packages(desk_case.DeskCase):
         self.assertIn("--no-env", done.stderr)
 
     def test_an_editable_package_is_the_copy_of_the_job(self):
-        self.project, environment = self.lab.shared / "live", self.lab.shared / "environment"
+        self.project = self.lab.shared / "live"
+        self.test_an_editable_package_needs_no_checkout_on_the_node()
+
+    def test_an_editable_package_needs_no_checkout_on_the_node(self):
+        environment = self.lab.shared / "environment"
         self.write({"pyproject.toml": '[project]\nname = "mine"\n', "src/mine/__init__.py": "print('sent')"})
         subprocess.run([sys.executable, "-m", "venv", "--without-pip", environment], check=True)
         pathlib.Path(*environment.glob("lib/*/site-packages"), "mine.pth").write_text(f"{self.project}/src\n")

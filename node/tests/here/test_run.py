@@ -70,6 +70,7 @@ class Anywhere:
         script = "git init -q; git add .; git -c user.name=a -c user.email=a@b commit -qm first; git rev-parse HEAD"
         commit = subprocess.check_output(script, shell=True, cwd=self.project, text=True)
         self.assertIn("--git", self.sh("git rev-parse HEAD", code=128).stderr)
+        os.utime(self.project / "code", (1, 1))
         self.assertEqual(self.sh("git rev-parse HEAD; git status --short", "--git").stdout, commit)
 
     def test_a_variable_that_the_code_reads_is_passed_or_named_and_a_credential_is_not_passed(self):

@@ -24,7 +24,7 @@ SETS = [
     "--nodes=2:3 --processes=2 --shared-directory --hang-timeout=5m --outside --no-env --preemptible --priority=0 --input=old=ENDED:*.txt",
     "--engine=dask --interruptible --pool=spare --image=lab/none:1 --no-entrypoint --no-bundle",
     "--python=3.10 --active-env",
-    "--nodes=2 --separate-directories --chdir=extras --git",
+    "--nodes=2 --separate-directories --chdir=extras --git --writes=made",
     "--packages=extras/pyproject.toml --extra=gpu --build-env=FORCE_CUDA=1",
     "--cache --files=*.txt --metrics=scores.dat",
 ]
@@ -221,7 +221,7 @@ class Options(unittest.TestCase):
             words = [word for word in words if word != "."]
             return pipeline, self.json("pipeline", "retry", pipeline, "--from=only", *words)["steps"][0]["job"]["id"]
 
-        sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env files git")
+        sets = self.taken("pipeline", "retry", "x", refuses="project name array no-outputs active-env files writes git")
         self.check_changes(sets, lambda words: self.pipeline(words)["id"], retry, "after", ["--fresh"])
 
     def test_schedules(self):
@@ -239,7 +239,7 @@ class Options(unittest.TestCase):
             self.check(self.python(code, words), words)
 
     LASTING = """name nodes processes engine shared-directory separate-directories hang-timeout preemptible outside interruptible pool array after timeout signal lost-after
-        retries on-lost checkpoint no-outputs no-capture archive warm input cache files metrics chdir git resume-args"""
+        retries on-lost checkpoint no-outputs no-capture archive warm input cache files metrics writes chdir git resume-args"""
 
     def test_services(self):
         def start(words):

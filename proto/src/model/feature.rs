@@ -99,6 +99,10 @@ features! {
     /// It follows the rules of [`crate::patience`], and answers [`crate::copy_message::CopyMessage`].
     Outages: "outages", "--lost-after",
     StartOptions: "start-options", "--chdir and --resume-args",
+    /// See [`crate::pipeline::paths`].
+    DeclaredPaths: "declared-paths", "--writes",
+    InputsInPlace: "inputs-in-place", "inputs at their own paths",
+    OptionalSteps: "optional-steps", "--after a pipeline with conditions",
     InputsBeside: "inputs-beside", "inputs beside the directory of this job",
 }
 

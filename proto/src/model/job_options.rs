@@ -110,6 +110,10 @@ options! {
     chdir: String => StartOptions,
     /// The arguments that the command also gets in an attempt that continues from a checkpoint.
     resume_args: Vec<String> => StartOptions,
+    /// The paths that are absent when the job starts, and that it must leave.
+    writes: BTreeSet<String> => DeclaredPaths,
+    /// Steps that may be skipped, but must not have failed.
+    optional_steps: Vec<JobId> => OptionalSteps,
 }
 
 /// The variable of a secret, and the user of a personal one. Such a secret is called `VARIABLE@USER`.

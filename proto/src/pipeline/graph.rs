@@ -61,6 +61,12 @@ impl StepInput {
         Ok(Self { step: step.to_owned(), path, pattern: pattern.to_owned() })
     }
 
+    /// Whether the files appear at the paths at which they were written.
+    #[must_use]
+    pub fn is_in_place(&self) -> bool {
+        self.path == "."
+    }
+
     /// Outputs reach a job in the same way as datasets.
     #[must_use]
     pub fn with_files(&self, manifest: ContentId) -> Input {
@@ -154,7 +160,12 @@ fn complete(step: &mut Step, names: &[String]) -> Result<(), StepError> {
     if step.inputs.len() > STEPS_MAX {
         return Err(StepError::new(&name, "inputs", format!("there are too many; write at most {STEPS_MAX}")));
     }
-    let inputs: Vec<Input> = step.inputs.iter().map(|input| input.with_files(ContentId([0; 32]))).collect();
+    let inputs: Vec<Input> = step
+        .inputs
+        .iter()
+        .filter(|input| !input.is_in_place())
+        .map(|input| input.with_files(ContentId([0; 32])))
+        .collect();
     check_paths(&inputs).map_err(|error| StepError::new(&name, "inputs", error.to_string()))?;
     step.needs = needs;
     Ok(())

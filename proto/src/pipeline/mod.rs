@@ -3,6 +3,7 @@
 
 mod condition;
 mod graph;
+pub mod paths;
 #[cfg(test)]
 mod tests;
 
@@ -141,6 +142,9 @@ impl Round {
         };
         if Condition::parse(&step.condition).is_ok_and(|it| it.names_statistic()) {
             crate::feature::Feature::Statistics.require(&mut spec.requirement, true);
+        }
+        if step.inputs.iter().any(StepInput::is_in_place) {
+            crate::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
         }
         let reads_sweep = plan.jobs().any(|job| self.steps.iter().any(|it| it.is_sweep && it.job == Some(job)));
         if !step.is_sweep {

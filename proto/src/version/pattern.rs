@@ -48,6 +48,14 @@ impl Pattern {
         Ok(Self(tokens))
     }
 
+    /// Whether it matches `path`, or names something in a directory with that path.
+    #[must_use]
+    pub fn reaches(&self, path: &str) -> bool {
+        let start = |end| Self(self.0[..end].to_vec());
+        self.matches(path)
+            || (self.0.first() != Some(&PatternPart::Many) && (1..self.0.len()).any(|end| start(end).matches(path)))
+    }
+
     #[must_use]
     pub fn matches(&self, path: &str) -> bool {
         let has = |set: &CharSet, c: char| set.ranges.iter().any(|range| (range.0..=range.1).contains(&c));

@@ -142,7 +142,7 @@ fn text(ending: &Ending, signal: &str) -> String {
             StartFailure::DiskFull => "the disk of the node has no room for its bundle".to_owned(),
             StartFailure::Environment(log) => format!(
                 "the environment could not be built: {}; if the node has the packages, use --no-env",
-                installer_error(log)
+                installer_error(log).trim_end_matches('.')
             ),
             StartFailure::DataMissing(what) if what == proto::gpus::USABLE_GPU => {
                 "its GPU had failed or was in use".to_owned()

@@ -37,6 +37,7 @@ pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printe
     let (mut request, sent) = submit::prepare_job(&mut client, &args, output.is_json()).await?;
     let (sent, dir) =
         (sent.map(|sent| sent.files), args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned()));
+    sent.iter().try_for_each(|sent| submit::chosen_files::check(&dir, sent, &request, "the job"))?;
     desk::check_variables(&dir, sent.as_ref().unwrap_or(&proto::Manifest::default()), &mut request, true);
     complete(&mut request)?;
     if !std::io::stdin().is_terminal() && rustix::io::ioctl_fionread(std::io::stdin()).is_ok_and(|bytes| bytes > 0) {

@@ -7,6 +7,7 @@ pub mod home;
 pub mod package_files;
 pub mod private_files;
 pub mod sdk;
+pub mod selection;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -67,7 +67,15 @@ impl PackageFiles {
             Packages::Automatic if let Some(path) = &nearest => {
                 let above =
                     self.sort(job.rule(), read).0.map(|top| format!("; ignored: {top} (choose with --packages)"));
-                (Some(path.as_str()), Some(format!("the packages come from {path}{}", above.unwrap_or_default())))
+                let text = String::from_utf8_lossy(&read(Path::new(path)).unwrap_or_default()).into_owned();
+                let has_paths =
+                    path.ends_with(".txt") && text.lines().any(|line| line.trim_start_matches("-e ").starts_with('.'));
+                let base = if has_paths {
+                    "; warning: the paths in it count from the top of the submitted directory"
+                } else {
+                    ""
+                };
+                (Some(path.as_str()), Some(format!("the packages come from {path}{}{base}", above.unwrap_or_default())))
             }
             Packages::Automatic => self.choose(job.rule(), read),
         };

@@ -3,6 +3,7 @@
 //!
 //! Plain words such as `yes` and `off` have the meaning of YAML 1.1, because these files were written for it.
 
+mod excerpt;
 mod syntax;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use std::fmt;
 use std::io::Read as _;
 use std::path::Path;
 
+pub use excerpt::{KeyChoice, excerpt};
 use granit_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
 /// Maximum size of a file, in bytes. Configuration is written by hand, so larger files are a mistake.
@@ -196,6 +198,15 @@ pub fn parse(text: &str, name: &dyn fmt::Display) -> Result<Value, ConfigError> 
 }
 
 pub fn parse_with(text: &str, name: &dyn fmt::Display, rules: Rules) -> Result<Value, ConfigError> {
+    read_root(text, name, rules, |reader, root| reader.resolve(root, &[]))
+}
+
+fn read_root<T>(
+    text: &str,
+    name: &dyn fmt::Display,
+    rules: Rules,
+    finish: impl FnOnce(&YamlReader<'_>, YamlNode) -> Result<T, ConfigError>,
+) -> Result<T, ConfigError> {
     let text = &syntax::repair(text);
     let parser = Parser::new_from_str(text);
     let mut reader = YamlReader { parser, text, name, rules, anchors: BTreeMap::new(), expanded: Size::default() };
@@ -203,7 +214,7 @@ pub fn parse_with(text: &str, name: &dyn fmt::Display, rules: Rules) -> Result<V
     loop {
         let (event, span) = reader.next()?;
         match event {
-            Event::StreamEnd { .. } => return root.map_or(Ok(Value::Null), |root| reader.resolve(root, &[])),
+            Event::StreamEnd { .. } => return finish(&reader, root.unwrap_or(YamlNode::Single(Value::Null))),
             Event::DocumentStart { .. } if root.is_some() => {
                 return Err(reader.refuse(&span, "the file contains several documents; keep one"));
             }

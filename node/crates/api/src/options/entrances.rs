@@ -53,7 +53,7 @@ const NO_END: Refused = (
     "this work runs until it is stopped, and is replaced if it is lost; leave that out",
 );
 const NO_RESULTS: Refused = (
-    "checkpoint no-outputs no-capture archive warm cache files metrics chdir git resume-args",
+    "checkpoint no-outputs no-capture archive warm cache files metrics writes chdir git resume-args",
     "it is for jobs that compute a result; leave it out",
 );
 const LASTING: Refused = ("input", "this work outlasts the outputs of a job; add them as a dataset or a model");
@@ -88,7 +88,7 @@ pub const PIPELINE_RETRY: Entrance = Entrance {
     refuses: &[
         SAME_WORK,
         (
-            "array no-outputs active-env files git",
+            "array no-outputs active-env files writes git",
             "it changes the files of the steps; write it into the pipeline, and use --fresh",
         ),
     ],

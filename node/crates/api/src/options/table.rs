@@ -194,8 +194,8 @@ options! {
         "dataset" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Dataset),
         /// Model that the job finds in models/NAME or at PATH, for example digits@champion or hf://OWNER/NAME; repeatable
         "model" "[PATH=]REFERENCE[:PATTERN]" => inputs!(AssetKind::Model),
-        /// Job whose outputs this one finds in inputs/JOB or at PATH. It waits for that job. A sweep gives the outputs of its
-        /// best trial; repeatable
+        /// Job whose outputs this one finds in inputs/JOB or at PATH, or with .=JOB where they were written. It waits for
+        /// that job. A sweep gives the outputs of its best trial; repeatable
         "input" "[PATH=]JOB[:PATTERN]" => repeatable!(
             |job, given| {
                 let path = given.map(values::job_input_path).transpose()?;
@@ -216,8 +216,11 @@ options! {
         "secret" "NAME" => list!(secrets, values::secret_name, String::clone),
         /// Parameters for the job: a JSON file, or JSON text. The job can read them from a file
         "params" "FILE|JSON" => field!(params, text, String::clone),
-        /// Give the job only the files of DIR that match, for example train.py or src/; repeatable
+        /// Give the job only the files of DIR that match, for example train.py or src/. params.yaml:train gives one key of
+        /// a file; repeatable
         "files" "PATTERN" => list!(files, values::file_pattern, String::clone),
+        /// File or directory that the job makes. It is absent at the start, and the job fails without it; repeatable
+        "writes" "PATH" => list!(writes, values::written_path, String::clone),
         /// Start the command in this directory of DIR. The paths in other options stay relative to DIR
         "chdir" "PATH" => optional!(chdir, values::subdirectory, String::clone),
         /// Send .git too, for programs that ask git. Nothing is copied back into it

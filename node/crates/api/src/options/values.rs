@@ -227,11 +227,14 @@ pub fn secret_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// The path at which a value of `--input` appears.
+/// The path at which a value of `--input` appears. Several can be in place, so each of them stands for itself.
 pub fn job_input_path(text: &str) -> Result<String, String> {
     let input = proto::pipeline::StepInput::parse(text)?;
     if input.step.is_empty() {
         return Err("the job is missing; write for example prepare or data=prepare".to_owned());
+    }
+    if input.is_in_place() {
+        return Ok(text.to_owned());
     }
     proto::version::check_paths(&[input.with_files(proto::ContentId([0; 32]))]).map_err(|error| error.to_string())?;
     Ok(input.path)
@@ -415,6 +418,16 @@ pub(crate) fn log_pattern(given: &str) -> Result<String, String> {
         return Err("the file is outside of the job; give its path in the job's directory".to_owned());
     }
     file_pattern(given)
+}
+
+pub(crate) fn written_path(given: &str) -> Result<String, String> {
+    let path = subdirectory(given)?;
+    if path == "." || path.len() > 250 || path.contains(['*', '?', '[']) || proto::directory::is_in_repository(&path) {
+        return Err(
+            "it must be one file or subdirectory; name the directory that has the files, without a pattern".to_owned()
+        );
+    }
+    Ok(path)
 }
 
 /// A path below the directory of a job, or `.`.

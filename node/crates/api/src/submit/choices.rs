@@ -58,6 +58,9 @@ pub struct Choices {
     /// The job is of `fnode run`. It can get Ctrl-C, and its outputs may have [`proto::directory::MODES_FILE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_run: bool,
+    /// In a rerun of the failed jobs of an array: the id of that array.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repairs: Option<String>,
 }
 
 impl Choices {

@@ -198,6 +198,9 @@ pub struct SubmitRequest {
     /// Patterns of the files in the bundle that the job gets. Empty: all.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub files: BTreeSet<String>,
+    /// Files and directories that are absent when the job starts, and without which it fails.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub writes: BTreeSet<String>,
     /// Patterns of files that the job writes and that are read as CSV logs, whatever their names and columns are.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub metrics: BTreeSet<String>,
@@ -416,6 +419,7 @@ impl SubmitRequest {
             files: options.files.clone().unwrap_or_default(),
             metrics: options.metrics.clone().unwrap_or_default(),
             chdir: options.chdir.clone(),
+            writes: options.writes.clone().unwrap_or_default(),
             resume_args: options.resume_args.clone().unwrap_or_default(),
         }
     }

@@ -84,6 +84,9 @@ impl SubmitRequest {
             check_takes_arguments(&self.command, "move the line into a script, or test $FNODE_RESTORED in it")?;
         }
         let chdir = self.chdir.as_deref().map(crate::options::values::subdirectory).transpose();
+        let writes = self.writes.iter().map(|path| crate::options::values::written_path(path));
+        let writes =
+            writes.collect::<Result<_, _>>().map_err(|why| ErrorBody::bad_input(format!("--writes: {why}"), ""))?;
         for pattern in &self.metrics {
             crate::options::values::log_pattern(pattern)
                 .map_err(|why| ErrorBody::bad_input(format!("--metrics: {why}"), ""))?;
@@ -95,6 +98,7 @@ impl SubmitRequest {
         }
         let mut options = JobOptions {
             cache: self.cache.then_some(true),
+            writes: (!self.writes.is_empty()).then_some(writes),
             files: Some(self.files.clone()).filter(|all| !all.is_empty()),
             metrics: Some(self.metrics.clone()).filter(|all| !all.is_empty()),
             grace_s: self.grace_s,

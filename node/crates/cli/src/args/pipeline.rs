@@ -51,6 +51,15 @@ pub(crate) enum PipelineCommand {
         #[command(flatten)]
         then: PipelineFollowArgs,
     },
+    /// Copy what the completed steps declare in `writes` into your directory
+    #[command(after_help = "EXAMPLES:\n  fnode pipeline get digits\n  fnode pipeline get digits --to results")]
+    Get {
+        #[command(flatten)]
+        name: PipelineName,
+        /// Directory that gets the files
+        #[arg(long, value_name = "DIR", default_value = ".")]
+        to: PathBuf,
+    },
     /// Stop all steps that run or wait
     #[command(after_help = "EXAMPLES:\n  fnode pipeline stop digits\n  fnode pipeline retry digits   continues it")]
     Stop(PipelineName),

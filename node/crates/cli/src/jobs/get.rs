@@ -210,6 +210,7 @@ pub(crate) async fn bring_back(
         }
         all => all?,
     };
+    merge.select(&mut all);
     if !all.files.is_empty() || !all.removed.is_empty() {
         let files: Vec<_> = all.files.iter().filter(|file| merge.needs(file)).cloned().collect();
         let needed = Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, ..all.clone() };

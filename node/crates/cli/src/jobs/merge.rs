@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use api::blob::{OutputFile, OutputKind, Outputs};
-use api::job::JobDetails;
+use api::job::{JobDetails, JobStatus};
 use proto::blob::{FileKind, os_path, path_text};
 use proto::checkpoint::moves::ancestors;
-use proto::directory::{FetchAction, LocalEntry, MODES_FILE, is_in_repository};
+use proto::directory::{FETCHED_MARK, FetchAction, LocalEntry, MODES_FILE, is_in_repository};
+use proto::version::is_within;
 use proto::{ContentId, Manifest, ManifestFile};
 
 use crate::client::{Client, segment};
@@ -22,10 +23,15 @@ use crate::output::{clean, say};
 
 /// Further conflicts are only counted.
 const NAMED_MAX: usize = 20;
+/// A wrong declaration must not cost the user a file.
+const REPLACED: &str = ".fnode-replaced";
 
 pub(crate) struct Merge {
     pub(crate) root: PathBuf,
     given: Manifest,
+    /// The `writes` of a completed job. They are replaced whole.
+    declared: Vec<String>,
+    is_only_declared: bool,
     submitted_unix_ms: u64,
     /// The end of the job's id, for the names of second versions.
     tag: String,
@@ -65,7 +71,63 @@ fn read_kind(place: &Path, is_known: impl Fn(u64) -> bool) -> Option<FileKind> {
     }
 }
 
+pub(crate) fn declared_paths(job: &JobDetails) -> Vec<String> {
+    job.options.iter().filter_map(|word| word.strip_prefix("--writes=")).map(str::to_owned).collect()
+}
+
 impl Merge {
+    /// For the `writes` of a job, and none of its other changes.
+    pub(crate) fn of_declared(job: &JobDetails, root: &Path) -> Self {
+        Self {
+            root: root.to_owned(),
+            given: Manifest::default(),
+            declared: if job.line.state == JobStatus::Completed { declared_paths(job) } else { Vec::new() },
+            is_only_declared: true,
+            submitted_unix_ms: job.files_unix_ms.unwrap_or(job.line.submitted_unix_ms),
+            tag: job.line.id.get(28..).unwrap_or(&job.line.id).replace('/', "."),
+            now: SystemTime::now(),
+            conflicts: Vec::new(),
+        }
+    }
+
+    pub(crate) fn select(&self, outputs: &mut Outputs) {
+        if self.is_only_declared {
+            outputs.files.retain(|file| self.declared.iter().any(|path| is_within(&file.path, path)));
+            outputs.removed.clear();
+        }
+    }
+
+    /// Moves what earlier runs have left at a declared path into [`REPLACED`]. Returns whether there was anything.
+    fn retire(&self, path: &str, made: &Manifest) -> io::Result<bool> {
+        let (place, new) = (self.place(path), made.get(path).map(|file| &file.kind));
+        if self.obstacle(path).is_some() || is_in_repository(path) {
+            return Ok(false);
+        }
+        if is_directory(&place) {
+            let mut has_moved = false;
+            for entry in fs::read_dir(&place)?.collect::<io::Result<Vec<_>>>()? {
+                has_moved |= self.retire(&format!("{path}/{}", path_text(Path::new(&entry.file_name()))), made)?;
+            }
+            // It stays unless it is empty now.
+            let _ = fs::remove_dir(place);
+            return Ok(has_moved);
+        }
+        let local = self.local(path, new);
+        let is_old = matches!(local, LocalEntry::Present { is_older_than_job: true, .. })
+            || (place.is_symlink() && made.below(path).is_empty());
+        if !is_old || local.equals(new) {
+            return Ok(false);
+        }
+        let kept = self.free_name(&format!("{REPLACED}/{}/{path}", self.tag), &FileKind::EmptyDirectory);
+        fs::rename(place, make_room(&self.root, &kept)?)?;
+        for name in [FETCHED_MARK, ".gitignore"] {
+            // It exists after the first file.
+            let _ = File::create_new(self.place(REPLACED).join(name))
+                .and_then(|mut file| io::Write::write_all(&mut file, b"*\n"));
+        }
+        Ok(true)
+    }
+
     /// `sent` may be the bundle of the job, which then is not requested.
     pub(crate) async fn new(
         client: &mut Client,
@@ -73,21 +135,13 @@ impl Merge {
         root: &Path,
         sent: Option<Manifest>,
     ) -> Result<Self, CliError> {
-        let (id, submitted_unix_ms) = (&job.line.id, job.files_unix_ms.unwrap_or(job.line.submitted_unix_ms));
+        let id = &job.line.id;
         let given = match (&job.bundle, sent) {
             (None, _) => Manifest::default(),
             (Some(bundle), Some(sent)) if sent.id().to_string() == bundle.manifest => sent,
             _ => manifest_of(&client.get(&format!("/jobs/{}/bundle", segment(id))).await?),
         };
-        let tag = id.get(28..).unwrap_or(id).replace('/', ".");
-        let mut merge = Self {
-            root: root.to_owned(),
-            given,
-            submitted_unix_ms,
-            tag,
-            now: SystemTime::now(),
-            conflicts: Vec::new(),
-        };
+        let mut merge = Self { given, is_only_declared: false, ..Self::of_declared(job, root) };
         // What was fetched from the jobs that this one continues is no edit.
         let mut resumed = job.resumes.clone();
         while let Some(route) = resumed.map(|id| format!("/jobs/{}", segment(&id))) {
@@ -156,6 +210,15 @@ impl Merge {
                 aside.failures.add_unwritable(path, &error);
             }
         }
+        for path in
+            self.declared.iter().filter(|path| is_whole && (made.get(path).is_some() || !made.below(path).is_empty()))
+        {
+            match self.retire(path, &made) {
+                Ok(true) => say(&format!("fnode: the earlier files of {path} are now in {REPLACED}/{}", self.tag)),
+                Ok(false) => {}
+                Err(error) => aside.failures.add_unwritable(path, &error),
+            }
+        }
         self.now = SystemTime::now();
         for ManifestFile { path, kind } in made.files.iter().filter(|file| !is_own(&file.path)) {
             if let Err(error) = self.put(path, kind, &aside.files().join(os_path(path)))
@@ -164,6 +227,7 @@ impl Merge {
                 aside.failures.add_unwritable(path, &error);
             }
         }
+        self.note_paths_of_job(&made);
         self.set_modes(&modes.unwrap_or_default(), &made);
         if let Some(file) = made.files.iter().find(|it| is_in_repository(&it.path) && !it.path.ends_with(".git/index"))
         {
@@ -180,6 +244,23 @@ impl Merge {
             ));
         }
         aside.failures.check(&self.root)
+    }
+
+    /// A small file may point at a checkpoint by the path that it had in the job.
+    fn note_paths_of_job(&self, made: &Manifest) {
+        let work = format!("{}/work/", exec::place::ROOT);
+        let small = made
+            .files
+            .iter()
+            .filter(|it| matches!(it.kind, FileKind::File { size: 1..4_096, .. }) && !it.path.ends_with(".log"));
+        let has_path =
+            |place: PathBuf| place.is_file() && fs::read_to_string(place).is_ok_and(|text| text.contains(&work));
+        if let Some(file) = small.take(1_000).find(|file| has_path(self.place(&file.path))) {
+            say(&format!(
+                "fnode: {} has paths in {work}, which is your directory in jobs, but not on this machine",
+                clean(&file.path, &[])
+            ));
+        }
     }
 
     fn remove(&mut self, path: &str, made: &Manifest) -> io::Result<()> {

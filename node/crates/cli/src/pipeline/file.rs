@@ -8,7 +8,8 @@ use api::pipeline::{PipelineDefinition, PipelineRequest, StepRequest};
 use proto::pipeline::{Condition, Step, StepError};
 use proto::text::shell::Inserter;
 
-use super::options;
+use super::repeat::{self, Instance};
+use super::{options, paths};
 use crate::args::SubmitArgs;
 use crate::error::CliError;
 use crate::options::file::{Mistake, command, entries, text, texts};
@@ -40,6 +41,8 @@ pub(super) struct PipelineFile {
     /// The arguments of each step of the request.
     pub(super) jobs: Vec<SubmitArgs>,
     pub(super) graph: Vec<Step>,
+    /// The line of the key `files` of each step, or else of the step.
+    pub(super) lines_of_files: Vec<usize>,
 }
 
 impl PipelineFile {
@@ -65,11 +68,7 @@ impl PipelineFile {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let mut definition = PipelineDefinition { file: path.display().to_string(), ..PipelineDefinition::default() };
         read_params(content.get("params"), choices, &mut definition)?;
-        let mut room = INSERTED_MAX;
-        for entry in content.entries.iter_mut().filter(|entry| !["params", "description"].contains(&entry.key.as_str()))
-        {
-            insert_params(&mut entry.value, entry.line, &definition.params, &mut room)?;
-        }
+        let instances = fill(&mut content, &definition.params)?;
         let dir: PathBuf = choices.dir.or(path.parent()).unwrap_or(Path::new(".")).to_owned();
         let (name, project) = names(&content, choices, &path, &dir)?;
         let defaults = content.get("defaults").map(entries).transpose()?.unwrap_or_default();
@@ -81,17 +80,21 @@ impl PipelineFile {
             content.get("steps").ok_or_else(|| Mistake::anywhere("the file has no steps; add the key `steps`"))?;
         let of_project = crate::options::of_values([("project", project.as_str())])
             .map_err(|error| Mistake::anywhere(&error.to_string()))?;
-        let mut jobs = Vec::new();
-        for entry in entries(steps)? {
+        let (mut jobs, mut lines_of_files) = (Vec::new(), Vec::new());
+        for (entry, instance) in entries(steps)?.iter().zip(&instances) {
+            lines_of_files.push(entries(entry)?.iter().find(|it| it.key == "files").unwrap_or(entry).line);
             let (mut args, sweep) = options::job(entry, defaults, &dir)?;
             args.options = args.options.then(&of_project);
-            definition.steps.push(StepRequest { sweep, ..step(entry, &args)? });
+            let mut step = StepRequest { sweep, ..step(entry, &args)? };
+            instance.connect(&mut step, &instances);
+            definition.steps.push(step);
             jobs.push(args);
         }
+        paths::connect(&mut definition, &jobs, &dir).map_err(|error| locate(steps, error))?;
         let graph = definition.graph().map_err(|error| locate(steps, error))?;
         let request = PipelineRequest { name, project, definition, ..PipelineRequest::default() };
         request.check_names().map_err(|error| Mistake::anywhere(&format!("{}; {}", error.message, error.hint)))?;
-        Ok(Self { request, jobs, graph })
+        Ok(Self { request, jobs, graph, lines_of_files })
     }
 }
 
@@ -141,6 +144,31 @@ fn read_params(
         into.params.insert(entry.key.clone(), value);
     }
     Ok(())
+}
+
+/// Repeats the steps, and inserts the parameters and the items.
+fn fill(content: &mut Map, params: &BTreeMap<String, String>) -> Result<Vec<Instance>, Mistake> {
+    let (mut room, mut instances) = (INSERTED_MAX, Vec::new());
+    for entry in &mut content.entries {
+        match (entry.key.as_str(), &mut entry.value) {
+            ("params" | "description", _) => {}
+            ("steps", Value::Map(steps)) => {
+                for step in &mut steps.entries {
+                    let Value::Map(keys) = &mut step.value else { continue };
+                    for key in keys.entries.iter_mut().filter(|it| repeat::KEYS.contains(&it.key.as_str())) {
+                        insert_params(&mut key.value, key.line, params, &mut room)?;
+                    }
+                }
+                instances = repeat::expand(steps)?;
+                for (step, instance) in steps.entries.iter_mut().zip(&instances) {
+                    let values = params.clone().into_iter().chain(instance.values.clone()).collect();
+                    insert_params(&mut step.value, step.line, &values, &mut room)?;
+                }
+            }
+            (_, value) => insert_params(value, entry.line, params, &mut room)?,
+        }
+    }
+    Ok(instances)
 }
 
 fn insert_params(

@@ -2,16 +2,19 @@
 
 mod file;
 mod options;
+mod paths;
+mod repeat;
+mod results;
 mod show;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use api::pipeline::{PipelineDetails, PipelineRequest, Pipelines, RetryRequest};
+use api::pipeline::{PipelineDetails, PipelineRequest, Pipelines, RetryRequest, StepRequest};
 use api::submit::SubmitRequest;
 use proto::GroupId;
 
-use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
+use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs, SubmitArgs};
 use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
@@ -43,6 +46,7 @@ pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, outpu
             let pipeline = client.get(&path(&name.pipeline)).await?;
             show::present(client, pipeline, then, output).await
         }
+        PipelineCommand::Get { name, to } => results::get(client, &name.pipeline, &to, output).await,
         PipelineCommand::Stop(name) => {
             print_done(&client.post(&format!("{}/stop", path(&name.pipeline)), &()).await?, output)
         }
@@ -85,6 +89,7 @@ async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Res
         let request = api::forecast::ForecastRequest { pipeline, ..Default::default() };
         return super::submit::forecast::finish(client, &request, (preview, text), output).await;
     }
+    let checkout = file.jobs.iter().find(|args| args.options.has("writes")).and_then(|args| args.dir.clone());
     let request = send_files(&mut client, file, output.is_json()).await?;
     let mut repeats = 0;
     let pipeline = loop {
@@ -98,7 +103,14 @@ async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Res
         }
         repeats += 1;
     };
-    show::present(client, pipeline, args.then, output).await
+    let exit = show::present(client.another(), pipeline, args.then, output).await?;
+    if let Some(dir) = checkout.filter(|_| (args.then.wait || args.then.watch) && exit != Exit::Interrupted) {
+        let got = results::fetch(&mut client, &request.id, &dir, output.is_json()).await?;
+        if !output.is_json() {
+            say(&format!("fnode: {}", results::summary(&got, &dir)));
+        }
+    }
+    Ok(exit)
 }
 
 /// Reads a file, and sends its directories. Schedules use this.
@@ -115,30 +127,38 @@ pub(super) async fn request_of_file(
 /// Sends the directories of the steps, and returns the complete request.
 async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
     let mut request = file.request;
+    let steps = &mut request.definition.steps;
     // Steps with the same directory get the same files, also if these change in the meantime.
-    let mut sent: BTreeMap<String, SubmitRequest> = BTreeMap::new();
-    for (step, args) in request.definition.steps.iter_mut().zip(&file.jobs) {
-        let job = &mut step.job;
-        let key = format!(
-            "{:?}",
-            (
-                args.files(),
-                job.packages(),
-                job.rule(),
-                &job.python,
-                &job.image,
-                &job.chdir,
-                args.options.has("git"),
-                super::submit::desk::compares_times(args.dir(), job)
-            )
-        );
-        if !sent.contains_key(&key) {
-            sent.insert(key.clone(), prepare_job(client, args, is_quiet).await?.0);
+    let mut groups: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (at, (StepRequest { job, .. }, args)) in steps.iter().zip(&file.jobs).enumerate() {
+        let state = (args.options.has("git"), super::submit::desk::compares_times(args.dir(), job));
+        let key =
+            format!("{:?}", (args.files(), job.packages(), job.rule(), &job.python, &job.image, &job.chdir, state));
+        groups.entry(key).or_default().push(at);
+    }
+    for group in groups.into_values() {
+        let (first, files) =
+            (&file.jobs[group[0]], paths::files_of_all(&Vec::from_iter(group.iter().map(|&at| &steps[at].job))));
+        let options = first
+            .options
+            .clone()
+            .without("files writes")
+            .then(&crate::options::of_values(files.iter().map(|it| ("files", it.as_str())))?);
+        let args =
+            SubmitArgs { dir: first.dir.clone(), command: first.command.clone(), options, ..SubmitArgs::default() };
+        let (all, sent) = prepare_job(client, &args, is_quiet).await?;
+        for at in group {
+            let (StepRequest { name, job, .. }, path) = (&mut steps[at], &request.definition.file);
+            job.python.clone_from(&all.python);
+            job.set_files(all.bundle.clone(), all.environment.clone(), all.checkout.clone());
+            super::submit::files::leave_out_definition(job, args.dir.as_deref(), Path::new(path));
+            if let Some(sent) = &sent {
+                let in_line =
+                    |error| CliError::Wrong(format!("{path}:{}: step {name}: {error}", file.lines_of_files[at]));
+                super::submit::chosen_files::check(args.dir(), &sent.files, job, &format!("step {name}"))
+                    .map_err(in_line)?;
+            }
         }
-        let SubmitRequest { bundle, checkout, environment, python, .. } = sent[&key].clone();
-        job.python = python;
-        job.set_files(bundle, environment, checkout);
-        super::submit::files::leave_out_definition(job, args.dir.as_deref(), Path::new(&request.definition.file));
     }
     request.id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
     request.user = super::named_user();

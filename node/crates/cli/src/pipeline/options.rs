@@ -58,8 +58,14 @@ pub(super) fn job(
 }
 
 fn unknown(entry: &YamlEntry) -> Mistake {
-    let keys = OPTIONS.iter().map(|option| option.name).chain(["command", "dir"]).chain(GRAPH_KEYS);
-    let hint = match api::pipeline::nearest_key(&entry.key, keys) {
+    let keys =
+        OPTIONS.iter().map(|option| option.name).chain(["command", "dir"]).chain(GRAPH_KEYS).chain(super::repeat::KEYS);
+    let of_other_tools = match entry.key.as_str() {
+        "outs" | "output" | "outputs" => Some("writes"),
+        "deps" | "reads" => Some("files"),
+        _ => None,
+    };
+    let hint = match of_other_tools.or(api::pipeline::nearest_key(&entry.key, keys)) {
         Some(key) => format!("did you mean {}?", key.replace('-', "_")),
         None => format!("use command, {}, or an option of fnode submit", GRAPH_KEYS.join(", ")),
     };

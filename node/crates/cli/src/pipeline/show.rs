@@ -46,6 +46,11 @@ pub(super) async fn present(
             }
         })?;
     }
+    for (name, job) in
+        pipeline.steps.iter().filter_map(|it| Some((&it.name, it.job.as_ref().filter(|job| !job.warning.is_empty())?)))
+    {
+        say(&format!("fnode: warning: step {name}: {}", crate::output::clean(&job.warning, &[])));
+    }
     output.print(&pipeline, |pipeline| text(pipeline, output))?;
     Ok(if follows && pipeline.line.state != PipelineStatus::Completed { Exit::Failed } else { Exit::Done })
 }

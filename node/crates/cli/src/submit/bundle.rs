@@ -66,9 +66,12 @@ pub(crate) async fn send(
         ));
     }
     let looking = checkout::begin(dir);
+    // Git may rewrite its index, which must not happen after that file was hashed.
+    let (looked, looking) = if has_git { (looking.join().ok(), None) } else { (None, Some(looking)) };
     let mut surveyed = hash(client, dir, has_git, is_quiet)?;
+    super::chosen_files::narrow(&mut surveyed, job)?;
     bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
-    let looked = looking.join().ok().flatten();
+    let looked = looked.or_else(|| looking?.join().ok()).flatten();
     let mut generated = BTreeMap::new();
     let checkout = looked.map(|looked| {
         let has_new_files = looked.has_new_files(&surveyed.manifest);

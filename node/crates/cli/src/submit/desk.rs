@@ -21,7 +21,8 @@ const OF_MACHINE: &str = "PATH HOME USER USERNAME LOGNAME SHELL SHLVL PWD OLDPWD
     SLURM_ NCCL_ CUDA_HOME CUDA_VISIBLE_DEVICES HF_HOME PYTHONUNBUFFERED FOUNDATIONS_";
 /// Variables that libraries read, and that change a result.
 const OF_LIBRARIES: &str = "PYTHONPATH PYTHONHASHSEED OMP_NUM_THREADS MKL_NUM_THREADS CUBLAS_ CUDA_LAUNCH_BLOCKING PYTORCH_ JAX_ XLA_ \
-    TF_DETERMINISTIC_OPS TF_CUDNN_ TF_ENABLE_ TF_USE_ TF_XLA_ TF_FORCE_ \
+    TF_DETERMINISTIC_OPS TF_CUDNN_ TF_ENABLE_ TF_USE_ TF_XLA_ TF_FORCE_ OPENBLAS_NUM_THREADS \
+    DVC_NO_ANALYTICS YOLO_OFFLINE DO_NOT_TRACK HF_HUB_DISABLE_TELEMETRY \
     KERAS_BACKEND WANDB_ HYDRA_ MPLBACKEND HF_HUB_OFFLINE TRANSFORMERS_OFFLINE";
 /// All colleagues can read the variables of a job, so nothing is passed that might be a credential.
 const PRIVATE: [&str; 9] = ["KEY", "TOKEN", "SECRET", "PASS", "PW", "AUTH", "CRED", "COOKIE", "PIN"];
@@ -40,7 +41,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
 }
 
-fn read(path: &Path) -> String {
+pub(super) fn read(path: &Path) -> String {
     let is_small = path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() <= CODE_MAX.1);
     is_small.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default()
 }

@@ -127,7 +127,7 @@ async fn blob(client: &mut Client, id: &str) -> Option<bytes::Bytes> {
 pub(crate) fn leave_out_definition(job: &mut SubmitRequest, dir: Option<&Path>, definition: &Path) {
     let (Ok(dir), Ok(file)) = (dir.unwrap_or(Path::new(".")).canonicalize(), definition.canonicalize()) else { return };
     let path = file.strip_prefix(dir).ok().and_then(Path::to_str).filter(|path| !path.contains(['*', '?', '[', '\\']));
-    if job.cache && job.files.is_empty() && !job.bundle.is_empty() {
+    if job.cache && job.files.iter().all(|text| text.starts_with("!/")) && !job.bundle.is_empty() {
         job.files.extend(path.map(|path| format!("!/{path}")));
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod batches;
 pub(crate) mod bundle;
 pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
+pub(crate) mod chosen_files;
 pub(crate) mod desk;
 pub(crate) mod files;
 pub(crate) mod forecast;
@@ -93,6 +94,7 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
 pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
     let (mut request, sent) = prepare_job(client, args, is_quiet).await?;
     if let Some(sent) = &sent {
+        chosen_files::check(args.dir(), &sent.files, &request, "the job")?;
         desk::check_variables(args.dir(), &sent.files, &mut request, false);
     }
     let response = post(client, "/jobs", &request, &request.id).await?;

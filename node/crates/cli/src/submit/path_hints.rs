@@ -50,7 +50,8 @@ fn inside(dir: &Path, files: &Manifest, job: &SubmitRequest, value: &str) -> Opt
         return Some(format!("the job starts at the top of its directory, which has no {value}; add --chdir {below}"));
     };
     let path = path_text(full.strip_prefix(dir).ok()?);
-    let is_input = !job.inputs.is_empty() || !job.job_inputs.is_empty();
+    let is_input =
+        !job.inputs.is_empty() || !job.job_inputs.is_empty() || !job.files.is_empty() || !job.writes.is_empty();
     (full.is_file() && files.get(&path).is_none() && !is_input).then(|| {
         format!("{value} is not sent, because it is ignored or was fetched; see .fnodeignore, or use --input JOB")
     })

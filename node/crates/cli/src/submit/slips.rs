@@ -52,9 +52,10 @@ pub(crate) fn place_of_module(dir: &Path, module: &str) -> Option<String> {
     let top = module.split('.').next()?;
     let is_in = |place: &Path| place.join(top).is_dir() || place.join(format!("{top}.py")).is_file();
     if is_in(&dir.join("src")) && !is_in(dir) {
+        let up = "../".repeat(super::path_hints::current_below(dir).map_or(0, |below| below.split('/').count()));
         return Some(format!(
             "{top} is in src, which is not installed; give the project a [build-system] and add `-e .` to a \
-             requirements.txt, or submit the job with --env PYTHONPATH=src"
+             requirements.txt, or submit the job with --env PYTHONPATH={up}src"
         ));
     }
     let is_there = |place: &&str| !is_in(dir) && is_in(&dir.join(place));

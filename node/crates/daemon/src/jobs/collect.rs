@@ -267,6 +267,9 @@ fn decide_ending(
         note_in_log(jobs, run, "the job has ended after the warning about its timeout, so it counts as timed out");
         result.ending = Ending::TimedOut;
     }
+    if result.ending == (Ending::Exited { code: 0 }) && edge::lacks_declared_path(jobs, run) {
+        result.ending = Ending::Exited { code: 1 };
+    }
     if jobs.archives.ignores_named_place(run, jobs.has_account_of(run)) {
         note_in_log(jobs, run, "--archive was ignored: only the node's own user can name a directory; use a bucket");
     }
@@ -341,7 +344,8 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
     let small = run.spec.bundle.and_then(|bundle| jobs.context.blobs.small_bundle(bundle.manifest));
     let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&jobs.context.blobs, bundle.manifest).ok());
     let large = if small.is_none() { read() } else { None };
-    let original = small.as_ref().map(|bundle| &bundle.manifest).or(large.as_ref());
+    let start = layout::start_files(&jobs.context.home, run.attempt);
+    let original = start.as_ref().or(small.as_ref().map(|bundle| &bundle.manifest)).or(large.as_ref());
     let path = layout::work_dir(&jobs.context.home, run);
     let dir = match JobDirectory::open(&path) {
         Ok(dir) => dir,

@@ -1,20 +1,25 @@
 //! Connects a new job with the earlier ones whose outputs or checkpoints it gets.
 
+use std::sync::Arc;
+
 use api::error::ErrorBody;
+use api::job::JobStatus;
+use api::submit::Choices;
 use daemon::{NodeError, NodeHandle};
 use proto::job::{Dependency, Trigger};
 use proto::pipeline::{INPUT_JOBS_MAX, StepInput};
 use proto::sweep::Definition;
 use proto::sweep::history::TrialSource as _;
-use proto::{GroupId, GroupSpec, Member};
+use proto::{GroupId, GroupSpec, JobId, Member};
 
 use crate::auth::blocking::blocking;
+use crate::describe::{self, Names};
 use crate::error::ApiError;
 use crate::lookup::parts::rounds;
 use crate::lookup::{has_ended, job_id, job_records};
 
 /// Adds the values of `--input`. The job waits for the success of those that have not ended. Values that are `kept`
-/// from an earlier job mean what they meant for it.
+/// from an earlier job mean what they meant for it, unless that job has failed and was repeated.
 pub(super) async fn add_inputs(
     node: &NodeHandle,
     spec: &mut GroupSpec,
@@ -23,7 +28,13 @@ pub(super) async fn add_inputs(
 ) -> Result<(), ApiError> {
     for text in texts {
         let input = StepInput::parse(text).map_err(|why| ErrorBody::bad_input(why, ""))?;
-        let named = job_id(node, &input.step).await?;
+        let mut named = job_id(node, &input.step).await?;
+        if kept.contains(text) {
+            named = repetition(node, named).await.unwrap_or(named);
+        }
+        if input.is_in_place() {
+            proto::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
+        }
         let on = rounds(node, named)?.pop().filter(|_| !kept.contains(text)).map_or(named, |(last, _)| last);
         let (group, job) = job_records(node, on).await?;
         group.submitted.iter().try_for_each(|it| check_source(&input.step, &it.spec, on.member))?;
@@ -36,6 +47,38 @@ pub(super) async fn add_inputs(
         spec.edit_options(|options| options.job_inputs.get_or_insert_default().push((on, input)));
     }
     if texts.is_empty() { Ok(()) } else { crate::versions::check_inputs(node, spec).await }
+}
+
+/// The specification of a job, and whether it has ended without success.
+async fn outcome(node: &NodeHandle, id: JobId) -> Option<(Arc<GroupSpec>, bool)> {
+    let (group, job) = job_records(node, id).await.ok()?;
+    let state = describe::job_line(id, &group, job.as_ref(), 0, &Names::default())?.state;
+    Some((group.submitted?.spec, state.is_final() && state != JobStatus::Completed))
+}
+
+/// The later job that repeats all of a `failed` one, and has not failed itself.
+async fn repetition(node: &NodeHandle, failed: JobId) -> Option<JobId> {
+    let (old, _) = outcome(node, failed).await.filter(|it| it.1 && !proto::sweep::is_sweep(&it.0))?;
+    let id = JobId { member: failed.member, ..job_id(node, &old.name).await.ok()? };
+    let (new, _) = outcome(node, id).await.filter(|it| !it.1)?;
+    let is_same = (&old.user, &old.project, &old.command, &old.params_json)
+        == (&new.user, &new.project, &new.command, &new.params_json);
+    (is_same && id.group > failed.group && (old.array == new.array || new.contains(id.member))).then_some(id)
+}
+
+/// Names the values of `--input` that are known to be incomplete.
+pub(super) async fn warnings(node: &NodeHandle, spec: &GroupSpec) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (job, _) in spec.options.job_inputs.iter().flatten() {
+        let Some((theirs, has_failed)) = outcome(node, *job).await else { continue };
+        let whole = Choices::of(&theirs.env).repairs.filter(|_| job.member == Member::Only);
+        warnings.extend(whole.map(|whole| {
+            format!("the input {job} has only the jobs that were repeated; add --input {whole} for the others")
+        }));
+        warnings
+            .extend(has_failed.then(|| format!("the input {job} has not completed, so its files may be incomplete")));
+    }
+    warnings
 }
 
 /// Checks that the outputs of the job `name` can be an input.

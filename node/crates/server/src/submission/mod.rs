@@ -24,7 +24,7 @@ use proto::capacity::UnmetRequirement;
 use proto::checkpoint::moves::ancestors;
 use proto::explain::Explanation;
 use proto::feature::{CONDA_LABEL, Feature, user_labels};
-use proto::job::{BundleRef, GroupSpec};
+use proto::job::{BundleRef, GroupSpec, Trigger};
 use proto::{ContentId, GroupId, JobId, Manifest, Member};
 
 use crate::auth::acting_user::user;
@@ -97,7 +97,7 @@ async fn derive(
 ) -> Result<GroupSpec, ApiError> {
     let request = &mut request.clone();
     reuse::narrow(node, request).await?;
-    let mut after = Vec::with_capacity(request.after.len());
+    let (mut after, mut optional) = (Vec::with_capacity(request.after.len()), Vec::new());
     for dependency in &request.after {
         // The only possible cycle is a job that depends on its own id, because the id of a new job is not known to
         // others.
@@ -105,7 +105,11 @@ async fn derive(
             let message = "the job would wait for itself";
             return Err(ErrorBody::bad_input(message, "use another job with --after").into());
         }
-        after.extend(crate::lookup::parts::dependencies(node, &dependency.job, dependency.trigger.into()).await?);
+        let found = crate::lookup::parts::dependencies(node, &dependency.job, dependency.trigger.into()).await?;
+        if matches!(dependency.trigger.into(), Trigger::AllSucceeded | Trigger::OneSucceeded) {
+            optional.extend(found.iter().filter(|it| it.trigger == Trigger::AllDone).map(|it| it.on));
+        }
+        after.extend(found);
     }
     let bundle = match request.bundle.as_str() {
         "" => None,
@@ -116,6 +120,7 @@ async fn derive(
     }
     check_environment(request, bundle.as_ref())?;
     let mut spec = request.to_spec(Resolved { bundle: bundle.as_ref().map(|(bundle, _)| *bundle), after, user })?;
+    spec.edit_options(|options| options.optional_steps = Some(optional).filter(|all| !all.is_empty()));
     if let Some((_, files)) = &bundle {
         fit_to_files(&mut spec, files)?;
     }
@@ -231,8 +236,10 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, changes: Rer
     for feature in [Feature::ExactValues, Feature::Retraining] {
         feature.require(&mut new.requirement, feature.is_required(&spec.requirement));
     }
-    if Feature::ReusedValues.is_required(&spec.requirement) {
-        Feature::ReusedValues.require(&mut new.requirement, true);
+    for feature in
+        [Feature::ReusedValues, Feature::InputsInPlace].into_iter().filter(|it| it.is_required(&spec.requirement))
+    {
+        feature.require(&mut new.requirement, true);
     }
     if new.project != spec.project && new.bundle.is_some() && new.bundle == spec.bundle {
         rights::foreign::add_sources(spec, [spec.project.clone()]);
@@ -283,7 +290,7 @@ pub(crate) async fn accept(
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let (of_cache, may_reuse) = (reuse::warning(node, &spec).await, spec.options.cache == Some(true));
-    let of_script = Choices::of(&spec.env).notes;
+    let of_script = [Choices::of(&spec.env).notes, earlier::warnings(node, &spec).await].concat();
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.
     let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };

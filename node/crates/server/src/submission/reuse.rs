@@ -1,20 +1,15 @@
 //! What `--files` and `--cache` mean for a submission: a smaller bundle, and no inputs that a key cannot contain.
 
 use api::error::ErrorBody;
-use api::submit::{Packages, SubmitRequest};
+use api::submit::SubmitRequest;
 use daemon::{NodeError, NodeHandle};
+use local::selection::{Selection, words};
 use proto::blob::FileKind;
-use proto::reuse::{DIFF_FILE, leaving_link, obstacle};
-use proto::version::Pattern;
+use proto::reuse::{leaving_link, obstacle};
 use proto::{GroupSpec, Manifest};
 
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
-
-/// The files that a tool reads together with the one that lists the packages.
-const OF_PROJECT: [&str; 6] = ["pyproject.toml", "uv.lock", "poetry.lock", "setup.py", "setup.cfg", ".python-version"];
-/// The starts of the files that clients add to a bundle.
-const GENERATED: [&str; 2] = [".fnode.", "foundations_function-"];
 
 const AS_DATASET: &str = "add the data with fnode dataset add and use --dataset, or leave out --cache";
 /// Directories that have programs or devices, and no data.
@@ -25,37 +20,25 @@ const USUAL_MOUNTS: [&str; 8] = ["data", "datasets", "scratch", "nfs", "gpfs", "
 const SEARCHED: [&str; 8] = [".py", ".sh", ".R", ".jl", ".yaml", ".yml", ".toml", ".json"];
 const SEARCHED_MAX: (usize, u64) = (500, 256 << 10);
 
-/// Replaces the bundle of a request by the part that its `files` name. The files that list its packages stay.
+/// Replaces the bundle of a request by the part that its `files` and its `writes` leave.
 pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Result<(), ApiError> {
-    if request.files.is_empty() || request.bundle.is_empty() {
+    if (request.files.is_empty() && request.writes.is_empty()) || request.bundle.is_empty() {
         return Ok(());
     }
-    let (mut files, mut patterns) = (super::bundle_of(node, &request.bundle).await?.1, Vec::new());
-    let excluded = request.files.iter().filter_map(|text| text.strip_prefix('!')).map(Pattern::parse);
-    let excluded = excluded.collect::<Result<Vec<_>, _>>().map_err(NodeError::from)?;
-    files.files.retain(|it| !excluded.iter().any(|pattern| pattern.matches(&it.path)));
-    for text in request.files.iter().filter(|text| !text.starts_with('!')) {
-        let pattern = Pattern::parse(text).map_err(NodeError::from)?;
-        if !files.files.iter().any(|file| pattern.matches(&file.path)) {
-            let hint = "correct it; to give earlier work further files, add --fresh";
-            return Err(ErrorBody::bad_input(format!("--files {text} matches no submitted file"), hint).into());
+    let (all, node, job) = (super::bundle_of(node, &request.bundle).await?.1, node.clone(), request.clone());
+    let select = move || {
+        let read = |path: &str| text_of(&node, &all, path);
+        let mut selection = Selection::of(all.clone(), &job, &read)?;
+        for text in selection.finish(&read)? {
+            node.blobs().put_bytes(text.as_bytes()).map_err(NodeError::from)?;
         }
-        patterns.push(pattern);
-    }
-    let chosen = if let Packages::File(path) = request.packages() { Some(path) } else { None };
-    let list = request.environment.as_ref().map(|it| it.path.clone()).or(chosen).unwrap_or_default();
-    let lists = with_includes(node, &files, list);
-    let is_implied =
-        |path: &str| lists.iter().any(|it| it == path) || GENERATED.iter().any(|start| path.starts_with(start));
-    if !patterns.is_empty() {
-        request.checkout.iter_mut().for_each(|checkout| checkout.diff = None);
-        files.files.retain(|it| {
-            it.path != DIFF_FILE && (is_implied(&it.path) || patterns.iter().any(|pattern| pattern.matches(&it.path)))
-        });
-    }
-    let blobs = node.blobs().clone();
-    request.bundle =
-        blocking(move || blobs.put_bytes(&proto::codec::encode(&files)).map_err(NodeError::from)).await?.to_string();
+        let Selection { files, is_listed, .. } = selection;
+        let mut job = job.clone();
+        job.checkout.iter_mut().filter(|_| is_listed).for_each(|checkout| checkout.diff = None);
+        job.bundle = node.blobs().put_bytes(&proto::codec::encode(&files)).map_err(NodeError::from)?.to_string();
+        Ok::<_, ApiError>(job)
+    };
+    *request = blocking(select).await?;
     Ok(())
 }
 
@@ -63,30 +46,6 @@ pub(crate) async fn narrow(node: &NodeHandle, request: &mut SubmitRequest) -> Re
 fn text_of(node: &NodeHandle, files: &Manifest, path: &str) -> String {
     let Some(&FileKind::File { content, .. }) = files.get(path).map(|it| &it.kind) else { return String::new() };
     String::from_utf8_lossy(&node.blobs().read_small(content, SEARCHED_MAX.1).unwrap_or_default()).into_owned()
-}
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c.is_whitespace() || "\"'=<>;,()[]|&".contains(c))
-}
-
-/// A list of packages, and the files that its tool reads with it.
-fn with_includes(node: &NodeHandle, files: &Manifest, list: String) -> Vec<String> {
-    let (mut found, mut open) = (Vec::new(), vec![list]);
-    while let Some(path) = open.pop() {
-        if found.contains(&path) || files.get(&path).is_none() {
-            continue;
-        }
-        let ((dir, name), text) = (path.split_at(path.rfind('/').map_or(0, |at| at + 1)), text_of(node, files, &path));
-        let is_project = OF_PROJECT.contains(&name) || words(&text).any(|word| word == ".");
-        let is_included =
-            |word: &&str| [".txt", ".in", ".whl", ".md", ".rst", "LICENSE"].iter().any(|end| word.ends_with(end));
-        let others = words(&text).filter(is_included).chain(OF_PROJECT.into_iter().filter(|_| is_project));
-        open.extend(others.map(|other| {
-            other.strip_prefix("../").map_or_else(|| format!("{dir}{}", other.trim_start_matches("./")), str::to_owned)
-        }));
-        found.push(path);
-    }
-    found
 }
 
 /// Refuses a job with `--cache` whose inputs cannot be seen, and notes whom this node trusts.
@@ -129,17 +88,19 @@ fn is_outside(word: &str) -> bool {
     }) && !OF_SYSTEM.iter().any(|start| word.starts_with(start))
 }
 
-/// The first path outside of a job that its code names. Blocks.
+/// The first paths outside of a job that its code names. Blocks.
 fn path_in_code(node: &NodeHandle, files: &Manifest) -> Option<String> {
     let is_directory = |top: &str| USUAL_MOUNTS.contains(&top) || std::path::Path::new("/").join(top).is_dir();
     let is_path =
         |word: &&str| is_outside(word) && (!word.starts_with('/') || word.split('/').nth(1).is_some_and(is_directory));
-    let code = files.files.iter().filter(|it| SEARCHED.iter().any(|end| it.path.ends_with(end)));
-    code.take(SEARCHED_MAX.0).find_map(|file| {
+    let code =
+        files.files.iter().filter(|it| !it.path.starts_with('.') && SEARCHED.iter().any(|end| it.path.ends_with(end)));
+    let found = code.take(SEARCHED_MAX.0).filter_map(|file| {
         let text = text_of(node, files, &file.path);
         let path = text.lines().filter(|line| !line.trim_start().starts_with('#')).flat_map(words).find(is_path)?;
         Some(format!("{path:.200} (in {})", file.path))
-    })
+    });
+    found.take(5).reduce(|all, next| format!("{all}, {next}"))
 }
 
 /// What the user of `--cache` must know about a job that is accepted.

@@ -317,7 +317,10 @@ pub(crate) fn check_inputs_readable(node: &NodeHandle, spec: &GroupSpec) -> Resu
 
 /// Checks that the inputs of a job still exist, and that its files are not in their way.
 pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
-    let outputs = proto::pipeline::job_inputs(spec).into_iter().map(|(_, it)| it.with_files(NO_FILES));
+    let outputs = proto::pipeline::job_inputs(spec)
+        .into_iter()
+        .filter(|(_, it)| !it.is_in_place())
+        .map(|(_, it)| it.with_files(NO_FILES));
     let all: Vec<Input> = inputs(spec).into_iter().chain(outputs).collect();
     check_paths(&all)?;
     check_inputs_readable(node, spec)?;

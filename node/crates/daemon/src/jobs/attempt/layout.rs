@@ -1,6 +1,6 @@
 //! Where the files of an attempt are, and the notes that the node leaves among them.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -126,6 +126,8 @@ pub(crate) fn is_plain(spec: &GroupSpec) -> bool {
         && spec.options.resume.is_none()
         && spec.options.cache.is_none()
         && !proto::feature::Feature::EarlierJobs.is_required(&spec.requirement)
+        && spec.options.writes.is_none()
+        && spec.options.optional_steps.is_none()
         && spec.options.nodes.is_none()
         && spec.options.unknown.is_empty()
         && spec.unreadable.is_empty()
@@ -141,6 +143,18 @@ pub(crate) fn is_plain(spec: &GroupSpec) -> bool {
 /// that can be created and removed quickly.
 pub(crate) fn is_bare(spec: &GroupSpec) -> bool {
     is_simple(spec) && !spec.capture && !spec.keep_outputs && spec.options.warning.is_none()
+}
+
+/// Where an attempt has the manifest with which it began, if that is not its bundle.
+pub(crate) fn start_files_path(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join(".fnode-start")
+}
+
+/// Blocks.
+pub(crate) fn start_files(home: &Home, attempt: AttemptId) -> Option<proto::Manifest> {
+    let (file, mut bytes) = (job_files::open(&start_files_path(home, attempt), OFlags::RDONLY, 0).ok()?, Vec::new());
+    file.take(2 * codec::BODY_MAX as u64).read_to_end(&mut bytes).ok()?;
+    codec::decode::<proto::Manifest>(&bytes).ok().filter(|files| files.check().is_ok())
 }
 
 pub(crate) fn signed_note(jobs: &Jobs, run: &Run) -> Vec<u8> {

@@ -140,7 +140,8 @@ pub(crate) async fn for_result(jobs: &Jobs, run: &Run) -> CarriedFiles {
     let is_wanted = |path: &str| {
         let was_there =
             outputs.get(path).is_some() || outputs.removed.binary_search_by(|it| it.as_str().cmp(path)).is_ok();
-        run.spec.keep_outputs && !was_there && !run.spec.options.leads_to_saves(path)
+        let is_declared = run.spec.options.writes.iter().flatten().any(|it| proto::version::is_within(path, it));
+        run.spec.keep_outputs && !was_there && !is_declared && !run.spec.options.leads_to_saves(path)
     };
     if let Some(earlier) = find(jobs, run) {
         left =

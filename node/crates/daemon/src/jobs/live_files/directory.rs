@@ -135,7 +135,8 @@ impl LiveListing {
             parent.metadata(&below)?;
             vec![selection.path.clone()]
         };
-        let submitted = directory.run.spec.bundle.and_then(|it| read_manifest(&jobs.context.blobs, it.manifest).ok());
+        let submitted = crate::jobs::attempt::layout::start_files(&jobs.context.home, directory.run.attempt)
+            .or_else(|| read_manifest(&jobs.context.blobs, directory.run.spec.bundle?.manifest).ok());
         let key = AttemptKey::of(attempt, jobs.context.me);
         let started = jobs.job(attempt.job).ok().flatten().and_then(|job| job.attempts.get(&key)?.started_unix_ms);
         Ok(Self {

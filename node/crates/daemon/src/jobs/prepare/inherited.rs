@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Variables of the daemon that jobs inherit.
-const NAMES: [&str; 25] = [
+const NAMES: [&str; 27] = [
     "PATH",
     "USER",
     "LOGNAME",
@@ -26,6 +26,8 @@ const NAMES: [&str; 25] = [
     "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH",
     "NODE_EXTRA_CA_CERTS",
     "PIP_CERT",
+    "PIP_NO_INDEX",
+    "PIP_FIND_LINKS",
     "LD_LIBRARY_PATH",
     "CUDA_HOME",
     "HSA_OVERRIDE_GFX_VERSION",

@@ -2,10 +2,12 @@
 //! The user documentation describes which files a job finds.
 
 pub(crate) mod directories;
+mod doubts;
 pub(crate) mod inherited;
 mod missing;
 pub(crate) mod place;
 pub(crate) mod short_paths;
+mod start_files;
 pub(crate) mod steps;
 pub(crate) mod variables;
 pub(crate) mod warm;
@@ -192,13 +194,14 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     }
     let (earlier, workspace) = (steps::begin(jobs, run).await?, Hosted::of(&jobs.workspaces, run));
     let work = work_dir(&jobs.context.home, run);
-    if let Some(bundle) = spec.bundle {
-        waiting.watch(job, "its directory", None, unpack_bundle(jobs, run, bundle.manifest, &work)).await?;
+    if let Some(files) = start_files::compose(jobs, run, &earlier).await? {
+        waiting.watch(job, "its directory", None, unpack_bundle(jobs, run, files, &work)).await?;
     }
     write_params(spec, &work)?;
     let restore = async { meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await };
     env.extend(waiting.watch(job, "its checkpoint", None, restore).await?);
     provide_inputs(jobs, run, [proto::version::inputs(spec), earlier.inputs].concat(), &work).await?;
+    doubts::warn(jobs, run, &earlier.sources).await;
     env.extend(waiting.watch(job, "files of the Hub", None, hub::make_cache(jobs, run)).await?);
     for (path, text) in earlier.params {
         write_anew(&work.join(path), &text)?;

@@ -29,7 +29,9 @@ const NOT_YET: StartFailure = StartFailure::BundleMissing(ContentId([0; 32]));
 
 #[derive(Default)]
 pub(super) struct EarlierOutputs {
+    /// Those that are not in place.
     pub(super) inputs: Vec<Input>,
+    pub(super) sources: Vec<(JobId, StepInput, Source)>,
     /// The path and the text of the parameters of each best trial.
     pub(super) params: Vec<(String, String)>,
 }
@@ -44,16 +46,24 @@ pub(crate) struct Source {
     problem: Option<&'static str>,
 }
 
+impl Source {
+    pub(super) fn has_completed(&self) -> bool {
+        self.jobs.iter().all(|(_, job)| job.state() == JobState::Completed)
+    }
+}
+
 /// Fails if the job is a step that must be skipped.
 pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<EarlierOutputs, StartFailure> {
     let (plan, mut earlier) = (Plan::of(&run.spec), EarlierOutputs::default());
     wait_for(jobs, plan.jobs().map(JobId::only).collect(), plan.follows_all).await?;
     wait_for(jobs, run.spec.options.job_inputs.iter().flatten().map(|(job, _)| *job).collect(), true).await?;
+    check_optional_steps(jobs, run).await?;
     check(jobs, run, &plan).await?;
     for (job, input) in job_inputs(&run.spec) {
         let source = usable(jobs, job).await?;
-        if source.jobs.iter().any(|(_, job)| job.state() != JobState::Completed) {
-            layout::note_in_log(jobs, run, &format!("{} has the files of work that has not completed", input.path));
+        earlier.sources.push((job, input.clone(), source.clone()));
+        if input.is_in_place() {
+            continue;
         }
         for (member, record) in &source.jobs {
             earlier.inputs.push(linked(jobs, &input, *member, outputs(record))?);
@@ -100,6 +110,23 @@ async fn wait_for(jobs: &Jobs, earlier: Vec<JobId>, must_end: bool) -> Result<()
             return Err(NOT_YET);
         }
         tokio::time::sleep(RECORDS_CHECK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// Dependencies cannot tell a skipped step from a failed one, so the worker does.
+async fn check_optional_steps(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
+    for &step in run.spec.options.optional_steps.iter().flatten() {
+        wait_for(jobs, vec![step], true).await?;
+        let group = jobs.group(step.group).ok().flatten().ok_or(NOT_YET)?;
+        let is_good = |job: &JobRecord| {
+            job.state() == JobState::Completed
+                || group.submitted.iter().any(|it| proto::pipeline::is_skipped(&it.spec, job))
+        };
+        let all = jobs.jobs_of(step.group, None, usize::MAX).map_err(|_| NOT_YET)?;
+        if group.sweep_state != Some(JobState::Completed) && !all.iter().all(|(_, job)| is_good(job)) {
+            return Err(StartFailure::Dependency(step));
+        }
     }
     Ok(())
 }

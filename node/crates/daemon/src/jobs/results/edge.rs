@@ -74,3 +74,16 @@ pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outpu
     let files = vec![ManifestFile { path: MODES_FILE.to_owned(), kind }];
     Ok(proto::checkpoint::files::merged(&outputs, &Manifest { files, removed: Vec::new() }))
 }
+
+/// Says so if a job has not written one of its `writes`. Blocks.
+pub(crate) fn lacks_declared_path(jobs: &Jobs, run: &Run) -> bool {
+    let (work, options) = (work_dir(&jobs.context.home, run), &run.spec.options);
+    let mut paths = options.writes.iter().flatten().filter(|_| run.attempt.node_rank() == 0);
+    let Some(path) = paths.find(|path| work.join(path).symlink_metadata().is_err()) else { return false };
+    note_in_log(
+        jobs,
+        run,
+        &format!("the job fails, because its command has not written {path}; correct the command or `writes`"),
+    );
+    true
+}

@@ -68,7 +68,8 @@ impl<'a> GroupKeys<'a> {
             keys.add(format!("the secret {name}"), &(&ids, (ids.len() > 1).then_some(&spec.requirement.nodes)));
         }
         for (job, input) in job_inputs(spec) {
-            let (source, name) = (source(jobs, job, foreseen).await?, format!("the input {}", input.path));
+            let part = if input.is_in_place() { input.pattern.as_str() } else { "" };
+            let (source, name) = (source(jobs, job, foreseen).await?, format!("the input {}{part}", input.path));
             let pattern = Pattern::parse(&input.pattern).map_err(NodeError::from)?;
             keys.add(name.clone(), &source.params);
             for (member, record) in &source.jobs {
@@ -107,7 +108,7 @@ async fn manifest(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest, NodeEr
 /// The files of a job that count.
 pub(super) async fn code(jobs: &Jobs, spec: &GroupSpec) -> Result<Manifest, NodeError> {
     let mut files = manifest(jobs, spec.bundle.map(|it| it.manifest)).await?;
-    files.files.retain(|file| file.path != DIFF_FILE);
+    files.files.retain(|file| file.path != DIFF_FILE && !proto::directory::is_of_editor(&file.path));
     // As for an environment, the last tag counts, and not the commits after it.
     let description = files.files.iter_mut().find(|file| file.path == exec::environment::DESCRIPTION_FILE);
     if let Some(FileKind::File { content, size, .. }) = description.map(|file| &mut file.kind) {

@@ -97,6 +97,7 @@ pub(crate) async fn rerun(
     }
     if request.failed {
         spec.array = failed_indices(&node, id, &submitted.spec).await?;
+        Choices::edit(&mut spec.env, |it| it.repairs = Some(id.to_string()));
     }
     let found =
         if request.resume { Some(resume_of(&node, (id, has_ended), &submitted.spec, job).await?) } else { None };

@@ -1,0 +1,51 @@
+//! Turns the `writes` and the `files` of the steps into inputs. The rules are in `proto::pipeline::paths`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use api::pipeline::PipelineDefinition;
+use api::submit::SubmitRequest;
+use proto::pipeline::StepError;
+use proto::pipeline::paths::{Declarations, check_writers, steps_before};
+
+use crate::args::SubmitArgs;
+
+/// No step in `dir` gets what an earlier run has left at a declared path.
+pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], dir: &Path) -> Result<(), StepError> {
+    let (given, mut all) = (definition.steps.clone(), Vec::new());
+    for (step, args) in given.iter().zip(jobs) {
+        let SubmitRequest { writes, files, command, .. } = &step.job;
+        if args.dir() != dir && !writes.is_empty() {
+            return Err(StepError::new(
+                &step.name,
+                "writes",
+                "a step with its own dir shares no paths; use chdir instead",
+            ));
+        }
+        all.push(Declarations { step: &step.name, writes, files, command });
+    }
+    check_writers(&all)?;
+    let excluded: BTreeSet<String> = all.iter().flat_map(|it| it.writes).map(|path| format!("!/{path}")).collect();
+    // The first round finds the order of the steps, which the second one needs.
+    for _ in 0..2 {
+        let graph = definition.graph()?;
+        for (at, step) in definition.steps.iter_mut().enumerate().filter(|(at, _)| jobs[*at].dir() == dir) {
+            // A further need would change what another `when` means.
+            let mut before = steps_before(&graph, &step.name);
+            before.retain(|name| step.when == Default::default() || step.needs.iter().any(|need| need == name));
+            let found = all[at].inputs(&all, &before).into_iter().map(|it| format!(".={}:{}", it.step, it.pattern));
+            step.inputs = given[at].inputs.iter().cloned().chain(found).collect();
+            step.job.files.extend(excluded.iter().filter(|_| jobs[at].files().is_some()).cloned());
+        }
+    }
+    Ok(())
+}
+
+/// The patterns for one upload that has the files of all these jobs.
+pub(super) fn files_of_all(jobs: &[&SubmitRequest]) -> BTreeSet<String> {
+    let are_listed = jobs.iter().all(|job| job.files.iter().any(|text| !text.starts_with('!')));
+    let holds = |text: &&String| {
+        if text.starts_with('!') { jobs.iter().all(|job| job.files.contains(*text)) } else { are_listed }
+    };
+    BTreeSet::from_iter(jobs.iter().flat_map(|job| &job.files)).into_iter().filter(holds).cloned().collect()
+}

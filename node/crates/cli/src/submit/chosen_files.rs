@@ -1,0 +1,90 @@
+//! Applies `--files` before the upload, and says when it hides something that the code names.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use api::submit::SubmitRequest;
+use blobs::DirSurvey;
+use local::package_files::PackageFiles;
+use local::selection::{Selection, words};
+use proto::Manifest;
+use proto::blob::os_path;
+use proto::version::is_within;
+
+use super::desk::read;
+use crate::error::CliError;
+use crate::output::{clean, say};
+
+const CODE: [&str; 4] = [".py", ".sh", ".R", ".jl"];
+const CODE_MAX: usize = 200;
+const NAMED_MAX: usize = 5;
+
+/// The node checks the patterns, and takes out single keys.
+pub(super) fn narrow(surveyed: &mut DirSurvey, job: &SubmitRequest) -> Result<(), CliError> {
+    if job.files.is_empty() && job.writes.is_empty() {
+        return Ok(());
+    }
+    let dir = &surveyed.dir;
+    let packages = PackageFiles::of(&surveyed.manifest).for_job(job, &|path| std::fs::read(dir.join(path)).ok());
+    let job = SubmitRequest { environment: packages.unwrap_or_default().0.as_ref().map(Into::into), ..job.clone() };
+    surveyed.manifest = select(dir, &surveyed.manifest, &job)?.files;
+    surveyed.encoded = proto::codec::encode(&surveyed.manifest);
+    Ok(())
+}
+
+fn select<'a>(dir: &Path, files: &Manifest, job: &'a SubmitRequest) -> Result<Selection<'a>, CliError> {
+    Selection::of(files.clone(), job, &|path| read(&dir.join(os_path(path)))).map_err(CliError::Refused)
+}
+
+/// Checks the `files` of a job against what was `sent` of `dir`. A warning calls the job `who`.
+pub(crate) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str) -> Result<(), CliError> {
+    if job.files.iter().all(|text| text.starts_with('!')) {
+        return Ok(());
+    }
+    let (mut selection, text_of) = (select(dir, sent, job)?, |path: &str| read(&dir.join(os_path(path))));
+    let excerpts = selection.finish(&text_of).map_err(CliError::Refused)?.concat();
+    let (got, paths) = (&selection.files, || selection.files.files.iter().map(|file| file.path.as_str()));
+    let code: String =
+        paths().filter(|path| CODE.iter().any(|end| path.ends_with(end))).take(CODE_MAX).map(text_of).collect();
+    let lines = || code.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let named: BTreeSet<&str> = lines()
+        .flat_map(words)
+        .chain(code.contains("dotenv").then_some(".env"))
+        .map(|it| it.trim_start_matches("./"))
+        .collect();
+    let made =
+        || job.files.iter().filter_map(|text| text.strip_prefix("!/")).chain(job.writes.iter().map(String::as_str));
+    let is_hidden = |path: &&str| {
+        path.contains('.')
+            && !path.starts_with('/')
+            && got.get(path).is_none()
+            && !made().any(|it| is_within(path, it))
+            && dir.join(path).is_file()
+    };
+    let mut hidden: Vec<String> = named.into_iter().filter(is_hidden).map(str::to_owned).collect();
+    // A program that asks for a key with a default would not fail without it.
+    let optional: BTreeSet<&str> = code
+        .split(".get(")
+        .skip(1)
+        .filter_map(|rest| rest.strip_prefix(['"', '\''])?.split(['"', '\'']).next())
+        .collect();
+    let has =
+        |text: &str, key: &str| text.split(|c: char| !c.is_alphanumeric() && !"_-".contains(c)).any(|word| word == key);
+    for path in paths().filter(|path| sent.get(path) != got.get(path)) {
+        let whole = text_of(path);
+        hidden.extend(
+            optional
+                .iter()
+                .filter(|key| has(&whole, key) && !has(&excerpts, key))
+                .map(|key| format!("the key {key} of {path}")),
+        );
+    }
+    hidden.truncate(NAMED_MAX);
+    if !hidden.is_empty() {
+        say(&format!(
+            "fnode: warning: {who} does not get {}, which its code names; add what it reads to `files`, and what it makes to `writes`",
+            clean(&hidden.join(", "), &[])
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,129 @@
+"""Pipelines that declare their paths, beside the same commands by hand in a clean checkout."""
+
+import json
+import os
+import pathlib
+import random
+import shutil
+import subprocess
+import tempfile
+
+import desk_case
+from test_by_hand import tree
+
+# Like a downloader, it skips what exists. It also writes beside its inputs, as libraries do for their caches.
+STEP = """
+import hashlib, json, os, pathlib, sys
+name, out, *sources = sys.argv[1:]
+files = sorted(it for top in map(pathlib.Path, sources) for it in (top, *top.rglob("*")) if it.is_file())
+count = json.load(open("params.json"))[name]
+seen = hashlib.sha256(repr([count, [(it, it.read_text(), it.stat().st_mode) for it in files]]).encode()).hexdigest()
+print(name, seen)
+os.makedirs(out, exist_ok=True)
+for number in range(count):
+    if not os.path.exists(f"{out}/{number}"):
+        pathlib.Path(out, str(number)).write_text(seen[: 8 * number])
+os.chmod(f"{out}/0", 0o755)
+os.symlink("0", f"{out}/first")
+if "FNODE_STEP" in os.environ:
+    files[0].write_text("overwritten")
+"""
+
+
+class Steps(desk_case.DeskCase):
+    def pipeline(self, steps, code=0, **more):
+        self.write({"p.yaml": "cache: true\nsteps:\n" + "".join(f"  {name}: {json.dumps(it)}\n" for name, it in steps.items())})
+        return self.fnode("--json", "pipeline", "run", "p.yaml", "--wait", code=code, **more)
+
+    def computed(self, steps, **more):
+        """Runs a pipeline, and returns the steps that were not reused."""
+        return {it["name"] for it in json.loads(self.pipeline(steps, **more).stdout)["steps"] if not it["job"].get("reused_from")}
+
+    def test_generated_pipelines_equal_the_run_by_hand_and_repeat_nothing(self):
+        for seed in range(int(os.environ.get("HERE_SEEDS", "3"))):
+            with self.subTest(seed=seed):
+                self.compare(random.Random(seed), [f"s{seed}-{number}" for number in range(5)])
+
+    def compare(self, chance, names):
+        sources, params, steps, known = {"step.py": STEP, "raw/a": "", "raw/b": ""}, dict.fromkeys(names, 2), {}, set()
+        for name in names:
+            reads = chance.sample(["raw/a", "raw/b", *(f"made/{it}{part}" for it in steps for part in ("", "/0"))], 2)
+            steps[name] = {"command": ["python3", "step.py", name, f"made/{name}", *reads], "writes": f"made/{name}"}
+            steps[name]["files"] = ["step.py", f"params.json:{name}", *reads]
+        checkouts = [pathlib.Path(tempfile.mkdtemp(prefix="user", dir=self.lab.base)) for _ in "ab"]
+        for turn in range(4):
+            sources["params.json"] = json.dumps(params)
+            self.setUp()
+            self.write(sources)
+            seen = {subprocess.check_output(it["command"], cwd=self.project, text=True) for it in steps.values()}
+            wanted, self.project = tree(self.project / "made"), checkouts[turn % 2]
+            self.write({**sources, f"made/{chance.choice(names)}/{chance.randrange(1, 5)}": "leftover"})
+            computed = self.computed(dict(chance.sample(sorted(steps.items()), len(steps))))
+            self.assertEqual(tree(self.project / "made"), wanted)
+            self.assertEqual(computed, {line.split()[0] for line in seen - known})
+            self.assertIn("leftover", [it.read_text() for it in self.project.glob(".fnode-replaced/*/made/*/[0-9]")])
+            known |= seen
+            params[chance.choice(names)] = chance.randrange(1, 4)
+            sources[chance.choice(["raw/a", "raw/b", "notes"])] = str(turn)
+
+    def test_each_item_has_its_own_chain(self):
+        items, steps = list("abcdefghi"), {}
+        self.write({f"0/{item}": item for item in items})
+        for at in range(5):
+            source, made = f"{at}/${{item}}", f"{at + 1}/${{item}}"
+            steps[f"s{at}"] = {"foreach": items, "command": ["cp", source, made], "files": source, "writes": made}
+        self.assertEqual(len(self.computed(steps)), 45)
+        self.write({"0/c": "C"})
+        self.assertEqual(self.computed(steps), {f"s{at}-c" for at in range(5)})
+        self.assertEqual("".join(self.read(f"5/{item}") for item in items), "abCdefghi")
+
+    def test_a_later_step_reads_its_part_of_a_matrix(self):
+        fit = {"matrix": {"m": ["x", "y"], "seed": [1, 2]}, "command": ["sh", "-c", "echo ${m}${seed} > score"]}
+        table = {"matrix": {"m": ["x", "y"]}, "command": ["sh", "-c", "cat inputs/fit/*/score > ${m}"], "writes": "${m}"}
+        self.pipeline({"fit": fit, "table": {**table, "inputs": "fit"}})
+        self.assertEqual([self.read("x"), self.read("y")], ["x1\nx2\n", "y1\ny2\n"])
+
+    def test_links_to_an_input_survive_into_the_next_step(self):
+        scripts = {"a": "echo image > a", "b": "mkdir b; ln -s $(realpath a ) b/link", "c": "cat b/link > c"}
+        self.pipeline({name: {"command": ["sh", "-c", script], "writes": name} for name, script in scripts.items()})
+        self.assertEqual([self.read("b/link"), self.read("c")], ["image\n"] * 2)
+
+    def test_a_wrong_declaration_is_refused_with_its_line(self):
+        self.write({"params.toml": "a = 1"})
+        for keys, cause in [
+            ({"writes": "out/part"}, "writes out too"),
+            ({"writes": "back", "files": "out"}, "wait for each other"),
+            ({"files": "params.toml:b"}, "has no key b"),
+            ({"writes": "../out"}, "not below"),
+            ({"matrix": {name: list(range(11)) for name in "ab"}}, "100 steps"),
+        ]:
+            done = self.pipeline({"one": {"command": "echo back", "writes": "out"}, "two": {"command": "true", **keys}}, code=2)
+            self.assertRegex(done.stdout + done.stderr, f"p.yaml:[34]: .*{cause}")
+
+    def test_a_job_fails_without_its_declared_path_and_the_old_one_stays(self):
+        self.write({"model": "old", "code": ""})
+        done = self.sh("ls", "--writes", "model", code=1)
+        self.assertEqual((done.stdout, self.read("model")), ("code\n", "old"))
+        self.assertIn("has not written model", done.stderr)
+
+    def test_files_are_chosen_before_the_upload_and_a_hidden_one_is_named(self):
+        self.write({"train.py": "import os; print(os.path.exists('.env'))", ".env": "A=1" * 9999})
+        done = self.fnode("--json", "submit", "--files", "*.py", "--", "python3", "train.py")
+        self.assertLess(json.loads(done.stdout)["sent_bytes"], 100)
+        self.assertIn("does not get .env", done.stderr)
+
+    def test_an_incomplete_input_is_named_and_a_rerun_reads_the_repaired_one(self):
+        self.write({"code": ""})
+        self.sh(f"mkdir out; echo half > out/data; test -e {self.flag}; echo whole > out/data", "--name", "prepare", code=1)
+        shutil.rmtree(self.project / "out")
+        self.assertIn("has not completed", self.sh("cat out/data", "--input", ".=prepare", "--name", "reader").stderr)
+        self.flag.touch()
+        self.fnode("job", "rerun", "prepare", "--wait")
+        self.assertEqual(self.fnode("job", "rerun", "reader", "--follow").stdout, "whole\n")
+        self.assertIn("*.csv matches no", self.fnode("submit", "--wait", "--input", "prepare:*.csv", "--", "true").stdout)
+
+    def test_a_job_after_a_pipeline_tells_a_failed_step_from_a_skipped_one(self):
+        train = {"command": ["python3", "-c", "import foundations; foundations.log_metric('score', 1)"]}
+        for condition, code in ("train.score > 0", 1), ("train.score < 0", 0):
+            done = self.pipeline({"train": train, "publish": {"command": "false", "if": condition}}, code=code)
+            self.fnode("submit", "--wait", "--after", json.loads(done.stdout)["id"], "--", "true", code=code)

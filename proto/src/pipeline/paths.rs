@@ -1,0 +1,147 @@
+//! Declared paths. A step says what it `writes`, and each step that reads such a path gets it from that step.
+
+use std::collections::BTreeSet;
+
+use super::{Step, StepError, StepInput};
+use crate::blob::FileKind;
+use crate::checkpoint::files::merged;
+use crate::version::{Pattern, is_within};
+use crate::{Manifest, ManifestFile};
+
+/// What a step says about its files.
+#[derive(Clone, Copy, Debug)]
+pub struct Declarations<'a> {
+    pub step: &'a str,
+    pub writes: &'a BTreeSet<String>,
+    /// Patterns. Those that begin with `!` exclude.
+    pub files: &'a BTreeSet<String>,
+    pub command: &'a [String],
+}
+
+fn overlap(one: &str, other: &str) -> bool {
+    is_within(one, other) || is_within(other, one)
+}
+
+/// # Errors
+/// Two steps write one path.
+pub fn check_writers(steps: &[Declarations<'_>]) -> Result<(), StepError> {
+    for (at, later) in steps.iter().enumerate() {
+        for (step, path) in steps[..at].iter().flat_map(|it| it.writes.iter().map(|path| (it.step, path))) {
+            if later.writes.iter().any(|own| overlap(own, path)) {
+                return Err(StepError::new(
+                    later.step,
+                    "writes",
+                    format!("step {step} writes {path} too; give each path one writer"),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The steps that `step` waits for, directly or not. `graph` is sorted.
+#[must_use]
+pub fn steps_before<'a>(graph: &'a [Step], step: &str) -> BTreeSet<&'a str> {
+    let mut before = BTreeSet::new();
+    for other in graph.iter().rev() {
+        if other.name == step || before.contains(other.name.as_str()) {
+            before.extend(other.needs.iter().map(String::as_str));
+        }
+    }
+    before
+}
+
+impl Declarations<'_> {
+    /// What this step gets from the `others`: the paths that its `files` name. Without that key, it gets those that its
+    /// command names, and all paths of the steps `before` it.
+    #[must_use]
+    pub fn inputs(&self, others: &[Self], before: &BTreeSet<&str>) -> Vec<StepInput> {
+        let mut inputs = Vec::new();
+        for other in others.iter().filter(|other| other.step != self.step) {
+            let parts: BTreeSet<_> =
+                other.writes.iter().flat_map(|path| self.parts_of(path, before.contains(other.step))).collect();
+            inputs.extend(parts.iter().map(|part| StepInput {
+                step: other.step.to_owned(),
+                path: ".".to_owned(),
+                pattern: format!("/{part}"),
+            }));
+        }
+        inputs
+    }
+
+    /// `path`, or the paths below it that this step reads.
+    fn parts_of<'a>(&'a self, path: &'a str, comes_before: bool) -> Vec<&'a str> {
+        let (excluded, wanted): (Vec<&str>, Vec<&str>) =
+            self.files.iter().map(String::as_str).partition(|it| it.starts_with('!'));
+        if excluded.iter().any(|text| Pattern::parse(&text[1..]).is_ok_and(|it| it.matches(path))) {
+            return Vec::new();
+        }
+        let plain = |text: &'a str| text.trim_start_matches("./").trim_matches('/');
+        if wanted.is_empty() {
+            let mut words = self.command.iter().flat_map(|word| word.split([' ', '=', '<', ';', '"', '\'', '\n']));
+            return Vec::from_iter((comes_before || words.any(|word| is_within(plain(word), path))).then_some(path));
+        }
+        let reaching = wanted.into_iter().filter(|text| Pattern::parse(text).is_ok_and(|it| it.reaches(path)));
+        reaching
+            .map(plain)
+            .map(|text| if is_within(text, path) && !text.contains(['*', '?', '[']) { text } else { path })
+            .collect()
+    }
+}
+
+/// The files with which a job begins. Its `writes` are absent, but their directories exist.
+#[must_use]
+pub fn without_writes(mut files: Manifest, writes: &BTreeSet<String>) -> Manifest {
+    files.files.retain(|file| !writes.iter().any(|path| is_within(&file.path, path)));
+    for (above, _) in writes.iter().filter_map(|path| path.rsplit_once('/')) {
+        let directory = ManifestFile { path: above.to_owned(), kind: FileKind::EmptyDirectory };
+        files = merged(&files, &Manifest { files: vec![directory], removed: Vec::new() });
+    }
+    files
+}
+
+/// A submitted file that the job has not written, but whose name differs from that of an output only in its numbers.
+#[must_use]
+pub fn skipped_part<'a>(submitted: &'a Manifest, outputs: &Manifest) -> Option<&'a str> {
+    let series = |path: &str| path.replace(|c: char| c.is_ascii_digit(), "");
+    let written: BTreeSet<String> = outputs.files.iter().map(|file| series(&file.path)).collect();
+    let is_left = |path: &&String| outputs.get(path).is_none() && outputs.removed.binary_search(path).is_err();
+    submitted
+        .files
+        .iter()
+        .map(|file| &file.path)
+        .filter(is_left)
+        .find(|path| written.contains(&series(path)))
+        .map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(words: &str) -> BTreeSet<String> {
+        words.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_step_gets_the_declared_paths_that_it_names() {
+        let (writes, none) = (set("data/clean model.pt"), set(""));
+        let writer = Declarations { step: "writer", writes: &writes, files: &none, command: &[] };
+        for (files, command, before, wanted) in [
+            ("data/", "", "", "/data/clean"),
+            ("data/*/a.csv *.pt", "", "", "/data/clean /model.pt"),
+            ("./data/clean/a.csv", "", "", "/data/clean/a.csv"),
+            ("*.py data/raw data/cleaner", "model.pt", "writer", ""),
+            ("data/ !data/clean", "", "", ""),
+            ("", "--weights=model.pt", "", "/model.pt"),
+            ("", "", "writer", "/data/clean /model.pt"),
+        ] {
+            let reader =
+                Declarations { step: "reader", writes: &none, files: &set(files), command: &[command.to_owned()] };
+            let inputs = reader.inputs(&[writer, reader], &[before].into());
+            assert_eq!(BTreeSet::from_iter(inputs.into_iter().map(|it| it.pattern)), set(wanted), "{files}");
+        }
+        assert!(check_writers(&[writer, Declarations { writes: &set("data"), ..writer }]).is_err());
+        assert!(check_writers(&[writer, Declarations { writes: &set("data/cleaner"), ..writer }]).is_ok());
+    }
+}
