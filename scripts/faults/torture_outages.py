@@ -209,7 +209,7 @@ def array_beside_bad_node(program: Path) -> list[dict[str, Any]]:
         lab = stack.enter_context(contextlib.closing(Lab(program)))
         (disk := lab.home("b")).mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=500m,mode=700", "none", disk], check=True)
-        stack.callback(subprocess.run, ["umount", "--lazy", disk], check=False)
+        stack.callback(subprocess.call, ["umount", "--lazy", str(disk)])
         for node in "ab":
             lab.start(node, "--cpus", "1", variables={"FNODE_LOST_AFTER": None})
         lab.meet()

@@ -142,7 +142,7 @@ class Help(support.Case):
         for arguments in [], ["--help"]:
             with contextlib.redirect_stdout(io.StringIO()) as output, self.assertRaisesRegex(SystemExit, "0"):
                 cli.main(arguments)
-            self.assertIn("commands:\n Daily work\n  submit ", output.getvalue())
+            self.assertIn("commands:\n Daily work\n  run ", output.getvalue())
             self.assertCountEqual(re.findall(r"(?m)^  (\w\S+)  +[A-Z]", output.getvalue()), list(commands))
 
 

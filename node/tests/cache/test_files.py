@@ -64,6 +64,18 @@ class Files(unittest.TestCase):
         code = f"for n in 1, 2: show(lambda text: text.split()[1], f'/bin/train {{n}} {self.base}/linked/{'a' * 64}')"
         self.assertEqual(self.run_code(code), "ran 1\nran 2")
 
+    def test_a_named_file_counts_if_a_library_had_it_open_before_the_call(self):
+        code = """
+            os.dup2(os.open("rows.db", os.O_RDONLY), 99)
+            def query(name):
+                data = ctypes.create_string_buffer(9)
+                ctypes.CDLL(None).read({"rows.db": 99}[name], data, 9)
+                return data.value.decode()
+            show(query, "rows.db")"""
+        for rows, outcome in ("1", "ran"), ("1", "hit"), ("11", "ran"):
+            self.write("rows.db", rows)
+            self.assertEqual(self.run_code(code), f"{outcome} {rows}")
+
     def test_a_hit_of_rmdir_removes_no_files(self):
         code = """
             def tidy():

@@ -1,5 +1,6 @@
 """A project on the submitter's machine, and a node that cannot see it and runs all jobs."""
 
+import hashlib
 import os
 import pathlib
 import subprocess
@@ -10,6 +11,16 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/testing"))
 
 from lab import ROOT, Lab, until  # noqa: E402, F401
+
+
+def tree(root):
+    def describe(path):
+        if path.is_symlink():
+            return "link", os.readlink(path)
+        return oct(path.stat().st_mode), path.is_file() and hashlib.sha256(path.read_bytes()).hexdigest()[:8]
+
+    paths = (pathlib.Path(top, name) for top, folders, files in os.walk(root) for name in folders + files)
+    return {str(path.relative_to(root)): describe(path) for path in paths}
 
 
 class DeskCase(unittest.TestCase):

@@ -3,7 +3,6 @@
 HERE_SEEDS sets the number of seeds.
 """
 
-import hashlib
 import os
 import pathlib
 import random
@@ -12,19 +11,10 @@ import shutil
 import subprocess
 
 import desk_case
+from desk_case import tree
 
 OPERATIONS = pathlib.Path(__file__).resolve().with_name("operations.py")
 SECOND_VERSION = re.compile(r"\.fnode-[0-9a-f]{8}")
-
-
-def tree(root):
-    def describe(path):
-        if path.is_symlink():
-            return "link", os.readlink(path)
-        return oct(path.stat().st_mode), path.is_file() and hashlib.sha256(path.read_bytes()).hexdigest()[:8]
-
-    paths = (pathlib.Path(top, name) for top, folders, files in os.walk(root) for name in folders + files)
-    return {str(path.relative_to(root)): describe(path) for path in paths}
 
 
 class WithNode(desk_case.DeskCase):

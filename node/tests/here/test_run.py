@@ -115,6 +115,11 @@ class WithNode(Anywhere, desk_case.DeskCase):
         said = self.fnode("run", "--", "true", self.lab.base / "home", f"--out={self.lab.base}/results").stderr
         self.assertRegex(said, r"may lack \S+/home(.|\n)*/results stays on its node")
 
+    def test_a_checkpoint_that_may_be_a_file_and_a_missing_neighbour_get_hints(self):
+        self.write({"code": ""})
+        said = self.sh("cat ../data/rows", "--checkpoint", "state.chk", code=1, LANG="C").stderr
+        self.assertRegex(said, r"state.chk is taken for a directory(.|\n)*fnode run \.\. ")
+
     def test_fetching_a_path_keeps_edits(self):
         self.write({"src/code": "sent"})
         self.sh("touch src/model", "--name", "paths")

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 
 import desk_case
-from test_by_hand import tree
+from desk_case import tree
 
 # Like a downloader, it skips what exists. It also writes beside its inputs, as libraries do for their caches.
 STEP = """

@@ -127,6 +127,19 @@ class Machines(OutageCase):
         self.submit("train", "--wait", script='echo one; rm "$FNODE_ATTEMPT_DIR/log"; echo two')
         self.assertEqual(self.lab.run("a", "logs", "train"), "one\ntwo\n")
 
+    def test_a_node_whose_disk_turns_read_only_leaves_its_work_to_the_others(self):
+        self.start("a", network=False)
+        disk, image = self.lab.home("b"), self.lab.base / "image"
+        script = f"mkdir {disk}; truncate -s 1G {image}; mkfs.ext4 -q {image}; mount -o loop,errors=remount-ro {image} {disk}"
+        if self.lab.execute(["sh", "-ec", f"{script}; rmdir {disk}/lost+found; chmod 700 {disk}"]).returncode:
+            self.skipTest("it needs root and a loop device")
+        self.addCleanup(self.lab.execute, ["umount", "--lazy", disk])
+        self.lab.start("b")
+        self.lab.meet()
+        self.lab.execute(["mount", "-o", "remount,abort", disk])
+        self.lab.run("a", "wait", self.submit("array", "--array", "1-30", script="true"))
+        until(lambda: self.lab.alive("a") == ["a"])
+
     def test_the_status_names_a_lack_of_inodes(self):
         disk = self.small_disk("nr_inodes=3000")
         for number in range(os.statvfs(disk).f_favail - 20):

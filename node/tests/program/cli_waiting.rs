@@ -65,12 +65,8 @@ fn a_job_shows_since_when_its_node_is_unreachable() {
     alpha.until(&["job", "show", &id], "/state", &json!("running"));
     beta.ok(&["shutdown"]);
     let expected = |text: &str| {
-        let parts = [
-            "running",
-            "beta cannot be reached since ",
-            "does not return by ",
-            ", the job starts again on another node",
-        ];
+        let parts =
+            ["running", "beta cannot be reached since ", "the job waits for it, because --node allows no other"];
         parts.iter().all(|part| text.contains(part))
     };
     for args in [&["jobs"][..], &["job", "show", &id], &["status"]] {

@@ -221,7 +221,7 @@ class Inputs(Case):
         for given, text in (
             ("make", "does not store its outputs"),
             ("nobody", "nobody"),
-            ("../up=read", "is not a path"),
+            ("../../up=read", "is not a path"),
             ("trial.sh=read", "directory has trial.sh"),
         ):
             self.assertIn(text, self.ada.refused("submit", "p", "--input", given, "--", "true"))

@@ -67,6 +67,7 @@ class Options(unittest.TestCase):
         for path in ("p/requirements.txt", "p/gpu.txt", "files/a.txt"):
             ada.write(path, "six\n")
         ada.write("p/extras/pyproject.toml", "[project.optional-dependencies]\ngpu = []\n")
+        lab.execute(["git", "init", "-q", ada.home / "p"])
         ada.run("dataset", "add", "images", "files")
         ada.run("model", "add", "net", "files")
         ada.run("secret", "set", "KEY", input="value")
@@ -129,7 +130,7 @@ class Options(unittest.TestCase):
         for words in sets:
             with self.subTest(words=words):
                 work = start([])
-                needs_files = self.files(words, *fresh) if "--active-env" in words else []
+                needs_files = self.files(words, *fresh) if {"--active-env", "--git"} & set(words) else []
                 work, job = change(work, *words, *needs_files)
                 self.check(job, words, own)
                 for files in ([], self.files(words, *fresh)):
@@ -201,7 +202,7 @@ class Options(unittest.TestCase):
             self.check(job, words, "array warm environment")
         refuses = "array params project name"
         self.check_changes(self.taken("sweep", "resume", "x", refuses=refuses), self.sweep, resume, "array", ["--fresh"])
-        for words in self.without(refuses + " after active-env"):
+        for words in self.without(refuses + " after active-env git"):
             sweep = self.sweep([])
             self.json("sweep", "extend", sweep, 1, *words)
             self.check(self.json("sweep", "show", sweep)["rounds"][-1], words, "array after")

@@ -79,7 +79,7 @@ fn mistakes_name_their_step_and_key() {
         (vec![step("a", &["x"])], "a/needs/there is no step \"x\"; use a"),
         (vec![only_if("x.loss < 1", a())], "a/if/there is no step \"x\""),
         (vec![Step { when: Trigger::AllDone, ..a() }], "a/when/the step waits for no other"),
-        (vec![a(), reading(&["../x=a"], step("b", &[]))], "b/inputs/\"../x\" is not a path"),
+        (vec![a(), reading(&["../../x=a"], step("b", &[]))], "b/inputs/\"../../x\" is not a path"),
         (vec![a(), reading(&["a", "inputs=a"], step("b", &[]))], "b/inputs/two inputs"),
         (vec![step("a", &["a"])], "a/needs/the steps wait for each other: a needs a;"),
         (

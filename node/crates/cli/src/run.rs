@@ -40,9 +40,7 @@ pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printe
     sent.iter().try_for_each(|sent| submit::chosen_files::check(&dir, sent, &request, "the job"))?;
     desk::check_variables(&dir, sent.as_ref().unwrap_or(&proto::Manifest::default()), &mut request, true);
     complete(&mut request)?;
-    if !std::io::stdin().is_terminal() && rustix::io::ioctl_fionread(std::io::stdin()).is_ok_and(|bytes| bytes > 0) {
-        say("fnode: warning: a job gets no standard input; put it into a file, and run sh -c 'COMMAND < FILE'");
-    }
+    warn_about_stdin();
     let mut interrupts = signal(SignalKind::interrupt()).map_err(|error| CliError::Start(plain(&error)))?;
     let answer = submit::post(&mut client, "/jobs", &request, &request.id).await?;
     let (id, later) =
@@ -127,5 +125,11 @@ async fn explain_waits(mut client: Client, id: &str) -> std::convert::Infallible
         if std::mem::replace(&mut said, kind) != said && !is_shown && !line.reason.is_empty() {
             say(&format!("fnode: {}: {}", line.state.as_str(), clean(&line.reason, &[])));
         }
+    }
+}
+
+fn warn_about_stdin() {
+    if !std::io::stdin().is_terminal() && rustix::io::ioctl_fionread(std::io::stdin()).is_ok_and(|bytes| bytes > 0) {
+        say("fnode: warning: a job gets no standard input; put it into a file, and run sh -c 'COMMAND < FILE'");
     }
 }

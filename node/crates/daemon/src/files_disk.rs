@@ -84,3 +84,8 @@ fn lacks_inodes(home: &Home) -> bool {
     let disks = [home.dir(), &home.blobs()].map(rustix::fs::statvfs);
     disks.iter().flatten().any(|disk| disk.f_files > 0 && disk.f_favail < INODES_MIN)
 }
+
+/// After an error, ext4 refuses all writes although its flags say otherwise.
+pub(crate) fn is_read_only(dir: &std::path::Path) -> bool {
+    tempfile::tempfile_in(dir).is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem)
+}

@@ -35,7 +35,9 @@ pub(crate) fn of_job(
     let Some(submitted) = node.group(job.group)?.and_then(|group| group.submitted) else { return Ok(since) };
     let record = node.job(job)?.unwrap_or_default();
     Ok(match (since, record.running().rfind(|key| key.worker == worker)) {
-        (Some(since), Some(&key)) => Some(format!("{since}; {}", next((job, key), &submitted.spec, &record, view))),
+        (Some(since), Some(&key)) => {
+            Some(format!("node {since}; {}", next((job, key), &submitted.spec, &record, view)))
+        }
         (Some(since), None) => Some(since),
         (None, _) => has_failed(job, &submitted.spec, &record).then(|| {
             let cause = if side(view).minority_since.is_some() { MINORITY } else { "half of the nodes were cut off" };
@@ -64,6 +66,8 @@ fn next((job, key): (JobId, AttemptKey), spec: &GroupSpec, record: &JobRecord, v
     } else if would_fail && record.is_replaced(key) {
         let time = clock_time(after(view.patience.failure_delay()));
         format!("its replacement has failed, so the job fails at {time} unless that node returns")
+    } else if spec.requirement.nodes.len() == 1 && !would_fail {
+        "the job waits for it, because --node allows no other".to_owned()
     } else if daemon::unix_ms() < deadline || would_fail {
         format!("if it does not return by {}, {action}", clock_time(deadline))
     } else {

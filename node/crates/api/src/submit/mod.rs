@@ -357,9 +357,6 @@ impl SubmitRequest {
         let has_time = required.outside_time().is_some();
         let (outside, interruptible) =
             Choices::of(&spec.env).outside.unwrap_or((has_time, required.allows_outside() && !has_time));
-        let job_input = |(job, it): &(proto::JobId, proto::pipeline::StepInput)| {
-            format!("{}={job}{}{}", it.path, if it.pattern.is_empty() { "" } else { ":" }, it.pattern)
-        };
         let implies_one_node = options.processes.is_some() || options.engine.is_some();
         let dependency = |it: &Dependency| DependencyInfo { job: it.on.to_string(), trigger: it.trigger.into() };
         Self {
@@ -478,6 +475,11 @@ impl EnvironmentInfo {
 twins!(TriggerOption, Trigger: AllSucceeded AllFailed AllDone OneSucceeded OneFailed OneDone);
 
 twins!(OnLostOption, OnLost: Rerun Fail);
+
+/// The value of `--input`.
+fn job_input((job, it): &(proto::JobId, proto::pipeline::StepInput)) -> String {
+    format!("{}={job}{}{}", it.path, if it.pattern.is_empty() { "" } else { ":" }, it.pattern)
+}
 
 #[cfg(test)]
 mod tests {

@@ -25,7 +25,6 @@ pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], 
         all.push(Declarations { step: &step.name, writes, files, command });
     }
     check_writers(&all)?;
-    let excluded: BTreeSet<String> = all.iter().flat_map(|it| it.writes).map(|path| format!("!/{path}")).collect();
     // The first round finds the order of the steps, which the second one needs.
     for _ in 0..2 {
         let graph = definition.graph()?;
@@ -35,7 +34,8 @@ pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], 
             before.retain(|name| step.when == Default::default() || step.needs.iter().any(|need| need == name));
             let found = all[at].inputs(&all, &before).into_iter().map(|it| format!(".={}:{}", it.step, it.pattern));
             step.inputs = given[at].inputs.iter().cloned().chain(found).collect();
-            step.job.files.extend(excluded.iter().filter(|_| jobs[at].files().is_some()).cloned());
+            let others = all.iter().filter(|it| it.step != step.name && jobs[at].files().is_some());
+            step.job.files.extend(others.flat_map(|it| exclusions(it.writes)));
         }
     }
     Ok(())
@@ -44,8 +44,12 @@ pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], 
 /// The patterns for one upload that has the files of all these jobs.
 pub(super) fn files_of_all(jobs: &[&SubmitRequest]) -> BTreeSet<String> {
     let are_listed = jobs.iter().all(|job| job.files.iter().any(|text| !text.starts_with('!')));
-    let holds = |text: &&String| {
-        if text.starts_with('!') { jobs.iter().all(|job| job.files.contains(*text)) } else { are_listed }
-    };
-    BTreeSet::from_iter(jobs.iter().flat_map(|job| &job.files)).into_iter().filter(holds).cloned().collect()
+    let own = Vec::from_iter(jobs.iter().map(|job| &job.files | &exclusions(&job.writes)));
+    let holds =
+        |text: &&String| if text.starts_with('!') { own.iter().all(|it| it.contains(*text)) } else { are_listed };
+    BTreeSet::from_iter(own.iter().flatten()).into_iter().filter(holds).cloned().collect()
+}
+
+fn exclusions(writes: &BTreeSet<String>) -> BTreeSet<String> {
+    writes.iter().map(|path| format!("!/{path}")).collect()
 }

@@ -67,6 +67,11 @@ impl LoopActor {
                     self.notice(format!("cannot write the log: {error}"));
                     tracing::error!(%error, "cannot write the log; it is tried again in two seconds");
                 }
+                // Unlike a full disk, this does not pass. Other nodes take over only from a node that is gone.
+                if self.state.closing.is_none() && crate::files_disk::is_read_only(self.context.home.dir()) {
+                    tracing::error!("the disk has become read-only, so this node shuts down; repair the file system");
+                    self.begin_shutdown(false, tokio::sync::oneshot::channel().0);
+                }
             }
         }
         if self.state.commits.wants_retry() {

@@ -313,6 +313,12 @@ pub(crate) fn bare_line(
         line.started_unix_ms = started(attempt);
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
     }
+    add_outcome(&mut line, spec, job);
+    Some(line)
+}
+
+/// Adds how a job has ended, and the doubts about its result.
+fn add_outcome(line: &mut JobLine, spec: &proto::GroupSpec, job: &JobRecord) {
     if let Ok(Some(text)) = job.fields.get(&JOB_WARNING)
         && line.warning.is_empty()
     {
@@ -336,7 +342,6 @@ pub(crate) fn bare_line(
         line.reused_from = proto::reuse::origin(job).map(|(origin, _)| origin.to_string());
         line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));
     }
-    Some(line)
 }
 
 /// An ending, with the reason that the node has given if it has stopped `attempt`.

@@ -357,6 +357,7 @@ class NativeFiles:
         self._add_listings(read)
         self._add_unopened_files()
         if is_needed:
+            self._add_files_opened_before()
             self._add_late_paths(self._watch)
             self._add_missing_images(read)
         if self.starts_processes:
@@ -456,6 +457,13 @@ class NativeFiles:
             if any(os.path.dirname(path) == directory for path in self._changed_by_others) and directory in suffixes:
                 if directory not in imported:
                     trace.refuse(f"the directory {directory} was changed while the function ran")
+
+    def _add_files_opened_before(self) -> None:
+        """DuckDB does not open a file again if the process has it open. Its newest rows are in a file beside it."""
+        for path, is_relative in list(self.names.paths.items()) if self._open_before else ():
+            if os.path.realpath(path) in self._open_before and not is_system_path(path) and not path.endswith(".log"):
+                for part in {path, path + ".wal", path + "-wal"}.difference(self._trace.written_files, self._uses):
+                    self._trace.record_read(part, is_relative)
 
     def _add_unopened_files(self) -> None:
         """The kernel does not report that a file was not found, or that a program has only looked at it."""

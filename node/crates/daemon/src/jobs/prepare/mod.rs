@@ -236,6 +236,16 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
     // If this fails, only the runtime information is missing in the job's record.
     let _ = spawn::blocking(note).await;
+    hand_over(jobs, run).await?;
+    let run = &mut run.clone();
+    if env.contains_key(restore::RESTORED_VARIABLE) {
+        run.spec.command.extend(spec.options.resume_args.iter().flatten().cloned());
+    }
+    waiting.watch(job, "its image", None, super::containers::wrap(jobs, run, order(jobs, run, env))).await
+}
+
+/// Gives the complete directory to the user of the job.
+async fn hand_over(jobs: &Arc<Jobs>, run: &Run) -> Result<(), StartFailure> {
     let (shared_jobs, given) = (jobs.clone(), run.clone());
     let give = spawn::blocking(move || {
         give_to_user(&shared_jobs, &given).and_then(|()| restore::begin_watch(&shared_jobs, &given))
@@ -246,11 +256,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     if jobs.context.blobs.is_full() || crate::files_disk::is_missing(&jobs.context.home) {
         return Err(StartFailure::DiskFull);
     }
-    let run = &mut run.clone();
-    if env.contains_key(restore::RESTORED_VARIABLE) {
-        run.spec.command.extend(spec.options.resume_args.iter().flatten().cloned());
-    }
-    waiting.watch(job, "its image", None, super::containers::wrap(jobs, run, order(jobs, run, env))).await
+    Ok(())
 }
 
 /// Puts links to datasets, models and the outputs of earlier steps into the directory `work`.

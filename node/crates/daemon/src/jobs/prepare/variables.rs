@@ -79,19 +79,24 @@ pub(crate) fn variables(
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
     hub::add_variables(&mut env);
+    add_for_python(jobs, run, work, &mut env);
+    env
+}
+
+fn add_for_python(jobs: &Jobs, run: &Run, work: &Path, env: &mut BTreeMap<String, String>) {
+    let (spec, home) = (&run.spec, &jobs.context.home);
     // `sitecustomize.py` lets pip install there. Containers and workspaces have their own packages anyway.
-    if !is_bare && spec.image.is_none() && !matches!(spec.role, proto::JobRole::Workspace(_)) {
-        let own = text(attempt_dir(home, run.attempt).join("tmp/.packages"));
+    if !is_bare(spec) && spec.image.is_none() && !matches!(spec.role, proto::JobRole::Workspace(_)) {
+        let own = attempt_dir(home, run.attempt).join("tmp/.packages").display().to_string();
         env.entry("PATH".to_owned()).or_default().push_str(&format!(":{own}/bin"));
         env.extend([("FNODE_OWN_PACKAGES".to_owned(), own), ("FNODE_PATH".to_owned(), env["PATH"].clone())]);
     }
     let given = with_that_of_node(jobs, env.remove("PYTHONPATH").unwrap_or_default());
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
-    super::warm::add_variables(spec, sdk, &mut env);
-    env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), text(sdk))));
+    super::warm::add_variables(spec, sdk, env);
+    env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), sdk.display().to_string())));
     let path = python_path(&given, &layout::start_dir(spec, work), sdk);
     env.extend((!path.is_empty()).then(|| ("PYTHONPATH".to_owned(), path)));
-    env
 }
 
 /// The variables that select the reserved GPUs. The cards are read again, because one may have failed or been taken

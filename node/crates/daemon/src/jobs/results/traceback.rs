@@ -45,6 +45,13 @@ pub(crate) fn note_remedy(jobs: &Jobs, run: &proto::core_io::Run, ending: &Endin
         layout::note_in_log(jobs, run, "the job has no .git; submit the top of a clone with --git");
     } else if has(&["read-only file system"]) && has(&["/environments/"]) {
         layout::note_in_log(jobs, run, "jobs share this environment; python -m pip install adds a package for one job");
+    } else if log.lines().rev().take(LINES_AFTER_MAX).any(|line| line.contains("no such file") && line.contains("../"))
+    {
+        layout::note_in_log(
+            jobs,
+            run,
+            "the job has nothing beside its directory; send the one above with: fnode run .. -- COMMAND",
+        );
     }
 }
 

@@ -27,13 +27,14 @@ pub(crate) async fn submit(
 ) -> ApiResult<SubmitResponse> {
     let mut response = submission::submit(&node, &caller, &request).await?;
     if request.checkpoint.is_some() || request.node_count.is_some() {
-        warn_about_saves(&node, &mut response.0).await;
+        let given = Vec::from_iter(request.checkpoint.iter().chain(&request.more_checkpoints).map(String::as_str));
+        warn_about_saves(&node, &given, &mut response.0).await;
     }
     Ok(response)
 }
 
 /// Adds what a user should know about the directory in which the accepted job saves.
-async fn warn_about_saves(node: &NodeHandle, response: &mut SubmitResponse) {
+async fn warn_about_saves(node: &NodeHandle, given: &[&str], response: &mut SubmitResponse) {
     let group = response.id.parse::<proto::JobId>().ok().and_then(|id| node.group(id.group).ok().flatten());
     let Some(spec) = group.and_then(|group| group.submitted).map(|it| it.spec) else { return };
     let mut warnings = vec![std::mem::take(&mut response.warning)];
@@ -44,6 +45,18 @@ async fn warn_about_saves(node: &NodeHandle, response: &mut SubmitResponse) {
         let what = format!("the submitted directory already has a checkpoint ({path})");
         warnings
             .push(format!("{what}, from which the job may continue; to start anew, leave it out with .fnodeignore"));
+    }
+    let has_ending = |path: &str| {
+        std::path::Path::new(path)
+            .extension()
+            .is_some_and(|it| it.as_encoded_bytes().iter().all(u8::is_ascii_alphabetic))
+    };
+    for (path, _) in spec
+        .options
+        .saved_paths()
+        .filter(|&(path, is_directory)| is_directory && has_ending(path) && given.contains(&path))
+    {
+        warnings.push(format!("{path} is taken for a directory; if it is a file, use --checkpoint . instead"));
     }
     if has_separate_directories(&spec) && !Choices::of(&spec.env).has_separate_directories {
         warnings.push(format!(
@@ -85,16 +98,7 @@ pub(crate) async fn rerun(
         );
     };
     let mut spec = spec_to_repeat(&node, id, (&submitted.spec, &group), job.as_ref())?;
-    if proto::sweep::is_sweep(&spec) {
-        let hint =
-            "repeat its failed trials with fnode sweep resume --failed, or start it again with fnode sweep start";
-        return Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} is a sweep"), hint).into());
-    }
-    if spec.external_process.is_some() {
-        let message = format!("job {id} was a script that fnode did not start, so the cluster cannot start it again");
-        let hint = "start the script again, or submit its directory with: fnode submit";
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
-    }
+    check_kind(id, &spec)?;
     if request.failed {
         spec.array = failed_indices(&node, id, &submitted.spec).await?;
         Choices::edit(&mut spec.env, |it| it.repairs = Some(id.to_string()));
@@ -140,8 +144,23 @@ pub(crate) async fn rerun(
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
-    warn_about_saves(&node, &mut response.0).await;
+    warn_about_saves(&node, &[], &mut response.0).await;
     Ok(response)
+}
+
+/// Refuses the kinds of jobs that cannot be repeated.
+fn check_kind(id: proto::JobId, spec: &proto::GroupSpec) -> Result<(), ApiError> {
+    if proto::sweep::is_sweep(spec) {
+        let hint =
+            "repeat its failed trials with fnode sweep resume --failed, or start it again with fnode sweep start";
+        return Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} is a sweep"), hint).into());
+    }
+    if spec.external_process.is_some() {
+        let message = format!("job {id} was a script that fnode did not start, so the cluster cannot start it again");
+        let hint = "start the script again, or submit its directory with: fnode submit";
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+    }
+    Ok(())
 }
 
 /// The indices of the jobs of an array that have failed so far.
