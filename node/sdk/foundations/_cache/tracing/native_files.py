@@ -461,7 +461,8 @@ class NativeFiles:
     def _add_files_opened_before(self) -> None:
         """DuckDB does not open a file again if the process has it open. Its newest rows are in a file beside it."""
         for path, is_relative in list(self.names.paths.items()) if self._open_before else ():
-            if os.path.realpath(path) in self._open_before and not is_system_path(path) and not path.endswith(".log"):
+            is_open = os.path.isfile(path) and os.path.realpath(path) in self._open_before
+            if is_open and not is_system_path(path) and not path.endswith(".log"):
                 for part in {path, path + ".wal", path + "-wal"}.difference(self._trace.written_files, self._uses):
                     self._trace.record_read(part, is_relative)
 
