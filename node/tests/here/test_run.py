@@ -47,9 +47,11 @@ class Anywhere:
 
     def test_files_beside_the_directory_are_kept(self):
         self.write({"code": ""})
-        done = self.sh("mkdir ../outputs; echo 1 > ../outputs/model")
-        self.assertEqual((done.stdout, self.read("fnode-beside/outputs/model")), ("", "1\n"))
-        self.assertIn("../outputs", done.stderr)
+        names = "outputs", "artifacts", "bin"
+        done = self.sh("; ".join(f"mkdir -p ../{name}; echo 1 > ../{name}/model" for name in names))
+        for name in names:
+            self.assertEqual((done.stdout, self.read(f"fnode-beside/{name}/model")), ("", "1\n"))
+            self.assertIn(f"../{name}", done.stderr)
 
     def test_the_job_has_the_umask(self):
         self.write({"code": ""})
@@ -119,6 +121,12 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.write({"code": ""})
         said = self.sh("cat ../data/rows", "--checkpoint", "state.chk", code=1, LANG="C").stderr
         self.assertRegex(said, r"state.chk is taken for a directory(.|\n)*fnode run \.\. ")
+
+    def test_a_submitted_job_keeps_its_artifacts_although_it_logs_nothing(self):
+        self.write({"code": ""})
+        self.fnode("submit", "--wait", "--", "sh", "-c", "mkdir -p ../artifacts; seq 9 > ../artifacts/model")
+        stored = (path.read_bytes() for path in self.lab.home("far").glob("blobs/**/*") if path.is_file())
+        self.assertIn(subprocess.check_output(["seq", "9"]), stored)
 
     def test_fetching_a_path_keeps_edits(self):
         self.write({"src/code": "sent"})

@@ -7,6 +7,7 @@ use std::path::Path;
 use api::submit::{Choices, USUAL_UMASK};
 use blobs::{BlobError, Outputs};
 use job_files::JobDirectory;
+use local::home::ARTIFACTS_DIR;
 use proto::blob::{FileKind, os_path};
 use proto::core_io::Run;
 use proto::directory::{MODES_FILE, is_of_node};
@@ -30,7 +31,18 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
         let _ = input.ancestors().filter(|path| path.parent().is_some()).try_for_each(|path| opened.remove(path));
     }
     let mut names = opened.names(Path::new("")).unwrap_or_default();
-    names.retain(|name| !is_of_node(&name.to_string_lossy()));
+    let entries = |dir: &str| opened.names(Path::new(dir)).unwrap_or_default();
+    let has_named_no_artifact =
+        || jobs.tracks.while_running(run.attempt, |it| it.summary().artifacts.is_empty()) == Some(true);
+    // A script may have chosen one of the node's names for a directory of its own.
+    names.retain(|name| match &*name.to_string_lossy() {
+        ARTIFACTS_DIR => {
+            Choices::of(&run.spec.env).is_run && !entries(ARTIFACTS_DIR).is_empty() && has_named_no_artifact()
+        }
+        "bin" => entries("bin").iter().any(|it| it != "uv" && !it.to_string_lossy().starts_with("python")),
+        name @ ("series" | "points") => !entries(name).is_empty(),
+        name => !is_of_node(name),
+    });
     if names.is_empty() {
         return;
     }

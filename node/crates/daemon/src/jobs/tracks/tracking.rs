@@ -306,7 +306,9 @@ fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
 pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackError> {
     let attempt = run.attempt;
     let last = jobs.tracks.end(attempt);
-    if !track_path(&jobs.context.home, attempt).exists() {
+    let has_artifacts =
+        || artifacts_dir(&jobs.context.home, attempt).read_dir().is_ok_and(|mut all| all.next().is_some());
+    if !track_path(&jobs.context.home, attempt).exists() && !has_artifacts() {
         return Ok(None);
     }
     // This reads the file again from the start with another reader, because somebody may still use the first one.
