@@ -23,6 +23,7 @@ class StorageCase(DataCase):
 
     def report(self, *argv):
         done = self.fnode("--json", "storage", *argv)
+        self.assertTrue(done.stdout, done.stderr)
         report = json.loads(done.stdout)
         self.assertEqual(done.returncode, int(bool(report["risks"])))
         return report

@@ -192,7 +192,8 @@ fn verify_repairs_or_removes_corrupted_entries() {
     let record = node.home().join("cache/values/4d").join(&small);
     let mut bytes = std::fs::read(&record).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
-    std::fs::write(&record, bytes).unwrap();
+    // The node removes a record that it finds empty, so the file is not truncated.
+    std::fs::OpenOptions::new().write(true).open(&record).unwrap().write_all(&bytes).unwrap();
     let content = node.json(&["cache", "show", &large])["content"].as_str().unwrap().to_owned();
     let blob = node.home().join("blobs/blobs").join(&content[..2]).join(&content);
     std::fs::remove_file(&blob).unwrap();
