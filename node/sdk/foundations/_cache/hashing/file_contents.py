@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import os
 import stat
-import time
 from hashlib import sha256
 
 from ..files import File
-from ..tracing import trace, versions
-from . import file_digest_cache, tree_hash
+from ..tracing import trace, untraced, versions
+from . import file_digest_cache, file_identity, tree_hash
 from .object_graph import Node, UnhashableError
 from .values import watch_content
 
@@ -18,14 +17,6 @@ if TYPE_CHECKING:
     from typing import Any, Dict, List, Optional, Set, Tuple
 
     from .traversal import Traversal
-
-# Times of files are not exact. If a file was changed more recently than this, it may change again without getting
-# another time, so its digest is not cached. In nanoseconds.
-_RECENT_CHANGE_NS = 2_000_000_000
-_CACHED_DIGESTS_MAX = 100_000
-
-# Digests by the result of `_identity`.
-_cached_digests: Dict[Tuple[Any, ...], bytes] = {}
 
 
 def describe_path(path: Any, traversal: Traversal) -> Node:
@@ -83,13 +74,13 @@ def _location_node(text: str, path: Any, traversal: Traversal) -> Optional[Node]
 def content_digest(path: str) -> bytes:
     """Returns the digest of a file or a directory. For anything else, returns a text that says what it is."""
     try:
-        info = os.stat(path)
+        info = untraced.plain_stat(path)
         if stat.S_ISDIR(info.st_mode):
             return _directory_digest(path)
         if not stat.S_ISREG(info.st_mode):
             return b"special file"
-        # On NFS, only an open file has its current size and time.
-        return file_digest(path)
+        identity = file_identity.of_closed_file(info)
+        return (file_digest_cache.find(identity) if identity else None) or file_digest(path)
     except OSError:
         return b"nothing"
 
@@ -111,29 +102,18 @@ def file_digest(path: str) -> bytes:
         os.close(descriptor)
 
 
-def _identity(info: os.stat_result) -> Tuple[int, ...]:
-    """Returns a value that changes when the file is written or replaced."""
-    return (info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns)
-
-
 def _descriptor_digest(descriptor: int) -> bytes:
-    now = time.time_ns()
     info = os.fstat(descriptor)
-    identity = _identity(info)
-    digest = _cached_digests.get(identity)
-    is_large = info.st_size >= file_digest_cache.FILE_BYTES_MIN
-    if digest is None and is_large:
-        digest = file_digest_cache.find(identity)
+    of_input = file_identity.of_mounted_input(descriptor, info)
+    identity = of_input or file_identity.of_open_file(descriptor, info)
+    if identity is None:
+        return tree_hash.digest_file(descriptor, info.st_size)
+    digest = file_digest_cache.find(identity)
     if digest is None:
+        is_settled = of_input is not None or file_identity.is_settled(descriptor, info)
         digest = tree_hash.digest_file(descriptor, info.st_size)
-        is_old = max(info.st_mtime_ns, info.st_ctime_ns) + _RECENT_CHANGE_NS < now
-        after = os.fstat(descriptor)
-        if is_old and (after.st_size, after.st_mtime_ns, after.st_ctime_ns) == identity[2:]:
-            if len(_cached_digests) > _CACHED_DIGESTS_MAX:
-                _cached_digests.clear()
-            _cached_digests[identity] = digest
-            if is_large:
-                file_digest_cache.add(identity, digest)
+        if is_settled and file_identity.is_unchanged(info, os.fstat(descriptor)):
+            file_digest_cache.add(identity, digest)
     return digest
 
 

@@ -1,60 +1,65 @@
-"""Stores digests of large files on disk, so that a data set is not hashed again whenever a program starts.
+"""Stores digests of files on disk, so that data is not read again whenever a program starts.
 
-The file consists of records of fixed size and only grows. A hashed file is identified by device, inode, size and times.
+A table holds records of a file's identity and its digest. Files with neighbouring inodes share a table, so the files of
+a directory usually need only a few.
 """
 
 from __future__ import annotations
 
 import os
 import struct
+from contextlib import suppress
+from functools import lru_cache
 
 from ..storage import entry_files
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any, Dict, Optional, Tuple
-
-# Smaller files are hashed faster than they are found here.
-FILE_BYTES_MIN = 1 << 20
-_RECORD = struct.Struct("<QQQqq32s")
-# When the file is larger, it is started again.
-_CACHE_BYTES_MAX = _RECORD.size * 200_000
-
-_digests: Optional[Dict[Tuple[int, ...], bytes]] = None
+# Device, inode, size, and two numbers that change with the content.
+_IDENTITY = struct.Struct("<QQQqq")
+_DIGEST_BYTES = 32
+_NEIGHBOURS = 64
+# Together, they hold two million files in 150 MB. A full table starts again.
+_TABLES, _TABLE_BYTES_MAX = 4093, 512 * (_IDENTITY.size + _DIGEST_BYTES)
+_LOADED_TABLES_MAX = 1024
 
 
-def _cache_path() -> str:
-    return os.path.join(entry_files.directory(), "digests")
+def _table_number(identity: tuple[int, ...]) -> int:
+    return (identity[0] + identity[1] // _NEIGHBOURS) % _TABLES
 
 
-def find(identity: Tuple[Any, ...]) -> Optional[bytes]:
-    """Returns the digest of a file, or None if it is not known. `identity` comes from `os.stat`."""
-    global _digests
-    if _digests is None:
-        _digests = {}
+@lru_cache(maxsize=_LOADED_TABLES_MAX)
+def _load(number: int) -> tuple[str, bytearray]:
+    path, records = "", bytearray()
+    with suppress(OSError):
+        path = f"{entry_files.directory()}/file-digests/{number}"
         try:
-            with open(_cache_path(), "rb") as file:
-                data = file.read(_CACHE_BYTES_MAX)
-        except OSError:
-            return None
-        # Another process may be writing the last record.
-        complete = len(data) - len(data) % _RECORD.size
-        for *key, digest in _RECORD.iter_unpack(data[:complete]):
-            _digests[tuple(key)] = digest
-    return _digests.get(identity)
+            with open(path, "rb", buffering=0) as file:
+                records += file.read(_TABLE_BYTES_MAX)
+        except FileNotFoundError:
+            os.mkdir(os.path.dirname(path), 0o700)
+    return path, records
 
 
-def add(identity: Tuple[Any, ...], digest: bytes) -> None:
-    """Stores a digest. Errors are ignored, because the file can be hashed again."""
+def find(identity: tuple[int, ...]) -> bytes | None:
+    """Returns the digest of a file, or None if it is not known."""
     try:
-        path = _cache_path()
-        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
-        if os.path.exists(path) and os.path.getsize(path) >= _CACHE_BYTES_MAX:
+        digest = _load(_table_number(identity))[1].partition(_IDENTITY.pack(*identity))[2][:_DIGEST_BYTES]
+    except struct.error:
+        return None
+    # Another process may be writing the last record.
+    return bytes(digest) if len(digest) == _DIGEST_BYTES else None
+
+
+def add(identity: tuple[int, ...], digest: bytes) -> None:
+    """Stores a digest. Errors are ignored, because the file can be hashed again."""
+    path, records = _load(_table_number(identity))
+    with suppress(OSError, struct.error):
+        record, flags = _IDENTITY.pack(*identity) + digest, os.O_WRONLY | os.O_APPEND | os.O_CREAT
+        if len(records) >= _TABLE_BYTES_MAX or len(records) % len(record):
+            records.clear()
             flags |= os.O_TRUNC
+        records += record
         descriptor = os.open(path, flags, 0o600)
         try:
-            os.write(descriptor, _RECORD.pack(*identity, digest))
+            os.write(descriptor, record)
         finally:
             os.close(descriptor)
-    except (OSError, struct.error):
-        return
