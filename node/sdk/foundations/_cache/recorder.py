@@ -15,6 +15,7 @@ from .effects import file_effects, object_effects, replay
 from .effects.namespaces import Namespaces
 from .effects.process_state import ProcessState
 from .effects.registrations import Registrations
+from .hashing import clients
 from .hashing.object_graph import UnhashableError
 from .result_contents import ResultContents, check_graph
 from .storage import container, daemon, entry_files, hit_counter, writer
@@ -24,6 +25,7 @@ from .tracing import (
     native_reads,
     package_imports,
     random_generators,
+    services,
     untraced,
     versions,
 )
@@ -77,6 +79,7 @@ class CallRecorder:
         self._started_ns = time.time_ns()
         self._stamps = {path: untraced.stamp(path) for path in key.argument_paths().values()}
         key.objects().find_unpickled_attributes()
+        self._clients = clients.states(key.objects())
         self._namespaces = Namespaces()
         self._registrations = Registrations(self._namespaces.owners())
         self._process_state = ProcessState()
@@ -213,11 +216,16 @@ class CallRecorder:
             raise container.NotStorableError(
                 "the function reads too many files. Pack them into larger ones, or add them as a dataset."
             )
-        if ASKS_NODE in trace.flags and self._ttl is None:
+        if self._clients and self._clients != clients.states(self.key.objects()):
+            trace.refuse("it changes the settings, credentials or cookies of a client. Do that outside of the call.")
+        services.add_revisions(trace)
+        inspected = trace.found_services - {name for _, name, _ in trace.service_responses}
+        if (ASKS_NODE in trace.flags or inspected) and self._ttl is None:
             trace.refuse("it sends a request to the node. Set ttl= to say how long the answer is valid.")
         project = self._project
         inputs = self._argument_files(trace)
         versions.add_hub_revisions(trace, self.key)
+        versions.add_hub_responses(trace)
         for name, version in trace.versions:
             if (self.key.inputs.get(name) or inputs.setdefault(name, version)) != version:
                 trace.refuse("the version of {} {} has changed while the function ran".format(*to_part(name)))

@@ -14,9 +14,10 @@ import types
 from array import array
 
 from ..code import packages
-from ..hashing import added_state, scalars
+from ..hashing import added_state, clients, scalars
 from ..hashing.type_traits import is_value
 from ..hashing.values import has_default_pickling
+from ..storage.container import NotStorableError
 from . import array_views, object_state
 
 TYPE_CHECKING = False
@@ -185,7 +186,10 @@ class CallObjects:
         )
 
     def reference_to(self, value: Any) -> Optional[Reference]:
-        """Returns a reference to an object that existed before the call. Returns None for other objects."""
+        """Returns a reference to an object that existed before the call. Returns None for other objects.
+
+        :raises NotStorableError: a copy of the object could reveal credentials.
+        """
         if self._index_numbers is None:
             self._index_numbers = {}
             for number, index in reversed(list(enumerate(self._indexes))):
@@ -208,6 +212,8 @@ class CallObjects:
             owner, name, _ = self._unpickled[id(value)]
             owner_reference = self.reference_to(owner)
             return None if owner_reference is None else (_ATTRIBUTE, owner_reference, name)
+        if clients.may_hold_credentials(value):
+            raise NotStorableError(f"it contains a {type(value).__name__}, which may hold credentials")
         return None
 
     def references_with_views(self) -> Callable[[Any], Optional[Reference]]:

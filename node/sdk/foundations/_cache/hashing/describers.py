@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 
 from ..code import classes, docs_and_hints, functions, libraries
-from . import added_state, arrays, file_contents, values
+from . import added_state, arrays, clients, file_contents, values
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ _BY_TYPE: Dict[type, Describer] = {**functions.BY_TYPE, **values.BY_TYPE}
 # By package and name of the class, so that no package must be imported. They also apply to subclasses.
 _BY_NAME: Dict[Any, Describer] = {
     **arrays.BY_NAME,
+    **clients.BY_NAME,
     **docs_and_hints.BY_NAME,
     **file_contents.BY_NAME,
     **libraries.BY_NAME,

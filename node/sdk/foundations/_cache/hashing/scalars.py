@@ -10,6 +10,7 @@ import sys
 from hashlib import sha256
 from struct import pack
 
+from ..tracing import services
 from ..tracing.versions import portable
 
 TYPE_CHECKING = False
@@ -52,6 +53,9 @@ def _encode_str(value: str) -> bytes:
     in_version = value[:1] == "/" and portable(value)
     if in_version:
         return with_length(b"v", in_version.encode("utf-8", "surrogatepass"))
+    at_gateway = value[:7] == "http://" and services.portable(value)
+    if at_gateway:
+        return with_length(b"g", at_gateway.encode("utf-8", "surrogatepass"))
     return with_length(b"s", value.encode("utf-8", "surrogatepass"))
 
 

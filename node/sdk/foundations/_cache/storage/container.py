@@ -153,6 +153,8 @@ def to_pickle(value: Any, reference_to: Optional[ReferenceTo] = None, bytes_max:
     """
     try:
         pickled = PickledValue(pickle.Pickler, value, reference_to)
+    except NotStorableError:
+        raise
     except Exception as error:
         reason = "{}: {}".format(type(error).__name__, error)
         is_caused_by_code = isinstance(error, (AttributeError, pickle.PicklingError))

@@ -13,7 +13,7 @@ import threading
 
 from ..._system import path_of_descriptor, register_at_fork
 from ..code import packages
-from . import directory_watch, named_paths, replaced_functions, untraced, versions
+from . import directory_watch, http_hooks, named_paths, replaced_functions, services, untraced, versions
 from .filters import input_path, is_location_variable, is_system_path, start_of_text, variable_names_in_file
 from .pause import pause_tracing, paused_threads
 from .replaced_functions import IMPORT_MODULES
@@ -275,16 +275,19 @@ def _record_command(command: List[str], directory: str) -> None:
     # A word can be a whole command, as in ``sh -c "..."``.
     words = [*command, *named_paths.WORD.findall(" ".join(command))]
     variables = _SHELL_VARIABLE.findall(" ".join(command))
+    texts = list(command)
     modules = [name.replace(".", os.sep) + ".py" for option, name in zip(command, command[1:]) if option == "-m"]
     with recording_traces()[-1].native.unobserved():
         for path in {os.path.abspath(os.path.join(directory, word)) for word in (*words, *modules)}:
             if not is_system_path(path):
                 variables += variable_names_in_file(path)
                 if os.path.splitext(path)[1] in _SCRIPT_SUFFIXES:
-                    words += named_paths.WORD.findall(start_of_text(path))
+                    texts.append(start_of_text(path))
+                    words += named_paths.WORD.findall(texts[-1])
     for trace in recording_traces():
         trace.native.before_program(words, directory)
         _record_variables(trace, variables)
+        services.record_command(trace, " ".join(texts))
 
 
 def _on_load_native_code(arguments: Any) -> None:
@@ -302,8 +305,20 @@ def _on_ask_node(arguments: Any) -> None:
     # These threads follow other jobs, such as the other stages of a graph.
     if threading.current_thread().name.startswith("foundations-"):
         return
+    # The frames between are those of the hook, `Client._send` and `Client.request`.
+    caller = sys._getframe(3).f_back
     for trace in recording_traces():
-        trace.flags.add(ASKS_NODE)
+        if caller and (caller.f_globals.get("__name__"), caller.f_code.co_name) == ("foundations.services", "get"):
+            trace.found_services.add(caller.f_locals["name"])
+        else:
+            trace.flags.add(ASKS_NODE)
+
+
+def _on_connect(arguments: Any) -> None:
+    address = arguments[1]
+    if isinstance(address, tuple) and address[0] in ("127.0.0.1", "localhost"):
+        for trace in recording_traces():
+            trace.local_ports.add(str(address[1]))
 
 
 def _record_variables(trace: Trace, names: Iterable[str]) -> None:
@@ -349,6 +364,7 @@ _HANDLERS = {
     "import": _on_import,
     "ctypes.dlopen": _on_load_native_code,
     "foundations.request": _on_ask_node,
+    "socket.connect": _on_connect,
     "pickle.find_class": _on_unpickle_class,
 }
 
@@ -391,6 +407,7 @@ def install() -> None:
             _is_installed = True
             sys.addaudithook(_hook)
             replaced_functions.install()
+            http_hooks.install()
 
 
 def _after_fork() -> None:

@@ -10,7 +10,7 @@ from hashlib import sha256
 from ..code import packages
 from ..hashing.file_contents import content_digest
 from ..storage.container import NotStorableError
-from . import untraced
+from . import services, untraced
 from .filters import is_system_path
 from .inputs import (
     bool_digest,
@@ -202,6 +202,8 @@ def collect_inputs_in_result(
     _add_file_state(inputs, pickled, trace, project, code_digest)
     for directory in pickled.version_directories():
         inputs["exists", "", directory] = sha256(untraced.kind_of(directory).encode()).digest()
+    if any(pickled.contains(":" + port) for port in list(services.omitted_ports)):
+        inputs[services.GATEWAY,] = services.current_digest((services.GATEWAY,))
     if not pickled.is_plain:
         # A pickle with code of functions always contains the path of their file.
         return inputs

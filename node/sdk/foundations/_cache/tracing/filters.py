@@ -41,6 +41,8 @@ _PYTHON_DIRECTORIES = tuple(
     for prefix in sorted({sys.prefix, sys.base_prefix, sys.exec_prefix})
     for name in ("bin", "lib", "lib64", "include", "share")
 )
+# Clients look for these files at each request. Like their other credentials, they do not count.
+_CREDENTIAL_FILES = ("/.netrc", "/_netrc")
 _LOCATION_VARIABLES = frozenset(
     "HOME PWD OLDPWD SHLVL USER LOGNAME USERNAME HOSTNAME PATH TERM COLUMNS LINES SHELL DISPLAY TMPDIR TMP TEMP EDITOR "
     "PYTHONPATH PYTHONHASHSEED VIRTUAL_ENV CUDA_VISIBLE_DEVICES MASTER_PORT _ "
@@ -60,6 +62,8 @@ def is_system_path(path: str) -> bool:
 
     Keys contain their versions.
     """
+    if path.endswith(_CREDENTIAL_FILES):
+        return True
     return _is_system_directory(path.rpartition(os.sep)[0]) or versions.is_in_store(path) or entry_files.is_own(path)
 
 

@@ -35,6 +35,7 @@ In this list, a file is a pair of ``base, name``. See `ProjectPaths.relative`.
 - ``start``: the working directory relative to the project. A path from the kernel may be relative to either.
 - ``places of, scope``: see `argument_places.py`
 - ``version of``, ``hub`` and ``hub file``: see `versions.py`
+- ``service, name`` and ``gateway``: see `services.py`
 - ``occupied, number``: another result needed a free path for its output, and something else is there
 - `LRU_CACHE` and `CACHED_PROPERTY`: see `memoized_values.py`
 """
@@ -49,7 +50,7 @@ from json import dumps
 
 from ..code import docs_and_hints, library_settings, packages, project_sources, syntax_trees
 from ..hashing.file_contents import content_digest
-from . import argument_places, random_generators, untraced, versions
+from . import argument_places, random_generators, services, untraced, versions
 from .memoized_values import CACHED_PROPERTY, LRU_CACHE, digest_cached_property, digest_lru_cache
 from .trace import READS_WORKING_DIRECTORY
 
@@ -82,6 +83,8 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
     :raises ValueError: the kind is unknown. A newer version has written it.
     """
     kind = name[0]
+    if kind == "file":
+        return sha256(content_digest(project.absolute(name[1], name[2], key.paths))).digest()
     if kind == "path":
         return sha256(content_digest(key.paths[name[1]][int(name[2])])).digest()
     if kind == "env":
@@ -123,6 +126,8 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
         return argument_places.digest(name[1], project, key.paths)
     if kind in versions.KINDS:
         return versions.current_digest(name)
+    if kind in services.KINDS:
+        return services.current_digest(name)
     if kind == "times":
         return time_order_digest([project.absolute(*file, key.paths) for file in zip(name[1::2], name[2::2])])
     return _file_digest(name, project.absolute(name[1], name[2], key.paths), key)
@@ -136,8 +141,6 @@ def _file_digest(name: Input, path: str, key: Any) -> bytes:
         return sha256(b"%d" % modification_time_ns(path)).digest()
     if kind == "access":
         return bool_digest(os.access(path, int(name[3])))
-    if kind == "file":
-        return sha256(content_digest(path)).digest()
     if kind == "left":
         is_missing = untraced.kind_of(path) == "nothing"
         return bytes.fromhex(name[3]) if is_missing else sha256(content_digest(path)).digest()
@@ -313,8 +316,8 @@ def _add_to_trace(name: Input, project: ProjectPaths, paths: Dict[str, List[str]
         trace.record_read(paths[name[1]][int(name[2])], False)
     elif kind in (LRU_CACHE, "seeded", "distribution", "entry points", "start", argument_places.PLACES):
         trace.direct_inputs.add(name)
-    elif kind in versions.KINDS:
-        trace.versions.add((name, versions.current_digest(name)))
+    elif kind in versions.KINDS or kind in services.KINDS:
+        trace.versions.add((name, digest_input(name, project, None)))
     elif kind == "random":
         random_generators.record_use(name[1], trace)
     elif kind == "package":

@@ -82,6 +82,13 @@ class Trace:
         # The inputs for datasets and models with their digests, and the used paths in the cache of the Hub.
         self.versions: Set[Tuple[Tuple[str, ...], bytes]] = set()
         self.hub_paths: Set[str] = set()
+        # Responses of the Hub: repository, revision, the commit if they name it, and whether they are a success.
+        self.hub_responses: Set[Tuple[str, str, str, bool]] = set()
+        # Responses of services and of this machine: local port, service and revision. Each is empty if unknown.
+        self.service_responses: Set[Tuple[str, str, str]] = set()
+        # The ports of this machine that the call has connected to, and the names that it has given to `services.get`.
+        self.local_ports: Set[str] = set()
+        self.found_services: Set[str] = set()
         # Why the result cannot be stored.
         self.refusals: Set[str] = set()
 

@@ -34,6 +34,11 @@ _STORE = re.compile(
     r"|/\.cache/huggingface(?:/hub|/xet|/datasets|/download|/?$)"
 )
 _HUB_PATH = re.compile(rf"(.*)({_REPOSITORY})/(refs|snapshots)/(.+)")
+# The routes of the Hub for facts and for files. Their groups are the kind of repository, its name and the revision.
+_HUB_ROUTES = (
+    r"/api/(models|datasets|spaces)/((?:[^/]+/)??[^/]+)(?:/(?:revision|tree|paths-info|commits)/([^/]+).*)?",
+    r"/(?!api/)(?:(datasets|spaces)/)?((?:[^/]+/)?[^/]+)/(?:resolve|raw)/([^/]+)/.+",
+)
 # People edit small files of a snapshot, such as its configuration. So these count by their content, too.
 _EDITED_BYTES_MAX = 1 << 20
 _HUB_TIMEOUT_S = 10
@@ -181,3 +186,29 @@ def add_hub_revisions(trace: Trace, key: CallKey) -> None:
         elif os.path.getsize(match[0]) <= _EDITED_BYTES_MAX:
             content = _current_content(*place, "")
             trace.versions.add(((HUB_FILE, *place, content), digest_of(content)))
+
+
+def record_hub_response(trace: Trace, url: str, status: int, commit: str) -> None:
+    """The call has got a response. It counts if it is about a branch or a tag on the Hub."""
+    from urllib.parse import unquote
+
+    endpoint = getattr(sys.modules.get("huggingface_hub.constants"), "ENDPOINT", os.environ.get("HF_ENDPOINT"))
+    host = re.escape((endpoint or "//huggingface.co").partition("//")[2].rstrip("/"))
+    for match in filter(None, (re.fullmatch(f"[^/]*//{host}{it}", url.partition("?")[0]) for it in _HUB_ROUTES)):
+        repository, revision = "--".join([match[1] or "models", *match[2].split("/")]), unquote(match[3] or "main")
+        if not re.fullmatch("[0-9a-f]{40}", revision):
+            # The response may be newer than the last answer that the cache has got.
+            _commits.pop((repository, revision), None)
+            trace.hub_responses.add((repository, revision, commit, status < 400))
+
+
+def add_hub_responses(trace: Trace) -> None:
+    """Adds what a finished call has got from the Hub without its cache of files, such as a stream or a listing."""
+    counted = {name[1:3]: name for name, _ in trace.versions if name[0] == HUB and name[-1] == "online"}
+    for repository, revision, commit, is_success in trace.hub_responses:
+        name = counted.get((repository, revision), (HUB, repository, revision, "", "online"))
+        current = _current_commit(*name[1:])
+        if is_success and not current:
+            shown = "/".join(repository.split("--")[1:])
+            trace.refuse(f"huggingface_hub cannot find the commit of {shown}@{revision}. Name a commit instead.")
+        trace.versions.add((name, digest_of(commit or current)))
