@@ -9,6 +9,9 @@ pub const MODES_FILE: &str = ".fnode.modes";
 /// Marks a folder that a fetch has made. Bundles leave it out.
 pub const FETCHED_MARK: &str = ".fnode-fetched";
 
+/// A file beside the directory of a job. Its JSON has the path of each input, with the directory of the store that is
+/// mounted there, or an empty text. Inputs that are in place begin with `./`.
+pub const INPUTS_FILE: &str = ".fnode-inputs";
 /// What a node puts beside the directory of a job.
 const OF_NODE: &str = "artifacts bin carried checkpoint checkpoints container-report ended given gpu-share-exceeded \
     gpu-share-unenforced linked log log.times marks note paused points pruned restored runtime_info series tmp track warned work";

@@ -1,8 +1,9 @@
-"""A row of `scripts/bench reuse`: a colleague runs an unchanged pipeline of five steps, beside `dvc repro --pull`."""
+"""Rows of `scripts/bench reuse`: a colleague's unchanged pipeline beside `dvc repro --pull`, and a large input."""
 
 from __future__ import annotations
 
 import filecmp
+import functools
 import json
 import os
 import shutil
@@ -39,10 +40,21 @@ def measure(bench: Any, lab: Lab) -> None:
     lab.start("a")
     ada, bob = lab.colleague("ada", "a"), lab.colleague("bob", "b")
     theirs = with_dvc(lab, ada, bob, size)
-    ours, getting = with_fnode(lab, ada, bob, size)
-    what, ratio = f"dvc repro --pull / a colleague's pipeline with {5 * size} MiB", theirs / ours
-    note = f"{theirs:.2f} s and {ours:.2f} s; only dvc writes the outputs into the checkout, which job get does in {getting:.2f} s more"
-    bench.report.add(what, f"{ratio:.1f}", "×", "≥ 5", ratio >= 5, note)
+    ours = with_fnode(lab, ada, bob, size)
+    what, ratio = f"dvc repro --pull / a colleague's pipeline with {5 * size} MiB in the checkout", theirs / ours
+    bench.report.add(what, f"{ratio:.1f}", "×", "≥ 3", ratio >= 3, f"{theirs:.2f} s and {ours:.2f} s")
+    large_input(bench, ada)
+
+
+def large_input(bench: Any, ada: Colleague) -> None:
+    count, job = 2_000 if bench.quick else 10_000, ["submit", "--no-bundle", "--node", "a", "--follow"]
+    make = f"mkdir d; head -c {count * 214_749} /dev/urandom | split -b 214749 - d/"
+    ada.run(*job, "--name", "make", "--writes", "d", "--", "sh", "-c", make)
+    until(lambda: has_two_copies(ada, "make"), "the second copy", seconds=600)
+    more = [timed(ada.run, *job, "--input", ".=make", "--", "true")[0] - timed(ada.run, *job, "--", "true")[0] for _ in range(6)]
+    kind, usual = ada.run(*job, "--input", ".=make", "--", "stat", "-fc%T", "d").split()[-1], statistics.median(more[1:])
+    note = f"{more[0]:.2f} s at its first use; it is on {kind}"
+    bench.report.add(f"further time of a job with an input of {count} files", f"{usual:.2f}", "s", "≤ 0.5", usual <= 0.5, note)
 
 
 def with_dvc(lab: Lab, ada: Colleague, bob: Colleague, size: int) -> float:
@@ -76,22 +88,28 @@ def with_dvc(lab: Lab, ada: Colleague, bob: Colleague, size: int) -> float:
     return statistics.median(times)
 
 
-def with_fnode(lab: Lab, ada: Colleague, bob: Colleague, size: int) -> tuple[float, float]:
-    """The time of the pipeline, and that for writing all outputs into a directory."""
+def with_fnode(lab: Lab, ada: Colleague, bob: Colleague, size: int) -> float:
     lab.start("b")
     lab.meet()
-    steps: dict[str, Any] = {"s0": {"command": f"python3 step.py out0 {size}"}}
-    for at in STEPS[1:]:
-        steps[f"s{at}"] = {"command": f"python3 step.py out{at} {size} inputs/s{at - 1}/out{at - 1}", "inputs": [f"s{at - 1}"]}
-    for who in (ada, bob):
+    steps, times = {}, []
+    for at in STEPS:
+        inputs = [f"out{at - 1}"] if at else []
+        command = " ".join([f"python3 step.py out{at} {size}", *inputs])
+        steps[f"s{at}"] = {"command": command, "files": ["step.py", *inputs], "writes": f"out{at}"}
+    for who in (ada, *(bob for _ in ROUNDS)):
         who.write("p/step.py", STEP)
         who.write("p/pipeline.yaml", json.dumps({"cache": True, "steps": steps}))
-    run = ["pipeline", "run", "p/pipeline.yaml", "--wait"]
-    first = ada.json(*run)["steps"]
-    until(lambda: all(len(ada.json("job", "show", step["job"]["id"])["held_by"]) == 2 for step in first), "second copies")
-    rounds = [timed(bob.json, *run) for _ in ROUNDS]
-    jobs = [step["job"] for _, pipeline in rounds for step in pipeline["steps"]]
-    getting = sum(timed(bob.run, "job", "get", jobs[at]["id"], "--to", f"got{at}")[0] for at in STEPS)
-    if not all("reused_from" in job for job in jobs) or not filecmp.cmp(bob.home / "got4/out4", bob.home / "expected", shallow=False):
-        raise Failed("a step has run again, or its output differs from that of dvc")
-    return statistics.median(seconds for seconds, _ in rounds), getting
+        seconds, pipeline = timed(who.json, "pipeline", "run", "p/pipeline.yaml", "--wait")
+        for job in (step["job"] for step in pipeline["steps"]):
+            until(functools.partial(has_two_copies, ada, job["id"]), "second copies")
+            if who is bob and "reused_from" not in job:
+                raise Failed("a step has run again")
+        if not filecmp.cmp(who.home / "p/out4", bob.home / "expected", shallow=False):
+            raise Failed("the output differs from that of dvc")
+        times.append(seconds)
+        shutil.rmtree(who.home / "p")
+    return statistics.median(times[1:])
+
+
+def has_two_copies(who: Colleague, job: str) -> bool:
+    return len(who.json("job", "show", job).get("held_by", [])) == 2

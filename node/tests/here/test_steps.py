@@ -1,5 +1,6 @@
 """Pipelines that declare their paths, beside the same commands by hand in a clean checkout."""
 
+import itertools
 import json
 import os
 import pathlib
@@ -9,7 +10,8 @@ import subprocess
 import tempfile
 
 import desk_case
-from desk_case import tree
+from desk_case import ROOT, tree
+from tiers import IS_THOROUGH
 
 # Like a downloader, it skips what exists. It also writes beside its inputs, as libraries do for their caches.
 STEP = """
@@ -23,7 +25,7 @@ os.makedirs(out, exist_ok=True)
 for number in range(count):
     if not os.path.exists(f"{out}/{number}"):
         pathlib.Path(out, str(number)).write_text(seen[: 8 * number])
-os.chmod(f"{out}/0", 0o755)
+os.chmod(f"{out}/0", 0o750)
 os.symlink("0", f"{out}/first")
 if "FNODE_STEP" in os.environ:
     files[0].write_text("overwritten")
@@ -58,13 +60,27 @@ class Steps(desk_case.DeskCase):
             seen = {subprocess.check_output(it["command"], cwd=self.project, text=True) for it in steps.values()}
             wanted, self.project = tree(self.project / "made"), checkouts[turn % 2]
             self.write({**sources, f"made/{chance.choice(names)}/{chance.randrange(1, 5)}": "leftover"})
-            computed = self.computed(dict(chance.sample(sorted(steps.items()), len(steps))))
+            computed = self.computed(dict(chance.sample(sorted(steps.items()), len(steps))), FNODE_USER=["ada", "bob"][turn % 2])
             self.assertEqual(tree(self.project / "made"), wanted)
             self.assertEqual(computed, {line.split()[0] for line in seen - known})
             self.assertIn("leftover", [it.read_text() for it in self.project.glob(".fnode-replaced/*/made/*/[0-9]")])
+            if IS_THOROUGH:
+                self.assertLessEqual(computed, self.computed_by_dvc(sources, steps))
             known |= seen
             params[chance.choice(names)] = chance.randrange(1, 4)
             sources[chance.choice(["raw/a", "raw/b", "notes"])] = str(turn)
+
+    def computed_by_dvc(self, sources, steps):
+        subprocess.run([ROOT / "scripts/test-tools", "dvc"], check=True, capture_output=True)
+        dvc, self.project = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "dvc/bin/dvc", self.lab.base / min(steps)
+        stages = {name: {"cmd": " ".join(it["command"]), "outs": [it["writes"]]} for name, it in steps.items()}
+        for name, stage in stages.items():
+            stage.update(deps=["step.py", *steps[name]["command"][4:]], params=[{"params.json": [name]}])
+        self.write({**sources, "dvc.yaml": json.dumps({"stages": stages}), ".dvc/config": "[core]\nno_scm=true\ncheck_update=false"})
+        variables = {"DVC_NO_ANALYTICS": "1", "DVC_SITE_CACHE_DIR": self.lab.base / "site", "PYTHONPATH": None}
+        done = self.lab.execute([str(dvc), "repro"], variables, cwd=self.project)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return {name for name in steps if f"Running stage '{name}'" in done.stdout}
 
     def test_each_item_has_its_own_chain(self):
         items, steps = list("abcdefghi"), {}
@@ -88,6 +104,58 @@ class Steps(desk_case.DeskCase):
         self.pipeline({name: {"command": ["sh", "-c", script], "writes": name} for name, script in scripts.items()})
         self.assertEqual([self.read("b/link"), self.read("c")], ["image\n"] * 2)
 
+    def test_a_link_in_a_named_input_leads_to_the_same_input_of_the_reader(self):
+        steps = {"a": {"command": ["sh", "-c", "echo image > a"]}, "b": {"command": ["sh", "-c", "ln -s $PWD/inputs/a/a link"], "inputs": "a"}}
+        reader = {"command": "cp inputs/b/link c", "writes": "c"}
+        self.pipeline({**steps, "c": {**reader, "inputs": ["a", "b"]}})
+        self.assertEqual(self.read("c"), "image\n")
+        self.pipeline({**steps, "c": {**reader, "inputs": "b"}}, code=1)
+        self.assertIn("leads to inputs/a/a, which this job does not get", self.fnode("logs", "p.c").stdout)
+
+    def test_a_step_reads_all_trials_of_a_grid_and_an_array_comes_back(self):
+        self.write({"grid.yaml": "command: [sh, -c, 'echo $0 > score', '${x}']\nmethod: grid\nparameters: {x: {values: [4, 5, 6]}}"})
+        table = {"command": ["sh", "-c", "cat inputs/fit/*/score inputs/fit/*.json | tr -dc 0-9 > table"], "inputs": "fit/*", "writes": "table"}
+        parts = {"command": ["sh", "-c", "mkdir parts; cp table parts/$FNODE_ARRAY_INDEX"], "array": "1-2", "writes": "parts"}
+        self.pipeline({"fit": {"sweep": "grid.yaml"}, "table": table, "parts": parts})
+        self.assertEqual([self.read("parts/1"), self.read("parts/2")], ["456456"] * 2)
+
+    def test_the_shapes_of_public_pipelines_run_with_unchanged_commands(self):
+        """After iterative/example-get-started and its -experiments, BlueBrain/Search, and mikropml-snakemake-workflow."""
+
+        def step(reads, writes, key="", **more):
+            script = f"find {reads} -type f | sort | xargs cksum > {writes}"
+            return {"command": ["sh", "-c", script], "files": [*reads.split(), *([f"params.yaml:{key}"] * bool(key))], "writes": writes, **more}
+
+        items, cells = {"foreach": ["x", "y"]}, {"matrix": {"item": ["x", "y"], "seed": [1, 2]}}
+        script = {"command": "sh train.sh", "files": ["train.sh", "out/split"], "writes": ["out/models", "out/metrics.json"]}
+        for shape in [
+            [step("raw", "out/prepared", "x"), step("out/prepared", "out/features", "y.rate"), step("out/features", "out/model")],
+            [step("raw", "out/split", "x"), script, step("out/models/last", "out/packed"), step("out/models out/split", "out/eval")],
+            [step("raw/${item}", "out/a/${item}", "${item}", **items), step("out/a/${item}", "out/b/${item}", **items), step("out/b", "out/all")],
+            [step("raw", "out/pre"), step("out/pre", "out/a/${item}-${seed}", **cells), step("out/a/${item}-*", "out/b/${item}", **items)],
+        ]:
+            self.setUp()
+            self.write({"raw/x": "1", "raw/y": "2", "params.yaml": "x: 1\ny: {rate: 2}"})
+            self.write({"train.sh": "mkdir out/models; cp out/split out/models/1; cp out/split out/models/last; echo {} > out/metrics.json"})
+            hand = shutil.copytree(self.project, self.project.with_suffix(".hand"))
+            for it, item, seed in itertools.product(shape, "xy", "12"):
+                line = it["command"] if it is script else f"mkdir -p $(dirname {it['writes']}); {it['command'][2]}"
+                subprocess.run(["sh", "-c", f"item={item} seed={seed}; {line}"], cwd=hand, check=True, capture_output=True)
+            self.pipeline({f"s{at}": it for at, it in enumerate(shape)})
+            self.assertEqual(tree(self.project / "out"), tree(hand / "out"))
+
+    def test_a_service_counts_by_its_revision(self):
+        self.write({"server/answer": "old", "p/ask.py": "import os, urllib.request as web\n"
+                    "print(web.urlopen(os.environ['FNODE_OPENAI_URL'][:-3] + '/services/words/answer').read())"})
+        self.fnode("service", "start", "words", "server", "--cpus", "0.1", "--", "python3", "-m", "http.server", "-b", "127.0.0.1", "$PORT")
+        self.addCleanup(self.fnode, "service", "stop", "words")
+        for is_reused, answer in (False, "old"), (True, "old"), (False, "new"):
+            if answer == "new":
+                self.write({"server/answer": answer})
+                self.fnode("service", "update", "words", "server")
+            self.assertIn(f"b'{answer}'", self.fnode("submit", "--cache", "--name", "ask", "--follow", "--", "python3", "ask.py", cwd="p").stdout)
+            self.assertEqual("reused_from" in json.loads(self.fnode("--json", "job", "show", "ask").stdout), is_reused)
+
     def test_a_wrong_declaration_is_refused_with_its_line(self):
         self.write({"params.toml": "a = 1"})
         for keys, cause in [
@@ -95,7 +163,7 @@ class Steps(desk_case.DeskCase):
             ({"writes": "back", "files": "out"}, "wait for each other"),
             ({"files": "params.toml:b"}, "has no key b"),
             ({"writes": "../out"}, "not below"),
-            ({"matrix": {name: list(range(11)) for name in "ab"}}, "100 steps"),
+            ({"matrix": {name: list(range(11)) for name in "abc"}}, "1000 steps"),
         ]:
             done = self.pipeline({"one": {"command": "echo back", "writes": "out"}, "two": {"command": "true", **keys}}, code=2)
             self.assertRegex(done.stdout + done.stderr, f"p.yaml:[34]: .*{cause}")

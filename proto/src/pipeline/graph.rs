@@ -10,7 +10,9 @@ use crate::job::Trigger;
 use crate::version::{AssetKind, Input, Pattern, check_paths};
 use crate::{ContentId, GroupId};
 
-pub const STEPS_MAX: usize = 100;
+pub const STEPS_MAX: usize = 1_000;
+/// After the name of a sweep, or the path of its input, this means all trials.
+const ALL_TRIALS: &str = "/*";
 const NAME_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,22 +51,34 @@ impl StepError {
 }
 
 impl StepInput {
-    /// Parses `[PATH=]STEP[:PATTERN]`.
+    /// Parses `[PATH=]STEP[/*][:PATTERN]`.
     ///
     /// # Errors
     /// The pattern is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (place, pattern) = text.split_once(':').unwrap_or((text, ""));
         Pattern::parse(pattern).map_err(|error| error.to_string())?;
+        let (place, all) = place.strip_suffix(ALL_TRIALS).map_or((place, ""), |place| (place, ALL_TRIALS));
         let default = || (format!("inputs/{place}"), place);
         let (path, step) = place.split_once('=').map_or_else(default, |(path, step)| (path.to_owned(), step));
-        Ok(Self { step: step.to_owned(), path, pattern: pattern.to_owned() })
+        Ok(Self { step: step.to_owned(), path: path + all, pattern: pattern.to_owned() })
     }
 
     /// Whether the files appear at the paths at which they were written.
     #[must_use]
     pub fn is_in_place(&self) -> bool {
-        self.path == "."
+        self.directory() == "."
+    }
+
+    #[must_use]
+    pub fn has_all_trials(&self) -> bool {
+        self.path.ends_with(ALL_TRIALS)
+    }
+
+    /// Where the job has the files.
+    #[must_use]
+    pub fn directory(&self) -> &str {
+        self.path.strip_suffix(ALL_TRIALS).unwrap_or(&self.path)
     }
 
     /// Outputs reach a job in the same way as datasets.
@@ -77,7 +91,7 @@ impl StepInput {
             label,
             manifest,
             pattern: self.pattern.clone(),
-            path: self.path.clone(),
+            path: self.directory().to_owned(),
         }
     }
 }

@@ -4,6 +4,7 @@
 mod condition;
 mod graph;
 pub mod paths;
+pub mod placing;
 #[cfg(test)]
 mod tests;
 
@@ -68,16 +69,26 @@ impl Round {
     /// have retried the pipeline.
     #[must_use]
     pub fn all(documents: &[(String, String)]) -> Vec<Self> {
-        let rounds = documents.iter().filter(|(name, _)| name.starts_with("round/"));
-        let mut rounds: Vec<Self> = rounds.filter_map(|(_, text)| from_text(text)).collect();
+        let parts: BTreeSet<_> = documents.iter().filter(|(name, _)| name.starts_with("round/")).collect();
+        let mut texts = BTreeMap::<_, String>::new();
+        for (name, text) in parts {
+            texts.entry(name.split('+').next()).or_default().push_str(text);
+        }
+        let mut rounds: Vec<Self> = texts.values().filter_map(|text| from_text(text)).collect();
         rounds.sort_by_key(|round| (round.number, round.unix_ms));
         rounds
     }
 
-    /// The name and the text of its document.
+    /// The names and the texts of its documents. A large round has several, which earlier releases cannot read.
     #[must_use]
-    pub fn document(&self) -> (String, String) {
-        (format!("round/{}-{}", self.number, self.unix_ms), to_text(self))
+    pub fn documents(&self) -> Vec<(String, String)> {
+        let (mut text, mut parts) = (to_text(self), Vec::new());
+        while !text.is_empty() {
+            let rest = text.split_off(text.floor_char_boundary(crate::DOCUMENT_MAX));
+            let part = if parts.is_empty() { String::new() } else { format!("+{:04}", parts.len()) };
+            parts.push((format!("round/{}-{}{part}", self.number, self.unix_ms), std::mem::replace(&mut text, rest)));
+        }
+        parts
     }
 
     #[must_use]
@@ -143,7 +154,7 @@ impl Round {
         if Condition::parse(&step.condition).is_ok_and(|it| it.names_statistic()) {
             crate::feature::Feature::Statistics.require(&mut spec.requirement, true);
         }
-        if step.inputs.iter().any(StepInput::is_in_place) {
+        if step.inputs.iter().any(|input| input.is_in_place() || input.has_all_trials()) {
             crate::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
         }
         let reads_sweep = plan.jobs().any(|job| self.steps.iter().any(|it| it.is_sweep && it.job == Some(job)));
@@ -191,9 +202,8 @@ fn follows_all(trigger: Trigger) -> bool {
     matches!(trigger, Trigger::AllSucceeded | Trigger::AllFailed | Trigger::AllDone)
 }
 
-/// The paths of the inputs that are in the attempt's directory, beside that of the job.
-pub fn inputs_beside(spec: &GroupSpec) -> impl Iterator<Item = std::path::PathBuf> {
-    let outputs = job_inputs(spec).into_iter().map(|(_, input)| input.path);
-    let paths = crate::version::inputs(spec).into_iter().map(|input| input.path).chain(outputs);
-    paths.filter_map(|path| crate::directory::beside(&path).map(std::path::PathBuf::from))
+/// The directory of each input of a job.
+pub fn input_paths(spec: &GroupSpec) -> impl Iterator<Item = String> {
+    let outputs = job_inputs(spec).into_iter().map(|(_, input)| input.directory().to_owned());
+    crate::version::inputs(spec).into_iter().map(|input| input.path).chain(outputs)
 }

@@ -22,6 +22,10 @@ fn overlap(one: &str, other: &str) -> bool {
     is_within(one, other) || is_within(other, one)
 }
 
+fn plain(text: &str) -> &str {
+    text.trim_start_matches("./").trim_matches('/')
+}
+
 /// # Errors
 /// Two steps write one path.
 pub fn check_writers(steps: &[Declarations<'_>]) -> Result<(), StepError> {
@@ -57,9 +61,14 @@ impl Declarations<'_> {
     #[must_use]
     pub fn inputs(&self, others: &[Self], before: &BTreeSet<&str>) -> Vec<StepInput> {
         let mut inputs = Vec::new();
+        let parse = |text: &str| Pattern::parse(text.strip_prefix('!').unwrap_or(text)).ok();
+        let patterns: Vec<_> = self.files.iter().filter_map(|text| Some((text.as_str(), parse(text)?))).collect();
         for other in others.iter().filter(|other| other.step != self.step) {
-            let parts: BTreeSet<_> =
-                other.writes.iter().flat_map(|path| self.parts_of(path, before.contains(other.step))).collect();
+            let parts: BTreeSet<_> = other
+                .writes
+                .iter()
+                .flat_map(|path| self.parts_of(&patterns, path, before.contains(other.step)))
+                .collect();
             inputs.extend(parts.iter().map(|part| StepInput {
                 step: other.step.to_owned(),
                 path: ".".to_owned(),
@@ -70,20 +79,19 @@ impl Declarations<'_> {
     }
 
     /// `path`, or the paths below it that this step reads.
-    fn parts_of<'a>(&'a self, path: &'a str, comes_before: bool) -> Vec<&'a str> {
-        let (excluded, wanted): (Vec<&str>, Vec<&str>) =
-            self.files.iter().map(String::as_str).partition(|it| it.starts_with('!'));
-        if excluded.iter().any(|text| Pattern::parse(&text[1..]).is_ok_and(|it| it.matches(path))) {
+    fn parts_of<'a>(&self, patterns: &[(&'a str, Pattern)], path: &'a str, comes_before: bool) -> Vec<&'a str> {
+        let (excluded, wanted): (Vec<_>, Vec<_>) = patterns.iter().partition(|(text, _)| text.starts_with('!'));
+        if excluded.iter().any(|(_, pattern)| pattern.matches(path)) {
             return Vec::new();
         }
-        let plain = |text: &'a str| text.trim_start_matches("./").trim_matches('/');
+
         if wanted.is_empty() {
             let mut words = self.command.iter().flat_map(|word| word.split([' ', '=', '<', ';', '"', '\'', '\n']));
             return Vec::from_iter((comes_before || words.any(|word| is_within(plain(word), path))).then_some(path));
         }
-        let reaching = wanted.into_iter().filter(|text| Pattern::parse(text).is_ok_and(|it| it.reaches(path)));
+        let reaching = wanted.into_iter().filter(|(_, pattern)| pattern.reaches(path));
         reaching
-            .map(plain)
+            .map(|(text, _)| plain(text))
             .map(|text| if is_within(text, path) && !text.contains(['*', '?', '[']) { text } else { path })
             .collect()
     }

@@ -138,8 +138,11 @@ fn the_worker_learns_the_jobs_of_inputs_and_conditions() {
 
 #[test]
 fn all_nodes_choose_the_same_round() {
-    let document = |number, unix_ms| Round { number, unix_ms, ..Round::default() }.document();
-    let documents = [document(10, 5), document(10, 4), document(9, 8), (request_document("a", false), "{}".to_owned())];
+    let document =
+        |number, unix_ms| Round { number, unix_ms, file: "é".repeat(99_999), ..Round::default() }.documents();
+    let documents =
+        [document(10, 5), document(10, 4), document(9, 8), vec![(request_document("a", false), "{}".to_owned())]]
+            .concat();
     let order: Vec<_> = Round::all(&documents).iter().map(|round| (round.number, round.unix_ms)).collect();
     assert_eq!(order, [(9, 8), (10, 4), (10, 5)]);
 }

@@ -11,6 +11,7 @@ use std::sync::{MutexGuard, PoisonError};
 use proto::ContentId;
 
 use super::error::{BlobError, at};
+use super::stat_cache::Stamp;
 use super::store::{BlobStore, MODE_DURABLE, in_parallel};
 use super::tree::WHOLE_MAX;
 
@@ -45,6 +46,7 @@ impl BlobStore {
             self.sync_each(&fresh.iter().map(|&(id, _)| id).collect::<Vec<_>>())?;
         }
         let mark = |&(id, size): &(ContentId, u64)| {
+            let before = self.verified_stamp(id);
             for path in iter::once(self.blob_path(id)).chain((size > WHOLE_MAX).then(|| self.outboard_path(id))) {
                 // The mode itself is not synced. If a crash loses it, the blob is verified once more than necessary.
                 match fs::set_permissions(&path, Permissions::from_mode(MODE_DURABLE)) {
@@ -52,6 +54,7 @@ impl BlobStore {
                     _ => {}
                 }
             }
+            before.inspect(|it| self.inner.verified.note_touched(id, it, || Stamp::at(&self.blob_path(id))));
             Ok(())
         };
         in_parallel(&fresh, BLOBS_PER_THREAD, mark, |_, result| result)

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use proto::blob::{FileKind, os_path};
 use proto::{ContentId, Manifest, ManifestFile};
-use rustix::fs::{CWD, OFlags, RenameFlags, renameat_with};
+use rustix::fs::OFlags;
 
 use super::error::{BlobError, UnpackError, at};
-use super::stat_cache::now_ns;
+use super::stat_cache::{Stamp, now_ns};
 use super::store::{BlobStore, MODE_DURABLE, in_parallel};
 use super::transfer::fetch::lock;
 use super::verified::hash_of;
@@ -59,10 +59,12 @@ impl BlobStore {
         let verified = lock(&self.inner.linked.0).get(&name).copied().filter(|&since| since <= started);
         if !verified.is_some_and(|since| is_intact(&root, files, since)) {
             files.check()?;
+            // A new link sets the change time.
+            let known = files.contents().filter_map(|(id, _)| Some((id, self.verified_stamp(id)?))).collect();
             self.build(&root, files)?;
             std::thread::sleep(TICK + TICK / 4);
             started = now_ns() - TICK_NS;
-            if let Err(error) = self.verify_linked(&root, files) {
+            if let Err(error) = self.verify_linked(&root, files, &known) {
                 lock(&self.inner.linked.0).remove(&name);
                 return Err(error);
             }
@@ -71,26 +73,35 @@ impl BlobStore {
         Ok(root)
     }
 
-    /// Replaces the directory in one step, because running jobs may use it.
+    /// Makes the directory, or mends it. Entries that are right stay, because running jobs may have it mounted.
     fn build(&self, root: &Path, files: &Manifest) -> Result<(), UnpackError> {
-        let aside = root.with_extension("new");
-        let _ = job_files::remove_tree(&aside);
-        let fill = || {
-            for dir in directories(files) {
-                let dir = aside.join(os_path(dir));
-                fs::create_dir_all(&dir).map_err(at("create", &dir))?;
+        let (all, is_new) = (directories(files), !root.exists());
+        for dir in &all {
+            let place = root.join(os_path(dir));
+            fs::create_dir_all(&place)
+                .and_then(|()| fs::set_permissions(&place, Permissions::from_mode(0o755)))
+                .map_err(at("create", &place))?;
+            for entry in fs::read_dir(&place).map_err(at("list", &place))?.flatten() {
+                let path = proto::blob::path_text(&os_path(dir).join(entry.file_name()));
+                let is_right = match files.get(&path).map(|file| &file.kind) {
+                    _ if entry.file_type().is_ok_and(|kind| kind.is_dir()) => all.contains(path.as_str()),
+                    Some(FileKind::Link(target)) => entry.path().read_link().is_ok_and(|it| it == os_path(target)),
+                    Some(&FileKind::File { content, size, .. }) => {
+                        let inode = |path: PathBuf| path.symlink_metadata().ok().map(|meta| meta.ino());
+                        inode(entry.path()) == inode(self.blob_path(content))
+                            || has_content(&entry.path(), content, size)
+                    }
+                    _ => false,
+                };
+                if !is_right {
+                    job_files::remove_tree(entry.path()).map_err(at("remove", &place))?;
+                }
             }
-            files.files.iter().try_for_each(|file| self.link_file(&aside, file))?;
-            self.separate_times(&aside, files);
-            if renameat_with(CWD, &aside, CWD, root, RenameFlags::EXCHANGE).is_err() {
-                let _ = job_files::remove_tree(root);
-                fs::rename(&aside, root).map_err(at("create", root))?;
-            }
-            Ok(())
-        };
-        let filled = fill();
-        let _ = job_files::remove_tree(&aside);
-        filled
+        }
+        let is_missing = |file: &&ManifestFile| is_new || root.join(os_path(&file.path)).symlink_metadata().is_err();
+        files.files.iter().filter(is_missing).try_for_each(|file| self.link_file(root, file))?;
+        self.separate_times(root, files);
+        Ok(())
     }
 
     fn link_file(&self, root: &Path, file: &ManifestFile) -> Result<(), UnpackError> {
@@ -111,12 +122,22 @@ impl BlobStore {
         Ok(made.map_err(at("create", &path))?)
     }
 
-    /// Hashes all files, so that all damaged ones are fetched together.
-    fn verify_linked(&self, root: &Path, files: &Manifest) -> Result<(), UnpackError> {
+    /// Hashes all files that are not `known`, so that all damaged ones are fetched together.
+    fn verify_linked(
+        &self,
+        root: &Path,
+        files: &Manifest,
+        known: &BTreeMap<ContentId, Stamp>,
+    ) -> Result<(), UnpackError> {
         let mut damaged = None;
         let check = |file: &ManifestFile| match file.kind {
             FileKind::File { content, size, .. } => {
-                (!has_content(&root.join(os_path(&file.path)), content, size)).then_some(content)
+                let path = root.join(os_path(&file.path));
+                let is_known = known.get(&content).zip(Stamp::at(&path)).is_some_and(|(before, now)| {
+                    self.inner.verified.note_touched(content, before, || Some(now));
+                    now.has_same_bytes(before) && now.size == size
+                });
+                (!is_known && !has_content(&path, content, size)).then_some(content)
             }
             _ => None,
         };

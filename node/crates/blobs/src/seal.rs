@@ -26,8 +26,8 @@ fn seal_of(id: ContentId) -> i64 {
 pub(super) fn seal(path: &Path, id: ContentId) {
     let times = Timestamps {
         last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-        // The previous second, so that the time is not in the future.
-        last_modification: Timespec { tv_sec: now_ns() / SECOND_NS - 1, tv_nsec: seal_of(id) },
+        // In the past, so that the next write shows.
+        last_modification: Timespec { tv_sec: now_ns() / SECOND_NS - 2, tv_nsec: seal_of(id) },
     };
     // Without its seal, the blob is only hashed more often.
     let _ = rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW);

@@ -54,6 +54,10 @@ impl Stamp {
         }
     }
 
+    pub(super) fn at(path: &Path) -> Option<Self> {
+        path.symlink_metadata().ok().map(|meta| Self::of(&meta))
+    }
+
     /// Whether this is the same file with the same length and modification time. Its mode and access time may differ.
     pub(super) fn has_same_bytes(&self, other: &Self) -> bool {
         (self.size, self.mtime_ns, self.inode) == (other.size, other.mtime_ns, other.inode)

@@ -372,7 +372,13 @@ impl BlobStore {
                 self.touch(id);
                 Ok(())
             }
-            other => other.map_err(at("name", &path)),
+            Err(error) => Err(at("name", &path)(error)),
+            Ok(()) => {
+                if let Some(stamp) = Stamp::at(&path).filter(|it| it.shows_next_write(super::stat_cache::now_ns())) {
+                    self.inner.verified.note(id, stamp);
+                }
+                Ok(())
+            }
         }
     }
 

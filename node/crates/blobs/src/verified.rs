@@ -1,6 +1,6 @@
-//! Remembers which blobs above 1 MiB were verified since this process started, together with the stat of their files.
-//! If the stat is unchanged, the blob is not read again before its next use. Otherwise it is verified first. Smaller
-//! blobs are verified at every use.
+//! Remembers which blobs were stored or verified since this process started, together with the stat of their files.
+//! If the stat is unchanged, the blob is not read again before its next use. Otherwise it is verified first. A blob
+//! that is read into memory is verified each time.
 //!
 //! Programs cannot set the change time (ctime) of a file. Therefore it is detected if a program writes to a blob and
 //! restores its other times. The list is only in memory, because a job that can write to the store could also change a
@@ -46,6 +46,14 @@ impl VerifiedBlobs {
         }
     }
 
+    pub(super) fn note(&self, id: ContentId, stamp: Stamp) {
+        let mut verified = lock(&self.0);
+        if verified.len() >= BLOBS_MAX {
+            verified.pop_first();
+        }
+        verified.insert(id, stamp);
+    }
+
     pub(super) fn forget(&self, id: ContentId) {
         lock(&self.0).remove(&id);
     }
@@ -74,6 +82,12 @@ impl BlobStore {
         lock(&self.inner.verified.0).get(&id) == Some(&seen.stamp)
     }
 
+    /// The stat of a blob that was verified, if its file has not changed since.
+    pub(super) fn verified_stamp(&self, id: ContentId) -> Option<Stamp> {
+        let known = lock(&self.inner.verified.0).get(&id).copied()?;
+        Stamp::at(&self.blob_path(id)).filter(|now| *now == known)
+    }
+
     /// Checks the hash `found` of a blob that was read after its stat `seen` was taken. Remembers the blob as verified
     /// if the hash is correct.
     ///
@@ -86,11 +100,7 @@ impl BlobStore {
         }
         // Only remembered if any write after the read would change the stat.
         if self.look_at(id, blob)?.stamp == seen.stamp && seen.stamp.shows_next_write(seen.taken_ns) {
-            let mut verified = lock(&self.inner.verified.0);
-            if verified.len() >= BLOBS_MAX {
-                verified.pop_first();
-            }
-            verified.insert(id, seen.stamp);
+            self.inner.verified.note(id, seen.stamp);
         }
         Ok(())
     }

@@ -6,14 +6,14 @@ use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ignore::gitignore::Gitignore;
 use ignore::{DirEntry, WalkBuilder};
 use proto::blob::{os_path, path_text};
-use proto::directory::{FETCHED_MARK, MODES_FILE, ORDER_FILE};
+use proto::directory::{FETCHED_MARK, INPUTS_FILE, MODES_FILE, ORDER_FILE};
 
 use super::error::PackError;
 use super::ignore_files::{self, IGNORE_FILE};
@@ -226,6 +226,10 @@ fn walk_inside(
             directories.extend((!is_cache(&directory)).then(|| directory.clone()));
         }
         for (name, meta) in entries {
+            // An overlay leaves this in the place of a file that the job has removed from an input.
+            if meta.as_ref().is_ok_and(|meta| meta.file_type().is_char_device() && meta.rdev() == 0) {
+                continue;
+            }
             let name = &*path_text(Path::new(&name));
             let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
             let mode =
@@ -268,7 +272,7 @@ fn walker(root: &Path, rules: Rules) -> (WalkBuilder, Patterns) {
         builder.same_file_system(true);
     }
     let patterns = Arc::new(Mutex::new(ignore_files::read(root).map(|first| vec![first])));
-    let shared = Arc::clone(&patterns);
+    let (shared, inputs) = (Arc::clone(&patterns), inputs_of_job(root).unwrap_or_default());
     builder.filter_entry(move |entry| {
         let mut patterns = shared.lock().unwrap_or_else(PoisonError::into_inner);
         let Ok(above) = &mut *patterns else { return false };
@@ -277,7 +281,9 @@ fn walker(root: &Path, rules: Rules) -> (WalkBuilder, Patterns) {
         }
         above.truncate(entry.depth());
         let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
-        let is_kept = !ignore_files::excludes(above, entry.path(), is_dir) && !is_left_out(entry, &above[0]);
+        let is_kept = !(ignore_files::excludes(above, entry.path(), is_dir)
+            || is_left_out(entry, &above[0])
+            || inputs.contains(entry.path()));
         if is_kept && is_dir {
             match ignore_files::read(entry.path()) {
                 Ok(inner) => above.push(inner),
@@ -287,6 +293,14 @@ fn walker(root: &Path, rules: Rules) -> (WalkBuilder, Patterns) {
         is_kept
     });
     (builder, patterns)
+}
+
+/// If `root` is in the directory of a job, the inputs of that job. They are not part of the work that it submits.
+fn inputs_of_job(root: &Path) -> Option<BTreeSet<PathBuf>> {
+    let read = |work: &Path| job_files::read(&work.with_file_name(INPUTS_FILE)).ok();
+    let (work, bytes) = root.ancestors().filter(|dir| dir.ends_with("work")).find_map(|it| Some((it, read(it)?)))?;
+    let inputs: BTreeMap<String, String> = proto::version::from_text(str::from_utf8(&bytes).ok()?)?;
+    Some(inputs.keys().filter(|path| !path.starts_with("./")).map(|path| work.join(path)).collect())
 }
 
 /// Whether the default patterns exclude an entry and no `!pattern` of the user includes it.

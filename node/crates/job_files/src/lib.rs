@@ -103,6 +103,10 @@ pub fn repair_directory(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// Any I/O error.
 pub fn give(dir: &Path, uid: u32, gid: u32) -> io::Result<()> {
+    // That user could change it during the walk.
+    if dir.symlink_metadata()?.uid() == uid {
+        return Ok(());
+    }
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {

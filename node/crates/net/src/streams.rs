@@ -49,7 +49,12 @@ impl<C: AsyncRead + AsyncWrite + Unpin> YamuxStreams<C> {
         let mut config = Config::default();
         config.set_max_num_streams(STREAMS_MAX).set_split_send_size(FRAME_BYTES);
         config.set_max_connection_receive_window(Some(STREAMS_MAX * DEFAULT_CREDIT as usize + WINDOW_GROWTH_MAX));
-        Self { connection: Connection::new(socket, config, mode), waiting: VecDeque::new(), acceptor: None, ended: CancellationToken::new() }
+        Self {
+            connection: Connection::new(socket, config, mode),
+            waiting: VecDeque::new(),
+            acceptor: None,
+            ended: CancellationToken::new(),
+        }
     }
 
     fn watched(&self, stream: Stream) -> YamuxStream {

@@ -20,6 +20,8 @@ from . import listing, upload
 from .plans import Say
 from .transport import HttpsTransport
 
+_REPLACED = ".fnode-replaced"
+
 
 def is_in_repository(path: str) -> bool:
     return ".git" in path.lower().split("/")
@@ -51,6 +53,8 @@ class Merge:
         self._given = {listing.from_manifest(file["path"]): file for file in files}
         self._tag = job["id"][28:].replace("/", ".")
         self._submitted = job.get("files_unix_ms", job["submitted_unix_ms"]) / 1000
+        options = job.get("options", []) if job["state"] == "completed" else []
+        self._declared = [word.partition("=")[2] for word in options if word.startswith("--writes=")]
         self._now = time.time()
         self.conflicts: list[str] = []
         # What was fetched from the jobs that this one continues is no edit.
@@ -73,6 +77,10 @@ class Merge:
                 with contextlib.suppress(OSError):
                     for above in itertools.takewhile(lambda it: it not in kept, reversed(_ancestors(path))):
                         os.rmdir(self._place(above))
+        made = {path: new for path, _, new in files}
+        for path in self._declared:
+            if (path in kept or path in made) and self._retire(path, made):
+                self._say(f"the earlier files of {path} are now in {_REPLACED}/{self._tag}")
         modes = {}
         for path, file, new in files:
             if path == listing.MODES_FILE:
@@ -96,6 +104,25 @@ class Merge:
             self._put_beside(path, new)
             return True
         return False
+
+    def _retire(self, path: str, made: dict[str, str]) -> int:
+        """Moves away what earlier runs have left at a declared path. Returns the number of such files."""
+        place, kept = self._place(path), f"{_REPLACED}/{self._tag}/{path}"
+        if self._obstacle(path) or self._obstacle(kept) or is_in_repository(path) or not os.path.lexists(place):
+            return 0
+        if _is_directory(place):
+            count = sum(self._retire(f"{path}/{name}", made) for name in os.listdir(place))
+            with contextlib.suppress(OSError):
+                os.rmdir(place)
+            return count
+        old = os.lstat(place)
+        if max(old.st_ctime, old.st_mtime) >= self._submitted or (path in made and _are_equal(made[path], place)):
+            return 0
+        self._move_in(place, self._free_name(kept, place))
+        for name in listing.FETCHED_MARK, ".gitignore":
+            with contextlib.suppress(FileExistsError), open(self._place(f"{_REPLACED}/{name}"), "xb") as mark:
+                mark.write(b"*\n")
+        return 1
 
     def _place(self, path: str) -> str:
         return os.path.join(self.root, *path.split("/"))

@@ -195,26 +195,32 @@ async fn merge_for(client: &mut Client, id: &str, args: &GetArgs) -> Result<Opti
     Ok(Some(merge))
 }
 
-/// Applies the changes of a job that has ended to the user's directory. Only differences are downloaded.
-pub(crate) async fn bring_back(
+/// What a job that has ended has changed. The daemon has fetched these files.
+pub(crate) async fn changes(client: &mut Client, id: &str, is_quiet: bool) -> Result<Outputs, CliError> {
+    match outputs(client, id, WantedFiles::default(), is_quiet).await {
+        // The job may only have removed files.
+        Err(error) if error.has_code(ErrorCode::NotFound) => client.get(&format!("/jobs/{}/files", segment(id))).await,
+        all => all,
+    }
+}
+
+/// Applies the changes of a job to the user's directory.
+pub(crate) async fn bring_back(client: &mut Client, id: &str, merge: Merge, is_quiet: bool) -> Result<Got, CliError> {
+    let all = changes(client, id, is_quiet).await?;
+    apply_changes(client, all, merge, is_quiet).await
+}
+
+/// Only differences are downloaded.
+pub(crate) async fn apply_changes(
     client: &mut Client,
-    id: &str,
+    mut all: Outputs,
     mut merge: Merge,
     is_quiet: bool,
 ) -> Result<Got, CliError> {
-    let wanted = WantedFiles::default();
-    let mut all = match outputs(client, id, wanted, is_quiet).await {
-        // The job may only have removed files.
-        Err(error) if error.has_code(ErrorCode::NotFound) => {
-            client.get(&format!("/jobs/{}/files", segment(id))).await?
-        }
-        all => all?,
-    };
-    merge.select(&mut all);
     if !all.files.is_empty() || !all.removed.is_empty() {
         let files: Vec<_> = all.files.iter().filter(|file| merge.needs(file)).cloned().collect();
         let needed = Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, ..all.clone() };
-        let aside = copy(client, &needed, wanted, &merge.root, is_quiet).await?;
+        let aside = copy(client, &needed, WantedFiles::default(), &merge.root, is_quiet).await?;
         merge.apply(&all, aside)?;
     }
     all.files.retain(|file| file.path != MODES_FILE && !is_in_repository(&file.path));

@@ -13,7 +13,6 @@ use api::job::{JobDetails, JobStatus};
 use proto::blob::{FileKind, os_path, path_text};
 use proto::checkpoint::moves::ancestors;
 use proto::directory::{FETCHED_MARK, FetchAction, LocalEntry, MODES_FILE, is_in_repository};
-use proto::version::is_within;
 use proto::{ContentId, Manifest, ManifestFile};
 
 use crate::client::{Client, segment};
@@ -31,7 +30,6 @@ pub(crate) struct Merge {
     given: Manifest,
     /// The `writes` of a completed job. They are replaced whole.
     declared: Vec<String>,
-    is_only_declared: bool,
     submitted_unix_ms: u64,
     /// The end of the job's id, for the names of second versions.
     tag: String,
@@ -82,18 +80,11 @@ impl Merge {
             root: root.to_owned(),
             given: Manifest::default(),
             declared: if job.line.state == JobStatus::Completed { declared_paths(job) } else { Vec::new() },
-            is_only_declared: true,
+
             submitted_unix_ms: job.files_unix_ms.unwrap_or(job.line.submitted_unix_ms),
             tag: job.line.id.get(28..).unwrap_or(&job.line.id).replace('/', "."),
             now: SystemTime::now(),
             conflicts: Vec::new(),
-        }
-    }
-
-    pub(crate) fn select(&self, outputs: &mut Outputs) {
-        if self.is_only_declared {
-            outputs.files.retain(|file| self.declared.iter().any(|path| is_within(&file.path, path)));
-            outputs.removed.clear();
         }
     }
 
@@ -141,7 +132,7 @@ impl Merge {
             (Some(bundle), Some(sent)) if sent.id().to_string() == bundle.manifest => sent,
             _ => manifest_of(&client.get(&format!("/jobs/{}/bundle", segment(id))).await?),
         };
-        let mut merge = Self { given, is_only_declared: false, ..Self::of_declared(job, root) };
+        let mut merge = Self { given, ..Self::of_declared(job, root) };
         // What was fetched from the jobs that this one continues is no edit.
         let mut resumed = job.resumes.clone();
         while let Some(route) = resumed.map(|id| format!("/jobs/{}", segment(&id))) {

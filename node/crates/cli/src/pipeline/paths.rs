@@ -7,6 +7,7 @@ use api::pipeline::PipelineDefinition;
 use api::submit::SubmitRequest;
 use proto::pipeline::StepError;
 use proto::pipeline::paths::{Declarations, check_writers, steps_before};
+use proto::version::Pattern;
 
 use crate::args::SubmitArgs;
 
@@ -33,10 +34,17 @@ pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], 
             let mut before = steps_before(&graph, &step.name);
             before.retain(|name| step.when == Default::default() || step.needs.iter().any(|need| need == name));
             let found = all[at].inputs(&all, &before).into_iter().map(|it| format!(".={}:{}", it.step, it.pattern));
-            step.inputs = given[at].inputs.iter().cloned().chain(found).collect();
-            let others = all.iter().filter(|it| it.step != step.name && jobs[at].files().is_some());
-            step.job.files.extend(others.flat_map(|it| exclusions(it.writes)));
+            step.inputs = given[at].inputs.iter().cloned().chain(BTreeSet::from_iter(found)).collect();
         }
+    }
+    for (step, _) in
+        definition.steps.iter_mut().zip(jobs).filter(|(_, args)| args.dir() == dir && args.files().is_some())
+    {
+        let wanted: Vec<_> = step.job.files.iter().filter(|text| !text.starts_with('!')).collect();
+        let is_open = wanted.is_empty() || wanted.iter().any(|text| text.contains(['*', '?', '[']));
+        let patterns: Vec<_> = wanted.iter().filter_map(|text| Pattern::parse(text).ok()).collect();
+        let others = all.iter().filter(|it| it.step != step.name).flat_map(|it| it.writes);
+        step.job.files.extend(exclusions(others.filter(|path| is_open || patterns.iter().any(|it| it.reaches(path)))));
     }
     Ok(())
 }
@@ -44,12 +52,13 @@ pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], 
 /// The patterns for one upload that has the files of all these jobs.
 pub(super) fn files_of_all(jobs: &[&SubmitRequest]) -> BTreeSet<String> {
     let are_listed = jobs.iter().all(|job| job.files.iter().any(|text| !text.starts_with('!')));
-    let own = Vec::from_iter(jobs.iter().map(|job| &job.files | &exclusions(&job.writes)));
+    let own = Vec::from_iter(jobs.iter().map(|job| &job.files));
     let holds =
         |text: &&String| if text.starts_with('!') { own.iter().all(|it| it.contains(*text)) } else { are_listed };
-    BTreeSet::from_iter(own.iter().flatten()).into_iter().filter(holds).cloned().collect()
+    let written = exclusions(jobs.iter().flat_map(|job| &job.writes));
+    BTreeSet::from_iter(own.iter().copied().flatten()).into_iter().filter(holds).cloned().chain(written).collect()
 }
 
-fn exclusions(writes: &BTreeSet<String>) -> BTreeSet<String> {
-    writes.iter().map(|path| format!("!/{path}")).collect()
+fn exclusions<'a>(writes: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
+    writes.map(|path| format!("!/{path}")).collect()
 }

@@ -95,7 +95,8 @@ impl Instance {
                     } else {
                         partner.suffix.replacen('-', "/", 1)
                     };
-                    step.inputs.push(format!("{}{below}={}:{}", input.path, partner.name(), input.pattern));
+                    let (place, all_trials) = input.path.split_at(input.directory().len());
+                    step.inputs.push(format!("{place}{below}{all_trials}={}:{}", partner.name(), input.pattern));
                 }
             }
             if step.inputs.len() == before {

@@ -1,18 +1,23 @@
 //! Brings the declared outputs of a pipeline back into the user's directory.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use api::blob::{OutputKind, Outputs};
 use api::job::{JobDetails, JobStatus};
 use api::pipeline::PipelineDetails;
+use api::sweep::SweepDetails;
+use proto::directory::MODES_FILE;
+use proto::version::is_within;
 
 use crate::client::Client;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::jobs::get::{Got, bring_back};
+use crate::jobs::get::{Got, apply_changes, changes};
 use crate::jobs::merge::{Merge, declared_paths};
 use crate::output::place::file_error;
 use crate::output::time::counted;
-use crate::output::{Printer, say};
+use crate::output::{Printer, clean, say};
 
 pub(super) async fn get(mut client: Client, pipeline: &str, dir: &Path, output: Printer) -> Result<Exit, CliError> {
     let got = fetch(&mut client, pipeline, dir, output.is_json()).await?;
@@ -44,14 +49,51 @@ pub(super) async fn fetch(
         }
         if line.state != JobStatus::Completed {
             say(&format!("fnode: warning: {paths} is not updated, because step {name} has not completed"));
-        } else if line.array.is_some() {
-            say(&format!(
-                "fnode: warning: {paths} is not updated, because step {name} has several jobs; use fnode job get for each"
-            ));
-        } else {
-            std::fs::create_dir_all(dir).map_err(|error| file_error(dir, error))?;
-            got.push(bring_back(client, &line.id, Merge::of_declared(&job, dir), is_quiet).await?);
+            continue;
+        }
+        match declared_files(client, &job, is_quiet).await? {
+            Ok(files) => {
+                std::fs::create_dir_all(dir).map_err(|error| file_error(dir, error))?;
+                got.push(apply_changes(client, files, Merge::of_declared(&job, dir), is_quiet).await?);
+            }
+            Err(why) => say(&format!("fnode: warning: {paths} is not updated, because step {name} {why}")),
         }
     }
     Ok(got)
+}
+
+/// What a later step gets: the files of all jobs of an array, or of the best trial of a sweep. Or why there are none.
+async fn declared_files(
+    client: &mut Client,
+    job: &JobDetails,
+    is_quiet: bool,
+) -> Result<Result<Outputs, String>, CliError> {
+    let (id, declared, mut files) = (job.line.id.clone(), declared_paths(job), BTreeMap::new());
+    let ids = if let Some(id) = &job.sweep {
+        Vec::from_iter(client.get::<SweepDetails>(&format!("/sweeps/{id}")).await?.line.best.map(|it| it.job))
+    } else if job.line.array.is_some() {
+        client.all_jobs(&format!("/jobs/{id}/members"), &[]).await?.into_iter().map(|it| it.id).collect()
+    } else {
+        vec![id.clone()]
+    };
+    if ids.is_empty() {
+        return Ok(Err("has no best trial; use fnode job get for each".to_owned()));
+    }
+    for id in ids {
+        for file in changes(client, &id, is_quiet).await?.files {
+            let is_declared = declared.iter().any(|path| is_within(&file.path, path));
+            if (is_declared || file.path == MODES_FILE)
+                && files.insert(file.path.clone(), file.clone()).is_some_and(|other| is_declared && other != file)
+            {
+                return Ok(Err(format!(
+                    "has several jobs that write {}; put their index into its name",
+                    clean(&file.path, &[])
+                )));
+            }
+        }
+    }
+    let is_leaf = |path: &str| files.range(format!("{path}/")..format!("{path}0")).next().is_none();
+    let files =
+        files.values().filter(|it| it.kind != OutputKind::EmptyDirectory || is_leaf(&it.path)).cloned().collect();
+    Ok(Ok(Outputs { job: id, manifest: String::new(), total_bytes: 0, files, removed: Vec::new() }))
 }

@@ -381,6 +381,10 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
     if !has_started || run.spec.external_process.is_some() {
         outputs.manifest.removed.clear();
     }
+    // A submitted file that an input has hidden was not the job's to remove.
+    for input in proto::pipeline::input_paths(&run.spec) {
+        outputs.manifest.removed.retain(|path| !proto::version::is_within(path, &input));
+    }
     Ok(outputs)
 }
 

@@ -1,13 +1,13 @@
 //! Brings the files of versions to this node, from a directory of its owner or from other nodes, and gives them to jobs.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
 use proto::blob::FileKind;
-use proto::version::{AssetKind, Input, Pattern, check_paths, collection, ranked};
+use proto::version::{AssetKind, Input, Pattern, collection, ranked};
 use proto::{ContentId, Manifest, ManifestFile};
 
 use super::Versions;
@@ -251,27 +251,6 @@ impl Versions {
             }
         }
         Err(unreachable())
-    }
-
-    /// Puts a link to the files of `input` into the directory of a job that has not started.
-    pub(crate) async fn provide(self: &Arc<Self>, input: &Input, work: &Path) -> Result<(), NodeError> {
-        check_paths(std::slice::from_ref(input))?;
-        let target = loop {
-            if let Polled::Done(target) = self.open(input, Duration::from_secs(3_600)).await? {
-                break target;
-            }
-        };
-        let place = || {
-            for (at, _) in input.path.match_indices('/') {
-                // A link of the bundle could lead into another input, so it does not count as a directory.
-                let dir = work.join(&input.path[..at]);
-                if !dir.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
-                    std::fs::create_dir(dir)?;
-                }
-            }
-            std::os::unix::fs::symlink(target, work.join(&input.path))
-        };
-        place().map_err(|error| NodeError::Invalid(format!("cannot put {} at {}: {error}", input.name, input.path)))
     }
 }
 

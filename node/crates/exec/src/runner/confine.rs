@@ -121,6 +121,13 @@ impl Confinement {
         self.jobs.is_some()
     }
 
+    /// For each view, a line with the paths of its namespaces.
+    pub(super) fn views(&self) -> String {
+        let path = |it: &OwnedFd| format!("/proc/{}/fd/{}", std::process::id(), it.as_raw_fd());
+        let line = |view: &View| view.user.iter().chain([&view.mounts]).map(path).collect::<Vec<_>>().join(" ");
+        [&self.view, &self.view_of_others].map(|view| view.as_ref().map(line).unwrap_or_default()).join("\n")
+    }
+
     /// The directory that the process of `order` needs at [`ROOT`].
     pub(super) fn mounted_for(&self, order: &StartOrder) -> Option<PathBuf> {
         self.jobs.as_ref().filter(|_| order.cwd.starts_with(ROOT)).map(|jobs| jobs.join(order.attempt.file_name()))
@@ -197,6 +204,8 @@ impl Confinement {
                         LaunchStep::View,
                         libc::mount(source.as_ptr(), target.as_ptr(), none, flags, none.cast()).into(),
                     )?;
+                    // What a job of root mounts there must end with it.
+                    libc::mount(none, target.as_ptr(), none, libc::MS_SLAVE, none.cast());
                 }
             }
             if may_signal {
@@ -438,6 +447,9 @@ fn hide(home: &Path, is_root: bool, for_others: bool, visible: &[(String, bool)]
         mount(Some(&source), &place, libc::MS_BIND | libc::MS_REC)?;
         if !is_writable {
             mount(None, &place, libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY | kept_flags(&place)?)?;
+        } else if name == JOBS_DIR {
+            // A warm process has its copy of the view before the inputs of its job are mounted.
+            mount(None, &place, libc::MS_SHARED)?;
         }
     }
     if !is_root {

@@ -24,6 +24,7 @@ mod launch;
 mod log;
 mod memory;
 mod orphans;
+mod overlay;
 mod respawn;
 mod serve;
 mod spawn;
@@ -56,6 +57,7 @@ pub use self::files::{RunnerFiles, RunnerRecord};
 pub use self::install::{INSTALL_COMMAND, InstallOrder, install_main};
 use self::log::note;
 pub(crate) use self::memory::OomCount;
+pub use self::overlay::{JobView, RUNNER_VARIABLE};
 use self::respawn::DaemonCommand;
 use self::serve::RunnerServer;
 use self::spawn::Spawner;
@@ -183,6 +185,10 @@ fn run(args: Args) -> Result<(), RunnerFailure> {
     let (confinement, (path, text)) = (Confinement::prepare(home), files.fixed_path_note(record.process));
     // Without this note, the daemon gives jobs their real paths.
     let _ = if confinement.has_fixed_path() { std::fs::write(path, text) } else { std::fs::remove_file(path) };
+    let _ = std::fs::write(
+        files.directory().join(overlay::VIEWS_FILE),
+        overlay::first_line(record.process) + &confinement.views(),
+    );
     let spawner = Spawner::new(confinement).map_err(system("open /dev/null"))?;
     note(format_args!("runner {} of fnode {}", record.process.pid, env!("CARGO_PKG_VERSION")));
     let respawns = std::env::var_os(RESPAWN_VARIABLE).is_none_or(|value| value != "0");

@@ -221,6 +221,9 @@ fn check(order: &StartOrder) -> Result<(), StartFailure> {
     if order.command.first().is_none_or(String::is_empty) {
         return Err(StartFailure::CommandNotFound(String::new()));
     }
+    if order.env.get(super::RUNNER_VARIABLE).is_some_and(|pid| *pid != std::process::id().to_string()) {
+        return Err(system("the runner was replaced while the inputs were mounted; run the job again"));
+    }
     if !order.cwd.is_absolute() {
         return Err(system(&format!("working directory {} is not absolute", order.cwd.display())));
     }

@@ -374,15 +374,16 @@ impl Launch {
                     }
                     None => self.events.push(listing),
                 }
-                if round.steps.iter().flat_map(|other| &other.inputs).any(|input| input.step == step.name) {
-                    check_source(&step.name, &spec, Member::Only)?;
+                for input in round.steps.iter().flat_map(|other| &other.inputs).filter(|input| input.step == step.name)
+                {
+                    check_source(input, &spec, Member::Only)?;
                 }
             }
             round.connect(*id, step, &mut spec);
             if step.needs.iter().any(|need| self.requests.get(need).is_some_and(|it| it.job.cache)) {
                 proto::feature::Feature::ReusedValues.require(&mut spec.requirement, true);
             }
-            crate::versions::check_inputs(node, &spec).await.map_err(|error| in_step(&step.name, error))?;
+            crate::versions::check_inputs(node, &mut spec).await.map_err(|error| in_step(&step.name, error))?;
             spec.origin.adopt(&self.origin);
             self.jobs.push((step.clone(), spec));
         }
@@ -398,7 +399,7 @@ impl Launch {
         let variables =
             (self.origin != JobOrigin::default()).then(|| (VARIABLES.to_owned(), to_text(&self.origin.variables())));
         let mut events = Vec::new();
-        for (name, text) in requests.chain(variables).chain([round.document()]).filter(|it| !known.contains(it)) {
+        for (name, text) in requests.chain(variables).chain(round.documents()).filter(|it| !known.contains(it)) {
             if text.len() > DOCUMENT_MAX {
                 let what = name
                     .strip_prefix("request/")

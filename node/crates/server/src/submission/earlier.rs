@@ -32,12 +32,12 @@ pub(super) async fn add_inputs(
         if kept.contains(text) {
             named = repetition(node, named).await.unwrap_or(named);
         }
-        if input.is_in_place() {
+        if input.is_in_place() || input.has_all_trials() {
             proto::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
         }
         let on = rounds(node, named)?.pop().filter(|_| !kept.contains(text)).map_or(named, |(last, _)| last);
         let (group, job) = job_records(node, on).await?;
-        group.submitted.iter().try_for_each(|it| check_source(&input.step, &it.spec, on.member))?;
+        group.submitted.iter().try_for_each(|it| check_source(&input, &it.spec, on.member))?;
         if group.submitted.iter().any(|it| it.spec.options.cache.is_some() && proto::sweep::is_sweep(&it.spec)) {
             proto::feature::Feature::ReusedValues.require(&mut spec.requirement, true);
         }
@@ -81,18 +81,20 @@ pub(super) async fn warnings(node: &NodeHandle, spec: &GroupSpec) -> Vec<String>
     warnings
 }
 
-/// Checks that the outputs of the job `name` can be an input.
-pub(crate) fn check_source(name: &str, spec: &GroupSpec, member: Member) -> Result<(), ErrorBody> {
-    let (why, hint) = match Definition::of(spec) {
+/// Checks that the outputs of a job can be an input.
+pub(crate) fn check_source(input: &StepInput, spec: &GroupSpec, member: Member) -> Result<(), ErrorBody> {
+    let (why, hint) = match Definition::of(spec).filter(|_| !input.has_all_trials()) {
         _ if !spec.keep_outputs => ("does not store its outputs".to_owned(), "run it without --no-outputs"),
         _ if member != Member::Only => return Ok(()),
-        Some(sweep) if sweep.objective.is_none() => ("has no best trial".to_owned(), "give the sweep an objective"),
+        Some(sweep) if sweep.objective.is_none() => {
+            ("has no best trial".to_owned(), "give the sweep an objective, or add /* for all trials")
+        }
         None if spec.len() > INPUT_JOBS_MAX as u64 => {
             (format!("has more than {INPUT_JOBS_MAX} jobs"), "name single ones")
         }
         _ => return Ok(()),
     };
-    Err(ErrorBody::bad_input(format!("the input {name} {why}"), hint))
+    Err(ErrorBody::bad_input(format!("the input {} {why}", input.step), hint))
 }
 
 /// Lets the jobs of `spec` continue those of the `earlier` groups, the newest first. If these have saved nothing, the

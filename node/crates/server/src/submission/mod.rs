@@ -138,7 +138,7 @@ async fn derive(
     }
     let kept = earlier.map(|earlier| SubmitRequest::of_spec(earlier).job_inputs).unwrap_or_default();
     earlier::add_inputs(node, &mut spec, &request.job_inputs, &kept).await?;
-    let has_inputs_beside = proto::pipeline::inputs_beside(&spec).next().is_some();
+    let has_inputs_beside = proto::pipeline::input_paths(&spec).any(|path| path.starts_with("../"));
     Feature::InputsBeside.require(&mut spec.requirement, has_inputs_beside);
     check_start(&spec, bundle.as_ref().map(|(_, files)| files))?;
     fit_to_environment(node, &mut spec).await?;

@@ -97,11 +97,7 @@ fn path_in_code(node: &NodeHandle, files: &Manifest) -> Option<String> {
         files.files.iter().filter(|it| !it.path.starts_with('.') && SEARCHED.iter().any(|end| it.path.ends_with(end)));
     let found = code.take(SEARCHED_MAX.0).filter_map(|file| {
         let text = text_of(node, files, &file.path);
-        let path = text
-            .lines()
-            .filter(|line| !line.trim_start().starts_with('#'))
-            .flat_map(words)
-            .find(|word| is_path(word) || word.contains("FNODE_OPENAI_URL"))?;
+        let path = text.lines().filter(|line| !line.trim_start().starts_with('#')).flat_map(words).find(is_path)?;
         Some(format!("{path:.200} (in {})", file.path))
     });
     found.take(5).reduce(|all, next| format!("{all}, {next}"))

@@ -259,7 +259,7 @@ async fn add_round(
     let last = sweep.unfinished().last();
     spec.after.extend(last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }));
     check_secrets(&spec.secrets, node, caller)?;
-    crate::versions::check_inputs(node, &spec).await?;
+    crate::versions::check_inputs(node, &mut spec).await?;
     // Later rounds run the code of this one, so it must not come from another user.
     submission::work::require_user(&format!("sweep {}", sweep.label()), &spec.user)?;
     submission::work::adopt(node, caller, &mut spec).await?;

@@ -315,8 +315,8 @@ pub(crate) fn check_inputs_readable(node: &NodeHandle, spec: &GroupSpec) -> Resu
     named.try_for_each(|input| check_readable(node, input.kind, &input.name))
 }
 
-/// Checks that the inputs of a job still exist, and that its files are not in their way.
-pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
+/// Checks that the inputs of a job still exist. They hide its submitted files, except in a workspace, which saves these.
+pub(crate) async fn check_inputs(node: &NodeHandle, spec: &mut GroupSpec) -> Result<(), ApiError> {
     let outputs = proto::pipeline::job_inputs(spec)
         .into_iter()
         .filter(|(_, it)| !it.is_in_place())
@@ -332,7 +332,12 @@ pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<
         let is_in_the_way = |file: &&ManifestFile| {
             is_within(&file.path, &path) || is_within(&path, &file.path) && file.kind != FileKind::EmptyDirectory
         };
-        if let Some(file) = bundle.files.iter().find(is_in_the_way) {
+        let hidden = bundle.files.iter().find(is_in_the_way);
+        if hidden.is_some() {
+            proto::feature::Feature::InputsInPlace.require(&mut spec.requirement, true);
+        }
+        let is_workspace = matches!(spec.role, proto::JobRole::Workspace(_));
+        if let Some(file) = hidden.filter(|file| is_workspace || !is_within(&file.path, &path)) {
             let (what, option) = if manifest == NO_FILES {
                 ("outputs of".to_owned(), String::new())
             } else {

@@ -152,7 +152,16 @@ pub(crate) fn start_files_path(home: &Home, attempt: AttemptId) -> PathBuf {
 
 /// Blocks.
 pub(crate) fn start_files(home: &Home, attempt: AttemptId) -> Option<proto::Manifest> {
-    let (file, mut bytes) = (job_files::open(&start_files_path(home, attempt), OFlags::RDONLY, 0).ok()?, Vec::new());
+    noted_files(&start_files_path(home, attempt))
+}
+
+/// In the directory of an attempt: the manifest of the inputs beside that of the job, and what its overlays need.
+pub(crate) const BESIDE_FILE: &str = ".fnode-beside";
+pub(crate) const MOUNTS_DIR: &str = ".fnode-mounts";
+
+/// Blocks.
+pub(crate) fn noted_files(path: &Path) -> Option<proto::Manifest> {
+    let (file, mut bytes) = (job_files::open(path, OFlags::RDONLY, 0).ok()?, Vec::new());
     file.take(2 * codec::BODY_MAX as u64).read_to_end(&mut bytes).ok()?;
     codec::decode::<proto::Manifest>(&bytes).ok().filter(|files| files.check().is_ok())
 }
@@ -231,6 +240,12 @@ pub(crate) fn note_skipped(jobs: &Jobs, run: &Run, what: &str, outputs: &Outputs
     for skipped in &outputs.skipped {
         note_in_log(jobs, run, &format!("{what}: {} ({})", skipped.path, skipped.reason));
     }
+}
+
+/// The entries in the directory of an attempt that have inputs.
+pub(crate) fn inputs_beside(spec: &GroupSpec) -> std::collections::BTreeSet<String> {
+    let top = |path: String| Some(proto::directory::beside(&path)?.split('/').next()?.to_owned());
+    proto::pipeline::input_paths(spec).filter_map(top).collect()
 }
 
 #[cfg(test)]

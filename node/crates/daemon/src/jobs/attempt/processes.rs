@@ -145,6 +145,10 @@ impl JobProcesses {
         *known.has_fixed_path.get_or_insert_with(read)
     }
 
+    pub(crate) fn view(&self, home: &local::home::Home, is_for_others: bool) -> Option<exec::runner::JobView> {
+        exec::runner::JobView::open(&home.run(), lock(&self.known).runner?, is_for_others)
+    }
+
     pub(crate) fn add(&self, main: ProcessId, run: Arc<Run>) {
         lock(&self.known).main.insert(main, run);
         self.added.notify_waiters();

@@ -113,7 +113,8 @@ pub(super) async fn for_restore(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -
     } else if run.spec.capture {
         note_in_log(jobs, run, "the last attempt has left no result, so all files are those of its checkpoint");
     }
-    let inputs = Vec::from_iter(proto::version::inputs(&run.spec).into_iter().map(|input| input.path));
+    // What was written in an input belongs to that version, and a job that continues another may have a new one.
+    let inputs = Vec::from_iter(proto::pipeline::input_paths(&run.spec).filter(|_| run.spec.options.resume.is_some()));
     let is_input = |path: &str| inputs.iter().any(|input| is_within(path, input));
     carried.outputs.files.retain(|file| !run.spec.options.leads_to_saves(&file.path) && !is_input(&file.path));
     carried

@@ -9,7 +9,6 @@ use api::replica::{CONFIG_VARIABLE, CONTAINER_PORT_VARIABLE, ReplicaConfig, Repl
 use proto::core_io::Run;
 use proto::image::Image;
 use proto::job::StartFailure;
-use proto::pipeline::inputs_beside;
 use proto::version::from_text;
 use rustix::process::{getegid, geteuid, getgroups};
 
@@ -206,12 +205,10 @@ fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result
     let saves = run.spec.options.checkpoint.is_none().then(|| checkpoint_dir(home, run));
     let writable = writable.into_iter().chain(saves).chain(kept_home);
     let same = |is_writable| move |path: PathBuf| Mount { source: path.clone(), target: path, is_writable };
-    let tops: std::collections::BTreeSet<_> =
-        inputs_beside(&run.spec).filter_map(|path| path.iter().next().map(PathBuf::from)).collect();
-    let beside = tops.into_iter().map(|top| Mount {
+    let beside = layout::inputs_beside(&run.spec).into_iter().map(|top| Mount {
         source: dir.join(&top),
+        is_writable: !dir.join(&top).is_symlink(),
         target: Path::new(exec::place::ROOT).join(top),
-        is_writable: false,
     });
     let mounts = readable
         .into_iter()

@@ -32,9 +32,10 @@ fn digest(lines: &[String]) -> String {
     ContentId::of(lines.join("\n").as_bytes()).short()
 }
 
-/// The digests that a node's answer for `key` allows. An environment answers with its packages.
-fn digests_in(key: &str, answer: &[String]) -> Vec<String> {
-    if key.starts_with(OF_NODE) { answer.chunks(1).map(digest).collect() } else { vec![digest(answer)] }
+/// The digest of a node's answer for `key`. An environment answers with its packages. A node of 0.3.0 adds its own
+/// Python to that of the job.
+fn digest_of(key: &str, answer: &[String]) -> Option<String> {
+    if key.starts_with(OF_NODE) { answer.get(..1).map(digest) } else { Some(digest(answer)) }
 }
 
 /// The key with which nodes are asked what they would give to a job.
@@ -66,8 +67,7 @@ fn contents(answer: &str, is_exact: bool) -> impl Iterator<Item = String> {
 }
 
 /// Answers the question of [`key_of`] with the digest of what the job would get. If its account cannot execute the
-/// node's Python, it gets a substitute. A second digest then stands for the node's Python, whose results it may reuse.
-/// Blocks.
+/// node's Python, it gets a substitute. Blocks.
 pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
     let [_, version, is_exact, user, program] = key.splitn(5, '\n').collect::<Vec<_>>()[..] else { return Vec::new() };
     let (is_exact, account) = (is_exact == "true", jobs.accounts.of(user));
@@ -92,7 +92,7 @@ pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
         let both: BTreeSet<String> = contents(&answer, is_exact).chain([own.clone()]).collect();
         digest(&Vec::from_iter(both))
     });
-    substitute.into_iter().chain([own]).collect()
+    vec![substitute.unwrap_or(own)]
 }
 
 /// Whether the job's list of packages allows no other versions than the `installed` ones. Blocks.
@@ -114,7 +114,7 @@ pub(crate) async fn record(jobs: &Arc<Jobs>, run: &Run, built: Option<Arc<Enviro
         let mut digests = BTreeMap::new();
         if spec.image.is_none() {
             let key = key_of(&spec);
-            digests.extend(digests_in(&key, &of_node(&shared, &key)).into_iter().next().map(|had| (key, had)));
+            digests.extend(digest_of(&key, &of_node(&shared, &key)).map(|had| (key, had)));
         }
         if let Some(built) = built
             && let installed = packages::packages(&built.root)
@@ -149,7 +149,7 @@ impl InstalledSurvey {
                 // Built environments travel, so any node may have them.
                 let nodes = connected(jobs, key.starts_with(OF_NODE).then_some(spec)).await?;
                 let answers = join_all(nodes.iter().map(|&node| jobs.packages_of_environment(node, &key))).await;
-                let digests = answers.iter().flatten().flat_map(|lines| digests_in(&key, lines)).collect();
+                let digests = answers.iter().flatten().filter_map(|lines| digest_of(&key, lines)).collect();
                 self.0.insert(key.clone(), (!nodes.is_empty()).then_some(digests));
             }
             if self.0[&key].as_ref().is_some_and(|now| !now.contains(&had)) {

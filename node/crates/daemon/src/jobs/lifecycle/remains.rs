@@ -35,7 +35,10 @@ impl LocalAttempts {
         let context = self.jobs.context.clone();
         spawn::blocking(move || {
             for dir in changed {
-                context.blobs.keep_spare(&dir.join("work"), &context.home.jobs());
+                // A mount would move with its directory.
+                if !dir.join(layout::MOUNTS_DIR).exists() {
+                    context.blobs.keep_spare(&dir.join("work"), &context.home.jobs());
+                }
                 let _ = job_files::remove_tree(dir);
             }
             unneeded.iter().for_each(AttemptDir::remove);

@@ -1,7 +1,6 @@
 //! Warns a job whose inputs may be incomplete, or are not what its program will read.
 
 use proto::JobId;
-use proto::blob::FileKind;
 use proto::core_io::Run;
 use proto::event::Event;
 use proto::fields::{JOB_WARNING, TaggedFields};
@@ -21,11 +20,15 @@ const REMEDY: &str = "to pass files on at their own paths, declare them with `wr
 pub(super) async fn warn(jobs: &Jobs, run: &Run, sources: &[(JobId, StepInput, Source)]) {
     for (job, input, source) in sources {
         let Some(text) = doubt(jobs, run, *job, input, source).await else { continue };
-        note_in_log(jobs, run, &format!("warning: {text}"));
-        let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&JOB_WARNING, &text) };
-        // The log has the text in any case.
-        let _ = jobs.context.event_loop.write(event).await;
+        note(jobs, run, text).await;
     }
+}
+
+pub(super) async fn note(jobs: &Jobs, run: &Run, text: String) {
+    note_in_log(jobs, run, &format!("warning: {text}"));
+    let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&JOB_WARNING, &text) };
+    // The log has the text in any case.
+    let _ = jobs.context.event_loop.write(event).await;
 }
 
 async fn doubt(jobs: &Jobs, run: &Run, job: JobId, input: &StepInput, source: &Source) -> Option<String> {
@@ -53,13 +56,6 @@ async fn doubt(jobs: &Jobs, run: &Run, job: JobId, input: &StepInput, source: &S
         for file in &files.files {
             if own.get(&file.path).is_some_and(|old| old != file) {
                 return Some(format!("{} is the submitted file, and that of {step} is in {path}; {REMEDY}", file.path));
-            }
-            if matches!(&file.kind, FileKind::Link(target) if target.trim_start_matches("../").starts_with("inputs/") || target.contains("/blobs/linked/"))
-            {
-                return Some(format!(
-                    "the link {} in {path} leads to an input of {step}, which is not there; {REMEDY}",
-                    file.path
-                ));
             }
         }
     }

@@ -6,6 +6,7 @@ mod doubts;
 pub(crate) mod inherited;
 mod missing;
 pub(crate) mod place;
+mod shared_inputs;
 pub(crate) mod short_paths;
 mod start_files;
 pub(crate) mod steps;
@@ -110,6 +111,13 @@ fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
             accounts::give(&name, &account)?;
         }
         accounts::give(&checkpoint_dir(&jobs.context.home, run), &account)?;
+        for top in layout::inputs_beside(&run.spec)
+            .iter()
+            .map(|top| dir.join(top))
+            .filter(|top| !top.is_symlink() && top.is_dir())
+        {
+            accounts::give(&top, &account)?;
+        }
         // Other users may list the directory of the attempt, but must not read its arguments and variables.
         std::fs::set_permissions(dir.join(NOTE_FILE), std::fs::Permissions::from_mode(LOG_MODE))?;
         let track = layout::track_path(&jobs.context.home, run.attempt);
@@ -194,18 +202,13 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     }
     let (earlier, workspace) = (steps::begin(jobs, run).await?, Hosted::of(&jobs.workspaces, run));
     let work = work_dir(&jobs.context.home, run);
-    if let Some(files) = start_files::compose(jobs, run, &earlier).await? {
-        waiting.watch(job, "its directory", None, unpack_bundle(jobs, run, files, &work)).await?;
-    }
+    let shared = start_files::unpack(jobs, run, &earlier).await?;
     write_params(spec, &work)?;
     let restore = async { meeting::restore_and_meet(jobs, &steps::continuing(jobs, run).await?, method).await };
     env.extend(waiting.watch(job, "its checkpoint", None, restore).await?);
-    provide_inputs(jobs, run, [proto::version::inputs(spec), earlier.inputs].concat(), &work).await?;
+    shared.link(jobs, run)?;
     doubts::warn(jobs, run, &earlier.sources).await;
     env.extend(waiting.watch(job, "files of the Hub", None, hub::make_cache(jobs, run)).await?);
-    for (path, text) in earlier.params {
-        write_anew(&work.join(path), &text)?;
-    }
     let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
         Some(wanted) => {
             let build = super::environments::build(jobs, run, wanted, &work);
@@ -236,6 +239,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
     // If this fails, only the runtime information is missing in the job's record.
     let _ = spawn::blocking(note).await;
+    env.extend(shared.mount(jobs, run).await?);
     hand_over(jobs, run).await?;
     let run = &mut run.clone();
     if env.contains_key(restore::RESTORED_VARIABLE) {
@@ -255,38 +259,6 @@ async fn hand_over(jobs: &Arc<Jobs>, run: &Run) -> Result<(), StartFailure> {
     // The capacity that has let the job come here can be ten seconds old.
     if jobs.context.blobs.is_full() || crate::files_disk::is_missing(&jobs.context.home) {
         return Err(StartFailure::DiskFull);
-    }
-    Ok(())
-}
-
-/// Puts links to datasets, models and the outputs of earlier steps into the directory `work`.
-async fn provide_inputs(
-    jobs: &Jobs,
-    run: &Run,
-    inputs: Vec<proto::version::Input>,
-    work: &Path,
-) -> Result<(), StartFailure> {
-    let parent = attempt_dir(&jobs.context.home, run.attempt);
-    for mut input in inputs {
-        let beside = proto::directory::beside(&input.path).map(str::to_owned);
-        if beside.is_some() && matches!(run.spec.role, proto::JobRole::Workspace(_)) {
-            return Err(StartFailure::System(format!(
-                "a workspace has nothing at {}; choose a path inside it",
-                input.path
-            )));
-        }
-        let is_beside = beside.is_some();
-        input.path = beside.unwrap_or(input.path);
-        let provide = jobs.versions.provide(&input, if is_beside { &parent } else { work });
-        match jobs.context.blob_link.waiting.watch(run.attempt.job, &input.path, None, provide).await {
-            Ok(()) if is_beside => {}
-            Ok(()) => {
-                sharing::keep_local(&jobs.context.home, run, &work.join(&input.path)).map_err(|it| system(&it))?
-            }
-            Err(NodeError::Blob(error)) if error.is_disk_full() => return Err(StartFailure::DiskFull),
-            Err(NodeError::Invalid(why)) => return Err(StartFailure::System(why)),
-            Err(_) => return Err(missing::input(jobs, &input).await),
-        }
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! What a job gets from earlier jobs: their outputs, their checkpoints, and the metric for the condition of a step.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,16 +33,18 @@ pub(super) struct EarlierOutputs {
     /// Those that are not in place.
     pub(super) inputs: Vec<Input>,
     pub(super) sources: Vec<(JobId, StepInput, Source)>,
-    /// The path and the text of the parameters of each best trial.
+    /// The path and the text of the parameters of each trial.
     pub(super) params: Vec<(String, String)>,
 }
 
-/// The jobs that an input stands for and that have ended. For a sweep, that is its best trial.
+/// The jobs that an input stands for and that have ended. For a sweep, that is its best trial, or all.
 #[derive(Clone, Default)]
 pub(crate) struct Source {
     /// Only the jobs of a whole array have an index here.
     pub(crate) jobs: Vec<(Member, JobRecord)>,
     pub(crate) params: Option<String>,
+    /// Those of each trial, if all are meant.
+    pub(crate) params_of_trials: BTreeMap<u32, String>,
     /// Why its results cannot be used.
     problem: Option<&'static str>,
 }
@@ -60,7 +63,7 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<EarlierOutputs,
     check_optional_steps(jobs, run).await?;
     check(jobs, run, &plan).await?;
     for (job, input) in job_inputs(&run.spec) {
-        let source = usable(jobs, job).await?;
+        let source = usable(jobs, job, input.has_all_trials()).await?;
         earlier.sources.push((job, input.clone(), source.clone()));
         if input.is_in_place() {
             continue;
@@ -68,7 +71,11 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<EarlierOutputs,
         for (member, record) in &source.jobs {
             earlier.inputs.push(linked(jobs, &input, *member, outputs(record))?);
         }
-        earlier.params.extend(source.params.map(|text| (format!("{}.params.json", input.path), text)));
+        let path = input.directory();
+        earlier.params.extend(source.params.map(|text| (format!("{path}.params.json"), text)));
+        earlier
+            .params
+            .extend(source.params_of_trials.into_iter().map(|(at, text)| (format!("{path}/{at}.params.json"), text)));
     }
     Ok(earlier)
 }
@@ -137,7 +144,7 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
     let Ok(Condition::Metric { step, metric, comparison }) = Condition::parse(&text) else {
         return Err(StartFailure::System(format!("this node cannot read the condition {text}")));
     };
-    let job = usable(jobs, JobId::only(group)).await?.jobs.pop().map(|(_, job)| job).unwrap_or_default();
+    let job = usable(jobs, JobId::only(group), false).await?.jobs.pop().map(|(_, job)| job).unwrap_or_default();
     if jobs.has_lost_origin(&job) {
         let text = format!("step {step} has reused a job that was deleted; use fnode pipeline retry --from {step}");
         return Err(StartFailure::System(text));
@@ -156,13 +163,13 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
     Err(StartFailure::Dependency(JobId::only(group)))
 }
 
-pub(crate) async fn usable(jobs: &Arc<Jobs>, job: JobId) -> Result<Source, StartFailure> {
+pub(crate) async fn usable(jobs: &Arc<Jobs>, job: JobId, has_all_trials: bool) -> Result<Source, StartFailure> {
     let (last, jobs) = (last_round(jobs, job).map_err(|_| NOT_YET)?, jobs.clone());
     wait_for(&jobs, Vec::from_iter((last != job).then_some(last)), true).await?;
     let deadline = Instant::now() + RECORDS_WAIT;
     let source = loop {
         let jobs = jobs.clone();
-        match blocking(move || source(&jobs, last)).await.map_err(|_| NOT_YET)? {
+        match blocking(move || source(&jobs, last, has_all_trials)).await.map_err(|_| NOT_YET)? {
             Some(source) => break source,
             None if Instant::now() >= deadline => return Err(NOT_YET),
             None => tokio::time::sleep(RECORDS_CHECK_EVERY).await,
@@ -187,18 +194,27 @@ fn last_round(jobs: &Jobs, mut job: JobId) -> Result<JobId, NodeError> {
 }
 
 /// `None` while results are on their way. Blocks.
-fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
+fn source(jobs: &Jobs, job: JobId, has_all_trials: bool) -> Result<Option<Source>, NodeError> {
     let (group, mut source) = (jobs.group(job.group)?.unwrap_or_default(), Source::default());
     let mut single = Some(job);
     let any_awaits =
         |all: &[(Member, JobRecord)]| all.iter().any(|(_, job)| job.awaits_results(&group) || awaits_origin(jobs, job));
     match group.submitted.as_ref().and_then(|it| Definition::of(&it.spec)) {
         sweep if job.member != Member::Only => {
-            let params =
-                |(sweep, trial): (Definition, _)| Some(sweep.space.nest(&TrialResult::of(&sweep, &trial).params?));
-            source.params = sweep.zip(jobs.job(job)?).and_then(params).map(|it| proto::sweep::spelling::json(&it));
+            source.params = sweep.zip(jobs.job(job)?).and_then(|(sweep, trial)| params(&sweep, &trial));
         }
         Some(_) if !group.is_finished() => single = None,
+        Some(sweep) if has_all_trials => {
+            // A later round replaces the trials that it repeats.
+            let rounds = sweep.earlier_rounds().chain([job.group]).map(|round| jobs.jobs_of(round, None, usize::MAX));
+            let trials: BTreeMap<_, _> = rounds.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
+            for (member, trial) in &trials {
+                if let Member::Index(number) = *member {
+                    source.params_of_trials.extend(params(&sweep, trial).map(|text| (number, text)));
+                }
+            }
+            (single, source.jobs) = (None, trials.into_iter().collect());
+        }
         Some(sweep) => {
             let trials = jobs.jobs_of(job.group, None, usize::MAX)?;
             if any_awaits(&trials) {
@@ -223,6 +239,10 @@ fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
         source.problem.get_or_insert("but no trial has logged the objective of that sweep; see fnode sweep show");
     }
     Ok((!any_awaits(&source.jobs)).then_some(source))
+}
+
+fn params(sweep: &Definition, trial: &JobRecord) -> Option<String> {
+    Some(proto::sweep::spelling::json(&sweep.space.nest(&TrialResult::of(sweep, trial).params?)))
 }
 
 /// Whether a reused job lacks its values, because the records of its origin are on their way.
@@ -255,9 +275,9 @@ pub(crate) fn outputs(job: &JobRecord) -> Option<ContentId> {
 pub(crate) fn needed_outputs(jobs: &Jobs, group: &GroupRecord) -> Result<Vec<ContentId>, NodeError> {
     let mut needed = Vec::new();
     let submitted = group.submitted.iter().filter(|_| !group.is_finished());
-    for (earlier, _) in submitted.flat_map(|submitted| job_inputs(&submitted.spec)) {
+    for (earlier, input) in submitted.flat_map(|submitted| job_inputs(&submitted.spec)) {
         needed.extend(
-            source(jobs, last_round(jobs, earlier)?)?
+            source(jobs, last_round(jobs, earlier)?, input.has_all_trials())?
                 .unwrap_or_default()
                 .jobs
                 .iter()

@@ -54,7 +54,10 @@ pub(crate) fn variables(
     if let Member::Index(index) = job.member {
         set("FNODE_ARRAY_INDEX", index.to_string());
     }
-    if let Some(umask) = api::submit::Choices::of(&spec.env).umask {
+    // The modes of declared paths are passed on, so they must not depend on the node.
+    if let Some(umask) =
+        api::submit::Choices::of(&spec.env).umask.or(spec.options.writes.as_ref().map(|_| api::submit::USUAL_UMASK))
+    {
         set(exec::protocol::UMASK_VARIABLE, format!("{umask:03o}"));
     }
     if !is_bare {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use api::submit::{Choices, USUAL_UMASK};
@@ -14,7 +15,7 @@ use proto::directory::{MODES_FILE, is_of_node};
 use proto::{Manifest, ManifestFile};
 
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{attempt_dir, note_in_log, work_dir};
+use crate::jobs::attempt::layout::{BESIDE_FILE, attempt_dir, note_in_log, noted_files, work_dir};
 
 /// The directory among the outputs that gets the files.
 const BESIDE: &str = "fnode-beside";
@@ -24,11 +25,17 @@ const NAMED_MAX: usize = 5;
 pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
     let (parent, work) = (attempt_dir(&jobs.context.home, run.attempt), work_dir(&jobs.context.home, run));
     let Some(opened) = JobDirectory::open(&parent).ok().filter(|_| run.spec.external_process.is_none()) else { return };
-    for input in proto::pipeline::inputs_beside(&run.spec) {
-        // The outputs of an array are a directory of links.
-        let members = opened.names(&input).unwrap_or_default().into_iter().map(|name| input.join(name));
-        members.filter(|path| opened.link_target(path).is_ok()).for_each(|link| drop(opened.remove(&link)));
-        let _ = input.ancestors().filter(|path| path.parent().is_some()).try_for_each(|path| opened.remove(path));
+    for file in noted_files(&parent.join(BESIDE_FILE)).unwrap_or_default().files {
+        let path = os_path(&file.path);
+        let is_given = opened.metadata(&path).is_ok_and(|meta| match file.kind {
+            // Unpacking gives whole seconds.
+            FileKind::File { size, .. } => meta.len() == size && meta.mtime_nsec() == 0 && meta.mtime() < meta.ctime(),
+            _ => !meta.is_file(),
+        });
+        let _ = path
+            .ancestors()
+            .filter(|path| is_given && path.parent().is_some())
+            .try_for_each(|path| opened.remove(path));
     }
     let mut names = opened.names(Path::new("")).unwrap_or_default();
     let entries = |dir: &str| opened.names(Path::new(dir)).unwrap_or_default();
@@ -65,13 +72,16 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
 /// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
 pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outputs) -> Result<Manifest, BlobError> {
     let choices = Choices::of(&run.spec.env);
-    if !choices.is_run {
+    if !choices.is_run && run.spec.options.writes.is_none() {
         return Ok(outputs);
     }
     let (touched, work) = (BTreeSet::from_iter(&made.touched), work_dir(&jobs.context.home, run));
     let is_unusual = |&(path, mode): &(&String, &u32)| {
         let usual = if mode & 0o100 == 0 { 0o666 } else { 0o777 } & !choices.umask.unwrap_or(USUAL_UMASK);
-        *mode != usual && (outputs.get(path).is_some() || touched.contains(path) || work.join(os_path(path)).is_dir())
+        let is_declared = run.spec.options.writes.iter().flatten().any(|it| proto::version::is_within(path, it));
+        *mode != usual
+            && (choices.is_run || is_declared)
+            && (outputs.get(path).is_some() || touched.contains(path) || work.join(os_path(path)).is_dir())
     };
     let modes: BTreeMap<_, _> = made.modes.iter().filter(is_unusual).collect();
     if modes.is_empty() {

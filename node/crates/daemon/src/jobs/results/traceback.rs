@@ -43,6 +43,14 @@ pub(crate) fn note_remedy(jobs: &Jobs, run: &proto::core_io::Run, ending: &Endin
     let lacks_git = run.spec.checkout.is_some() && !layout::work_dir(&jobs.context.home, run).join(".git").is_dir();
     if lacks_git && has(&["git repo", "gitrepository", "command '['git'", "command 'git "]) {
         layout::note_in_log(jobs, run, "the job has no .git; submit the top of a clone with --git");
+    } else if layout::attempt_dir(&jobs.context.home, run.attempt).join(layout::MOUNTS_DIR).exists()
+        && has(&["permission denied", "cross-device link", "resource busy", "readonly database"])
+    {
+        layout::note_in_log(
+            jobs,
+            run,
+            "a large input is a mount with read-only files; to rewrite, move or hard-link them, make a copy first: cp -r --no-preserve=mode",
+        );
     } else if has(&["read-only file system"]) && has(&["/environments/"]) {
         layout::note_in_log(jobs, run, "jobs share this environment; python -m pip install adds a package for one job");
     } else if log.lines().rev().take(LINES_AFTER_MAX).any(|line| line.contains("no such file") && line.contains("../"))

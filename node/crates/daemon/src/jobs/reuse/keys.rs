@@ -11,6 +11,7 @@ use proto::sweep::{Definition, TrialPlan};
 use proto::version::Pattern;
 use proto::{ContentId, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
 
+use super::services::UsedServices;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::prepare::steps::{self, Source};
@@ -58,7 +59,9 @@ impl<'a> GroupKeys<'a> {
         check_condition(jobs, spec, foreseen).await?;
         obstacle(spec).map_or(Ok(()), |why| Err(NoKey::Never(why.to_owned())))?;
         let files = code(jobs, spec).await?;
-        let mut keys = Self { group, spec, named: circumstances(jobs, &files).await?, parts: Vec::new() };
+        let (named, services) = circumstances(jobs, spec, &files).await?;
+        let mut keys = Self { group, spec, named, parts: Vec::new() };
+        services.revisions().for_each(|it| keys.add("the services".to_owned(), &it));
         keys.add(JobKey::CODE.to_owned(), &files);
         for name in &spec.secrets {
             // Each value has a random id. The value of the job's node replaces that of the submitter's node.
@@ -68,13 +71,16 @@ impl<'a> GroupKeys<'a> {
             keys.add(format!("the secret {name}"), &(&ids, (ids.len() > 1).then_some(&spec.requirement.nodes)));
         }
         for (job, input) in job_inputs(spec) {
-            let part = if input.is_in_place() { input.pattern.as_str() } else { "" };
-            let (source, name) = (source(jobs, job, foreseen).await?, format!("the input {}{part}", input.path));
+            let (source, name) =
+                (source(jobs, job, input.has_all_trials(), foreseen).await?, format!("the input {}", input.path));
+            // These may replace each other's files, so their order counts.
+            let name = if input.is_in_place() { "the files of earlier steps".to_owned() } else { name };
             let pattern = Pattern::parse(&input.pattern).map_err(NodeError::from)?;
             keys.add(name.clone(), &source.params);
+            source.params_of_trials.iter().for_each(|it| keys.add(name.clone(), &it));
             for (member, record) in &source.jobs {
                 let mut files = manifest(jobs, steps::outputs(record)).await?;
-                files.files.retain(|file| pattern.matches(&file.path));
+                files.files.retain(|file| pattern.matches(&file.path) || file.path == proto::directory::MODES_FILE);
                 if let Some(link) = leaving_link(&files) {
                     return Err(NoKey::Never(format!("the link {link} leads out of {name}")));
                 }
@@ -121,8 +127,14 @@ pub(super) async fn code(jobs: &Jobs, spec: &GroupSpec) -> Result<Manifest, Node
     Ok(files)
 }
 
-/// The variables of the node that the code in `files` names.
-async fn circumstances(jobs: &Jobs, files: &Manifest) -> Result<BTreeSet<&'static str>, NodeError> {
+/// The variables of the node and the services that the code in `files` names.
+async fn circumstances(
+    jobs: &Jobs,
+    spec: &GroupSpec,
+    files: &Manifest,
+) -> Result<(BTreeSet<&'static str>, UsedServices), NodeError> {
+    let mut services = UsedServices::read(&jobs.context.store)?;
+    spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]).for_each(|text| services.search(text));
     let is_code = |path: &str| {
         let ending = std::path::Path::new(path).extension();
         ending.is_none_or(|ending| CODE_ENDINGS.split(' ').any(|known| ending.eq_ignore_ascii_case(known)))
@@ -136,23 +148,23 @@ async fn circumstances(jobs: &Jobs, files: &Manifest) -> Result<BTreeSet<&'stati
     blocking(move || {
         let mut named = BTreeSet::new();
         for (content, _) in texts {
-            named.extend(JobKey::circumstances_in(&String::from_utf8_lossy(
-                &blobs.read_small(content, CODE_BYTES_MAX)?,
-            )));
+            let text = String::from_utf8_lossy(&blobs.read_small(content, CODE_BYTES_MAX)?).into_owned();
+            named.extend(JobKey::circumstances_in(&text));
+            services.search(&text);
         }
-        Ok(named)
+        Ok((named, services))
     })
     .await
 }
 
-async fn source(jobs: &Arc<Jobs>, job: JobId, foreseen: &Foreseen) -> Result<Source, NoKey> {
+async fn source(jobs: &Arc<Jobs>, job: JobId, has_all_trials: bool, foreseen: &Foreseen) -> Result<Source, NoKey> {
     if let Some(source) = foreseen.get(&job.group) {
-        return source.clone().ok_or(NoKey::NotYet);
+        return source.clone().filter(|_| !has_all_trials).ok_or(NoKey::NotYet);
     }
     if !steps::has_ended(jobs, job) {
         return Err(NoKey::Never(format!("job {job}, whose results it gets, has not ended")));
     }
-    steps::usable(jobs, job).await.map_err(|failure| match failure {
+    steps::usable(jobs, job, has_all_trials).await.map_err(|failure| match failure {
         proto::job::StartFailure::System(why) => NoKey::Never(why),
         _ => NoKey::NotYet,
     })
@@ -162,7 +174,7 @@ async fn source(jobs: &Arc<Jobs>, job: JobId, foreseen: &Foreseen) -> Result<Sou
 async fn check_condition(jobs: &Arc<Jobs>, spec: &GroupSpec, foreseen: &Foreseen) -> Result<(), NoKey> {
     let Some((group, text)) = Plan::of(spec).condition else { return Ok(()) };
     if let Ok(Condition::Metric { metric, comparison, .. }) = Condition::parse(&text)
-        && let Some((_, job)) = source(jobs, JobId::only(group), foreseen).await?.jobs.pop()
+        && let Some((_, job)) = source(jobs, JobId::only(group), false, foreseen).await?.jobs.pop()
         && let Some(found) = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.value(&metric))
         && comparison.test(&found.value).0
     {

@@ -4,6 +4,7 @@
 mod forecast;
 mod keys;
 mod search;
+mod services;
 
 use std::sync::Arc;
 

@@ -133,7 +133,7 @@ pub(crate) async fn rerun(
         Choices::edit(&mut spec.env, |choices| choices.first_run = Some(info.to_string()));
     }
     check_secrets(&spec.secrets, &node, &caller)?;
-    versions::check_inputs(&node, &spec).await?;
+    versions::check_inputs(&node, &mut spec).await?;
     versions::check_repeatable(&node, &spec).await?;
     submission::work::adopt(&node, &caller, &mut spec).await?;
     // Only the owner of the node repeats a job in the name of its user.
