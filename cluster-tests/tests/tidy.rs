@@ -44,6 +44,7 @@ const FEATURES: [&str; 13] = [
 const BELOW_FEATURES: &[&str] = &[
     "spawn",
     "files_disk",
+    "small_outputs",
     "recent_ends",
     "secrets",
     "machine",

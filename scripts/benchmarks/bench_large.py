@@ -103,9 +103,11 @@ def wait_for_copy(lab: Any, job: str, size: int) -> None:
     outputs = lab.json("n0", "job", "show", job).get("outputs", {})
     if outputs.get("total_bytes") != size:
         raise Failed(f"the job has stored {outputs.get('total_bytes', 0)} of its {size} bytes")
-    manifest = lab.home("n1") / "blobs" / "blobs" / outputs["manifest"][:2] / outputs["manifest"]
-    # The manifest is synced together with its files.
-    until(lambda: manifest.exists() and manifest.stat().st_mode & 0o777 == 0o444, "a second copy", TIMEOUT_S, every=0.01)
+    files = lab.json("n0", "job", "files", job)["files"]
+    copies = [lab.home("n1") / "blobs" / "blobs" / it["content"][:2] / it["content"] for it in files if it["size_bytes"] > 1 << 20]
+    if not copies:
+        raise Failed("the job has no large file")
+    until(lambda: all(it.exists() and it.stat().st_mode & 0o777 == 0o444 for it in copies), "a second copy", TIMEOUT_S, every=0.01)
 
 
 def daemon_number(lab: Any, node: str, file: str, name: str) -> int:

@@ -15,13 +15,12 @@ from typing import Any
 
 from bench_large import DISK, TIMEOUT_S, daemon_number, rsync_server, run, seconds
 from lab import Failed, until
+from stored_blobs import stored_blobs
 
 SIZES, QUICK_SIZES = [10_000, 100_000], [200, 2_000]
 ARRAY_MAX = 10_000
 # A healthy keeper rests for the longer of this time and this multiple of its last pass.
 REST_MIN_S, REST_FACTOR = 600, 300
-# A blob gets this mode after its sync.
-DURABLE = 0o444
 
 
 @dataclasses.dataclass
@@ -31,12 +30,8 @@ class Pass:
     peak_mib: float
 
 
-def blobs(lab: Any, node: str) -> Path:
-    return Path(lab.home(node), "blobs", "blobs")
-
-
 def stored(lab: Any, node: str) -> set[str]:
-    return {f"{folder.name}/{name}" for folder in blobs(lab, node).iterdir() for name in os.listdir(folder)}
+    return set(stored_blobs(lab.home(node)))
 
 
 def run_jobs(lab: Any, done: int, wanted: int) -> None:
@@ -98,20 +93,14 @@ def keeper_memory(lab: Any, jobs: int) -> tuple[float, float]:
 
 def repair_seconds(lab: Any, old: str, new: str, names: list[str]) -> float:
     """From the command that removes a dead node until the files are durable on the new one."""
-    waiting = [f"{blobs(lab, new)}/{name}" for name in names]
-
-    def has_all() -> bool:
-        while waiting and os.path.exists(waiting[-1]) and os.stat(waiting[-1]).st_mode & 0o777 == DURABLE:
-            waiting.pop()
-        return not waiting
-
     lab.kill(old)
     lab.nodes.remove(old)
     until(lambda: all(old not in lab.alive(node) for node in lab.nodes), f"{old} counts as away", TIMEOUT_S)
     os.sync()
     began = time.monotonic()
     lab.run("n0", "node", "remove", old, "--yes", "--keep-jobs", timeout=TIMEOUT_S)
-    until(has_all, "the repair", TIMEOUT_S)
+    until(lambda: stored(lab, new).issuperset(names), "the repair", TIMEOUT_S, every=0.5)
+    run("sync", "-f", lab.home(new))
     return time.monotonic() - began
 
 
@@ -119,9 +108,13 @@ def rsync_seconds(lab: Any, names: list[str], folder: str) -> float:
     """One sync at the end is the fastest way to make many small files durable."""
     listed = lab.base / "files.txt"
     listed.write_text("\n".join(names))
+    (source := lab.base / f"{folder}-source").mkdir()
+    for name, blob in stored_blobs(lab.home("n0")).items():
+        with blob.path.open("rb") as pack:
+            (source / name).write_bytes(os.pread(pack.fileno(), blob.size, blob.offset))
     with rsync_server(lab.base) as url:
         os.sync()
-        copied = seconds(lambda: run("rsync", "-W", f"--files-from={listed}", blobs(lab, "n0"), f"{url}/{folder}/"))
+        copied = seconds(lambda: run("rsync", "-W", f"--files-from={listed}", source, f"{url}/{folder}/"))
         return float(copied + seconds(lambda: run("sync", "-f", lab.base / folder)))
 
 

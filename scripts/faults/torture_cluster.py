@@ -79,7 +79,7 @@ class Cluster:
 
     def copies(self, job):
         """Returns the number of disks that have the files of a job."""
-        return sum(all(machine.has_blob(content) for content in job.contents) for machine in self.machines)
+        return sum(machine.has_blobs(job.contents) for machine in self.machines)
 
     def has_unreplicated_files(self):
         """Whether files of an unfinished job, or outputs of one that has ended, are on less than two disks."""

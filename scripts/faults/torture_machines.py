@@ -13,6 +13,7 @@ import subprocess
 import time
 
 from lab import Failed, until
+from stored_blobs import stored_blobs
 
 # Maximum time for each wait, even on a busy machine. After this time without progress, the cluster is stuck.
 STUCK_S = 240
@@ -232,9 +233,9 @@ class Machine:
 
         until(shrink, f"the disk of {self.node} is full", STUCK_S)
 
-    def has_blob(self, content):
+    def has_blobs(self, contents):
         """Whether the disk has these bytes, also while the machine is off."""
-        return (self.home / "blobs" / "blobs" / content[:2] / content).exists()
+        return stored_blobs(self.home).keys() >= set(contents)
 
 
 def mount(*argv, must=True):

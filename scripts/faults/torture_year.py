@@ -4,6 +4,7 @@ libfaketime moves the clocks. After each step, `fnode storage` on every node mus
 """
 
 import argparse
+import contextlib
 import json
 import random
 import shutil
@@ -18,6 +19,7 @@ from typing import Any
 
 import demo_train
 from lab import Failed, Lab, faketime, files_with, until
+from stored_blobs import stored_blobs
 from torture_machines import STUCK_S, mount
 from torture_year_data import SHORT_LOG, Data
 from torture_year_disks import Disks, flip, holders
@@ -227,10 +229,13 @@ class Year:
             item = max(promise.items, key=lambda item: len(holders(census, item)))
             if promise.marker not in self.disks.folders:
                 damaged[self.rng.choice(sorted(item))] = self.rng.choice(holders(census, item))
-        paths = {name: self.lab.home(node) / "blobs" / "blobs" / name[:2] / name for name, node in damaged.items()}
-        sizes = {name: size for name, path in paths.items() if (size := path.stat().st_size)}
-        for name, size in sizes.items():
-            flip(paths[name], self.rng.randrange(size))
+        sizes = {}
+        for name, node in damaged.items():
+            # A node that has noticed earlier damage replaces its pack.
+            with contextlib.suppress(FileNotFoundError):
+                if (blob := stored_blobs(self.lab.home(node)).get(name)) and blob.size:
+                    flip(blob.path, blob.offset + self.rng.randrange(blob.size))
+                    sizes[name] = blob.size
         self.say(f"  {len(sizes)} files are damaged")
         return {(damaged[name], name) for name in sizes}
 
@@ -250,7 +255,7 @@ class Year:
         self.say("the monthly check has found them")
 
     def still_damaged(self, files: set[tuple[str, str]]) -> list[str]:
-        there = [(node, name) for node, name in files if any(self.lab.home(node).glob(f"blobs/blobs/*/{name}"))]
+        there = [(node, name) for node, name in files if name in stored_blobs(self.lab.home(node))]
         census = self.disks.census()
         return [f"{name} on {node}" for node, name in there if name not in census[node]]
 

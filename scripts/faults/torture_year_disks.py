@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from lab import Failed, files_with
+from stored_blobs import StoredBlob, stored_blobs
 
 # Markers and hashes are looked for in this many bytes at the start of a stored file.
 HEAD_BYTES = 1 << 20
@@ -62,15 +63,16 @@ class Disks:
         self.heads: dict[str, bytes] = {}
         # The folder of each marker that is not in a stored file.
         self.folders: dict[str, str] = {}
-        self.hashed: dict[tuple[Path, int, int], bytes] = {}
+        self.hashed: dict[tuple[StoredBlob, int, int], bytes] = {}
 
-    def digest(self, path: Path) -> bytes:
-        with open_unnoticed(path) as file:
+    def digest(self, blob: StoredBlob) -> bytes:
+        with open_unnoticed(blob.path) as file:
             status = os.fstat(file.fileno())
-            key = (path, status.st_ino, status.st_ctime_ns)
+            key = (blob, status.st_ino, status.st_ctime_ns)
             if key not in self.hashed:
                 digest = hashlib.sha256()
-                while block := file.read(HEAD_BYTES):
+                end = file.seek(blob.offset) + blob.size
+                while block := file.read(min(HEAD_BYTES, end - file.tell())):
                     digest.update(block)
                 self.hashed[key] = digest.digest()
         return self.hashed[key]
@@ -78,10 +80,11 @@ class Disks:
     def learn(self, owner: str) -> None:
         """Gives all files that are new since the last call to `owner`."""
         before = set(self.digests)
-        for path in (path for home in self.homes().values() for path in home.glob("blobs/blobs/*/*")):
-            if path.name not in self.digests:
-                with contextlib.suppress(FileNotFoundError), open_unnoticed(path) as file:
-                    self.digests[path.name], self.heads[path.name] = self.digest(path), file.read(HEAD_BYTES)
+        for name, blob in (it for home in self.homes().values() for it in stored_blobs(home).items()):
+            if name not in self.digests:
+                with contextlib.suppress(FileNotFoundError), open_unnoticed(blob.path) as file:
+                    file.seek(blob.offset)
+                    self.digests[name], self.heads[name] = self.digest(blob), file.read(min(HEAD_BYTES, blob.size))
         items = self.items.get(owner, set())
         for name in set(self.digests) - before:
             items.add(frozenset([name, *(other for other in self.digests if bytes.fromhex(other) in self.heads[name])]))
@@ -109,10 +112,10 @@ class Disks:
             names = {
                 marker for marker, folder in self.folders.items() if any(files_with(home / folder, marker.encode()))
             }
-            for path in home.glob("blobs/blobs/*/*"):
+            for name, blob in stored_blobs(home).items():
                 with contextlib.suppress(FileNotFoundError):
-                    if self.digest(path) == self.digests.get(path.name):
-                        names.add(path.name)
+                    if self.digest(blob) == self.digests.get(name):
+                        names.add(name)
             census[node] = names
         return census
 

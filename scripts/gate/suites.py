@@ -360,6 +360,7 @@ def cache_tests() -> Iterator[Step]:
     jupyter = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
     yield with_nodes("cache, sharing", [sys.executable, *test, "test_sharing"], ["install jupyter"], jupyter, **more)
     yield with_nodes("cache, commands", [sys.executable, *test, "test_commands"], **more)
+    yield with_nodes("cache, network", [TARGET / "hub/bin/python", *test, "test_network"], ["install hub"], **more)
     yield with_nodes("demonstration of a shared pipeline", ["scripts/demo", "--share"])
     yield tool("readers", tier=THOROUGH, needs=("install training",))
     command = [TARGET / "training" / "bin" / "python", *test, "with_libraries", "test_differential"]
@@ -487,7 +488,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *training_tests(),
         *comparisons_by_hand(),
         *logger_tests(),
-        *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores"]),
+        *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores", "costs"]),
         *environment_tests(),
         *pool_tests(),
         *cache_tests(),

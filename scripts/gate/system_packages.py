@@ -27,6 +27,7 @@ NEEDS = [
     ("sftp-server", "openssh-sftp-server", "^training|of a training|test_options|test_containers|ssh$", Tier.GATE),
     ("tmux", "tmux", "^sessions", Tier.GATE),
     ("dockerd", "docker.io", "test_containers|test_image_ids", Tier.THOROUGH),
+    ("strace", "strace", "^data, costs", Tier.GATE),
     ("rsync", "rsync", "^sessions, ssh", Tier.THOROUGH),
     ("slurmctld", "slurmctld slurmd slurm-client munge iproute2", "^install slurm", Tier.THOROUGH),
     ("wine", "wine wine64", "^install windows", Tier.THOROUGH),

@@ -14,6 +14,7 @@ import urllib.request
 from labs import DataCase
 from nodes import PATIENCE_S
 from lab import until
+from stored_blobs import stored_blobs
 
 
 class StorageCase(DataCase):
@@ -50,13 +51,13 @@ class StorageCase(DataCase):
     def holders(self, size):
         return [node for node in self.lab.nodes if node not in self.lab.down and self.stored(node, size)]
 
-    def flip(self, path):
+    def flip(self, path, at=20):
         """Changes a bit as a disk does, without a new time."""
         before = os.stat(path)
         os.chmod(path, 0o600)
         with open(path, "r+b") as file:
-            byte = file.read(21)[-1]
-            file.seek(20)
+            byte = file.read(at + 1)[-1]
+            file.seek(at)
             file.write(bytes([byte ^ 1]))
         os.chmod(path, before.st_mode)
         os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
@@ -280,10 +281,10 @@ class Space(StorageCase):
         job = self.run_job("yes | head -c 1000000 > shared; head -c 300001 /dev/urandom > own", "--no-bundle")
         self.assertEqual([(it["id"], it["bytes"]) for it in self.safe()["jobs"]], [(job, 1_300_001)])
         announced = self.lab.json("a", "storage", "frees", "--job", job)["bytes"]
-        before = {path: path.stat().st_size for node in "ab" for path in self.blobs(node)}
+        before = {(node, name): it.size for node in "ab" for name, it in stored_blobs(self.lab.home(node)).items()}
         self.ok("job", "delete", job)
         self.ok("gc")
-        self.assertEqual(announced, sum(size for path, size in before.items() if not path.exists()))
+        self.assertEqual(announced, sum(size for (node, name), size in before.items() if name not in stored_blobs(self.lab.home(node))))
         self.assertEqual(announced // 1_000, 600)
 
     def test_a_terminal_is_asked_before_a_kept_job_is_deleted(self):
@@ -327,7 +328,7 @@ class Damage(StorageCase):
         self.assertEqual(self.holders(2_000_001), ["a", "b", "c"])
 
     def test_nothing_is_removed_while_a_manifest_is_damaged_or_missing(self):
-        for harm in (self.flip, os.remove):
+        for harm in (lambda pack: self.flip(pack, pack.read_bytes().index(b"model.bin")), os.remove):
             self.start("a")
             self.train(100_001)
             harm(*[path for path in self.blobs("a") if b"model.bin" in path.read_bytes()])
@@ -339,10 +340,10 @@ class Damage(StorageCase):
         self.start("a")
         self.run_job("for size in $(seq 100001 100008); do head -c $size /dev/urandom > f$size; done")
         self.lab.run("a", "shutdown")
-        blobs = sorted(self.blobs("a"))
+        blobs = sorted(stored_blobs(self.lab.home("a")).items())
         progress = {"shown": {"is_running": True, "ended_unix_ms": 0, "bytes": 0, "found": 0}, "has_read_journal": True}
-        progress.update(after=blobs[4].name, began_unix_ms=int(time.time() * 1000))
+        progress.update(after=blobs[4][0], began_unix_ms=int(time.time() * 1000))
         (self.lab.home("a") / "storage-check.json").write_text(json.dumps(progress))
         self.lab.restart("a")
         until(lambda: self.node("a")["check"]["ended_unix_ms"], "the end of the check")
-        self.assertEqual(self.node("a")["check"]["bytes"], sum(path.stat().st_size for path in blobs[5:]))
+        self.assertEqual(self.node("a")["check"]["bytes"], sum(blob.size for _, blob in blobs[5:]))

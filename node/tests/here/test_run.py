@@ -126,7 +126,7 @@ class WithNode(Anywhere, desk_case.DeskCase):
         self.write({"code": ""})
         self.fnode("submit", "--wait", "--", "sh", "-c", "mkdir -p ../artifacts; seq 9 > ../artifacts/model")
         stored = (path.read_bytes() for path in self.lab.home("far").glob("blobs/**/*") if path.is_file())
-        self.assertIn(subprocess.check_output(["seq", "9"]), stored)
+        self.assertIn(subprocess.check_output(["seq", "9"]), b"".join(stored))
 
     def test_fetching_a_path_keeps_edits(self):
         self.write({"src/code": "sent"})

@@ -156,6 +156,18 @@ class Steps(desk_case.DeskCase):
             self.assertIn(f"b'{answer}'", self.fnode("submit", "--cache", "--name", "ask", "--follow", "--", "python3", "ask.py", cwd="p").stdout)
             self.assertEqual("reused_from" in json.loads(self.fnode("--json", "job", "show", "ask").stdout), is_reused)
 
+    def test_a_pattern_waits_for_its_writers_and_the_result_of_a_removed_item_is_named(self):
+        def steps(*items):
+            each = {"foreach": items, "command": ["sh", "-c", "date +%N > o/${item}.txt"], "writes": "o/${item}.txt"}
+            return {"join": {"command": ["sh", "-c", "cat o/*.txt > all"], "writes": "all"}, "each": each}
+
+        self.assertNotIn("warning", self.pipeline(steps("x", "y")).stderr)
+        first = self.read("all")
+        self.fnode("pipeline", "retry", "p", "--from", "each-x", "--wait")
+        self.assertEqual(self.read("all"), self.read("o/x.txt") + self.read("o/y.txt"))
+        self.assertNotEqual(self.read("all"), first)
+        self.assertIn("no item writes o/y.txt", self.pipeline(steps("x")).stderr)
+
     def test_a_wrong_declaration_is_refused_with_its_line(self):
         self.write({"params.toml": "a = 1"})
         for keys, cause in [

@@ -44,6 +44,22 @@ fn age(node: &Node) {
     }
 }
 
+/// The pack that has `text`, with its bytes and the position of the text.
+fn packed(node: &Node, text: &str) -> Option<(std::path::PathBuf, Vec<u8>, usize)> {
+    let record = [&proto::ContentId::of(text.as_bytes()).0, text.as_bytes()].concat();
+    fs::read_dir(node.home().join("blobs/blobs/packs")).unwrap().flatten().find_map(|pack| {
+        let bytes = fs::read(pack.path()).ok()?;
+        bytes.windows(record.len()).position(|it| it == record).map(|at| (pack.path(), bytes, at + 32))
+    })
+}
+
+fn damage_packed(node: &Node, text: &str) {
+    use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+    let (pack, bytes, at) = packed(node, text).unwrap();
+    fs::set_permissions(&pack, fs::Permissions::from_mode(0o600)).unwrap();
+    fs::File::options().write(true).open(pack).unwrap().write_all_at(&[!bytes[at]], at as u64).unwrap();
+}
+
 fn blob(node: &Node, text: &str) -> std::path::PathBuf {
     let id = proto::ContentId::of(text.as_bytes()).to_string();
     node.home().join("blobs/blobs").join(&id[..2]).join(id)
@@ -87,7 +103,7 @@ fn versions_are_added_named_copied_and_removed() {
     assert_eq!(node.ok(&["dataset", "remove", "images", "--keep", "1"]).trim(), "removed images@v2");
     age(&node);
     node.ok(&["gc"]);
-    assert!(blob(&node, "two\n").exists() && !blob(&node, "changed\n").exists());
+    assert!(blob(&node, "two\n").exists() && !blob(&node, &changed).exists());
     assert!(node.ok(&["dataset", "remove", "images@v1"]).contains("and with it the alias clean"));
     node.ok(&["dataset", "remove", "images", "--all"]);
     assert_eq!(node.json(&["dataset", "list"])["total"], 0);
@@ -119,7 +135,8 @@ fn work_that_needs_a_removed_version_is_named_refused_or_ended() {
     let (_, first) = output(&node, &["--dataset", "images"], "true");
     let schedule = ["schedule", "add", "0 3 * * *", "--paused", "--name", "nightly", "--no-bundle"];
     node.ok(&[&schedule[..], &["--dataset", "images@v1", "--", "true"]].concat());
-    write(&node.file("images/train/b.txt"), "changed\n");
+    let changed = "changed\n".repeat(9_000);
+    write(&node.file("images/train/b.txt"), &changed);
     node.ok(&["dataset", "add", "images", "images"]);
     node.ok(&["pause"]);
     let waiting = node.submit(&["--dataset", "images@v2"], &["true"]);
@@ -167,7 +184,7 @@ fn jobs_read_versions_and_the_lineage_leads_both_ways() {
         "mkdir out; cat datasets/images/train/* | tee out/model; ls part; stat -c %h datasets/images/train/b.txt";
     let inputs = ["--dataset", "images", "--dataset", "part=images@v1:test", "--params", r#"{"rate": 2}"#];
     let (log, train) = output(&node, &inputs, script);
-    assert_eq!(log, "one\ntwo\ntest\n2\n", "the file is the blob itself, and no note is about the links");
+    assert_eq!(log, "one\ntwo\ntest\n1\n", "a small input is a copy");
     assert_eq!(node.json(&["job", "show", &train])["outputs"]["files"], 1);
     assert_eq!(node.json(&["model", "add", "net", "--from-job", &train, "out/model"])["version"]["is_file"], true);
     let maker = &node.json(&["model", "show", "net"])["made_by"];
@@ -185,9 +202,6 @@ fn jobs_read_versions_and_the_lineage_leads_both_ways() {
         &["--dataset", "images@v1"],
         "cd datasets/images; chmod u+w train/a.txt; echo x > train/a.txt; touch y; true",
     );
-    // Without isolation, that job has damaged the only copy.
-    write(&node.file("again"), "one\n");
-    node.ok(&["dataset", "add", "repair", "again"]);
     let again = node.json(&["job", "rerun", &train])["id"].as_str().unwrap().to_owned();
     node.completed(&again);
     assert!(node.ok(&["logs", &again]).starts_with("one\ntwo\n"));
@@ -220,8 +234,7 @@ fn a_lost_copy_is_replaced_and_a_damaged_one_is_not_used() {
         assert!(Instant::now() < deadline, "no second copy was made");
         std::thread::park_timeout(Duration::from_millis(200));
     }
-    fs::remove_file(blob(second, "two\n")).unwrap();
-    fs::write(blob(second, "two\n"), "bad\n").unwrap();
+    damage_packed(second, "two\n");
     second.ok(&["dataset", "get", "images"]);
     assert_eq!(fs::read_to_string(second.file("images/train/b.txt")).unwrap(), "two\n");
 }
@@ -230,17 +243,23 @@ fn a_lost_copy_is_replaced_and_a_damaged_one_is_not_used() {
 fn adding_again_repairs_both_copies() {
     let alpha = with_images("alpha");
     let beta = join(&alpha, "beta");
+    let (large, wrong) = ("two\n".repeat(9_000), "bad\n".repeat(9_000));
+    write(&alpha.file("images/large"), &large);
     alpha.ok(&["dataset", "add", "images", "images"]);
-    for (name, damage) in [("images", None), ("images", Some("bad\n")), ("other", Some("longer\n")), ("third", None)] {
+    for (name, damage) in
+        [("images", None), ("images", Some(wrong.as_str())), ("other", Some("longer\n")), ("third", None)]
+    {
         for node in [&alpha, &beta] {
-            fs::remove_file(blob(node, "two\n")).unwrap();
+            damage_packed(node, "two\n");
+            fs::remove_file(blob(node, &large)).unwrap();
             if let Some(text) = damage {
-                fs::write(blob(node, "two\n"), text).unwrap();
+                fs::write(blob(node, &large), text).unwrap();
             }
         }
         assert_eq!(alpha.json(&["dataset", "add", name, "images"])["held_by"], json!(["alpha", "beta"]));
         for node in [&alpha, &beta] {
-            assert_eq!(fs::read_to_string(blob(node, "two\n")).unwrap(), "two\n", "{name}, {damage:?}");
+            assert!(packed(node, "two\n").is_some(), "{name}");
+            assert_eq!(fs::read_to_string(blob(node, &large)).unwrap(), large, "{name}, {damage:?}");
         }
     }
 }

@@ -222,7 +222,7 @@ class Inputs(Case):
             ("make", "does not store its outputs"),
             ("nobody", "nobody"),
             ("../../up=read", "is not a path"),
-            ("trial.sh=read", "directory has trial.sh"),
+            ("trial.sh/x=read", "directory has trial.sh"),
         ):
             self.assertIn(text, self.ada.refused("submit", "p", "--input", given, "--", "true"))
 

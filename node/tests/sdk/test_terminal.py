@@ -252,7 +252,7 @@ class Terminal(unittest.TestCase):
 
     @tiers.gate
     def test_limits_are_checked_before_the_content(self):
-        self.ada.write("big.yaml", json.dumps({"steps": {f"s{number}": {"cpus": "?"} for number in range(101)}}))
-        self.assertIn("has 101 steps; write 1 to 100", self.ada.refused("pipeline", "run", "big.yaml"))
+        self.ada.write("big.yaml", json.dumps({"steps": {f"s{number}": {"cpus": "?"} for number in range(1001)}}))
+        self.assertIn("has 1001 steps; write 1 to 1000", self.ada.refused("pipeline", "run", "big.yaml"))
         datasets = [f"--dataset=d{number}" for number in range(65)]
         self.assertIn("more than 64", self.ada.refused("submit", "missing", *datasets, "--", "true"))

@@ -44,7 +44,7 @@ pub struct View {
     /// Temporary nodes that have left.
     pub retired: BTreeSet<NodeId>,
     /// All groups with unfinished jobs.
-    pub groups: BTreeMap<GroupId, LiveGroup>,
+    pub groups: BTreeMap<GroupId, Box<LiveGroup>>,
     /// For each log that this node has written, also before restarts, the last entry that another node has on disk.
     pub held: VersionVector,
     /// The weights and quotas of users and projects.

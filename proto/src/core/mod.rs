@@ -91,7 +91,7 @@ pub struct Boot {
     /// When to make snapshots, and which entries to delete afterwards.
     pub snapshot_rules: SnapshotRules,
     /// Unfinished groups that are already loaded. Those in `records` are added to them.
-    pub groups: BTreeMap<GroupId, LiveGroup>,
+    pub groups: BTreeMap<GroupId, Box<LiveGroup>>,
     /// All members, the documents about people, and unfinished groups with their jobs.
     pub records: Vec<(RecordKey, Record)>,
     /// The CPUs, memory and GPUs of this node.

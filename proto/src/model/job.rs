@@ -11,7 +11,7 @@ use crate::capacity::Requirement;
 use crate::id::{JobId, Member, NodeId};
 pub use crate::indices::{ARRAY_MAX, IndexRanges, ParseRangesError};
 use crate::input::Input;
-use crate::job_options::JobOptions;
+use crate::job_options::BoxedOptions;
 use crate::role::{JobOrigin, JobRole, JsonText};
 use crate::size::ByteSize;
 
@@ -65,7 +65,7 @@ pub struct GroupSpec {
     /// Number of input bytes that are already on each node. This is only a hint for placement.
     pub near: BTreeMap<NodeId, ByteSize>,
     #[serde(skip)]
-    pub options: JobOptions,
+    pub options: BoxedOptions,
     #[serde(skip)]
     pub role: JobRole,
     /// The container image. Change it with [`crate::image::set`].
@@ -315,7 +315,7 @@ impl GroupSpec {
             checkout: None,
             parent: None,
             near: BTreeMap::new(),
-            options: JobOptions::default(),
+            options: BoxedOptions::default(),
             role: JobRole::Plain,
             image: None,
             inputs: None,

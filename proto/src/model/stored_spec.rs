@@ -122,7 +122,8 @@ fn read_types(spec: &mut GroupSpec) {
         return;
     }
     let options = env.extract_if(.., |key, _| key.starts_with(OPTION_PREFIX));
-    spec.options = JobOptions::read(options.map(|(key, text)| (key[OPTION_PREFIX.len()..].to_owned(), text)).collect());
+    spec.options =
+        JobOptions::read(options.map(|(key, text)| (key[OPTION_PREFIX.len()..].to_owned(), text)).collect()).into();
     spec.role = take(env, read_role, write_role).unwrap_or_default();
     spec.image = env.remove(IMAGE).map(JsonText::from_stored);
     spec.inputs = env.remove(INPUTS).map(JsonText::from_stored);

@@ -87,7 +87,13 @@ impl Declarations<'_> {
 
         if wanted.is_empty() {
             let mut words = self.command.iter().flat_map(|word| word.split([' ', '=', '<', ';', '"', '\'', '\n']));
-            return Vec::from_iter((comes_before || words.any(|word| is_within(plain(word), path))).then_some(path));
+            // A pattern that also matches an own path may only tidy up.
+            let selects = |it: Pattern| it.reaches(path) && !self.writes.iter().any(|own| it.reaches(own));
+            let names = |word: &str| {
+                is_within(word, path)
+                    || (word.contains(['*', '?']) && Pattern::parse(&format!("/{word}")).is_ok_and(selects))
+            };
+            return Vec::from_iter((comes_before || words.any(|word| names(plain(word)))).then_some(path));
         }
         let reaching = wanted.into_iter().filter(|(_, pattern)| pattern.reaches(path));
         reaching

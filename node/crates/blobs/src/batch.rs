@@ -10,8 +10,8 @@ use proto::ContentId;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::error::BlobError;
-use super::pack::FILES_PER_THREAD;
-use super::store::{BlobStore, in_parallel};
+use super::store::BlobStore;
+use super::threads::in_parallel;
 use super::transfer::download::Download;
 use super::transfer::fetch::joined;
 use super::transfer::partial::Stopped;
@@ -28,10 +28,9 @@ impl BlobStore {
     /// # Errors
     /// The same as for [`Self::put_bytes`]. Some of the blobs may be stored in this case.
     pub fn put_all(&self, contents: &[&[u8]]) -> Result<Vec<ContentId>, BlobError> {
-        let mut ids = vec![ContentId([0; 32]); contents.len()];
-        let put = |bytes: &&[u8]| self.put_bytes(bytes);
-        in_parallel(contents, FILES_PER_THREAD, put, |index, id| id.map(|id| ids[index] = id))?;
-        Ok(ids)
+        let blobs: Vec<_> = contents.iter().map(|&bytes| (ContentId::of(bytes), bytes)).collect();
+        in_parallel(&Vec::from_iter(blobs.chunks(GROUP_BLOBS)), 1, |group| self.put_hashed(group), |_, stored| stored)?;
+        Ok(blobs.into_iter().map(|(id, _)| id).collect())
     }
 }
 
@@ -85,7 +84,7 @@ impl BatchWriter {
     fn start_group(&mut self) {
         let (download, group) = (self.download.clone(), std::mem::take(&mut self.group));
         self.group_bytes = 0;
-        self.writers.push_back(spawn_blocking(move || write(&download, group)));
+        self.writers.push_back(spawn_blocking(move || write(&download, &group)));
     }
 
     async fn wait_for_writers(&mut self, left: usize) {
@@ -99,18 +98,15 @@ impl BatchWriter {
     }
 }
 
-fn write(download: &Download, group: Vec<(ContentId, Vec<u8>)>) -> Failure {
-    let mut sizes = Vec::new();
-    let failure = group.into_iter().find_map(|(id, bytes)| {
-        if ContentId::of(&bytes) != id {
-            return Some((id, Stopped::HashMismatch));
-        }
-        if let Err(error) = download.store.put_hashed(id, &bytes) {
-            return Some((id, Stopped::Disk(error)));
-        }
-        sizes.push((id, bytes.len() as u64));
-        None
-    });
-    download.stored(&sizes);
-    failure
+fn write(download: &Download, group: &[(ContentId, Vec<u8>)]) -> Failure {
+    let right: Vec<_> = group
+        .iter()
+        .map(|(id, bytes)| (*id, bytes.as_slice()))
+        .take_while(|(id, bytes)| ContentId::of(bytes) == *id)
+        .collect();
+    if let Err(error) = download.store.put_hashed(&right) {
+        return Some((group[0].0, Stopped::Disk(error)));
+    }
+    download.stored(&Vec::from_iter(right.iter().map(|(id, bytes)| (*id, bytes.len() as u64))));
+    group.get(right.len()).map(|(id, _)| (*id, Stopped::HashMismatch))
 }

@@ -12,7 +12,7 @@ use proto::{ContentId, JobId};
 use super::error::BlobError;
 use super::gc::{Freed, YOUNG};
 use super::store::BlobStore;
-use super::transfer::fetch::lock;
+use super::threads::lock;
 use super::tree::WHOLE_MAX;
 
 /// When somebody last found a large blob here instead of storing it. The log may not name that use yet.
@@ -89,7 +89,7 @@ impl BlobStore {
         if is_done {
             self.forget_checkpoint(manifest);
         }
-        if is_done && !kept.contains(&manifest) { self.discard(manifest) } else { Ok(()) }
+        if is_done && !kept.contains(&manifest) { self.discard(manifest) } else { self.rewrite_packs() }
     }
 
     fn checkpoints_dir(&self) -> PathBuf {

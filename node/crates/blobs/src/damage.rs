@@ -30,7 +30,11 @@ impl BlobStore {
     ///
     /// # Errors
     /// [`BlobError::Missing`] or [`BlobError::Io`].
-    pub fn scrub(&self, id: ContentId, on_read: impl FnMut(u64)) -> Result<bool, BlobError> {
+    pub fn scrub(&self, id: ContentId, mut on_read: impl FnMut(u64)) -> Result<bool, BlobError> {
+        if let Some(bytes) = self.inner.packs.read(id, true).map_err(at("read", self.dir()))? {
+            on_read(bytes.len() as u64);
+            return if ContentId::of(&bytes) == id { Ok(true) } else { self.set_aside(id).map(|()| false) };
+        }
         let (file, path) = (self.for_copies().open_unverified(id)?, self.blob_path(id));
         let size = file.metadata().map_err(at("read", &path))?.len();
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
@@ -55,12 +59,16 @@ impl BlobStore {
     pub(super) fn set_aside(&self, id: ContentId) -> Result<(), BlobError> {
         tracing::warn!(blob = %id, "a file is damaged and was set aside; a good copy is fetched if a node has one");
         let path = self.blob_path(id);
-        match fs::rename(&path, self.damaged_path(id)) {
-            Err(error) if path.exists() => return Err(at("set aside", &path)(error)),
+        let moved = match self.inner.packs.read(id, false) {
+            Ok(Some(bytes)) => super::packed::write_damaged(&self.damaged_path(id), &bytes),
+            _ => fs::rename(&path, self.damaged_path(id)),
+        };
+        match moved {
+            Err(error) if self.has(id).is_some() => return Err(at("set aside", &path)(error)),
             _ => self.remove(id)?,
         }
         self.inner.damage_found.notify_one();
-        Ok(())
+        self.rewrite_packs()
     }
 
     /// Waits until a blob is set aside, unless one was since the last wait.

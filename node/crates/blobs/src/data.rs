@@ -13,7 +13,8 @@ use super::error::{BlobError, PackError};
 use super::links::{OutsideLinks, list};
 use super::pack::{FILES_PER_THREAD, PackProgress, encoded_len_max, set_content, skeleton, unreadable};
 use super::stat_cache::{Stamp, StatCache, now_ns};
-use super::store::{BlobStore, in_parallel};
+use super::store::BlobStore;
+use super::threads::in_parallel;
 use super::walk::{WalkedEntry, WalkedKind, kind_of};
 
 /// Maximum number of entries in a version.

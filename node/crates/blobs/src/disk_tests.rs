@@ -37,6 +37,12 @@ impl BlobStore {
     }
 }
 
+/// Its small blobs are files, like large ones and like those of earlier releases.
+fn bench_of_files() -> Bench {
+    let Bench { tmp, store } = bench();
+    Bench { tmp, store: store.without_packs() }
+}
+
 fn bench() -> Bench {
     let tmp = tempfile::tempdir().unwrap();
     let store = BlobStore::open(&tmp.path().join("store")).unwrap();
@@ -118,7 +124,7 @@ fn stored_bytes_and_files_can_be_read() {
 
 #[test]
 fn synced_blobs_are_marked_as_durable() {
-    let bench = bench();
+    let bench = bench_of_files();
     let few: Vec<ContentId> = (0..3u32).map(|n| bench.store.put_bytes(&n.to_le_bytes()).unwrap()).collect();
     let many: Vec<ContentId> = (10..210u32).map(|n| bench.store.put_bytes(&n.to_le_bytes()).unwrap()).collect();
     bench.store.sync(&few).unwrap();
@@ -135,7 +141,7 @@ fn synced_blobs_are_marked_as_durable() {
 
 #[test]
 fn a_crash_of_the_machine_leaves_no_damaged_blobs() {
-    let bench = bench();
+    let bench = bench_of_files();
     let torn = bench.store.put_bytes(b"torn").unwrap();
     let sound = bench.store.put_bytes(b"sound").unwrap();
     tear(&bench.store, torn);
@@ -406,7 +412,7 @@ fn a_large_blob_that_a_program_has_changed_is_never_used() {
 
 #[test]
 fn an_invalid_bundle_leaves_no_files() {
-    let bench = bench();
+    let bench = bench_of_files();
     let content = bench.store.put_bytes(b"x").unwrap();
     let file = |path: &str, content, size| ManifestFile {
         path: path.to_owned(),
@@ -562,7 +568,7 @@ fn a_sweep_spares_kept_and_recently_used_blobs() {
 
 #[test]
 fn damaged_blobs_are_set_aside_until_nothing_names_them() {
-    let bench = bench();
+    let bench = bench_of_files();
     let sound = bench.store.put_bytes(b"sound").unwrap();
     let damaged = bench.store.put_bytes(b"damaged").unwrap();
     bench.store.sync(&[sound, damaged]).unwrap();
@@ -588,7 +594,7 @@ fn a_damaged_hash_tree_is_removed_and_its_blob_stays() {
 
 #[test]
 fn using_a_blob_does_not_change_its_modification_time() {
-    let bench = bench();
+    let bench = bench_of_files();
     let id = bench.store.put_bytes(b"bytes").unwrap();
     make_old(&bench.store, id, Duration::from_secs(3_600));
     let written = || fs::metadata(bench.store.blob_path(id)).unwrap().modified().unwrap();
@@ -600,7 +606,7 @@ fn using_a_blob_does_not_change_its_modification_time() {
 
 #[test]
 fn storing_a_file_replaces_a_damaged_blob_with_the_same_hash() {
-    let bench = bench();
+    let bench = bench_of_files();
     let id = bench.store.put_bytes(b"bytes").unwrap();
     let path = bench.store.blob_path(id);
     fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();

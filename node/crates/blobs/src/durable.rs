@@ -12,11 +12,12 @@ use proto::ContentId;
 
 use super::error::{BlobError, at};
 use super::stat_cache::Stamp;
-use super::store::{BlobStore, MODE_DURABLE, in_parallel};
+use super::store::{BlobStore, MODE_DURABLE};
+use super::threads::{in_parallel, in_threads};
 use super::tree::WHOLE_MAX;
 
-/// Above this number of files, one `syncfs` is used instead of one `fdatasync` per file.
-const SYNC_EACH_MAX: usize = 64;
+/// Maximum number of syncs at the same time. They wait for the disk, and not for a processor.
+const SYNCS_MAX: usize = 32;
 /// Minimum number of blobs per thread that reads or changes their modes.
 const BLOBS_PER_THREAD: usize = 512;
 
@@ -27,9 +28,16 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Missing`] if one is not stored, or [`BlobError::Io`].
     pub fn sync(&self, ids: &[ContentId]) -> Result<(), BlobError> {
+        let is_packed = |id: &ContentId| self.inner.packs.size(*id).is_some();
+        let (packed, ids): (Vec<ContentId>, Vec<ContentId>) = ids.iter().copied().partition(is_packed);
+        if !packed.is_empty() {
+            self.sync_packs()?;
+        }
+        // The sync of another caller may have failed.
+        packed.into_iter().find(|id| !is_packed(id)).map_or(Ok(()), |id| Err(BlobError::Missing(id)))?;
         let mut fresh = Vec::new();
         let look = |&id: &ContentId| fs::metadata(self.blob_path(id)).map(|meta| (meta.mode() & 0o777, meta.len()));
-        in_parallel(ids, BLOBS_PER_THREAD, look, |index, found| {
+        in_parallel(&ids, BLOBS_PER_THREAD, look, |index, found| {
             let (mode, size) = found.map_err(|_| BlobError::Missing(ids[index]))?;
             fresh.extend((mode != MODE_DURABLE).then_some((ids[index], size)));
             Ok::<_, BlobError>(())
@@ -39,12 +47,7 @@ impl BlobStore {
         if fresh.is_empty() {
             return Ok(());
         }
-        if fresh.len() > SYNC_EACH_MAX {
-            let dir = File::open(self.dir()).map_err(at("open", self.dir()))?;
-            rustix::fs::syncfs(&dir).map_err(|errno| at("sync", self.dir())(errno.into()))?;
-        } else {
-            self.sync_each(&fresh.iter().map(|&(id, _)| id).collect::<Vec<_>>())?;
-        }
+        self.sync_each(&fresh.iter().map(|&(id, _)| id).collect::<Vec<_>>())?;
         let mark = |&(id, size): &(ContentId, u64)| {
             let before = self.verified_stamp(id);
             for path in iter::once(self.blob_path(id)).chain((size > WHOLE_MAX).then(|| self.outboard_path(id))) {
@@ -80,7 +83,7 @@ impl BlobStore {
             _ => Ok(()),
         };
         for paths in [files, directories] {
-            in_parallel(&paths, 2, sync, |_, result| result)?;
+            in_threads(&paths, SYNCS_MAX.min(paths.len() / 2), sync, |_, result| result)?;
         }
         self.durable_prefixes().extend(prefixes);
         Ok(())

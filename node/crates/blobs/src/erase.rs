@@ -8,7 +8,7 @@ use proto::ContentId;
 use super::error::BlobError;
 use super::gc::Freed;
 use super::store::BlobStore;
-use super::transfer::fetch::lock;
+use super::threads::lock;
 
 impl BlobStore {
     /// Replaces the marked blobs.
@@ -33,7 +33,7 @@ impl BlobStore {
         for id in marked {
             self.remove_unless(id, || !lock(&self.inner.marked).remove(&id) || kept.contains(&id), &mut freed)?;
         }
-        Ok(freed)
+        self.rewrite_packs().map(|()| freed)
     }
 }
 

@@ -45,13 +45,13 @@ impl BlobStore {
         let mut usage = BlobUsage { partial_bytes: self.partial_bytes()?, ..BlobUsage::default() };
         for listed in self.list() {
             usage.blobs += 1;
-            usage.bytes += listed?.1.len();
+            usage.bytes += listed?.1;
         }
         Ok(usage)
     }
 
-    /// The ids and metadata of all complete blobs, sorted by id. Only one directory is in memory at a time.
-    pub(super) fn list(&self) -> impl Iterator<Item = Result<(ContentId, fs::Metadata), BlobError>> + '_ {
+    /// The ids and sizes of all complete blobs, sorted by id. Only one directory is in memory at a time.
+    pub(super) fn list(&self) -> impl Iterator<Item = Result<(ContentId, u64), BlobError>> + '_ {
         (0..=u8::MAX).flat_map(|prefix| match self.with_prefix(prefix) {
             Ok(found) => found.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(error)],
@@ -62,14 +62,19 @@ impl BlobStore {
     ///
     /// # Errors
     /// [`BlobError::Io`].
-    pub fn with_prefix(&self, prefix: u8) -> Result<Vec<(ContentId, fs::Metadata)>, BlobError> {
+    pub fn with_prefix(&self, prefix: u8) -> Result<Vec<(ContentId, u64)>, BlobError> {
+        let files = self.files_with_prefix(prefix)?.into_iter().map(|(id, meta)| (id, meta.len()));
+        Ok(Vec::from_iter(std::collections::BTreeMap::from_iter(files.chain(self.inner.packs.with_prefix(prefix)))))
+    }
+
+    pub(super) fn files_with_prefix(&self, prefix: u8) -> Result<Vec<(ContentId, fs::Metadata)>, BlobError> {
         entries(&self.dir().join(format!("blobs/{prefix:02x}")))
     }
 
     /// When a blob was stored or used last.
     #[must_use]
     pub fn last_use(&self, id: ContentId) -> Option<SystemTime> {
-        last_used(&fs::symlink_metadata(self.blob_path(id)).ok()?)
+        self.inner.packs.last_use(id).or_else(|| last_used(&fs::symlink_metadata(self.blob_path(id)).ok()?))
     }
 
     /// Returns the size of the incomplete blobs.
@@ -117,16 +122,17 @@ impl BlobStore {
             }
         }
         let damaged = entries(&self.dir().join("damaged"))?.into_iter().filter(|&(id, _)| self.has(id).is_none());
-        for listed in damaged.map(Ok).chain(self.list()) {
-            let (id, meta) = listed?;
+        for listed in damaged.map(|(id, meta)| Ok((id, meta.len()))).chain(self.list()) {
+            let (id, size) = listed?;
             let is_in_use = || self.was_used_since(id, limit);
             if !keep(id) && !is_in_use() && (dry_run || self.remove_unless(id, is_in_use, &mut Freed::default())?) {
-                on_removed(id, meta.len());
-                freed.add(meta.len());
+                on_removed(id, size);
+                freed.add(size);
             }
         }
         if !dry_run {
             self.sweep_caches(is_old)?;
+            self.rewrite_packs()?;
         }
         Ok(freed)
     }

@@ -16,8 +16,8 @@ use rustix::fs::OFlags;
 
 use super::error::{BlobError, UnpackError, at};
 use super::stat_cache::{Stamp, now_ns};
-use super::store::{BlobStore, MODE_DURABLE, in_parallel};
-use super::transfer::fetch::lock;
+use super::store::{BlobStore, MODE_DURABLE};
+use super::threads::{in_parallel, lock};
 use super::verified::hash_of;
 
 /// File times advance with the kernel's clock tick, which takes up to 10 ms.
@@ -88,7 +88,8 @@ impl BlobStore {
                     Some(FileKind::Link(target)) => entry.path().read_link().is_ok_and(|it| it == os_path(target)),
                     Some(&FileKind::File { content, size, .. }) => {
                         let inode = |path: PathBuf| path.symlink_metadata().ok().map(|meta| meta.ino());
-                        inode(entry.path()) == inode(self.blob_path(content))
+                        (self.inner.packs.size(content).is_none()
+                            && inode(entry.path()) == inode(self.blob_path(content)))
                             || has_content(&entry.path(), content, size)
                     }
                     _ => false,
@@ -104,8 +105,26 @@ impl BlobStore {
         Ok(())
     }
 
+    /// A blob in a pack gets an intact file, which all linked directories share.
+    fn give_own_file(&self, id: ContentId) -> Result<(), BlobError> {
+        let path = self.blob_path(id);
+        let Some(size) = self.inner.packs.size(id).filter(|&size| !has_content(&path, id, size)) else { return Ok(()) };
+        let (bytes, mut temp) = (self.read_small(id, size)?, self.temp_file()?);
+        let written = io::Write::write_all(&mut temp.file, &bytes)
+            .and_then(|()| temp.file.set_permissions(Permissions::from_mode(MODE_DURABLE)));
+        written.map_err(|error| self.full(at("write", &path)(error), size))?;
+        if path.exists() {
+            super::seal::seal(&temp.path, id);
+            return fs::rename(&temp.path, &path).map_err(at("name", &path));
+        }
+        self.commit(&temp.path, id)
+    }
+
     fn link_file(&self, root: &Path, file: &ManifestFile) -> Result<(), UnpackError> {
         let path = root.join(os_path(&file.path));
+        if let FileKind::File { content, .. } = file.kind {
+            self.give_own_file(content)?;
+        }
         let made = match &file.kind {
             FileKind::EmptyDirectory => Ok(()),
             FileKind::Link(target) => symlink(os_path(target), &path),
@@ -257,8 +276,13 @@ mod tests {
 
     #[test]
     fn changes_of_a_linked_directory_never_reach_its_next_user() {
+        [false, true].into_iter().for_each(change_and_use);
+    }
+
+    fn change_and_use(uses_packs: bool) {
         let tmp = tempfile::tempdir().unwrap();
         let (store, data) = (BlobStore::open(&tmp.path().join("store")).unwrap(), tmp.path().join("data"));
+        let store = BlobStore { uses_packs, ..store };
         fs::create_dir_all(data.join("a/b")).unwrap();
         fs::write(data.join("a/b/x"), "good").unwrap();
         let import = || store.import(&data, &Pattern::default(), Default::default, |_| {}).unwrap();
@@ -277,7 +301,7 @@ mod tests {
         fs::write(&file, "evil").unwrap();
         File::open(&file).unwrap().set_modified(written).unwrap();
         fs::set_permissions(&file, Permissions::from_mode(MODE_DURABLE)).unwrap();
-        assert!(store.link(id, "", &files).unwrap_err().is_repairable());
+        assert_eq!(store.link(id, "", &files).err().map(|it| it.is_repairable()), (!uses_packs).then_some(true));
         assert_eq!(import(), id);
         store.link(id, "", &files).unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "good");

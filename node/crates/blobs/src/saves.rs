@@ -11,7 +11,7 @@ use proto::{ContentId, Manifest};
 
 use super::error::{BlobError, at};
 use super::gc::Freed;
-use super::store::{BlobStore, last_used, open_unnoted};
+use super::store::BlobStore;
 
 impl BlobStore {
     /// Remembers that `manifest` is a save, and that it was used now. Does nothing if it is not stored.
@@ -31,7 +31,7 @@ impl BlobStore {
 
     #[must_use]
     pub fn was_used_since(&self, id: ContentId, since: SystemTime) -> bool {
-        fs::symlink_metadata(self.blob_path(id)).is_ok_and(|meta| last_used(&meta).is_none_or(|used| used > since))
+        self.last_use(id).is_some_and(|used| used > since)
     }
 
     /// The files of a save. There are none if its manifest is missing or damaged. This does not count as a use.
@@ -40,9 +40,9 @@ impl BlobStore {
     /// [`BlobError::Io`].
     pub fn files_of_save(&self, manifest: ContentId) -> Result<Vec<ContentId>, BlobError> {
         let (path, mut bytes) = (self.blob_path(manifest), Vec::new());
-        let file = match open_unnoted(&path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-            file => file.map_err(at("open", &path))?,
+        let file = match self.for_copies().open_unverified(manifest) {
+            Err(BlobError::Missing(_)) => return Ok(Vec::new()),
+            file => file?,
         };
         file.take(proto::codec::BODY_MAX as u64 + 64).read_to_end(&mut bytes).map_err(at("read", &path))?;
         let files = proto::codec::decode::<Manifest>(&bytes).ok();
@@ -70,7 +70,7 @@ impl BlobStore {
             let note = self.saves_dir().join(manifest.to_string());
             fs::remove_file(&note).map_err(at("remove", &note))?;
         }
-        Ok(())
+        self.rewrite_packs()
     }
 
     fn saves_dir(&self) -> PathBuf {
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn only_unused_blobs_of_the_save_go_and_its_manifest_goes_last() {
         let tmp = tempfile::tempdir().unwrap();
-        let store = BlobStore::open(tmp.path()).unwrap();
+        let store = BlobStore::open(tmp.path()).unwrap().without_packs();
         let ids @ [old, kept, young, foreign] = [b"a", b"b", b"c", b"d"].map(|bytes| store.put_bytes(bytes).unwrap());
         let file = |(path, content): (&str, ContentId)| ManifestFile {
             path: path.to_owned(),

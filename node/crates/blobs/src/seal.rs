@@ -36,6 +36,9 @@ pub(super) fn seal(path: &Path, id: ContentId) {
 impl BlobStore {
     /// The length of a blob whose seal is unbroken.
     pub(super) fn sealed_size(&self, id: ContentId) -> Option<u64> {
+        if self.inner.packs.size(id).is_some() {
+            return self.has_intact(id);
+        }
         let meta = fs::symlink_metadata(self.blob_path(id)).ok()?;
         (meta.is_file() && meta.mtime_nsec() == seal_of(id)).then_some(meta.len())
     }
@@ -43,6 +46,9 @@ impl BlobStore {
     /// Like [`BlobStore::has`], but a blob that may have been written to is hashed. A damaged one is set aside.
     #[must_use]
     pub fn has_intact(&self, id: ContentId) -> Option<u64> {
+        if let Some(bytes) = self.inner.packs.read(id, false).ok()? {
+            return Some(self.verify_bytes(id, bytes).ok()?.len() as u64);
+        }
         let meta = fs::symlink_metadata(self.blob_path(id)).ok().filter(fs::Metadata::is_file)?;
         (meta.mtime_nsec() == seal_of(id) || self.open_blob(id).is_ok()).then_some(meta.len())
     }
@@ -57,7 +63,7 @@ mod tests {
     #[test]
     fn a_write_breaks_the_seal_and_the_blob_is_stored_again() {
         let tmp = tempfile::tempdir().unwrap();
-        let store = BlobStore::open(tmp.path()).unwrap();
+        let store = BlobStore::open(tmp.path()).unwrap().without_packs();
         let id = store.put_bytes(b"good").unwrap();
         let path = store.path_of(id);
         store.sync(&[id]).unwrap();

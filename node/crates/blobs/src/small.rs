@@ -13,7 +13,7 @@ use proto::{ContentId, Manifest};
 
 use super::error::{UnpackError, at};
 use super::store::BlobStore;
-use super::transfer::fetch::lock;
+use super::threads::lock;
 use super::unpack::{create_file, make_directories, or_past};
 
 /// Maximum number of files in a cached bundle.

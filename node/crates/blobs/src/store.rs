@@ -1,7 +1,8 @@
 //! [`BlobStore`] stores blobs as files and makes them durable. It is used by the daemon, by packing and fetching, and
 //! by `gc.rs`. Only one process may use a store at a time. The daemon ensures this with the lock of its data directory.
 //!
-//! Layout: `blobs/ab/<hash>` are complete blobs, and `outboard/<hash>` are the hash trees of those above 1 MiB.
+//! Layout: `blobs/ab/<hash>` are complete blobs, `blobs/packs/` has the small ones (`packed.rs`),
+//! and `outboard/<hash>` are the hash trees of those above 1 MiB.
 //! `partial/<hash>` and `<hash>.tree` are incomplete fetches. `cache/` contains stat caches, and `tmp/` contains files
 //! that do not have their final name yet.
 //!
@@ -25,11 +26,12 @@ use tokio::sync::Semaphore;
 
 use super::error::{BlobError, at};
 use super::linked::LinkedDirectories;
+use super::packs::{PACKED_MAX, Packs};
 use super::seal::seal;
 use super::small::SmallBundles;
 use super::space::{FreeSpace, Space, statvfs_free};
 use super::stat_cache::Stamp;
-use super::transfer::fetch::{Fetches, lock};
+use super::transfer::fetch::Fetches;
 use super::tree::{self, WHOLE_MAX};
 use super::verified::{VerifiedBlobs, hash_from_start, hash_of};
 use super::whole::CompleteBundles;
@@ -39,7 +41,7 @@ const MODE_FRESH: u32 = 0o400;
 /// Mode of a durable blob.
 pub(super) const MODE_DURABLE: u32 = 0o444;
 /// Access times are only updated if they are older than this, to avoid metadata writes.
-const TOUCH_AFTER: Duration = Duration::from_secs(60);
+pub(super) const TOUCH_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of requests that are served at the same time. It is enough to use the full network bandwidth, and
 /// leaves the disk usable for others.
 pub(super) const SERVE_MAX: usize = 32;
@@ -52,12 +54,16 @@ pub struct BlobStore {
     pub(super) inner: Arc<BlobStoreInner>,
     /// See [`BlobStore::for_copies`].
     pub(super) is_for_copies: bool,
+    pub(super) uses_packs: bool,
     pub(super) on_hashing: Option<super::seeding::early::OnHashing>,
 }
 
 pub(super) struct BlobStoreInner {
     dir: PathBuf,
     pub(super) space: Space,
+    pub(super) packs: Packs,
+    /// Whether [`BlobStore::sync_promised`] has work.
+    pub(super) has_promised: std::sync::atomic::AtomicBool,
     /// Locked for reading while a blob is renewed, and for writing while one is removed. This prevents the removal of a
     /// blob that was just found, based on its old access time.
     pub(super) gate: RwLock<()>,
@@ -108,7 +114,11 @@ impl BlobStore {
     /// # Errors
     /// The same as for [`BlobStore::open`].
     pub fn open_with(dir: &Path, free_space: FreeSpace) -> Result<Self, BlobError> {
+        let keep_damaged =
+            |id: ContentId, bytes: &[u8]| drop(super::packed::write_damaged(&dir.join(format!("damaged/{id}")), bytes));
         let inner = BlobStoreInner {
+            packs: Packs::open(&dir.join("blobs/packs"), keep_damaged).map_err(at("read", dir))?,
+            has_promised: false.into(),
             dir: dir.to_owned(),
             space: Space::new(free_space),
             gate: RwLock::new(()),
@@ -128,7 +138,7 @@ impl BlobStore {
             durable_prefixes: Mutex::default(),
             names: AtomicU64::new(0),
         };
-        let store = Self { inner: Arc::new(inner), is_for_copies: false, on_hashing: None };
+        let store = Self { inner: Arc::new(inner), is_for_copies: false, uses_packs: true, on_hashing: None };
         store.lay_out()?;
         store.recover()?;
         Ok(store)
@@ -137,7 +147,9 @@ impl BlobStore {
     /// Returns the length of a complete blob in bytes, or `None` if it is not stored.
     #[must_use]
     pub fn has(&self, id: ContentId) -> Option<u64> {
-        fs::symlink_metadata(self.blob_path(id)).ok().filter(fs::Metadata::is_file).map(|meta| meta.len())
+        self.inner.packs.size(id).or_else(|| {
+            fs::symlink_metadata(self.blob_path(id)).ok().filter(fs::Metadata::is_file).map(|meta| meta.len())
+        })
     }
 
     /// Opens a blob for reading and updates its access time. Verifies the content first, unless the file has not
@@ -160,7 +172,7 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Missing`] or [`BlobError::Io`].
     pub fn open_unverified(&self, id: ContentId) -> Result<File, BlobError> {
-        self.open_sized(id).map(|(file, _)| file)
+        self.open_packed(id)?.map_or_else(|| self.open_sized(id).map(|(file, _)| file), Ok)
     }
 
     fn open_sized(&self, id: ContentId) -> Result<(File, u64), BlobError> {
@@ -182,6 +194,10 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Missing`], [`BlobError::TooLarge`], [`BlobError::Corrupt`] or [`BlobError::Io`].
     pub fn read_small(&self, id: ContentId, max: u64) -> Result<Vec<u8>, BlobError> {
+        if let Some(bytes) = self.read_packed(id)? {
+            let size = bytes.len() as u64;
+            return if size > max { Err(BlobError::TooLarge { id, size, max }) } else { self.verify_bytes(id, bytes) };
+        }
         let (file, size) = self.open_sized(id)?;
         if size > max {
             return Err(BlobError::TooLarge { id, size, max });
@@ -189,6 +205,10 @@ impl BlobStore {
         let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
         // With a limit, one system call is enough.
         file.take(size).read_to_end(&mut bytes).map_err(|error| at("read", &self.blob_path(id))(error))?;
+        self.verify_bytes(id, bytes)
+    }
+
+    pub(super) fn verify_bytes(&self, id: ContentId, bytes: Vec<u8>) -> Result<Vec<u8>, BlobError> {
         if ContentId::of(&bytes) != id {
             self.set_aside(id)?;
             return Err(BlobError::Corrupt(id));
@@ -202,7 +222,7 @@ impl BlobStore {
     /// [`BlobError::DiskFull`] or [`BlobError::Io`]. No partial data is left in this case.
     pub fn put_bytes(&self, bytes: &[u8]) -> Result<ContentId, BlobError> {
         let id = ContentId::of(bytes);
-        self.put_hashed(id, bytes)?;
+        self.put_hashed(&[(id, bytes)])?;
         Ok(id)
     }
 
@@ -224,6 +244,9 @@ impl BlobStore {
         let file = job_files::open(&temp.path, OFlags::RDONLY, 0).map_err(at("open", path))?;
         file.set_permissions(Permissions::from_mode(MODE_FRESH)).map_err(at("mark", path))?;
         let size = file.metadata().map_err(at("read", path))?.len();
+        if size <= PACKED_MAX {
+            return self.store_opened(file, path, false).map(|(id, stamp)| (id, stamp.size));
+        }
         let id = if size > WHOLE_MAX {
             self.hash_and_keep_tree(file, size, |_| true).map_err(|error| self.full(error, size))?
         } else {
@@ -242,12 +265,20 @@ impl BlobStore {
         self.blob_path(id)
     }
 
-    /// Stores `bytes`. The caller must have verified that their hash is `id`. Returns whether the blob is new.
-    pub(super) fn put_hashed(&self, id: ContentId, bytes: &[u8]) -> Result<bool, BlobError> {
-        let size = bytes.len() as u64;
-        if self.renew(id, size) {
-            return Ok(false);
+    /// Stores blobs whose hashes the caller has verified.
+    pub(super) fn put_hashed(&self, blobs: &[(ContentId, &[u8])]) -> Result<(), BlobError> {
+        let new = blobs.iter().filter(|(id, bytes)| !self.renew(*id, bytes.len() as u64));
+        let (small, large): (Vec<_>, Vec<_>) =
+            new.partition(|(_, bytes)| self.uses_packs && bytes.len() as u64 <= PACKED_MAX);
+        if self.append_packed(&small)? {
+            self.sync_packs()?;
         }
+        large.into_iter().try_for_each(|(id, bytes)| self.put_alone(id, bytes))
+    }
+
+    /// Writes a blob as a file of its own.
+    fn put_alone(&self, id: ContentId, bytes: &[u8]) -> Result<(), BlobError> {
+        let size = bytes.len() as u64;
         let reservation = self.inner.space.reserve(&self.inner.dir, size)?;
         let mut temp = self.temp_file()?;
         temp.file.write_all(bytes).map_err(at("write", &temp.path)).map_err(|error| self.full(error, size))?;
@@ -258,7 +289,7 @@ impl BlobStore {
         // Nothing is left to remove, and trying it would lock `tmp/` for all other threads.
         temp.path.clear();
         drop(reservation);
-        Ok(true)
+        Ok(())
     }
 
     /// Records that a blob was used now. [`BlobStore::sweep`] removes the blobs that were not used for the longest time
@@ -271,9 +302,14 @@ impl BlobStore {
     /// [`Self::has`] and [`Self::touch`] with one `stat`.
     pub(super) fn touched_size(&self, id: ContentId) -> Option<u64> {
         let _gate = self.inner.gate.read().unwrap_or_else(PoisonError::into_inner);
+        let unmark = || self.inner.marked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+        if let Some(size) = self.inner.packs.touch(id, TOUCH_AFTER) {
+            unmark();
+            return Some(size);
+        }
         let path = self.blob_path(id);
         let meta = fs::symlink_metadata(&path).ok().filter(fs::Metadata::is_file)?;
-        self.inner.marked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+        unmark();
         if needs_touch(&meta) {
             use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
@@ -336,13 +372,14 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Io`].
     pub fn discard(&self, id: ContentId) -> Result<(), BlobError> {
-        self.remove_unless(id, || false, &mut crate::Freed::default()).map(drop)
+        self.remove_unless(id, || false, &mut crate::Freed::default()).and_then(|_| self.rewrite_packs())
     }
 
     /// Removes a blob and its hash tree.
     pub(super) fn remove(&self, id: ContentId) -> Result<(), BlobError> {
         self.inner.whole.forget();
         self.inner.verified.forget(id);
+        self.inner.packs.remove(id);
         for path in [self.blob_path(id), self.outboard_path(id)] {
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at("remove", &path)(error)),
@@ -502,10 +539,14 @@ impl BlobStore {
         if !boot.is_empty() && fs::read(&path).is_ok_and(|last| last == boot) {
             return Ok(());
         }
-        for listed in self.list() {
-            let (id, meta) = listed?;
-            if meta.mode() & 0o777 != MODE_DURABLE && self.hash_blob(id)? != id {
-                self.set_aside(id)?;
+        for prefix in 0..=u8::MAX {
+            for (id, meta) in self.files_with_prefix(prefix)? {
+                if meta.mode() & 0o777 != MODE_DURABLE
+                    && self.inner.packs.size(id).is_none()
+                    && self.hash_blob(id)? != id
+                {
+                    self.set_aside(id)?;
+                }
             }
         }
         let outboards = self.inner.dir.join("outboard");
@@ -555,49 +596,4 @@ pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => fs::rename(from, to),
         other => Ok(other?),
     }
-}
-
-/// Maximum number of threads for disk work. With more threads, requests would only wait for the disk.
-const THREADS_MAX: usize = 4;
-/// With many items, a thread takes and reports up to this number at a time. Otherwise it wakes the caller for each one.
-const RUN_MAX: usize = 64;
-
-/// Runs `work` on each item in a few threads. Each thread gets at least `each` items. Passes the results to `done` on
-/// the caller's thread, in the order of their completion. Stops at the first error of `done`.
-pub(super) fn in_parallel<T: Sync, R: Send, E>(
-    items: &[T],
-    each: usize,
-    work: impl Fn(&T) -> R + Sync,
-    mut done: impl FnMut(usize, R) -> Result<(), E>,
-) -> Result<(), E> {
-    let mut threads = (items.len() / each.max(1)).min(THREADS_MAX);
-    if threads > 2 {
-        // This call reads several files.
-        threads = threads.min(std::thread::available_parallelism().map_or(1, usize::from).max(2));
-    }
-    if threads < 2 {
-        return items.iter().enumerate().try_for_each(|(at, item)| done(at, work(item)));
-    }
-    let length = (items.len() / (threads * RUN_MAX)).clamp(1, RUN_MAX);
-    let runs = Mutex::new(items.chunks(length).enumerate().map(|(at, run)| (at * length, run)));
-    let (send, results) = std::sync::mpsc::sync_channel(2 * threads);
-    std::thread::scope(|scope| {
-        for thread in 0..threads {
-            let (send, runs, work) = (send.clone(), &runs, &work);
-            scope.spawn(move || {
-                loop {
-                    // Neighbours are mostly in one directory, in which only one thread at a time can create a file.
-                    let next = if thread % 2 == 0 { lock(runs).next() } else { lock(runs).next_back() };
-                    let Some((start, run)) = next else { return };
-                    if send.send((start..).zip(run.iter().map(work)).collect::<Vec<_>>()).is_err() {
-                        return; // The caller stopped after an error.
-                    }
-                }
-            });
-        }
-        drop(send);
-        // The iterator takes the receiver. After an error, the channel is therefore closed before the scope waits for
-        // its threads.
-        results.into_iter().flatten().try_for_each(|(at, result)| done(at, result))
-    })
 }

@@ -18,7 +18,7 @@ use proto::{ContentId, GroupId, Manifest};
 use super::pack::FILES_MAX;
 use super::stat_cache::now_ns;
 use super::store::BlobStore;
-use super::transfer::fetch::lock;
+use super::threads::lock;
 
 const SECOND_NS: i64 = 1_000_000_000;
 /// The times of unpacked files are multiples of this. That tells them from files which the job has written.
@@ -45,6 +45,8 @@ pub struct Checkout {
     pub submission: GroupId,
     /// The user and the group that get the files, unless the job runs as the node.
     pub owner: Option<(u32, u32)>,
+    /// The path of each input, with its linked directory. A version has the same times in all jobs.
+    pub inputs: Vec<(String, PathBuf)>,
 }
 
 #[derive(Default)]
@@ -147,6 +149,25 @@ impl BlobStore {
             std::thread::sleep(Duration::from_nanos(wait.cast_unsigned()));
         }
         times
+    }
+}
+
+impl BlobStore {
+    /// Like [`Self::times_in`], but the files of inputs have the seconds of their linked files.
+    pub(super) fn times_with_inputs(&self, checkout: &Checkout, manifest: &Manifest) -> Vec<SystemTime> {
+        if checkout.inputs.is_empty() {
+            return self.times_in(checkout, manifest);
+        }
+        let mut fixed = HashMap::new();
+        for (path, linked) in &checkout.inputs {
+            for file in manifest.below(path) {
+                let meta = linked.join(os_path(&file.path[path.len() + 1..])).symlink_metadata();
+                fixed.extend(meta.map(|meta| (&file.path, time(meta.mtime() * SECOND_NS))));
+            }
+        }
+        let files = manifest.files.iter().filter(|file| !fixed.contains_key(&file.path)).cloned().collect();
+        let mut own = self.times_in(checkout, &Manifest { files, removed: Vec::new() }).into_iter();
+        manifest.files.iter().map_while(|file| fixed.get(&file.path).copied().or_else(|| own.next())).collect()
     }
 }
 

@@ -16,7 +16,7 @@ use bao_tree::{BaoTree, BlockSize, ChunkNum, ChunkRanges};
 use blake3::hazmat::{ChainingValue, HasherExt as _, Mode, merge_subtrees_non_root, merge_subtrees_root};
 use proto::ContentId;
 
-use super::store::in_parallel;
+use super::threads::in_parallel;
 
 /// Size of the leaves: 2^4 chunks of 1 KiB, as in iroh. The CPU can hash one leaf with one wide SIMD pass.
 const GROUP: BlockSize = BlockSize::from_chunk_log(4);

@@ -19,7 +19,7 @@ use proto::ContentId;
 use super::error::{BlobError, at};
 use super::stat_cache::{Stamp, now_ns};
 use super::store::BlobStore;
-use super::transfer::fetch::lock;
+use super::threads::lock;
 
 /// Maximum number of remembered blobs. They need about 8 MB of memory. With more blobs, some are verified again.
 const BLOBS_MAX: usize = 65_536;

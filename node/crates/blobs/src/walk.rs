@@ -19,7 +19,7 @@ use super::error::PackError;
 use super::ignore_files::{self, IGNORE_FILE};
 use super::linked::is_linked_directory;
 use super::stat_cache::Stamp;
-use super::store::in_parallel;
+use super::threads::in_parallel;
 use job_files::JobDirectory;
 
 /// Names of directories that are excluded by default, because other tools create them again. A pattern with `!` in the

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use proto::ContentId;
 
 use super::store::BlobStore;
-use super::transfer::fetch::lock;
+use super::threads::lock;
 
 /// Time for which an entry is valid. It is much shorter than the ten minutes that protect a recently used blob from a
 /// sweep.

@@ -108,7 +108,8 @@ pub(crate) fn explain_usage(error: &clap::Error, args: &[OsString]) -> (String, 
     {
         return (text, Exit::Done);
     }
-    explain_usage_of(super::args::Cli::command(), error, args)
+    let is_version = error.kind() == clap::error::ErrorKind::DisplayVersion;
+    explain_usage_of(if is_version { super::args::Cli::command() } else { super::args::help::whole() }, error, args)
 }
 
 /// Like [`explain_usage`], for any program.
@@ -172,7 +173,7 @@ pub(crate) fn explain_usage_of(command: clap::Command, error: &clap::Error, args
 fn help_command(mut command: clap::Command, args: &[OsString]) -> String {
     let mut path = vec![command.get_name().to_owned()];
     for word in args.iter().skip(1).take_while(|word| *word != "--").filter_map(|word| word.to_str()) {
-        if let Some(below) = command.find_subcommand(word) {
+        if let Some(below) = command.find_subcommand(word).filter(|_| word != "help") {
             path.push(word.to_owned());
             command = below.clone();
         }

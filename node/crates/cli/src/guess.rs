@@ -1,9 +1,6 @@
 //! Names the right command for words that users of other tools try first: `ps`, `cancel`, `kill`, `squeue`.
 
-use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-
-use super::args::Cli;
 
 /// Words that are no commands, and the command for the same purpose.
 const COMMANDS: [(&[&str], &str); 16] = [
@@ -76,7 +73,7 @@ pub(super) fn hint(error: &clap::Error, help: &str) -> Option<String> {
 /// The subcommand of `fnode NOUN` that has the purpose of `word`.
 fn subcommand_for(noun: &str, word: &str) -> Option<&'static str> {
     let (_, candidates) = SUBCOMMANDS.iter().find(|(words, _)| words.contains(&word))?;
-    let command = Cli::command();
+    let command = crate::args::help::whole();
     let noun = command.find_subcommand(noun)?;
     candidates.iter().copied().find(|name| noun.find_subcommand(name).is_some())
 }
@@ -87,7 +84,7 @@ mod tests {
 
     #[test]
     fn every_suggested_command_exists_and_no_guessed_word_does() {
-        let command = Cli::command();
+        let command = crate::args::help::whole();
         for (words, meant) in COMMANDS {
             assert!(words.iter().all(|word| command.find_subcommand(word).is_none()), "{words:?}");
             let mut found = &command;

@@ -44,7 +44,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::Parser as _;
 
 pub use atlas::{atlas_server, foundations, sdk_request};
 pub use jobs::follow::interruptible;
@@ -114,7 +114,7 @@ fn run(cli: Cli, node: &dyn NodeProgram) -> Result<Exit, CliError> {
     let variables = |name: &str| std::env::var(name).ok();
     if let Command::Completion(args) = &cli.command {
         let mut script = Vec::new();
-        clap_complete::generate(args.shell, &mut Cli::command(), "fnode", &mut script);
+        clap_complete::generate(args.shell, &mut args::help::whole(), "fnode", &mut script);
         write_out(&script)?;
         return Ok(Exit::Done);
     }

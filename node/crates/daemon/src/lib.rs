@@ -42,6 +42,7 @@ mod records;
 pub(crate) mod replication;
 mod secrets;
 pub mod sessions;
+mod small_outputs;
 pub mod spawn;
 mod start;
 mod sweeps;

@@ -12,7 +12,7 @@ use libp2p::futures::StreamExt as _;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Swarm, connection_limits, mdns, swarm};
 use proto::{ClusterId, NodeId};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use super::actor::{Behaviour, ControlActor, Wake};
@@ -52,6 +52,8 @@ const NEGOTIATING_MAX: usize = 512;
 /// Idle timeout of the control swarm. It has no effect while a control handler keeps its connection alive. libp2p's
 /// default is shorter.
 const CONTROL_IDLE_MAX: Duration = Duration::from_secs(30);
+/// Maximum number of threads that encrypt for bulk connections. Each manages about 5 Gbit/s.
+const BULK_THREADS_MAX: usize = 6;
 /// Size of the read buffer of a bulk connection in bytes. Control connections have none, because their frames are small.
 const BULK_READ_BUFFER: usize = 128 << 10;
 
@@ -115,7 +117,8 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     let any_port = |socket: SocketAddr| addrs::multiaddr_of((socket.ip(), 0).into());
     let second_ports: Vec<Multiaddr> = config.listen.iter().filter_map(addrs::socket_of).map(any_port).collect();
     let bulk_parts = (gate.for_bulk(&config.identity), shared.clone(), second_ports);
-    spawn("fnode-bulk", move |ready| async move {
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(BULK_THREADS_MAX);
+    spawn("fnode-bulk", threads, move |ready| async move {
         let (gate, shared, listen) = bulk_parts;
         let streams = |relaying| BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound), relaying };
         let mut swarm = build_swarm(bulk_sockets, &gate, &shared, streams, IDLE_MAX, BULK_READ_BUFFER);
@@ -145,7 +148,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     let (commands, orders) = mpsc::channel(COMMANDS_MAX);
     let (events_in, events) = events::channel();
     let parts = (gate, shared.clone(), bulk_commands.clone());
-    spawn("fnode-net", move |ready| async move {
+    spawn("fnode-net", 1, move |ready| async move {
         let (gate, shared, bulk) = parts;
         let mdns = config.mdns.then(|| start_mdns(shared.local)).flatten();
         let control = Control::new(shared.local, config.cluster, shared.outboxes.clone());
@@ -193,17 +196,19 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     Ok(Net { handle: NetHandle { shared, commands, bulk: bulk_commands }, events, bulk, failed_dials })
 }
 
-/// Runs an actor on its own thread with a single-threaded runtime. Returns as soon as the actor is ready. With one
-/// thread per swarm, the actor and its connection tasks stay on one core.
+/// Runs an actor on its own thread, and returns as soon as it is ready. If `threads` is 1, the tasks of its connections
+/// run there too.
 async fn spawn<F>(
     name: &'static str,
+    threads: usize,
     actor: impl FnOnce(oneshot::Sender<Result<(), NetError>>) -> F + Send + 'static,
 ) -> Result<(), NetError>
 where
     F: Future<Output = Option<oneshot::Sender<()>>>,
 {
     let (ready, is_ready) = oneshot::channel();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(NetError::Thread)?;
+    let mut builder = if threads > 1 { Builder::new_multi_thread() } else { Builder::new_current_thread() };
+    let runtime = builder.worker_threads(threads).thread_name(name).enable_all().build().map_err(NetError::Thread)?;
     let body = move || {
         let done = runtime.block_on(actor(ready));
         close(runtime);

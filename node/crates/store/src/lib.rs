@@ -98,7 +98,7 @@ pub struct Recovered {
     /// The records of all nodes, of projects with a description, and of the cluster.
     pub live: Vec<(RecordKey, Record)>,
     /// All unfinished groups.
-    pub groups: BTreeMap<GroupId, LiveGroup>,
+    pub groups: BTreeMap<GroupId, Box<LiveGroup>>,
     /// Problems that were found, and how they were repaired, one line each. Empty after a clean shutdown.
     pub notices: Vec<String>,
 }
@@ -126,6 +126,7 @@ struct StoreShared {
     failed: AtomicBool,
     /// The content of the index is corrupt, so the writer must rebuild it. Opening it again is not enough.
     corrupt: AtomicBool,
+    before_write: std::sync::OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 /// The number of this node's current incarnation.
@@ -200,6 +201,7 @@ impl Store {
             last: Mutex::new(recovered.incarnation_last),
         };
         let shared = StoreShared {
+            before_write: Default::default(),
             dir,
             medium,
             damage,

@@ -77,11 +77,11 @@ fn collect(table: &dyn Table, from: &[u8], to: &[u8], limit: usize) -> Result<Ve
 const JOBS_AT_ONCE: usize = 1_000;
 
 /// Returns all unfinished groups in the form that the core uses.
-pub(crate) fn unfinished_groups(table: &dyn Table) -> Result<BTreeMap<GroupId, LiveGroup>, TableError> {
+pub(crate) fn unfinished_groups(table: &dyn Table) -> Result<BTreeMap<GroupId, Box<LiveGroup>>, TableError> {
     let mut groups = BTreeMap::new();
     for group in pairs(table, keys::UNFINISHED)?.iter().filter_map(|(key, _)| keys::group_of(key)) {
         let Some(Record::Group(record)) = record(table, &RecordKey::Group(group))? else { continue };
-        let mut live = LiveGroup { record, ..LiveGroup::default() };
+        let mut live = Box::new(LiveGroup { record, ..LiveGroup::default() });
         let mut after = None;
         loop {
             let jobs = jobs_of(table, group, after, JOBS_AT_ONCE)?;

@@ -44,7 +44,7 @@ pub(crate) struct RecoveredStore {
     pub(crate) bases: Vec<(u64, SignedSnapshot)>,
     /// Records that the core keeps in memory.
     pub(crate) live: Vec<(RecordKey, Record)>,
-    pub(crate) groups: BTreeMap<GroupId, LiveGroup>,
+    pub(crate) groups: BTreeMap<GroupId, Box<LiveGroup>>,
     /// Problems that were found, and how they were repaired, one line each.
     pub(crate) notices: Vec<String>,
 }

@@ -57,7 +57,7 @@ const DECIDED_MAX: u64 = 20_000;
 /// All groups that this node coordinates.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
-    groups: BTreeMap<GroupId, GroupState>,
+    groups: BTreeMap<GroupId, Box<GroupState>>,
     /// Groups with jobs that can start as soon as a node has room.
     backlog: Backlog,
     /// The same for jobs on several nodes, and their claims.
@@ -187,7 +187,7 @@ impl Coordinator {
             self.replies_due_until = now.at + UNSURE_FOR;
         }
         self.changed_sweeps.extend(state.sweep.is_some().then_some(group));
-        self.groups.insert(group, state);
+        self.groups.insert(group, Box::new(state));
         self.urgent = true;
         self.index(group, view);
         if !fresh {
@@ -204,7 +204,7 @@ impl Coordinator {
                 set.remove(&group)
             };
         };
-        let state = self.groups.get(&group);
+        let state = self.groups.get(&group).map(Box::as_ref);
         put(&mut self.active, state.is_some_and(GroupState::is_active));
         put(&mut self.followers, state.is_some_and(GroupState::follows_others));
         put(&mut self.sweeps, state.is_some_and(|state| state.sweep.is_some()));

@@ -22,6 +22,13 @@ fn names(check: &Check) -> String {
     }
 }
 
+/// Each waiting job has one of each. Put what few jobs need behind a pointer.
+#[test]
+fn the_types_of_the_queue_stay_small() {
+    let sizes = [size_of::<crate::GroupSpec>(), size_of::<LiveGroup>(), size_of::<GroupState>()];
+    assert!(sizes.iter().zip([1_100, 640, 800]).all(|(size, max)| *size <= max), "{sizes:?}");
+}
+
 #[test]
 fn each_attempt_has_its_own_number() {
     let mut state = new_state();

@@ -134,7 +134,7 @@ impl Replication {
             asked: BTreeSet::new(),
             holders: (!position.log.is_temporary()).then_some(position.log.author).into_iter().collect(),
             ask_next: now.at,
-            give_up: now.at + HOLD_GIVE_UP,
+            give_up: now.at + HOLD_GIVE_UP + time_for_files(bundle),
         });
     }
 
@@ -473,9 +473,15 @@ impl Submission {
         if !self.asked.insert(next) {
             self.asked = BTreeSet::from([next]);
         }
-        self.ask_next = now.at + if self.request.is_some() { HOLD_NEXT } else { HOLD_LATER };
+        self.ask_next =
+            now.at + time_for_files(self.bundle) / 2 + if self.request.is_some() { HOLD_NEXT } else { HOLD_LATER };
         out.send(next, Message::Hold { position: self.position, bundle: self.bundle });
     }
+}
+
+/// The further time that another node gets for a bundle with many files.
+fn time_for_files(bundle: Option<BundleRef>) -> Duration {
+    Duration::from_millis(200) * bundle.map_or(0, |it| (it.files / 1_000).min(50))
 }
 
 fn connected_peers(view: &View) -> impl Iterator<Item = NodeId> + '_ {

@@ -133,7 +133,7 @@ fn a_second_node_is_asked_for_up_to_five_seconds() {
 fn after_the_answer_nodes_are_asked_until_one_has_the_files() {
     let (mut replication, entry) = submitting();
     let mut view = view(&[2]);
-    view.groups.insert(group(1), crate::view::LiveGroup::default());
+    view.groups.insert(group(1), Box::default());
     stored(&mut replication, at(0), std::slice::from_ref(&entry), &view);
     let asks = |replication: &mut Replication, ms| {
         let result = tick(replication, at(ms), &view);
@@ -382,7 +382,7 @@ fn a_vector_that_is_too_large_for_a_message_is_sent_in_parts() {
 #[test]
 fn the_oldest_of_too_many_unconfirmed_submissions_are_dropped() {
     let mut view = view(&[]);
-    view.groups.insert(group(1), crate::view::LiveGroup::default());
+    view.groups.insert(group(1), Box::default());
     let position = entry(&mut log(1)).position();
     let count = ALONE_MAX as u64 + 2;
     let mut replication = Replication::new(VersionVector(BTreeMap::from([(position.log, count)])));

@@ -8,7 +8,7 @@ use proto::blob::FileKind;
 use proto::{ContentId, Manifest};
 
 use crate::store::{BlobStore, open_unnoted};
-use crate::transfer::fetch::lock;
+use crate::threads::lock;
 
 /// Smaller files are sent as a whole in about the time that the search takes.
 pub const SEEDED_MIN: u64 = 8 << 20;

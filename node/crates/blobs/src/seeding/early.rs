@@ -20,7 +20,7 @@ use super::earlier::{SAMPLE_BYTES, read_at};
 use crate::gc::YOUNG;
 use crate::pack::Copying;
 use crate::store::BlobStore;
-use crate::transfer::fetch::lock;
+use crate::threads::lock;
 use crate::transfer::pipe::{copy_from_stream, inbound, keep_freed_frames};
 use crate::tree;
 use crate::writeback::WriteBehind;

@@ -16,7 +16,8 @@ use proto::ContentId;
 
 use crate::error::{BlobError, at};
 use crate::store::{BlobStore, TempFile, rename_new};
-use crate::transfer::fetch::{DownloadGuard, lock};
+use crate::threads::lock;
+use crate::transfer::fetch::DownloadGuard;
 use crate::tree;
 
 #[derive(Default)]

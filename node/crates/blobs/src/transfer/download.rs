@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex};
 
 use proto::ContentId;
 
-use super::fetch::{DownloadGuard, FetchProgress, Fetched, Wanted, lock};
+use super::fetch::{DownloadGuard, FetchProgress, Fetched, Wanted};
 use super::partial::{Partial, Stopped};
 use super::plan::Work;
 use super::wire::Lacked;
 use crate::error::BlobError;
 use crate::store::BlobStore;
+use crate::threads::lock;
 use crate::tree::WHOLE_MAX;
 
 /// Maximum number of blobs that are resumed at the start. Each keeps two files open. The others wait for their turn.

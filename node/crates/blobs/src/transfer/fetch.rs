@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::future::Future;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use proto::chain::{Advice, Report};
@@ -21,6 +21,7 @@ use super::download::Download;
 use super::session::Session;
 use crate::error::BlobError;
 use crate::store::BlobStore;
+use crate::threads::lock;
 use crate::tree::WHOLE_MAX;
 
 /// Interval between two reports of the progress.
@@ -339,12 +340,6 @@ impl Drop for DownloadGuard {
         drop(reserved);
         self.store.inner.fetches.changed.send_modify(|changes| *changes += 1);
     }
-}
-
-/// Locks a mutex and ignores poisoning. This is correct here, because the protected values are consistent after every
-/// statement.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn list(missing: &[ContentId]) -> String {

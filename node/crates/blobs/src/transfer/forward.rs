@@ -11,11 +11,11 @@ use std::time::Duration;
 use proto::ContentId;
 
 use super::download::{Download, outside, within};
-use super::fetch::lock;
 use super::pipe::ChunkWriter;
 use super::serve::{ServeError, answer_range, answer_whole};
 use super::wire::{Forwarded, Lacked, Response, WHOLE_IDS_MAX, frame};
 use crate::store::BlobStore;
+use crate::threads::lock;
 use crate::tree::WHOLE_MAX;
 
 /// Interval of messages while nothing arrives. They fail if the follower is gone.

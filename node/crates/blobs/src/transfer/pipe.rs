@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::timeout;
 
-use super::fetch::lock;
+use crate::threads::lock;
 
 /// Size of a chunk in bytes. Larger chunks would leave the CPU cache before they are hashed.
 const CHUNK: usize = 256 << 10;

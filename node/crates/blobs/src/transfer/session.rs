@@ -15,9 +15,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::download::Download;
-use super::fetch::{FetchError, OpenStream, Patience, ProviderFailure, joined, lock};
+use super::fetch::{FetchError, OpenStream, Patience, ProviderFailure, joined};
 use super::plan::{FetchPlan, Outcome, Provider, Work};
 use super::receive::{ProviderStream, StopCause};
+use crate::threads::lock;
 
 /// Maximum number of times that a failed stream is opened again before its provider is given up.
 const REOPEN_MAX: u32 = 3;

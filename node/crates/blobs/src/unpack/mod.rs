@@ -17,10 +17,11 @@ use proto::{ContentId, Manifest, ManifestFile};
 use super::error::{UnpackError, at};
 use super::pack::{Copying, ahead};
 use super::stat_cache::{Stamp, StatCache};
-use super::store::{BlobStore, in_parallel};
+use super::store::BlobStore;
 use super::times::Checkout;
 use super::tree::WHOLE_MAX;
 use super::verified::{hash_from_start, hash_of};
+use crate::threads::in_parallel;
 
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 const FILES_PER_THREAD: usize = 64;
@@ -107,7 +108,7 @@ impl BlobStore {
         checkout: Option<&Checkout>,
     ) -> Result<StatCache, UnpackError> {
         let (files, mut stamps) = (&manifest.files, vec![None; manifest.files.len()]);
-        let times = checkout.map(|checkout| self.times_in(checkout, manifest)).unwrap_or_default();
+        let times = checkout.map(|checkout| self.times_with_inputs(checkout, manifest)).unwrap_or_default();
         for (at, stamp) in checkout.and_then(|it| self.take_spare(manifest, &times, it, root)).unwrap_or_default() {
             stamps[at] = Some(stamp);
         }

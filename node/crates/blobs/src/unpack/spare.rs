@@ -16,9 +16,9 @@ use proto::{ContentId, Manifest};
 use rustix::fs::OFlags;
 
 use crate::stat_cache::{Stamp, StatCache, cache_path};
-use crate::store::{BlobStore, in_parallel};
+use crate::store::BlobStore;
+use crate::threads::{in_parallel, lock};
 use crate::times::Checkout;
-use crate::transfer::fetch::lock;
 
 /// A directory with fewer files and fewer bytes is made again in a few milliseconds.
 const FILES_MIN: usize = 256;

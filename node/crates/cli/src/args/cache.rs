@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use crate::values;
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum CacheCommand {
     /// Show the size of the cache and the computing time that it saved, by project and user
     #[command(after_help = "\

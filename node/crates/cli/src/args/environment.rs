@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use crate::values;
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum EnvCommand {
     /// List the Python environments of all nodes
     #[command(after_help = "EXAMPLES:\n  fnode env list\n  fnode env list --json")]

@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 
+use clap::builder::{Resettable, StyledStr};
 use clap::{Arg, Command, CommandFactory as _};
 
 use super::Cli;
@@ -36,10 +37,24 @@ const USUAL: [(&str, &str); 13] = [
 const EXAMPLES_SHOWN: usize = 3;
 const WIDTH: usize = 80;
 
-/// The help that the command line `args` asks for. `None` if it asks for none.
-pub(crate) fn text(args: &[OsString]) -> Option<String> {
+/// All commands with their options. For a quick start, [`Cli`] builds only those of the chosen command.
+pub(crate) fn whole() -> Command {
+    // Options that are added late bring the comment of their type, which must not describe the command.
+    fn described(built: Command, bare: &Command) -> Command {
+        let text = |it: Option<&StyledStr>| Resettable::from(it.cloned());
+        built.about(text(bare.get_about())).long_about(text(bare.get_long_about())).mut_subcommands(|below| {
+            if let Some(bare) = bare.find_subcommand(below.get_name()) { described(below, bare) } else { below }
+        })
+    }
     let mut root = Cli::command();
     root.build();
+    let for_run = |it: Command| if it.get_name() == "run" { it.mut_args(super::submit::for_run) } else { it };
+    described(root, &Cli::command()).mut_subcommands(for_run)
+}
+
+/// The help that the command line `args` asks for. `None` if it asks for none.
+pub(crate) fn text(args: &[OsString]) -> Option<String> {
+    let root = whole();
     let template = format!("{{about}}\n\nUsage: {{usage}}\n\nCommands:\n{}\n{{all-args}}{{after-help}}", groups(&root));
     let mut root = root.help_template(template).mut_subcommands(|command| command.hide(true));
     root = root.override_usage("fnode [OPTIONS] <COMMAND>");

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use crate::values;
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum ImageCommand {
     /// Store an image in the cluster, so that all nodes can run it without a registry
     #[command(after_help = "\

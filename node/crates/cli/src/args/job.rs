@@ -47,6 +47,7 @@ EXAMPLES:
   fnode logs 0193c2 --since '2026-11-21 15:04'";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum JobCommand {
     /// List jobs, the newest first
     #[command(after_help = LIST_EXAMPLES)]

@@ -103,6 +103,7 @@ pub(crate) struct Common {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Start the node of this machine, alone or in a cluster
     #[command(after_help = node::START_EXAMPLES)]
@@ -152,7 +153,7 @@ pub(crate) enum Command {
     #[command(after_help = doctor::EXAMPLES)]
     Doctor(DoctorArgs),
     /// Run a command in the lab as if it ran here: print its output, and bring its files back
-    #[command(after_help = submit::RUN_EXAMPLES, args = super::options::arguments(&api::options::entrances::RUN), mut_args = submit::for_run)]
+    #[command(after_help = submit::RUN_EXAMPLES, args = super::options::arguments(&api::options::entrances::RUN))]
     Run(Box<SubmitArgs>),
     /// Submit a directory and a command as a job
     #[command(after_help = submit::EXAMPLES, args = super::options::arguments(&api::options::entrances::SUBMIT))]
@@ -372,6 +373,7 @@ pub(crate) struct StatusArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum SdkCommand {
     /// Install the Python package `foundations` and the commands foundations and atlas-server. Only scripts that
     /// fnode does not start need this: jobs always have the package
@@ -393,6 +395,7 @@ pub(crate) struct SdkInstallArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum SecretCommand {
     /// Store a secret on this node. Its value is read from standard input or from a file
     #[command(after_help = "\
@@ -428,6 +431,7 @@ pub(crate) struct SecretNameArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum ProjectCommand {
     /// List projects and their number of jobs
     #[command(after_help = "EXAMPLES:\n  fnode project list\n  fnode project list --json")]
@@ -520,6 +524,7 @@ pub(crate) struct CompletionArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum ConfigCommand {
     /// Print the settings that the running node uses, and their sources: option, FNODE_* variable, config.toml,
     /// fnode limit or default. If no node runs, print those for the next start
@@ -546,10 +551,13 @@ mod tests {
             if command.get_subcommands().next().is_none() && help.matches("\n  fnode").count() < 2 {
                 lacking.push(path.clone());
             }
-            command.get_subcommands().for_each(|below| visit(below, &path, lacking));
+            command
+                .get_subcommands()
+                .filter(|it| it.get_name() != "help")
+                .for_each(|below| visit(below, &path, lacking));
         }
         let mut lacking = Vec::new();
-        visit(&Cli::command(), "", &mut lacking);
+        visit(&help::whole(), "", &mut lacking);
         // The example of `fnode config show` begins with a variable: `FNODE_CPUS=4 fnode`.
         lacking.retain(|path| path != " fnode config show");
         assert_eq!(lacking, Vec::<String>::new());

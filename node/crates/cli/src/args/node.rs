@@ -125,6 +125,7 @@ impl StartArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum NodeCommand {
     /// List the nodes of the cluster
     #[command(after_help = "EXAMPLES:\n  fnode node list\n  fnode node list --json | jq '.nodes[].name'")]

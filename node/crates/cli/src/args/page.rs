@@ -71,6 +71,7 @@ fn screen_of(link: &str) -> Result<String, String> {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum WebhookCommand {
     /// Add or replace a webhook for the whole cluster
     #[command(after_help = "EXAMPLES:\n  fnode webhook add chat https://hooks.example.org/T0/B0 --format slack\n  \

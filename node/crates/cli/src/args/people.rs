@@ -40,6 +40,7 @@ EXAMPLES:
   fnode audit --user ada --project vision --action DELETE";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum UserCommand {
     /// Add a user, who can then get tokens, a weight and a quota. Accounts of the machines work without this
     #[command(after_help = "EXAMPLES:\n  fnode user add ada --description \"Ada Lovelace\"\n  \
@@ -149,6 +150,7 @@ pub(crate) struct ProjectQuotaArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum MemberCommand {
     /// Add a member, or change the level of one. The first member closes the project to everybody else
     #[command(after_help = "EXAMPLES:\n  fnode project member add vision ada\n  \
@@ -182,6 +184,7 @@ pub(crate) enum MemberCommand {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum TokenCommand {
     /// Print a new token, which works on every node. It is shown only once
     #[command(

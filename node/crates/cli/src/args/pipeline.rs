@@ -30,6 +30,7 @@ EXAMPLES:
   fnode pipeline retry digits --from train    even if train has succeeded";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum PipelineCommand {
     /// Submit the steps of a file
     #[command(after_help = RUN_EXAMPLES)]

@@ -19,6 +19,7 @@ EXAMPLES:
   fnode pool add aws --skypilot --time 2h --max-nodes 2 --gpus 1 -- --infra aws --gpus L4:1";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum PoolCommand {
     /// Ask an engine for machines while jobs wait, and give them back when they are idle
     #[command(after_help = ADD_EXAMPLES)]

@@ -29,6 +29,7 @@ EXAMPLES:
   fnode schedule edit nightly --gpus 2 -- python train.py --epochs 20";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum ScheduleCommand {
     /// Run a job or a pipeline at the times of a cron pattern
     #[command(after_help = ADD_EXAMPLES)]

@@ -34,6 +34,7 @@ EXAMPLES:
   fnode service update digits --public      a new token; the old one becomes invalid";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum ServiceCommand {
     /// Serve a job, models, a directory or a command over HTTP
     #[command(after_help = START_EXAMPLES)]

@@ -31,6 +31,7 @@ EXAMPLES:
   fnode sweep start sweep.yaml ~/mnist --max-trials 200 -- python train.py --rate '${lr}'";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum SweepCommand {
     /// Start the sweep that a file describes
     #[command(after_help = START_EXAMPLES)]

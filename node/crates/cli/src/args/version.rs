@@ -63,6 +63,7 @@ fn with_examples(verb: clap::Command, noun: &str, name: &str) -> clap::Command {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum VersionCommand {
     /// Add a file, a directory or a URL as the next version, unless the latest one has this content
     Add(Box<AddArgs>),

@@ -21,6 +21,7 @@ EXAMPLES:
   fnode workspace start notes --from 1a2b3c4d5e      go back to an earlier save";
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum WorkspaceCommand {
     /// Start a workspace, and open it in a browser
     #[command(after_help = START_EXAMPLES)]

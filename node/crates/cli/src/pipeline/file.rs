@@ -43,6 +43,8 @@ pub(super) struct PipelineFile {
     pub(super) graph: Vec<Step>,
     /// The line of the key `files` of each step, or else of the step.
     pub(super) lines_of_files: Vec<usize>,
+    /// A path that looks like the result of a removed item.
+    pub(super) leftover: Option<String>,
 }
 
 impl PipelineFile {
@@ -52,6 +54,11 @@ impl PipelineFile {
             let line = line.map(|line| format!(":{line}")).unwrap_or_default();
             CliError::Wrong(format!("{}{line}: {}", path.display(), text.replace('\n', " ")))
         })
+    }
+
+    /// The directory that gets the declared paths.
+    pub(super) fn checkout(&self) -> Option<PathBuf> {
+        self.jobs.iter().find(|args| args.options.has("writes"))?.dir.clone()
     }
 
     fn of(path: &Path, mut content: Map, choices: &Choices<'_>) -> Result<Self, Mistake> {
@@ -92,9 +99,10 @@ impl PipelineFile {
         }
         paths::connect(&mut definition, &jobs, &dir).map_err(|error| locate(steps, error))?;
         let graph = definition.graph().map_err(|error| locate(steps, error))?;
+        let leftover = repeat::leftover(&instances, &definition.steps, &dir);
         let request = PipelineRequest { name, project, definition, ..PipelineRequest::default() };
         request.check_names().map_err(|error| Mistake::anywhere(&format!("{}; {}", error.message, error.hint)))?;
-        Ok(Self { request, jobs, graph, lines_of_files })
+        Ok(Self { request, jobs, graph, lines_of_files, leftover })
     }
 }
 

@@ -89,7 +89,7 @@ async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Res
         let request = api::forecast::ForecastRequest { pipeline, ..Default::default() };
         return super::submit::forecast::finish(client, &request, (preview, text), output).await;
     }
-    let checkout = file.jobs.iter().find(|args| args.options.has("writes")).and_then(|args| args.dir.clone());
+    let checkout = file.checkout();
     let request = send_files(&mut client, file, output.is_json()).await?;
     let mut repeats = 0;
     let pipeline = loop {
@@ -103,10 +103,22 @@ async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Res
         }
         repeats += 1;
     };
-    let exit = show::present(client.another(), pipeline, args.then, output).await?;
-    if let Some(dir) = checkout.filter(|_| (args.then.wait || args.then.watch) && exit != Exit::Interrupted) {
-        let got = results::fetch(&mut client, &request.id, &dir, output.is_json()).await?;
-        if !output.is_json() {
+    present(client, pipeline, args.then, checkout, output).await
+}
+
+/// Shows or follows a pipeline. After its end, the results come back into the `checkout`.
+async fn present(
+    mut client: Client,
+    pipeline: PipelineDetails,
+    then: PipelineFollowArgs,
+    checkout: Option<PathBuf>,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    let id = pipeline.line.id.clone();
+    let exit = show::present(client.another(), pipeline, then, output).await?;
+    if let Some(dir) = checkout.filter(|_| (then.wait || then.watch) && exit != Exit::Interrupted) {
+        let got = results::fetch(&mut client, &id, &dir, output.is_json()).await?;
+        if !output.is_json() && !got.is_empty() {
             say(&format!("fnode: {}", results::summary(&got, &dir)));
         }
     }
@@ -126,6 +138,11 @@ pub(super) async fn request_of_file(
 
 /// Sends the directories of the steps, and returns the complete request.
 async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
+    if let Some(path) = &file.leftover {
+        say(&format!(
+            "fnode: warning: no item writes {path}, but steps can still read it; remove it if it is an old result"
+        ));
+    }
     let mut request = file.request;
     let steps = &mut request.definition.steps;
     // Steps with the same directory get the same files, also if these change in the meantime.
@@ -171,6 +188,8 @@ async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) ->
     let options =
         super::submit::files::change(&mut client, &mut job, &args.options, None, output.is_json()).await?.words();
     let mut request = RetryRequest { from: args.from.clone(), definition: None, options, restart: args.restart };
+    // Without the file, only the directory in which the user stands is known to be theirs.
+    let mut checkout = std::env::current_dir().ok().filter(|here| Path::new(&earlier.file).parent() == Some(here));
     if let Some(fresh) = &args.fresh {
         if fresh.is_none() && !Path::new(&earlier.file).is_file() {
             return Err(CliError::usage("the file of the pipeline is not on this machine", "name one: --fresh FILE"));
@@ -183,11 +202,15 @@ async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) ->
             dir: args.dir.as_deref(),
         };
         let file = PipelineFile::read(&fresh.clone().unwrap_or_else(|| PathBuf::from(&earlier.file)), &choices)?;
+        checkout = file.checkout();
         request.definition = Some(send_files(&mut client, file, output.is_json()).await?.definition);
     }
     let pipeline = client.post(&format!("{}/retry", path(&earlier.line.id)), &request).await?;
     if args.fresh.is_none() {
         say("fnode: the steps run with the files that were sent earlier; for the present ones, use --fresh");
     }
-    show::present(client, pipeline, args.then, output).await
+    if checkout.is_none() && earlier.steps.iter().flat_map(|step| &step.inputs).any(|input| input.path == ".") {
+        say("fnode: to get the results into your directory, use: fnode pipeline get");
+    }
+    present(client, pipeline, args.then, checkout, output).await
 }

@@ -1,9 +1,11 @@
 //! `foreach` and `matrix`: one step of the file becomes a step for each item.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use api::pipeline::StepRequest;
 use proto::pipeline::{STEPS_MAX, StepInput};
+use proto::version::Pattern;
 use yaml::{Map, Value, YamlEntry};
 
 use crate::options::file::{Mistake, entries, text, texts};
@@ -16,6 +18,8 @@ pub(super) struct Instance {
     of: String,
     /// What its own name adds to that, such as `-forest-1`.
     suffix: String,
+    /// Its `writes` before the items are inserted.
+    writes: Vec<String>,
     pub(super) values: BTreeMap<String, String>,
 }
 
@@ -23,7 +27,8 @@ pub(super) struct Instance {
 pub(super) fn expand(steps: &mut Map) -> Result<Vec<Instance>, Mistake> {
     let mut all = Vec::new();
     for mut step in std::mem::take(&mut steps.entries) {
-        let mut instances = vec![Instance { of: step.key.clone(), ..Instance::default() }];
+        let writes = entries(&step)?.iter().filter(|it| it.key == "writes").flat_map(texts).flatten().collect();
+        let mut instances = vec![Instance { of: step.key.clone(), writes, ..Instance::default() }];
         for key in entries(&step)?.iter().filter(|entry| KEYS.contains(&entry.key.as_str())) {
             for axis in if key.key == "matrix" { entries(key)? } else { std::slice::from_ref(key) } {
                 let items = items(if key.key == "matrix" { &axis.key } else { "item" }, axis)?;
@@ -57,9 +62,42 @@ fn items(variable: &str, axis: &YamlEntry) -> Result<Vec<Instance>, Mistake> {
     };
     match &axis.value {
         Value::Map(map) => map.entries.iter().map(|entry| item(&entry.key, entries(entry)?)).collect(),
-        Value::List(_) => texts(axis)?.iter().map(|name| item(name, &[])).collect(),
-        _ => Err(Mistake::new(axis, "write a list of items, such as [cats, dogs]")),
+        Value::List(_) if let Ok(names) = texts(axis) => names.iter().map(|name| item(name, &[])).collect(),
+        _ => Err(Mistake::new(
+            axis,
+            "write a list of items, such as [cats, dogs], or names with keys, such as {small: {width: 8}}",
+        )),
     }
+}
+
+/// A path in `dir` that a repeated step would write for an item that it no longer has.
+pub(super) fn leftover(all: &[Instance], steps: &[StepRequest], dir: &Path) -> Option<String> {
+    let declared: BTreeSet<_> = steps.iter().flat_map(|step| step.job.writes.iter().chain(&step.job.files)).collect();
+    let form = |it: &Instance, text: &String| {
+        it.values.keys().fold(text.clone(), |text, key| text.replace(&format!("${{{key}}}"), "*"))
+    };
+    let forms: BTreeSet<_> = all.iter().flat_map(|it| it.writes.iter().map(|text| form(it, text))).collect();
+    let descend = |above: Vec<String>, part: &str| {
+        let below = |above: String| {
+            let names = dir
+                .join(&above)
+                .read_dir()
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter_map(|it| it.file_name().into_string().ok());
+            names
+                .filter(|name| !name.starts_with('.') && Pattern::parse(part).is_ok_and(|it| it.matches(name)))
+                .map(move |name| format!("{above}{name}/"))
+        };
+        above.into_iter().flat_map(below).collect()
+    };
+    // A form that begins with the item would match the user's own files.
+    let found = forms
+        .iter()
+        .filter(|it| it.find('*') > Some(0))
+        .flat_map(|it| it.split_terminator('/').fold(vec![String::new()], descend));
+    found.map(|path| path.trim_end_matches('/').to_owned()).find(|path| !declared.contains(path))
 }
 
 impl Instance {
@@ -69,7 +107,7 @@ impl Instance {
 
     fn with(&self, item: &Self) -> Self {
         let values = self.values.clone().into_iter().chain(item.values.clone()).collect();
-        Self { of: self.of.clone(), suffix: format!("{}{}", self.suffix, item.suffix), values }
+        Self { suffix: format!("{}{}", self.suffix, item.suffix), values, ..self.clone() }
     }
 
     /// The instances of the repeated step `name` that have the same items as this one.

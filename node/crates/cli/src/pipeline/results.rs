@@ -40,9 +40,9 @@ pub(super) async fn fetch(
     dir: &Path,
     is_quiet: bool,
 ) -> Result<Vec<Got>, CliError> {
-    let (PipelineDetails { steps, .. }, mut got) = (super::find(client, pipeline).await?, Vec::new());
+    let (PipelineDetails { steps, line: whole, .. }, mut got) = (super::find(client, pipeline).await?, Vec::new());
     for (name, line) in steps.iter().filter_map(|step| Some((&step.name, step.job.as_ref()?))) {
-        let job: JobDetails = client.get(&format!("/jobs/{}", line.id)).await?;
+        let mut job: JobDetails = client.get(&format!("/jobs/{}", line.id)).await?;
         let paths = declared_paths(&job).join(", ");
         if paths.is_empty() {
             continue;
@@ -51,6 +51,8 @@ pub(super) async fn fetch(
             say(&format!("fnode: warning: {paths} is not updated, because step {name} has not completed"));
             continue;
         }
+        // The jobs of a retry have the time of the first submission, whose results are no edits.
+        job.files_unix_ms = job.line.started_unix_ms.filter(|_| whole.retries > 0).or(job.files_unix_ms);
         match declared_files(client, &job, is_quiet).await? {
             Ok(files) => {
                 std::fs::create_dir_all(dir).map_err(|error| file_error(dir, error))?;

@@ -86,7 +86,7 @@ impl Backups {
         let _ = std::fs::remove_dir_all(&dir);
         // The snapshot passes through this disk, wherever the backup goes.
         context.store.check_room()?;
-        let link = context.blob_link.to_store(BlobStore::open(&dir)?);
+        let link = context.blob_link.to_store(BlobStore::open(&dir)?.without_packs());
         let stored = repository.stored().await?;
         let mut run = BackupRun { context, repository: &repository, link, providers, stored, report, new_bytes: 0 };
         let saved = self.save_all(&mut run, request).await;

@@ -2,11 +2,13 @@
 //! until its end is durable in the log (see `attempts.rs`). After a crash before that, the files are collected again.
 
 use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use job_files::JobDirectory;
+use proto::blob::FileKind;
 use proto::checkpoint::files::merged;
 use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
@@ -32,6 +34,7 @@ use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::{gpus, interrupt, leftovers, shared_memory, warning};
 use crate::jobs::tracks::{imports, tracking};
 use crate::jobs::{Jobs, rounds};
+use crate::small_outputs;
 use crate::spawn;
 use crate::spawn::lock;
 use crate::task_report::TrackUpdate;
@@ -70,9 +73,9 @@ impl Collected {
     }
 }
 
-/// Collects the result at once, without a background task. The attempt must have written only its log and, for a trial,
-/// its track file. `None` if a file is too large, or if the runtime information is not ready yet.
-pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option<Collected> {
+/// Collects the result at once, without a background task. The attempt must have written only its log, the `new` files
+/// and, for a trial, its track file. `None` if a file is too large, or if the runtime information is not ready yet.
+pub(crate) fn collect_at_once(jobs: &Jobs, run: &Run, ended: &Ended, new: &[String]) -> Option<Collected> {
     let log_len = layout::log_len(&layout::log_path(&jobs.context.home, run.attempt));
     if log_len > INLINE_MAX as u64 {
         return None;
@@ -81,6 +84,10 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
         return None;
     }
     let mut collected = Collected::from(finished(ended.clone()));
+    if !new.is_empty() {
+        let (outputs, contents) = store_small(jobs, run, new)?;
+        (collected.finished.outputs, collected.inline) = (Some(outputs), contents);
+    }
     if is_trial(&run.spec) {
         collected.update = Some(Box::new(tracking::seal_without_files(jobs, run.attempt)?));
     } else {
@@ -90,11 +97,40 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
         && let Some((log, inline)) = log(jobs, run).ok()?
     {
         collected.finished.log = Some(log);
-        collected.inline = inline;
+        collected.inline.extend(inline);
     }
     let runtime_info = jobs.runtime_infos.plain(jobs, run, summary_of_trial(run, collected.update.as_deref_mut()));
     collected.runtime_info(runtime_info);
     Some(collected)
+}
+
+/// Stores the files with these sorted `names`. `None` if they are large, or if any further rule may apply to them.
+fn store_small(jobs: &Jobs, run: &Run, names: &[String]) -> Option<(BundleRef, Vec<Vec<u8>>)> {
+    if !run.spec.keep_outputs || api::submit::Choices::of(&run.spec.env).is_run || run.spec.options.metrics.is_some() {
+        return None;
+    }
+    let dir = JobDirectory::open(&layout::work_dir(&jobs.context.home, run)).ok()?;
+    let (mut manifest, mut contents) = (Manifest::default(), Vec::new());
+    for name in names {
+        let file = dir.read(&proto::blob::os_path(name)).ok()?;
+        let meta = file.metadata().ok().filter(|meta| meta.len() <= small_outputs::BYTES_MAX)?;
+        let mut bytes = vec![0; meta.len() as usize];
+        (&file)
+            .read_exact(&mut bytes)
+            .ok()
+            .filter(|()| name != layout::PARAMS_FILE && !metrics::may_be_log(name, &bytes))?;
+        let kind =
+            FileKind::File { content: ContentId::of(&bytes), size: meta.len(), executable: meta.mode() & 0o100 != 0 };
+        manifest.files.push(proto::ManifestFile { path: name.clone(), kind });
+        contents.push(bytes);
+    }
+    contents.push(proto::codec::encode(&manifest));
+    (contents.iter().map(|bytes| bytes.len() as u64).sum::<u64>() <= small_outputs::BYTES_MAX).then_some(())?;
+    jobs.context.blobs.put_promised(&contents).ok()?;
+    Some((
+        BundleRef { manifest: manifest.id(), total_bytes: manifest.total_bytes(), files: names.len() as u32 },
+        contents,
+    ))
 }
 
 fn summary_of_trial<'a>(run: &Run, update: Option<&'a mut TrackUpdate>) -> Option<&'a mut Summary> {
@@ -154,14 +190,18 @@ pub(crate) async fn collect(
         }
         let trial = summary_of_trial(run, update.as_mut());
         let runtime_info = has_started.then(|| jobs.runtime_infos.of(jobs, run, trial));
-        Ok((log, update, runtime_info))
+        let small = outputs.and_then(|it| {
+            small_outputs::contents(it, |id| jobs.context.blobs.read_small(id, small_outputs::BYTES_MAX).ok())
+        });
+        Ok((log, update, runtime_info, small))
     };
-    let (log, update, runtime_info) = until_stored(jobs, run, &ended, rest).await?;
+    let (log, update, runtime_info, small) = until_stored(jobs, run, &ended, rest).await?;
     collected.update = update.map(Box::new);
     if let Some((log, inline)) = log {
         collected.finished.log = Some(log);
         collected.inline = inline;
     }
+    collected.inline.extend(small.unwrap_or_default());
     collected.runtime_info(runtime_info);
     Some(collected)
 }

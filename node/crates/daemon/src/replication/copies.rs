@@ -45,7 +45,8 @@ impl Replication {
         providers: &[NodeId],
         skip_if_replicated: bool,
     ) -> Result<(), NodeError> {
-        if (skip_if_replicated && self.holders(&artifacts.roots()).await?.len() >= COPIES)
+        if (!skip_if_replicated && self.copy_from_journal(artifacts).is_some())
+            || (skip_if_replicated && self.holders(&artifacts.roots()).await?.len() >= COPIES)
             || self.copy_here(artifacts, providers).await?
         {
             return Ok(());
@@ -65,6 +66,15 @@ impl Replication {
             }
         }
         Err(NodeError::Invalid("no node has room".to_owned()))
+    }
+
+    /// `None` unless the job has only small outputs. They need no sync of their own, because the journal is durable.
+    fn copy_from_journal(&self, artifacts: &JobArtifacts) -> Option<()> {
+        let outputs = artifacts.outputs.filter(|_| artifacts.roots().len() == 1 && self.blobs_max.is_none())?;
+        let contents = crate::small_outputs::contents(outputs, |id| self.context.store.inline(id).ok()?)?;
+        let record = self.context.job(artifacts.job).ok()??;
+        (record.attempts.len() == 1 && record.checkpoints.is_empty())
+            .then(|| self.context.blobs.put_promised(&contents).ok())?
     }
 
     /// Answers [`KeeperRequest::Take`].

@@ -81,6 +81,12 @@ impl Unpacked {
         &self.place
     }
 
+    /// The same without a check, for a node whose jobs cannot write there.
+    #[must_use]
+    pub fn protected_path(&self) -> &Path {
+        &self.place
+    }
+
     /// Checks the package like [`Self::path`], and returns the time at which that check expires.
     pub fn checked_until(self: &Arc<Self>) -> Instant {
         self.path();

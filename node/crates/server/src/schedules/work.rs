@@ -282,8 +282,12 @@ async fn submit(node: &NodeHandle, stored: &StoredSchedule, start: &Start, work:
             }
             let origin = proto::JobOrigin { token: None, bundle_from: None, ..spec.origin };
             let pipeline = PipelineRequest { user: spec.user, ..*pipeline };
-            let started =
-                pipelines::submit::start_scheduled(node, start.id, pipeline, (&origin, spec.options.cache_trust));
+            let started = pipelines::submit::start_scheduled(
+                node,
+                start.id,
+                pipeline,
+                (&origin, spec.options.cache_trust.clone()),
+            );
             rights::with_rights(rights, started).await
         }
     }

@@ -78,7 +78,7 @@ struct Live {
 enum Remains {
     /// The directory has already been removed.
     Nothing,
-    /// The job has not changed anything in the directory.
+    /// The job has at most added a few small files.
     Untouched(AttemptDir),
     /// The directory contains files and must be removed.
     Files,
@@ -429,8 +429,9 @@ impl LocalAttempts {
         }
         live.end_watch();
         let dir = live.dir.take().filter(|_| ended.ending == Ending::Exited { code: 0 });
-        if let Some(dir) = dir.filter(AttemptDir::is_untouched)
-            && let Some(collected) = collect::collect_log_alone(&self.jobs, &live.run, &ended)
+        if let Some(mut dir) = dir
+            && let Some(new) = dir.only_new_files()
+            && let Some(collected) = collect::collect_at_once(&self.jobs, &live.run, &ended, new)
         {
             self.table.remove(&ended.attempt);
             self.ended.push((ended.attempt, Remains::Untouched(dir)));

@@ -55,7 +55,8 @@ impl LocalAttempts {
     /// Checks the Python package while a successor waits, because it can start at any moment. Returns the time at which
     /// this must be called again.
     pub(crate) fn check_package_for_successors(&self) -> Option<Instant> {
-        let sdk = self.jobs.programs.sdk.as_ref()?;
+        let sdk =
+            self.jobs.programs.sdk.as_ref().filter(|_| !self.jobs.processes.has_fixed_path(&self.jobs.context.home))?;
         let is_waiting = |live: &Live| live.after.is_some() && matches!(live.stage, AttemptStage::Ordered);
         self.table.values().any(is_waiting).then(|| sdk.checked_until())
     }

@@ -62,6 +62,8 @@ fn to_unix_ms(seconds: i64, nanoseconds: i64) -> u64 {
 pub(super) struct LiveDirectory {
     run: Run,
     work: JobDirectory,
+    /// The paths of its inputs. They are left out, because a reader of the job may lack the right to read them.
+    inputs: Vec<String>,
     /// The checkpoint directory with its listed name, if it is outside of the working directory.
     checkpoint: Option<(String, JobDirectory)>,
 }
@@ -75,7 +77,7 @@ impl LiveDirectory {
         let name = names.find(|name| work.metadata(Path::new(name)).is_err());
         let name = name.filter(|_| run.spec.options.checkpoint.is_none());
         let checkpoint = name.and_then(|name| Some((name, checkpoints::open(home, &run).ok()?.0)));
-        Ok(Self { run, work, checkpoint })
+        Ok(Self { inputs: proto::pipeline::input_paths(&run.spec).collect(), run, work, checkpoint })
     }
 
     /// Opens the regular file with this listed path.
@@ -91,7 +93,9 @@ impl LiveDirectory {
             return Ok((directory, os_path(rest)));
         }
         let path = os_path(path);
-        if path.parent().is_some_and(|parent| parent.iter().any(is_left_out)) {
+        if self.inputs.iter().any(|input| Path::new("/").join(&path).starts_with(format!("/{input}")) && input != ".")
+            || path.parent().is_some_and(|parent| parent.iter().any(is_left_out))
+        {
             return Err(io::ErrorKind::NotFound.into());
         }
         Ok((&self.work, path))

@@ -1,5 +1,5 @@
-//! Reuses the directories of array jobs. All jobs of an array start with equal directories, and many do not change
-//! theirs. Such a directory is renamed for the next job, because removing and creating directories takes much longer.
+//! Reuses the directories of array jobs. All jobs of an array start with equal directories, and many only add a small
+//! file. Such a directory is renamed for the next job, because removing and creating directories takes much longer.
 //! The trials of a sweep differ in three files, which are overwritten.
 //! Also finds directories that remain from earlier starts.
 
@@ -37,6 +37,8 @@ pub(crate) struct AttemptDir {
     dir: PathBuf,
     /// All entries of the attempt's directory except the log, and the directory itself.
     entries: Vec<(EntryLocation, FileStamp)>,
+    /// The names that the last job has added to `work`.
+    new: Vec<String>,
 }
 
 /// The location of an entry.
@@ -86,8 +88,12 @@ impl AttemptDir {
         if fs::read_dir(layout::checkpoint_dir(home, run)).ok()?.next().is_some() {
             return None;
         }
-        let mut remembered =
-            Self { group: run.attempt.job.group, dir: layout::attempt_dir(home, run.attempt), entries: Vec::new() };
+        let mut remembered = Self {
+            group: run.attempt.job.group,
+            dir: layout::attempt_dir(home, run.attempt),
+            entries: Vec::new(),
+            new: Vec::new(),
+        };
         let overwritten = if is_trial(&run.spec) { prepare::files_of_trial(home, run).to_vec() } else { Vec::new() };
         remembered.read(&layout::log_path(home, run.attempt), run.spec.capture, &overwritten).ok()?;
         Some(remembered)
@@ -118,15 +124,11 @@ impl AttemptDir {
             }
         }
         places.push(EntryLocation::Top);
-        let ago = SystemTime::now().checked_sub(DATED_BACK).and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-        let seconds = ago.and_then(|ago| i64::try_from(ago.as_secs()).ok()).unwrap_or(0);
-        let ago = Timespec { tv_sec: seconds, tv_nsec: 0 };
         for place in places {
             let path = self.path(&place);
-            let times = Timestamps { last_access: ago, last_modification: ago };
             // Submitted files have their own times, which are in the past, too.
             if !(path.starts_with(self.dir.join("work")) && path.is_file()) {
-                rustix::fs::utimensat(CWD, &path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+                date_back(&path)?;
             }
             let stamp = FileStamp::of(&fs::symlink_metadata(&path)?, &place);
             self.entries.push((place, stamp));
@@ -141,12 +143,43 @@ impl AttemptDir {
         }
     }
 
-    /// Whether the attempt has changed nothing except its log, and the track file of a trial.
-    pub(crate) fn is_untouched(&self) -> bool {
-        let is_same = |(place, stamp): &(EntryLocation, FileStamp)| {
-            fs::symlink_metadata(self.path(place)).is_ok_and(|meta| FileStamp::of(&meta, place) == *stamp)
+    /// The few names that the attempt has added to `work`, sorted. `None` if it has changed anything else, except its
+    /// log and the track file of a trial.
+    pub(crate) fn only_new_files(&mut self) -> Option<&[String]> {
+        for (place, stamp) in &self.entries {
+            let path = self.path(place);
+            let now = FileStamp::of(&fs::symlink_metadata(&path).ok()?, place);
+            if now == *stamp {
+                continue;
+            }
+            (path == self.dir.join("work")
+                && *stamp == FileStamp { content: stamp.content, changed: stamp.changed, ..now })
+            .then_some(())?;
+            for entry in fs::read_dir(&path).ok()? {
+                let below = Path::new("work").join(entry.ok()?.file_name());
+                let is_given = |(place, _): &(_, _)| matches!(place, EntryLocation::Below(it) | EntryLocation::Overwritten(it) if *it == below);
+                if !self.entries.iter().any(is_given) {
+                    self.new.push(proto::blob::path_text(below.file_name()?.as_ref()));
+                }
+                (self.new.len() <= crate::small_outputs::FILES_MAX as usize).then_some(())?;
+            }
+            self.new.sort_unstable();
+            // The next job must not inherit attributes, such as a default ACL.
+            let attributes = |dir: &Path| rustix::fs::llistxattr_query(dir).ok();
+            (!self.new.is_empty() && attributes(&path) == attributes(&self.dir)).then_some(())?;
+        }
+        Some(&self.new)
+    }
+
+    fn remove_new_files(&mut self) -> io::Result<()> {
+        let is_work = |(place, _): &&mut (_, _)| matches!(place, EntryLocation::Below(it) if it == Path::new("work"));
+        let Some((place, stamp)) = self.entries.iter_mut().find(is_work).filter(|_| !self.new.is_empty()) else {
+            return Ok(());
         };
-        self.entries.iter().all(is_same)
+        let work = self.dir.join("work");
+        self.new.drain(..).try_for_each(|name| fs::remove_file(work.join(proto::blob::os_path(&name))))?;
+        *stamp = FileStamp::of(&date_back(&work).and_then(|()| fs::symlink_metadata(&work))?, place);
+        Ok(())
     }
 
     /// Renames the directory for `run`.
@@ -189,6 +222,18 @@ impl AttemptDir {
     }
 }
 
+fn date_back(path: &Path) -> io::Result<()> {
+    let ago = SystemTime::now().checked_sub(DATED_BACK).and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let seconds = ago.and_then(|ago| i64::try_from(ago.as_secs()).ok()).unwrap_or(0);
+    let ago = Timespec { tv_sec: seconds, tv_nsec: 0 };
+    Ok(rustix::fs::utimensat(
+        CWD,
+        path,
+        &Timestamps { last_access: ago, last_modification: ago },
+        AtFlags::SYMLINK_NOFOLLOW,
+    )?)
+}
+
 /// Directories that are ready for another job.
 #[derive(Debug, Default)]
 pub(crate) struct SpareDirs {
@@ -202,7 +247,10 @@ impl SpareDirs {
     /// Adds the directory of an attempt whose end is durable. Returns a directory that the caller must remove if there
     /// are too many.
     #[must_use]
-    pub(crate) fn keep(&mut self, dir: AttemptDir) -> Option<AttemptDir> {
+    pub(crate) fn keep(&mut self, mut dir: AttemptDir) -> Option<AttemptDir> {
+        if dir.remove_new_files().is_err() {
+            return Some(dir);
+        }
         self.has_changed = true;
         self.dirs.push_back(dir);
         if self.dirs.len() > SPARE_MAX { self.dirs.pop_front() } else { None }
@@ -311,13 +359,13 @@ mod tests {
     fn an_unchanged_directory_is_reused_by_the_next_job() {
         let base = tempfile::tempdir().unwrap();
         let (home, first, next) = (Home::new(base.path()), run(1), run(2));
-        let dir = made(&home, &first);
+        let mut dir = made(&home, &first);
         fs::write(layout::log_path(&home, first.attempt), "what the first job printed").unwrap();
         assert_eq!(fs::read(dir.dir.join("work/data/x")).unwrap(), b"input");
-        assert!(dir.is_untouched(), "writing the log and reading files are no changes");
+        assert!(dir.only_new_files().is_some_and(<[_]>::is_empty), "writing the log and reading files are no changes");
         let mut spare = SpareDirs::default();
         assert!(spare.keep(dir).is_none());
-        let dir = spare.take(&home, &next).unwrap();
+        let mut dir = spare.take(&home, &next).unwrap();
         assert!(spare.take(&home, &run(3)).is_none(), "there was only one directory");
         assert_eq!(dir.dir, layout::attempt_dir(&home, next.attempt));
         assert!(!layout::attempt_dir(&home, first.attempt).exists() && layout::checkpoint_dir(&home, &next).is_dir());
@@ -326,7 +374,7 @@ mod tests {
             b"",
             "the new job starts with an empty log"
         );
-        assert!(dir.is_untouched(), "renaming is no change");
+        assert!(dir.only_new_files().is_some_and(<[_]>::is_empty), "renaming is no change");
         dir.remove();
         assert!(!dir.dir.exists() && !layout::checkpoint_dir(&home, &next).exists());
     }
@@ -350,10 +398,10 @@ mod tests {
         ];
         for (index, (what, change)) in (1..).zip(changes) {
             let base = tempfile::tempdir().unwrap();
-            let dir = made(&Home::new(base.path()), &run(index));
-            assert!(dir.is_untouched());
+            let mut dir = made(&Home::new(base.path()), &run(index));
+            assert!(dir.only_new_files().is_some_and(<[_]>::is_empty));
             change(&dir);
-            assert!(!dir.is_untouched(), "{what}");
+            assert!(!dir.only_new_files().is_some_and(<[_]>::is_empty), "{what}");
         }
     }
 
@@ -367,18 +415,18 @@ mod tests {
         fs::create_dir_all(layout::work_dir(&home, &trial)).unwrap();
         let files = prepare::files_of_trial(&home, &trial);
         files.iter().for_each(|path| fs::write(path, "first").unwrap());
-        let (dir, track) = (made(&home, &trial), &files[2]);
+        let (mut dir, track) = (made(&home, &trial), &files[2]);
         fs::write(track, "a metric").unwrap();
-        assert!(dir.is_untouched());
+        assert!(dir.only_new_files().is_some_and(<[_]>::is_empty));
         dir.overwrite(track, b"next").unwrap();
         assert_eq!(fs::read(track).unwrap(), b"next");
         let other = base.path().join("other");
         fs::hard_link(track, &other).unwrap();
-        assert!(!dir.is_untouched(), "a second name would show the next trial's data");
+        assert!(!dir.only_new_files().is_some_and(<[_]>::is_empty), "a second name would show the next trial's data");
         assert!(dir.overwrite(track, b"third").is_err());
         fs::remove_file(track).unwrap();
         std::os::unix::fs::symlink(&other, track).unwrap();
-        assert!(!dir.is_untouched());
+        assert!(!dir.only_new_files().is_some_and(<[_]>::is_empty));
     }
 
     #[test]

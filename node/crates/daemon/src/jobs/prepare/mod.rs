@@ -312,12 +312,29 @@ fn checkout(jobs: &Jobs, run: &Run) -> blobs::Checkout {
     let submission =
         if let proto::JobRole::Trial(trial) = &run.spec.role { trial.sweep } else { run.attempt.job.group };
     let owner = jobs.accounts.of(&run.spec.user).map(|user| (user.account.uid, user.account.gid));
-    blobs::Checkout { user: run.spec.user.clone(), project: run.spec.project.clone(), submission, owner }
+    blobs::Checkout {
+        user: run.spec.user.clone(),
+        project: run.spec.project.clone(),
+        submission,
+        owner,
+        inputs: Vec::new(),
+    }
 }
 
 /// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
-async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: &Path) -> Result<(), StartFailure> {
-    match jobs.context.blob_link.unpack_dated(id, &run.providers, work, Some(checkout(jobs, run))).await {
+async fn unpack_bundle(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    id: proto::ContentId,
+    work: &Path,
+    inputs: Vec<(String, PathBuf)>,
+) -> Result<(), StartFailure> {
+    match jobs
+        .context
+        .blob_link
+        .unpack_dated(id, &run.providers, work, Some(blobs::Checkout { inputs, ..checkout(jobs, run) }))
+        .await
+    {
         Ok(unpacked) => unpacked.map_err(unpack_failure),
         Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
         Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),

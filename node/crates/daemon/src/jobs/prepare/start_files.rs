@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use exec::protocol::LOG_MODE;
@@ -39,6 +39,8 @@ struct StartFiles<'a> {
     beside: Manifest,
     modes: BTreeMap<String, u32>,
     shared: SharedInputs,
+    /// The path of each named input, with its linked directory.
+    linked: Vec<(String, PathBuf)>,
 }
 
 /// Fills the directory of a job. The result has the inputs that are still to be mounted or linked.
@@ -49,7 +51,7 @@ pub(super) async fn unpack(
 ) -> Result<SharedInputs, StartFailure> {
     let (bundle, versions) = (run.spec.bundle.map(|it| it.manifest), proto::version::inputs(&run.spec));
     let (all, beside, modes, shared) = Default::default();
-    let mut start = StartFiles { jobs, run, all, beside, modes, shared };
+    let mut start = StartFiles { jobs, run, all, beside, modes, shared, linked: Vec::new() };
     if earlier.sources.is_empty() && versions.is_empty() && run.spec.options.writes.is_none() {
         if let Some(id) = bundle {
             start.fill(id).await?;
@@ -180,6 +182,7 @@ impl StartFiles<'_> {
         } else {
             self.choose(path, &files).await
         };
+        self.linked.push((path.clone(), lower.clone()));
         match placing {
             Placing::Copy => {}
             Placing::Mount => self.shared.mounts.push((path.clone(), lower)),
@@ -225,7 +228,7 @@ impl StartFiles<'_> {
         jobs.context
             .blob_link
             .waiting
-            .watch(run.attempt.job, "its directory", None, unpack_bundle(jobs, run, files, &work))
+            .watch(run.attempt.job, "its directory", None, unpack_bundle(jobs, run, files, &work, self.linked.clone()))
             .await
     }
 
@@ -255,8 +258,9 @@ impl StartFiles<'_> {
 
     async fn write_beside(&self, dir: &Path) -> Result<(), StartFailure> {
         let (id, aside) = (self.store(&remember(&dir.join(BESIDE_FILE), &self.beside)?)?, dir.join(".fnode-unpacked"));
-        let unpacked = self.jobs.context.blob_link.unpack_bundle(id, &self.run.providers, &aside).await;
-        unpacked.map_err(|_| StartFailure::BundleMissing(id))?.map_err(unpack_failure)?;
+        let linked =
+            self.linked.iter().filter_map(|(path, linked)| Some((beside(path)?.to_owned(), linked.clone()))).collect();
+        unpack_bundle(self.jobs, self.run, id, &aside, linked).await?;
         let lift = |entry: std::fs::DirEntry| std::fs::rename(entry.path(), dir.join(entry.file_name()));
         aside.read_dir().and_then(|mut all| all.try_for_each(|entry| lift(entry?))).map_err(|error| system(&error))
     }

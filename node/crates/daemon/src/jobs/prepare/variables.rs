@@ -95,7 +95,10 @@ fn add_for_python(jobs: &Jobs, run: &Run, work: &Path, env: &mut BTreeMap<String
         env.extend([("FNODE_OWN_PACKAGES".to_owned(), own), ("FNODE_PATH".to_owned(), env["PATH"].clone())]);
     }
     let given = with_that_of_node(jobs, env.remove("PYTHONPATH").unwrap_or_default());
-    let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
+    let sdk =
+        jobs.programs.sdk.as_ref().map(|sdk| {
+            if jobs.processes.has_fixed_path(&jobs.context.home) { sdk.protected_path() } else { sdk.path() }
+        });
     super::warm::add_variables(spec, sdk, env);
     env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), sdk.display().to_string())));
     let path = python_path(&given, &layout::start_dir(spec, work), sdk);

@@ -28,8 +28,10 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
     for file in noted_files(&parent.join(BESIDE_FILE)).unwrap_or_default().files {
         let path = os_path(&file.path);
         let is_given = opened.metadata(&path).is_ok_and(|meta| match file.kind {
-            // Unpacking gives whole seconds.
-            FileKind::File { size, .. } => meta.len() == size && meta.mtime_nsec() == 0 && meta.mtime() < meta.ctime(),
+            // An input has whole seconds, and a write sets both times.
+            FileKind::File { size, .. } => {
+                meta.len() == size && meta.mtime_nsec() == 0 && (meta.mtime(), 0) != (meta.ctime(), meta.ctime_nsec())
+            }
             _ => !meta.is_file(),
         });
         let _ = path

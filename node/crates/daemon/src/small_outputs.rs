@@ -1,0 +1,27 @@
+//! Small outputs travel in the entry that ends their attempt, so they are on a second disk when the job counts as ended.
+//! Snapshots do not keep them. The worker and the node with the second copy therefore store them like other outputs.
+
+use blobs::BlobStore;
+use proto::job::BundleRef;
+use proto::{ContentId, Manifest, codec};
+use store::Store;
+
+/// Maximum size of the files with their manifest. Every node has them until its next snapshot.
+pub(crate) const BYTES_MAX: u64 = 4 << 10;
+pub(crate) const FILES_MAX: u32 = 16;
+
+/// The manifest and the files of `outputs`, if they are small and `read` finds them all.
+pub(crate) fn contents(outputs: BundleRef, read: impl Fn(ContentId) -> Option<Vec<u8>>) -> Option<Vec<Vec<u8>>> {
+    let room = BYTES_MAX.checked_sub(outputs.total_bytes).filter(|_| outputs.files <= FILES_MAX)?;
+    let encoded = read(outputs.manifest).filter(|bytes| bytes.len() as u64 <= room)?;
+    codec::decode::<Manifest>(&encoded).ok()?.contents().map(|(id, _)| read(id)).chain([Some(encoded)]).collect()
+}
+
+/// The outputs of many jobs then share one sync, which comes before that of their entries.
+pub(crate) fn sync_with_journal(store: &Store, blobs: BlobStore) {
+    store.before_each_write(move || {
+        if let Err(error) = blobs.sync_promised() {
+            tracing::warn!(%error, "cannot store the small outputs of jobs; the journal has them");
+        }
+    });
+}

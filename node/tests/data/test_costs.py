@@ -1,0 +1,68 @@
+"""What small files cost, in counts that the load of the machine does not change, and that they are safe all the same."""
+
+import collections
+import contextlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+import unittest
+
+from labs import DataCase
+from lab import until
+
+OUTPUT = "ls; echo result $FNODE_ARRAY_INDEX > out$FNODE_ARRAY_INDEX"
+
+
+class Costs(DataCase):
+    @contextlib.contextmanager
+    def calls(self, node):
+        """Counts the system calls of a daemon that name its stored files."""
+        log, counts = self.lab.base / f"{node}.calls", collections.Counter()
+        command = ["strace", "-f", "-y", "-s0", "-e", "trace=%file,%desc", "-o", log, "-p", str(self.lab.api(node)["pid"])]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
+            if "attached" not in tracer.stderr.readline():
+                self.skipTest("it needs the right to trace")
+            try:
+                yield counts
+            finally:
+                tracer.send_signal(signal.SIGINT)
+                tracer.communicate()
+        counts.update(re.findall(r"^\d+ +(\w+)\(.*/data/blobs", log.read_text(), re.MULTILINE))
+
+    def stored_files(self, node):
+        return len(list(self.lab.home(node).glob("blobs/blobs/*/*")))
+
+    @unittest.skipUnless(shutil.which("strace"), "it needs strace")
+    def test_many_small_files_share_their_writes_and_syncs(self):
+        self.start("a", "b")
+        for number in range(1_000):
+            self.write(f"{number}.bin", os.urandom(500).hex())
+        with self.calls("a") as first, self.calls("b") as second:
+            self.run_job("test $(cat *.bin | wc -c) = 1000000", "--node", "b")
+        for node, calls in ("a", first), ("b", second):
+            self.assertLess(self.stored_files(node), 10)
+            self.assertTrue(0 < calls["write"] + calls["pwrite64"] < 100, calls)
+            self.assertTrue(calls["fsync"] + calls["fdatasync"] < 30 and not calls["syncfs"], calls)
+
+    @unittest.skipUnless(shutil.which("strace"), "it needs strace")
+    def test_a_small_output_needs_no_file_and_at_most_one_sync(self):
+        self.start("a")
+        with self.calls("a") as calls:
+            self.run_job(OUTPUT, "--array", "1-50")
+        self.assertLess(self.stored_files("a"), 5)
+        self.assertTrue(0 < calls["fsync"] + calls["fdatasync"] < 50 + 10, calls)
+
+    def test_a_completed_job_has_its_small_output_when_its_machine_has_failed(self):
+        self.start("a", "b")
+        array = self.submit(OUTPUT, "--array", "1-5000", "--node", "b")
+        until(lambda: self.job(f"{array}/60")["state"] == "completed", "some jobs")
+        self.lab.kill("b")
+        done = self.lab.json("a", "jobs", array, "--state", "completed", "--limit", "1000")["jobs"]
+        self.assertGreater(len(done), 20)
+        for job in sorted(done, key=lambda it: it["ended_unix_ms"])[-20:]:
+            index = job["id"].split("/")[1]
+            self.ok("job", "get", job["id"], "--to", index)
+            self.assertEqual({it.name: it.read_text() for it in (self.project / index).iterdir()}, {f"out{index}": f"result {index}\n"})
+            self.assertEqual(self.lines(job["id"]), ["README"])

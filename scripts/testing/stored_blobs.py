@@ -1,0 +1,27 @@
+"""Finds the blobs in a data directory without asking its node."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+
+class StoredBlob(NamedTuple):
+    path: Path
+    offset: int
+    size: int
+
+
+def stored_blobs(home: Path) -> dict[str, StoredBlob]:
+    """By hash. If a blob is in a pack and also a file of its own, the pack counts."""
+    found = {}
+    for path in sorted(home.glob("blobs/blobs/*/*")):
+        with contextlib.suppress(FileNotFoundError):
+            if path.suffix == ".pack":
+                for record in re.finditer(rb"fnp1(..\0\0)(.{32})", path.read_bytes(), re.DOTALL):
+                    found[record[2].hex()] = StoredBlob(path, record.end(), int.from_bytes(record[1], "little"))
+            elif not path.suffix:
+                found[path.name] = StoredBlob(path, 0, path.stat().st_size)
+    return found
