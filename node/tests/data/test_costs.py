@@ -54,6 +54,19 @@ class Costs(DataCase):
         self.assertLess(self.stored_files("a"), 5)
         self.assertTrue(0 < calls["fsync"] + calls["fdatasync"] < 50 + 10, calls)
 
+    def test_jobs_that_share_a_directory_in_turn_begin_alike_and_keep_their_own_files(self):
+        self.start("a")
+        self.write("old", "by hand")
+        changes = ["echo $I >> old", "echo $I > new; chmod +x new", "echo $I > t; mv t old", "rm old; echo $I > b", "true"]
+        cases = "".join(f"{at}) {change};; " for at, change in enumerate(changes))
+        array = self.run_job(f"stat -c '%n %a %y' *; cat old; I=$FNODE_ARRAY_INDEX; case $((I % 5)) in {cases}esac", "--array", "0-199")
+        for index in range(180, 200):
+            job = f"{array}/{index}"
+            self.assertEqual(self.lines(job), self.lines(f"{array}/0"))
+            self.fnode("job", "get", job, "--to", index)
+            wanted = [{"old": f"by hand{index}"}, *({name: str(index)} for name in ("new", "old", "b")), {}][index % 5]
+            self.assertEqual({it.name: it.read_text().strip() for it in self.project.glob(f"{index}/*")}, wanted)
+
     def test_a_completed_job_has_its_small_output_when_its_machine_has_failed(self):
         self.start("a", "b")
         array = self.submit(OUTPUT, "--array", "1-5000", "--node", "b")

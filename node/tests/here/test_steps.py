@@ -168,6 +168,14 @@ class Steps(desk_case.DeskCase):
         self.assertNotEqual(self.read("all"), first)
         self.assertIn("no item writes o/y.txt", self.pipeline(steps("x")).stderr)
 
+    def test_a_pattern_selects_in_a_written_directory_or_says_that_it_does_not(self):
+        self.write({"own.csv": ""})
+        made = {"command": ["sh", "-c", "mkdir data; touch data/a.csv data/log"], "writes": "data"}
+        reader = {"command": ["sh", "-c", "echo */* > list"], "writes": "list"}
+        self.pipeline({"made": made, "reader": {**reader, "files": "data/*.csv"}})
+        self.assertEqual(self.read("list"), "data/a.csv\n")
+        self.assertIn("nothing in data", self.pipeline({"made": made, "reader": {**reader, "files": "*.csv"}}).stderr)
+
     def test_a_wrong_declaration_is_refused_with_its_line(self):
         self.write({"params.toml": "a = 1"})
         for keys, cause in [

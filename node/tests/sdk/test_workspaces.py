@@ -14,6 +14,7 @@ import cases
 import support
 from support import tiers
 from lab import until
+from stored_blobs import stored_blobs
 
 # A tool that runs the body of a request in a shell, and shows the headers that it gets.
 SHELL = """
@@ -129,11 +130,12 @@ class Workspaces(cases.Nodes):
     def check_that_dropped_saves_are_freed(self, browser):
         def stored(node):
             found = set()
-            for path in glob.glob(self.home(node) + "/blobs/blobs/*/*"):
-                with contextlib.suppress(FileNotFoundError):
-                    if os.stat(path).st_size < 20:
-                        with open(os.open(path, os.O_RDONLY | os.O_NOATIME), "rb") as blob:
-                            found.add(blob.read())
+            try:
+                for blob in stored_blobs(self.lab.home(node)).values():
+                    if blob.size < 20:
+                        found.add(blob.path.read_bytes()[blob.offset :][: blob.size])
+            except FileNotFoundError:
+                return stored(node)
             return found
 
         self.lab.json("alpha", "dataset", "add", "shared", self.write("shared.txt", "state 1"), "--project", "demo")

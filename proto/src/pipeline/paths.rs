@@ -96,10 +96,7 @@ impl Declarations<'_> {
             return Vec::from_iter((comes_before || words.any(|word| names(plain(word)))).then_some(path));
         }
         let reaching = wanted.into_iter().filter(|(_, pattern)| pattern.reaches(path));
-        reaching
-            .map(|(text, _)| plain(text))
-            .map(|text| if is_within(text, path) && !text.contains(['*', '?', '[']) { text } else { path })
-            .collect()
+        reaching.map(|(text, _)| plain(text)).map(|text| if is_within(text, path) { text } else { path }).collect()
     }
 }
 

@@ -143,6 +143,9 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
             "fnode: warning: no item writes {path}, but steps can still read it; remove it if it is an old result"
         ));
     }
+    if let Some(text) = paths::unsearched(&file.request.definition.steps, &file.graph) {
+        say(&format!("fnode: warning: {text}"));
+    }
     let mut request = file.request;
     let steps = &mut request.definition.steps;
     // Steps with the same directory get the same files, also if these change in the meantime.

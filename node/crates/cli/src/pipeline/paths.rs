@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use api::pipeline::PipelineDefinition;
+use api::pipeline::{PipelineDefinition, StepRequest};
 use api::submit::SubmitRequest;
-use proto::pipeline::StepError;
 use proto::pipeline::paths::{Declarations, check_writers, steps_before};
+use proto::pipeline::{Step, StepError};
 use proto::version::Pattern;
 
 use crate::args::SubmitArgs;
@@ -47,6 +47,26 @@ pub(super) fn connect(definition: &mut PipelineDefinition, jobs: &[SubmitArgs], 
         step.job.files.extend(exclusions(others.filter(|path| is_open || patterns.iter().any(|it| it.reaches(path)))));
     }
     Ok(())
+}
+
+/// Patterns with these endings mean code or settings, which no step writes.
+const OF_SOURCES: [&str; 10] = ["py", "ipynb", "sh", "R", "jl", "c", "h", "yaml", "yml", "toml"];
+
+/// A warning if a pattern for any directory does not get the files of a step. It cannot make a step wait for all others.
+pub(super) fn unsearched(steps: &[StepRequest], graph: &[Step]) -> Option<String> {
+    let is_floating = |text: &&String| {
+        let is_code = text.rsplit_once('.').is_some_and(|(_, ending)| OF_SOURCES.contains(&ending));
+        !is_code
+            && !text.starts_with('!')
+            && (text.starts_with("**/") || (text.contains(['*', '?']) && !text.contains('/')))
+    };
+    steps.iter().find_map(|StepRequest { name, job, inputs, .. }| {
+        let pattern = job.files.iter().find(is_floating)?;
+        let written = steps.iter().filter(|it| it.name != *name).flat_map(|it| it.job.writes.iter().map(|path| (&it.name, path)));
+        let mut unread = written.filter(|(step, path)| Path::new(path).extension().is_none() && !inputs.iter().any(|it| it.starts_with(&format!(".={step}:/{path}"))));
+        let (step, path) = unread.find(|(step, _)| !steps_before(graph, step).contains(name.as_str()))?;
+        Some(format!("{pattern} gives step {name} nothing in {path}, which {step} writes; add {path} to its files, or begin the pattern with its directory"))
+    })
 }
 
 /// The patterns for one upload that has the files of all these jobs.

@@ -129,7 +129,7 @@ fn row(step: &StepInfo, output: Printer) -> Vec<Cell> {
     vec![
         Cell::new(&step.name),
         output.cell(step.state.as_str(), colour),
-        Cell::new(step.needs.join(", ")),
+        Cell::new(some_names(&step.needs)),
         Cell::new(step.sweep.as_ref().map_or(job.id.clone(), |sweep| format!("sweep {sweep}"))),
         Cell::new(job.node.as_ref().map_or("", |node| &node.name)),
         Cell::new(job.started_unix_ms.map(took).unwrap_or_default()),
@@ -173,7 +173,7 @@ pub(super) fn preview_text(file: &PipelineFile) -> String {
         let when = (request.when != TriggerOption::AllSucceeded).then(|| serde_text(&request.when));
         let conditions: Vec<String> =
             when.into_iter().chain(Some(step.condition.clone()).filter(|it| !it.is_empty())).collect();
-        let cells = [step.name.clone(), step.needs.join(", "), conditions.join(", "), request.job.command.join(" ")];
+        let cells = [step.name.clone(), some_names(&step.needs), conditions.join(", "), request.job.command.join(" ")];
         Some(cells.map(Cell::new).into())
     });
     let head = fields(&[
@@ -181,4 +181,9 @@ pub(super) fn preview_text(file: &PipelineFile) -> String {
         ("steps", format!("{}; nothing was submitted", counted(steps.len(), "step"))),
     ]);
     format!("{head}\n{}", table(&["step", "needs", "if", "command"], rows))
+}
+
+/// A step may wait for a whole matrix.
+fn some_names(names: &[String]) -> String {
+    if names.len() <= 8 { names.join(", ") } else { format!("{} and {} more", names[..3].join(", "), names.len() - 3) }
 }

@@ -91,7 +91,7 @@ impl<'a> Selection<'a> {
     /// A pattern matches nothing, or a key is missing.
     pub fn finish(&mut self, read: ReadText<'_>) -> Result<Vec<String>, ErrorBody> {
         if let Some(text) = self.unmatched {
-            let hint = "correct it; to give earlier work further files, add --fresh";
+            let hint = "correct it, or begin it with the path that a step writes; to give earlier work further files, add --fresh";
             return Err(ErrorBody::bad_input(format!("--files {text} matches no submitted file"), hint));
         }
         let mut texts = Vec::new();

@@ -3,10 +3,10 @@
 //! The trials of a sweep differ in three files, which are overwritten.
 //! Also finds directories that remain from earlier starts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,6 +18,7 @@ use rustix::fs::{AtFlags, CWD, OFlags, Timespec, Timestamps};
 
 use crate::jobs::attempt::layout;
 use crate::jobs::prepare;
+use crate::small_outputs::{BYTES_MAX, FILES_MAX};
 use exec::protocol::LOG_MODE;
 use local::home::{CHECKPOINTS_DIR, HOMES_DIR, Home};
 
@@ -37,8 +38,10 @@ pub(crate) struct AttemptDir {
     dir: PathBuf,
     /// All entries of the attempt's directory except the log, and the directory itself.
     entries: Vec<(EntryLocation, FileStamp)>,
-    /// The names that the last job has added to `work`.
+    /// The names in `work` that the last job has written.
     new: Vec<String>,
+    /// The small submitted files in `work`. A run by hand may have left the file that each job writes.
+    given: BTreeMap<String, (Vec<u8>, Metadata)>,
 }
 
 /// The location of an entry.
@@ -62,6 +65,15 @@ struct FileStamp {
     /// Time of the last status change. `None` for directories that are renamed for the next job, because that changes
     /// this time.
     changed: Option<(i64, i64)>,
+}
+
+impl EntryLocation {
+    fn name_in_work(&self) -> Option<String> {
+        let Self::Below(path) = self else { return None };
+        path.file_name()
+            .filter(|_| path.parent() == Some(Path::new("work")))
+            .map(|name| proto::blob::path_text(name.as_ref()))
+    }
 }
 
 impl FileStamp {
@@ -93,6 +105,7 @@ impl AttemptDir {
             dir: layout::attempt_dir(home, run.attempt),
             entries: Vec::new(),
             new: Vec::new(),
+            given: BTreeMap::new(),
         };
         let overwritten = if is_trial(&run.spec) { prepare::files_of_trial(home, run).to_vec() } else { Vec::new() };
         remembered.read(&layout::log_path(home, run.attempt), run.spec.capture, &overwritten).ok()?;
@@ -130,7 +143,13 @@ impl AttemptDir {
             if !(path.starts_with(self.dir.join("work")) && path.is_file()) {
                 date_back(&path)?;
             }
-            let stamp = FileStamp::of(&fs::symlink_metadata(&path)?, &place);
+            let meta = fs::symlink_metadata(&path)?;
+            let stamp = FileStamp::of(&meta, &place);
+            if let Some(name) = place.name_in_work().filter(|_| meta.is_file() && meta.len() <= BYTES_MAX) {
+                let mut bytes = vec![0; meta.len() as usize];
+                job_files::open(&path, OFlags::RDONLY, 0)?.read_exact(&mut bytes)?;
+                self.given.insert(name, (bytes, meta));
+            }
             self.entries.push((place, stamp));
         }
         Ok(())
@@ -143,13 +162,19 @@ impl AttemptDir {
         }
     }
 
-    /// The few names that the attempt has added to `work`, sorted. `None` if it has changed anything else, except its
+    /// The few names that the attempt has written in `work`, sorted. `None` if it has changed anything else, except its
     /// log and the track file of a trial.
     pub(crate) fn only_new_files(&mut self) -> Option<&[String]> {
         for (place, stamp) in &self.entries {
             let path = self.path(place);
             let now = FileStamp::of(&fs::symlink_metadata(&path).ok()?, place);
             if now == *stamp {
+                continue;
+            }
+            if let Some(name) =
+                place.name_in_work().filter(|name| self.given.contains_key(name) && now.content != stamp.content)
+            {
+                self.new.push(name);
                 continue;
             }
             (path == self.dir.join("work")
@@ -161,24 +186,38 @@ impl AttemptDir {
                 if !self.entries.iter().any(is_given) {
                     self.new.push(proto::blob::path_text(below.file_name()?.as_ref()));
                 }
-                (self.new.len() <= crate::small_outputs::FILES_MAX as usize).then_some(())?;
+                (self.new.len() <= FILES_MAX as usize).then_some(())?;
             }
-            self.new.sort_unstable();
             // The next job must not inherit attributes, such as a default ACL.
             let attributes = |dir: &Path| rustix::fs::llistxattr_query(dir).ok();
             (!self.new.is_empty() && attributes(&path) == attributes(&self.dir)).then_some(())?;
         }
-        Some(&self.new)
+        self.new.sort_unstable();
+        (self.new.len() <= FILES_MAX as usize).then_some(&self.new)
     }
 
-    fn remove_new_files(&mut self) -> io::Result<()> {
-        let is_work = |(place, _): &&mut (_, _)| matches!(place, EntryLocation::Below(it) if it == Path::new("work"));
-        let Some((place, stamp)) = self.entries.iter_mut().find(is_work).filter(|_| !self.new.is_empty()) else {
-            return Ok(());
-        };
-        let work = self.dir.join("work");
-        self.new.drain(..).try_for_each(|name| fs::remove_file(work.join(proto::blob::os_path(&name))))?;
-        *stamp = FileStamp::of(&date_back(&work).and_then(|()| fs::symlink_metadata(&work))?, place);
+    fn undo_writes(&mut self) -> io::Result<()> {
+        let (work, names) = (self.dir.join("work"), std::mem::take(&mut self.new));
+        for name in &names {
+            let path = work.join(proto::blob::os_path(name));
+            fs::remove_file(&path)?;
+            if let Some((bytes, meta)) = self.given.get(name) {
+                let mut file = fs::File::create_new(path)?;
+                file.write_all(bytes)?;
+                file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(meta.mode() & 0o777))?;
+                std::os::unix::fs::fchown(&file, Some(meta.uid()), Some(meta.gid()))?;
+                file.set_modified(meta.modified()?)?;
+            }
+        }
+        for (place, stamp) in self.entries.iter_mut().filter(|_| !names.is_empty()) {
+            let EntryLocation::Below(below) = &*place else { continue };
+            if below == Path::new("work") {
+                date_back(&work)?;
+            } else if place.name_in_work().is_none_or(|name| !names.contains(&name)) {
+                continue;
+            }
+            *stamp = FileStamp::of(&fs::symlink_metadata(self.dir.join(below))?, place);
+        }
         Ok(())
     }
 
@@ -248,7 +287,7 @@ impl SpareDirs {
     /// are too many.
     #[must_use]
     pub(crate) fn keep(&mut self, mut dir: AttemptDir) -> Option<AttemptDir> {
-        if dir.remove_new_files().is_err() {
+        if dir.undo_writes().is_err() {
             return Some(dir);
         }
         self.has_changed = true;

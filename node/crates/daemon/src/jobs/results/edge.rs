@@ -15,7 +15,7 @@ use proto::directory::{MODES_FILE, is_of_node};
 use proto::{Manifest, ManifestFile};
 
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{BESIDE_FILE, attempt_dir, note_in_log, noted_files, work_dir};
+use crate::jobs::attempt::layout::{BESIDE_FILE, MOUNTS_DIR, attempt_dir, note_in_log, noted_files, work_dir};
 
 /// The directory among the outputs that gets the files.
 const BESIDE: &str = "fnode-beside";
@@ -78,10 +78,13 @@ pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outpu
         return Ok(outputs);
     }
     let (touched, work) = (BTreeSet::from_iter(&made.touched), work_dir(&jobs.context.home, run));
+    // A copy of a mounted file inherits the mode that it has in the store.
+    let inherited = attempt_dir(&jobs.context.home, run.attempt).join(MOUNTS_DIR).exists().then_some(0o444);
     let is_unusual = |&(path, mode): &(&String, &u32)| {
         let usual = if mode & 0o100 == 0 { 0o666 } else { 0o777 } & !choices.umask.unwrap_or(USUAL_UMASK);
         let is_declared = run.spec.options.writes.iter().flatten().any(|it| proto::version::is_within(path, it));
         *mode != usual
+            && Some(*mode) != inherited
             && (choices.is_run || is_declared)
             && (outputs.get(path).is_some() || touched.contains(path) || work.join(os_path(path)).is_dir())
     };
