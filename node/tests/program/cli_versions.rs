@@ -103,7 +103,7 @@ fn versions_are_added_named_copied_and_removed() {
     assert_eq!(node.ok(&["dataset", "remove", "images", "--keep", "1"]).trim(), "removed images@v2");
     age(&node);
     node.ok(&["gc"]);
-    assert!(blob(&node, "two\n").exists() && !blob(&node, &changed).exists());
+    assert!(packed(&node, "two\n").is_some() && packed(&node, "changed\n").is_none());
     assert!(node.ok(&["dataset", "remove", "images@v1"]).contains("and with it the alias clean"));
     node.ok(&["dataset", "remove", "images", "--all"]);
     assert_eq!(node.json(&["dataset", "list"])["total"], 0);
@@ -125,7 +125,7 @@ fn what_was_added_last_is_the_latest() {
     age(&node);
     node.ok(&["gc"]);
     assert_eq!(aliases(), json!({"second": "v2", "third": "v3"}));
-    assert!(blob(&node, "good\n").exists());
+    assert!(packed(&node, "good\n").is_some());
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn work_that_needs_a_removed_version_is_named_refused_or_ended() {
     let removed = node.ok(&["dataset", "remove", "images", "--all"]);
     assert!(removed.contains("schedule nightly uses it, and skips its runs"), "{removed}");
     // Garbage collection would keep this file for the waiting job.
-    fs::remove_file(blob(&node, "changed\n")).unwrap();
+    fs::remove_file(blob(&node, &changed)).unwrap();
     age(&node);
     node.ok(&["gc"]);
     node.refused(&["job", "rerun", &first], 1, "the dataset images@v1 was removed");
