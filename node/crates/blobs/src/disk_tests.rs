@@ -547,7 +547,7 @@ fn only_files_that_the_job_removed_are_listed_as_removed() {
 #[test]
 fn a_sweep_spares_kept_and_recently_used_blobs() {
     const HOUR: Duration = Duration::from_secs(3600);
-    let bench = bench();
+    let bench = bench_of_files();
     let ids: Vec<ContentId> = (0..4u8).map(|n| bench.store.put_bytes(&[n; 10]).unwrap()).collect();
     for (age, &id) in (1..).zip(&ids[..3]) {
         make_old(&bench.store, id, HOUR * age);
