@@ -54,6 +54,14 @@ class Inputs(unittest.TestCase):
         self.assertEqual(self.job("--dataset", "d", "--input", "made", "--", "cat", "datasets/d/link", "inputs/made/data/d/link"), "1\n1\n")
         until(lambda: not list(self.lab.home("a").glob("jobs/*/work")), "the directories are removed")
 
+    def test_a_file_of_the_same_size_from_an_archive_is_kept(self):
+        self.start()
+        self.add(3)
+        script = "echo 9 > aa; tar c aa | tar x -C ../d/sub; rm aa"
+        self.job("--dataset=../d=d", "--name", "use", "--", "sh", "-ec", script)
+        got = self.ada.home / self.ada.json("job", "get", "use")["dir"]
+        self.assertEqual({it.name: it.read_text() for it in got.rglob("a?")}, {"aa": "9\n"})
+
     def test_on_a_node_with_namespaces(self):
         self.start()
         self.compare()

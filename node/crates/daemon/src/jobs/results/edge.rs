@@ -28,9 +28,11 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
     for file in noted_files(&parent.join(BESIDE_FILE)).unwrap_or_default().files {
         let path = os_path(&file.path);
         let is_given = opened.metadata(&path).is_ok_and(|meta| match file.kind {
-            // An input has whole seconds, and a write sets both times.
-            FileKind::File { size, .. } => {
-                meta.len() == size && meta.mtime_nsec() == 0 && (meta.mtime(), 0) != (meta.ctime(), meta.ctime_nsec())
+            // An input has whole seconds, but so has a file from an archive.
+            FileKind::File { size, content, .. } => {
+                let is_same =
+                    |file| blake3::Hasher::new().update_reader(file).is_ok_and(|it| it.finalize() == content.0);
+                meta.len() == size && meta.mtime_nsec() == 0 && opened.read(&path).is_ok_and(is_same)
             }
             _ => !meta.is_file(),
         });
