@@ -88,7 +88,7 @@ print(connection.getresponse().status, end='')
 #[test]
 fn invited_people_use_the_page_for_the_lab_with_their_own_rights() {
     let node = Node::started("alpha");
-    node.refused(&["page", "--invite", "ada"], 1, "the page of this node is not open to the lab");
+    node.refused(&["page", "--invite", "ada"], 1, "the web UI of this node is not open to the lab");
     node.ok(&["shutdown"]);
     write(&node.home().join("config.toml"), "page = \"127.0.0.1:0\"\n");
     node.start(&[]);

@@ -306,7 +306,7 @@ pub enum Reply {
 pub enum RequestError {
     /// The change is larger than one log event may be.
     #[error(
-        "the request needs {bytes} bytes in the cluster's log, but at most {max} are allowed; submit it in parts, or put large values into a file"
+        "the request needs {bytes} bytes in the journal, but at most {max} are allowed; submit it in parts, or put large values into a file"
     )]
     TooLarge {
         /// Size of the change.

@@ -79,10 +79,10 @@ struct Verified {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The bytes cannot be decoded, or contain an invalid event.
-    #[error("invalid log entry: {0}")]
+    #[error("invalid journal entry: {0}")]
     Decode(#[from] DecodeError),
     /// The signature does not match the author's key.
-    #[error("invalid signature in a log entry of node {}", .0.short())]
+    #[error("invalid signature in a journal entry of node {}", .0.short())]
     Signature(NodeId),
 }
 

@@ -146,7 +146,7 @@ impl Pool {
         let queued = state.allocations.iter().find(|it| it.phase == AllocationPhase::Queued && !it.reason.is_empty());
         match self.mode {
             _ if !is_owner_up => "cannot act, because the node that owns it cannot be reached".to_owned(),
-            _ if !state.engine_error.is_empty() => format!("cannot use its engine: {}", state.engine_error),
+            _ if !state.engine_error.is_empty() => format!("cannot use its provider: {}", state.engine_error),
             Mode::Removing => "is being removed".to_owned(),
             Mode::Paused => "is paused".to_owned(),
             _ if self.has_failed(state) => format!("is paused after {} failures: {}", state.failures, state.failure),
@@ -158,7 +158,7 @@ impl Pool {
                 format!("is starting {}", machines(count(AllocationPhase::Starting)))
             }
             _ if !state.refusal.is_empty() => {
-                format!("has {}, and its engine gives no more for now: {}", machines(joined), state.refusal)
+                format!("has {}, and its provider gives no more for now: {}", machines(joined), state.refusal)
             }
             _ if state.failures > 0 => format!("will try again after a failure: {}", state.failure),
             _ if joined > 0 => format!("has {} of at most {}", machines(joined), self.max_nodes),

@@ -22,7 +22,7 @@ pub(super) async fn pool(mut client: Client, command: PoolCommand, output: Print
     let pool: PoolInfo = match command {
         PoolCommand::Add(args) => {
             let request = request(*args)?;
-            say("checking the pool with its engine");
+            say("checking the pool with its provider");
             client.post("/pools", &request).await?
         }
         PoolCommand::Show(pool) => client.get(&path(&pool.name, "")).await?,
@@ -89,7 +89,7 @@ fn list(all: &Pools) -> String {
         let count = format!("{} of {}", pool.allocations.len(), pool.max_nodes);
         [&pool.name, &pool.engine, &machine(pool), &count, &pool.status].map(Cell::new).into()
     };
-    table(&["name", "engine", "machine", "machines", "status"], all.pools.iter().map(row))
+    table(&["name", "provider", "machine", "machines", "status"], all.pools.iter().map(row))
 }
 
 fn details(pool: &PoolInfo) -> String {
@@ -97,7 +97,7 @@ fn details(pool: &PoolInfo) -> String {
     let head = fields(&[
         ("pool", pool.name.clone()),
         ("status", pool.status.clone()),
-        ("engine", format!("{} {}", pool.engine, pool.options.join(" ")).trim_end().to_owned()),
+        ("provider", format!("{} {}", pool.engine, pool.options.join(" ")).trim_end().to_owned()),
         ("owner", pool.owner.name.clone()),
         ("machine", machine(pool)),
         (

@@ -190,7 +190,7 @@ async fn fire(node: NodeHandle, name: String, is_patient: bool) -> Result<(), Ap
     let Orders { mut rows, start } = orders;
     let oldest = rows.first().or(start.as_ref().map(|start| &start.row));
     if is_patient && is_behind && oldest.is_some_and(|row| row.unix_ms + OLD_MS < unix_ms()) {
-        return Err(NodeError::Unreachable("the newest entries of the log".to_owned()).into());
+        return Err(NodeError::Unreachable("the newest entries of the journal".to_owned()).into());
     }
     if let Some(mut start) = start {
         match start_run(&node, &stored, &start).await {

@@ -165,7 +165,7 @@ def _overview(commands: Mapping[str, argparse.ArgumentParser]) -> str:
         f" {title}" + "".join(f"\n  {name:12}{str(commands[name].description).partition('. ')[0]}" for name in names)
         for title, names in _GROUPS.items()
     ]
-    return "Use the machines of a lab from a laptop\n\ncommands:\n" + "\n\n".join(groups)
+    return "Use the machines of a lab from a laptop (preview on macOS and Windows)\n\ncommands:\n" + "\n\n".join(groups)
 
 
 def _add_sessions(add: Any) -> None:

@@ -94,7 +94,7 @@ class Agent:
         """Takes an order of the node, and returns the report."""
         self.order = order
         if order["exit"]:
-            print("fnode: this workspace has started on another node; these files become a second version")
+            print("fnode: this workspace has started on another node; these files become a conflict copy")
             self.exit(1)
         self.set_own_tools(order["tools"])
         await self.look_at_kernels()

@@ -91,7 +91,7 @@ function NotFound() {
 function Broken({ error }) {
   return html`
     <${Empty} title="This screen cannot be shown">
-      <p>${error ? `The page has a bug: ${error.message}` : 'Its files could not be loaded from the node.'}</p>
+      <p>${error ? `The web UI has a bug: ${error.message}` : 'Its files could not be loaded from the node.'}</p>
       <${Button} onClick=${() => location.reload()}>Reload the page<//>
     <//>
   `;

@@ -34,7 +34,7 @@ export function Login() {
   return html`
     <main class="narrow stack">
       <h1>${TITLES[loginProblem.value]}</h1>
-      <p class="lead">Run this on any node of the cluster. It opens the page with a link that works once.</p>
+      <p class="lead">Run this on any node of the cluster. It opens the web UI with a link that works once.</p>
       <${Command}
         text=${route.value.path === '/' ? 'fnode page' : `fnode page '${location.href.replaceAll("'", '%27')}'`}
       />

@@ -36,7 +36,7 @@ export const copy = (text) => act(() => navigator.clipboard.writeText(text), 'Co
 /** Copies the address of this screen in a form that works on other machines, if the node has one. */
 export function copyLink() {
   const origin = location.protocol === 'https:' ? location.origin : session.value.lab_url;
-  const hint = 'Copied. The page is not open to the lab, so a colleague opens the link on a node with: fnode page LINK';
+  const hint = 'Copied. The web UI is not open to the lab, so a colleague opens it on a node with: fnode page LINK';
   return act(
     () => navigator.clipboard.writeText(`${origin ?? location.origin}/${location.hash}`),
     origin ? 'Copied' : hint,

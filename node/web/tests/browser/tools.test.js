@@ -70,7 +70,7 @@ for (const node of [named, plain]) {
 
     await lee.page.goto(urls[0].href);
     await lee.see('this browser is not logged in');
-    await lee.follow('Continue on the page');
+    await lee.follow('Continue in the web UI');
     await lee.see('belongs to kim');
     await node.run('page', '--end', 'kim');
     assert.equal((await kim.page.reload()).status(), 401);

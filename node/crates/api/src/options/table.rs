@@ -168,7 +168,7 @@ options! {
         "nodes" "N[:MAX]" => optional!(node_count, str::parse, ToString::to_string),
         /// Start the command this many times on each node, with RANK and WORLD_SIZE. Not needed with torchrun
         "processes" "N" => optional!(processes, |it| values::number(it, 1..=1_024), u32::to_string),
-        /// Start a cluster of dask or ray on the nodes, and run the command once beside it
+        /// Start a cluster of dask or ray (preview) on the nodes, and run the command once beside it
         "engine" "ENGINE" => optional!(engine, |it| values::word(it, "dask or ray"), word_text),
         /// Give all nodes one working directory, as on a shared file system. Training code usually expects this
         "shared-directory" => flag!(shared_directory = true),
@@ -257,8 +257,8 @@ options! {
             get: |job| Vec::from_iter(job.env.get(WARM_START).filter(|value| *value == "1").cloned()),
             ..variable!(WARM_START, |_| text("1"))
         },
-        /// Archive the files of the job in this object store, not in the node's store: s3://BUCKET/PREFIX, gs://…, az://…
-        /// or file:///DIRECTORY
+        /// Archive the files of the job in this object store, not in the node's store: file:///DIRECTORY, or as a
+        /// preview s3://BUCKET/PREFIX, gs://… or az://…
         "archive" "PLACE" => variable!(VARIABLES[0], values::end_point),
         /// Share the cached results of the job through this object store, not through the node's store
         "cache-store" "PLACE" => variable!(VARIABLES[1], values::end_point),

@@ -209,7 +209,7 @@ pub(crate) enum Command {
     /// Store trained models under a name, with versions and aliases
     #[command(subcommand, after_help = version::MODEL_EXAMPLES, mut_subcommands = version::with_model_examples)]
     Model(VersionCommand),
-    /// Get machines from Slurm, Kubernetes or a cloud while jobs wait
+    /// Get machines from Slurm; preview: Kubernetes and clouds
     #[command(subcommand)]
     Pool(PoolCommand),
     /// Run jobs at fixed times, like cron
@@ -224,7 +224,7 @@ pub(crate) enum Command {
     /// Open the web UI of the cluster in a browser
     #[command(after_help = page::EXAMPLES)]
     Page(PageArgs),
-    /// Send a message to Slack, Teams or any URL when jobs start or end
+    /// Call a URL when jobs start or end; preview: Slack and Teams
     #[command(subcommand)]
     Webhook(WebhookCommand),
     /// Show and remove the Python environments of jobs
@@ -399,7 +399,7 @@ pub(crate) struct SdkInstallArgs {
 pub(crate) enum SecretCommand {
     /// Store a secret on this node. Its value is read from standard input or from a file
     #[command(after_help = "\
-            A secret is stored on the node where it is set. It is never written to the log or shown in a list.\n\
+            A secret is stored on the node where it is set. It is never written to the journal or shown in a list.\n\
             Set it on the node where you submit jobs with --secret NAME.\n\n\
             EXAMPLES:\n  \
             fnode secret set HF_TOKEN < token.txt\n  \

@@ -68,16 +68,18 @@ pub struct StartArgs {
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::setting(text, values::size),
           allow_hyphen_values = true)]
     pub cache_max: Option<String>,
-    /// Archive the files of jobs in this object store: s3://BUCKET/PREFIX, gs://…, az://… or file:///DIRECTORY
+    /// Archive the files of jobs in this object store: file:///DIRECTORY, or as a preview s3://BUCKET/PREFIX,
+    /// gs://… or az://…
     #[arg(long, value_name = "PLACE")]
     pub archive: Option<String>,
-    /// Share cached results through this object store: s3://BUCKET/PREFIX, gs://…, az://… or file:///DIRECTORY
+    /// Share cached results through this object store: file:///DIRECTORY, or as a preview s3://BUCKET/PREFIX,
+    /// gs://… or az://…
     #[arg(long, value_name = "PLACE")]
     pub cache_store: Option<String>,
     /// Other users of this machine who may use the node, separated by commas. @ stands before a group: ada,@lab
     #[arg(long, value_name = "NAMES")]
     pub users: Option<Users>,
-    /// For a desktop: run jobs of others only when its owner has been idle for this time. Pause them otherwise
+    /// For a desktop (preview): run jobs of others only when its owner has been idle for this time. Pause them otherwise
     #[arg(long, value_name = "DURATION", value_parser = values::duration, num_args = 0..=1, default_missing_value = "5m")]
     pub when_idle: Option<std::time::Duration>,
     /// Move a job that has been paused for this time, if another node has room [default: 10m]

@@ -9,7 +9,7 @@ use proto::ByteSize;
 use crate::values::{self, Pair};
 
 const ADD_EXAMPLES: &str = "\
-This node runs the commands of the engine, with its own account and environment.
+This node runs the commands of the provider, with its own account and environment.
 Options of sbatch for memory or GPUs replace those of the pool. --mem=none and --gres=none send none.
 
 EXAMPLES:
@@ -21,7 +21,7 @@ EXAMPLES:
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum PoolCommand {
-    /// Ask an engine for machines while jobs wait, and give them back when they are idle
+    /// Ask a provider for machines while jobs wait, and give them back when they are idle
     #[command(after_help = ADD_EXAMPLES)]
     Add(Box<PoolAddArgs>),
     /// List the pools, and what each waits for
@@ -41,11 +41,11 @@ pub(crate) enum PoolCommand {
     Remove {
         #[command(flatten)]
         pool: PoolName,
-        /// Remove it at once, although its engine or the node that owns it does not answer
+        /// Remove it at once, although its provider or the node that owns it does not answer
         #[arg(long)]
         force: bool,
     },
-    /// Print what the engine gets for one machine, to read it or to submit it by hand
+    /// Print what the provider gets for one machine, to read it or to submit it by hand
     #[command(after_help = "EXAMPLES:\n  fnode pool script hpc\n  fnode pool script hpc | sbatch")]
     Script(PoolName),
 }
@@ -68,7 +68,7 @@ pub(crate) struct PoolAddArgs {
     /// Run the commands of Slurm on this login node
     #[arg(long, value_name = "USER@HOST", conflicts_with_all = ["kubernetes", "skypilot", "start"])]
     pub(crate) ssh: Option<String>,
-    /// Create Kubernetes Jobs with kubectl
+    /// Create Kubernetes Jobs with kubectl (preview)
     #[arg(long, requires = "image")]
     pub(crate) kubernetes: bool,
     /// Container image of the Jobs. It must have fnode on its PATH
@@ -77,10 +77,10 @@ pub(crate) struct PoolAddArgs {
     /// YAML file with a part of a Pod that is merged into each pod, such as tolerations and volumes
     #[arg(long, value_name = "FILE", conflicts_with_all = ["slurm", "skypilot", "start"])]
     pub(crate) pod: Option<PathBuf>,
-    /// Launch cloud machines with SkyPilot
+    /// Launch cloud machines with SkyPilot (preview)
     #[arg(long)]
     pub(crate) skypilot: bool,
-    /// For another engine: shell command that asks for the machine $FNODE_ALLOCATION
+    /// For another provider: shell command that asks for the machine $FNODE_ALLOCATION
     #[arg(long, value_name = "COMMAND", requires_all = ["list", "stop"])]
     pub(crate) start: Option<String>,
     /// Shell command that prints the name of each machine that waits or runs

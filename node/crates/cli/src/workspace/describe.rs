@@ -56,7 +56,7 @@ pub(super) fn overview(details: &WorkspaceDetails, output: Printer) -> String {
             Cell::new(&save.node.name),
             Cell::new(save.files),
             Cell::new(ByteSize(save.total_bytes)),
-            Cell::new(if save.is_second_version { "second version" } else { "" }),
+            Cell::new(if save.is_second_version { "conflict copy" } else { "" }),
         ]
     };
     if details.saves.is_empty() {

@@ -64,8 +64,8 @@ impl LoopActor {
             }
             Err(error) => {
                 if self.state.commits.on_failure(ticket) {
-                    self.notice(format!("cannot write the log: {error}"));
-                    tracing::error!(%error, "cannot write the log; it is tried again in two seconds");
+                    self.notice(format!("cannot write the journal: {error}"));
+                    tracing::error!(%error, "cannot write the journal; it is tried again in two seconds");
                 }
                 // Unlike a full disk, this does not pass. Other nodes take over only from a node that is gone.
                 if self.state.closing.is_none() && crate::files_disk::is_read_only(self.context.home.dir()) {

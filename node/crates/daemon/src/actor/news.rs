@@ -80,25 +80,25 @@ impl LoopActor {
             }
             News::Quarantined(node) => NodeNews::Notice {
                 text: format!(
-                    "node {} writes two different logs with one key, perhaps because its disk was cloned; its log entries are ignored; start one of the two nodes with a new data directory",
+                    "node {} writes two different journals with one key, perhaps because its disk was cloned; its entries are ignored; start one of the two nodes with a new data directory",
                     node.short()
                 ),
             },
-            News::BadEntry(node) => {
-                NodeNews::Notice { text: format!("node {} sent a log entry with an invalid signature", node.short()) }
-            }
+            News::BadEntry(node) => NodeNews::Notice {
+                text: format!("node {} sent a journal entry with an invalid signature", node.short()),
+            },
             News::Snapshot { entries, signers } => {
-                tracing::info!(entries, signers, "this node now uses a new snapshot of the log");
+                tracing::info!(entries, signers, "this node now uses a new snapshot of the journal");
                 return;
             }
             News::EventDropped { kind, bytes } => NodeNews::Notice {
                 text: format!(
-                    "an event of {bytes} bytes (kind {kind}) is too large for the cluster's log and was not written; please report this bug"
+                    "an event of {bytes} bytes (kind {kind}) is too large for the journal and was not written; please report this bug"
                 ),
             },
             News::Diverged(node) => NodeNews::Notice {
                 text: format!(
-                    "node {} has the same log entries as this node, but a different state; no snapshot is made with it; rebuild the index of both nodes (stop the node, remove store/sled in its data directory, start it again) and report this bug",
+                    "node {} has the same journal entries as this node, but a different state; no snapshot is made with it; rebuild the index of both nodes (stop the node, remove store/sled in its data directory, start it again) and report this bug",
                     node.short()
                 ),
             },

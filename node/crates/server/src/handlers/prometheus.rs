@@ -48,7 +48,7 @@ pub(crate) async fn metrics(shared: RouterState) -> Result<impl IntoResponse, Ap
     }
     let handle = node.clone();
     let log_bytes = blocking(move || handle.log_bytes()).await?;
-    page.gauge("fnode_log_bytes", "Size of the log on this node.", &[], log_bytes);
+    page.gauge("fnode_log_bytes", "Size of the journal on this node.", &[], log_bytes);
     let cached = cache::sizes(node).await?;
     page.gauge("fnode_cache_entries", "Cached results on this node.", &[], cached.here_entries);
     page.gauge("fnode_cache_bytes", "Size of the cached results on this node.", &[], cached.here_bytes);

@@ -103,7 +103,7 @@ pub enum ListenError {
     #[error("cannot listen on {addr}: {source}; give another address with --api")]
     Listen { addr: SocketAddr, source: io::Error },
     /// The page for the lab cannot be opened.
-    #[error("cannot serve the page on {addr}: {source}; check the settings page, page_cert and page_key")]
+    #[error("cannot serve the web UI on {addr}: {source}; check the settings page, page_cert and page_key")]
     Lab { addr: SocketAddr, source: io::Error },
     /// The certificate of the gateway cannot be used.
     #[error("cannot use TLS for services: {0}; check the settings gateway_cert and gateway_key")]

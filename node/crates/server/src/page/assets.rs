@@ -82,7 +82,7 @@ fn read(web: &WebFiles, name: &str) -> Result<Cow<'static, [u8]>, ErrorBody> {
         Some(directory) => std::fs::read(directory.join(name)).ok().map(Cow::Owned),
         None => web.files.get(name).cloned(),
     };
-    bytes.ok_or_else(|| ErrorBody::not_found("the page has no such file", "reload the page"))
+    bytes.ok_or_else(|| ErrorBody::not_found("the web UI has no such file", "reload the page"))
 }
 
 /// Compresses a response with gzip, unless it is a stream.

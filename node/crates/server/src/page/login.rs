@@ -36,7 +36,7 @@ pub(crate) async fn link(
         (_, Some(Role::Owner)) => return forbidden("an invited person cannot be the owner"),
         (Caller::Owner { .. } | Caller::Loopback, role) => role.unwrap_or(Role::Owner),
         (Caller::User { .. }, None) => Role::Submit,
-        _ => return forbidden("only the owner of this node may invite people, and jobs cannot open the page"),
+        _ => return forbidden("only the owner of this node may invite people, and jobs cannot open the web UI"),
     };
     let (url, fingerprint, lifetime) = match (&page.lab, request.invite) {
         (_, None) => (format!("http://{}", api.facts.api), None, CODE_LIFETIME),
@@ -44,7 +44,7 @@ pub(crate) async fn link(
         (None, _) => {
             let hint = "write page = \"0.0.0.0:4682\" into config.toml and restart the node";
             return Err(
-                ErrorBody::new(ErrorCode::Conflict, "the page of this node is not open to the lab", hint).into()
+                ErrorBody::new(ErrorCode::Conflict, "the web UI of this node is not open to the lab", hint).into()
             );
         }
     };

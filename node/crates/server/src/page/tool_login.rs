@@ -147,7 +147,7 @@ fn notice(error: &ErrorBody, screen: Option<&str>) -> String {
     let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     let (title, more) = (escape(&error.message), escape(&error.hint));
     let refresh = if error.code == ErrorCode::Unreachable { r#"<meta http-equiv="refresh" content="3">"# } else { "" };
-    let link = screen.map(|url| format!(r#"<p><a href="{url}" target="_top">Continue on the page</a>"#));
+    let link = screen.map(|url| format!(r#"<p><a href="{url}" target="_top">Continue in the web UI</a>"#));
     format!(
         "<!doctype html><title>fnode</title><meta name=\"color-scheme\" content=\"light dark\">{refresh}\
          <meta name=\"viewport\" content=\"width=device-width\">\

@@ -169,7 +169,7 @@ pub(crate) async fn admit_and_forward(
     mut request: Request<Incoming>,
 ) -> Result<Response, ApiError> {
     tool_login::check_site(request.method(), request.headers(), true)?;
-    let (node, unknown) = (&shared.api.node, || tool_login::not_logged_in("open the tool from the page"));
+    let (node, unknown) = (&shared.api.node, || tool_login::not_logged_in("open the tool from the web UI"));
     let purposes = (Purpose::ToolCode(job.group), Purpose::Tool(job.group));
     let login = ToolLogin { sessions: shared.page.sessions.clone(), id: job.group, purposes, is_tls: true };
     let person = match login.admit(&mut request).await? {

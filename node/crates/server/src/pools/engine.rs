@@ -83,7 +83,7 @@ impl LocalPool {
     /// Deletes the ticket and the program in the engine, and the files on this node.
     pub async fn delete(&self) {
         if let Err(error) = self.run(Action::Clean, "").await {
-            tracing::warn!(pool = self.pool.name, error, "files of a pool stay in its engine");
+            tracing::warn!(pool = self.pool.name, error, "files of a pool stay with its provider");
         }
         let _ = fs::remove_dir_all(&self.directory);
     }

@@ -33,7 +33,7 @@ pub(crate) fn routes() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(M::GET, "/pools", Reader, "List the pools", list).gives::<Pools>(),
-        Route::new(M::POST, "/pools", Owner, "Check a pool with its engine, and add it on this node", add).takes::<AddPoolRequest>().at_most(32 << 10).gives::<PoolInfo>(),
+        Route::new(M::POST, "/pools", Owner, "Check a pool with its provider, and add it on this node", add).takes::<AddPoolRequest>().at_most(32 << 10).gives::<PoolInfo>(),
         Route::new(M::GET, "/pools/{name}", Reader, "Get a pool with its allocations", show).gives::<PoolInfo>(),
         Route::new(M::DELETE, "/pools/{name}", Admin, "Stop the machines of a pool, and then remove it", remove).asks::<RemovePoolQuery>().gives::<Done>(),
         Route::new(M::POST, "/pools/{name}/pause", Admin, "Ask for no more machines", pause).gives::<PoolInfo>(),
@@ -184,7 +184,10 @@ async fn try_out(node: &NodeHandle, local: &LocalPool) -> Result<Option<String>,
 }
 
 fn refused(message: String) -> ErrorBody {
-    ErrorBody::bad_input(format!("the engine refuses the pool: {message}"), "check the options, and the node's access")
+    ErrorBody::bad_input(
+        format!("the provider refuses the pool: {message}"),
+        "check the options, and the node's access",
+    )
 }
 
 async fn set_mode(node: &NodeHandle, name: &str, mode: Mode) -> ApiResult<PoolInfo> {
@@ -217,7 +220,7 @@ async fn remove(
         let id = view(&node).await?.1.pool(&name)?.0.id.clone();
         node.write(POOLS.delete(&name)).await?;
         node.write(POOL_STATES.delete(&id)).await?;
-        format!("pool {name} was removed; look in its engine for machines whose names begin with {id}")
+        format!("pool {name} was removed; ask its provider for machines whose names begin with {id}")
     } else {
         let Json(pool) = set_mode(&node, &name, Mode::Removing).await?;
         format!("pool {name} disappears when {} has stopped its machines", pool.owner.name)

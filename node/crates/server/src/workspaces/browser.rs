@@ -80,7 +80,7 @@ pub(crate) async fn admit_and_forward(
     let (node, name) = (&shared.api.node, label.split('.').next().unwrap_or_default());
     tool_login::check_site(request.method(), request.headers(), is_tls)?;
     // Strangers do not learn which workspaces exist.
-    let hint = if is_tls { "open it from the page" } else { "get a new link with: fnode workspace open NAME" };
+    let hint = if is_tls { "open it from the web UI" } else { "get a new link with: fnode workspace open NAME" };
     let unknown = || tool_login::not_logged_in(hint);
     let stored = find(node, name).await.ok().filter(|stored| stored.origin().label() == label).ok_or_else(unknown)?;
     let id = stored.workspace.id;

@@ -157,7 +157,7 @@ fn warnings(
     let is_recent = |save: &&SaveInfo| now.saturating_sub(save.saved_unix_ms) < SECOND_VERSION_WARNED_MS;
     if let Some(SaveInfo { id, node, .. }) = saves.iter().filter(is_recent).find(|save| save.is_second_version) {
         let get = format!("fnode workspace get {name} --from {id}");
-        warnings.push(format!("{} had later changes, which are a second version; get them with: {get}", node.name));
+        warnings.push(format!("{} had later changes, which are a conflict copy; get them with: {get}", node.name));
     }
     warnings
 }

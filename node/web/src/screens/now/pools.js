@@ -11,7 +11,7 @@ const machine = ({ cpu_milli: cpus, memory_bytes: memory, gpus }) =>
 
 const COLUMNS = [
   ['Pool', (pool) => pool.name],
-  ['Engine', (pool) => [pool.engine, ...pool.options].join(' '), 'muted wide'],
+  ['Provider', (pool) => [pool.engine, ...pool.options].join(' '), 'muted wide'],
   ['Machine', machine, 'muted wide'],
   ['Status', ({ status }) => html`<span title=${status}>${sentence(`it ${status}`)}</span>`, 'grow'],
   ['Machines', (pool) => `${pool.allocations.length} of ${pool.max_nodes}`, 'number'],

@@ -249,7 +249,7 @@ fn forbidden(caller: &Caller) -> ApiError {
         Caller::Job(_) => ("a job may not do that", "use a terminal; docs/operate/access.md lists what jobs may do"),
         Caller::Reader { .. } => (
             "you may only read",
-            "open the page again with fnode page, or ask the owner for an invitation with --may submit",
+            "open the web UI again with fnode page, or ask the owner for an invitation with --may submit",
         ),
         _ => ("only the owner of this node may do that", "ask the owner, or root"),
     };
