@@ -47,7 +47,7 @@ INSTALLATION = (PACKAGING, "README.md docs/start/install.md docs/start/tutorial.
 # What the Python tests in a folder or a module read outside of their folder.
 ALSO_READ = {
     "node/sdk/tests/test_cache_records.py": ["node/crates/daemon/tests/"],
-    "node/sdk/tests/test_ml_lab_names.py": ["docs/start/ml-lab.md"],
+    "node/sdk/tests/test_ml_lab_names.py": ["docs/migrate/ml-lab.md"],
     "node/sdk/tests/test_package.py": ["Cargo.toml"],
     "node/tests/data/": [TRAINING_HELPERS],
     "node/tests/docs/test_links.py": [EVERYTHING],
@@ -68,7 +68,7 @@ ALSO_READ = {
     "node/tests/sessions/": [PACKAGING],
     "node/tests/system/test_systemd.py": INSTALLATION,
     "node/tests/training/test_hardware.py": [SDK_HELPERS],
-    "node/tests/training/with_slurm.py": ["docs/start/slurm.md"],
+    "node/tests/training/with_slurm.py": ["docs/migrate/slurm.md"],
     "scripts/gate/tests/": [EVERYTHING, "scripts/gate/ scripts/test scripts/test-tools"],
 }
 

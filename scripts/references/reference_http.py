@@ -20,7 +20,7 @@ INTRODUCTION = f"""\
 Paths are below `{PREFIX}`, unless they begin with `/api`. A node answers on its Unix socket, and on loopback with
 [a token](../operate/tokens.md#the-token-of-the-node). A failed request gets an [ErrorResponse]({TYPES_PAGE}#errorresponse).
 `GET {PREFIX}/openapi.json` returns the same information for programs.
-[MLflow's protocol](../start/mlflow.md) and [requests to services](../concepts/service-requests.md) have their own pages."""
+[MLflow's protocol](../migrate/mlflow.md) and [requests to services](../concepts/service-requests.md) have their own pages."""
 
 
 def fetch_document(binary: pathlib.Path) -> Any:

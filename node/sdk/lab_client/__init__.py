@@ -1,4 +1,4 @@
-"""The Python client of ML Lab, for an fnode cluster. ``docs/start/ml-lab.md`` in the repository says what differs."""
+"""The Python client of ML Lab, for an fnode cluster. ``docs/migrate/ml-lab.md`` in the repository says what differs."""
 
 import sys
 

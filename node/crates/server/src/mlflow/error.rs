@@ -43,7 +43,7 @@ pub(super) fn empty() -> MlflowReply {
 
 impl Error {
     pub(super) fn no_endpoint(method: &str, path: &str) -> Self {
-        Self(Code::NoEndpoint, format!("fnode does not support {method} {path}; see docs/start/mlflow.md"))
+        Self(Code::NoEndpoint, format!("fnode does not support {method} {path}; see docs/migrate/mlflow.md"))
     }
 }
 
