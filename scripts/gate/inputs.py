@@ -47,7 +47,7 @@ INSTALLATION = (PACKAGING, "README.md docs/start/install.md docs/start/tutorial.
 # What the Python tests in a folder or a module read outside of their folder.
 ALSO_READ = {
     "node/sdk/tests/test_cache_records.py": ["node/crates/daemon/tests/"],
-    "node/sdk/tests/test_ml_lab_names.py": ["docs/migrate/ml-lab.md"],
+    "node/sdk/tests/test_ml_lab_names.py": ["docs/reference/ml-lab.md"],
     "node/sdk/tests/test_package.py": ["Cargo.toml"],
     "node/tests/data/": [TRAINING_HELPERS],
     "node/tests/docs/test_links.py": [EVERYTHING],
@@ -60,15 +60,16 @@ ALSO_READ = {
     "node/tests/install/": INSTALLATION,
     "node/tests/loggers/": [TRAINING_HELPERS],
     "node/tests/old_systems/": INSTALLATION,
+    "node/tests/outages/test_demo.py": [DEMOS],
     "node/tests/same/": [TRAINING_HELPERS],
     "node/tests/sdk/test_laptop.py": [PACKAGING],
     "node/tests/sdk/test_packaging.py": [*INSTALLATION, DEMOS],
     "node/tests/sdk/test_services.py": [DEMOS],
     "node/tests/sdk/with_executors.py": [PACKAGING],
     "node/tests/sessions/": [PACKAGING],
-    "node/tests/system/test_systemd.py": INSTALLATION,
+    "node/tests/system/test_systemd.py": [*INSTALLATION, "docs/operate/system-service.md"],
     "node/tests/training/test_hardware.py": [SDK_HELPERS],
-    "node/tests/training/with_slurm.py": ["docs/migrate/slurm.md"],
+    "node/tests/training/with_slurm.py": ["docs/reference/batch-scripts.md"],
     "scripts/gate/tests/": [EVERYTHING, "scripts/gate/ scripts/test scripts/test-tools"],
 }
 

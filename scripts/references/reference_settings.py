@@ -36,8 +36,8 @@ MEANINGS = {
     "restart_grace": "Shortest wait for a job on a machine that answers while its daemon is down",
     "repair_after": "Time for which the copies on a silent node are not replaced",
     "copy_rate": "Maximum bytes per second for [background copies](../operate/network.md#background-copies)",
-    "log_snapshot_every": "Number of new log entries after which a snapshot is made",
-    "log_horizon": "Time for which log entries stay after a snapshot covers them",
+    "log_snapshot_every": "Number of new journal entries after which a snapshot is made",
+    "log_horizon": "Time for which journal entries stay after a snapshot covers them",
     "jobs_as": "[Account of jobs](../concepts/isolation.md#who-a-job-runs-as) on a node that runs as root: "
     "`submitter`, `unprivileged` or `node`",
     "containers": "Engine for [containers](../guides/containers.md): `auto`, `podman`, `docker`, or `off` to forbid them",

@@ -33,7 +33,7 @@ impl Settings {
         if is_default && is_new && !dir.ends_with(FIRST_DIRECTORY) {
             say(&format!(
                 "fnode: ~/{FIRST_DIRECTORY} belongs to another machine, so this one is a new node in {}; \
-                 if it was only renamed, see \"Shared home directories\" in docs/start/install.md",
+                 if it was only renamed, see \"Shared home directories\" in docs/reference/storage.md",
                 dir.display()
             ));
         }
@@ -49,7 +49,7 @@ impl Settings {
         let has_podman = self.config.containers.engines.contains(&Podman) && Podman.program().is_some();
         if has_podman && !rustix::process::geteuid().is_root() && rustix::thread::no_new_privs() == Ok(true) {
             say("fnode: warning: rootless Podman cannot work, because this node runs with NoNewPrivileges; \
-                 see \"Rootless Podman\" in docs/start/install.md");
+                 see \"Rootless Podman\" in docs/operate/system-service.md");
         }
     }
 }

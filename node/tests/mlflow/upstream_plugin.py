@@ -1,4 +1,4 @@
-"""A pytest plugin that points MLflow's own REST tests at a fresh node. docs/migrate/mlflow.md has the command."""
+"""A pytest plugin that points MLflow's own REST tests at a fresh node. docs/design/mlflow.md has the command."""
 
 import contextlib
 import json

@@ -54,7 +54,7 @@ IDIOMS = {
 
 def documented(row):
     """Matches the variables in a row of the manual's table of differences."""
-    page = (Path(__file__).resolve().parents[3] / "docs/migrate/slurm.md").read_text()
+    page = (Path(__file__).resolve().parents[3] / "docs/reference/batch-scripts.md").read_text()
     names = re.findall("`(.+?)`", re.search(rf"(?m)^\| {row} \|(.*)", page)[1])
     return re.compile(f"(SLURM_)?({'|'.join(names).replace('*', '.*')})").fullmatch
 

@@ -27,7 +27,7 @@ function noise(length, average, seed) {
   return Array.from({ length }, () => average * Math.exp(0.8 * normal() - 0.32));
 }
 
-/** The average that docs/guides/web-ui.md defines, over all points. `steps` is the length of the axis. */
+/** The average that docs/reference/metrics.md defines, over all points. `steps` is the length of the axis. */
 function smoothed(values, steps) {
   const decay = 0.92 ** Math.min(1, 1000 / steps);
   let [total, weights] = [0, 0];

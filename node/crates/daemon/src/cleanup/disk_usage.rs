@@ -28,7 +28,7 @@ pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
     let parts = [
         ("files of jobs and large cached results", vec![home.blobs().canonicalize().unwrap_or_else(|_| home.blobs())]),
         ("small cached results", vec![home.cache()]),
-        ("log of the cluster", vec![home.store()]),
+        ("journal of the cluster", vec![home.store()]),
         ("reserve for a full disk", vec![reserve.clone()]),
         ("directories of running jobs", vec![home.jobs()]),
         ("home directories of jobs", vec![homes.clone()]),
