@@ -104,7 +104,8 @@ pub struct HubCopy {
     pub pattern: String,
     /// Whether the repository is gated or private.
     pub is_restricted: bool,
-    /// What libraries ask the Hub about a model: `pipeline_tag`, `library_name` and `tags`.
+    /// What libraries ask the Hub about a model: `pipeline_tag`, `library_name` and `tags`. Also `adapter_base`, an
+    /// address, and `left_out`, the files that repeat the weights.
     #[schema(value_type = Object)]
     pub facts: serde_json::Map<String, serde_json::Value>,
     /// When the revision was found to have this commit. The node sets it.
@@ -116,6 +117,14 @@ impl HubCopy {
     pub fn address(&self) -> HubAddress {
         let Self { repository, revision, pattern, .. } = self.clone();
         HubAddress { repository, revision, pattern }
+    }
+
+    /// The model that a library loads together with this one, if this one is an adapter.
+    #[must_use]
+    pub fn base(&self) -> Option<HubAddress> {
+        let pattern = proto::version::Pattern::parse(&self.pattern).ok()?;
+        let base = HubAddress::parse(self.facts.get("adapter_base")?.as_str()?).ok()?;
+        (pattern.matches(crate::replica::ADAPTER_CONFIG) && base.repository != self.repository).then_some(base)
     }
 
     /// Whether its texts are safe as parts of paths.

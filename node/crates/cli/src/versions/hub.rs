@@ -77,6 +77,15 @@ pub(super) async fn provide(
     Ok(import.finish(to, true).await?.0)
 }
 
+/// Gets a copy of an adapter's base, which the node then adds to each job with that adapter. The job may not need it.
+pub(super) async fn provide_base(client: &mut Client, adapter: &HubCopy, project: &str) {
+    let Some(base) = adapter.base() else { return };
+    match Box::pin(provide(client, AssetKind::Model, &base, project)).await {
+        Ok(_) => say(&format!("fnode: the adapter {} comes with its base {base}", adapter.repository)),
+        Err(error) => say(&format!("fnode: warning: the adapter {} lacks its base: {error}", adapter.repository)),
+    }
+}
+
 /// `fnode model add`.
 pub(super) async fn add(
     client: &mut Client,
@@ -84,10 +93,11 @@ pub(super) async fn add(
     address: &HubAddress,
     to: Destination,
 ) -> Result<AddVersionResponse, CliError> {
-    let AddVersionRequest { user, job, .. } = to.request.clone();
+    let AddVersionRequest { user, job, project, .. } = to.request.clone();
     let takes_any =
         to.name.is_none() && !to.is_shared && to.request == AddVersionRequest { user, job, ..Default::default() };
     let (copy, added) = Import::begin(client, kind, address).await?.finish(to, takes_any).await?;
+    provide_base(client, &copy, &project).await;
     if let Some(added) = added {
         return Ok(added);
     }
@@ -180,7 +190,11 @@ impl<'a> Import<'a> {
     async fn record(&mut self, name: String, hash: String) -> Result<HubCopy, CliError> {
         let copy = HubCopy { name, hash, ..self.wanted.clone() };
         let meant = copy.address().choose(&self.copies);
-        if meant.is_some_and(|it| it.commit == copy.commit && it.reference() == copy.reference()) {
+        // The record of an earlier release lacks these facts.
+        let has_fact = |name: &str| self.copies.iter().any(|it| it.hash == copy.hash && it.facts.contains_key(name));
+        let is_complete =
+            ["adapter_base", "left_out"].into_iter().all(|it| has_fact(it) || !copy.facts.contains_key(it));
+        if is_complete && meant.is_some_and(|it| it.commit == copy.commit && it.reference() == copy.reference()) {
             return Ok(copy);
         }
         self.client.post(&self.route("hub-copies"), &copy).await

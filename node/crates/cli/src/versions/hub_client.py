@@ -28,6 +28,8 @@ TIMEOUT_S = 10
 AT_ONCE = 8
 # An interruption loses at most this much of a file.
 CHUNK_BYTES = 1 << 18
+# The record of a copy has room for so many characters of file names.
+NAMES_MAX = 8000
 # The formats of weights, the preferred one first. A file has the last format that matches.
 FORMATS = {
     "safetensors": r"\.safetensors$",
@@ -72,6 +74,16 @@ def one_format(paths: list[str]) -> list[str]:
         return bool(formats[path] not in (best, "torch") and is_export) or any(it in formats for it in better)
 
     return [path for path in paths if whole[path] not in formats or not is_repeated(whole[path])]
+
+
+def left_out(paths: list[str]) -> list[str]:
+    """The files that a job fetches itself if it asks for them. Of too many, only the variants count."""
+    with suppress(Refused):
+        rest = sorted({*paths} - {*one_format(paths)})
+        for names in rest, [path for path in rest if re.search(VARIANT, path)]:
+            if len(json.dumps(names)) <= NAMES_MAX:
+                return names
+    return []
 
 
 def is_intact(path: Path, file: dict[str, Any]) -> bool:
@@ -121,9 +133,27 @@ class Repository:
         facts = {name: getattr(info, name, None) for name in ("pipeline_tag", "library_name")}
         # A repository can have a tag for each of a thousand languages.
         facts["tags"] = [tag for tag in info.tags or () if 3 < len(tag) < 128][:100]
+        if self.where["repo_type"] == "model":
+            paths = [it.rfilename for it in info.siblings or ()]
+            if not self.is_whole and (rest := left_out(paths)):
+                facts["left_out"] = rest
+            if "adapter_config.json" in paths and (base := self._base(info.sha)):
+                facts["adapter_base"] = base
         # A mirror may not say it. Without a token, only an open repository can be downloaded.
         is_unknown = None in (info.gated, info.private) and self.hub.get_token()
         return info.sha, bool(info.gated or info.private or is_unknown), facts
+
+    def _base(self, commit: str) -> str:
+        """The address of an adapter's base. Without access to the file, the download says why."""
+        with suppress(OSError, ValueError, LookupError, TypeError), tempfile.TemporaryDirectory() as cache:
+            file = self.hub.hf_hub_download(self.name, "adapter_config.json", revision=commit, cache_dir=cache)
+            config = json.loads(Path(file).read_bytes())
+            name = config["base_model_name_or_path"]
+            if re.fullmatch(r"\w[\w.-]{0,95}/[\w.-]{1,96}", name):
+                return f"hf://{name}@{config.get('revision') or 'main'}"
+            cause = f"the adapter {self.name} names its base {name[:200]!r}, which is not OWNER/NAME"
+            print(f"fnode: warning: {cause}; give the base with a second --model, and load it first", file=sys.stderr)
+        return ""
 
     def list(self) -> Any:
         tree = self.hub.list_repo_tree(self.name, recursive=True, **self.where)

@@ -47,6 +47,7 @@ pub(crate) fn pinned<'a>(
 /// Returns whether the request has such inputs. A dry run downloads nothing.
 pub(crate) async fn pin(client: &mut Client, request: &mut Value, is_dry: bool) -> Result<bool, CliError> {
     let (mut found, mut commits) = (Vec::new(), BTreeMap::new());
+    let mut copies = Vec::new();
     mentions(request, "", &mut found);
     for Mention { text, kind, pattern, project } in found {
         let Some(start) = text.find(SCHEME) else { continue };
@@ -57,11 +58,18 @@ pub(crate) async fn pin(client: &mut Client, request: &mut Value, is_dry: bool) 
             let commit = if is_dry {
                 hub::commit(client, kind, &address).await?
             } else {
-                hub::provide(client, kind, &address, &project).await?.commit
+                let copy = hub::provide(client, kind, &address, &project).await?;
+                copies.push((copy.clone(), project));
+                copy.commit
             };
             commits.insert(key.clone(), commit);
         }
         text.replace_range(start.., &written.at(&commits[&key]).to_string());
+    }
+    for (copy, project) in &copies {
+        if copy.base().is_some_and(|base| copies.iter().all(|(other, _)| other.repository != base.repository)) {
+            hub::provide_base(client, copy, project).await;
+        }
     }
     Ok(!commits.is_empty())
 }

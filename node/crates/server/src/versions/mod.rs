@@ -267,21 +267,36 @@ async fn matching(node: &NodeHandle, input: &Input) -> Result<Manifest, ApiError
     .await
 }
 
-/// Adds inputs to a specification, and prefers the nodes that have their files.
+/// Adds inputs to a specification, with the bases of adapters from the Hub, and prefers the nodes that have their files.
 pub(crate) async fn add_inputs(
     node: &NodeHandle,
     spec: &mut GroupSpec,
     added: &[ResolvedInput],
 ) -> Result<(), ApiError> {
-    let all: Vec<Input> = inputs(spec).into_iter().chain(added.iter().map(|it| it.input.clone())).collect();
+    let mut all: Vec<Input> = inputs(spec).into_iter().chain(added.iter().map(|it| it.input.clone())).collect();
     let origins: Vec<_> = all.iter().map(|input| node.versions().hub_origins(input)).collect::<Result<_, _>>()?;
     proto::feature::Feature::Hub.require(&mut spec.requirement, origins.iter().any(|it| !it.is_empty()));
     if added.is_empty() {
         return Ok(());
     }
+    let mut bases = Vec::new();
+    for base in origins[all.len() - added.len()..].iter().flatten().filter_map(api::version::hub::HubCopy::base) {
+        let request = InputRequest { kind: AssetKind::Model.into(), reference: base.to_string(), ..Default::default() };
+        let is_given = origins.iter().flatten().any(|copy| copy.repository == base.repository)
+            || all.iter().any(|input| is_within(&request.place(), &input.path));
+        // The command that fetched the adapter has warned if its base is missing or hidden.
+        if !is_given
+            && all.len() < INPUTS_MAX
+            && let Ok(base) = resolve_input(node, &request).await
+        {
+            all.push(base.input.clone());
+            bases.push(base);
+        }
+    }
     set_inputs(spec, &all);
     check_inputs(node, spec).await?;
-    let sizes: BTreeMap<_, _> = added.iter().map(|it| (it.input.manifest, it.version.total_bytes)).collect();
+    let sizes: BTreeMap<_, _> =
+        added.iter().chain(&bases).map(|it| (it.input.manifest, it.version.total_bytes)).collect();
     for (manifest, bytes) in sizes {
         for holder in node.versions().holders(manifest).await? {
             let near = spec.near.entry(holder).or_default();
