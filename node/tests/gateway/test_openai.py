@@ -22,6 +22,14 @@ while not os.path.exists(sys.argv[1]):
     time.sleep(0.1)
 print(urllib.request.urlopen(os.environ["FNODE_OPENAI_URL"] + "/chat/completions", b'{"model": "late"}').read())
 """
+ECHO = """import http.server, json, sys
+class Echo(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        seen = self.path, self.headers["Content-Type"], self.rfile.read(int(self.headers["Content-Length"] or 0)).hex()
+        self.wfile.write(b"HTTP/1.0 200 OK\\r\\n\\r\\n" + json.dumps(seen).encode())
+    do_POST = do_GET
+http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Echo).serve_forever()
+"""
 
 
 def bearer(key):
@@ -64,6 +72,28 @@ class OneAddress(RemoteCase):
         self.end.touch()
         self.assertEqual(set(stream), {"one"})
 
+    @tiers.gate
+    def test_any_path_that_names_a_model_reaches_its_service(self):
+        def send(path, kind=None, body=None):
+            connection = connect(self.started["service"]["openai_url"])
+            self.addCleanup(connection.close)
+            connection.request("POST" if body else "GET", path, body, {"Content-Type": kind} if kind else {})
+            return json.load(connection.getresponse())
+
+        def form(model):
+            part = b'--b\r\nContent-Disposition: form-data; name="%s"\r\n\r\n%s\r\n'
+            return part % (b"file", bytes(range(256)) * 999) + part % (b"model", model.encode()) + b"--b--\r\n"
+
+        for name, inner, options in ("ears", "ears", []), ("renamed", "a/b", ["--openai-model", "a/b"]):
+            self.start(name, *options, command=[sys.executable, "-c", ECHO, "$PORT"])
+            upload = ["/v1/audio/transcriptions", "multipart/form-data; boundary=b"]
+            self.assertEqual(send(*upload, form(name)), [*upload, form(inner).hex()])
+            seen = send("/v1/rerank", body=json.dumps({"model": name, "query": "a"}))
+            self.assertEqual(json.loads(bytes.fromhex(seen[2])), {"model": inner, "query": "a"})
+            self.assertEqual(send(f"/v1/voices?model={name}&a=1")[0], f"/v1/voices?model={inner.replace('/', '%2F')}&a=1")
+            self.assertEqual(send(f"/services/{name}/v1/rerank", body="text")[2], b"text".hex())
+            self.assertIn("error", send(f"/v1/%2E./other?model={name}"))
+
     def test_a_key_has_the_permissions_of_its_token(self):
         self.lab.run("gate", "user", "add", "bob")
         self.lab.run("gate", "user", "add", "ada")
@@ -102,7 +132,7 @@ class OneAddress(RemoteCase):
             (self.chat("strict", image="x" * (40 << 20)), 413, "32 MiB"),
             (self.chat("absent"), 404, "/v1/models"),
             (self.chat(None), 400, "field model"),
-            (call(f"{self.url}/files"), 404, "/v1/embeddings"),
+            (call(f"{self.url}/files"), 404, "/services/NAME/v1"),
         ]:
             self.assertEqual(reply.status, status, reply.body)
             self.assertIn(text, reply.body["error"]["message"])

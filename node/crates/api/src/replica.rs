@@ -20,7 +20,7 @@ pub const CONTAINER_PORT_VARIABLE: &str = "FNODE_CONTAINER_PORT";
 /// The socket on which a replica listens, in the job's `$TMPDIR`.
 pub const SOCKET_NAME: &str = "http.sock";
 
-/// The routes of OpenAI's protocol for which a gateway chooses the service by `model`.
+/// The routes of OpenAI's protocol that a replica can answer without a command.
 pub const OPENAI_PATHS: [&str; 4] = ["/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/embeddings"];
 /// What a service can do in that protocol.
 pub const ABILITIES: [&str; 3] = ["chat", "completions", "embeddings"];
@@ -43,6 +43,8 @@ pub const REVISION_HEADER: &str = "fnode-revision";
 pub const SESSION_HEADER: &str = "fnode-session";
 /// In a copy of a request for a shadow revision. The replica does not start `/evaluate` for it.
 pub const SHADOW_HEADER: &str = "fnode-shadow";
+/// In a request below `/v1` whose service a gateway has chosen by `model`.
+pub const BY_MODEL_HEADER: &str = "fnode-by-model";
 
 /// A replica writes a point of each series to its job's track file at this interval, if it had requests in it.
 pub const SERIES_INTERVAL_S: u64 = 10;
@@ -92,7 +94,7 @@ pub struct ReplicaConfig {
 pub struct OpenAiConfig {
     /// Some of [`ABILITIES`].
     pub abilities: Vec<String>,
-    /// Replaces `model` in requests to [`OPENAI_PATHS`]. Empty: the command gets what the client has sent.
+    /// Replaces `model` in requests to [`OPENAI_PATHS`], and in those with [`BY_MODEL_HEADER`]. Empty: it stays.
     pub model: String,
     /// The variable whose value the command gets as its bearer token. Empty: it gets none.
     pub key_variable: String,
@@ -177,6 +179,9 @@ pub struct ReplicaStatus {
     pub entrypoints: Vec<EntrypointInfo>,
     /// Which of [`ABILITIES`] its models have.
     pub openai: Vec<String>,
+    /// The inference engine that has started. Empty: none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub engine: String,
 }
 
 /// Numbers of responses by their status. Each response is in one of them.

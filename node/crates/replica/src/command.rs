@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use api::replica::{CONTAINER_PORT_VARIABLE, OPENAI_PATHS, ReplicaConfig, expand};
+use api::replica::{BY_MODEL_HEADER, CONTAINER_PORT_VARIABLE, OPENAI_PATHS, ReplicaConfig, expand};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http_body_util::{BodyExt as _, BodyStream, Either, Full, StreamBody};
@@ -332,8 +332,8 @@ impl Proxy {
         for name in [names::CONTENT_LENGTH, names::CONTENT_ENCODING, names::TRANSFER_ENCODING] {
             head.headers.remove(name);
         }
-        let json = openai::with_model(&openai::parse(&payload.bytes)?, &self.model);
-        self.send(hyper::Request::from_parts(head, Either::Right(json.into()))).await
+        let body = openai::rename_model(&mut head, &payload.bytes, &self.model)?;
+        self.send(hyper::Request::from_parts(head, Either::Right(body.into()))).await
     }
 
     pub(crate) async fn forward(
@@ -342,7 +342,8 @@ impl Proxy {
         admission: Admission,
     ) -> Result<ReplicaResponse, HttpError> {
         let client_upgrade = request.headers().contains_key(names::UPGRADE).then(|| hyper::upgrade::on(&mut request));
-        let is_openai = request.method() == hyper::Method::POST && OPENAI_PATHS.contains(&request.uri().path());
+        let is_openai = request.headers_mut().remove(BY_MODEL_HEADER).is_some()
+            || (request.method() == hyper::Method::POST && OPENAI_PATHS.contains(&request.uri().path()));
         self.rewrite(&mut request)?;
         let mut response = if is_openai && !self.model.is_empty() {
             self.send_with_model(request).await?

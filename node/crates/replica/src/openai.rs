@@ -6,11 +6,13 @@ pub(crate) mod llama;
 
 use std::collections::BTreeMap;
 
+use api::form;
+use hyper::http::request::Parts;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::response::HttpError;
+use crate::response::{HttpError, header};
 
 /// The values keep their text, because the order of the keys in a schema matters.
 pub(crate) type BodyFields<'a> = BTreeMap<String, &'a RawValue>;
@@ -34,7 +36,7 @@ pub(crate) struct OptionRule {
     replace: Option<(Value, Box<RawValue>)>,
     /// For messages: the types that the parts of their content may have.
     parts: Vec<String>,
-    /// Why other values are refused, if the engine is not the cause.
+    /// Why other values are refused, and the remedy. Without it, the error lists the accepted values.
     reason: Option<String>,
 }
 
@@ -113,6 +115,20 @@ pub(crate) fn with_model(fields: &BodyFields<'_>, model: &str) -> Vec<u8> {
     let mut fields: BodyFields<'_> = fields.clone();
     fields.insert("model".to_owned(), &name);
     serde_json::to_vec(&fields).unwrap_or_default()
+}
+
+/// Gives a request to a command the name by which that knows its model. Returns the new body.
+pub(crate) fn rename_model(head: &mut Parts, body: &[u8], model: &str) -> Result<Vec<u8>, HttpError> {
+    if let Some(place) = form::find_in_multipart(header(&head.headers, "content-type"), body, "model") {
+        return Ok([&body[..place.start], model.as_bytes(), &body[place.end..]].concat());
+    }
+    let mut target = head.uri.to_string();
+    let Some(place) = form::find_in_query(&target, "model") else { return Ok(with_model(&parse(body)?, model)) };
+    let escape = |byte: u8| if byte.is_ascii_alphanumeric() { char::from(byte).into() } else { format!("%{byte:02X}") };
+    target.replace_range(place, &model.bytes().map(escape).collect::<String>());
+    head.uri = target.parse().map_err(|_| HttpError::bad_request("the query of the request is too long"))?;
+    let fields = parse(body).ok().filter(|fields| fields.contains_key("model"));
+    Ok(fields.map_or_else(|| body.to_vec(), |fields| with_model(&fields, model)))
 }
 
 /// The fields that `engine` gets, or why it would not obey one of them.

@@ -70,6 +70,10 @@ async fn route(pool: &Arc<Pool>, request: RouteRequest) -> HttpResult {
             (_, Some(hint)) => Err(HttpError::not_found(format!("this model does not answer {}; {hint}", uri.path()))),
             (_, None) => Err(crate::engine::not_started()),
         },
+        ("POST", ["v1", _, ..]) => Err(HttpError::not_found(format!(
+            "this model does not answer {}; start a server that does: fnode service start NAME -- COMMAND",
+            uri.path()
+        ))),
         (_, ["v2", rest @ ..]) => inference_route(pool, method.as_str(), rest, request).await,
         ("POST", [name]) => call_by_name(pool, name, request).await,
         ("GET", [name]) if entrypoint(pool, name).is_some() => {

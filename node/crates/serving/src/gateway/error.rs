@@ -47,8 +47,8 @@ impl GatewayError {
             }
             Self::UnknownOpenAiPath => (
                 S::NOT_FOUND,
-                "this route does not exist; use GET /v1/models, \
-                 or POST /v1/chat/completions, /v1/completions, /v1/responses or /v1/embeddings",
+                "this request names no service; give a name from GET /v1/models as the field model, \
+                 or use the address /services/NAME/v1",
             ),
             Self::UnknownModel => {
                 (S::NOT_FOUND, "this model does not exist, or you may not use it; /v1/models lists your models")

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use api::replica::OPENAI_PATHS;
+use api::form;
+use api::replica::{BY_MODEL_HEADER, OPENAI_PATHS};
 use axum::body::Body;
 use futures::StreamExt as _;
 use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, ORIGIN};
@@ -63,17 +64,36 @@ async fn route(
     if let Some(name) = path.strip_prefix("/v1/models/").filter(|_| head.method == Method::GET) {
         return Ok(json_response(&describe(&*find(shared, &allowed, name)?)));
     }
-    if head.method != Method::POST || !OPENAI_PATHS.contains(&path) {
+    // A personal token allows only the routes below `/v1`, and a server may resolve `..`.
+    if path.to_ascii_lowercase().replace("%2e", ".").contains("..") {
         return Err(GatewayError::UnknownOpenAiPath);
     }
+    let is_known = head.method == Method::POST && OPENAI_PATHS.contains(&path);
+    let unnamed = if is_known { GatewayError::NoModel } else { GatewayError::UnknownOpenAiPath };
     let (bytes, _memory) = timeout(BODY_TIME_MAX, read(shared, body)).await.map_err(|_| GatewayError::SlowBody)??;
-    let ModelChoice { model } = serde_json::from_slice(&bytes).map_err(|_| GatewayError::NoModel)?;
+    let model = match serde_json::from_slice(&bytes) {
+        Ok(ModelChoice { model }) => {
+            head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            model
+        }
+        Err(_) => model_of_form(&head, &bytes).ok_or(unnamed)?,
+    };
     let target = find(shared, &allowed, &model)?;
     drop(allowed);
     // A compressed error could not be converted.
     head.headers.remove(ACCEPT_ENCODING);
-    head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    head.headers.insert(BY_MODEL_HEADER, HeaderValue::from_static("1"));
     Ok(dispatch(shared, target, client, None, Request::from_parts(head, bytes.into())).await)
+}
+
+/// Uploads name their model in a form, and requests without a body in their query.
+fn model_of_form(head: &Parts, body: &[u8]) -> Option<String> {
+    let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let target = head.uri.path_and_query()?.as_str();
+    match form::find_in_multipart(content_type, body, "model") {
+        Some(place) => String::from_utf8(body[place].to_vec()).ok(),
+        None => form::find_in_query(target, "model").map(|place| target[place].to_owned()),
+    }
 }
 
 /// The services that the caller may use. A token has only its own rights. Clients insist on some key, so any other text
