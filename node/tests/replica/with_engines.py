@@ -312,6 +312,28 @@ class LlamaCpp(OfEachEngine, Tiny):
         texts = self.replica.threads.map(lambda _: self.text("completions", stream=True, max_tokens=1), range(500))
         self.assertEqual(set(texts), {self.expected("completions")[0]})
 
+    def test_a_named_tool_is_the_only_one(self):
+        self.model, self.tokenizer = tool_caller(self.directory / "named")
+        save_gguf(self.model, self.tokenizer, self.directory / "named.gguf")
+        self.replica = self.serve("named.gguf").ready()
+        tools = [{"type": "function", "function": dict(FUNCTION, name=name)} for name in ("other", "add")]
+        choice = {"type": "function", "function": {"name": "add"}}
+        chat = self.create("chat/completions", tools=tools, tool_choice=choice)
+        self.assertEqual(chat.choices[0].message.tool_calls[0].function.name, "add")
+        self.assertEqual(chat.usage.prompt_tokens, self.count(CHAT, tools=tools[1:]))
+        self.check_refusal("one of the tools", "chat/completions", tools=tools[:1], tool_choice=choice)
+
+    def test_the_memory_or_a_flag_limits_the_context(self):
+        for flags, tokens in ("", 1024), ("--ctx-size 2048", 2048):
+            variables = dict(VARIABLES, LLAMA_CPP_FLAGS=flags)
+            self.replica = self.start((), models(self.directory / "tiny.gguf"), variables, memory_bytes=300 << 20).ready()
+            self.check_refusal(f"holds {tokens}", "completions", prompt="a" * 3000)
+            self.assertIn("prompt cache is disabled", self.replica.log())
+
+    def test_a_reranker_gives_no_embeddings(self):
+        save_gguf(self.model, self.tokenizer, self.directory / "rank.gguf", gguf.PoolingType.RANK)
+        self.assertIn("--reranking", self.serve("rank.gguf").failure())
+
     def test_a_format_needs_its_schema(self):
         self.check_refusal("needs json_schema.schema", "chat/completions", response_format={"type": "json_schema"})
 

@@ -198,6 +198,9 @@ pub struct ServiceDetails {
     pub replicas: Vec<ReplicaInfo>,
     /// The functions that a ready replica offers. Empty for commands.
     pub entrypoints: Vec<EntrypointInfo>,
+    /// The inference engine of a ready replica, such as `llama.cpp`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub engine: String,
     /// Only in the response to the request that created it. The cluster stores only its hash.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token: String,

@@ -88,6 +88,7 @@ pub(crate) async fn run(replica: &Arc<Replica>, sources: Vec<ModelSource>) -> Re
     lock(&replica.traffic).totals.entrypoints = greeting.entrypoints;
     if let Some(engine) = engine {
         lock(&replica.traffic).totals.openai.clone_from(&engine.plan.abilities);
+        lock(&replica.traffic).totals.engine.clone_from(&engine.plan.name);
         tasks.spawn(async move {
             engine.failed.notified().await;
             ReplicaError::EngineFailed(engine.plan.name.clone())

@@ -9,6 +9,12 @@ import re
 
 CHAT, COMPLETIONS, RESPONSES = "/v1/chat/completions", "/v1/completions", "/v1/responses"
 EMBEDDINGS = "/v1/embeddings"
+NO_TOKENS = (
+    "input must be a string or a list of strings, and not tokens, which may come from another tokenizer; "
+    "in LangChain, set check_embedding_ctx_length=False"
+)
+WITHOUT_TOOLS = "leave out tools (in Open WebUI, set Function Calling to Legacy in the model's Advanced Params)"
+_EFFORTS = ["low", "medium", "high"]
 
 
 def _number(kind: str, least: float, most: float = 2**31 - 1) -> dict:
@@ -29,7 +35,7 @@ _RULES: dict = {
     "min_tokens": _number("integer", 0),
     "temperature": _number("number", 0, 2),
     "top_p": _number("number", 0, 1),
-    "top_k": _number("integer", 0),
+    "top_k": dict(_number("integer", -1), replace=[-1, 0]),
     "min_p": _number("number", 0, 1),
     # With the next number, llama.cpp chooses a seed at random.
     "seed": _number("integer", 0, 2**32 - 2),
@@ -46,10 +52,9 @@ _RULES: dict = {
     "response_format": {"types": ["object"]},
     "structured_outputs": {"types": ["object"]},
     "tools": {"types": ["array"]},
-    "tool_choice": {"values": ["auto", "none", "required"]},
+    "tool_choice": {"types": ["object"], "values": ["auto", "none", "required"]},
     "parallel_tool_calls": _FLAG,
-    # Other keys could replace the template.
-    "chat_template_kwargs": {"values": [{"enable_thinking": True}, {"enable_thinking": False}]},
+    "reasoning_effort": {"values": _EFFORTS},
     "encoding_format": {"values": ["float", "base64"]},
 }
 # Many clients send the defaults of the protocol.
@@ -74,7 +79,7 @@ _TEXT_PARTS = ["text", "input_text", "output_text", "reasoning_text"]
 _SAMPLING = "stream stream_options max_tokens temperature top_p top_k min_p seed stop logit_bias repetition_penalty"
 _PENALTIES = "n frequency_penalty presence_penalty ignore_eos"
 _OF_ALL = {
-    CHAT: "messages max_completion_tokens tools chat_template_kwargs " + _SAMPLING,
+    CHAT: "messages max_completion_tokens tools " + _SAMPLING,
     COMPLETIONS: "prompt " + _SAMPLING,
     RESPONSES: "input instructions stream max_output_tokens temperature top_p",
     EMBEDDINGS: "input encoding_format",
@@ -86,7 +91,7 @@ _MORE = {
     ("llama.cpp", CHAT): _FULL_CHAT,
     ("llama.cpp", COMPLETIONS): _PENALTIES,
     ("llama.cpp", RESPONSES): "tools",
-    ("vLLM", CHAT): _FULL_CHAT + " min_tokens structured_outputs",
+    ("vLLM", CHAT): _FULL_CHAT + " min_tokens structured_outputs reasoning_effort",
     ("vLLM", COMPLETIONS): _PENALTIES + " min_tokens structured_outputs echo logprobs",
 }
 _DIFFERENCES: dict = {
@@ -95,8 +100,19 @@ _DIFFERENCES: dict = {
     },
     ("llama.cpp", CHAT, "repetition_penalty"): {"rename": "repeat_penalty"},
     ("llama.cpp", COMPLETIONS, "repetition_penalty"): {"rename": "repeat_penalty"},
-    ("vLLM", CHAT, "tool_choice"): {"types": ["object"]},
+    ("llama.cpp", EMBEDDINGS, "input"): {"types": ["string", "strings"], "reason": NO_TOKENS},
+    ("vLLM", COMPLETIONS, "max_tokens"): _number("integer", 0),
     ("vLLM", COMPLETIONS, "logprobs"): _RULES["top_logprobs"],
+}
+# What a chat template may get. Other keys could replace the template.
+_VARIABLES: dict = {"enable_thinking": [True, False], "reasoning_effort": _EFFORTS}
+_WAYS = {"vLLM": "add vllm to the requirements of a model of Transformers", "llama.cpp": "serve a GGUF file"}
+_SCORES = "; lm-evaluation-harness can also score in a job, with --model hf"
+_OTHER_WAYS = {
+    (COMPLETIONS, "echo"): _SCORES,
+    (COMPLETIONS, "logprobs"): _SCORES,
+    (CHAT, "reasoning_effort"): "; or put it into chat_template_kwargs",
+    (CHAT, "response_format"): "; LangChain sends it for with_structured_output",
 }
 
 
@@ -105,17 +121,36 @@ def _reads(template: str, variable: str) -> bool:
     return bool(re.search(r"""\{[{%][^{}]*?(?<![\w.'"|])""" + variable + r"\b", template))
 
 
-def rules(engine: str, path: str, template: str, has_images: bool) -> dict:
+def _of_other_engines(engine: str, path: str) -> dict:
+    """Refusals that name the engines which obey an option."""
+    ways: dict = {}
+    for other, way in _WAYS.items():
+        for name in _MORE.get((other, path), "").split():
+            ways.setdefault(name, []).append(f"{other} ({way})")
+    text = "{} would not obey {}; leave it out, or use {}{}"
+    return {
+        name: {"reason": text.format(engine, name, " or ".join(others), _OTHER_WAYS.get((path, name), ""))}
+        for name, others in ways.items()
+    }
+
+
+def rules(engine: str, path: str, template: str, has_images: bool, parses_tools: bool) -> dict:
     """The rule for each option of a route. `template` is the chat template, which drops what it does not mention."""
     names = {*_OF_ALL[path].split(), *_MORE.get((engine, path), "").split()}
-    dropped = set() if _reads(template, "tools") else names & {"tools", "tool_choice", "parallel_tool_calls"}
-    if "enable_thinking" not in template:
-        names -= {"chat_template_kwargs"}
-    found = {name: {**_RULES[name], **_DIFFERENCES.get((engine, path, name), {})} for name in names}
-    for name in dropped:
-        found[name] = {
-            "reason": f"the chat template of this model has no tools; leave out {name}, or use another model"
-        }
+    found = _of_other_engines(engine, path)
+    found.update({name: {**_RULES[name], **_DIFFERENCES.get((engine, path, name), {})} for name in names})
+    for name in found.keys() & {"tools", "tool_choice", "parallel_tool_calls"}:
+        if not _reads(template, "tools"):
+            cause = f"the chat template of this model has no tools, so it cannot obey {name}"
+            found[name] = {"reason": f"{cause}; use another model, or {WITHOUT_TOOLS}"}
+        elif not parses_tools and name in names:
+            remedy = f"name one with --env VLLM_FLAGS='--tool-call-parser NAME', or {WITHOUT_TOOLS}"
+            found[name] = {"reason": f"no parser is known for the tool calls of this model; {remedy}"}
+    if "reasoning_effort" not in template:
+        found.pop("reasoning_effort", None)
+    variables = [{name: value} for name, values in _VARIABLES.items() if name in template for value in values]
+    if path == CHAT and variables:
+        found["chat_template_kwargs"] = {"values": variables}
     for name in names & {"messages", "input"}:
         found[name]["parts"] = _TEXT_PARTS + ["image_url", "input_image"] * has_images
     for name, value in _NEUTRAL.items():

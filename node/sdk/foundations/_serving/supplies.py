@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Callable
 
 from . import LoadError
+from .engine_limits import gpus
 
 _added: list[str] = []
 
@@ -86,9 +87,14 @@ def llama_server(may_install: bool) -> str:
     if shutil.which("llama-server"):
         return "llama-server"
     conda = next(filter(shutil.which, ("micromamba", "mamba", "conda")), None)
-    package = "llama.cpp" if os.environ.get("CUDA_VISIBLE_DEVICES") else "llama.cpp=*=cpu*"
+    if os.environ.get("ROCR_VISIBLE_DEVICES", "") not in ("", "-1"):
+        raise LoadError("a GGUF file on a GPU of AMD needs llama-server for ROCm; put it on the PATH of the node")
+    package = "llama.cpp=*=cuda*" if gpus() else "llama.cpp=*=cpu*"
+    # Nodes with other processors or drivers may have the same home.
+    driver = Path("/sys/module/nvidia/version")
+    key = os.uname().machine + (driver.read_text().partition(".")[0] if gpus() and driver.exists() else "")
     command = [conda, "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge", package]
-    directory = _install_once(package, "", lambda to: [*command, "--prefix", to]) if conda and may_install else None
+    directory = _install_once(package, key, lambda to: [*command, "--prefix", to]) if conda and may_install else None
     if not directory:
         remedy = "put it on the PATH of the node; without --no-env, a node with micromamba or conda downloads it"
         raise LoadError("a GGUF file needs llama-server of llama.cpp; " + remedy)

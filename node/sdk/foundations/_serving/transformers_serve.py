@@ -19,7 +19,7 @@ from typing import Any
 
 import transformers
 
-from .engine_options import CHAT, COMPLETIONS, RESPONSES
+from .engine_options import CHAT, COMPLETIONS, RESPONSES, WITHOUT_TOOLS
 
 # The engine's own default.
 _TOKENS_DEFAULT = 1024
@@ -127,7 +127,7 @@ class Corrections:
             if isinstance(message, dict) and message.get("role") == "developer":
                 message["role"] = "system"
         if body.get("tools") and not _engine("serving.utils").get_response_template(self._tokenizer, self._config):
-            raise ValueError("transformers serve cannot read the tool calls of this model; leave out tools")
+            raise ValueError("transformers serve cannot read the tool calls of this model; " + WITHOUT_TOOLS)
         if any(tool.get("function", tool).get("strict") for tool in body.get("tools", ())):
             raise ValueError("transformers serve cannot enforce the schemas of tools; set strict to false")
 
@@ -135,7 +135,10 @@ class Corrections:
         if isinstance(body.get("prompt"), list) and len(body["prompt"]) == 1:
             body["prompt"] = body["prompt"][0]
         if route == COMPLETIONS and not isinstance(body["prompt"], str):
-            raise ValueError("transformers serve takes one string as the prompt; send a request for each text")
+            raise ValueError(
+                "transformers serve takes one string as the prompt; send a request for each text "
+                "(batch_size=1 in LangChain, and also tokenized_requests=False in lm-evaluation-harness)"
+            )
         self._translate_chat(body)
         key, room = "max_output_tokens" if route == RESPONSES else "max_tokens", self._context
         if size + _TEMPLATE_TOKENS + body.get(key, _TOKENS_DEFAULT) > room:

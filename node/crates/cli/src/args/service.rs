@@ -15,6 +15,8 @@ const OPENAI: &str = "A command with OpenAI's protocol";
 const START_EXAMPLES: &str = "\
 A service runs a package (foundations_package_manifest.yaml), models, or a command that listens on $PORT.
 With only a NAME, a stopped service starts again.
+Language models run in llama.cpp, Transformers or vLLM. vLLM is a preview: it was tested only with a stand-in.
+For further flags of an engine, use --env LLAMA_CPP_FLAGS=... or --env VLLM_FLAGS=...
 
 EXAMPLES:
   fnode service start digits --job train

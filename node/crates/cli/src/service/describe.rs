@@ -72,6 +72,7 @@ fn summary_fields(details: &ServiceDetails) -> Vec<(&'static str, String)> {
         ("traffic", shares.join("; ")),
         ("url", service.url.clone()),
         ("openai", if service.openai.is_empty() { String::new() } else { openai }),
+        ("engine", details.engine.clone()),
         ("token", token),
         ("try", if service.state == ServiceStatus::Stopped { String::new() } else { curl_line(details) }),
     ]

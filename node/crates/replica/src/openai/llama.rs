@@ -85,6 +85,21 @@ impl LlamaCall<'_> {
         Ok(response::ok(&AnswerCorrector::new(expectation).join(answers)))
     }
 
+    /// A list with only the tool that `tool_choice` names. The engine ignores such a choice, but can require some tool.
+    fn named_tool(&self) -> Result<Option<Box<RawValue>>, HttpError> {
+        let choice = self.option("tool_choice");
+        if !choice.is_object() {
+            return Ok(None);
+        }
+        let (name, tools) = (&choice["function"]["name"], self.option("tools"));
+        let texts: Vec<&RawValue> =
+            self.fields.get("tools").and_then(|text| serde_json::from_str(text.get()).ok()).unwrap_or_default();
+        let index = (0..texts.len()).find(|&index| name.is_string() && tools[index]["function"]["name"] == *name);
+        let index =
+            index.ok_or_else(|| HttpError::bad_request("tool_choice needs the function.name of one of the tools"))?;
+        Ok(to_raw_value(&[texts[index]]).ok())
+    }
+
     /// `changes` apply only to options that the request has.
     async fn send(&self, mut changes: Vec<(&'static str, Value)>) -> Result<ReplicaResponse, HttpError> {
         // Completions ignore a single string, and an empty one would end every text at once.
@@ -93,8 +108,11 @@ impl LlamaCall<'_> {
             one => vec![one],
         };
         changes.push(("stop", stops.into_iter().filter(|stop| stop != "").collect()));
+        let only_tool = self.named_tool()?;
+        changes.extend(only_tool.is_some().then(|| ("tool_choice", json!("required"))));
         let texts: Vec<Box<RawValue>> = changes.iter().map(|it| to_raw_value(&it.1).unwrap_or_default()).collect();
         let mut fields: BodyFields<'_> = self.fields.clone();
+        fields.extend(only_tool.as_deref().map(|tools| ("tools".to_owned(), tools)));
         for (change, text) in changes.iter().zip(&texts) {
             if let Some(field) = fields.get_mut(change.0) {
                 *field = text;

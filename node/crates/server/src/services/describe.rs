@@ -126,6 +126,7 @@ pub(super) async fn details(shared: &RouterState, stored: &StoredService) -> Res
         auto_rollback: service.auto_rollback,
         revisions,
         replicas,
+        engine: serving.as_ref().map(|(_, status)| status.engine.clone()).unwrap_or_default(),
         entrypoints: serving.map(|(_, status)| status.entrypoints).unwrap_or_default(),
         token: String::new(),
     })
