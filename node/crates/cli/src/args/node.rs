@@ -48,7 +48,7 @@ pub struct StartArgs {
     #[arg(long, value_name = "ADDR")]
     pub gateway: Option<String>,
     /// Maximum number of CPUs for jobs
-    #[arg(long, value_name = "N", value_parser = values::cpus, allow_hyphen_values = true)]
+    #[arg(long, value_name = "N", value_parser = values::offered_cpus, allow_hyphen_values = true)]
     pub cpus: Option<u32>,
     /// Maximum memory for jobs
     #[arg(long, value_name = "SIZE", value_parser = values::memory, allow_hyphen_values = true)]
