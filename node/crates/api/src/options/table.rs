@@ -246,7 +246,7 @@ options! {
             |job, given| job.set_rule(values::word(given.unwrap_or("exact"), "exact or lenient")?),
             (job.rule() != EnvironmentRuleOption::Exact).then(|| word_text(&job.rule()))
         ),
-        /// CSV log whose columns become metrics, for example out/scores.dat or '*.tsv'. Usual logs are found without it; repeatable
+        /// CSV or JSON file whose numbers become metrics, for example out/scores.dat or '*.tsv'. Usual logs are found without it; repeatable
         "metrics" "FILE" => list!(metrics, values::log_pattern, String::clone),
         /// Do not store standard output and standard error
         "no-capture" => flag!(capture = false),
