@@ -12,6 +12,7 @@ import { ChartControls, useChartView } from './controls.js';
 import { Figure } from './figure.js';
 import { PINNED, sectionsOf, UNPREFIXED } from './layout.js';
 import { isHidden, Legend } from './legend.js';
+import { NoMetrics } from './no-metrics.js';
 
 /** Number of charts of a section that are shown at first, and that one click adds. */
 const CHARTS_STEP = 12;
@@ -102,10 +103,7 @@ export function Board({ infos, jobs, entries, first, children }) {
 }
 
 function NoCharts({ metrics }) {
-  if (!metrics.length)
-    return html`<p class="hint">
-      These jobs have no metrics. Log one with <code>foundations.log_metric("loss", 0.3)</code>
-    </p>`;
+  if (!metrics.length) return html`<${NoMetrics} />`;
   return html`
     <p class="hint">
       No metric matches.${' '}

@@ -1,11 +1,29 @@
 // The layout of a board of charts: its sections, its search, and how the address holds its settings. Pure functions.
 
 import { sortedByName } from '../core/format.js';
-import { byImportance } from '../core/job.js';
+import { byImportance, direction } from '../core/job.js';
 import { bounded } from './series.js';
 
 export const [PINNED, UNPREFIXED] = ['/pinned', '/other'];
 const COUNTER = /(^|\/)(epoch|(global_)?step|iter(ation)?)s?$/i;
+/** The node gives such a prefix to a curve whose name another logger has taken. */
+const NAMESAKE = /^(csv|json|tensorboard|wandb)\//;
+
+/**
+ * Sorts the charts of a job, which are pairs of a title and metrics. Scores and losses take turns, so the first charts
+ * have both. Namesakes, counters and flat lines come last. `summaries` has the range of each metric.
+ */
+export function mostTellingFirst(charts, summaries) {
+  const isFlat = (key) => summaries[key] !== undefined && summaries[key].min === summaries[key].max;
+  const tier = ([title, keys]) =>
+    [true, !direction(title), NAMESAKE.test(title), COUNTER.test(title), keys.every(isFlat)].lastIndexOf(true);
+  const main = ([, keys]) => keys.toSorted(byImportance)[0];
+  const isPart = ([title]) => !/^((total|mean)_)?(loss|acc(uracy)?|reward)$/i.test(title);
+  const sorted = charts.toSorted((one, other) => byImportance(main(one), main(other)) || isPart(one) - isPart(other));
+  const kinds = Map.groupBy(sorted, (chart) => `${tier(chart)} ${direction(chart[0])}`);
+  const turns = [...kinds.values()].flatMap((kind) => kind.map((chart, turn) => ({ chart, turn, tier: tier(chart) })));
+  return turns.sort((one, other) => one.tier - other.tier || one.turn - other.turn).map(({ chart }) => chart);
+}
 
 /** A name matches if it contains the text, or if the text is a regular expression that it matches. */
 export function matcher(text) {

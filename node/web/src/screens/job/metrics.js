@@ -2,10 +2,12 @@
 
 import { html, useState } from '../../vendor/preact.js';
 import { ChartControls, LineChart, LineKey, useChartView, useCurves, useTimeView } from '../../charts/curves.js';
+import { mostTellingFirst } from '../../charts/layout.js';
+import { NoMetrics } from '../../charts/no-metrics.js';
 import { lineStyle } from '../../charts/scales.js';
 import { get, path } from '../../core/api.js';
 import { count, plural, sortedByName, value } from '../../core/format.js';
-import { byImportance, hasEnded } from '../../core/job.js';
+import { hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { param, setParams } from '../../core/route.js';
 import { ErrorNotice, Facts, SearchInput, Section } from '../../ui/basics.js';
@@ -47,7 +49,7 @@ export function Metrics({ job }) {
   const keys = sortedByName(all, String).filter((key) => key.toLowerCase().includes(param('metric').toLowerCase()));
   const isCurve = (key) => !metrics[key] || hasCurve(metrics[key]);
   const groups = [...Map.groupBy(keys.filter(isCurve), (key) => key.replace(SPLIT, ''))];
-  const shown = groups.sort(([one], [other]) => byImportance(one, other)).slice(0, limit);
+  const shown = mostTellingFirst(groups, metrics).slice(0, limit);
   const view = useChartView();
   const timeView = useTimeView(view);
   const batches = [...Map.groupBy(shown, (_, at) => Math.floor(at / CHARTS_STEP))];
@@ -76,7 +78,7 @@ export function Metrics({ job }) {
       </div>
       <${MoreCharts} total=${groups.length} ...${{ limit, setLimit }} />
       <${Facts} facts=${singles} limit=${10} />
-      ${!all.length && html`<p class="hint">Log one with <code>foundations.log_metric("loss", 0.3, step=1)</code></p>`}
+      ${!all.length && html`<${NoMetrics} />`}
     <//>
   `;
 }

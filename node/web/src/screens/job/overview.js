@@ -10,8 +10,9 @@ import { jobHref, projectHref } from '../../core/route.js';
 import { Button, Facts, JobLink, Pending, Section, Table } from '../../ui/basics.js';
 import { failureOf, FailureText } from '../../ui/failures.js';
 import { mark, tagJobs } from '../../ui/job-actions.js';
-import { act, ask, copy, Field } from '../../ui/overlays.js';
+import { act, ask, Command, copy, Field } from '../../ui/overlays.js';
 import { JobLineage } from '../versions/lineage.js';
+import { joinWords } from './command.js';
 import { shownName, withoutThumbnails } from './image-series.js';
 import { JobImages } from './images.js';
 import { Log } from './log.js';
@@ -39,6 +40,7 @@ export function Overview({ job }) {
           ${!job.array && hasProcess(job) && html`<${Log} job=${job} />`}
         </div>
         <aside class="sections">
+          <${JobCommand} job=${job} />
           <${Parameters} job=${job} />
           <${Notes} job=${job} />
           ${job.attempts.length > 0 && html`<${RunSections} job=${job} />`}
@@ -62,6 +64,15 @@ function Shortened({ text }) {
   if (showsAll || text.length <= VALUE_LENGTH_MAX) return text;
   return html`${text.slice(0, VALUE_LENGTH_MAX)}…
     <button class="link" onClick=${() => setShowsAll(true)}>Show all</button>`;
+}
+
+function JobCommand({ job }) {
+  const text = joinWords(job.command);
+  // The Python package runs functions and stages through its private modules, which tell the reader nothing.
+  if (!text || !hasProcess(job) || /^python -m foundations[\w.]*\._/.test(text)) return null;
+  return html`<${Section} title="Command line"
+    ><div class="job-command" tabindex="0"><${Command} text=${text} /></div
+  ><//>`;
 }
 
 function Parameters({ job }) {

@@ -6,6 +6,7 @@ import { readCsv } from '../../core/csv.js';
 import { count, isNumeric } from '../../core/format.js';
 import { isObject, parseExactly } from '../../core/json.js';
 import { useQuery } from '../../core/live.js';
+import { loadStyle } from '../../core/theme.js';
 import { Empty, Pending, Table } from '../../ui/basics.js';
 import { isImage } from './image-series.js';
 
@@ -39,7 +40,16 @@ export function Preview({ name, url, size, content }) {
   if (/\.(wav|mp3|ogg|flac)$/i.test(name)) return html`<audio src=${src} controls />`;
   if (/\.mp4$/i.test(name)) return html`<video src=${src} controls />`;
   if (/\.html?$/i.test(name)) return html`<iframe sandbox="allow-scripts" src=${src} title=${name} />`;
-  return html`<${TextPreview} name=${name} url=${url} content=${content} />`;
+  return html`<${/\.ipynb$/i.test(name) ? NotebookPreview : TextPreview} ...${{ name, url, content }} />`;
+}
+
+function NotebookPreview(file) {
+  const load = (signal) =>
+    Promise.all([import('./notebook.js'), readBytes(file.url, FILE_BYTES_MAX, signal), loadStyle('markdown')]);
+  const { data, error } = useQuery(['notebook', file.url, file.content], load);
+  const notebook = useMemo(() => data?.[0].renderNotebook(new TextDecoder().decode(data[1].bytes)), [data]);
+  if (!data) return html`<${Pending} error=${error} />`;
+  return notebook ?? html`<${TextPreview} ...${file} />`;
 }
 
 function TextPreview({ name, url, content }) {

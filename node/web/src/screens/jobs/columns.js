@@ -4,6 +4,7 @@
 import { capitalized, count, delta, duration, isNumeric, metric, parameter, sum, time } from '../../core/format.js';
 import { spreadText } from '../../core/groups.js';
 import { byImportance, direction, kindOf, nameOf, splitColumn, STATISTICS } from '../../core/job.js';
+import { labelsFor } from '../../core/labels.js';
 
 export const [CHECK_WIDTH, NAME_WIDTH] = [32, 240];
 export const TIMES = ['submitted', 'started', 'ended'];
@@ -32,8 +33,16 @@ const FIELD_WIDTHS = {
 const [DELTA_WIDTH, CELL_PADDING, GROUP_WIDTH, STATISTIC_WIDTH] = [68, 18, 380, 36];
 /** The width of a digit in a wide font. It is only used until the table has measured its rows. */
 const DIGIT_WIDTH = 8.5;
+/** A longer text may be shortened, and gets spare room up to this width. */
+const [WHOLE_LENGTH_MAX, TEXT_WIDTH_MAX] = [10, 320];
+/** Outside of a project, a column that fewer of the jobs have is not shown at first. */
+const FILLED_SHARE_MIN = 0.25;
 
 export const isMetric = (column) => ['metric', ...STATISTICS].includes(kindOf(column));
+
+/** Whether a cell is shortened to the part that differs from the others. */
+export const isLabel = (column, cell) =>
+  (kindOf(column) === 'param' || column === 'command') && typeof cell === 'string';
 
 const isStep = (column) => kindOf(column).endsWith('_step');
 
@@ -54,17 +63,19 @@ export function textOf(column, cell) {
   return isMetric(column) ? metric(cell) : parameter(cell);
 }
 
-/** The widths that the numbers of a column need in these jobs, and their differences. `measure` gets a text. */
+/** The widths that the numbers, their differences and the texts of a column need. `measure` gets a text. */
 export function neededWidths(column, jobs, baseline, measure, groups = []) {
   const cells = kindOf(column) === 'tag' ? [] : jobs.map((job) => job[column]).filter((cell) => cell !== undefined);
   const numbers = cells.filter((cell) => typeof cell === 'number' || isNumeric(cell));
+  const words = cells.filter((cell) => isLabel(column, cell) && cell.length <= WHOLE_LENGTH_MAX);
   const widest = (texts) => Math.ceil(Math.max(0, ...[...new Set(texts)].map(measure)));
   const differences = isMetric(column) ? numbers.map((cell) => cell - baseline?.[column]).filter(Boolean) : [];
   const summarized = groups.filter((group) => group.summaries?.[column]);
   const means = summarized.map((group) => group.summaries[column].mean);
   const spreads = summarized.map((group) => spreadText(group.summaries[column], group.rows));
   return {
-    number: widest([...numbers, ...means].map((cell) => textOf(column, cell))),
+    number: widest([...numbers, ...words, ...means].map((cell) => textOf(column, cell))),
+    text: widest(cells.filter((cell) => isLabel(column, cell))),
     delta: widest([...differences.map(delta), ...spreads]) + CELL_PADDING / 2,
   };
 }
@@ -96,7 +107,14 @@ export const mainMetrics = (infos) =>
     .sort(byImportance);
 
 /** The most useful columns that fit into `width` pixels. The metrics in `flat` get no curve. */
-export function defaultColumns(infos, width, { hasProject, hasBaseline, isGrouped, sort = [], flat = [] } = {}) {
+export function defaultColumns(
+  all,
+  width,
+  { hasProject, hasBaseline, isGrouped, sort = [], flat = [], total = 0 } = {},
+) {
+  const isSorted = ({ name }) => name === sort[0]?.replace(/^-/, '');
+  const isRare = (info) => !hasProject && info.jobs < FILLED_SHARE_MIN * total && !isSorted(info);
+  const infos = all.filter((info) => !isRare(info));
   const ofKind = (kind) => infos.filter((info) => kindOf(info.name) === kind && !info.name.startsWith('tag:mlflow.'));
   const names = (list) => list.map((info) => info.name);
   const metrics = mainMetrics(infos);
@@ -104,7 +122,7 @@ export function defaultColumns(infos, width, { hasProject, hasBaseline, isGroupe
   const tags = names(ofKind('tag'));
   const changing = metrics.find((name) => !flat.includes(name));
   const [curve, project] = [changing && `curve:${nameOf(changing)}`, !hasProject && 'project'];
-  const sorted = metrics.find((name) => name === sort[0]?.replace(/^-/, ''));
+  const sorted = metrics.find((name) => isSorted({ name }));
   const results = [sorted, ...metrics.slice(0, isGrouped ? 3 : 1)];
   const first = [...results, 'submitted', 'duration', project, 'user', 'note', params[0], metrics[1], params[1], curve];
   const then = [params[2], tags[0], params[3], 'node', ...metrics.slice(2, 6), ...params.slice(4, 10), tags[1]];
@@ -137,12 +155,25 @@ export function layOut({
       const info = infos.find((info) => info.name === name);
       const isNumber =
         isMetric(name) || isStep(name) || info?.min != null || name === 'duration' || TIMES.includes(name);
-      const { number, delta } = needed(name);
+      const { number, delta, text = 0 } = needed(name);
       const deltaWidth = hasBaseline && isMetric(name) ? Math.max(DELTA_WIDTH, delta) : 0;
       const padding = CELL_PADDING + (info?.summary === 'mixed' ? STATISTIC_WIDTH : 0);
-      return { name, info, isNumber, deltaWidth, width: Math.max(widthOf(name, info), number + padding) + deltaWidth };
+      return {
+        name,
+        info,
+        isNumber,
+        deltaWidth,
+        textWidth: text + CELL_PADDING,
+        width: Math.max(widthOf(name, info), number + padding) + deltaWidth,
+      };
     });
-  const rest = width - CHECK_WIDTH - sum(columns, (column) => column.width);
+  let rest = width - CHECK_WIDTH - sum(columns, (column) => column.width);
+  for (const column of columns.toSorted((one, other) => one.textWidth - other.textWidth)) {
+    const lacking = Math.min(column.textWidth, TEXT_WIDTH_MAX) - column.width;
+    const added = Math.max(0, Math.min(lacking, rest - nameWidth(width, isGrouped)));
+    column.width += added;
+    rest -= added;
+  }
   columns.unshift({ name: 'name', width: Math.max(rest, nameWidth(width, isGrouped)) });
   let left = CHECK_WIDTH;
   for (const column of columns.filter(({ name }) => name === 'name' || pinned.includes(name))) {
@@ -150,6 +181,14 @@ export function layOut({
     left += column.width;
   }
   return columns;
+}
+
+/** Returns a function from each text of a column in these jobs to a label that fits, and that still tells it apart. */
+export function labelsOf({ name, width, textWidth }, jobs, measure) {
+  const texts = jobs.map((job) => job[name]).filter((cell) => isLabel(name, cell));
+  if (textWidth <= width) return (text) => text;
+  const letter = Math.max(...texts.map((text) => measure(`${text}…`) / (text.length + 1)));
+  return labelsFor(texts, Math.floor((width - CELL_PADDING) / letter));
 }
 
 /** The best value of each metric whose name says what is better. */

@@ -35,8 +35,11 @@ export default function AllJobs() {
 export function Jobs({ project }) {
   const { archived, ...order } = tableQuery(project);
   const [scope, isGrouped] = [{ project, archived }, order.group_by.length > 0];
-  const describe = (signal) => describeJobs(scope, signal);
-  const { data: all, error } = useQuery(scope, describe, { every: ({ counts }) => (counts.running ? 8000 : 60_000) });
+  const { data: all, error } = useDescription(scope);
+  const { data: filtered } = useDescription(
+    Boolean(order.filter) && !param('column') && { ...scope, filter: order.filter },
+  );
+  const listed = order.filter && filtered?.counts.total ? filtered : all;
   const viewport = useViewport(JSON.stringify(order));
   const selection = useSelection(project);
   const { isClosed, toggle } = useClosedGroups();
@@ -45,12 +48,13 @@ export function Jobs({ project }) {
   const infos = all?.columns ?? [];
   const chosen = param('column')
     ? params('column')
-    : defaultColumns(infos, viewport.width, {
+    : defaultColumns(listed?.columns ?? [], viewport.width, {
         hasProject: project,
         hasBaseline: param('baseline'),
         isGrouped,
         sort: order.sort,
-        flat: all?.flat,
+        flat: listed?.flat,
+        total: listed?.counts.total,
       });
   const shown = chosen.filter((column) => column !== 'name');
   const request = {
@@ -65,7 +69,7 @@ export function Jobs({ project }) {
   const columns = layOut({
     shown,
     pinned: params('pin'),
-    infos,
+    infos: [...(listed?.columns ?? []), ...infos],
     width: viewport.width,
     hasBaseline: baseline || isGrouped,
     isGrouped,
@@ -114,6 +118,9 @@ export function Jobs({ project }) {
     ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} />`}
   `;
 }
+
+const useDescription = (scope) =>
+  useQuery(scope, (signal) => describeJobs(scope, signal), { every: ({ counts }) => (counts.running ? 8000 : 60_000) });
 
 function Export({ result }) {
   const button = { icon: 'download', label: 'Export as CSV', disabled: !result.total };

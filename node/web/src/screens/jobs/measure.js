@@ -8,14 +8,17 @@ const letters = new Map();
 /** An element is measured, because a canvas does not know tabular digits. The best value of a column is bold. */
 function widthOfLetter(letter) {
   if (!letters.has(letter)) {
-    const probe = Object.assign(document.createElement('b'), { className: 'probe number', textContent: letter });
+    const probe = Object.assign(document.createElement('b'), {
+      className: 'probe number',
+      textContent: letter.replace(/\s/, '\u00a0'),
+    });
     letters.set(letter, document.body.appendChild(probe).getBoundingClientRect().width);
     probe.remove();
   }
   return letters.get(letter);
 }
 
-const measure = (text) => [...text].reduce((total, letter) => total + widthOfLetter(letter), 0);
+export const measure = (text) => [...text].reduce((total, letter) => total + widthOfLetter(letter), 0);
 
 /** Returns a function from a column to its needed widths. They never shrink, so that scrolling moves few columns. */
 export function useNeededWidths(lines, baseline) {
@@ -25,6 +28,6 @@ export function useNeededWidths(lines, baseline) {
   return (column) => {
     const [now, before] = [neededWidths(column, jobs, baseline, measure, groups), known.get(column)];
     const widest = (kind) => Math.max(now[kind], before?.[kind] ?? 0);
-    return known.set(column, { number: widest('number'), delta: widest('delta') }).get(column);
+    return known.set(column, { number: widest('number'), delta: widest('delta'), text: widest('text') }).get(column);
   };
 }

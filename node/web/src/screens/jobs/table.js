@@ -15,13 +15,16 @@ import {
   bestMeans,
   bestValues,
   CHECK_WIDTH,
+  isLabel,
   isMetric,
   KIND_TITLES,
+  labelsOf,
   nextSort,
   textOf,
   TIMES,
   titleOf,
 } from './columns.js';
+import { measure } from './measure.js';
 
 /** While charts are shown: the styles of their lines, by the id of a job or the key of a group. */
 export const lineStyles = signal(null);
@@ -37,14 +40,16 @@ const cellProps = ({ isNumber, left }) => ({
 
 export function JobTable({ result, columns, baseline, selection, cursor, isClosed, toggle }) {
   const { lines, length } = result;
-  const jobs = [baseline, ...lines.map((line) => line.job)].filter((job) => job?.started);
+  const listed = [baseline, ...lines.map((line) => line.job)].filter(Boolean);
+  const jobs = listed.filter((job) => job.started);
   const curves = columns.filter(({ name }) => kindOf(name) === 'curve').map(({ name }) => nameOf(name));
   const valuesOf = useSparklines(
     jobs.map((job) => job.id),
     curves,
     !jobs.every(hasEnded),
   );
-  const context = { baseline, valuesOf, best: bestValues(result.infos) };
+  const labels = new Map(columns.map((column) => [column.name, labelsOf(column, listed, measure)]));
+  const context = { baseline, labels, valuesOf, best: bestValues(result.infos) };
   const bestOfGroups = bestMeans(result.groups);
   const cells = (job) =>
     columns.map((column) => html`<td key=${column.name} ...${cellProps(column)}>${content(job, column, context)}</td>`);
@@ -183,7 +188,7 @@ function Group({ group, columns: [, ...columns], grouping, best, isOpen, toggle 
   `;
 }
 
-function content(job, { name: column, info, deltaWidth }, { baseline, best, valuesOf }) {
+function content(job, { name: column, info, deltaWidth }, { baseline, best, labels, valuesOf }) {
   const [cell, kind] = [job[column], kindOf(column)];
   if (column === 'name') {
     const notes = [
@@ -201,6 +206,7 @@ function content(job, { name: column, info, deltaWidth }, { baseline, best, valu
   if (column === 'duration') return textOf(column, cell);
   if (TIMES.includes(column)) return html`<span class="muted"><${Time} at=${cell} /></span>`;
   if (kind === 'tag') return html`<span class="tag" title=${cell}>${cell || nameOf(column)}</span>`;
+  if (isLabel(column, cell)) return html`<span title=${cell}>${labels.get(column)(cell)}</span>`;
   if (!isMetric(column)) return html`<span title=${value(cell, 15)}>${textOf(column, cell)}</span>`;
   const [difference, style] = [cell - baseline?.[column], { width: `${deltaWidth}px` }];
   return html`

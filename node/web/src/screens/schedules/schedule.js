@@ -58,7 +58,7 @@ export function Schedule({ name }) {
     <${ErrorNotice} error=${error} />
     ${last?.state === 'failed' && html`<${LastFailed} ...${last} />`}
     <div class="columns apart">
-      <${History} ...${schedule} />
+      <${History} ...${schedule} url=${mayChange(schedule) && url} />
       <aside class="sections">
         <${Section} title="Next runs">
           <${Facts} facts=${nextRuns(next)} />
@@ -79,7 +79,14 @@ function LastFailed(run) {
   >`;
 }
 
-function History({ history, next }) {
+/** With the `url` of the schedule, a skipped tick can be run. */
+function History({ history, next, url }) {
+  function action({ job, state, tick, ...run }) {
+    if (job) return state && html`<a class="link" href=${jobHref(job, { tab: 'log' })}>Log</a>`;
+    if (!url || run.pipeline || history.some((row) => row.for_tick?.unix_ms === tick.unix_ms)) return null;
+    const start = () => send('POST', `${url}/run`, { tick: new Date(tick.unix_ms).toISOString() });
+    return html`<button class="link" onClick=${() => act(start, `Started the run of ${tickText(tick)}`)}>Run</button>`;
+  }
   const tick = (row) => html`<a class="tick" href=${runHref(row)}>${tickText(row.tick)}</a>`;
   const reason = ({ reason, count: ticks, first, ...run }) =>
     failure(run) ||
@@ -89,11 +96,7 @@ function History({ history, next }) {
     ['Tick', tick],
     ['Result', result, 'result'],
     ['Reason', reason, 'text muted wide'],
-    [
-      '',
-      ({ job, state }) => job && state && html`<a class="link" href=${jobHref(job, { tab: 'log' })}>Log</a>`,
-      'number wide',
-    ],
+    ['', action, 'number wide'],
   ];
   const runs = history.filter((row) => runHref(row)).length;
   const skipped = sum(history, (row) => (runHref(row) ? 0 : row.count));
