@@ -15,6 +15,7 @@ import os
 from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from . import _client, _program
+from ._errors import DaemonError
 from ._jobs import submit_options
 
 __all__ = ["Schedule", "Tick", "add", "get", "list", "preview", "remove"]
@@ -95,12 +96,16 @@ class Schedule:
         self._info = self._request("PATCH", body={"paused": False})
         return self
 
-    def run(self) -> str:
+    def run(self, tick: Union[str, datetime.date, None] = None) -> str:
         """Starts a run now, even if the schedule is paused. Returns the id of its job or pipeline.
 
-        :raises RefusedError: an earlier run has not ended, and `overlap` is ``skip``.
+        :param tick: the date or the time of a past tick, such as a missed one. It becomes ``FNODE_SCHEDULE_TICK``.
+        :raises RefusedError: `tick` is not one past tick, or an earlier run has not ended and `overlap` is ``skip``.
         """
-        return str(_tick(self._request("POST", "/run")).run)
+        started = self._request("POST", "/run", None if tick is None else {"tick": str(tick)})
+        if tick is not None and "for_tick" not in started:
+            raise DaemonError("the node is too old for `tick`, and has started a run for now; upgrade it")
+        return str(_tick(started).run)
 
     def edit(
         self, pattern: Optional[str] = None, command: Sequence[str] = (), *, directory: _Path = None, **options: Any

@@ -27,6 +27,18 @@ class OneNode(cases.LargeNode):
         return self.fnode("logs", job).strip()
 
     @tiers.gate
+    def test_a_past_tick_runs_with_its_own_date(self):
+        self.write("leap/run.sh", "echo $FNODE_SCHEDULE_TICK")
+        leap = schedules.add(RARELY, ["sh", "run.sh"], directory="leap", timezone="Asia/Tokyo")
+        self.addCleanup(leap.remove)
+        self.assertEqual(self.log(leap.run(datetime.date(2024, 2, 29))), "2024-02-29T00:00:00+09:00")
+        printed = self.fnode("schedule", "run", "leap", "--tick", "Sat 2020-02-29 00:00:00 JST", "--follow")
+        self.assertIn("2020-02-29T00:00:00+09:00", printed)
+        self.assertIn("started by hand for Thu 2024-02-29", self.fnode("schedule", "show", "leap"))
+        for wrong in ("2024-02-28", "2024-02-29 01:00", "2096-02-29"):
+            self.assertRaisesRegex(foundations.RefusedError, "a tick near it is 20..-02-29T", leap.run, wrong)
+
+    @tiers.gate
     def test_a_schedule_is_added_edited_paused_and_removed(self):
         self.write("report/run.sh", "echo $FNODE_SCHEDULE $FNODE_SCHEDULE_TICK $WORD $(cat datasets/orders/*)")
         self.write("report/large", os.urandom(50_000).hex())

@@ -56,6 +56,9 @@ pub struct Row {
     /// The first of several ticks, and their number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub several: Option<(u64, u32)>,
+    /// The earlier tick for which a user has started this run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_tick: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +129,7 @@ impl Schedule {
 impl Row {
     #[must_use]
     pub fn new(unix_ms: u64, verdict: Verdict) -> Self {
-        Self { unix_ms, verdict, several: None }
+        Self { unix_ms, verdict, several: None, for_tick: None }
     }
 
     #[must_use]

@@ -161,7 +161,8 @@ impl Schedule {
         Orders { rows, start: Some(Start { id, row, replaces }) }
     }
 
-    /// A run that a user starts now. It follows the rule for overlaps, but not a pause.
+    /// A run that a user starts now. It follows the rule for overlaps, but not a pause. A run for an earlier tick
+    /// replaces none, because the others have other dates.
     ///
     /// # Errors
     /// Why it must not start.
@@ -169,10 +170,15 @@ impl Schedule {
         &self,
         history: &TickHistory,
         now_unix_ms: u64,
+        for_tick: Option<u64>,
         state: impl Fn(GroupId) -> RunState,
     ) -> Result<Start, Verdict> {
-        let row = Row::new(now_unix_ms, Verdict::Manual);
-        Ok(Start { id: self.run_id(&row), row, replaces: self.admit(history.rows().into_iter(), state)? })
+        let row = Row { for_tick, ..Row::new(now_unix_ms, Verdict::Manual) };
+        let replaces = self.admit(history.rows().into_iter(), state)?;
+        match replaces.first() {
+            Some(run) if for_tick.is_some() => Err(Verdict::Overlap(run.unix_ms())),
+            _ => Ok(Start { id: self.run_id(&row), row, replaces }),
+        }
     }
 
     /// The runs that a new one replaces, or why it must not start. A skipped tick may have a run as well, because the

@@ -156,7 +156,7 @@ fn overlaps_follow_the_setting() {
     let (first, mut log) = slow(Overlap::Skip);
     assert!((2..300).all(|minute| log.step(minute * MINUTE).is_none()), "the row of an unfinished run stays");
     assert_eq!((log.verdicts().len(), &log.verdicts()[99]), (100, &Verdict::Overlap(first.unix_ms())));
-    assert_eq!(log.schedule.start_manually(&log.history, 1, log.state()), Err(Verdict::Overlap(first.unix_ms())));
+    assert_eq!(log.schedule.start_manually(&log.history, 1, None, log.state()), Err(Verdict::Overlap(first.unix_ms())));
     log.runs.insert(first, RunState::Ended);
     assert!(log.step(300 * MINUTE).is_some());
 
@@ -236,4 +236,24 @@ fn patterns_zones_and_dates_are_read_or_refused() {
     }
     assert_eq!(Timetable::new("0 0 30 2 *", BERLIN).unwrap().after(noon).next(), None);
     assert_eq!((timetable.after(u64::MAX).next(), timetable.until(u64::MAX).next()), (None, None));
+}
+
+#[test]
+fn a_past_tick_is_found_by_its_time_or_its_date() {
+    let now = Timetable::parse_time("2026-11-01", BERLIN).unwrap();
+    for (pattern, text, expected) in [
+        ("0 2 * * *", "2026-06-01", Some("2026-06-01T02:00:00+02:00")),
+        ("0 0 * * *", "2026-06-01", Some("2026-06-01T00:00:00+02:00")),
+        ("0 2 * * *", "2026-06-01T00:00:00Z", Some("2026-06-01T02:00:00+02:00")),
+        ("0 * * * *", "2026-06-01 07:00", Some("2026-06-01T07:00:00+02:00")),
+        ("0 * * * *", "Sun 2026-10-25 02:00:00 CET", Some("2026-10-25T02:00:00+01:00")),
+        ("0 * * * *", "2026-06-01", None),
+        ("0 2 * * *", "2026-06-01 03:00", None),
+        ("0 2 * * SUN", "2026-06-01", None),
+        ("0 2 * * *", "2026-11-01", None),
+    ] {
+        let timetable = Timetable::new(pattern, BERLIN).unwrap();
+        let found = timetable.find_tick(text, now).ok().map(|tick| timetable.rfc3339(tick));
+        assert_eq!(found.as_deref(), expected, "{text} of {pattern}");
+    }
 }

@@ -27,6 +27,8 @@ pub enum TimeError {
     Zone(String),
     #[error("{0:?} is not a date")]
     Date(String),
+    #[error("{given:?} is not exactly one past tick of the schedule; a tick near it is {near}")]
+    Tick { given: String, near: String },
 }
 
 impl TimeError {
@@ -36,6 +38,7 @@ impl TimeError {
             Self::Pattern(..) | Self::Text => "write MINUTE HOUR DAY MONTH WEEKDAY in quotes, such as \"0 2 * * *\"",
             Self::Backward { .. } => "correct the pattern",
             Self::Zone(_) => "use a name such as Europe/Berlin or UTC",
+            Self::Tick { .. } => "give the date and the time of a tick",
             Self::Date(_) => "write it like 2027-03-01 or \"2027-03-01 14:30\"",
         }
     }
@@ -70,6 +73,34 @@ impl Timetable {
         let local = || zone.to_timestamp(text.parse().ok()?).ok();
         let time = text.parse::<Timestamp>().ok().or_else(local);
         time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).ok_or_else(|| TimeError::Date(text.to_owned()))
+    }
+
+    /// The past tick that a text names: a time, a date with only one tick, or a result of [`Self::local`].
+    ///
+    /// # Errors
+    /// The text is no time, or not that of one past tick.
+    pub fn find_tick(&self, text: &str, now_unix_ms: u64) -> Result<u64, TimeError> {
+        const HALF_HOUR_MS: u64 = 1_800_000;
+        let text = text.trim();
+        let time = match text.split(' ').collect::<Vec<_>>()[..] {
+            [_weekday, date, time, _zone] => {
+                // Only the abbreviation of the zone tells the two passes of a repeated hour apart.
+                let first = Self::parse_time(&format!("{date} {time}"), self.zone())?;
+                let found = (0..3).map(|halves| first + halves * HALF_HOUR_MS).find(|&time| self.local(time) == text);
+                found.ok_or_else(|| TimeError::Date(text.to_owned()))?
+            }
+            _ => Self::parse_time(text, self.zone())?,
+        };
+        let next: Vec<u64> = self.after(time.saturating_sub(1)).take(2).collect();
+        let is_meant = |tick: &u64| *tick == time || self.rfc3339(*tick).split('T').next() == Some(text);
+        match next.iter().copied().filter(is_meant).collect::<Vec<_>>()[..] {
+            [tick] if tick <= now_unix_ms => Ok(tick),
+            _ => {
+                let past = self.until(next.first().map_or(time, |&tick| tick).min(now_unix_ms)).next();
+                let near = past.or(next.first().copied()).map(|tick| self.rfc3339(tick)).unwrap_or_default();
+                Err(TimeError::Tick { given: text.to_owned(), near })
+            }
+        }
     }
 
     /// The name of the zone in its usual spelling.

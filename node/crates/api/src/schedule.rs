@@ -47,6 +47,14 @@ pub struct ScheduleSettings {
     pub pipeline: Option<PipelineRequest>,
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RunScheduleRequest {
+    /// The past tick that the run gets as `FNODE_SCHEDULE_TICK`: a time in the zone of the schedule or with an offset,
+    /// or a date that has one tick. Absent: the present time.
+    pub tick: Option<String>,
+}
+
 /// What a tick does while an earlier run has not ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
@@ -151,6 +159,9 @@ pub struct TickInfo {
     pub count: u32,
     /// The first tick of such a row. `tick` is its last one.
     pub first: Option<TickTime>,
+    /// The earlier tick for which a user has started this run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_tick: Option<TickTime>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -570,7 +570,7 @@ fn schedule_routes() -> Vec<Route> {
         Route::new(M::GET, "/schedules/{name}", Reader, "Get a schedule with its history", describe::show).gives::<Details>(),
         Route::new(M::PATCH, "/schedules/{name}", AnyUser, "Change, pause or resume a schedule", control::change).takes::<types::ScheduleSettings>().gives::<Details>(),
         Route::new(M::DELETE, "/schedules/{name}", AnyUser, "Remove a schedule", control::remove).gives::<Done>(),
-        Route::new(M::POST, "/schedules/{name}/run", AnyUser, "Start a run of a schedule now", control::run).gives::<types::TickInfo>(),
+        Route::new(M::POST, "/schedules/{name}/run", AnyUser, "Start a run of a schedule now", control::run).may_take::<types::RunScheduleRequest>().gives::<types::TickInfo>(),
         Route::new(M::GET, "/schedule-preview", Reader, "Get a cron pattern in words, and its next ticks", describe::preview).asks::<types::PreviewQuery>().gives::<types::SchedulePreview>(),
     ]
 }

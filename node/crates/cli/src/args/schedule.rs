@@ -59,10 +59,15 @@ pub(crate) enum ScheduleCommand {
     #[command(after_help = "EXAMPLES:\n  fnode schedule resume nightly\n  fnode schedule resume nightly --json")]
     Resume(ScheduleName),
     /// Start a run now, even if the schedule is paused
-    #[command(after_help = "EXAMPLES:\n  fnode schedule run nightly\n  fnode schedule run nightly --follow")]
+    #[command(
+        after_help = "EXAMPLES:\n  fnode schedule run nightly\n  fnode schedule run nightly --tick 2027-03-01 --follow"
+    )]
     Run {
         #[command(flatten)]
         schedule: ScheduleName,
+        /// Run it for this past tick, such as a missed one: a date, or "2027-03-01 02:00". It becomes `FNODE_SCHEDULE_TICK`
+        #[arg(long, value_name = "TIME")]
+        tick: Option<String>,
         /// Print the output of the job, or the progress of the pipeline, until it ends. The exit code is 1 if it failed
         #[arg(long, short)]
         follow: bool,

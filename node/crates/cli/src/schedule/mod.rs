@@ -15,7 +15,8 @@ use crate::jobs::follow;
 use crate::jobs::follow::LogStart;
 use api::Done;
 use api::schedule::{
-    AddScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo, check_name,
+    AddScheduleRequest, RunScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo,
+    check_name,
 };
 
 pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Printer) -> Result<Exit, CliError> {
@@ -24,7 +25,9 @@ pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, outpu
         ScheduleCommand::Edit(args) => edit(&mut client, *args, output).await?,
         ScheduleCommand::Pause(schedule) => set_paused(&mut client, &schedule.name, true).await?,
         ScheduleCommand::Resume(schedule) => set_paused(&mut client, &schedule.name, false).await?,
-        ScheduleCommand::Run { schedule, follow } => return run(client, &schedule.name, follow, output).await,
+        ScheduleCommand::Run { schedule, tick, follow } => {
+            return run(client, &schedule.name, tick, follow, output).await;
+        }
         ScheduleCommand::Remove(schedule) => return print_done(&remove(&mut client, &schedule.name).await?, output),
         ScheduleCommand::Show { schedule, all } => {
             let details = details(&mut client, &schedule.name).await?;
@@ -85,8 +88,20 @@ async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Printer) -> R
     client.json(Method::PATCH, &route(&args.schedule), Some(&settings)).await
 }
 
-async fn run(mut client: Client, name: &str, follows: bool, output: Printer) -> Result<Exit, CliError> {
-    let run: TickInfo = client.json(Method::POST, &format!("{}/run", route(name)), None::<&()>).await?;
+async fn run(
+    mut client: Client,
+    name: &str,
+    tick: Option<String>,
+    follows: bool,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    let request = RunScheduleRequest { tick };
+    let run: TickInfo = client.post(&format!("{}/run", route(name)), &request).await?;
+    if request.tick.is_some() && run.for_tick.is_none() {
+        return Err(CliError::Start(
+            "the node is too old for --tick, and has started a run for now; upgrade it".to_owned(),
+        ));
+    }
     let text = match (&run.job, &run.pipeline) {
         (Some(job), _) if follows => {
             say(&format!("job {job}"));

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use api::error::{ErrorBody, ErrorCode};
-use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, TickInfo, check_name, name_from};
+use api::schedule::{
+    AddScheduleRequest, RunScheduleRequest, ScheduleDetails, ScheduleSettings, TickInfo, check_name, name_from,
+};
 use api::submit::TIMEOUT_MAX_S;
 use api::{Done, TIME_MAX_MS};
 use axum::Json;
@@ -19,7 +21,7 @@ use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::documents::check_room;
-use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::turns;
 
 pub(crate) async fn add(
@@ -165,13 +167,19 @@ async fn save(
     Ok(node.write_all(events).await?)
 }
 
-pub(crate) async fn run(node: NodeHandle, caller: Caller, Path(name): Path<String>) -> ApiResult<TickInfo> {
+pub(crate) async fn run(
+    node: NodeHandle,
+    caller: Caller,
+    Path(name): Path<String>,
+    OptionalJson(request): OptionalJson<RunScheduleRequest>,
+) -> ApiResult<TickInfo> {
     // The next request must see this run.
     let _running = turns::here("manual runs").await;
     let (stored, handle) = (own(&node, &name).await?, node.clone());
     let (runs, mut stored) = blocking(move || Ok::<_, NodeError>((stored.runs(&handle, &[])?, stored))).await?;
+    let tick = request.tick.map(|text| stored.timetable.find_tick(&text, unix_ms())).transpose()?;
     let start =
-        stored.schedule.start_manually(&stored.history, unix_ms(), |run| runs.state(run)).map_err(|verdict| {
+        stored.schedule.start_manually(&stored.history, unix_ms(), tick, |run| runs.state(run)).map_err(|verdict| {
             let message = format!("schedule {name} starts no run now: {}", describe::reason(&stored, &verdict));
             conflict(message, &format!("wait, or stop a run; see fnode schedule show {name}"))
         })?;

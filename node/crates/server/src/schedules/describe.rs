@@ -164,12 +164,19 @@ pub(super) fn tick(node: &NodeHandle, stored: &StoredSchedule, row: &Row) -> Res
     // The other side of a partition may have started a tick that this side has skipped.
     let has_run = row.is_started() || (row.several.is_none() && work::state(node, id)? != RunState::Absent);
     let (is_pipeline, state) = work::status(node, id)?;
+    let for_tick = row.for_tick.map(|tick| time(&stored.timetable, tick));
+    let purpose = for_tick.as_ref().map(|tick| format!(" for {}", tick.local)).unwrap_or_default();
     Ok(TickInfo {
+        for_tick,
         tick: time(&stored.timetable, row.unix_ms),
         job: (has_run && !is_pipeline).then(|| id.to_string()),
         pipeline: (has_run && is_pipeline).then(|| id.to_string()),
         state: state.filter(|_| has_run),
-        reason: if has_run == row.is_started() { reason(stored, &row.verdict) } else { String::new() },
+        reason: if has_run == row.is_started() {
+            reason(stored, &row.verdict) + purpose.as_str()
+        } else {
+            String::new()
+        },
         count: row.several.map_or(1, |(_, count)| count),
         first: row.several.map(|(first, _)| time(&stored.timetable, first)),
     })

@@ -254,7 +254,7 @@ async fn usable(node: &NodeHandle, stored: &StoredSchedule) -> Result<Work, ApiE
 async fn submit(node: &NodeHandle, stored: &StoredSchedule, start: &Start, work: Work) -> Result<(), ApiError> {
     let Work { request, mut spec } = work;
     let rights = submission::work::rights_of(node, &spec)?;
-    let tick = stored.timetable.rfc3339(start.row.unix_ms);
+    let tick = stored.timetable.rfc3339(start.row.for_tick.unwrap_or(start.row.unix_ms));
     spec.origin.schedule = Some((stored.name.clone(), tick));
     match request {
         WorkRequest::Job(job) => {
