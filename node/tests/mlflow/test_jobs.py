@@ -1,6 +1,7 @@
 """Jobs that use MLflow, and jobs that MLflow reads."""
 
 import os
+import sys
 from unittest import mock
 
 import tiers
@@ -40,9 +41,34 @@ post("runs/create", run_name="second")
 os.kill(os.getpid(), 9)
 """
 
+SEARCHES = """
+import foundations, mlflow, optuna, os
+
+def train(x):
+    with mlflow.start_run(nested=True, run_name="trial"), mlflow.start_run(nested=True, run_name="fold"):
+        return 1.0
+
+if __name__ == "__main__":
+    env = {name: value for name, value in os.environ.items() if name in ("PATH", "PYTHONPATH", "MLFLOW_DISABLE_TELEMETRY")}
+    mlflow.set_experiment("searches")
+    with mlflow.start_run():
+        optuna.create_study(storage=foundations.optuna.Storage(distribute=True, env=env)).optimize(train, n_trials=1)
+        foundations.sweep(train, {"x": [1]}, env=env).wait()
+"""
+
 
 @tiers.slow
 class Jobs(Case):
+    def test_trials_are_children_of_the_active_run(self):
+        parent = self.submit(SEARCHES, f"--env=PATH={os.path.dirname(sys.executable)}:{os.environ['PATH']}")
+        experiment = self.a.get_experiment_by_name("searches").experiment_id
+
+        def children(run):
+            found = self.a.search_runs([experiment], f"tags.mlflow.parentRunId = '{run}'")
+            return [(it.info.run_name, children(it.info.run_id)) for it in found]
+
+        until(lambda: children(parent) == [("trial", [("fold", [])])] * 2, "both trials have their parent")
+
     @tiers.gate
     def test_the_first_run_of_a_job_is_the_job(self):
         run = self.submit(BOTH, "--node", "b")

@@ -47,8 +47,10 @@ def prepare(
     """
     if value is None:
         return _request(task, options, values)
+    from .mlflow_parent import parent_options
+
     data = serialize(value, kind)
-    options = [FORMAT_OPTION, *[EXACT_OPTION] * ("command" in task), *options]
+    options = [FORMAT_OPTION, *[EXACT_OPTION] * ("command" in task), *parent_options(options), *options]
     if len(data) <= _VARIABLE_BYTES_MAX:
         text = binascii.b2a_base64(data, newline=False).decode("ascii")
         return _request(task, [*options, "--env={}={}".format(_VARIABLE, text)], values)
