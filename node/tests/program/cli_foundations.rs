@@ -224,7 +224,7 @@ fn without_a_server_every_command_says_how_to_start_one() {
 #[test]
 fn a_missing_configuration_is_reported_as_in_foundations() {
     let node = Node::new();
-    let line = "Could not find submission configuration with name: `x`";
+    let line = "Could not find submission configuration with name: `x`; create config/submission/x.config.yaml, or use `scheduler`";
     for args in [
         &["submit", "x", ".", "main.py"][..],
         &["submit", "--scheduler-config", "x", "--job-dir", ".", "--command", "main.py"],

@@ -31,6 +31,7 @@ class OnThreeNodes(Parallel):
     @tiers.gate
     def test_independent_stages_run_at_the_same_time_on_all_nodes(self):
         job = self.run_driver(textwrap.dedent(self.MEETING) + "met[0].persist()\nmet[1].persist()\nlast.run()\n")
+        self.assertRegex(self.fnode("job", "show", job, "--json"), r'"name": ?"stages of \w+"')
         sys.path.insert(0, os.getcwd())
         self.addCleanup(sys.modules.pop, "stages", None)
         self.addCleanup(sys.path.remove, os.getcwd())

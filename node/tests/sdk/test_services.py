@@ -177,6 +177,12 @@ class Services(cases.LargeNode):
         points = until(lambda: service.history()["production_metrics"].get("roc"))
         self.assertEqual(points, [{"column": "2026-03-01", "unix_ms": 1772323200000, "value": 0.5}])
 
+        self.foundations("orbit", "serve", "stop", *first)
+        self.assertIn("model first, which is stopped", self.foundations("monitor", "create", "churn", "check.py"))
+        second = ["--project_name", "churn", "--model_name", "second", "--project_directory", "package"]
+        self.foundations("orbit", "serve", "start", *second)
+        self.assertIn("reports to the model second.", self.foundations("monitor", "create", "churn", "check.py"))
+
     def test_a_job_that_is_no_package_leaves_no_service(self):
         self.assertEqual(self.foundations("serve", "start", "01ffff", code=1), "Job 01ffff not found!\n")
         self.write("plain/main.py", "")

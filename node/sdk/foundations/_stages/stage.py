@@ -103,7 +103,7 @@ class Stage:
         functions. If the driver script itself contains functions, the job executes the script up to this call.
 
         :param params_dict: the values of hyperparameters by name. ``run(rate=1)`` also sets a hyperparameter.
-        :param job_name: value of the tag ``job_name`` of the job.
+        :param job_name: the name of a new job, and the value of its tag ``job_name``.
         :param parallel: whether stages that do not need each other run at the same time, also on other nodes. Their
             results are pickled. The default is `FNODE_PARALLEL_STAGES` (1 or 0), then `parallel_stages` in
             ``job.config.yaml``, then False.

@@ -16,6 +16,9 @@ if TYPE_CHECKING:
     from .._jobs.deployment import Deployment
     from .stage import Stage
 
+# In characters. The name of a job has at most 256 bytes.
+_NAME_MAX = 64
+
 
 def submit_graph(last: Stage, params: Dict[str, Any], job_name: Optional[str], parallel: bool) -> Deployment:
     """Submits the working directory as a job that runs the graph. Returns when the job is accepted.
@@ -35,6 +38,7 @@ def submit_graph(last: Stage, params: Dict[str, Any], job_name: Optional[str], p
         raise SubmissionError("cannot write {}: {}".format(path, error.strerror)) from error
     try:
         task = {"stages": {"command": ["python", "-m", "foundations._stages", filename]}}
-        return submit_task(task, directory, options=[FORMAT_OPTION])
+        name = "".join(filter(str.isprintable, str(job_name or "stages of " + last.function_name())))[:_NAME_MAX]
+        return submit_task(task, directory, options=[FORMAT_OPTION, "--name=" + name])
     finally:
         os.unlink(path)

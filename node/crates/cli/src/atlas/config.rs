@@ -75,7 +75,12 @@ impl ConfigDirs {
     pub(crate) fn submission(&self, name: &str) -> Result<Option<PathBuf>, AtlasError> {
         let found = self.find(name, &[SUBMISSION]);
         if found.is_none() && !BUILT_IN.contains(&name) {
-            let what = format!("Could not find submission configuration with name: `{name}`");
+            let place = format!("{SUBMISSION}/{name}{SUFFIX}");
+            let remedy = match self.find(name, &[ENVIRONMENTS, EXECUTION]) {
+                Some(other) => format!("copy {} to {place}", other.display()),
+                None => format!("create {place}, or use `scheduler`"),
+            };
+            let what = format!("Could not find submission configuration with name: `{name}`; {remedy}");
             return Err(AtlasError::Foundations(what));
         }
         self.check(found.as_deref())?;
@@ -270,7 +275,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let places = places(dir.path());
         let refused = places.submission("far").unwrap_err().to_string();
-        assert_eq!(refused, "Could not find submission configuration with name: `far`");
+        assert!(refused.ends_with("name: `far`; create config/submission/far.config.yaml, or use `scheduler`"));
+        write(&dir.path().join("here/config/lab.config.yaml"));
+        let misplaced = places.submission("lab").unwrap_err().to_string();
+        assert!(misplaced.ends_with("here/config/lab.config.yaml to config/submission/lab.config.yaml"), "{misplaced}");
         assert!(places.submission("scheduler").is_ok() && places.submission("local").is_ok());
         let home = dir.path().join("home/config/submission/far.config.yaml");
         write(&home);

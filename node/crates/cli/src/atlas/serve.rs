@@ -25,7 +25,7 @@ use crate::service::{self, requests};
 use api::error::ErrorCode;
 use api::job::JobDetails;
 use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, name_from};
-use api::service::{RevisionRequest, ServiceDetails, StartServiceRequest, UpdateServiceRequest};
+use api::service::{RevisionRequest, ServiceDetails, ServiceStatus, StartServiceRequest, UpdateServiceRequest};
 use yaml::ConfigError;
 
 pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Console) -> Result<Exit, AtlasError> {
@@ -182,7 +182,7 @@ async fn create_monitor(client: &mut Client, args: &MonitorCreateArgs, console: 
     let times = config.schedule.as_ref().map(monitor_times::settings).transpose();
     let times = times.map_err(|what| ConfigError(format!("`schedule` in {}: {what}", job_config::FILE)))?;
     let params = config.params.as_ref().and_then(|params| AtlasParams::from(params).record);
-    let monitor = Monitor::read(client, args, config).await?;
+    let monitor = Monitor::read(client, args, config, console).await?;
     let mut submission = monitor.submission(args);
     if let Some(times) = times {
         submission.options.extend(params.map(|params| format!("--params={params}")));
@@ -211,7 +211,12 @@ struct Monitor {
 }
 
 impl Monitor {
-    async fn read(client: &mut Client, args: &MonitorCreateArgs, config: JobConfig) -> Result<Self, AtlasError> {
+    async fn read(
+        client: &mut Client,
+        args: &MonitorCreateArgs,
+        config: JobConfig,
+        console: Console,
+    ) -> Result<Self, AtlasError> {
         let script = args.command.first().map(|script| script.replace(['.', '/'], "-")).unwrap_or_default();
         let project =
             crate::project_or_default(args.project_name.as_deref().or(config.values.project_name.as_deref()))?;
@@ -221,12 +226,23 @@ impl Monitor {
                 let (name, exists) = service_name(client, &project, model).await?;
                 Some(service::details(client, if exists { &name } else { model }).await?.service)
             }
-            // As in Orbit, the first model of a project is its default.
+            // As in Orbit, the first model of a project is its default. Stopped ones come last.
             None => {
                 let services = service::list(client, project.clone()).await?.services.into_iter();
-                services.filter(|service| service.project == project).min_by_key(|service| service.created_unix_ms)
+                services
+                    .filter(|service| service.project == project)
+                    .min_by_key(|service| (service.state == ServiceStatus::Stopped, service.created_unix_ms))
             }
         };
+        if let Some(service) = &model {
+            let text = format!("The monitor reports to the model {}", service.name);
+            match service.state {
+                ServiceStatus::Stopped => {
+                    console.warning(&format!("{text}, which is stopped; --model_name chooses another."))
+                }
+                _ => console.info(&format!("{text}.")),
+            }
+        }
         let name = args.name.clone().or(config.monitor_name).unwrap_or(script);
         Ok(Self { name, project, model: model.map(|service| service.name) })
     }
