@@ -7,14 +7,47 @@ use serde_json::Value;
 const PARAMS_MAX: usize = 200;
 
 /// The values of `--name value`, `--name=value`, `--flag` and Hydra's `name=value`. A dash in a name becomes an
-/// underscore, as in argparse. The last value of a name counts.
+/// underscore, as in argparse. The last value of a name counts. A shell's script has those of its only
+/// Python program with parameters.
 #[must_use]
 pub fn command_params(command: &[String]) -> BTreeMap<String, Value> {
+    let script = match command {
+        [shell, .., flag, script] if shell.ends_with("sh") && !shell.contains('.') && is_script_flag(flag) => script,
+        _ => return of_program(command),
+    };
+    let script = script.replace("\\\n", " ").replace('\n', "\n; ");
+    let mut programs = vec![Vec::new()];
+    for word in shlex::split(&script).unwrap_or_default() {
+        let is_operator = word.trim_start_matches(['1', '2']).starts_with([';', '&', '|', '>', '<']);
+        if let Some(program) = programs.last_mut().filter(|_| !is_operator) {
+            program.push(word.trim_end_matches(';').to_owned());
+        }
+        if is_operator || word.ends_with(';') {
+            programs.push(Vec::new());
+        }
+    }
+    let is_python = |word: &String| word.ends_with(".py") || word.contains("python") || word.ends_with("papermill");
+    let programs = programs.iter().filter(|words| !words.iter().any(|word| word == "install"));
+    let found = programs.filter_map(|words| Some(of_program(&words[words.iter().position(is_python)?..])));
+    let mut found = found.filter(|params| !params.is_empty());
+    found.next().filter(|_| found.next().is_none()).unwrap_or_default()
+}
+
+fn is_script_flag(word: &str) -> bool {
+    word.starts_with('-') && !word.starts_with("--") && word.contains('c')
+}
+
+fn of_program(command: &[String]) -> BTreeMap<String, Value> {
+    let is_papermill = command.iter().any(|word| word.ends_with("papermill"));
     let script = command.iter().find(|word| word.ends_with(".py"));
     let is_number = |word: &&String| value_of(word).is_number();
     let (mut params, mut words) = (BTreeMap::new(), command.iter().skip(1).peekable());
     while let Some(word) = words.next().filter(|_| params.len() < PARAMS_MAX) {
         let (name, text) = match (word.split_once('='), word.strip_prefix("--")) {
+            _ if is_papermill && ["-p", "-r", "--parameters", "--parameters_raw"].contains(&word.as_str()) => {
+                let Some((name, text)) = words.next().zip(words.next()) else { break };
+                (name.as_str(), text.clone())
+            }
             (Some((name, text)), Some(_)) => (&name[2..], text.to_owned()),
             // The code after `-c` may begin with an assignment.
             (Some((name, text)), None) if !text.contains([' ', '\n', ';']) => {
@@ -62,8 +95,12 @@ mod tests {
             ("torchrun --standalone t.py --low -1 --sizes 64 32 -v", json!({"low": -1, "sizes": "64 32"})),
             ("python t.py model=big +optim.lr=0.1 model=small", json!({"model": "small", "optim.lr": 0.1})),
             ("python -c a=1;b --port $PORT -- x --=1 -D=2", json!({})),
+            ("papermill a.ipynb b.ipynb -p rate -0.1 -r net big", json!({"rate": -0.1, "net": "big"})),
+            ("bash -ec 'cd a && A=1 python t.py --lr 2 --amp > log; ls --all'", json!({"lr": 2, "amp": true})),
+            ("sh -c 'python -m pip install --user a\npython t.py \\\n --lr 2; ls'", json!({"lr": 2})),
+            ("sh -c 'python t.py --lr 1; python t.py --lr 2'", json!({})),
         ] {
-            let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
+            let words = shlex::split(command).unwrap();
             assert_eq!(json!(super::command_params(&words)), wanted, "{command}");
         }
     }
