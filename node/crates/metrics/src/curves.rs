@@ -8,6 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use proto::track::{SYSTEM_PREFIX, Scalar};
 
+use crate::fingerprint::CurveFingerprint;
 use crate::line::{Logger, TrackLine};
 
 /// The sources of points that name none.
@@ -30,6 +31,15 @@ pub(super) enum Visibility {
     Hidden,
     /// Too many curves have its name.
     LeftOut,
+}
+
+/// How one of several twins is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TwinChoice {
+    /// Loggers may lag.
+    Provisional,
+    /// With `keeps_calls`, some curve has the steps that W&B has counted, so the other values of its calls get them too.
+    Final { keeps_calls: bool },
 }
 
 /// The curves of one track file.
@@ -88,9 +98,7 @@ struct Curve {
     first: Sample,
     last: Sample,
     count: u64,
-    /// A hash of all values so far, and of the first values for some numbers of them.
-    hash: u64,
-    marks: Vec<(u64, u64)>,
+    values: CurveFingerprint,
     /// The curves that have the same values, as far as both go.
     twins: BTreeSet<usize>,
     /// `None` if a twin is shown.
@@ -105,6 +113,8 @@ struct Sample {
     is_counted: bool,
     at_unix_ms: u64,
     value: u64,
+    /// The bits of the value with all its digits.
+    exact: u64,
 }
 
 impl Curves {
@@ -120,12 +130,16 @@ impl Curves {
                 let source = origin.map_or(PACKAGE, |origin| origin.source);
                 let is_counted = step.is_none() || origin.is_some_and(|origin| origin.is_counted);
                 let (step, at_unix_ms) = (step.unwrap_or(0), *at_unix_ms);
-                (key, Sample { source, step, is_counted, at_unix_ms, value: comparable(value) })
+                let exact = if let Scalar::Number(number) = value { number.get() } else { f64::NAN }.to_bits();
+                (key, Sample { source, step, is_counted, at_unix_ms, value: comparable(value), exact })
             }
             TrackLine::Received(key, point) => {
                 let (step, at_unix_ms) = (point.step, point.at_unix_ms);
                 let value = comparable(&Scalar::Number(point.value.into()));
-                (key, Sample { source: MLFLOW, step, is_counted: false, at_unix_ms, value })
+                (
+                    key,
+                    Sample { source: MLFLOW, step, is_counted: false, at_unix_ms, value, exact: point.value.to_bits() },
+                )
             }
             TrackLine::Source(id, logger, directory) if self.entries < ENTRIES_MAX => {
                 let source = PointSource { logger: *logger, directory: directory.clone(), first_step: None };
@@ -160,8 +174,8 @@ impl Curves {
     pub(super) fn is_from_files(&self, name: &str) -> bool {
         let key = self.attempts.get(&self.attempt).and_then(|attempt| attempt.aliases.get(name));
         self.metric(key.map_or(name, String::as_str)).is_some_and(|metric| {
-            let has = |loggers: [Logger; 2]| metric.curves.iter().any(|curve| loggers.contains(&curve.source.logger));
-            has([Logger::Tensorboard, Logger::Csv]) && !has([Logger::Package, Logger::Wandb])
+            let has = |loggers: &[Logger]| metric.curves.iter().any(|curve| loggers.contains(&curve.source.logger));
+            has(&[Logger::Tensorboard, Logger::Csv, Logger::Json]) && !has(&[Logger::Package, Logger::Wandb])
         })
     }
 
@@ -170,13 +184,15 @@ impl Curves {
         let mut shared = Vec::new();
         for (&number, attempt) in &mut self.attempts {
             for (key, metric) in attempt.metrics.iter_mut().filter(|(_, metric)| metric.curves.len() > 1) {
+                metric.compare_rounded();
                 metric.compare_results();
                 shared.push((number, key.clone()));
             }
         }
         shared.sort();
+        let keeps_calls = self.attempts.values().flat_map(|it| it.metrics.values()).any(Namesakes::shows_counted_calls);
         for (attempt, key) in shared {
-            self.rename(attempt, &key, true);
+            self.rename(attempt, &key, TwinChoice::Final { keeps_calls });
         }
     }
 
@@ -201,27 +217,29 @@ impl Curves {
             let undeclared = PointSource { logger, directory: String::new(), first_step: None };
             let source = attempt.sources.entry(sample.source).or_insert(undeclared);
             source.first_step.get_or_insert(sample.step);
+            let displaces = source.logger != Logger::Results;
             self.must_read_again |= attempt.metrics.entry(key.to_owned()).or_default().add_part(source, sample);
-            displaced = attempt.aliases.remove(key);
+            displaced = displaces.then(|| attempt.aliases.remove(key)).flatten();
         }
         let has_changed = attempt.metrics.get_mut(key).is_some_and(|metric| metric.push(sample));
         if has_changed {
-            self.rename(self.attempt, key, false);
+            self.rename(self.attempt, key, TwinChoice::Provisional);
         }
         if let Some(displaced) = displaced {
-            self.rename(self.attempt, &displaced, false);
+            self.rename(self.attempt, &displaced, TwinChoice::Provisional);
         }
     }
 
-    fn rename(&mut self, number: u32, key: &str, is_final: bool) {
+    fn rename(&mut self, number: u32, key: &str, choice: TwinChoice) {
         let Some(attempt) = self.attempts.get(&number) else { return };
         let Some(metric) = attempt.metrics.get(key) else { return };
-        let is_taken = |name: &str| {
-            name != key && (attempt.metrics.contains_key(name) || attempt.aliases.get(name).is_some_and(|of| of != key))
+        let is_taken = |name: &str| match attempt.aliases.get(name) {
+            Some(of) => of != key,
+            None => name != key && attempt.metrics.contains_key(name),
         };
         let was_used =
             |name: &str| self.attempts.range(..number).any(|(_, earlier)| earlier.aliases.contains_key(name));
-        let names = metric.names(key, is_final, &is_taken, &was_used);
+        let names = metric.names(key, choice, &is_taken, &was_used);
         let Some(AttemptCurves { metrics, aliases, .. }) = self.attempts.get_mut(&number) else { return };
         for (curve, name) in metrics.get_mut(key).into_iter().flat_map(|metric| &mut metric.curves).zip(names) {
             // The name of a new curve is empty. None of its points was shown or hidden yet.
@@ -259,8 +277,7 @@ impl Namesakes {
                 first,
                 last: first,
                 count: 0,
-                hash: 0,
-                marks: Vec::new(),
+                values: CurveFingerprint::new(source.logger.writes_text()),
                 twins,
                 name: Some(String::new()),
             });
@@ -280,7 +297,10 @@ impl Namesakes {
         let outlasts_newest = (curve.last.at_unix_ms..sample.at_unix_ms).contains(&self.newest_unix_ms);
         curve.push(sample);
         let curve = &self.curves[at];
-        let differs = |twin: &usize| self.curves[*twin].hash_at(curve.count).is_some_and(|hash| hash != curve.hash);
+        let differs = |twin: &usize| {
+            let twin = &self.curves[*twin];
+            curve.values.differs(&twin.values, twin.source.logger != curve.source.logger)
+        };
         let different: Vec<usize> = curve.twins.iter().copied().filter(differs).collect();
         let may_lead = !curve.twins.is_empty() && curve.count > LEAD_MAX && curve.count.is_power_of_two();
         let has_changed = curve.count == 1 || outlasts_newest || may_lead || !different.is_empty();
@@ -293,6 +313,25 @@ impl Namesakes {
         self.curves[other].twins.remove(&one);
     }
 
+    /// The first values of a file, such as 0.5, did not show how many digits it has.
+    fn compare_rounded(&mut self) {
+        for at in 0..self.curves.len() {
+            for other in self.curves[at].twins.clone() {
+                let (one, twin) = (&self.curves[at].values, &self.curves[other].values);
+                if !(one.equals(twin) || one.is_rounding_of(twin) || twin.is_rounding_of(one)) {
+                    self.separate(at, other);
+                }
+            }
+        }
+    }
+
+    fn shows_counted_calls(&self) -> bool {
+        let is_counted =
+            |curve: &Curve| curve.source.logger == Logger::Wandb && curve.first.is_counted && curve.count > 1;
+        let shown = |group: &Vec<usize>| self.shown(group, TwinChoice::Final { keeps_calls: false });
+        self.curves.iter().any(is_counted) && self.groups().iter().any(|group| is_counted(&self.curves[shown(group)]))
+    }
+
     /// A single value after the end of a curve is a result. It may repeat the last point of that curve, but it equals
     /// the first one only by chance.
     fn compare_results(&mut self) {
@@ -300,14 +339,14 @@ impl Namesakes {
             let single = &self.curves[at];
             let is_result = |twin: &usize| {
                 let curve = &self.curves[*twin];
-                let is_later = single.last.at_unix_ms >= curve.last.at_unix_ms && single.source.logger != Logger::Csv;
-                single.count == 1 && curve.count > 1 && is_later
+                let is_later = single.last.at_unix_ms >= curve.last.at_unix_ms && !single.source.logger.writes_text();
+                single.count == 1 && curve.count > 1 && (is_later || single.source.logger == Logger::Results)
             };
             let is_repeated = |other: &usize| {
                 let curve = &self.curves[*other];
                 single.count == 1
                     && single.source.logger != curve.source.logger
-                    && single.last.value == curve.last.value
+                    && (single.last.value == curve.last.value || single.values.ends_with_rounding_of(&curve.values))
             };
             let repeated: Vec<usize> = (0..self.curves.len()).filter(is_repeated).collect();
             let different: Vec<usize> = single.twins.iter().copied().filter(is_result).collect();
@@ -334,10 +373,17 @@ impl Namesakes {
     }
 
     /// The twin whose points are shown.
-    fn shown(&self, group: &[usize], is_final: bool) -> usize {
+    fn shown(&self, group: &[usize], choice: TwinChoice) -> usize {
         let most = group.iter().map(|&at| self.curves[at].count).max().unwrap_or(0);
+        let (is_final, keeps_calls) =
+            (choice != TwinChoice::Provisional, choice == TwinChoice::Final { keeps_calls: true });
         let is_complete = |curve: &Curve| most <= if is_final { curve.count } else { 2 * curve.count + LEAD_MAX };
-        let rank = |at: &usize| (!is_complete(&self.curves[*at]), self.curves[*at].first.is_counted);
+        let rank = |at: &usize| {
+            let curve = &self.curves[*at];
+            let is_rounded = group.iter().any(|&other| curve.values.is_rounding_of(&self.curves[other].values));
+            let is_kept = keeps_calls && curve.source.logger == Logger::Wandb;
+            (!is_complete(curve), is_rounded, curve.first.is_counted && !is_kept)
+        };
         group.iter().copied().min_by_key(rank).unwrap_or(0)
     }
 
@@ -352,7 +398,7 @@ impl Namesakes {
     fn names(
         &self,
         key: &str,
-        is_final: bool,
+        choice: TwinChoice,
         is_taken: &dyn Fn(&str) -> bool,
         was_used: &dyn Fn(&str) -> bool,
     ) -> Vec<Option<String>> {
@@ -387,7 +433,7 @@ impl Namesakes {
             while logger != Logger::Mlflow && (is_taken(&name) || names.iter().flatten().any(|other| *other == name)) {
                 name = format!("{}/{name}", logger.name());
             }
-            names[self.shown(group, is_final)] = Some(name);
+            names[self.shown(group, choice)] = Some(name);
         }
         names
     }
@@ -418,17 +464,8 @@ impl Curve {
     }
 
     fn push(&mut self, sample: Sample) {
-        self.hash = (self.hash ^ sample.value).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+        self.values.push(sample.value, f64::from_bits(sample.exact));
         (self.count, self.last) = (self.count + 1, sample);
-        // Eight marks for each doubling. A twin that lags is thus compared at least up to nine tenths of its length.
-        if self.count >> self.count.trailing_zeros() < 16 {
-            self.marks.push((self.count, self.hash));
-        }
-    }
-
-    fn hash_at(&self, count: u64) -> Option<u64> {
-        let mark = || self.marks.binary_search_by_key(&count, |mark| mark.0).ok().map(|at| self.marks[at].1);
-        if count == self.count { Some(self.hash) } else { mark() }
     }
 }
 

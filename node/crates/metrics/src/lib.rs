@@ -4,7 +4,7 @@
 //!
 //! Read in this order: `line.rs` (the format of a line), `reader.rs` (reads one track file from start to end),
 //! `series.rs` (data points on disk, and series at a given resolution). `logs/` copies the values of TensorBoard
-//! and of CSV logs into the track file, and `curves.rs` names them. The daemon decides when a file is read, and what
+//! and of CSV and JSON logs into the track file, and `curves.rs` names them. The daemon decides when a file is read, and what
 //! happens with the result.
 //!
 //! Deliberately absent: the log, the network, HTTP, and any trust in what a job writes. Invalid lines are counted and
@@ -12,6 +12,7 @@
 
 mod cell;
 mod curves;
+mod fingerprint;
 mod history;
 mod line;
 mod logs;

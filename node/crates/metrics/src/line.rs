@@ -29,6 +29,10 @@ pub enum Logger {
     Wandb,
     Tensorboard,
     Csv,
+    /// Curves in JSON.
+    Json,
+    /// Single values in a JSON file.
+    Results,
 }
 
 impl Logger {
@@ -39,7 +43,14 @@ impl Logger {
             Self::Wandb => "wandb",
             Self::Tensorboard => "tensorboard",
             Self::Csv => "csv",
+            Self::Json => "json",
+            Self::Results => "results",
         }
+    }
+
+    /// Whether its values may be rounded, and have only the time of their file.
+    pub(crate) fn writes_text(self) -> bool {
+        matches!(self, Self::Csv | Self::Json | Self::Results)
     }
 }
 
@@ -184,7 +195,7 @@ impl<'de> Visitor<'de> for KnownLineVisitor {
                 let error: ErrorLine = need(&mut seq)?;
                 Some(TrackLine::Error(ErrorNote {
                     kind: error.kind,
-                    message: error.exception,
+                    message: reduced_to_cause(error.exception),
                     traceback: error.traceback,
                 }))
             }
@@ -208,6 +219,32 @@ struct ErrorLine {
     traceback: Vec<String>,
 }
 
+/// Lists show the first line of an error. Runners of notebooks have the exception of the cell in their last lines.
+fn reduced_to_cause(message: String) -> String {
+    let Some((first, rest)) = message.split_once('\n').filter(|(first, _)| first.trim_end().ends_with(':')) else {
+        return message;
+    };
+    let is_exception = |line: &&str| {
+        let name = line.split(':').next().unwrap_or_default();
+        !name.contains(' ') && ["Error", "Exception", "Exit"].iter().any(|end| name.ends_with(end))
+    };
+    let rest = without_colors(rest);
+    let name = first.split(':').next().unwrap_or_default().rsplit('.').next().unwrap_or_default();
+    let last = || rest.trim_end().lines().next_back().filter(|_| name.ends_with("ExecutionError"));
+    // Any other text in the first line is a message of the program.
+    let is_wrapper = name.ends_with("ExecutionError") || !first.trim_end().contains(' ');
+    match rest.lines().rev().find(is_exception).or_else(last).filter(|_| is_wrapper) {
+        Some(cause) => format!("{name}: {}", cause.trim()),
+        None => message,
+    }
+}
+
+fn without_colors(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let first = parts.next();
+    first.into_iter().chain(parts.map(|part| part.split_once('m').map_or(part, |(_, rest)| rest))).collect()
+}
+
 fn need<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(seq: &mut A) -> Result<T, A::Error> {
     seq.next_element()?.ok_or_else(|| de::Error::custom("the line has too few elements"))
 }
@@ -224,7 +261,9 @@ fn origin<'de, A: SeqAccess<'de>>(seq: &mut A) -> Result<Option<PointOrigin>, A:
 
 fn source<'de, A: SeqAccess<'de>>(seq: &mut A) -> Result<Option<TrackLine>, A::Error> {
     let (number, name, directory): (u64, String, String) = (need(seq)?, need(seq)?, need(seq)?);
-    let logger = [Logger::Wandb, Logger::Tensorboard, Logger::Csv].into_iter().find(|logger| logger.name() == name);
+    let logger = [Logger::Wandb, Logger::Tensorboard, Logger::Csv, Logger::Json, Logger::Results]
+        .into_iter()
+        .find(|logger| logger.name() == name);
     Ok(logger.filter(|_| directory.len() <= DIRECTORY_MAX).map(|logger| TrackLine::Source(number, logger, directory)))
 }
 

@@ -98,11 +98,14 @@ def describe(error: Optional[BaseException], kind: Optional[Type[BaseException]]
     except Exception:
         # The exception has a `__str__` that fails.
         lines, text = [], kind.__name__
+    if len(text) > _TEXT_MAX:
+        # The error of a notebook ends with its cause.
+        text = text[: _TEXT_MAX // 2] + "\n...\n" + text[5 - _TEXT_MAX // 2 :]
     if len(lines) > 2 * _TRACEBACK_ENDS:
         lines[_TRACEBACK_ENDS:-_TRACEBACK_ENDS] = ["  ...\n"]
     return {
         "type": kind.__name__,
-        "exception": text[:_TEXT_MAX],
+        "exception": text,
         "traceback": [line[:_TEXT_MAX] for line in lines],
     }
 

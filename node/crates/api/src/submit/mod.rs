@@ -201,7 +201,7 @@ pub struct SubmitRequest {
     /// Files and directories that are absent when the job starts, and without which it fails.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub writes: BTreeSet<String>,
-    /// Patterns of files that the job writes and that are read as CSV logs, whatever their names and columns are.
+    /// Patterns of files that the job writes and that are read as CSV or JSON logs, whatever their names and keys are.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub metrics: BTreeSet<String>,
     /// Directory of the bundle in which the command starts. Other paths stay relative to the bundle.

@@ -49,7 +49,14 @@ impl LineBatch {
     }
 
     /// Adds a data point. `source` is the number, the logger and the directory of its file.
-    pub(super) fn add_point(&mut self, source: (u64, Logger, &str), name: &str, value: f64, step: i64, unix_s: f64) {
+    pub(super) fn add_point(
+        &mut self,
+        source: (u64, Logger, &str),
+        name: &str,
+        value: f64,
+        step: impl Into<Option<i64>>,
+        unix_s: f64,
+    ) {
         let (id, logger, directory) = source;
         if self.declared.replace(id) != Some(id) {
             self.add(&("L", id, logger.name(), directory));
@@ -62,7 +69,7 @@ impl LineBatch {
             _ => json!(value),
         };
         let unix_s = if unix_s.is_finite() { (unix_s * 1e3).round() / 1e3 } else { 0.0 };
-        self.add(&("m", renamed.as_deref().unwrap_or(name), value, step, unix_s, id));
+        self.add(&("m", renamed.as_deref().unwrap_or(name), value, step.into(), unix_s, id));
     }
 
     /// Adds the entries of a dict. Nested names are joined with slashes, as Lightning does it for TensorBoard.

@@ -7,9 +7,11 @@ const STEPS: &str = "step epoch globalstep steps epochs trainstep totaltimesteps
 /// What pandas calls its index.
 const INDEXES: [&str; 3] = ["", "unnamed0", "index"];
 /// Parts of the names of metrics, and whole words in them.
-const METRIC_PARTS: &str = "loss acc val_ reward perplexity precision recall";
-const METRIC_WORDS: &str = "train val valid validation test eval lr auc auroc f1 r2 mse mae rmse nll elbo err error \
-    score ppl bleu wer dice iou miou map psnr ssim fid top1 top5 return fitness metric";
+const METRIC_PARTS: &str = "loss acc reward perplexity precision recall";
+const METRIC_WORDS: &str = "auc auroc f1 r2 mse mae rmse nll elbo err error score ppl bleu wer dice iou miou map psnr \
+    ssim fid top1 top5 return fitness metric cer rouge rouge1 rougel ndcg mrr mcc pearson spearman exact";
+/// These name a metric in a log, but are as common in settings.
+const CONTEXT_WORDS: &str = "train val valid validation test eval lr";
 /// A cell with one of these says to which curve its row belongs.
 const PHASES: &str = "train training val valid validation dev eval evaluation test testing";
 
@@ -64,22 +66,27 @@ impl Columns {
     }
 }
 
-fn has(list: &str, word: &str) -> bool {
+pub(super) fn has(list: &str, word: &str) -> bool {
     list.split(' ').any(|known| known.eq_ignore_ascii_case(word))
 }
 
 /// `trainer/Global Step` becomes `globalstep`, but `loss/step` is no step.
-fn plain(name: &str) -> String {
+pub(super) fn plain(name: &str) -> String {
     let rest = name.split_once('/').filter(|(group, _)| has("train trainer time", group)).map_or(name, |it| it.1);
     rest.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|letter: char| !letter.is_alphanumeric())
 }
 
-fn is_metric(name: &str) -> bool {
-    let name = name.to_lowercase().replace("acce", "").replace("acco", "");
+pub(super) fn is_metric(name: &str) -> bool {
+    is_quality(name) || name.to_lowercase().contains("val_") || words(name).any(|word| has(CONTEXT_WORDS, word))
+}
+
+/// Whether a name is that of a usual measure of a model.
+pub(super) fn is_quality(name: &str) -> bool {
+    let name = name.to_lowercase().replace("acce", "").replace("acco", "").replace("accum", "");
     METRIC_PARTS.split(' ').any(|part| name.contains(part)) || words(&name).any(|word| has(METRIC_WORDS, word))
 }
 

@@ -1,11 +1,13 @@
 //! Copies values from the files of loggers into the track file of their job: TensorBoard's event files (`events.rs`),
-//! and CSV logs (`table.rs`, `columns.rs`). `search.rs` finds the files.
+//! CSV logs (`table.rs`, `columns.rs`) and JSON (`json.rs`, `records.rs`). `search.rs` finds the files.
 //!
 //! Each batch of lines ends with the position in its file. A new daemon reads these positions and continues there.
 
 mod batch;
 mod columns;
 mod events;
+mod json;
+mod records;
 mod search;
 mod table;
 
@@ -63,6 +65,14 @@ pub struct LogPlaces<'a> {
     pub is_restored: &'a dyn Fn(&str) -> bool,
 }
 
+impl LogPlaces<'_> {
+    /// Whether the attempt has not written this file.
+    fn is_old(&self, log: &LogFile) -> bool {
+        let changed_unix_ms = log.version.changed_unix_ms();
+        changed_unix_ms < self.since_unix_ms || (self.is_given)(&log.shown, changed_unix_ms)
+    }
+}
+
 /// Why files are read now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImportReason {
@@ -99,6 +109,8 @@ struct LogPosition {
     is_damaged: bool,
     is_ignored: bool,
     table: table::TablePosition,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    json: Option<json::JsonPosition>,
 }
 
 /// Follows the files of the loggers of one attempt.
@@ -149,11 +161,14 @@ impl LogImporter {
                 || tables.contains(file.directory())
                 || self.event_directories.contains(file.directory())
         });
+        let crowded = json::leave_out_collections(&mut files, |file| places.is_old(file));
+        self.batch.notes.extend(crowded.filter(|_| reason.is_last()));
         let was_followed: BTreeSet<String> = self.followed.drain(..).map(|file| file.shown).collect();
         for file in &files {
             let is_followed = was_followed.contains(&file.shown);
             let is_known = self.versions.get(&file.shown) == Some(&file.version);
-            let is_due = !is_known || (reason.is_last() && (is_followed || self.passed_over.contains_key(&file.shown)));
+            let is_open = is_followed || file.format == LogFormat::Json || self.passed_over.contains_key(&file.shown);
+            let is_due = !is_known || (reason.is_last() && is_open);
             let is_log = if is_due { self.import_file(places, file, reason)? } else { is_followed };
             if is_log {
                 self.followed.push(file.clone());
@@ -184,7 +199,7 @@ impl LogImporter {
             ));
         }
         if unread.len() > PASSED_OVER_MAX {
-            self.batch.notes.push(format!("{} tables in all give no metrics", unread.len()));
+            self.batch.notes.push(format!("{} files in all give no metrics", unread.len()));
         }
     }
 
@@ -197,11 +212,10 @@ impl LogImporter {
 
     /// Returns whether the file is a log of this attempt.
     fn import_file(&mut self, places: &LogPlaces<'_>, log: &LogFile, reason: ImportReason) -> io::Result<bool> {
-        let changed_unix_ms = log.version.changed_unix_ms();
-        let is_old = changed_unix_ms < places.since_unix_ms || (places.is_given)(&log.shown, changed_unix_ms);
+        let (is_old, is_text) = (places.is_old(log), matches!(log.format, LogFormat::Table | LogFormat::Json));
         if is_old {
             // The job may append to a table, so its end is noted.
-            if log.format != LogFormat::Table || reason.is_last() || !(places.is_restored)(&log.shown) {
+            if !is_text || reason.is_last() || !(places.is_restored)(&log.shown) {
                 self.versions.insert(log.shown.clone(), log.version);
                 return Ok(false);
             }
@@ -222,11 +236,14 @@ impl LogImporter {
                 }
                 true
             }
-            LogFormat::Table if let Err(why) = table::check(&file, log, reason) => {
-                self.passed_over.extend(why.filter(|_| !is_old).map(|why| (log.shown.clone(), why)));
-                false
-            }
-            _ => self.follow(places, log, &file, (is_old, reason))?,
+            LogFormat::Table | LogFormat::Json => match check_text(&file, log, reason) {
+                Ok(json) => self.follow(places, log, (&file, json.as_ref()), (is_old, reason))?,
+                Err(why) => {
+                    self.passed_over.extend(why.filter(|_| !is_old).map(|why| (log.shown.clone(), why)));
+                    false
+                }
+            },
+            LogFormat::Events => self.follow(places, log, (&file, None), (is_old, reason))?,
         };
         self.versions.insert(log.shown.clone(), log.version);
         Ok(is_log && !is_old)
@@ -237,7 +254,7 @@ impl LogImporter {
         &mut self,
         places: &LogPlaces<'_>,
         log: &LogFile,
-        file: &File,
+        (file, json): (&File, Option<&json::JsonLog>),
         (is_old, reason): (bool, ImportReason),
     ) -> io::Result<bool> {
         let positions = self.positions.get_or_insert_with(|| read_positions(places.track));
@@ -259,6 +276,7 @@ impl LogImporter {
                         reason.is_last(),
                     )
                 }
+                _ if let Some(json) = json => json.read(file, log, &mut next, &mut self.batch),
                 _ => table::read(file, log, &mut next, &mut self.batch, reason),
             };
             if read.is_err() || is_old {
@@ -302,6 +320,14 @@ impl LogImporter {
             self.batch.notes.push(note);
         }
         Ok(())
+    }
+}
+
+/// `Ok(None)` for a table. The error has a cause and a remedy if the file may be meant as a log.
+fn check_text(file: &File, log: &LogFile, reason: ImportReason) -> Result<Option<json::JsonLog>, Option<&'static str>> {
+    match json::JsonLog::open(file, log, reason) {
+        Err(None) if log.format == LogFormat::Table => table::check(file, log, reason).map(|()| None),
+        opened => opened.map(Some),
     }
 }
 
@@ -377,5 +403,7 @@ mod tests {
     fn golden_position() {
         let position = super::LogPosition { source: 2, offset: 70, ..Default::default() };
         check("metrics.LogPosition", &sections(&[position], |it| serde_json::to_vec(it).unwrap()));
+        let json = super::json::JsonPosition::default();
+        check("metrics.JsonPosition", &sections(&[json], |it| serde_json::to_vec(it).unwrap()));
     }
 }

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use proto::version::Pattern;
 
+use super::json;
+
 /// Directories that contain many files and no logs.
 const SKIPPED: [&str; 5] = [".git", "__pycache__", "site-packages", "node_modules", "conda-meta"];
 /// A directory with this file is not searched.
@@ -20,7 +22,9 @@ const PATH_LEN_MAX: usize = 1_024;
 pub(super) enum LogFormat {
     Hyperparameters,
     Events,
+    /// It may also have JSON lines.
     Table,
+    Json,
     /// The record of a run of W&B. It is not read, because the Python package copies its values.
     WandbRun,
 }
@@ -104,7 +108,8 @@ pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern]) -> Vec<LogFile>
         // The name of an event file has the time of its creation, the process, and a counter.
         let name = if file.format == LogFormat::Events { file.name() } else { "" };
         let numbers: Vec<u64> = name.split('.').filter_map(|part| part.parse().ok()).collect();
-        (file.format, numbers, file.version)
+        // Curves get their names before results do.
+        (file.format, numbers, file.path.extension().is_some_and(|it| it == "json"), file.version)
     });
     files
 }
@@ -112,8 +117,10 @@ pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern]) -> Vec<LogFile>
 /// Whether a file that the user has not named may give values. A table needs a header and a row.
 #[must_use]
 pub fn may_be_log(name: &str, content: &[u8]) -> bool {
-    format_of(name).is_some_and(|format| {
-        format != LogFormat::Table || content.trim_ascii_end().iter().any(|byte| b"\r\n".contains(byte))
+    format_of(name).is_some_and(|format| match format {
+        LogFormat::Table => content.trim_ascii_end().iter().any(|byte| b"\r\n".contains(byte)),
+        LogFormat::Json => json::may_have_metrics(name, content),
+        _ => true,
     })
 }
 
@@ -125,6 +132,8 @@ fn format_of(name: &str) -> Option<LogFormat> {
         Some(LogFormat::WandbRun)
     } else if name == "hparams.yaml" {
         Some(LogFormat::Hyperparameters)
+    } else if json::is_candidate(name, ending) {
+        Some(LogFormat::Json)
     } else {
         TABLE_ENDINGS.iter().any(|known| known.eq_ignore_ascii_case(ending)).then_some(LogFormat::Table)
     }

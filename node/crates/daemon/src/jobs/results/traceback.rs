@@ -17,6 +17,8 @@ const TAIL_BYTES: u64 = 64 << 10;
 /// handled the exception.
 const LINES_AFTER_MAX: usize = 50;
 const TRACEBACK_LINES_MAX: usize = 100;
+/// Number of last lines in which the cause of a notebook's error is searched.
+const MESSAGE_LINES_MAX: usize = 20;
 const LINE_CHARS_MAX: usize = 500;
 /// `torchrun` raises this after the exception of a rank, which says more.
 const LAUNCHER_ERROR: &str = "ChildFailedError";
@@ -43,6 +45,8 @@ pub(crate) fn note_remedy(jobs: &Jobs, run: &proto::core_io::Run, ending: &Endin
     let lacks_git = run.spec.checkout.is_some() && !layout::work_dir(&jobs.context.home, run).join(".git").is_dir();
     if lacks_git && has(&["git repo", "gitrepository", "command '['git'", "command 'git "]) {
         layout::note_in_log(jobs, run, "the job has no .git; submit the top of a clone with --git");
+    } else if let Some(remedy) = exec::namespaces::remedy_for_job(&has) {
+        layout::note_in_log(jobs, run, remedy);
     } else if layout::attempt_dir(&jobs.context.home, run.attempt).join(layout::MOUNTS_DIR).exists()
         && has(&["permission denied", "cross-device link", "resource busy", "readonly database"])
     {
@@ -95,7 +99,12 @@ fn without_rank(line: &str) -> &str {
 /// title above these. Also returns the index of its line.
 fn last_exception(lines: &[&str]) -> Option<(usize, ErrorNote)> {
     let shorten = |line: &str| line.chars().take(LINE_CHARS_MAX).collect::<String>();
-    lines.iter().enumerate().rev().take(LINES_AFTER_MAX + 1).find_map(|(at, line)| {
+    lines.iter().enumerate().rev().find_map(|(at, line)| {
+        // The message of a runner of notebooks has the whole traceback of a cell.
+        let (after, goes_on) = (&lines[at + 1..], line.trim_end().ends_with(':') && line.contains("ExecutionError"));
+        if after.len() > LINES_AFTER_MAX && !goes_on {
+            return None;
+        }
         let name = line.split(':').next()?;
         let is_name = (name.starts_with(char::is_uppercase) || name.contains('.'))
             && name.chars().all(|c| c.is_alphanumeric() || "._<>".contains(c));
@@ -105,7 +114,9 @@ fn last_exception(lines: &[&str]) -> Option<(usize, ErrorNote)> {
             return None;
         }
         let traceback = frames.iter().map(|frame| shorten(frame) + "\n").collect();
-        Some((at, ErrorNote { kind: shorten(name.rsplit('.').next()?), message: shorten(line.trim_end()), traceback }))
+        let rest = after.iter().skip(after.len().saturating_sub(MESSAGE_LINES_MAX)).filter(|_| goes_on);
+        let message = rest.fold(shorten(line.trim_end()), |text, line| format!("{text}\n{}", shorten(line)));
+        Some((at, ErrorNote { kind: shorten(name.rsplit('.').next()?), message, traceback }))
     })
 }
 

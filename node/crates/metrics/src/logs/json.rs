@@ -1,0 +1,221 @@
+//! Reads JSON logs. JSON lines are followed while the job runs. Any other JSON file is written anew as a whole, so it
+//! is read once, when the job has ended. `records.rs` finds the metrics in the values.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+
+use crc_fast::crc32_iscsi;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::batch::LineBatch;
+use super::columns::{has, is_metric, words};
+use super::records::{self, Expectation, JsonPoint, JsonRecord, RecordSteps};
+use super::search::{LogFile, LogFormat};
+use super::{ImportReason, LogPosition, read_at, tail};
+use crate::line::Logger;
+
+/// Words in the names of JSON files that are opened, and in those that are not. A plural counts too.
+const RESULT_NAMES: &str = "log history metric result score stat eval evaluation scalar summary report progress \
+    curve loss losses performance accuracy";
+const OTHER_NAMES: &str =
+    "config cfg arg param hparam setting option vocab tokenizer dataset sample pred prediction wandb";
+/// A directory with more such files has one for each sample.
+const FILES_MAX: usize = 32;
+/// A file with another ending must have a line of JSON within this many bytes.
+const GLANCE: usize = 4 << 10;
+/// This many bytes and lines decide whether JSON lines are a log.
+const START_MAX: usize = 256 << 10;
+const START_LINES_MAX: usize = 50;
+/// Maximum size of a line, and of a file that is read as a whole.
+const BLOCK: usize = 4 << 20;
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+const NO_STEPS: &str = "its lines have no step with a usual metric; if it is a log, submit with --metrics FILE";
+const NO_NUMBERS: &str = "it is not valid JSON with named numbers; write for example {\"accuracy\": 0.9} in UTF-8";
+const TOO_LARGE: &str = "it is one JSON value of more than 4 MiB; write one object in each line";
+
+/// What was read of JSON lines.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct JsonPosition {
+    /// The checksum of the first line.
+    first: u32,
+    steps: RecordSteps,
+}
+
+pub(super) enum JsonLog {
+    Lines { start: JsonPosition, has_ended: bool },
+    Document(Vec<JsonPoint>),
+}
+
+fn mentions(name: &str, list: &str) -> bool {
+    let mut stems = words(name).map(|word| word.trim_end_matches(char::is_numeric));
+    stems.any(|word| has(list, word) || word.strip_suffix('s').is_some_and(|word| has(list, word)))
+}
+
+fn is_for_lines(ending: &str) -> bool {
+    ending.eq_ignore_ascii_case("jsonl") || ending.eq_ignore_ascii_case("ndjson")
+}
+
+/// Whether a file with this name is opened although the user has not named it.
+pub(super) fn is_candidate(name: &str, ending: &str) -> bool {
+    (is_for_lines(ending) || (ending.eq_ignore_ascii_case("json") && mentions(name, RESULT_NAMES)))
+        && !mentions(name, OTHER_NAMES)
+}
+
+/// A quick test for a small file.
+pub(super) fn may_have_metrics(name: &str, content: &[u8]) -> bool {
+    mentions(name, "metric") || is_metric(&String::from_utf8_lossy(content))
+}
+
+/// Removes the JSON files of directories that have many with names that differ only in numbers. Returns a note if they
+/// may be results.
+pub(super) fn leave_out_collections(files: &mut Vec<LogFile>, is_old: impl Fn(&LogFile) -> bool) -> Option<String> {
+    let pattern = |file: &LogFile| {
+        let is_found = file.format == LogFormat::Json && !file.is_named && !is_old(file);
+        is_found.then(|| (file.directory().to_owned(), file.name().replace(char::is_numeric, "")))
+    };
+    let (mut counts, mut note) = (BTreeMap::new(), None);
+    files.iter().filter_map(pattern).for_each(|pattern| *counts.entry(pattern).or_insert(0) += 1);
+    files.retain(|file| {
+        let count = pattern(file).map_or(0, |pattern| counts[&pattern]);
+        if count > FILES_MAX && note.is_none() && mentions(file.name(), RESULT_NAMES) {
+            note = Some(format!(
+                "{count} files such as {} are too many to give metrics; name some with --metrics",
+                file.shown
+            ));
+        }
+        count <= FILES_MAX
+    });
+    note
+}
+
+impl JsonLog {
+    /// Fails if the file has no metrics, or not yet. The error has a cause and a remedy if it may be meant as a log.
+    pub(super) fn open(file: &File, log: &LogFile, reason: ImportReason) -> Result<Self, Option<&'static str>> {
+        let read = |len| read_at(file, 0, len).unwrap_or_default();
+        let is_wanted = log.is_named || log.format == LogFormat::Json;
+        if !is_wanted && !lines(&read(GLANCE)).any(|line| line.starts_with(b"{\"")) {
+            return Err(None);
+        }
+        let expectation = match mentions(log.name(), "metric") {
+            _ if log.is_named => Expectation::Named,
+            true => Expectation::Metrics,
+            false => Expectation::Unknown,
+        };
+        let (bytes, ending) = (read(START_MAX), log.name().rsplit('.').next().unwrap_or_default());
+        let first = lines(&bytes).find(|line| !line.is_empty()).unwrap_or_default();
+        let rows: Vec<JsonRecord> = lines(&bytes).filter_map(record).take(START_LINES_MAX).collect();
+        let has_steps = rows.iter().any(JsonRecord::has_step);
+        if rows.len() > 1 || (has_steps && is_for_lines(ending)) {
+            if !records::are_log(&rows, expectation) {
+                let is_likely =
+                    is_wanted && mentions(log.name(), RESULT_NAMES) && rows.iter().any(JsonRecord::has_quality);
+                return Err(if log.is_named { Some(NO_NUMBERS) } else { is_likely.then_some(NO_STEPS) });
+            }
+            let start = JsonPosition { first: crc32_iscsi(first), steps: RecordSteps::new(&rows) };
+            return Ok(Self::Lines { start, has_ended: reason.is_last() });
+        }
+        let is_json = log.format == LogFormat::Json || has("json", ending) || first.starts_with(b"{");
+        let refusal = |why| (log.is_named && is_json).then_some(why);
+        if !(reason.is_last() && is_wanted && is_json) {
+            return Err(refusal(NO_NUMBERS));
+        } else if log.version.len > BLOCK as u64 {
+            return Err(refusal(TOO_LARGE));
+        }
+        let is_likely = || mentions(log.name(), RESULT_NAMES) && may_have_metrics(log.name(), &bytes);
+        let document = parse(&read(BLOCK)).ok_or_else(|| (log.is_named || is_likely()).then_some(NO_NUMBERS))?;
+        let points = records::of_document(&document, expectation);
+        if points.is_empty() { Err(refusal(NO_NUMBERS)) } else { Ok(Self::Document(points)) }
+    }
+
+    /// Reads some values. Returns whether there are more.
+    pub(super) fn read(
+        &self,
+        file: &File,
+        log: &LogFile,
+        position: &mut LogPosition,
+        batch: &mut LineBatch,
+    ) -> io::Result<bool> {
+        let (start, has_ended) = match self {
+            Self::Lines { start, has_ended } => (start, *has_ended),
+            Self::Document(points) => {
+                // A later attempt may write the same content again, but a new daemon must not add it twice.
+                let version = crc32_iscsi(&log.version.changed_unix_ms().to_le_bytes());
+                if std::mem::replace(&mut position.tail, version) != version {
+                    add(points, position.source, log, batch);
+                }
+                return Ok(false);
+            }
+        };
+        let has_same_start = position.json.as_ref().is_some_and(|known| known.first == start.first);
+        match tail(file, position.offset) {
+            Ok(tail) if has_same_start && tail == position.tail => {}
+            // The job writes all lines again.
+            Err(_) if has_same_start && !has_ended => return Ok(false),
+            _ => (position.source, position.offset, position.json) = (position.source + 2, 0, None),
+        }
+        let mut bytes = read_at(file, position.offset, BLOCK)?;
+        let has_more = bytes.len() == BLOCK;
+        let complete = bytes.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
+        // A line that fills a block is skipped in parts.
+        if if has_more { complete > 0 } else { !has_ended } {
+            bytes.truncate(complete);
+        }
+        let steps = &mut position.json.get_or_insert_with(|| start.clone()).steps;
+        for line in lines(&bytes) {
+            match record(line) {
+                Some(record) => add(&record.into_points(steps), position.source, log, batch),
+                None => position.is_damaged |= line.starts_with(b"{\""),
+            }
+        }
+        position.offset += bytes.len() as u64;
+        position.tail = tail(file, position.offset)?;
+        Ok(has_more)
+    }
+}
+
+/// Files often share a directory and the names of their values, so the name of the file is a part of the source.
+fn add(points: &[JsonPoint], source: u64, log: &LogFile, batch: &mut LineBatch) {
+    let place = log.shown.rsplit_once('.').filter(|(_, ending)| !ending.contains('/')).map_or(&*log.shown, |it| it.0);
+    for JsonPoint { name, value, step } in points {
+        let source = if step.is_some() { (source, Logger::Json, place) } else { (source + 1, Logger::Results, place) };
+        batch.add_point(source, name, *value, *step, log.version.changed_unix_ms() as f64 / 1e3);
+    }
+}
+
+fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes).split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii)
+}
+
+fn record(line: &[u8]) -> Option<JsonRecord> {
+    line.starts_with(b"{").then(|| JsonRecord::of(&parse(line)?))?
+}
+
+/// Several values in a row become a list.
+fn parse(bytes: &[u8]) -> Option<Value> {
+    let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
+    let all = |bytes: &[u8]| serde_json::Deserializer::from_slice(bytes).into_iter().collect::<Result<Vec<Value>, _>>();
+    let mut values = all(bytes).or_else(|_| all(quote_non_finite(&String::from_utf8_lossy(bytes)).as_bytes())).ok()?;
+    if values.len() == 1 { values.pop() } else { Some(Value::Array(values)) }
+}
+
+/// Python writes `NaN` and `Infinity`, which JSON lacks.
+fn quote_non_finite(mut rest: &str) -> String {
+    let (mut quoted, mut is_in_text, mut is_escaped) = (String::new(), false, false);
+    while let Some(letter) = rest.chars().next() {
+        if let Some(word) = ["NaN", "Infinity", "-Infinity"].into_iter().find(|it| !is_in_text && rest.starts_with(it))
+        {
+            quoted.extend(["\"", word, "\""]);
+            rest = &rest[word.len()..];
+        } else {
+            is_in_text ^= letter == '"' && !is_escaped;
+            is_escaped = letter == '\\' && !is_escaped;
+            quoted.push(letter);
+            rest = &rest[letter.len_utf8()..];
+        }
+    }
+    quoted
+}
