@@ -305,9 +305,10 @@ class PipelinesAndSweeps(CommandCase):
         self.assertEqual(cached, self.sweep(self.bob, [3, 4, 2], cache=False))
 
     def test_a_search_learns_from_reused_trials_and_a_scheduler_reuses_none(self):
-        search = {"method": "bayes", "max_trials": 13, "max_concurrent": 1}
+        search = {"method": "bayes", "startup_trials": 1, "max_concurrent": 1}
+        self.sweep(self.ada, [1, 2, 3, 4]), self.runs()
         cached = self.sweep(self.ada, [1, 2, 3, 4], **search)
-        self.assertLessEqual(len(self.runs()), 4)
+        self.assertEqual(self.runs(), [])
         self.assertEqual(cached, self.sweep(self.ada, [1, 2, 3, 4], cache=False, **search))
         self.runs(), self.sweep(self.ada, [1, 2], early_terminate={"type": "median"})
         self.assertEqual(self.runs(), ["1", "2"])

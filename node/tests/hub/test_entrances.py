@@ -23,7 +23,7 @@ class Entrances(HubCase):
         self.result.unlink()
 
     def test_sweep(self):
-        sweep = {"program": "load.py", "method": "grid", "metric": "loss", "parameters": {"models": ["hf://no/input"]}}
+        sweep = {"program": "load.py", "method": "grid", "parameters": {"models": ["hf://no/input"]}}
         self.ada.write("p/sweep.yaml", json.dumps({**sweep, "models": [self.address]}))
         self.fnode("sweep", "start", "sweep.yaml", "--dry-run")
         self.assertEqual(self.hub.sent, [])

@@ -223,6 +223,18 @@ class Sweeps(LoggerCase):
         self.assertTrue((self.get(trials[0]["job"]) / "model").exists())
         self.assertEqual(self.job(trials[0]["job"])["metrics"]["loss"]["summary"], "min")
 
+    def test_the_name_of_a_summary_is_an_objective(self):
+        self.script("""
+            import wandb
+            with wandb.init() as run:
+                run.define_metric("top", summary="max")
+                for top in ([9, 1, 2], [5, 6, 7])[run.config.x]:
+                    run.log({"top": top})
+        """)
+        definition = {"command": ["python3", "train.py"], "method": "grid", "parameters": {"x": [0, 1]}, "max_concurrent": 1}
+        definition.update(metric={"name": "top.max", "goal": "maximize"}, early_terminate={"type": "hyperband", "min_iter": 2})
+        self.assertEqual([(it["state"], it["value"]) for it in self.sweep(definition)], [("completed", 9), ("pruned", 6)])
+
     def test_a_bad_trial_ends_after_its_milestone(self):
         self.script("""
             import wandb

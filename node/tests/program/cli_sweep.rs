@@ -175,7 +175,8 @@ fn a_sweep_is_limited_paused_stopped_and_resumed() {
     assert_eq!(stopped.code, Some(1));
     assert_contains(&stopped.out, &["state stopped", "3 stopped"]);
     write(&node.file("go"), "");
-    let resumed = node.json(&["sweep", "resume", "s", "--wait"]);
+    assert_eq!(node.run(&["sweep", "resume", "s", "--wait"]).code, Some(1), "it has no result");
+    let resumed = node.json(&show);
     assert_eq!(resumed["trials"]["completed"], 3);
     assert_contains(resumed["warning"].as_str().unwrap(), &["no trial has logged a number for \"loss\""]);
     assert_eq!(column(&node, "/params"), planned);

@@ -27,6 +27,7 @@ pub struct SweepRecord {
 pub enum EndReason {
     TargetReached,
     TimeOver,
+    /// This includes first trials that complete without the objective.
     TooManyFailures,
 }
 

@@ -50,6 +50,14 @@ impl Statistic {
         let parts = text.split_once(':').filter(|(_, name)| !name.is_empty());
         parts.and_then(|(prefix, name)| Some((Some(Self::of_prefix(prefix)?), name))).unwrap_or((None, text))
     }
+
+    /// Splits `val_acc.max`, which is the name of that value in W&B.
+    #[must_use]
+    pub fn split_suffix(text: &str) -> Option<(Self, &str)> {
+        let (name, suffix) = text.rsplit_once('.')?;
+        let mut all = Self::PREFIXES.into_iter().chain([Self::Mean, Self::First]);
+        Some((all.find(|it| it.name() == suffix)?, name))
+    }
 }
 
 /// One statistic of a metric.

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::definition::{Definition, Scheduler, Search};
+use super::definition::{DEFAULT_OBJECTIVE, Definition, Scheduler, Search};
 use super::halving::Halving;
 use super::history::{PastTrial, SweepHistory};
 use super::median::Median;
@@ -29,6 +29,8 @@ use crate::sweep_record::{EndReason, Report, SweepRecord, TrialRecord};
 
 /// Without `max_failures`, a sweep is stopped if this many trials have failed and none has had a result.
 const FIRST_FAILURES_MAX: u32 = 20;
+/// A sweep is stopped if this many of its first trials have completed, and none has the objective.
+const WITHOUT_OBJECTIVE_MAX: u32 = 5;
 /// Maximum number of trials that are started in one step. TPE needs about a millisecond for each.
 const PLANS_PER_STEP: usize = 16;
 /// Maximum number of trials that are queued or ended in one step without a plan.
@@ -88,6 +90,8 @@ pub(crate) struct Controller {
     rule: Rule,
     tpe: Tpe,
     has_results: bool,
+    /// Number of trials that have completed without a value of the objective.
+    without_objective: u32,
     end: Option<EndReason>,
     /// Nothing is left to run, so paused trials are ended.
     is_exhausted: bool,
@@ -164,6 +168,7 @@ impl Controller {
             rule,
             tpe: Tpe::default(),
             has_results: false,
+            without_objective: 0,
             end: None,
             is_exhausted: false,
         }
@@ -274,6 +279,11 @@ impl Controller {
         }
         if !self.observed.contains(number) {
             self.observed.insert(number);
+            // The parameters arrive with the metrics, so without them nothing is known about the objective.
+            if result.state == JobState::Completed && result.params.is_some() {
+                self.has_results |= result.objective.is_some();
+                self.without_objective += u32::from(result.objective.is_none());
+            }
             self.observe(record, Some(result));
         }
     }
@@ -370,8 +380,23 @@ impl Controller {
         let is_hopeless = completed == 0 && !self.has_results && self.definition.continues.is_none();
         let max_failures = self.definition.max_failures.or(is_hopeless.then_some(FIRST_FAILURES_MAX));
         let is_late = self.definition.max_seconds.is_some_and(|seconds| now.age_ms / 1_000 >= seconds);
-        let has_failed = max_failures.is_some_and(|max| failed >= max.max(1));
+        let has_failed = max_failures.is_some_and(|max| failed >= max.max(1)) || self.lacks_objective(completed);
         self.end.or(is_late.then_some(EndReason::TimeOver)).or(has_failed.then_some(EndReason::TooManyFailures))
+    }
+
+    /// Whether the remaining trials would run in vain. Trials that skip their work end soonest, so the first ones by
+    /// number are awaited.
+    fn lacks_objective(&self, completed: u32) -> bool {
+        let Definition { objective, max_failures, continues, .. } = &self.definition;
+        let is_wanted =
+            objective.as_ref().is_some_and(|it| it.metric != DEFAULT_OBJECTIVE) || self.definition.needs_plans();
+        let has_more = !(self.unstarted.is_empty() && self.active.is_empty());
+        is_wanted
+            && has_more
+            && continues.is_none()
+            && !self.has_results
+            && self.without_objective >= WITHOUT_OBJECTIVE_MAX.max(max_failures.unwrap_or(0)).max(completed)
+            && (0..WITHOUT_OBJECTIVE_MAX).all(|number| self.observed.contains(number))
     }
 
     /// The next plan of a trial that has reached its milestone.

@@ -259,3 +259,29 @@ fn a_repeated_trial_of_a_population_goes_on_with_its_next_generation() {
     let [Action::Plan(3, plan)] = &controller.step(room(1, 0))[..] else { panic!("the trial gets a plan") };
     assert_eq!(plan.order, TrialOrder::Run { until: Some(6) });
 }
+
+#[test]
+fn a_sweep_ends_if_its_first_trials_lack_the_objective() {
+    let end = |definition: &Definition, without: std::ops::Range<u32>, with: Option<u32>| {
+        let mut controller = loaded(definition.clone(), 99);
+        let complete = || result(JobState::Completed, 1.0, Params::new());
+        with.into_iter().for_each(|number| controller.on_ended(number, complete()));
+        without.for_each(|number| controller.on_ended(number, TrialResult { objective: None, ..complete() }));
+        controller.step(room(0, 0)).pop()
+    };
+    let mut plain = definition(Search::Random, None);
+    assert_eq!(end(&plain, 0..5, None), Some(Action::End(EndReason::TooManyFailures)));
+    assert_eq!([end(&plain, 0..4, None), end(&plain, 1..9, None), end(&plain, 0..5, Some(7))], [None, None, None]);
+    assert_eq!(end(&Definition { max_failures: Some(6), ..plain.clone() }, 0..5, None), None);
+    plain.objective.as_mut().unwrap().metric = DEFAULT_OBJECTIVE.to_owned();
+    assert_eq!(end(&plain, 0..5, None), None);
+}
+
+#[test]
+fn tpe_tries_each_combination_before_it_repeats_one() {
+    let mut search = definition(Search::Tpe { startup_trials: 3 }, None);
+    let (values, weights) = ((0..4).map(Into::into).collect(), vec![1.0, 1.0, 1e-9, 1e-9]);
+    search.space.parameters[0].distribution = Distribution::Choice { values, weights };
+    let lab = Lab::new(search, 4).finish();
+    assert_eq!((0..4).map(|number| lab.x(number) as u32).collect::<BTreeSet<_>>(), (0..4).collect());
+}

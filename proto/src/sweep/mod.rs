@@ -31,7 +31,7 @@ pub mod tpe;
 pub mod trial;
 
 pub use crate::model::sweep::definition::{
-    Continuation, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep, round_group,
+    Continuation, DEFAULT_OBJECTIVE, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep, round_group,
 };
 pub use crate::model::sweep::plan::{Inheritance, TrialOrder, TrialPlan};
 pub use crate::model::sweep::space::{Distribution, NESTING_MAX, Parameter, Params, Space};

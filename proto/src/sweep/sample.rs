@@ -103,6 +103,20 @@ impl<'a> Sampler<'a> {
         strides
     }
 
+    /// The size of the product of all values. `None` if a range is continuous.
+    #[must_use]
+    pub fn grid_size(&self) -> Option<u64> {
+        self.axes.iter().try_fold(1u64, |size, axis| Some(size.saturating_mul(axis.distribution.levels()?)))
+    }
+
+    /// The parameters at a position in that product.
+    pub(super) fn grid_point(&self, pinned: &Params, point: u64) -> Params {
+        let strides = self.grid_strides();
+        self.complete(pinned, |index, Axis { distribution, .. }| {
+            distribution.level(point / strides[index] % distribution.levels().unwrap_or(1))
+        })
+    }
+
     /// Adds the active parameters that `pinned` lacks. `choose` gets each axis with its index.
     pub(super) fn complete(&self, pinned: &Params, mut choose: impl FnMut(usize, &Axis) -> Value) -> Params {
         let mut params = pinned.clone();
@@ -132,10 +146,7 @@ impl Definition {
         let draw = |draw: u64| match &self.search {
             Search::Grid { points } if draw == 0 => {
                 let point = points.nth((u64::from(trial) % points.len().max(1)) as u32).unwrap_or(0);
-                let strides = sampler.grid_strides();
-                sampler.complete(pinned, |index, Axis { distribution, .. }| {
-                    distribution.level(u64::from(point) / strides[index] % distribution.levels().unwrap_or(1))
-                })
+                sampler.grid_point(pinned, point.into())
             }
             Search::Sobol => {
                 let scrambling = Random::new(self.seed, "sobol").branch(draw);

@@ -27,7 +27,7 @@ const BEST_MAX: usize = 64;
 /// Size of the random sample that stands for all other results.
 const SAMPLE_MAX: usize = 192;
 /// Maximum number of trials that are remembered in order not to repeat them.
-const TRIED_MAX: usize = 16_384;
+pub const TRIED_MAX: usize = 16_384;
 
 /// How good a trial is. A smaller loss is better.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -125,7 +125,14 @@ impl Tpe {
         best.unwrap_or_else(|| {
             let first = definition.generate(trial);
             let draw = |_| sampler.complete(&pinned, |_, axis| axis.distribution.at(random.position()));
-            if is_new(&first) { first } else { (0..DRAWS_MAX).map(draw).find(is_usable).unwrap_or(first) }
+            if is_new(&first) {
+                return first;
+            }
+            // Random draws miss the last combinations of a small space.
+            let size =
+                sampler.grid_size().filter(|size| (self.tried.len() as u64 + 1..=TRIED_MAX as u64).contains(size));
+            let listed = (0..size.unwrap_or(0)).map(|point| sampler.grid_point(&pinned, point));
+            (0..DRAWS_MAX).map(draw).chain(listed).find(is_usable).unwrap_or(first)
         })
     }
 

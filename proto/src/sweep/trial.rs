@@ -46,7 +46,7 @@ impl TrialResult {
             counted.into_iter().chain(record.valid_rounds().rev().map(|(_, attempt)| attempt)).filter_map(summary_of)
         };
         let objective = |summary: &Summary| {
-            let objective = definition.objective.as_ref()?;
+            let objective = definition.objective.as_ref()?.resolve(summary);
             let metric = summary.view(&objective.metric)?;
             let found = metric.get(objective.summary);
             Some(((found.number()?, found.step.unwrap_or(metric.summary.step)), found.statistic))

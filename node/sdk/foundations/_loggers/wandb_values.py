@@ -138,7 +138,8 @@ class RunValues:
         return self._last_step, self._is_counted
 
     def _store(self, values: dict[str, Any], is_history: bool) -> None:
-        objective = values.get(reports.objective_name())
+        compared = reports.objective_name(values)
+        objective = values.get(compared)
         asks = is_history and not self.rank and isinstance(objective, (int, float)) and "FNODE_TRIAL_UNTIL" in os.environ
         if asks:
             reports.current().end_if_decided()
@@ -152,7 +153,7 @@ class RunValues:
                 lines.append(f'["m",{key},{text},{step},{now},{self._source},{"true" if is_counted else "false"}]\n')
         if asks:
             # This reads the track file, so it comes first.
-            history = _with_objective(self._step_of(reports.objective_name())[0], float(objective or 0))
+            history = _with_objective(compared, self._step_of(compared)[0], float(objective or 0))
         _write("".join(lines).encode("utf-8", "replace"))
         for name in (name for name, text in texts.items() if text is None or _is_long(values[name])):
             folder = f"rank{self.rank}/{name}" if self.rank else name
@@ -220,18 +221,18 @@ def _next_step(source: int, directory: str) -> int:
         return 0
 
 
-def _with_objective(step: int, value: float) -> list[tuple[int, float]]:
+def _with_objective(name: str, step: int, value: float) -> list[tuple[int, float]]:
     """Adds a value of the objective, and returns all of them."""
     global _objective
     if _objective is None:
-        _objective = [point for point in reports._untraced(_earlier_objective) if point[0] < step]
+        _objective = [point for point in reports._untraced(_earlier_objective, name) if point[0] < step]
     _objective.append((step, value))
     return _objective
 
 
-def _earlier_objective() -> list[tuple[int, float]]:
+def _earlier_objective(name: str) -> list[tuple[int, float]]:
     """The values that W&B has logged in earlier attempts, without those that were repeated."""
-    track, start = _track(), b'["m",%s,' % quote(reports.objective_name()).encode("utf-8", "replace")
+    track, start = _track(), b'["m",%s,' % quote(name).encode("utf-8", "replace")
     points: list[tuple[int, float]] = []
     at, end = track.find(start), track.rfind(b'["R"]\n')
     while 0 <= at < end:

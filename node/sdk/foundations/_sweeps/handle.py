@@ -211,8 +211,9 @@ class Sweep:
 
     def _check_end(self, details: Dict[str, Any], driver: Optional[Dict[str, Any]]) -> None:
         if details["state"] == "failed" and not details["reason"].startswith("its generator"):
-            job = self.trials("failed", limit=1)[0].job.job_name()
-            raise RemoteException("sweep {}: {}; {}".format(self.id, details["reason"], _failure(job)))
+            first = [] if "objective" in details["reason"] else self.trials("failed", limit=1)
+            cause = _failure(first[0].job.job_name()) if first else details["warning"]
+            raise RemoteException("sweep {}: {}; {}".format(self.id, details["reason"], cause))
         if details["state"] == "failed" or (driver is not None and driver["state"] == "failed"):
             failure = _failure(driver_id(self.id))
             raise RemoteException("the generator of sweep {} has failed; {}".format(self.id, failure))

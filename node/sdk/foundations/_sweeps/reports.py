@@ -106,9 +106,14 @@ def checkpoint_dir() -> str:
     return str(_temporary_dir.name)
 
 
-def objective_name() -> str:
-    """The metric by which the trials of this job's sweep are compared."""
-    return os.environ.get("FNODE_OBJECTIVE") or DEFAULT_OBJECTIVE
+def objective_name(logged: Iterable[str] = ()) -> str:
+    """The metric by which the trials of this job's sweep are compared.
+
+    W&B's ``val_acc.max`` means the metric ``val_acc``, if only that is among the `logged` names.
+    """
+    name = os.environ.get("FNODE_OBJECTIVE") or DEFAULT_OBJECTIVE
+    stem, _, suffix = name.rpartition(".")
+    return stem if suffix in ("last", "min", "max", "mean", "first") and stem in logged and name not in logged else name
 
 
 def as_metrics(value: Any) -> Dict[str, Any]:
@@ -146,6 +151,7 @@ class Reporter:
 
     def report(self, step: int, metrics: Dict[str, Any]) -> Decision:
         """Implements `foundations.report`."""
+        self._objective = objective_name(metrics)
         if self._objective not in metrics and "FNODE_OBJECTIVE" in os.environ:
             text = "the report has no value for the objective `{}`; it has {}"
             raise ValueError(text.format(self._objective, ", ".join(map(repr, metrics)) or "no metrics"))
@@ -189,6 +195,7 @@ class Reporter:
         """Logs the metrics that the function of the trial has returned, unless its last report had the same values."""
         self.log_earlier()
         step, last = self._history[-1][:2] if self._history else (None, {})
+        self._objective = objective_name([*metrics, *last])
         if self._objective not in metrics and self._objective not in last and "FNODE_SWEEP" in os.environ:
             text = (
                 "The function has returned {}, but not the objective `{}`. Unless it logs that metric, this trial has "
@@ -200,6 +207,7 @@ class Reporter:
     def continue_after(self, lines: Iterable[List[Any]]) -> None:
         """Takes the last report from lines of a track file, because a cache hit has logged them instead of reports."""
         points = [line for line in lines if line[0] == "m" and line[3] is not None]
+        self._objective = objective_name([line[1] for line in points])
         steps = [line[3] for line in points if line[1] == self._objective]
         if steps:
             self._history = [[steps[-1], {line[1]: line[2] for line in points if line[3] == steps[-1]}, None, 0.0, 0]]

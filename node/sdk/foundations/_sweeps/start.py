@@ -80,7 +80,8 @@ def sweep(
         parameters, and each ``yield`` returns these trials after their end. It must be deterministic.
     :param objective: the metric by which trials are compared. The default is ``objective``.
     :param goal: ``minimize`` or ``maximize``. The default is ``minimize``, except for an objective ``max:NAME``.
-    :param max_trials: the number of trials. The default is 100, all combinations of a grid, or all of a generator.
+    :param max_trials: the number of trials. The default is 100, all combinations of a grid or of a smaller space, or
+        all of a generator.
     :param scheduler: a scheduler from `foundations.tune`, which ends bad trials early.
     :param seed: decides the parameters, and seeds the generators of Python, NumPy and torch for a function.
     :param first_trials: the parameters of the first trials. The search chooses values that are missing.

@@ -10,9 +10,12 @@ use crate::id::GroupId;
 use crate::job::{GroupSpec, IndexRanges};
 use crate::role::{JobRole, JsonText};
 use crate::statistic::Statistic;
+use crate::track::Summary;
 
 /// Maximum number of rounds of one sweep.
 pub const ROUNDS_MAX: u32 = 1_000;
+/// The objective that the Python package gives to each sweep over a function, also if that returns nothing.
+pub const DEFAULT_OBJECTIVE: &str = "objective";
 
 /// The rules of one round of a sweep. The indices of the round's array are the numbers of its trials.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -122,6 +125,17 @@ pub struct Continuation {
     pub sweep: GroupId,
     /// 1 for the second round.
     pub round: u32,
+}
+
+impl Objective {
+    /// The objective of a trial with these metrics. `val_acc.max` is the maximum of `val_acc`, unless it is a metric.
+    #[must_use]
+    pub fn resolve(&self, logged: &Summary) -> Self {
+        match Statistic::split_suffix(&self.metric).filter(|_| !logged.metrics.contains_key(&self.metric)) {
+            Some((suffix, name)) => Self { metric: name.to_owned(), summary: self.summary.or(Some(suffix)), ..*self },
+            None => self.clone(),
+        }
+    }
 }
 
 impl Definition {

@@ -12,9 +12,9 @@ mod tests;
 
 use std::fmt;
 
-use proto::job::ARRAY_MAX;
+use proto::job::{ARRAY_MAX, IndexRanges};
 use proto::statistic::Statistic;
-use proto::sweep::{Definition, Goal, Objective, Params, Scheduler, Search, command};
+use proto::sweep::{Definition, Goal, Objective, Params, Sampler, Scheduler, Search, command, tpe};
 
 use self::field::Field;
 pub use self::pinned::check_pinned;
@@ -63,6 +63,8 @@ pub struct ParsedDefinition {
     pub trials: u32,
     /// Names or ids of earlier sweeps, which the server must look up.
     pub warm_start: Vec<String>,
+    /// Says that the space has fewer combinations than `max_trials`.
+    pub warning: Option<String>,
 }
 
 /// A mistake in a definition.
@@ -124,6 +126,7 @@ pub fn parse(value: &serde_json::Value) -> Result<ParsedDefinition> {
     definition.search = search(&root, &definition, &first, limit.as_ref().map(count).transpose()?)?;
     definition.pinned = (0..).zip(first).collect();
     let trials = trials(&root, limit.as_ref(), &definition)?;
+    let (trials, warning) = fit_to_space(&root, &mut definition, trials, limit.is_some());
     if definition.scheduler.is_some() && definition.objective.is_none() {
         return Err(root.error_at("early_terminate", "trials cannot be compared without a metric", METRIC_HINT));
     }
@@ -133,7 +136,7 @@ pub fn parse(value: &serde_json::Value) -> Result<ParsedDefinition> {
         let key = if json_bytes(&definition.pinned) > bytes / 2 { "first_trials" } else { "parameters" };
         return Err(too_large(&root, key, bytes));
     }
-    Ok(ParsedDefinition { definition, trials, warm_start })
+    Ok(ParsedDefinition { definition, trials, warm_start, warning })
 }
 
 /// The number of trials of a sweep, and its first trials. For TPE they are those that it tries before it has results.
@@ -141,14 +144,15 @@ pub fn parse(value: &serde_json::Value) -> Result<ParsedDefinition> {
 /// # Errors
 /// Those of [`parse`].
 pub fn preview(request: &PreviewRequest) -> Result<SweepPreview> {
-    let ParsedDefinition { definition, trials, .. } = parse(&request.definition)?;
+    let ParsedDefinition { definition, trials, warning, .. } = parse(&request.definition)?;
     let is_exact = command::needs_exact_values(&request.command, &definition);
     let sample = |number| {
         let params = definition.generate(number);
         TrialSample { number, command: command::fill(&request.command, &definition.space, &params, is_exact), params }
     };
     let shown = request.samples.unwrap_or(SAMPLES_DEFAULT).min(SAMPLES_MAX).min(trials);
-    let warnings = distribution::warnings(&Field::root(&request.definition), "");
+    let mut warnings = distribution::warnings(&Field::root(&request.definition), "");
+    warnings.extend(warning);
     Ok(SweepPreview { trials, samples: (0..shown).map(sample).collect(), warnings })
 }
 
@@ -195,6 +199,39 @@ fn trials(root: &Field, limit: Option<&Field>, definition: &Definition) -> Resul
         return Err(place.error("a population needs at least 2 trials", "raise max_trials, or add values"));
     }
     Ok(trials)
+}
+
+/// Lets a search end when its space is used up. Returns the number of trials, and a warning.
+fn fit_to_space(root: &Field, definition: &mut Definition, trials: u32, is_given: bool) -> (u32, Option<String>) {
+    let Some(points) = combinations(root, definition).filter(|points| points.len() < u64::from(trials)) else {
+        return (trials, None);
+    };
+    let count = points.len() as u32;
+    let cause = format!("the parameters have only {count} combination{}", if count == 1 { "" } else { "s" });
+    match definition.search {
+        Search::Tpe { .. } => (count, is_given.then(|| format!("{cause}, so the sweep ends before {trials} trials"))),
+        // Independent draws may be wanted, for example to measure noise.
+        _ if is_given => {
+            (trials, Some(format!("{cause}, so {trials} trials repeat some; `method: grid` tries each once")))
+        }
+        _ => {
+            definition.search = Search::Grid { points };
+            (count, None)
+        }
+    }
+}
+
+/// All points of a small space. Members of a population may begin with the same parameters, so they have no such limit.
+fn combinations(root: &Field, definition: &Definition) -> Option<IndexRanges> {
+    let Definition { space, search, scheduler, pinned, .. } = definition;
+    if space.parameters.is_empty()
+        || matches!(search, Search::Grid { .. })
+        || matches!(scheduler, Some(Scheduler::Population { .. }))
+        || Sampler::new(space).grid_size()? > tpe::TRIED_MAX as u64
+    {
+        return None;
+    }
+    grid::points(root, space, &pinned.values().cloned().collect::<Vec<_>>(), None).ok()
 }
 
 fn objective(field: &Field) -> Result<Objective> {

@@ -61,7 +61,7 @@ fn the_keys_of_wandb_are_accepted() {
         "early_terminate": {"type": "hyperband", "max_iter": 27, "s": 2, "strict": true},
         "parameters": {"trainer.lr": {"min": 0.0001, "max": 0.1}, "net": {"parameters": {"min": {"value": 3}}}},
     });
-    let ParsedDefinition { definition, trials, warm_start } = parse(&file).unwrap();
+    let ParsedDefinition { definition, trials, warm_start, .. } = parse(&file).unwrap();
     assert_eq!((trials, definition.max_seconds, warm_start), (30, Some(5_400), vec!["old".to_owned()]));
     assert_eq!((&definition.search, definition.loss(1.0)), (&Search::Tpe { startup_trials: 10 }, -1.0));
     let halving = Scheduler::Halving { min_step: 3, max_step: Some(27), reduction: 3, brackets: 1, resumes: false };
@@ -83,6 +83,18 @@ fn a_grid_has_each_valid_combination_once() {
     assert_eq!(trials_of(grid), json!([sgd(0.3), sgd(0.25), {"optimizer": "adam"}, sgd(0.1)]));
     let cut = json!({"method": "grid", "max_trials": 2, "parameters": {"a": {"min": 1, "max": 1_000_000_000_000i64}}});
     assert_eq!(trials_of(cut), json!([{"a": 1}, {"a": 2}]));
+}
+
+#[test]
+fn a_search_ends_when_its_space_is_used_up() {
+    let mut search = json!({"metric": "loss", "parameters": {"a": [1, 2], "b": [1, 2]}, "constraints": ["a <= b"]});
+    assert_eq!(trials_of(search.clone()), json!([{"a": 1, "b": 1}, {"a": 1, "b": 2}, {"a": 2, "b": 2}]));
+    for (method, limit, expected) in [("bayes", 9, (3, true)), ("bayes", 2, (2, false)), ("random", 9, (9, true))] {
+        search["method"] = json!(method);
+        search["run_cap"] = json!(limit);
+        let parsed = parse(&search).unwrap();
+        assert_eq!((parsed.trials, parsed.warning.is_some()), expected, "{search}");
+    }
 }
 
 #[test]

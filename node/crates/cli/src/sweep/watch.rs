@@ -96,7 +96,9 @@ async fn follow(
     };
     let overview = Overview::read(&mut client, sweep).await?;
     progress.finish(&overview, output)?;
-    Ok(if overview.sweep.line.state == SweepStatus::Completed { Exit::Done } else { Exit::Failed })
+    let SweepLine { state, objective, best, .. } = &overview.sweep.line;
+    let has_result = best.is_some() || objective.as_ref().is_none_or(|it| it.metric == proto::sweep::DEFAULT_OBJECTIVE);
+    Ok(if *state == SweepStatus::Completed && has_result { Exit::Done } else { Exit::Failed })
 }
 
 async fn until_ended(

@@ -91,9 +91,10 @@ async fn advance(
 /// The report for the first `step` values of the objective. `None` if there are fewer, or if the trial reports by
 /// itself. Blocks.
 fn report_at(jobs: &Jobs, run: &Run, objective: &Objective, step: u64) -> Option<Report> {
-    let Objective { metric, goal, .. } = objective;
     let first = PointSelection { after: 0, points: u32::try_from(step).ok()?, every: true };
     jobs.tracks().while_running(run.attempt, |reader| {
+        let objective = &objective.resolve(reader.summary());
+        let Objective { metric, goal, .. } = objective;
         let page = (reader.imported_points(metric) >= step).then(|| reader.page(metric, first).ok()?)??;
         let mut finite = page.points.iter().filter(|it| it.value.is_finite()).map(|it| Scalar::Number(it.value.into()));
         let mut summary = MetricSummary::of(finite.next().unwrap_or(Scalar::Number(f64::NAN.into())), 0, 0);

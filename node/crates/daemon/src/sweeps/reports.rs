@@ -61,6 +61,7 @@ impl Sweeps {
         if let Some(objective) = self.definition(job)?.and_then(|it| it.objective) {
             let (jobs, attempt, last) = (self.jobs.clone(), run.attempt, report.values.value.get());
             let read = move |reader: &TrackReader| {
+                let objective = objective.resolve(reader.summary());
                 Some(compared(reader, &objective, reader.summary().metrics.get(&objective.metric)?, last))
             };
             let value = spawn::blocking(move || jobs.tracks().while_running(attempt, read)?).await;

@@ -56,7 +56,7 @@ pub(crate) async fn make_sweep(
 ) -> Result<Event, ApiError> {
     SWEEP.check_request(job, "")?;
     let parsed = blocking(move || sweep_definition::parse(&definition).map_err(ErrorBody::from)).await?;
-    let ParsedDefinition { mut definition, trials, warm_start } = parsed;
+    let ParsedDefinition { mut definition, trials, warm_start, .. } = parsed;
     for name in &warm_start {
         definition.warm_start.push(Sweep::find(node, name).await?.id);
     }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use proto::statistic::Statistic;
 use proto::sweep::importance::importance;
 use proto::sweep::trial::FROM_ZERO_HINT;
-use proto::sweep::{Definition, Distribution, GENERATOR_FAILED, Goal, Params, Scheduler, Search, TrialOrder, outcome};
+use proto::sweep::{
+    Definition, Distribution, EndReason, GENERATOR_FAILED, Goal, Params, Scheduler, Search, TrialOrder, outcome,
+};
 use proto::track::Float;
 use proto::{JobId, JobState, Member};
 
@@ -115,8 +117,21 @@ impl<'a> Described<'a> {
         };
         match self.sweep.failed_generator.filter(|_| reason == GENERATOR_FAILED) {
             Some(job) => (state, format!("{reason} (see fnode logs {job})")),
+            None if self.has_ended_without_objective() => {
+                (state, "its first trials have not logged the objective".to_owned())
+            }
             None => (state, reason.to_owned()),
         }
+    }
+
+    /// The log has one reason for this and for failed trials, because earlier releases must read it.
+    fn has_ended_without_objective(&self) -> bool {
+        let Round { record, group, definition, .. } = self.sweep.last();
+        record.end == Some(EndReason::TooManyFailures)
+            && definition.objective.is_some()
+            && group.tally.completed > 0
+            && definition.max_failures.is_none_or(|max| group.tally.failed < max)
+            && self.recorded().any(|(_, trial)| trial.status() == TrialStatus::Completed && trial.value().is_none())
     }
 
     /// Assumes that the unstarted trials go as fast as the earlier ones of the running round.
@@ -149,7 +164,12 @@ impl<'a> Described<'a> {
             search: search_name(&definition.search).to_owned(),
             scheduler: definition.scheduler.map_or("", scheduler_name).to_owned(),
             objective: definition.objective.as_ref().map(|objective| ObjectiveInfo {
-                metric: objective.metric.clone(),
+                metric: Statistic::split_suffix(&objective.metric)
+                    .filter(|(suffix, _)| {
+                        objective.summary.is_none() && chosen.is_some_and(|(_, trial)| trial.statistic == *suffix)
+                    })
+                    .map_or(objective.metric.as_str(), |(_, name)| name)
+                    .to_owned(),
                 goal: if objective.goal == Goal::Minimize { "minimize" } else { "maximize" }.to_owned(),
                 target: objective.target,
                 summary: objective

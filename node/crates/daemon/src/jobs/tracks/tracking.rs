@@ -337,7 +337,11 @@ fn bounded_with_objective(summary: &Summary, run: &Run) -> Summary {
     let mut bounded = summary.bounded();
     if let JobRole::Trial(trial) = &run.spec.role
         && let Some((name, _)) = &trial.objective
-        && let Some(objective) = summary.metrics.get(name).filter(|_| !bounded.metrics.contains_key(name))
+        && let Some((name, objective)) = summary
+            .metrics
+            .get_key_value(name)
+            .or_else(|| summary.metrics.get_key_value(proto::statistic::Statistic::split_suffix(name)?.1))
+        && !bounded.metrics.contains_key(name)
     {
         // It takes the place of the metric with the longest name.
         let longest = bounded.metrics.keys().max_by_key(|name| name.len()).cloned();
