@@ -42,6 +42,14 @@ class Echo:
     async def predict(self, x: list[float]) -> dict:
         return {"y": x}
 """
+FOREST = """import joblib
+from sklearn.datasets import make_classification
+from sklearn.ensemble import RandomForestClassifier
+
+joblib.dump(RandomForestClassifier(random_state=0).fit(*make_classification(2000, random_state=0)), "model.joblib")
+"""
+FOREST_CONNECTIONS = 32
+ROW = {"inputs": [{"name": "x", "shape": [1, 20], "datatype": "FP64", "data": [at / 10 - 1 for at in range(20)]}]}
 WRK_SCRIPT = """wrk.method, wrk.body = "POST", [[BODY ]]
 wrk.headers["Content-Type"] = "application/json"
 function done(all, latency)
@@ -92,6 +100,35 @@ def measure(bench, python_with):
             bench.report.add(what, f"{ratio:.1f}", "x", f"≥ {goal}", ratio >= goal, note)
 
 
+def forest(bench, python_with):
+    """A forest of 100 trees, with one row in each request. Both servers have one worker and the same Python."""
+    if not shutil.which("wrk"):
+        raise Failed("this figure needs wrk; install it, for example with: apt install wrk")
+    seconds, rounds = (1, 1) if bench.quick else (5, 3)
+    with bench.lab(1) as lab:
+
+        def rate(url):
+            return statistics.median(wrk(lab, url, ROW, FOREST_CONNECTIONS, seconds)[0] for _ in range(rounds))
+
+        directory = write(lab.base / "forest", {})
+        python = os.environ.get("MLSERVER_PYTHON") or python_with(lab.base, "mlserver", "mlserver-sklearn")
+        if not python:
+            raise Failed("MLServer cannot be installed")
+        subprocess.run([python, "-c", FOREST], cwd=directory, check=True)
+        programs = pathlib.Path(python).parent
+        lab.run("n0", "model", "add", "forest", directory / "model.joblib")
+        start = ["service", "start", "echo", "--model", "forest", "--no-env", "--env", f"PATH={programs}:{os.environ['PATH']}"]
+        ours = rate(lab.json("n0", *start, "--replicas", "1")["service"]["url"] + "/v2/models/echo/infer")
+        lab.run("n0", "service", "stop", "echo")
+        model = {"implementation": "mlserver_sklearn.SKLearnModel", "parameters": {"uri": "model.joblib"}}
+        batching = {"max_batch_size": FOREST_CONNECTIONS, "max_batch_time": 0.01}
+        with serving(*mlserver(programs, directory, **model, **batching), directory, ROW) as url:
+            theirs = rate(url)
+        what = f"a random forest, {FOREST_CONNECTIONS} connections: fnode / MLServer with batching"
+        note = f"{ours:,.0f} and {theirs:,.0f} req/s"
+        bench.report.add(what, f"{ours / theirs:.1f}", "x", "≥ 3.5", ours >= 3.5 * theirs, note)
+
+
 def write(directory, files):
     directory.mkdir(exist_ok=True)
     for name, text in files.items():
@@ -137,13 +174,13 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def mlserver(programs, directory):
+def mlserver(programs, directory, **model):
     """Its fastest configuration for a trivial model: one process, no log of requests, no metrics."""
     port = free_port()
     settings = {"host": "127.0.0.1", "http_port": port, "grpc_port": free_port(), "metrics_endpoint": None}
     files = {
         "settings.json": json.dumps({**settings, "parallel_workers": 0, "debug": False}),
-        "model-settings.json": json.dumps({"name": "echo", "implementation": "echo.Echo"}),
+        "model-settings.json": json.dumps({"name": "echo", "implementation": "echo.Echo", **model}),
         "echo.py": MLSERVER_MODEL,
     }
     return [programs / "mlserver", "start", write(directory, files)], f"http://127.0.0.1:{port}/v2/models/echo/infer"
