@@ -127,6 +127,9 @@ class Routes(Case):
         self.assertEqual([infer("FP64", value) for value in (float("nan"), float("-inf"))], [200, 200])
         self.assertEqual([infer("BOOL", value) for value in (True, "false")], [200, 400])
         self.assertEqual(infer("INT32", 2, outputs=[{"name": "prediction", "parameters": {"classification": 3}}]), 400)
+        self.assertEqual([infer("INT32", 2, parameters={name: 3}) for name in ("factor", "facter")], [200, 400])
+        self.assertEqual(self.call("/invocations", {"inputs": {"x": 2}, "params": {"facter": 5}})[0], 400)
+        self.assertEqual(self.call("/v2/models/words/generate", {"text_input": "a", "temperature": 0})[0], 400)
         self.assertEqual(self.call("/v2/repository/models/demo/load", {"parameters": {"config": "{}"}})[0], 400)
 
     def test_generators_stream_and_stop_when_the_client_leaves(self):

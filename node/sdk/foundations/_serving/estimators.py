@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib.util
 import json
 
-from . import LoadError, RequestError, fitted, require
+from . import LoadError, RequestError, fitted, forests, require
 from .boosters import Booster
 from .columns import is_missing, is_time
 from .inputs import listed
@@ -40,6 +40,7 @@ class Estimator(Model):
             raise LoadError(text.format(source["name"], type(self.model).__name__))
         self.reader, self.is_rowwise = fitted.Reader(self.model), fitted.is_rowwise(self.model)
         self.names = self.reader.names
+        forests.speed_up(self.model)
         if self.reader.takes_texts:
             self.inputs = [describe_tensor("input-0", "object", [-1])]
         elif 0 < len(self.names) <= _COLUMNS_MAX:
@@ -64,6 +65,9 @@ class Estimator(Model):
         with open(path, "rb") as file:
             # joblib also reads plain pickles.
             return __import__("joblib" if importlib.util.find_spec("joblib") else "pickle").load(file)
+
+    def result_names(self) -> list:
+        return self.methods[:1]
 
     def known_parameters(self, options: dict, outputs: list) -> dict:
         return {"methods": outputs} if set(outputs) & set(self.methods[1:]) else {}

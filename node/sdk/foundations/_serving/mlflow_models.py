@@ -6,7 +6,7 @@ import base64
 import functools
 import json
 
-from . import fitted
+from . import fitted, forests
 from .columns import JSON, NAN, REFUSED, UNKNOWN, Column, frame, objects
 from .estimators import call_with_times
 from .inputs import rows_of
@@ -57,6 +57,10 @@ class PyFunc(Model):
         estimator = next((each for each in found if hasattr(each, "fit")), None)
         self.reader = None if estimator is None else fitted.Reader(estimator)
         self.is_rowwise = estimator is not None and fitted.is_rowwise(estimator)
+        self._method = source["mlmodel"]["flavors"]["python_function"].get("predict_fn") or "predict"
+        if hasattr(wrapper, "sklearn_model"):
+            self.output_hint = '; for another method, log the model with an argument like pyfunc_predict_fn="predict_proba"'
+        forests.speed_up(estimator)
         known = self.reader.columns if self.reader else {}
         specs = {each.get("name", index): each for index, each in enumerate(self.schema)}
         self.columns = {name: _column(spec, known.get(name)) for name, spec in specs.items()}
@@ -69,8 +73,8 @@ class PyFunc(Model):
         tensor = spec.get("tensor-spec") or {"dtype": _NUMBERS.get(spec["type"], "object"), "shape": [-1]}
         return describe_tensor(str(spec.get("name") or default_name), tensor["dtype"], tensor["shape"])
 
-    def known_parameters(self, options: dict, outputs: list) -> dict:
-        return {name: value for name, value in options.items() if name in self.params}
+    def result_names(self) -> list:
+        return [self._method, *(output["name"] for output in self.outputs if len(self.outputs) == 1)]
 
     def is_input_error(self, error: Exception) -> bool:
         is_refused = getattr(error, "error_code", "") in ("INVALID_PARAMETER_VALUE", "BAD_REQUEST")

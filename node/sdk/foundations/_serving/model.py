@@ -42,8 +42,11 @@ class Model:
     names: Collection = ()
     # The names of the options that may stand beside the inputs.
     params: Collection = ()
-    # Whether every field beside the inputs is an option, which `known_parameters` uses or refuses.
-    checks_options = False
+    # Whether it takes the bodies of Hugging Face and OpenAI, where every field beside the text is an option.
+    takes_prompts = False
+    takes_any_option = False
+    # The end of the error for an unknown output.
+    output_hint = ""
     platform = ""
     file = ""
     # Valid values of the columns for which 0 is none.
@@ -58,9 +61,17 @@ class Model:
         """The arguments of `predict`. Those of several requests may be joined along their first dimension."""
         raise NotImplementedError
 
+    def option_names(self) -> Collection:
+        """The options that it obeys."""
+        return self.params
+
+    def result_names(self) -> list:
+        """The names of outputs that mean its whole result."""
+        return [self.name]
+
     def known_parameters(self, options: dict, outputs: list) -> dict:
-        """The options of a request that change the result."""
-        return {}
+        """The parameters of `predict`, from options that `checks` has accepted."""
+        return options
 
     def encode(self, value: Any, protocol: str) -> Any:
         """A result as the protocol ``json`` or ``generate`` sends it."""

@@ -54,6 +54,7 @@ class Function:
     """An entrypoint. `model.Model` has the same methods, but binds `Inputs`."""
 
     is_model = False
+    output_hint = "; a function names its outputs by returning a dict"
 
     def __init__(self, directory: str, entrypoint: dict) -> None:
         self.name = entrypoint["name"]
@@ -62,7 +63,7 @@ class Function:
         self._address = (directory, self.name, entrypoint["module"], entrypoint["function"])
         self._function: Any = None
         self._parameters: dict = {}
-        self._takes_any = False
+        self.takes_any_option = False
         self._required: set = set()
         self._loop: Any = None
 
@@ -74,8 +75,8 @@ class Function:
             found = list(inspect.signature(function).parameters.values())
         except ValueError:
             # Functions that are written in C may have no signature.
-            found, self._takes_any = [], True
-        self._takes_any |= any(each.kind is each.VAR_KEYWORD for each in found)
+            found, self.takes_any_option = [], True
+        self.takes_any_option |= any(each.kind is each.VAR_KEYWORD for each in found)
         named = (each for each in found if each.kind in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY))
         self._parameters = {each.name: each for each in named}
         self._required = {name for name, each in self._parameters.items() if each.default is _EMPTY}
@@ -95,16 +96,23 @@ class Function:
                 else:
                     inputs = {next(iter(known)): value}
             inputs = {name: _single(value, known.get(name)) for name, value in inputs.items()}
-        if not self._takes_any and not inputs.keys() <= known.keys():
+        if not self.takes_any_option and not inputs.keys() <= known.keys():
             unknown = min(inputs.keys() - known.keys())
             raise RequestError("{} has no parameter {}; it has: {}".format(self.name, unknown, ", ".join(known)))
         if not self._required <= inputs.keys() and self._required.difference(inputs, given):
             raise RequestError("{} needs: {}".format(self.name, ", ".join(sorted(self._required - inputs.keys()))))
         return inputs
 
+    def option_names(self) -> list:
+        if self._function is None:
+            self.load()
+        return list(self._parameters)
+
+    def result_names(self) -> list:
+        return [self.name]
+
     def known_parameters(self, options: dict, outputs: list) -> dict:
-        """The options of a request for which the function has a parameter."""
-        return {name: value for name, value in options.items() if name in self._parameters}
+        return options
 
     def call(self, arguments: dict, parameters: dict) -> Any:
         """Calls the function. Coroutines and asynchronous generators run on one event loop."""

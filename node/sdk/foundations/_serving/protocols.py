@@ -5,7 +5,7 @@ from __future__ import annotations
 import binascii
 import json
 
-from . import RequestError, require
+from . import RequestError, checks, require
 from .columns import CSV, TENSORS
 from .inputs import Inputs
 from .values import to_json
@@ -32,41 +32,47 @@ class Request:
     """Foundations: the fields of the body are keyword arguments, and the result is the whole response."""
 
     rows = 0
-    # Options that are passed only if the function knows them.
+    # What the function gets beside its inputs.
     parameters: dict = {}
     # Whether the response is a stream always, or if the function is a generator.
     is_stream = False
     may_stream = True
     _model: Any = None
+    _function: Any = None
+    # The names of the outputs that the client has asked for.
+    _wanted: Any = ()
 
     def __init__(self, body: bytes, json_length: int, function: Any, name: str, version: str) -> None:
         fields = parse(body)
         if not function.is_model:
             self.arguments = function.bind(fields, is_exact=True)
             return
-        if function.checks_options and fields.get("stream"):
+        if function.takes_prompts and fields.get("stream"):
             raise RequestError("this route does not stream; use /v1/chat/completions or /v1/completions")
-        options = {name: fields.pop(name) for name in function.params if name in fields and name not in function.names}
-        if function.checks_options and not any(name in fields for name in _MLFLOW_FIELDS):
-            options.update(fields.pop("params", None) or {}, **fields.pop("parameters", None) or {})
-            for text in ("messages", "prompt"):
-                if text in fields:
-                    options.update({name: fields.pop(name) for name in list(fields) if name != text})
+        beside = {name: fields.pop(name) for name in list(fields) if _is_option(function, name, fields[name])}
         # A model may have an input with the name of a field of MLflow.
         if len(fields) > 1 and all(name in function.names for name in fields):
             inputs = Inputs(fields)
         else:
+            main = [name for name in _MLFLOW_FIELDS + ("messages", "prompt") * function.takes_prompts if name in fields]
+            beside.update({name: fields.pop(name) for name in list(fields) if main and name != main[0]})
             inputs = Inputs.from_json(fields)
-            if any(name in fields for name in _MLFLOW_FIELDS):
-                self.parameters, options = _options(fields, function, options), {}
-        if options:
-            self.parameters = function.known_parameters(options, [])
+        self._take_options(function, beside)
         self._bind(function, inputs)
+
+    def _take_options(self, function: Any, fields: dict) -> None:
+        """Checks the fields beside the inputs. MLflow says `params`, and Hugging Face says `parameters`."""
+        options = {**(fields.pop("parameters", None) or {}), **(fields.pop("params", None) or {})}
+        self._function, self._wanted = function, fields.pop("outputs", None) or ()
+        self.parameters = checks.parameters(function, {**fields, **options}, self._wanted)
 
     def _bind(self, model: Any, inputs: Inputs) -> None:
         self._model, self.arguments = model, model.bind(inputs)
 
     def _encoded(self, value: Any, protocol: str = "json") -> Any:
+        if self._wanted:
+            named = checks.named_outputs(self._function, value, self._wanted)
+            value = named if isinstance(value, dict) and named.keys() <= value.keys() else value
         return value if self._model is None else self._model.encode(value, protocol)
 
     def encode(self, value: Any) -> Tuple[bytes, int]:
@@ -102,7 +108,7 @@ class Infer(Request):
         for option in ("classification", "shared_memory_region"):
             if any(wanted.get(option) for wanted in self._wanted.values()):
                 raise RequestError("the parameter {} of an output is not supported; leave it out".format(option))
-        self.parameters = function.known_parameters(options, list(self._wanted))
+        self._function, self.parameters = function, checks.parameters(function, options, list(self._wanted))
         self._is_binary = bool(options.get("binary_data_output"))
         self._head = {"model_name": name, "id": request.get("id") or ""}
         if version:
@@ -111,7 +117,8 @@ class Infer(Request):
     def encode(self, value: Any) -> Tuple[bytes, int]:
         from . import tensors
 
-        outputs, binary = tensors.encode_outputs(value, self._wanted, self._is_binary, not self.is_stream)
+        named = checks.named_outputs(self._function, value, self._wanted)
+        outputs, binary = tensors.encode_outputs(named, self._wanted, self._is_binary, not self.is_stream)
         head = to_json(dict(self._head, outputs=outputs))
         return (b"".join([head, *binary]), len(head)) if binary else (head, 0)
 
@@ -134,7 +141,7 @@ class Generate(Request):
         if "text_input" in fields:
             options = dict(options, **fields)
             fields = {"text_input": options.pop("text_input")}
-        self.parameters = function.known_parameters(options, [])
+        self.parameters = checks.parameters(function, options)
         if function.is_model:
             self._bind(function, Inputs(fields))
         else:
@@ -158,7 +165,7 @@ class Invocations(Request):
         fields = parse(body)
         if sum(name in fields for name in _MLFLOW_FIELDS) != 1:
             raise RequestError("the body must have exactly one of the fields " + ", ".join(_MLFLOW_FIELDS))
-        self.parameters = _options(fields, function)
+        self._take_options(function, {name: fields.pop(name) for name in list(fields) if name not in _MLFLOW_FIELDS})
         if function.is_model:
             self._bind(function, Inputs.from_json(fields))
         else:
@@ -188,7 +195,9 @@ class Embeddings(Request):
         if texts in ([], [None]):
             raise RequestError("input is empty; send a text")
         if not all(isinstance(text, str) for text in texts):
-            raise RequestError("input must be a string or a list of strings, and not tokens")
+            from .engine_options import NO_TOKENS
+
+            raise RequestError(NO_TOKENS)
         if self._format not in ("float", "base64"):
             raise RequestError("encoding_format must be float or base64")
         for unknown in fields.keys() - {"dimensions", "prompt_name"}:
@@ -221,19 +230,13 @@ def triton_config(name: str, metadata: dict) -> dict:
     }
 
 
-def _options(fields: dict, function: Any, beside: Any = ()) -> dict:
-    """The parameters in a body for MLflow. For a model, it may also name outputs."""
-    outputs = (fields.get("outputs") or []) if function.is_model else []
-    if outputs:
-        known = [output["name"] for output in function.outputs]
-        if not isinstance(outputs, list) or any(name not in known for name in outputs):
-            raise RequestError("outputs must be a list of names; the model has: " + (", ".join(known) or "none"))
-    # Clients of Hugging Face say `parameters`.
-    options = fields.get("params") or (function.is_model and fields.get("parameters")) or {}
-    if function.is_model and function.checks_options:
-        others = fields.keys() - {*_MLFLOW_FIELDS, "params", "parameters", "outputs"}
-        options = {**{name: fields[name] for name in others}, **(fields.get("parameters") or {}), **options}
-    return function.known_parameters(dict(beside, **options) if beside else options, outputs)
+def _is_option(model: Any, name: str, value: Any) -> bool:
+    """Whether a field is no input, even if the other fields are the columns of a record."""
+    if name == "outputs":
+        is_option = isinstance(value, list) and all(isinstance(each, str) for each in value)
+    else:
+        is_option = name in model.params or (name in ("params", "parameters") and isinstance(value, dict))
+    return is_option and name not in model.names
 
 
 def mlflow_inputs(fields: dict) -> dict:

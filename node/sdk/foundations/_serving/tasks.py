@@ -44,9 +44,6 @@ _OPTIONS = {
     "object-detection": "threshold",
     "image-feature-extraction": "pool",
 }
-_PROTOCOL_OPTIONS: tuple = ("content_type", "binary_data_output", "headers", "stream", "priority", "timeout")
-# Clients of Hugging Face and OpenAI send these. They change no result.
-_PROTOCOL_OPTIONS += ("options", "id", "model", "user")
 # The names of Triton, vLLM and OpenAI.
 _ALIASES = {"max_tokens": "max_new_tokens", "max_completion_tokens": "max_new_tokens"}
 _SAMPLING = {"temperature", "top_k", "top_p"}
@@ -74,7 +71,7 @@ def without_weights(source: dict) -> TaskModel | None:
 class TaskModel(Model):
     platform = "transformers"
     task = ""
-    checks_options = True
+    takes_prompts = True
     module: Any
     # Those of `forward`.
     parameters: dict
@@ -89,12 +86,12 @@ class TaskModel(Model):
         """Only the loaded model can check them."""
         return inputs.named
 
+    def option_names(self) -> list:
+        return list(self.params)
+
     def known_parameters(self, options: dict, outputs: list) -> dict:
         options = {_ALIASES.get(name, name): value for name, value in options.items()}
         known = _OPTIONS.get(self.task, "").split()
-        unknown = [name for name in options if name not in known and name not in _PROTOCOL_OPTIONS]
-        if unknown:
-            raise RequestError("the model has no option {}; it has: {}".format(unknown[0], ", ".join(known) or "none"))
         for name in _GENERATION.split():
             if name != "do_sample" and isinstance(options.get(name), (str, list, dict)):
                 raise RequestError(f"the option {name} must be a number")
@@ -104,7 +101,7 @@ class TaskModel(Model):
         elif "do_sample" in known and any(options.get(name) is not None for name in _SAMPLING):
             # A model that is greedy by default would ignore them.
             options.setdefault("do_sample", True)
-        return {name: value for name, value in options.items() if name in known}
+        return options
 
     def bind(self, inputs: Inputs) -> dict:
         """The key ``record`` has a single text or image, and ``records`` a list."""

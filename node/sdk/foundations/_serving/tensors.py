@@ -130,20 +130,10 @@ def _split(binary: memoryview, count: int) -> list:
         return items
 
 
-def encode_outputs(value: Any, wanted: dict, is_binary: bool, may_be_binary: bool) -> Tuple[list, list]:
-    """The descriptions of the wanted outputs, or of all, and the bytes of the binary ones."""
-    if hasattr(value, "columns"):
-        named = {str(name): value[name] for name in value.columns}
-    elif isinstance(value, dict):
-        named = {str(name): item for name, item in value.items()}
-    else:
-        parts = value if isinstance(value, tuple) else (value,)
-        names = list(wanted) if len(parts) == len(wanted) == 1 else ["output-%d" % n for n in range(len(parts))]
-        named = dict(zip(names, parts))
+def encode_outputs(named: dict, wanted: dict, is_binary: bool, may_be_binary: bool) -> Tuple[list, list]:
+    """The descriptions of the outputs, and the bytes of the binary ones. `wanted` has the parameters of each."""
     outputs, binary = [], []
-    for name in wanted or named:
-        if name not in named:
-            raise RequestError("there is no output {}; the outputs are {}".format(name, ", ".join(named)))
+    for name in named:
         datatype, shape, flat = _tensor(named[name])
         output = {"name": name, "datatype": datatype, "shape": shape}
         if may_be_binary and wanted.get(name, {}).get("binary_data", is_binary):

@@ -117,9 +117,11 @@ class Torch(Model):
         is_mismatch = any(word in str(error).lower() for word in _MISMATCHES)
         return super().is_input_error(error) or (isinstance(error, (RuntimeError, AssertionError)) and is_mismatch)
 
+    def option_names(self) -> list:
+        return [name for name, each in self.parameters.items() if each.scalar and isinstance(name, str)]
+
     def known_parameters(self, options: dict, outputs: list) -> dict:
-        scalars = {name for name, each in self.parameters.items() if each.scalar}
-        return {name: self._value(name, value, "") for name, value in options.items() if name in scalars}
+        return {name: self._value(name, value, "") for name, value in options.items()}
 
     def bind(self, inputs: Inputs) -> dict:
         """The keys are names of parameters, positions in `*args`, or the name of a parameter with a key of its dict."""
