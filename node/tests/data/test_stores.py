@@ -96,6 +96,7 @@ class Stores(DataCase):
         proxy.fault, secure = lambda _request: (407, b""), outside.replace("http:", "https:")
         for variables, expected in (
             ({"NO_PROXY": "other, 0.0.0.0"}, "has no complete backup"),
+            ({"NO_PROXY": outside.partition("//")[2]}, "has no complete backup"),
             ({"no_proxy": "*"}, "has no complete backup"),
             ({"AWS_ENDPOINT_URL": self.bucket.url}, "has no complete backup"),
             ({"AWS_ENDPOINT_URL": secure, "https_proxy": proxy.url}, "the proxy wants a login"),

@@ -238,6 +238,11 @@ fn why(place: &Place, key: &str, error: &Error) -> Why {
         _ => match cause::<io::Error>(error) {
             Some(io) if place.kind == StoreKind::File => Why::Disk(copy(io)),
             None if cause::<HttpError>(error).is_none() => Why::Reported(StoreReport::read(&text)),
+            _ if root_cause(error).contains("CaUsedAsEndEntity") => Why::Setting(
+                "the server has the certificate of an authority; make it again with openssl req -x509 \
+                 -addext basicConstraints=critical,CA:FALSE, and name it in AWS_CA_BUNDLE"
+                    .to_owned(),
+            ),
             _ if has(&["invalid peer certificate"]) => Why::Setting(format!(
                 "{}; install the certificate of its authority, or name it in AWS_CA_BUNDLE or SSL_CERT_FILE",
                 one_line(&root_cause(error))

@@ -95,6 +95,7 @@ impl HttpConfig {
         if direct.split(',').any(|host| host.trim() == "*") {
             return Ok(Vec::new());
         }
+        let direct = direct.split(',').map(bare_host).collect::<Vec<_>>().join(",");
         let found = match &self.proxy {
             Some(url) => vec![Some(("AWS_PROXY_URL (GOOGLE_, AZURE_)".to_owned(), Proxy::all(url)))],
             None => vec![
@@ -108,6 +109,13 @@ impl HttpConfig {
     }
 }
 
+/// The library knows neither `*.lab` nor `host:9000`.
+fn bare_host(entry: &str) -> &str {
+    let entry = entry.trim().trim_start_matches('*');
+    let host = entry.rsplit_once(':').map(|(host, _)| host).filter(|host| !host.contains(':') || host.ends_with(']'));
+    host.unwrap_or(entry).trim_matches(['[', ']'])
+}
+
 /// The name and the value. Lower case comes first, as in curl.
 fn variable(name: &str) -> Option<(String, String)> {
     let read = |name: String| std::env::var(&name).ok().filter(|value| !value.is_empty()).map(|value| (name, value));
@@ -117,4 +125,13 @@ fn variable(name: &str) -> Option<(String, String)> {
 fn read_roots(path: &Path) -> Result<Vec<Certificate>, HttpConfigError> {
     let roots = std::fs::read(path).ok().and_then(|text| Certificate::from_pem_bundle(&text).ok());
     roots.filter(|roots| !roots.is_empty()).ok_or_else(|| HttpConfigError::Roots(path.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn exceptions_from_proxies_lose_stars_and_ports() {
+        let entries = [" *.lab", "minio:9000", "[fd00::1]:9000", "::1", "fe80::/10", "10.0.0.0/8"];
+        assert_eq!(entries.map(super::bare_host), [".lab", "minio", "fd00::1", "::1", "fe80::/10", "10.0.0.0/8"]);
+    }
 }

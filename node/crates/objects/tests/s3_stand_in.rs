@@ -184,6 +184,20 @@ async fn a_part_may_take_longer_than_the_timeout_while_it_makes_progress() {
 }
 
 #[tokio::test]
+async fn a_server_with_the_certificate_of_an_authority_gets_its_own_remedy() {
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let pair = rcgen::KeyPair::generate().unwrap();
+    let (cert, key) = (params.self_signed(&pair).unwrap(), PrivatePkcs8KeyDer::from(pair.serialize_der()));
+    let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert.der().clone()], key.into());
+    let server = Server::start(|_, _| Fault::None, Some(Arc::new(tls.unwrap())));
+    let bundle = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(bundle.path(), cert.pem()).unwrap();
+    let (objects, place) = server.client(&[("AWS_CA_BUNDLE", bundle.path().to_str().unwrap())]);
+    assert!(objects.probe(&place, "me").await.unwrap_err().to_string().contains("CA:FALSE"));
+}
+
+#[tokio::test]
 async fn a_server_with_a_private_certificate_needs_aws_ca_bundle() {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(made.key_pair.serialize_der());
