@@ -61,6 +61,10 @@ jobs:
           client/bin/fnode --help
       - name: Install the Debian package
         run: sudo apt-get update && sudo apt-get install --yes "$RUNNER_TEMP"/packages/*.deb
+      - name: Check that its AppArmor profile allows namespaces
+        run: |
+          { /usr/bin/fnode --home "$RUNNER_TEMP/doctor" --json doctor || true; } |
+            jq --exit-status '.findings[] | select(.subject == "isolation") | debug | .verdict == "good"'
       - name: Follow the README and the tutorial with each package
         run: |
           for prefix in "$RUNNER_TEMP/wheel" "$RUNNER_TEMP/tarball" /usr; do
@@ -89,4 +93,5 @@ jobs:
         run: |
           sha256sum fnode* > SHA256SUMS
           gh release create "$GITHUB_REF_NAME" fnode* SHA256SUMS --draft --verify-tag --title "fnode ${GITHUB_REF_NAME#v}" \
+            --prerelease=${{ contains(github.ref_name, '-') }} \
             --notes "See the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
