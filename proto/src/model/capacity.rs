@@ -13,6 +13,9 @@ pub const STORE_RESERVE: ByteSize = ByteSize(256 << 20);
 /// A node with less free space takes no jobs and no copies. It can still store the results of small jobs that run.
 pub const DISK_RESERVE: ByteSize = ByteSize(STORE_RESERVE.0 + (16 << 20));
 
+/// The fact of a node whose jobs have no mount namespace. It has the remedy, with a command on a second line.
+pub const NO_NAMESPACES_FACT: &str = "no namespaces";
+
 /// The resources that a node offers to jobs, after the owner's limits and those of its cgroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
@@ -30,7 +33,7 @@ pub struct Capacity {
     /// Those paths of [`Requirement::data`] of unfinished jobs that exist on this node.
     pub data: BTreeSet<String>,
     /// Information for users, for example the operating system, the kernel and the processor. The only rules that read
-    /// it are in [`crate::owner`] and [`crate::gpus`].
+    /// it are in [`crate::owner`] and [`crate::gpus`], and that for [`NO_NAMESPACES_FACT`].
     pub facts: BTreeMap<String, String>,
 }
 
@@ -190,7 +193,18 @@ impl Capacity {
     pub(crate) fn taken_by(&self, requirement: &Requirement) -> (u32, ByteSize) {
         let cpu_milli = if Feature::AllCpus.is_required(requirement) { self.cpu_milli } else { 0 };
         let memory = if Feature::AllMemory.is_required(requirement) { self.memory } else { ByteSize(0) };
-        (cpu_milli.max(requirement.cpu_milli), memory.max(requirement.memory))
+        let asked = ByteSize(requirement.memory.0.saturating_add(self.memory_of_gpus(requirement)));
+        (cpu_milli.max(requirement.cpu_milli), memory.max(asked))
+    }
+
+    /// Whether the job would miss its fixed path or its read-only inputs here. A container has both anyway.
+    pub(crate) fn lacks_namespaces_for(&self, spec: &GroupSpec) -> bool {
+        let options = &spec.options;
+        let keeps_paths = options.checkpoint.is_some() || options.resume.is_some() || options.nodes.is_some();
+        let has_inputs = spec.inputs.is_some() || options.job_inputs.is_some();
+        (keeps_paths || has_inputs || spec.retries > 0)
+            && spec.image.is_none()
+            && self.facts.contains_key(NO_NAMESPACES_FACT)
     }
 
     /// The requirements that this node does not meet when `used` is reserved. Empty if the job fits now. The caller

@@ -23,9 +23,10 @@ pub(crate) struct Rooms<'a> {
 const NEAR_STEP: u64 = 16 << 20;
 
 /// The score of a node; the smallest is the best. In this order: preferred, a GPU that is shared already, faster
-/// GPUs in steps of 19%, no unused GPU, more input already there, fewer free GPUs, low load in steps of 25%, the bundle
-/// already there, exact load, this node itself, rendezvous rank.
-type NodeScore = (bool, Reverse<(bool, u32)>, bool, Reverse<u64>, (usize, u64), bool, u64, bool, Reverse<[u8; 32]>);
+/// GPUs in steps of 19%, no unused GPU, more input already there, namespaces if it needs them, fewer free GPUs, low
+/// load in steps of 25%, the bundle already there, exact load, this node itself, rendezvous rank.
+type NodeScore =
+    (bool, Reverse<(bool, u32)>, bool, Reverse<u64>, (bool, usize, u64), bool, u64, bool, Reverse<[u8; 32]>);
 
 /// The nodes where one more job of a group fits, the best first.
 pub(crate) struct Candidates<'a> {
@@ -137,7 +138,11 @@ fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: 
     let gpus = Reverse((seen.capacity.fills_shared_gpu(&spec.requirement, used), speed));
     // Small jobs fill one node first, so that whole nodes stay free for large ones.
     let free_gpus = seen.capacity.gpus.len().saturating_sub(used.cards().len());
-    let load = (if spec.requirement.gpus == 0 { 0 } else { free_gpus }, load_milli / 250);
+    let load = (
+        seen.capacity.lacks_namespaces_for(spec),
+        if spec.requirement.gpus == 0 { 0 } else { free_gpus },
+        load_milli / 250,
+    );
     (is_other, gpus, wastes_gpu, Reverse(near), load, !has_bundle, load_milli, node != me, rank)
 }
 
@@ -176,6 +181,15 @@ mod tests {
         assert_eq!(places(&reading(&[(TWO, NEAR_STEP)]), &view, 4), [TWO; 4]);
         view.nodes.get_mut(&TWO).expect("a peer").capacity = capacity(500);
         assert_eq!(places(&reading(&[(TWO, 1 << 30)]), &view, 1), [ME]);
+    }
+
+    #[test]
+    fn a_job_that_may_continue_prefers_nodes_with_namespaces() {
+        let mut view = view(&[TWO]);
+        let facts = &mut view.nodes.get_mut(&ME).expect("this node").capacity.facts;
+        facts.insert(crate::capacity::NO_NAMESPACES_FACT.to_owned(), String::new());
+        assert_eq!(places(&spec(1_000), &view, 1), [ME]);
+        assert_eq!(places(&GroupSpec { retries: 1, ..spec(1_000) }, &view, 5), [TWO, TWO, TWO, TWO, ME]);
     }
 
     fn with_gpus(view: &mut View, node: NodeId, gflops: &[u32]) {

@@ -25,6 +25,8 @@ const DRAINED: &str = "fnode.gpu/drained/";
 const PLACE: &str = "fnode.gpu/card/";
 /// With the address of a card or another word: the fact that says why jobs do not get it.
 const PROBLEM: &str = "fnode.gpu/problem/";
+/// The fact of a node whose card has no memory of its own, such as a DGX Spark or a Jetson.
+pub const UNIFIED_MEMORY_FACT: &str = "fnode.gpu/unified-memory";
 /// The model that matches all cards, and lets a job get different ones.
 pub const ANY_MODEL: &str = "any";
 /// What an attempt reports as missing data if its card has failed or was taken since the reservation.
@@ -217,6 +219,14 @@ impl Capacity {
         let exclusive =
             exclusive.map(|it| format!("GPU {} takes one job, because its compute mode is exclusive", it.number));
         below(&self.facts, PROBLEM).map(|(_, text)| text.to_owned()).chain(drained).chain(exclusive).collect()
+    }
+
+    /// The bytes of the machine's memory that a job asks for as memory of its cards.
+    pub(crate) fn memory_of_gpus(&self, requirement: &Requirement) -> u64 {
+        if requirement.gpus == 0 || !self.facts.contains_key(UNIFIED_MEMORY_FACT) {
+            return 0;
+        }
+        requirement.gpu_share().unwrap_or(requirement.gpu_memory).0.saturating_mul(requirement.gpus.into())
     }
 
     fn place(&self, gpu: &Gpu) -> GpuPlace {

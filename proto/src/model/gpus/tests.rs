@@ -176,3 +176,17 @@ fn a_share_counts_as_its_part_of_the_smallest_card() {
         assert_eq!(requirement.gpu_milli(), expected);
     }
 }
+
+#[test]
+fn memory_that_a_card_shares_with_its_machine_is_given_out_once() {
+    let mut node = Capacity { memory: ByteSize(80 << 30), ..node(&["NVIDIA GB10"]) };
+    let mut share = Requirement { memory: ByteSize(10 << 30), ..wants(1, None, None) };
+    share.share_gpus(Some(ByteSize(50 << 30)));
+    assert_eq!(node.reserve(&share, &Reservation::default()).unwrap().memory, ByteSize(10 << 30));
+    node.facts.insert(UNIFIED_MEMORY_FACT.to_owned(), String::new());
+    let plain = Requirement { memory: ByteSize(21 << 30), ..Requirement::default() };
+    let whole = Requirement { gpu_memory: ByteSize(60 << 30), ..wants(1, None, None) };
+    for (first, second) in [(&share, &plain), (&plain, &share), (&whole, &plain)] {
+        assert!(!node.fits(second, &node.reserve(first, &Reservation::default()).unwrap()));
+    }
+}

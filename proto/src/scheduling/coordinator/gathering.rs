@@ -240,7 +240,8 @@ impl Coordinator {
                 let wastes_gpu = requirement.gpus == 0 && !seen.capacity.gpus.is_empty();
                 let load = u64::from(used.cpu_milli) * 4 / u64::from(seen.capacity.cpu_milli.max(1));
                 let found = AbleNode { node, kind: seen.capacity.kind(requirement), is_free: lacks.is_empty() };
-                able.push(((wastes_gpu, load, Reverse(rank(job.group, node))), found));
+                let is_worse = (seen.capacity.lacks_namespaces_for(spec), wastes_gpu);
+                able.push(((is_worse, load, Reverse(rank(job.group, node))), found));
             }
         }
         able.sort_by_key(|(score, _)| *score);
