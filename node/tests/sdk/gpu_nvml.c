@@ -86,6 +86,10 @@ int nvmlDeviceGetUtilizationRates(long handle, unsigned *out) {
     return it.parent ? NOT_SUPPORTED : SUCCESS;
 }
 
+// With -DMPS, the processes are clients of MPS.
+#ifdef MPS
+#define nvmlDeviceGetComputeRunningProcesses_v3 nvmlDeviceGetMPSComputeRunningProcesses_v3
+#endif
 int nvmlDeviceGetComputeRunningProcesses_v3(long handle, unsigned *count, struct process *out) {
     DEVICE;
     struct process all[16] = {{.pid = 4242, .memory = it.held}};

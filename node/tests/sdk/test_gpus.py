@@ -328,6 +328,46 @@ class Gpus(cases.Nodes):
         self.start(offers=1)
         self.assertEqual(self.cuda("--gpu-memory", "64MiB", "--gpu-vendor", "nvidia"), "0")
 
+    @tiers.gate
+    def test_memory_that_a_card_shares_with_its_machine_is_given_out_once(self):
+        self.machine.nvidia("GPU-0", bus=1, name="NVIDIA GB10", total=0)
+        self.start("--memory", "1GiB", offers=1)
+        self.resident("share", "--gpu-share", "600MiB")
+        self.pid("share")
+        job = self.waits("424", "--memory", "600MiB")
+        self.write("share.end", "")
+        self.variables(job)
+
+    def test_a_driver_without_device_files_names_the_remedy_and_is_then_found(self):
+        self.machine.error = 9
+        self.cards(1)
+        (self.machine.root / "dev/nvidiactl").unlink()
+        self.start(offers=0)
+        self.shows("sudo nvidia-smi -L")
+        self.assertIn("sudo nvidia-smi -L", self.inside("doctor").stdout)
+        self.machine.error = 0
+        self.machine.save()
+        self.machine.write("dev/nvidiactl")
+        self.assertEqual(self.cuda("--gpus", "1"), "0")
+
+    def test_an_old_driver_is_named(self):
+        self.machine = gpu_machine.GpuMachine(self.path("old"), ("cc", "-DnvmlDeviceGetMemoryInfo_v2=absent"))
+        self.cards(1)
+        self.start(offers=1)
+        self.shows("reports no memory")
+
+    def test_clients_of_mps_use_a_card(self):
+        self.machine = gpu_machine.GpuMachine(self.path("mps"), ("cc", "-DMPS"))
+        self.machine.nvidia("GPU-0", bus=1, held=GIB)
+        self.start(offers=1)
+        self.shows("used by a program outside")
+
+    def test_the_partitions_of_an_amd_card_are_named(self):
+        self.machine.amd(bus=1)
+        self.machine.write("sys/bus/pci/devices/0000:01:00.0/current_compute_partition", "CPX\n")
+        self.start(offers=1)
+        self.shows("only the first partition")
+
     def test_instances_are_single_and_linked_cards_go_together(self):
         self.machine.nvidia("GPU-0", bus=1)
         self.machine.nvidia("GPU-1", bus=2, link="0000:04:00.0")

@@ -1,4 +1,4 @@
-"""Installs the Debian package on a virtual machine, and uses the system service as docs/start/install.md says.
+"""Installs the Debian package on a virtual machine, and uses the system service as docs/operate/system-service.md says.
 
 FNODE_TEST_DEBIAN names another release of Debian, such as trixie.
 """
@@ -72,8 +72,8 @@ def output_of_job(script, *options):
 
 
 def documented(heading):
-    """The first example below a heading of docs/start/install.md. The test is root already."""
-    text = (ROOT / "docs/start/install.md").read_text().partition(f"# {heading}\n")[2]
+    """The first example below a heading of docs/operate/system-service.md. The test is root already."""
+    text = (ROOT / "docs/operate/system-service.md").read_text().partition(f"# {heading}\n")[2]
     return re.search(r"```sh\n(.*?)```", text, re.DOTALL)[1].replace("sudo ", "")
 
 
@@ -159,10 +159,11 @@ class Service(unittest.TestCase):
     def test_jobs_can_use_the_devices_of_gpus(self):
         start("""
             install -m 660 -g render /dev/null /tmp/render && install -m 660 -g video /dev/null /tmp/video
-            printf '#!/bin/sh\necho $(id -u) "$@" > /tmp/modprobe' | install /dev/stdin /usr/bin/nvidia-modprobe
-            systemctl start fnode-jobs && systemctl start fnode && rm /usr/bin/nvidia-modprobe
+            printf '#!/bin/sh\necho $(id -u) "$@" >> /tmp/modprobe' | install /dev/stdin /usr/bin/nvidia-modprobe
+            cp /usr/bin/nvidia-modprobe /usr/bin/nvidia-smi
+            systemctl start fnode-jobs && systemctl start fnode && rm /usr/bin/nvidia-modprobe /usr/bin/nvidia-smi
         """)
-        self.assertEqual(output_of_job("echo > /tmp/render; echo > /tmp/video; cat /tmp/modprobe"), "0 -u -c 0")
+        self.assertEqual(output_of_job("echo > /tmp/render; echo > /tmp/video; cat /tmp/modprobe"), "0 -L\n0 -u -c 0")
 
     def test_a_job_clones_a_repository_with_ssh(self):
         start("""

@@ -9,7 +9,8 @@ use rustix::fs::{Access, access};
 
 use super::{CheckResult, Context};
 use exec::inventory::gpu::{
-    AdapterKind, NO_UVM, NvmlClient, NvmlError, cards, has_gpu_device, has_nvidia_device, lacks_uvm,
+    AdapterKind, NO_DEVICES, NO_UVM, NvmlClient, NvmlError, cards, has_gpu_device, has_nvidia_device, lacks_devices,
+    lacks_uvm,
 };
 use proto::gpus::GpuVendor;
 
@@ -33,6 +34,9 @@ pub(super) fn devices(_: &Context) -> CheckResult {
 
 fn devices_below(root: &Path) -> CheckResult {
     let nodes = nodes(root);
+    if lacks_devices(root) {
+        return CheckResult::warn(NO_DEVICES.0, NO_DEVICES.1);
+    }
     if lacks_uvm(root) {
         return CheckResult::fail(NO_UVM.0, NO_UVM.1);
     }

@@ -25,7 +25,7 @@ pub use self::nvml::{NvmlClient, NvmlError, NvmlGpu, set_drained};
 pub use self::probe::{ProbeArgs, probe_main};
 pub use self::report::GpuReport;
 pub use self::scores::{Score, Scores};
-pub use self::survey::{GpuSurvey, NO_UVM, lacks_uvm};
+pub use self::survey::{GpuSurvey, NO_DEVICES, NO_UVM, lacks_devices, lacks_uvm};
 pub use self::sysfs::{Card, cards, has_gpu, has_gpu_device, has_nvidia_device};
 
 /// Timeout for listing the adapters. This loads all Vulkan drivers, which can take seconds from a slow disk.

@@ -282,7 +282,10 @@ fn describe(part: &Device<'_>, index: u32, card: NvmlGpu) -> NvmlGpu {
         Err(_) if shares_memory => (memory_total(Path::new("/")), memory_available(Path::new("/"))),
         Err(_) => (0, 0),
     };
-    let processes = part.running_compute_processes().unwrap_or_default();
+    let lists = [part.running_compute_processes(), part.mps_running_compute_processes()];
+    let [mut processes, mut of_mps] = lists.map(Result::unwrap_or_default);
+    of_mps.retain(|client| processes.iter().all(|known| known.pid != client.pid));
+    processes.append(&mut of_mps);
     let held = processes.iter().map(|process| match process.used_gpu_memory {
         UsedGpuMemory::Used(bytes) => (process.pid, bytes),
         UsedGpuMemory::Unavailable => (process.pid, 0),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::Capacity;
-use proto::gpus::{GpuPlace, GpuVendor};
+use proto::gpus::{GpuPlace, GpuVendor, UNIFIED_MEMORY_FACT};
 
 use super::FoundGpu;
 use super::survey::DISAPPEARED;
@@ -17,6 +17,8 @@ pub struct GpuReport {
     pub(super) note: Option<String>,
     /// Whether the drivers were not asked, because the node offers no GPUs.
     pub(super) is_off: bool,
+    /// Whether a card uses the memory of the machine.
+    pub(super) has_unified_memory: bool,
     /// Whether a card is new, so that a survey with a benchmark should follow.
     pub needs_benchmark: bool,
 }
@@ -47,6 +49,7 @@ impl GpuReport {
             places.push((address, GpuPlace { number, path, links, is_exclusive: found.is_exclusive }));
         }
         capacity.describe_gpus(&places, &problems);
+        capacity.facts.extend(self.has_unified_memory.then(|| (UNIFIED_MEMORY_FACT.to_owned(), String::new())));
         let offered = self.gpus.iter().filter(|found| found.not_offered().is_none());
         capacity.gpus = offered.map(|found| found.gpu.clone()).collect();
     }

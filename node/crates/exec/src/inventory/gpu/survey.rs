@@ -22,6 +22,11 @@ const UVM_DEVICE: &str = "dev/nvidia-uvm";
 /// The finding and the remedy if [`lacks_uvm`] is true.
 pub const NO_UVM: (&str, &str) =
     ("CUDA needs /dev/nvidia-uvm, which jobs cannot create", "run `sudo nvidia-modprobe -u -c 0` after each boot");
+/// The same for [`lacks_devices`].
+pub const NO_DEVICES: (&str, &str) = (
+    "NVIDIA's driver has no device files, which a service cannot create",
+    "run `sudo nvidia-smi -L` after each boot, or enable nvidia-persistenced",
+);
 /// Minimum time between two calls of `nvidia-modprobe`.
 const MODPROBE_EVERY: Duration = Duration::from_secs(60);
 pub(super) const DISAPPEARED: &str = "it has disappeared; see `dmesg`";
@@ -60,6 +65,12 @@ struct SurveyHistory {
 pub fn lacks_uvm(root: &Path) -> bool {
     let has = |device: &str| root.join(device).exists();
     has("dev/nvidiactl") && ![UVM_DEVICE, "dev/dxg", "dev/nvhost-gpu", "dev/nvgpu"].into_iter().any(has)
+}
+
+/// Whether no program with privileges has used NVIDIA's driver since the boot.
+#[must_use]
+pub fn lacks_devices(root: &Path) -> bool {
+    !has_nvidia_device(root) && cards(root).iter().any(|card| card.driver == "nvidia")
 }
 
 impl GpuSurvey {
@@ -105,7 +116,26 @@ impl GpuSurvey {
         history.scores.rate(&mut gpus);
         let unexplained = nvidia_problem.filter(|_| gpus.iter().all(|found| found.vendor != GpuVendor::Nvidia));
         let note = unexplained.or(limit.and_then(|limit| history.withhold(&mut gpus, limit as usize)));
-        GpuReport { gpus, note, is_off: false, needs_benchmark: history.needs_benchmark }
+        let note = note.or_else(|| self.limitation(&cards, &nvml).map(str::to_owned));
+        let has_unified_memory = nvml.iter().any(|gpu| gpu.shares_memory);
+        GpuReport { gpus, note, is_off: false, has_unified_memory, needs_benchmark: history.needs_benchmark }
+    }
+
+    /// What the node cannot do with the cards that it offers.
+    fn limitation(&self, cards: &[Card], nvml: &[NvmlGpu]) -> Option<&'static str> {
+        if nvml.iter().any(|gpu| gpu.fault.is_none() && gpu.memory == 0) {
+            return Some(
+                "NVIDIA's driver reports no memory, so shares and the check for other programs do not work; upgrade it",
+            );
+        }
+        let is_divided = |card: &Card| {
+            let mode = std::fs::read_to_string(
+                self.root.join(format!("sys/bus/pci/devices/{}/current_compute_partition", card.pci)),
+            );
+            mode.is_ok_and(|mode| ["DPX", "TPX", "QPX", "CPX"].contains(&mode.trim()))
+        };
+        let has_parts = cards.iter().filter(|card| card.rocm_index.is_some()).any(is_divided);
+        has_parts.then_some("jobs get only the first partition of an AMD card; set its compute partition to SPX")
     }
 
     pub(crate) fn try_cuda(&self, ids: &BTreeSet<String>) {
@@ -149,6 +179,9 @@ impl GpuSurvey {
         }
         let gpus = match self.nvml.ask(ASK_LIMIT) {
             Ok(gpus) => gpus,
+            Err(error) if lacks_devices(&self.root) => {
+                return (Vec::new(), Some(format!("{error}; {}; {}", NO_DEVICES.0, NO_DEVICES.1)));
+            }
             Err(error) => return (Vec::new(), Some(error.to_string())),
         };
         if lacks_uvm(&self.root) && history.modprobe_at.is_none_or(|at| at.elapsed() >= MODPROBE_EVERY) {
