@@ -20,7 +20,7 @@ import warnings
 from pathlib import Path
 from typing import Any, Callable, Mapping, Optional, Sequence
 
-from lab_namespaces import FIREWALL, Namespace, Network, obstacle
+from lab_namespaces import FIREWALL, WITHOUT_NAMESPACES, Namespace, Network, obstacle
 
 ROOT = Path(__file__).resolve().parents[2]
 # Maximum time for a command or a wait. It only catches a hang, so it has ample room for a slow machine.
@@ -29,6 +29,8 @@ DEADLINE_S = int(os.environ.get("FNODE_TEST_DEADLINE", "300"))
 SETTINGS = {"FNODE_RESPAWN": "0", "FNODE_JOBS_AS": "node", "FNODE_CONTAINERS": "off", "NO_COLOR": "1"}
 # Most tests with a lost node wait for what follows. Those of outages set this back.
 SETTINGS["FNODE_LOST_AFTER"] = "2s"
+# With FNODE_TEST_NAMESPACES=0, each node without a `prefix` runs as on stock Ubuntu 24.04.
+HAS_NAMESPACES = os.environ.get("FNODE_TEST_NAMESPACES") != "0"
 # With huge pages, the allocator of rustc causes a third of the page faults.
 HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
 Variables = Optional[Mapping[str, object]]
@@ -275,7 +277,7 @@ class Lab:
         if config:
             self.home(node).mkdir(mode=0o700, exist_ok=True)
             (self.home(node) / "config.toml").write_text(config)
-        enter = [*self.inside(node, desk), *prefix]
+        enter = [*self.inside(node, desk), *(prefix if prefix or HAS_NAMESPACES else WITHOUT_NAMESPACES)]
         if firewall:
             self._spaces[node].run("nft", "-f", "-", text=FIREWALL)
         self._starts[node] = enter, argv, {**own, **(variables or {})}

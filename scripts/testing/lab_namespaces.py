@@ -15,6 +15,10 @@ from pathlib import Path
 
 NEW_MOUNTS, NEW_USERS, NEW_NETWORK = 0x20000, 0x10000000, 0x40000000
 READ_ONLY, REMOUNT, BIND, RECURSIVE, FOLLOWER = 0x1, 0x20, 0x1000, 0x4000, 0x80000
+# The first words of a command that runs as an ordinary user to whom the kernel refuses namespaces, as Ubuntu 24.04 does.
+# The files of the tester belong to this user.
+WITHOUT_NAMESPACES = (sys.executable, "-SI", __file__, "--forbid")
+ORDINARY_ID = 4711
 FIREWALL = """
 table inet lab {
     chain input {
@@ -130,13 +134,26 @@ def _system_call(name: str, *arguments: str | int | None) -> None:
         sys.exit(f"{name}{arguments}: {os.strerror(ctypes.get_errno())}")
 
 
+def _map_ids(users: str, groups: str) -> None:
+    for name, text in ("setgroups", "deny"), ("uid_map", users), ("gid_map", groups):
+        Path("/proc/self", name).write_text(text)
+
+
+def _run_without_namespaces(command: list[str]) -> None:
+    user, group = os.geteuid(), os.getegid()
+    _system_call("unshare", NEW_USERS)
+    _map_ids(f"{user or ORDINARY_ID} {user} 1", f"{group or ORDINARY_ID} {group} 1")
+    # This limit belongs to the new namespace, not to the machine.
+    Path("/proc/sys/user/max_user_namespaces").write_text("0")
+    os.execvp(command[0], command)
+
+
 def _hold(mounts: list[tuple[str | None, str]], network: bool) -> None:
     # The programs unshare and mount would need the tester to become root in the namespace, and nodes would notice that.
     user, group = os.geteuid(), os.getegid()
     _system_call("unshare", NEW_MOUNTS | NEW_NETWORK * network | NEW_USERS * (user != 0))
     if user != 0:
-        for name, text in ("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1"):
-            Path("/proc/self", name).write_text(text)
+        _map_ids(f"{user} {user} 1", f"{group} {group} 1")
     _system_call("mount", None, "/", None, RECURSIVE | FOLLOWER, None)
     # An earlier mount may cover the source of a later one.
     opened = {source: f"/proc/self/fd/{os.open(source, os.O_PATH)}" for source, _ in mounts if source}
@@ -155,4 +172,6 @@ def _hold(mounts: list[tuple[str | None, str]], network: bool) -> None:
 
 
 if __name__ == "__main__":
+    if sys.argv[1] == "--forbid":
+        _run_without_namespaces(sys.argv[2:])
     _hold(*json.loads(sys.argv[1]))

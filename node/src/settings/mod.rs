@@ -77,7 +77,12 @@ impl Settings {
             listen: if from.value("dial_only", yes_or_no, false)? { Vec::new() } else { listen },
             advertise: from.shown_as("advertise", parsers::advertised, Vec::new(), |all| joined(all))?,
             mdns: from.value("mdns", yes_or_no, true)?,
-            cpu_milli_max: from.optional("cpus", values::cpus, |&milli| text(&(f64::from(milli) / 1_000.0)), "all")?,
+            cpu_milli_max: from.optional(
+                "cpus",
+                values::offered_cpus,
+                |&milli| text(&(f64::from(milli) / 1_000.0)),
+                "all",
+            )?,
             memory_max: from.optional("memory", values::memory, text, "all")?,
             gpus_max: from.optional("gpus", values::gpus, text, "all")?,
             labels: from.list("labels", values::label, Vec::new(), label)?.into_iter().collect(),

@@ -86,6 +86,11 @@ class SshHosts(NetworkTest):
         (self.dir / "bin/stat").unlink()
         self.assertNotIn("RequiresMountsFor", self.call(*add).stderr)
 
+    def test_a_node_without_namespaces_gets_a_warning(self):
+        (self.home / ".bashrc").write_text("export FNODE_ISOLATION=0\n")
+        said = self.call(PROGRAM, "node", "add", "-F", "ssh", "beta").stderr
+        self.assertRegex(said, "(?s)no namespaces +jobs can read the keys.*beta: .*FNODE_ISOLATION=0")
+
     def test_a_node_that_fails_after_joining_is_removed(self):
         self.stand_in(loginctl="echo Linger=yes", systemctl='[ "$2" != enable ] || { echo no space; exit 1; }')
         self.assertIn("cannot start fnode-beta.service: no space", self.add("beta", code=1)[0]["error"])

@@ -88,7 +88,8 @@ pub struct Config {
 impl Config {
     /// The labels of the owner, and those that say what this node can do.
     pub(crate) fn all_labels(&self) -> BTreeMap<String, String> {
-        let can_share = self.shared_directory.is_some() || exec::share::check_tools().is_ok();
+        let can_share =
+            self.shared_directory.is_some() || (exec::share::check_tools().is_ok() && exec::runner::can_hide_files());
         let tools = [exec::environment::find_conda().map(|_| CONDA_LABEL), can_share.then_some(SHARING_LABEL)];
         let tools = tools.into_iter().flatten().map(|label| (label.to_owned(), String::new()));
         let labels = self.labels.clone().into_iter().chain(Feature::labels()).chain(tools);

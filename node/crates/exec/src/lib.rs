@@ -11,6 +11,7 @@ pub mod footprint;
 pub mod inventory;
 mod link;
 pub mod memory;
+pub mod namespaces;
 pub mod place;
 pub mod presence;
 pub mod process;

@@ -303,7 +303,8 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
             format!("{NEEDS_UPGRADE} for {purpose}")
         }
         UnmetRequirement::Label(key) if key == proto::feature::SHARING_LABEL => {
-            "cannot share a directory without sshfs, sftp-server and /dev/fuse (see fnode doctor there)".to_owned()
+            "cannot share a directory without sshfs, sftp-server, /dev/fuse and namespaces (see fnode doctor there)"
+                .to_owned()
         }
         UnmetRequirement::Label(key) if key == proto::feature::CONDA_LABEL => {
             "has neither micromamba nor conda for the environment file (install one, and restart the node)".to_owned()

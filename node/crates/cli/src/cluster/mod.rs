@@ -38,6 +38,7 @@ use api::node::{
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::{Done, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest};
 use proto::ByteSize;
+use proto::capacity::NO_NAMESPACES_FACT;
 
 /// Maximum time between two updates of `status --watch`. Events cause additional updates.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
@@ -128,6 +129,13 @@ pub(crate) async fn doctor(client: Client, settings: &NextSettings, output: Prin
         let nodes: Nodes = client.get("/nodes").await?;
         findings.findings.extend(nodes.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding));
         findings.findings.extend(crate::doctor::network::unreachable(&nodes.nodes));
+        // The node may have another user or another program than this command.
+        if let Some(remedy) = nodes.nodes.iter().find(|node| node.is_me).and_then(|me| me.facts.get(NO_NAMESPACES_FACT))
+            && let Some(finding) = findings.findings.iter_mut().find(|finding| finding.subject == "isolation")
+        {
+            (finding.verdict, finding.remedy) = (api::Verdict::Warning, remedy.clone());
+            finding.text = format!("without namespaces, {}", exec::namespaces::LOSS);
+        }
     }
     doctor::report::print(&findings.findings, None, output)
 }
@@ -188,6 +196,7 @@ fn status_text(status: &Status, output: Printer) -> String {
             text.extend(["\n\n", super::output::screen::hanging(&format!("{}: ", node.name), problem).trim_end()]);
         }
     }
+    text.extend(without_namespaces(&status.nodes).map(|note| format!("\n\n{note}")));
     for risk in &status.storage_risks {
         let risk = super::output::screen::hanging("risk: ", &format!("{}; see fnode storage", risk.text));
         text.extend(["\n\n", risk.trim_end()]);
@@ -200,6 +209,19 @@ fn status_text(status: &Status, output: Printer) -> String {
         text.push_str(&jobs::lines_table(&status.unfinished, output));
     }
     text
+}
+
+/// What the jobs of these nodes lose, and each remedy once.
+pub(crate) fn without_namespaces(nodes: &[NodeStatus]) -> Option<String> {
+    let mut remedies = std::collections::BTreeMap::<&String, Vec<&str>>::new();
+    for node in nodes.iter().filter(|node| node.presence == PresenceState::Alive) {
+        if let Some(remedy) = node.facts.get(NO_NAMESPACES_FACT) {
+            remedies.entry(remedy).or_default().push(&node.name);
+        }
+    }
+    let lines: Vec<String> = remedies.iter().map(|(remedy, names)| format!("{}: {remedy}", names.join(", "))).collect();
+    let text = format!("{}\n{}", exec::namespaces::LOSS, lines.join("\n"));
+    (!lines.is_empty()).then(|| fields(&[(NO_NAMESPACES_FACT, text)]).trim_end().to_owned())
 }
 
 fn nodes_table(nodes: &[NodeStatus], output: Printer) -> String {

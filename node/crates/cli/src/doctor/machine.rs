@@ -10,6 +10,7 @@ use rustix::process::{Resource, getrlimit};
 use super::{CheckResult, Context};
 use exec::inventory::cgroup::{Cgroups, Delegation};
 use exec::inventory::machine;
+use exec::namespaces;
 use exec::runner::{RunnerFiles, can_hide_files, can_scope_signals};
 
 /// With less memory, even a small job makes the machine swap.
@@ -60,6 +61,23 @@ pub(super) fn open_files(_: &Context) -> CheckResult {
     }
 }
 
+/// Each process that computes a cached function needs one queue of either kind.
+pub(super) fn file_events(_: &Context) -> CheckResult {
+    let read = |name: &str| std::fs::read_to_string(format!("/proc/sys/{name}")).ok()?.trim().parse::<usize>().ok();
+    let Some(queues) = read("user/max_inotify_instances") else {
+        return CheckResult::skipped("the limit cannot be read");
+    };
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let finding = format!("{queues} queues for each user");
+    if queues >= cpus {
+        return CheckResult::ok(finding);
+    }
+    CheckResult::warn(
+        format!("{finding}, so the cache may not store all results of {cpus} workers"),
+        format!("set fs.inotify.max_user_instances={} with sysctl", (cpus * 4).max(128)),
+    )
+}
+
 pub(super) fn locked_memory(context: &Context) -> CheckResult {
     if !Path::new("/dev/infiniband").exists() {
         return CheckResult::skipped("this machine has no InfiniBand");
@@ -89,7 +107,7 @@ pub(super) fn cgroup(context: &Context) -> CheckResult {
         return CheckResult::ok(format!("version 2, delegated at {group}"));
     }
     let fallback = "the limits of jobs are enforced by rlimits and a watchdog, not by the kernel";
-    let unit = "run fnode as the system service, which needs D-Bus (docs/start/install.md)";
+    let unit = "run fnode as the system service, which needs D-Bus (docs/operate/system-service.md)";
     match Cgroups::of_this_process(Path::new("/")).delegation() {
         Delegation::Delegated { group, controllers } => {
             let missing: Vec<&str> =
@@ -118,30 +136,39 @@ pub(super) fn isolation(context: &Context) -> CheckResult {
     } else {
         "jobs cannot send signals to the node, but to each other (Linux 6.12 prevents this)"
     };
-    if can_hide_files() {
-        let files = RunnerFiles::new(&local::home::Home::new(&context.home).run());
-        if files.is_ok_and(|files| files.live_runner().is_some_and(|runner| !files.has_fixed_path(runner.process))) {
-            return CheckResult::warn(
-                "the path of a job changes with each attempt, because the runner is old or has no mount namespace",
-                "when no job runs, stop the node with fnode shutdown --jobs, and start it without FNODE_ISOLATION=0",
-            );
-        }
-        return CheckResult::ok(format!("the keys and secrets of the node are hidden from jobs; {signals}"));
+    let (process, has_namespaces) = runner_namespaces(context);
+    if !has_namespaces {
+        let remedy = if can_hide_files() { namespaces::remedy_for_node() } else { namespaces::remedy(process) };
+        return CheckResult::warn(format!("without namespaces, {}; {signals}", namespaces::LOSS), remedy);
     }
-    CheckResult::warn(
-        format!(
-            "jobs can read the keys and secrets of the node, because this user cannot create namespaces; {signals}"
-        ),
-        if std::fs::read("/proc/sys/kernel/apparmor_restrict_unprivileged_userns").is_ok_and(|value| value == b"1\n") {
-            "install the AppArmor profile of fnode (docs/concepts/isolation.md), or run fnode as root"
-        } else {
-            "allow user namespaces (sysctl user.max_user_namespaces), or run fnode as root"
-        },
-    )
+    if runs_as_root(context) && namespaces::are_only_for_root() {
+        let finding =
+            "only root can create namespaces, so jobs of other users start cold, and cannot share a directory";
+        return CheckResult::warn(finding, namespaces::remedy(process));
+    }
+    CheckResult::ok(format!("the keys and secrets of the node are hidden from jobs; {signals}"))
+}
+
+/// The process of the runner, and whether its jobs have namespaces. Without a runner, this process stands for it.
+fn runner_namespaces(context: &Context) -> (u32, bool) {
+    let files = RunnerFiles::new(&local::home::Home::new(&context.home).run()).ok();
+    let running =
+        files.and_then(|files| files.live_runner().map(|it| (it.process.pid, files.has_fixed_path(it.process))));
+    running.unwrap_or_else(|| (std::process::id(), can_hide_files()))
 }
 
 pub(super) fn shared_directory(context: &Context) -> CheckResult {
     match (&context.shared_directory, exec::share::try_mount(None).map_err(|error| error.to_string())) {
+        _ if runs_as_root(context) && namespaces::are_only_for_root() => {
+            CheckResult::warn("only jobs of root can share a directory", "see the line about isolation")
+        }
+        (Some(dir), _) if dir.is_dir() && !runner_namespaces(context).1 => CheckResult::warn(
+            format!(
+                "ranks share their files in {}, but not if the job has datasets, models or other inputs",
+                dir.display()
+            ),
+            "see the line about isolation",
+        ),
         (Some(dir), _) if dir.is_dir() => CheckResult::ok(format!("ranks share their files in {}", dir.display())),
         (Some(dir), _) => CheckResult::warn(format!("{} is missing", dir.display()), "correct shared_directory"),
         (None, Ok(())) => CheckResult::ok("ranks can mount the directory of rank 0"),

@@ -85,12 +85,13 @@ impl CheckResult {
 
 type CheckFn = fn(&Context) -> CheckResult;
 
-const CHECKS: [(&str, CheckFn, Duration); 22] = [
+const CHECKS: [(&str, CheckFn, Duration); 23] = [
     ("data directory", storage::directory, CHECK_LIMIT),
     ("disk space", storage::space, CHECK_LIMIT),
     ("disk sync", storage::sync, CHECK_LIMIT),
     ("memory", machine::memory, CHECK_LIMIT),
     ("open files", machine::open_files, CHECK_LIMIT),
+    ("file events", machine::file_events, CHECK_LIMIT),
     ("locked memory", machine::locked_memory, CHECK_LIMIT),
     ("cgroup", machine::cgroup, CHECK_LIMIT),
     ("isolation", machine::isolation, CHECK_LIMIT),

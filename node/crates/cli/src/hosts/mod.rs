@@ -17,7 +17,7 @@ use super::client::{Client, segment};
 use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::output::{Printer, say};
-use api::node::{LabelRequest, NodeInfo, NodeStatus, PresenceState};
+use api::node::{AcceptingState, LabelRequest, NodeInfo, NodeStatus, PresenceState};
 use api::{Done, Invitation, InviteRequest};
 
 /// The label with the name under which `ssh` has reached a node.
@@ -166,7 +166,12 @@ impl Installer<'_> {
                 ("service", unit) => result.service = Some(unit.to_owned()),
                 ("error", text) => return Err(CliError::Start(text.trim().to_owned())),
                 ("node", id) => {
-                    result.name = Some(self.wait_for(id).await?.name);
+                    let node = self.wait_for(id).await?;
+                    if let Some(note) = crate::cluster::without_namespaces(std::slice::from_ref(&node)) {
+                        say(&format!("{}: warning: the node works, but with limits", result.host));
+                        note.lines().for_each(say);
+                    }
+                    result.name = Some(node.name);
                     result.id = Some(id.to_owned());
                     self.label(id, &result.host).await;
                     let _ = input.write_all(b"keep\n").await;
@@ -198,9 +203,16 @@ impl Installer<'_> {
     async fn wait_for(&mut self, id: &str) -> Result<NodeStatus, CliError> {
         let deadline = tokio::time::Instant::now() + self.args.timeout;
         loop {
+            let is_late = tokio::time::Instant::now() >= deadline;
             match self.client.get::<NodeStatus>(&format!("/nodes/{}", segment(id))).await {
-                Ok(node) if node.presence == PresenceState::Alive => return Ok(node),
-                _ if tokio::time::Instant::now() >= deadline => {
+                // A node that starts does not know yet what its runner can do.
+                Ok(node)
+                    if node.presence == PresenceState::Alive
+                        && (node.accepting != AcceptingState::Starting || is_late) =>
+                {
+                    return Ok(node);
+                }
+                _ if is_late => {
                     return Err(CliError::Start("this node does not see the new one; check the firewall".to_owned()));
                 }
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,

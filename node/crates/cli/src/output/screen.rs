@@ -50,7 +50,9 @@ pub(crate) fn short_ids(ids: Vec<String>) -> Vec<String> {
 /// A label and a line of text, which continues below its own beginning. The result ends with a line break.
 pub(crate) fn hanging(label: &str, text: &str) -> String {
     let indent = width_of(label);
-    let lines = width().map_or_else(|| vec![text], |width| wrap(text, width.saturating_sub(indent)));
+    // A part of such a command must never be run alone.
+    let width = width().filter(|_| !text.starts_with("sudo "));
+    let lines = width.map_or_else(|| vec![text], |width| wrap(text, width.saturating_sub(indent)));
     format!("{label}{}\n", lines.join(&format!("\n{:indent$}", "")))
 }
 

@@ -67,8 +67,15 @@ pub fn run(command: &mut Command, limit: Duration) -> io::Result<Finished> {
 /// Returns the first program with this name in the directories of `path` that this user can execute.
 #[must_use]
 pub fn on_path(path: &OsStr, name: &str) -> Option<PathBuf> {
-    let may_run = |program: &PathBuf| program.is_file() && access(program, Access::EXEC_OK).is_ok();
+    let may_run =
+        |program: &PathBuf| program.is_file() && access(program, Access::EXEC_OK).is_ok() && !is_unusable_snap(program);
     env::split_paths(path).map(|dir| dir.join(name)).find(may_run)
+}
+
+/// The program of a snap is a link to `snap`. That needs privileges, which isolated jobs of an ordinary user cannot gain.
+fn is_unusable_snap(program: &Path) -> bool {
+    let is_snap = program.is_symlink() && program.canonicalize().is_ok_and(|real| real.ends_with("bin/snap"));
+    is_snap && !rustix::process::geteuid().is_root() && crate::runner::wants_isolation()
 }
 
 /// Whether all users of this machine can access `path` and execute or enter it.

@@ -52,6 +52,8 @@ const ENVIRONMENTS: &str = "environments";
 const INSTALLER_CACHES: &str = "cache";
 /// `LANDLOCK_SCOPE_SIGNAL`, which `libc` does not define yet.
 const SCOPE_SIGNAL: u64 = 1 << 1;
+/// Without this flag, Linux before 5.16 slows a filtered process down with defences against speculation.
+const FILTER_FLAGS: c_ulong = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
 
 /// `struct landlock_ruleset_attr` in version 6 of the Landlock ABI.
 #[repr(C)]
@@ -159,7 +161,7 @@ impl Confinement {
         Self {
             ruleset,
             filter,
-            tag_lock: SyscallFilter::locking_tags(),
+            tag_lock: SyscallFilter::locking_tags().ignoring_unmapped_groups(view.as_ref()),
             view,
             view_of_others,
             is_without_privileges,
@@ -224,7 +226,7 @@ impl Confinement {
             for SyscallFilter(rules) in self.filter.iter().chain(tag_lock) {
                 let program = libc::sock_fprog { len: rules.len() as u16, filter: rules.as_ptr().cast_mut() };
                 // Errors are ignored. If the kernel has no filters, the job runs without them.
-                libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program);
+                libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, FILTER_FLAGS, &raw const program);
             }
         }
         Ok(())
@@ -238,7 +240,7 @@ struct SyscallFilter(Vec<libc::sock_filter>);
 /// Offsets in `struct seccomp_data`. Each argument consists of two halves, the lower half first.
 const NUMBER: u32 = 0;
 const ARCHITECTURE: u32 = 4;
-const ARGUMENTS: [u32; 3] = [16, 24, 32];
+const ARGUMENTS: [u32; 4] = [16, 24, 32, 40];
 const HALF: u32 = 4;
 
 /// `AUDIT_ARCH_…` for 64-bit programs, and the numbers of `setrlimit` and `prlimit64` for 32-bit programs.
@@ -298,6 +300,28 @@ impl SyscallFilter {
             verdict(libc::SECCOMP_RET_ERRNO | libc::EPERM as u32),
             verdict(libc::SECCOMP_RET_ALLOW),
         ])
+    }
+
+    /// In a user namespace, all further groups look like `nogroup`. `rsync -a` takes itself for a member, and fails when
+    /// it gives that group to a copy. With these rules, the copy keeps its group, as it does for a user who is no member.
+    fn ignoring_unmapped_groups(mut self, view: Option<&View>) -> Self {
+        let has_groups =
+            rustix::process::getgroups().is_ok_and(|all| all.iter().any(|&it| it != rustix::process::getegid()));
+        // Each call has the position of its argument for the user. That for the group follows it.
+        let calls = [
+            (libc::SYS_fchownat, 2),
+            #[cfg(target_arch = "x86_64")]
+            (libc::SYS_lchown, 1),
+        ];
+        for (number, at) in calls.into_iter().filter(|_| has_groups && view.is_some_and(|view| view.user.is_some())) {
+            let is_call = [load(ARCHITECTURE), equals(NATIVE.0, 0, 8), load(NUMBER), call(number, 0, 6)];
+            let keeps_user =
+                [load(ARGUMENTS[at]), equals(u32::MAX, 1, 0), equals(rustix::process::geteuid().as_raw(), 0, 3)];
+            let skip =
+                [load(ARGUMENTS[at + 1]), equals(crate::namespaces::NOBODY, 0, 1), verdict(libc::SECCOMP_RET_ERRNO)];
+            self.0.splice(..0, is_call.into_iter().chain(keeps_user).chain(skip));
+        }
+        self
     }
 
     /// Creates a filter that protects the process `pid`, which leads its process group.

@@ -38,11 +38,12 @@ impl Drop for FileProgram {
 }
 
 fn find_client() -> io::Result<PathBuf> {
-    sshd::find("sshfs").map_err(|_| io::Error::other("it has no sshfs; install the package sshfs"))
+    sshd::find("sshfs").map_err(|_| io::Error::other("it has no sshfs; install the package sshfs (RHEL: fuse-sshfs)"))
 }
 
 fn find_server() -> io::Result<PathBuf> {
-    sshd::find_sftp_server().ok_or_else(|| io::Error::other("it has no sftp-server; install openssh-sftp-server"))
+    sshd::find_sftp_server()
+        .ok_or_else(|| io::Error::other("it has no sftp-server; install openssh-sftp-server (RHEL: openssh-server)"))
 }
 
 fn closed_device(error: impl Into<io::Error>) -> io::Error {
@@ -52,7 +53,7 @@ fn closed_device(error: impl Into<io::Error>) -> io::Error {
 
 pub(super) fn forbidden(error: io::Error) -> io::Error {
     io::Error::other(format!(
-        "jobs may not mount: {}; allow user namespaces (docs/concepts/isolation.md)",
+        "jobs may not mount: {}; allow user namespaces as fnode doctor says under isolation",
         plain(&error)
     ))
 }
@@ -71,6 +72,11 @@ pub fn check_tools() -> io::Result<()> {
 /// The cause and the remedy.
 pub fn try_mount(account: Option<&Account>) -> io::Result<()> {
     check_tools()?;
+    let versions = Command::new(find_client()?).arg("-V").env_clear().output()?;
+    let versions = String::from_utf8_lossy(&[versions.stdout, versions.stderr].concat()).replace(':', "");
+    if ["2.", "3.0.", "3.1.", "3.2."].iter().any(|old| versions.contains(&format!("FUSE library version {old}"))) {
+        return Err(io::Error::other("its sshfs is too old; install sshfs 3 with libfuse 3.3 or later"));
+    }
     let mut trial = Command::new(OWN_PROGRAM);
     if let Some(account) = account {
         trial.uid(account.uid).gid(account.gid);

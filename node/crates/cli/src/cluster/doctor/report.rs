@@ -35,12 +35,19 @@ pub(crate) fn print(findings: &[Finding], report: Option<&str>, output: Printer)
                 Verdict::Warning => Color::Yellow,
                 Verdict::Bad => Color::Red,
             };
+            let remedy = remedy.lines().next().unwrap_or_default();
             let text = if remedy.is_empty() { text.clone() } else { format!("{text}; {remedy}") };
             vec![Cell::new(subject), output.cell(&serde_text(verdict), colour), Cell::new(text)]
         });
         let report =
             report.map(|text| format!("\n\nFor a bug report, without names, addresses, paths and secrets:\n\n{text}"));
-        table(&["what", "verdict", "finding"], rows).trim_end().to_owned() + &report.unwrap_or_default()
+        // In a table, a long command could not be copied.
+        let commands = findings
+            .iter()
+            .filter_map(|it| Some(format!("\n\nThe command for {}:\n{}", it.subject, it.remedy.split_once('\n')?.1)));
+        table(&["what", "verdict", "finding"], rows).trim_end().to_owned()
+            + &commands.collect::<String>()
+            + &report.unwrap_or_default()
     })?;
     Ok(if findings.iter().any(|finding| finding.verdict == Verdict::Bad) { Exit::Failed } else { Exit::Done })
 }

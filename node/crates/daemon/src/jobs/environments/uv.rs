@@ -24,7 +24,7 @@ pub(in crate::jobs) fn add_variables(
     let project =
         file.ancestors().take_while(|dir| dir.starts_with(work)).find(|dir| dir.join("pyproject.toml").exists());
     let path = env.get("PATH").cloned().unwrap_or_default();
-    let uv = std::env::split_paths(&path).map(|dir| dir.join("uv")).find(|uv| uv.is_file());
+    let uv = exec::inventory::command::on_path(path.as_ref(), "uv");
     let is_used = uv.is_some() || file.ends_with("uv.lock") || run.spec.command.join(" ").contains("uv run");
     let Some(project) = project.filter(|_| is_used) else { return Ok(()) };
     let bin = attempt_dir(&jobs.context.home, run.attempt).join("bin");

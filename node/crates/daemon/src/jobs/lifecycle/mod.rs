@@ -159,6 +159,7 @@ impl LocalAttempts {
     /// Called when the node has connected to a runner, which runs as `runner`.
     pub(crate) fn set_runner_process(&self, runner: ProcessId) {
         self.jobs.processes.set_runner(runner);
+        crate::jobs::prepare::place::publish(&self.jobs);
     }
 
     /// Starts an attempt, as the core has ordered.

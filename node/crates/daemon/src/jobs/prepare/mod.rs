@@ -10,6 +10,7 @@ mod shared_inputs;
 pub(crate) mod short_paths;
 mod start_files;
 pub(crate) mod steps;
+pub(crate) mod tools;
 pub(crate) mod variables;
 pub(crate) mod warm;
 

@@ -22,6 +22,12 @@ pub(crate) fn is_fixed(jobs: &Jobs, spec: &GroupSpec) -> bool {
     wants_fixed(spec) && (jobs.processes.has_fixed_path(&jobs.context.home) || proto::image::has_image(spec))
 }
 
+/// Tells the cluster if a new runner has no namespaces.
+pub(crate) fn publish(jobs: &Jobs) {
+    let remedy = (!jobs.processes.has_fixed_path(&jobs.context.home)).then(exec::namespaces::remedy_for_node);
+    jobs.machine.set_facts([(proto::capacity::NO_NAMESPACES_FACT, remedy)]);
+}
+
 /// Replaces the real paths in an order.
 pub(super) fn apply(jobs: &Jobs, run: &Run, order: &mut StartOrder) {
     let dir = attempt_dir(&jobs.context.home, run.attempt).display().to_string();

@@ -81,6 +81,7 @@ pub(crate) fn variables(
     env.extend(spec.variables().into_iter().filter(|variable| !chooses_cards(variable)));
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
+    super::tools::add_variables(jobs, spec, user, &mut env);
     hub::add_variables(&mut env);
     add_for_python(jobs, run, work, &mut env);
     env

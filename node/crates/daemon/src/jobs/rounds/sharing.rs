@@ -33,6 +33,7 @@ use crate::spawn;
 use local::home::Home;
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
+const NO_NAMESPACE: &str = "its jobs have no mount namespace, which inputs need; run fnode doctor there";
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// The directory of a round on the file system of the lab, as this node sees it.
@@ -53,7 +54,7 @@ fn examine(jobs: &Jobs, run: &Run, is_fixed: bool) -> SharingOffer {
     let is_step = matches!(spec.role, JobRole::Step { .. }) || Feature::EarlierJobs.is_required(&spec.requirement);
     let finds_inputs = is_fixed || (spec.inputs.is_none() && !is_step);
     let obstacle = if !finds_inputs {
-        Some("its jobs have no mount namespace, which inputs need; run fnode doctor there".to_owned())
+        Some(NO_NAMESPACE.to_owned())
     } else if proto::image::has_image(spec) {
         Some("a container needs the file system of the lab; name it in the setting shared_directory".to_owned())
     } else {
@@ -94,8 +95,13 @@ pub(crate) async fn agree(jobs: &Arc<Jobs>, run: &Run, is_fixed: bool) -> Result
     let method = choose_method(&offers);
     if let Some(unused) = in_lab(jobs, run.attempt).filter(|_| method != Ok(SharingMethod::Lab)) {
         let _ = (fs::remove_dir(&unused), fs::remove_file(sharing_link(&jobs.context.home, run.attempt)));
-        let blind = offers.iter().find(|offer| !offer.sees_lab).map_or("", |offer| &offer.node);
-        note_in_log(jobs, run, &format!("the setting shared_directory is not used, because {blind} does not see it"));
+        if let Some(blind) = offers.iter().find(|it| !it.sees_lab && it.obstacle.as_deref() != Some(NO_NAMESPACE)) {
+            note_in_log(
+                jobs,
+                run,
+                &format!("the setting shared_directory is not used, because {} does not see it", blind.node),
+            );
+        }
     }
     match method {
         Ok(method) => begin(jobs, run, method).map(|()| Some(method)),

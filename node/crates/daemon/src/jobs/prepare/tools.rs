@@ -1,0 +1,70 @@
+//! Adapts programs that a job calls to its directories: Docker, Apptainer and the compiler of torch.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::LazyLock;
+use std::{fs, io};
+
+use exec::place::ROOT;
+use proto::GroupSpec;
+use rustix::fs::{Access, access};
+
+use crate::jobs::Jobs;
+use crate::jobs::accounts::User;
+use crate::jobs::attempt::layout::{MOUNTS_DIR, is_bare};
+use local::home::Home;
+
+/// Batch scripts often set the variables that end with `_BIND`, which would replace ours.
+const MOUNT_VARIABLES: [&str; 2] = ["APPTAINER_MOUNT", "SINGULARITY_MOUNT"];
+
+/// Adds the variables that `env` does not have yet.
+pub(super) fn add_variables(jobs: &Jobs, spec: &GroupSpec, user: Option<&User>, env: &mut BTreeMap<String, String>) {
+    static OWN_USER: LazyLock<u32> = LazyLock::new(|| rustix::process::geteuid().as_raw());
+    static HAS_TMP: LazyLock<bool> = LazyLock::new(|| access("/tmp", Access::WRITE_OK).is_ok());
+    if is_bare(spec) || proto::image::has_image(spec) {
+        return;
+    }
+    // A container of Apptainer gets the variables of the job, so it needs the directories that they name.
+    let is_fixed = super::place::is_fixed(jobs, spec);
+    let dir = if is_fixed {
+        ROOT.to_owned()
+    } else {
+        jobs.context.home.dir().join(exec::protocol::JOBS_DIR).display().to_string()
+    };
+    if !dir.contains([',', '"']) && !MOUNT_VARIABLES.iter().any(|name| env.contains_key(*name)) {
+        env.extend(MOUNT_VARIABLES.map(|name| (name.to_owned(), format!("type=bind,src={dir},dst={dir}"))));
+    }
+    // The default is below `TMPDIR`, so each trial would compile again.
+    if *HAS_TMP && !spec.env.contains_key("TMPDIR") {
+        let uid = user.map_or(*OWN_USER, |user| user.account.uid);
+        env.entry("TORCHINDUCTOR_CACHE_DIR".to_owned()).or_insert_with(|| format!("/tmp/torchinductor_uid_{uid}"));
+    }
+}
+
+/// Puts `docker.sh` before the machine's `docker` in the `PATH` of the variables that all jobs get.
+pub(crate) fn with_docker(home: &Home, mut env: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let own = home.run().join("bin").display().to_string();
+    let mut dirs: Vec<&str> = env["PATH"].split(':').filter(|dir| *dir != own).collect();
+    if let Some(at) = dirs.iter().position(|dir| dir.starts_with('/') && Path::new(dir).join("docker").is_file()) {
+        match write_docker(Path::new(&own), dirs[at]) {
+            Ok(()) => dirs.insert(at, &own),
+            Err(error) => tracing::warn!(%error, "cannot write to {own}, so docker run -v needs $FNODE_ATTEMPT_DIR"),
+        }
+    }
+    let path = dirs.join(":");
+    env.insert("PATH".to_owned(), path);
+    env
+}
+
+/// Jobs may be running the earlier script, so it is replaced at once.
+fn write_docker(own: &Path, real: &str) -> io::Result<()> {
+    let (new, real) = (own.join(".docker"), real.replace('\'', r"'\''"));
+    fs::create_dir_all(own)?;
+    fs::write(
+        &new,
+        format!("#!/bin/sh\n_docker='{real}/docker' _fixed={ROOT} _mounts={MOUNTS_DIR}\n{}", include_str!("docker.sh")),
+    )?;
+    [own, &new].iter().try_for_each(|path| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))?;
+    fs::rename(new, own.join("docker"))
+}
