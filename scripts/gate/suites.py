@@ -223,7 +223,7 @@ def web_tests() -> Iterator[Step]:
     more: dict[str, Any] = {"directory": web, "skip": "" if shutil.which("chromium") else "it needs chromium"}
     for path in sorted(set(web.glob("tests/*/*.test.js")) - set(units)):
         name = path.name[: -len(".test.js")]
-        more.update(tier=GATE if name in ("jobs", "numbers") else THOROUGH)
+        more.update(tier=GATE if name in ("jobs", "numbers", "projects") else THOROUGH)
         wanted = {"workspace": ("install jupyterlab",), "tools": ("install jupyterlab", "install science")}
         more.update(wants=wanted.get(name, ()), reads=(f"{WEB} !*.test.js", str(path.relative_to(ROOT))))
         yield with_nodes(f"web page, {name}", [*node, path], ["install web"], **more)
@@ -275,6 +275,8 @@ def client_tests(is_thorough: bool) -> Iterator[Step]:
     yield sdk_tests("the journey of ML Lab", SCIENCE, ["test_ml_lab.Journey"], needs=needs, strict=False)
     replicas: list[Any] = [*UNITTEST, "test_commands", "test_engines", "test_packages.Routes"]
     yield with_nodes("replicas of commands and packages", replicas, directory="node/tests/replica")
+    estimators: list[Any] = [SCIENCE, *UNITTEST[1:], "test_estimators"]
+    yield with_nodes("replicas of estimators", estimators, ["install science"], directory="node/tests/replica")
     # The clients are installed without compiled files. Python writes those that it needs.
     replicas = [TARGET / "serving" / "bin" / "python", "-m", "unittest", "discover", "-v", "-s", "node/tests/replica"]
     yield with_nodes("replicas, model files and clients of model servers", replicas, ["install serving"], tier=THOROUGH)
@@ -288,7 +290,7 @@ def client_tests(is_thorough: bool) -> Iterator[Step]:
     yield tool("language", tier=THOROUGH, needs=("install training",))
     yield tool("llama", tier=THOROUGH)
     with_llama = {"PATH": f"{os.environ['PATH']}:{TARGET / 'llama' / 'bin'}"}
-    for name, path in (("engines", with_llama), ("hub", {})):
+    for name, path in (("engines", with_llama), ("hub", {}), ("clients", with_llama)):
         command = [TARGET / "training" / "bin" / "python", "-m", "unittest", "-v", f"with_{name}"]
         variables = {"PYTHONPATH": TARGET / "language", **path}
         yield with_nodes(f"language models, {name}", command, ["install language", "install llama"], variables, **more)
@@ -299,7 +301,7 @@ def client_tests(is_thorough: bool) -> Iterator[Step]:
 
 def logger_tests() -> Iterator[Step]:
     """Programs that log to TensorBoard, W&B or a CSV file."""
-    yield from modules_of("node/tests/loggers", "loggers", ["tables", "best"])
+    yield from modules_of("node/tests/loggers", "loggers", ["tables", "json", "best", "searches"])
     yield tool("loggers", tier=THOROUGH, needs=("install training",))
     yield tool("keras", tier=THOROUGH)
     environments = {"tensorboard": "science", "wandb": "training", "torch": "training", "keras": "keras"}
@@ -312,9 +314,26 @@ def logger_tests() -> Iterator[Step]:
             yield with_nodes(f"loggers, {name}", command, [f"install {environment}"], **more)
 
 
+def machine_tests() -> Iterator[Step]:
+    """Other suites again, with nodes as on stock Ubuntu 24.04, and jobs that call container engines."""
+    for directory, modules, tier in (
+        ("sessions", "commands", GATE),
+        ("training", "checkpoints files", GATE),
+        ("here", "run steps", THOROUGH),
+        ("sdk", "sweeps services executor", THOROUGH),
+    ):
+        command = [*UNITTEST, *(f"test_{name}" for name in modules.split())]
+        variables = {"FNODE_TEST_NAMESPACES": "0", "FNODE_TEST_TIER": "gate"}
+        more: dict[str, Any] = {"tier": tier, "directory": f"node/tests/{directory}"}
+        yield with_nodes(f"{directory}, without namespaces", command, (), variables, **more)
+    yield tool("apptainer", tier=THOROUGH)
+    more = {"tier": THOROUGH, "directory": "node/tests/training", "variables": {"APPTAINER_BIN": TARGET / "apptainer/bin"}}
+    yield with_nodes("jobs that call Docker and Apptainer", [*UNITTEST, "with_engines"], ["install apptainer"], **more)
+
+
 def training_tests() -> Iterator[Step]:
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "hardware", "place", "ranks", "sbatch", "shared", "temporary"])
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "hardware", "machine", "place", "ranks", "sbatch", "shared", "temporary"])
     yield tool("training", tier=THOROUGH)
     lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
     more: dict[str, Any] = {"needs": ["install training"], "tier": THOROUGH}
@@ -374,12 +393,12 @@ def hub_tests() -> Iterator[Step]:
     more: dict[str, Any] = {"directory": "node/tests/hub"}
     yield tool("hub")
     yield tool("hub-0", tier=THOROUGH)
-    client, some = [TARGET / "hub/bin/python", *test], "-k Formats -k ask_together -k all_calls -k restricted".split()
-    yield with_nodes("hub", [*client, *some, "test_formats", "test_hub"], ["install hub"], **more)
+    client, some = [TARGET / "hub/bin/python", *test], "-k Formats -k ask_together -k all_calls -k restricted -k Related".split()
+    yield with_nodes("hub", [*client, *some, "test_formats", "test_hub", "test_related"], ["install hub"], **more)
     yield with_nodes("hub, S3", [TARGET / "moto/bin/python", *test, "test_s3"], ["install moto"], **more)
     more["tier"] = THOROUGH
     yield with_nodes("hub, all cases", [*client, "test_hub", "test_entrances"], ["install hub"], **more)
-    yield with_nodes("hub, old client", [TARGET / "hub-0/bin/python", *test, "test_hub"], ["install hub-0"], **more)
+    yield with_nodes("hub, old client", [TARGET / "hub-0/bin/python", *test, "test_hub", "test_related"], ["install hub-0"], **more)
     command = [TARGET / "training/bin/python", *test, "with_transformers"]
     yield with_nodes("hub, Transformers", command, ["install training"], **more)
 
@@ -486,6 +505,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *web_tests(),
         *client_tests(tier >= THOROUGH),
         *training_tests(),
+        *machine_tests(),
         *comparisons_by_hand(),
         *logger_tests(),
         *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores", "costs"]),
