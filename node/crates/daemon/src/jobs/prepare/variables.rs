@@ -25,7 +25,7 @@ pub(crate) fn variables(
     let (spec, home, job) = (&run.spec, &jobs.context.home, run.attempt.job);
     let short = if super::place::is_fixed(jobs, spec) { None } else { jobs.short_paths.make(run.attempt) };
     let dir = short.unwrap_or_else(|| attempt_dir(home, run.attempt));
-    let is_bare = is_bare(spec);
+    let (is_bare, job_id) = (is_bare(spec), job.to_string());
     let mut env = jobs.programs.variables.clone();
     let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);
     let tmp = text(if is_bare { dir } else { dir.join("tmp") });
@@ -35,7 +35,6 @@ pub(crate) fn variables(
         set("USER", user.name.clone());
         set("LOGNAME", user.name.clone());
     }
-    let job_id = job.to_string();
     set("TMPDIR", tmp);
     set("PYTHONUNBUFFERED", "1".to_owned());
     set("FNODE_HOME", text(home.dir()));
