@@ -27,6 +27,7 @@ use super::bulk::BulkCommand;
 use super::control::{Control, ControlEvent};
 use super::detours::{Detours, LOOK_EVERY};
 use super::dial_back::DIAL_BACK;
+use super::direct::DIRECT;
 use super::events::EventSender;
 use super::gate::Gate;
 use super::handle::{DialError, NetCommand, NetEvent, NetShared};
@@ -322,7 +323,9 @@ impl ControlActor {
         // The address of the control connection comes first. This helps if the peer does not know its own address.
         let has_one_port = hello.protocols.iter().any(|name| name == ONE_PORT);
         let (first, others) = if has_one_port { (addr, listens) } else { (at_ip_of(remote, &bulk), bulk) };
-        let addrs = first.into_iter().chain(others).collect();
+        let addrs: Vec<_> = first.into_iter().chain(others).collect();
+        let is_direct = via.is_none() && hello.protocols.iter().any(|name| name == DIRECT);
+        self.shared.direct.learn(node, if is_direct { addrs.clone() } else { Vec::new() });
         let dials_back = hello.protocols.iter().any(|name| name == DIAL_BACK);
         self.notify_bulk(BulkCommand::Learn { node, addrs, has_one_port, dials_back, via });
         let waiting: Vec<ConnectionId> =

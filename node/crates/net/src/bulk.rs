@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
-use libp2p::futures::StreamExt as _;
+use libp2p::futures::{AsyncRead, AsyncWrite, StreamExt as _};
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{
     ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, Stream, SwarmEvent, ToSwarm,
@@ -41,6 +41,8 @@ use super::sockets::OnePortPeers;
 
 /// Time after which a bulk connection without streams is closed. The next blob of a stage is usually requested earlier.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Size of the read buffer of a bulk connection. Without one, each system call would read a few kilobytes.
+pub(super) const READ_BUFFER: usize = 128 << 10;
 /// Number of attempts to open a stream that was rejected or lost.
 pub(super) const BULK_OPEN_TRIES: u32 = 4;
 /// Maximum time from the request to the confirmation byte.
@@ -96,7 +98,22 @@ pub enum BulkError {
 
 /// A confirmed stream to another node. Use it in one direction at a time: a request, followed by data in the other
 /// direction. If both sides write without reading, they block each other.
-pub type BulkStream = Compat<Stream>;
+pub type BulkStream = Compat<Box<dyn ByteStream>>;
+
+/// A stream of yamux, or a direct connection.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
+
+impl std::fmt::Debug for dyn ByteStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ByteStream")
+    }
+}
+
+pub(super) fn bulk_stream(stream: impl ByteStream + 'static) -> BulkStream {
+    (Box::new(stream) as Box<dyn ByteStream>).compat()
+}
 
 /// A stream that another node opened.
 #[derive(Debug)]
@@ -291,6 +308,7 @@ impl BulkActor {
     }
 
     fn on_forget(&mut self, node: NodeId) {
+        self.shared.direct.forget(|peer| peer == node);
         self.addrs.remove(&node);
         self.relayed.remove(&node);
         self.dials_back.remove(&node);
@@ -430,7 +448,7 @@ impl NetworkBehaviour for BulkStreams {
 /// Waits for the confirmation byte. It is necessary because libp2p may report a stream as open that the other node
 /// never sees.
 pub(super) async fn confirm(stream: Stream) -> Result<BulkStream, BulkError> {
-    let mut stream = stream.compat();
+    let mut stream = bulk_stream(stream);
     match tokio::time::timeout(CONFIRM_TIMEOUT, stream.read_u8()).await {
         Ok(Ok(ACCEPTED)) => Ok(stream),
         Ok(Ok(BUSY)) => Err(BulkError::Busy),

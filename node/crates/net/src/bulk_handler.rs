@@ -19,9 +19,8 @@ use libp2p::swarm::handler::{ConnectionEvent, FullyNegotiatedInbound, FullyNegot
 use libp2p::swarm::{ConnectionHandler, ConnectionHandlerEvent, Stream, StreamUpgradeError, SubstreamProtocol};
 use proto::NodeId;
 use tokio::sync::mpsc;
-use tokio_util::compat::FuturesAsyncReadCompatExt as _;
 
-use super::bulk::{BulkError, BulkProtocol, InboundBulk, OpenReply};
+use super::bulk::{BulkError, BulkProtocol, InboundBulk, OpenReply, bulk_stream};
 
 /// Response to a new stream: it is accepted.
 pub(super) const ACCEPTED: u8 = 1;
@@ -106,7 +105,7 @@ impl BulkHandler {
             let written = async { stream.write_all(&[byte]).await.and(stream.flush().await) }.await;
             match (permit, written) {
                 (Ok(permit), Ok(())) => {
-                    permit.send(InboundBulk { from, protocol, stream: stream.compat() });
+                    permit.send(InboundBulk { from, protocol, stream: bulk_stream(stream) });
                 }
                 (Err(_), _) => {
                     tracing::debug!(peer = %from.short(), ?protocol, "rejected a bulk stream because the node is busy");

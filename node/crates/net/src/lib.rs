@@ -3,7 +3,7 @@
 //!
 //! There are two planes. The *control plane* (`actor`, `control`) keeps a connection to each wanted node. It carries
 //! small opaque frames in order. The *bulk plane* (`bulk`) opens streams over separate connections to the same
-//! port (`sockets`).
+//! port (`sockets`). A large transfer gets connections of its own (`direct`).
 //!
 //! Both planes use the *gate*, which admits only members of the cluster. The event loop of the daemon reads
 //! [`Net::events`]. The tasks that serve blobs and live logs read [`Net::bulk`].
@@ -20,6 +20,7 @@ mod control;
 mod control_handler;
 mod detours;
 mod dial_back;
+mod direct;
 mod events;
 mod frame_buffers;
 mod gate;
@@ -39,7 +40,7 @@ mod transport;
 
 pub use addrs::{host_and_port, multiaddr_of, socket_of};
 pub use advertise::{AdvertisedAddr, BadAdvertisedAddr};
-pub use bulk::{BulkError, BulkProtocol, BulkStream, InboundBulk};
+pub use bulk::{BulkError, BulkProtocol, BulkStream, ByteStream, InboundBulk};
 pub use control_handler::CONTROL_PROTOCOL;
 pub use events::NetEvents;
 pub use frame_buffers::FRAME_MAX;

@@ -11,12 +11,14 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, TransportEvent};
 use libp2p::futures::future::{BoxFuture, ready, select_ok};
 use libp2p::futures::{AsyncWriteExt as _, FutureExt as _};
 use libp2p::tcp::tokio::TcpStream;
 use libp2p::{Multiaddr, PeerId, tcp};
+use rustix::net::sockopt;
 use tokio::io::{AsyncReadExt as _, ReadBuf};
 use tokio::sync::mpsc;
 
@@ -26,9 +28,17 @@ use super::handshakes::Handshakes;
 /// In the hello of a node: its addresses for control connections also accept bulk connections.
 pub(super) const ONE_PORT: &str = "/fnode/one-port/1";
 /// The first byte of a bulk connection to the common port. The greeting of libp2p begins with its length, 19.
-const BULK_PREFIX: u8 = b'B';
+pub(super) const BULK_PREFIX: u8 = b'B';
 /// Maximum number of sockets that wait for the bulk plane. Further ones are closed.
 const PASSED_MAX: usize = 256;
+/// A connection ends if sent data is not acknowledged for this time, in milliseconds. The kernel's default is 15
+/// minutes, with pauses of up to two minutes between attempts. A connection would be unusable that long after a network
+/// partition has ended.
+const UNACKED_MAX_MS: u32 = 15_000;
+/// An idle connection is probed after this time, and then repeatedly at [`KEEPALIVE_INTERVAL`]. Both ends therefore
+/// notice a lost connection.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 type PendingSocket = BoxFuture<'static, io::Result<TcpStream>>;
 
@@ -126,7 +136,7 @@ fn tcp_transport() -> tcp::tokio::Transport {
 }
 
 /// Dials all IP addresses of a name at the same time, because a firewall may drop the packets to some of them.
-async fn connect(place: &Multiaddr, opts: DialOpts) -> io::Result<TcpStream> {
+pub(super) async fn connect(place: &Multiaddr, opts: DialOpts) -> io::Result<TcpStream> {
     let dial = |socket| tcp_transport().dial(addrs::multiaddr_of(socket), opts).ok();
     let dials: Vec<_> = resolve(place).await?.into_iter().filter_map(dial).collect();
     if dials.is_empty() {
@@ -173,4 +183,18 @@ fn adopt(socket: std::net::TcpStream) -> io::Result<TransportEvent<PendingSocket
         send_back_addr: addrs::multiaddr_of(socket.peer_addr()?),
         upgrade: ready(tokio::net::TcpStream::from_std(socket).map(TcpStream)).boxed(),
     })
+}
+
+/// Sets TCP options that detect unreachable peers. Errors are ignored: on a kernel without an option, the detection
+/// only takes longer.
+pub(super) fn watched(stream: TcpStream) -> TcpStream {
+    let socket = &stream.0;
+    let result = sockopt::set_socket_keepalive(socket, true)
+        .and_then(|()| sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE))
+        .and_then(|()| sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL))
+        .and_then(|()| sockopt::set_tcp_user_timeout(socket, UNACKED_MAX_MS));
+    if let Err(error) = result {
+        tracing::debug!(%error, "cannot set a TCP option");
+    }
+    stream
 }

@@ -23,6 +23,7 @@ use super::bulk::{BulkActor, BulkBehaviour, BulkStreams, IDLE_MAX, InboundBulk};
 use super::control::Control;
 use super::detours::Detours;
 use super::dial_back::{DIAL_BACK, PendingConnections};
+use super::direct::{DIRECT, DirectConnections};
 use super::events::{self, NetEvents};
 use super::gate::{Gate, GateRules};
 use super::handle::{NetError, NetEvent, NetHandle, NetShared};
@@ -54,8 +55,6 @@ const NEGOTIATING_MAX: usize = 512;
 const CONTROL_IDLE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of threads that encrypt for bulk connections. Each manages about 5 Gbit/s.
 const BULK_THREADS_MAX: usize = 6;
-/// Size of the read buffer of a bulk connection in bytes. Control connections have none, because their frames are small.
-const BULK_READ_BUFFER: usize = 128 << 10;
 
 /// The configuration of the network.
 #[derive(Clone, Debug)]
@@ -100,28 +99,30 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     config.listen.iter().try_for_each(check_free)?;
     let keys = config.identity.libp2p();
     let gate = Gate::new(&keys, config.gate.clone())?;
+    let (inbound, bulk) = mpsc::channel(INBOUND_BULK_MAX);
+    let (bulk_gate, hosts) = (gate.for_bulk(&config.identity), PeerHosts::default());
     let shared = Arc::new(NetShared {
         local: config.identity.node_id(),
-        hosts: PeerHosts::default(),
+        direct: DirectConnections::new(bulk_gate.clone(), hosts.clone(), &inbound),
+        hosts,
         outboxes: Arc::new(Outboxes::default()),
         listen_addrs: Vec::new().into(),
         advertise: config.advertise.clone(),
         bulk_addrs: Vec::new().into(),
     });
     let (bulk_commands, bulk_orders) = mpsc::channel(COMMANDS_MAX);
-    let (inbound, bulk) = mpsc::channel(INBOUND_BULK_MAX);
     let (failures, failed_dials) = mpsc::channel(FAILED_DIALS_MAX);
     let one_port = OnePortPeers::default();
     let (control_sockets, bulk_sockets) = Sockets::of_both_planes(one_port.clone());
     // The releases up to 0.2.0 need a second port. They learn it from the hello, so any port will do.
     let any_port = |socket: SocketAddr| addrs::multiaddr_of((socket.ip(), 0).into());
     let second_ports: Vec<Multiaddr> = config.listen.iter().filter_map(addrs::socket_of).map(any_port).collect();
-    let bulk_parts = (gate.for_bulk(&config.identity), shared.clone(), second_ports);
+    let bulk_parts = (bulk_gate, shared.clone(), second_ports);
     let threads = thread::available_parallelism().map_or(1, usize::from).min(BULK_THREADS_MAX);
     spawn("fnode-bulk", threads, move |ready| async move {
         let (gate, shared, listen) = bulk_parts;
         let streams = |relaying| BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound), relaying };
-        let mut swarm = build_swarm(bulk_sockets, &gate, &shared, streams, IDLE_MAX, BULK_READ_BUFFER);
+        let mut swarm = build_swarm(bulk_sockets, &gate, &shared, streams, IDLE_MAX, Some(shared.direct.clone()));
         let listening = listen_on(&mut swarm, &listen).await;
         *shared.bulk_addrs.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
             addrs::advertised_addrs(swarm.listeners());
@@ -153,12 +154,16 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let mdns = config.mdns.then(|| start_mdns(shared.local)).flatten();
         let control = Control::new(shared.local, config.cluster, shared.outboxes.clone());
         let behaviour = |relaying| Behaviour { limits: limits(), control, relaying, mdns: mdns.into() };
-        let mut swarm = build_swarm(control_sockets, &gate, &shared, behaviour, CONTROL_IDLE_MAX, 0);
+        let mut swarm = build_swarm(control_sockets, &gate, &shared, behaviour, CONTROL_IDLE_MAX, None);
         let listening = listen_on(&mut swarm, &config.listen).await;
         let hello = Hello {
             cluster: config.cluster,
             version: config.version,
-            protocols: config.protocols.into_iter().chain([ONE_PORT, DIAL_BACK, RELAY].map(str::to_owned)).collect(),
+            protocols: config
+                .protocols
+                .into_iter()
+                .chain([ONE_PORT, DIAL_BACK, RELAY, DIRECT].map(str::to_owned))
+                .collect(),
             session: rand::random(),
             listen_addrs: Vec::new(),
             bulk_addrs: Vec::new(),
@@ -232,13 +237,13 @@ fn build_swarm<B: swarm::NetworkBehaviour>(
     shared: &NetShared,
     behaviour: impl FnOnce(Relaying) -> B,
     idle: Duration,
-    read_buffer: usize,
+    direct: Option<DirectConnections>,
 ) -> Swarm<B> {
     let config = swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(idle)
         .with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
     let (circuits, relaying) = relay::new(shared.local);
-    let transport = transport::build(sockets, circuits, gate.clone(), shared.hosts.clone(), read_buffer);
+    let transport = transport::build(sockets, circuits, gate.clone(), shared.hosts.clone(), direct);
     let mut swarm = Swarm::new(transport, behaviour(relaying), peer_id_of(shared.local), config);
     relay::offer(&mut swarm);
     swarm

@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use libp2p::PeerId;
 use libp2p::core::ConnectedPoint;
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::{TransportTimeout, TransportTimeoutError};
@@ -14,31 +15,23 @@ use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade,
 use libp2p::futures::future::{Ready, ready};
 use libp2p::futures::io::BufReader;
 use libp2p::futures::{AsyncRead, AsyncWrite};
-use libp2p::{PeerId, tcp};
 use proto::NodeId;
-use rustix::net::sockopt;
 use yamux::Mode;
 
 use super::addrs;
+use super::bulk::{BulkProtocol, READ_BUFFER};
+use super::direct::{self, DirectConnections};
 use super::gate::{Gate, GateError, REMOVED, TICKET_NEEDED};
 use super::handshakes::Guarded;
 use super::hosts::PeerHosts;
 use super::identity::node_id_of;
 use super::relay::{self, Circuits};
-use super::sockets::Sockets;
+use super::sockets::{Sockets, watched};
 use super::streams::{YAMUX, YamuxStreams};
 
 /// Maximum time to establish a connection to one address, from the first packet until it is usable. A local network
 /// needs milliseconds, and the handshake takes less than a second even on a busy machine.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// A connection ends if sent data is not acknowledged for this time, in milliseconds. The kernel's default is 15
-/// minutes, with pauses of up to two minutes between attempts. A connection would be unusable that long after a network
-/// partition has ended.
-const UNACKED_MAX_MS: u32 = 15_000;
-/// An idle connection is probed after this time, and then repeatedly at [`KEEPALIVE_INTERVAL`]. Both ends therefore
-/// notice a lost connection.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reason why an address could not be reached, and the step that failed.
 #[derive(Debug, thiserror::Error)]
@@ -73,14 +66,15 @@ pub(super) enum Obstacle {
     BadAddress,
 }
 
-/// `read_buffer` is the size of the buffer of each connection. Without one, noise reads 8 KiB with each system call.
+/// Only the bulk plane has `direct` connections.
 pub(super) fn build(
     sockets: Sockets,
     circuits: Circuits,
     gate: Gate,
     hosts: PeerHosts,
-    read_buffer: usize,
+    direct: Option<DirectConnections>,
 ) -> Boxed<(PeerId, StreamMuxerBox)> {
+    let read_buffer = if direct.is_some() { READ_BUFFER } else { 0 };
     let handshakes = sockets.handshakes.clone();
     let (begun, opened) = (handshakes.clone(), hosts.clone());
     let reached = circuits
@@ -94,12 +88,12 @@ pub(super) fn build(
         .map(move |stream, _| BufReader::with_capacity(read_buffer, stream))
         .upgrade(Version::V1)
         .authenticate(gate)
-        .multiplex(Muxer)
-        .map(move |(peer, muxer), point| {
-            remote(&point).into_iter().for_each(|from| handshakes.finish(from));
-            hosts.on_admitted(&point, peer);
-            (peer, StreamMuxerBox::new(muxer))
+        .multiplex_ext(move |peer, point| {
+            remote(point).into_iter().for_each(|from| handshakes.finish(from));
+            hosts.on_admitted(point, *peer);
+            Muxer(direct.filter(|_| point.is_listener()).zip(node_id_of(peer)))
         })
+        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)))
         .map_err(|error| error.either(|early| early.either(at_tcp, at_gate), after_gate))
         .and_then(|(peer, muxer), point| ready(check_peer(peer, &point).map(|()| (peer, muxer))))
         .map_err(|error| error.into_inner());
@@ -173,9 +167,9 @@ fn after_gate(error: impl Error + Send + Sync + 'static) -> ReachError {
 }
 
 /// Negotiates the multiplexer after the handshake. If the gate of the other side rejects this node, they agree on the
-/// reason instead of yamux.
+/// reason instead of yamux. The listener of the bulk plane also accepts a direct connection of the peer.
 #[derive(Clone)]
-struct Muxer;
+struct Muxer(Option<(DirectConnections, NodeId)>);
 
 #[derive(Debug, thiserror::Error)]
 enum MuxerError {
@@ -185,6 +179,8 @@ enum MuxerError {
     /// The other side reports that this node needs a new ticket.
     #[error("the secret of the cluster was changed")]
     TicketNeeded,
+    #[error("it has become a direct connection")]
+    Direct,
 }
 
 impl Muxer {
@@ -203,10 +199,11 @@ impl Muxer {
 
 impl UpgradeInfo for Muxer {
     type Info = &'static str;
-    type InfoIter = [&'static str; 3];
+    type InfoIter = Vec<&'static str>;
 
     fn protocol_info(&self) -> Self::InfoIter {
-        [YAMUX, REMOVED, TICKET_NEEDED]
+        let direct = self.0.iter().flat_map(|_| direct::PROTOCOLS.map(BulkProtocol::name));
+        [YAMUX, REMOVED, TICKET_NEEDED].into_iter().chain(direct).collect()
     }
 }
 
@@ -216,6 +213,11 @@ impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrad
     type Future = Ready<Result<Self::Output, MuxerError>>;
 
     fn upgrade_inbound(self, socket: C, info: &'static str) -> Self::Future {
+        if let Some(((direct, from), protocol)) = self.0.zip(direct::PROTOCOLS.into_iter().find(|it| it.name() == info))
+        {
+            direct.accept(from, protocol, socket);
+            return ready(Err(MuxerError::Direct));
+        }
         ready(Self::open(socket, info, Mode::Server))
     }
 }
@@ -228,18 +230,4 @@ impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
     fn upgrade_outbound(self, socket: C, info: &'static str) -> Self::Future {
         ready(Self::open(socket, info, Mode::Client))
     }
-}
-
-/// Sets TCP options that detect unreachable peers. Errors are ignored: on a kernel without an option, the detection
-/// only takes longer.
-fn watched(stream: tcp::tokio::TcpStream) -> tcp::tokio::TcpStream {
-    let socket = &stream.0;
-    let result = sockopt::set_socket_keepalive(socket, true)
-        .and_then(|()| sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE))
-        .and_then(|()| sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL))
-        .and_then(|()| sockopt::set_tcp_user_timeout(socket, UNACKED_MAX_MS));
-    if let Err(error) = result {
-        tracing::debug!(%error, "cannot set a TCP option");
-    }
-    stream
 }

@@ -90,6 +90,32 @@ async fn two_hundred_concurrent_streams_all_arrive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_direct_connection_carries_bytes_until_its_peer_is_removed() {
+    let (one, mut two) = pair().await;
+    let mut near = one.handle().open_direct(two.id(), BulkProtocol::Copies).await.unwrap();
+    let mut far = two.net.bulk.recv().await.unwrap();
+    assert_eq!((far.from, far.protocol), (one.id(), BulkProtocol::Copies));
+    near.write_u32(7).await.unwrap();
+    near.flush().await.unwrap();
+    assert_eq!(far.stream.read_u32().await.unwrap(), 7);
+    two.handle().order(NetCommand::Forget(one.id())).await.unwrap();
+    assert!(far.stream.read_u8().await.is_err() && far.stream.write_u8(1).await.is_err());
+    assert!(one.handle().open_direct(two.id(), BulkProtocol::Blobs).await.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_direct_connection_needs_the_secret() {
+    let (one, mut two) = pair().await;
+    let mut other = config(&NetIdentity::generate());
+    other.gate.current.key[0] ^= 1;
+    two.handle().order(NetCommand::SetGate(other.cluster, other.gate)).await.unwrap();
+    // The actor has the new rules once it has answered this.
+    let _ = two.handle().dial(two.addr()).await;
+    assert!(one.handle().open_direct(two.id(), BulkProtocol::Blobs).await.is_none());
+    assert!(two.net.bulk.try_recv().is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_inbound_stream_has_its_peer_and_protocol() {
     let (one, mut two) = pair().await;
     for protocol in [BulkProtocol::Blobs, BulkProtocol::Tail, BulkProtocol::Tunnel] {
