@@ -40,7 +40,8 @@ pub(crate) struct SledSource {
     dir: PathBuf,
 }
 
-struct SledTable(sled::Db);
+/// The database and its file.
+struct SledTable(sled::Db, fs::File);
 
 impl SledSource {
     /// Uses the sled directory of the store in `dir`.
@@ -68,13 +69,13 @@ impl SledSource {
         Ok(())
     }
 
-    fn try_open(&self, name: &str) -> Result<sled::Db, TableError> {
+    fn try_open(&self, name: &str) -> Result<SledTable, TableError> {
         let config = sled::Config::new()
             .path(self.dir.join(name))
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)
             .use_compression(false);
-        guarded(|| config.open())
+        guarded(|| Ok(SledTable(config.open()?, fs::File::open(self.dir.join(name).join("db"))?)))
     }
 }
 
@@ -88,7 +89,7 @@ impl TableSource for SledSource {
         let deadline = Instant::now() + LOCK_WAIT;
         loop {
             match self.try_open(NAME) {
-                Ok(db) => return Ok(Opened { table: Arc::new(SledTable(db)), needs_verification }),
+                Ok(table) => return Ok(Opened { table: Arc::new(table), needs_verification }),
                 Err(TableError::Io(error)) if is_lock(&error) && Instant::now() < deadline => {
                     std::thread::sleep(LOCK_RETRY);
                 }
@@ -127,7 +128,7 @@ impl TableSource for SledSource {
 
     fn open_next(&mut self) -> Result<Arc<dyn Table>, TableError> {
         self.remove_all(NEXT).map_err(|error| TableError::Io(Arc::new(error)))?;
-        Ok(Arc::new(SledTable(self.try_open(NEXT)?)))
+        Ok(Arc::new(self.try_open(NEXT)?))
     }
 
     fn remove(&mut self) -> Result<(), TableError> {
@@ -177,7 +178,8 @@ impl Table for SledTable {
     }
 
     fn flush(&self) -> Result<(), TableError> {
-        guarded(|| self.0.flush().map(|_| ()))
+        // sled only calls `sync_file_range`, which saves neither the length of the file nor the cache of the disk.
+        guarded(|| self.0.flush().and_then(|_| Ok(self.1.sync_data()?)))
     }
 }
 
