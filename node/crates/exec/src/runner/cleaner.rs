@@ -1,15 +1,13 @@
 //! Removes the working directories of ended attempts in a separate thread. A large directory can take seconds, and the
-//! event loop must not block. The thread is started when there is work, and exits afterwards.
+//! event loop must not block. The thread is started with the first directory.
 
-use std::collections::VecDeque;
+use std::cell::OnceCell;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::{io, thread};
 
 use super::log::note;
 
-/// Maximum number of queued directories. Further directories are left for the cleanup by the daemon.
-const WAITING_MAX: usize = 100_000;
 /// Stack size of the thread. The removal is recursive, and a job can create deeply nested directories. Only the used
 /// part of the stack needs memory.
 const STACK_BYTES: usize = 64 << 20;
@@ -19,13 +17,7 @@ const COMPONENTS_MIN: usize = 4;
 /// The queue of directories to remove.
 #[derive(Default)]
 pub(super) struct Cleaner {
-    queue: Arc<Mutex<Queue>>,
-}
-
-#[derive(Default)]
-struct Queue {
-    waiting: VecDeque<PathBuf>,
-    has_thread: bool,
+    queue: OnceCell<Sender<PathBuf>>,
 }
 
 impl Cleaner {
@@ -35,31 +27,18 @@ impl Cleaner {
             note(format_args!("will not remove {}: the path is too short", directory.display()));
             return;
         }
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        if queue.waiting.len() >= WAITING_MAX {
-            return;
-        }
-        queue.waiting.push_back(directory);
-        if !queue.has_thread {
-            let shared = Arc::clone(&self.queue);
-            let started = thread::Builder::new().stack_size(STACK_BYTES).spawn(move || work(&shared));
-            queue.has_thread = started.is_ok();
-        }
+        let start = || {
+            let (queue, waiting) = channel();
+            let _ = thread::Builder::new().stack_size(STACK_BYTES).spawn(move || work(waiting));
+            queue
+        };
+        // Without a thread, the directory is left for the cleanup by the daemon.
+        let _ = self.queue.get_or_init(start).send(directory);
     }
 }
 
-fn work(queue: &Mutex<Queue>) {
-    loop {
-        let directory = {
-            let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
-            match queue.waiting.pop_front() {
-                Some(directory) => directory,
-                None => {
-                    queue.has_thread = false;
-                    return;
-                }
-            }
-        };
+fn work(waiting: Receiver<PathBuf>) {
+    for directory in waiting {
         match job_files::remove_tree(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 note(format_args!("cannot remove {}: {error}", directory.display()));

@@ -195,8 +195,6 @@ fn run(args: Args) -> Result<(), RunnerFailure> {
     let daemon = DaemonCommand::new(if respawns { args.daemon } else { Vec::new() }, files.clone());
     let attempts = AttemptTable::new(spawner, cgroups, tags, ended);
     let mut server = RunnerServer::new((signals, listener), attempts, record, daemon);
-    // Returns the memory of code that only the startup needed, such as the command line parser. A failure is harmless.
-    let _ = crate::footprint::discard_program_pages();
     crate::footprint::reset_peak_memory();
     let result = server.run().map_err(system("wait for events"));
     server.attempts.clean_up();

@@ -89,11 +89,8 @@ impl Spawner {
         check(order)?;
         let mounted = self.confinement.mounted_for(order);
         let mounted = mounted.as_deref();
-        let mut programs = find_programs(order, mounted)?;
-        if rights.account.is_none() {
-            // The job has the same user as the runner, so it can execute the first program that the runner can execute.
-            programs.truncate(1);
-        }
+        // A job with the user of the runner can execute the first program that the runner can execute.
+        let programs = find_programs(order, mounted, rights.account.is_none())?;
         let (stdout, stderr) =
             if place.log.is_some() { (None, None) } else { outputs(order, rights.account.as_ref())? };
         let null = self.null.as_fd();
@@ -151,8 +148,8 @@ impl Texts {
     fn of(order: &StartOrder, programs: &[PathBuf], marker: &str, mounted: Option<&Path>) -> Result<Self, NulError> {
         let path = |path: &Path| CString::new(path.as_os_str().as_bytes());
         let variables =
-            order.env.iter().filter(|(name, _)| *name != MARKER).map(|(name, value)| format!("{name}={value}"));
-        let marker = format!("{MARKER}={marker}");
+            order.env.iter().filter(|(name, _)| *name != MARKER).map(|(name, value)| [name, "=", value, "\0"].concat());
+        let marker = format!("{MARKER}={marker}\0");
         Ok(Self {
             programs: programs.iter().map(|program| path(program)).collect::<Result<_, _>>()?,
             arguments: order
@@ -160,7 +157,14 @@ impl Texts {
                 .iter()
                 .map(|argument| CString::new(argument.as_str()))
                 .collect::<Result<_, _>>()?,
-            environment: variables.chain([marker]).map(CString::new).collect::<Result<_, _>>()?,
+            environment: variables
+                .chain([marker])
+                .map(|mut text| {
+                    // The room for this byte stays, so the text is not copied again.
+                    text.pop();
+                    CString::new(text)
+                })
+                .collect::<Result<_, _>>()?,
             directory: path(&order.cwd)?,
             mount: match mounted {
                 Some(dir) => Some([path(dir)?, CString::new(ROOT)?]),
@@ -235,7 +239,7 @@ fn check(order: &StartOrder) -> Result<(), StartFailure> {
 
 /// Returns the possible full paths of the order's program, at least one. A name with `/` is relative to `cwd`. Other
 /// names are searched in all directories of the `PATH` of the order.
-fn find_programs(order: &StartOrder, mounted: Option<&Path>) -> Result<Vec<PathBuf>, StartFailure> {
+fn find_programs(order: &StartOrder, mounted: Option<&Path>, only_first: bool) -> Result<Vec<PathBuf>, StartFailure> {
     let name = &order.command[0];
     let path = order.env.get("PATH").map_or(PATH_DEFAULT, String::as_str);
     // An empty or relative entry of `PATH` is relative to the job's directory, as it would be in the job itself.
@@ -245,6 +249,7 @@ fn find_programs(order: &StartOrder, mounted: Option<&Path>) -> Result<Vec<PathB
     for directory in directories.split(':') {
         let program = order.cwd.join(directory).join(name);
         match judge(&real(&program, mounted)) {
+            ProgramStatus::Executable if only_first => return Ok(vec![program]),
             ProgramStatus::Executable => found.push(program),
             ProgramStatus::NotExecutable => not_executable = true,
             ProgramStatus::Absent => {}
@@ -385,7 +390,7 @@ mod tests {
         file(&cwd.join("here"), 0o755);
         fs::create_dir(cwd.join("b/folder")).expect("made");
         let find = |program: &str, path: &str| {
-            find_programs(&order(cwd, program, path), None).map(|programs| programs[0].clone())
+            find_programs(&order(cwd, program, path), None, false).map(|programs| programs[0].clone())
         };
         assert_eq!(find("tool", "none:a:b"), Ok(cwd.join("b/tool")));
         assert_eq!(find("tool", "a"), Err(StartFailure::NotExecutable("tool".to_owned())));

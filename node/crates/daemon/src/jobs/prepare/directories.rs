@@ -23,7 +23,7 @@ use exec::protocol::LOG_MODE;
 use local::home::{CHECKPOINTS_DIR, HOMES_DIR, Home};
 
 /// Maximum number of unused directories that are kept. Beyond it, the oldest one is removed.
-const SPARE_MAX: usize = 64;
+const SPARE_MAX: usize = 512;
 /// Maximum number of entries in a directory that is reused. Checking the files of larger ones would block the event
 /// loop.
 const ENTRIES_MAX: usize = 64;

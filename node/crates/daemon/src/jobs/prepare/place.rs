@@ -32,9 +32,13 @@ pub(crate) fn publish(jobs: &Jobs) {
 pub(super) fn apply(jobs: &Jobs, run: &Run, order: &mut StartOrder) {
     let dir = attempt_dir(&jobs.context.home, run.attempt).display().to_string();
     if is_fixed(jobs, &run.spec) {
-        for text in order.env.values_mut().chain(&mut order.command).filter(|text| text.contains(&dir)) {
-            for name in ["work", "tmp", ARTIFACTS_DIR, CHECKPOINTS_DIR] {
-                *text = text.replace(&format!("{dir}/{name}"), &format!("{ROOT}/{name}"));
+        let real = memchr::memmem::Finder::new(&dir);
+        for text in order.env.values_mut().chain(&mut order.command) {
+            for start in Vec::from_iter(real.find_iter(text.as_bytes())).into_iter().rev() {
+                let below = text[start + dir.len()..].strip_prefix('/').unwrap_or_default();
+                if ["work", "tmp", ARTIFACTS_DIR, CHECKPOINTS_DIR].iter().any(|name| below.starts_with(name)) {
+                    text.replace_range(start..start + dir.len(), ROOT);
+                }
             }
         }
         if let Some(fixed) = exec::place::fixed(&order.cwd) {
