@@ -36,9 +36,10 @@ pub mod version;
 pub mod workspace;
 
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
-use cluster::{abilities, temporary_message};
+use cluster::{abilities, advert_message, temporary_message};
 pub use cluster::{
-    clones, copy_message, duty, edits, keyring, membership, message, minority, patience, round_message, ticket, view,
+    clones, copy_message, duty, edits, hold_message, keyring, membership, message, minority, patience, round_message,
+    ticket, view,
 };
 pub use effects::core_io;
 use effects::outbox;
@@ -46,7 +47,7 @@ pub use history::{cache_entry, collection, document, entry, erasure, event, log,
 use history::{congestion, pace, sweep_record, vector_digests};
 pub use model::{
     batch, blob, capacity, codec, feature, fields, gpus, id, job, job_options, members, ranking, role, round, sharing,
-    size, statistic, stored_spec, time, track,
+    size, sparse, statistic, stored_spec, time, track,
 };
 use model::{indices, input, temporary_labels};
 use scheduling::{advert, assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};

@@ -18,6 +18,7 @@ use crate::minority::{Absence, Side};
 use crate::patience::OutageWaits;
 use crate::people::{Ledger, PEOPLE, Policy};
 use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
+use crate::sparse::{Sparse, shared_default};
 use crate::time::Timestamp;
 
 /// Default time to wait for a daemon that refuses connections, because it may be restarting. During this time, its running
@@ -103,8 +104,10 @@ pub struct LiveGroup {
     /// Unfinished jobs that have a record.
     pub jobs: BTreeMap<Member, JobRecord>,
     /// The results of finished jobs. A job with an outcome stays in `jobs` as long as one of its attempts is running.
-    pub ended: EndedMembers,
+    pub ended: Sparse<EndedMembers>,
 }
+
+shared_default!(EndedMembers);
 
 /// Whether a node is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

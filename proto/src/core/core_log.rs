@@ -283,7 +283,7 @@ impl Core {
     fn should_collect_events(&mut self, now: Now) -> bool {
         let is_urgent = self.outbox.is_asked() || self.temporary.is_leaving();
         let congested = *self.collecting_since.get_or_insert(now.at) + self.congestion.patience(now.at, self.view.me);
-        let until = self.pace.waits_until(now.at, self.worker.backlog()).max(Some(congested));
+        let until = self.pace.waits_until(now.at, self.worker.backlog(), self.view.nodes.len()).max(Some(congested));
         self.collect_events_until = until.filter(|&until| now.at < until && !is_urgent);
         self.collect_events_until.is_some()
     }

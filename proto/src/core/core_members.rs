@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rand::seq::SliceRandom as _;
 
 use super::{Core, UNHEARD_GRACE};
+use crate::advert_message::AdvertMessage;
 use crate::cluster::doubts::{DoubtMessage, Hearing, LOOK_EVERY, LifeSign};
 use crate::congestion::Congestion;
 use crate::core_io::{Effect, News, Now};
@@ -25,6 +26,7 @@ impl Core {
     /// Tells the other nodes that this one shuts down. Events that wait because of congestion are written now.
     pub(super) fn on_leave(&mut self, now: Now, out: &mut Out) {
         self.congestion = Congestion::default();
+        self.replication.on_leave(out);
         for node in self.view.peers() {
             out.send(node, Message::Leaving);
         }
@@ -58,9 +60,7 @@ impl Core {
         seen.away_since_unix_ms = None;
         let news = self.membership.announce(now.at, node);
         self.on_membership(now, news, out);
-        if let Some(advert) = self.advert.last_sent() {
-            out.send(node, Message::Advert(Box::new(advert.clone())));
-        }
+        self.repeat_advert(node, out);
         self.replication.on_connected(now, node, &self.view, out);
         self.coordinator.on_connected(now, node, &self.view, out);
     }
@@ -88,6 +88,27 @@ impl Core {
             self.coordinator.mark_dirty();
             // The features of a node decide which groups it may coordinate.
             self.members_changed |= features(self) != before || (is_first && is_announcing);
+        }
+    }
+
+    pub(super) fn on_advert_message(&mut self, from: NodeId, message: AdvertMessage, out: &mut Out) {
+        let AdvertMessage::Used { since, version, used } = message else {
+            return self.repeat_advert(from, out);
+        };
+        let known = self.view.nodes.get_mut(&from).and_then(|seen| seen.advert.as_mut());
+        match known.filter(|known| known.version >= (version.0, since) && !self.awaited_adverts.contains(&from)) {
+            Some(known) if known.version < version => {
+                (known.version, known.used) = (version, used);
+                self.coordinator.mark_dirty();
+            }
+            Some(_) => {}
+            None => out.send(from, AdvertMessage::Repeat.into()),
+        }
+    }
+
+    fn repeat_advert(&self, to: NodeId, out: &mut Out) {
+        if let Some(advert) = self.advert.last_sent() {
+            out.send(to, Message::Advert(Box::new(advert.clone())));
         }
     }
 

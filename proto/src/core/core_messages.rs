@@ -1,6 +1,7 @@
 //! The part of the core that passes each message to the rule that it concerns.
 
 use super::Core;
+use crate::advert_message::AdvertMessage;
 use crate::cluster::doubts::DoubtMessage;
 use crate::copy_message::CopyMessage;
 use crate::core_io::{Effect, Now};
@@ -132,6 +133,9 @@ impl Core {
     fn on_framed(&mut self, now: Now, from: NodeId, frame: &Frame, out: &mut Out) {
         if let Some(message) = DoubtMessage::of(frame) {
             return self.on_doubt_message(from, message, out);
+        }
+        if let Some(message) = AdvertMessage::of(frame) {
+            return self.on_advert_message(from, message, out);
         }
         match CopyMessage::of(frame) {
             Some(CopyMessage::Ask(attempt)) => return self.worker.on_copy_question(now, from, attempt, out),

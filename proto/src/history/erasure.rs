@@ -74,7 +74,7 @@ fn erased_group(record: &GroupRecord) -> Option<GroupRecord> {
     if !record.marks.deleted || !record.is_finished() {
         return None;
     }
-    let mut rest = GroupRecord { marks: tombstone(&record.marks), ..record.clone() };
+    let mut rest = GroupRecord { marks: tombstone(&record.marks).into(), ..record.clone() };
     let spec = &mut rest.submitted.as_mut()?.spec;
     let bare = GroupSpec::new(spec.user.as_str(), spec.project.as_str(), vec![String::new()]);
     *spec = Arc::new(GroupSpec { array: spec.array.clone(), parent: spec.parent, ..bare });
@@ -87,7 +87,7 @@ fn erased_job(record: &JobRecord, is_group_deleted: bool) -> Option<JobRecord> {
     if let Ending::NotStarted(failure) = &mut outcome.ending {
         *failure = StartFailure::System(String::new());
     }
-    let marks = tombstone(&record.marks);
+    let marks = tombstone(&record.marks).into();
     Some(JobRecord { outcome: Some(outcome), stop: record.stop, marks, ..JobRecord::default() })
 }
 

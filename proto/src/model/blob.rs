@@ -17,7 +17,7 @@ use crate::id::{ParseIdError, hex, unhex};
 const ESCAPE_BASE: u32 = 0x10_FF00;
 
 /// The id of a blob: the BLAKE3 hash of its bytes. Text form: 64 lowercase hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ContentId(pub [u8; 32]);
 
 /// A directory as a list of blobs. It contains no times and no owners, so equal directories have equal ids. The id of a

@@ -104,6 +104,8 @@ features! {
     InputsInPlace: "inputs-in-place", "inputs at their own paths",
     OptionalSteps: "optional-steps", "--after a pipeline with conditions",
     InputsBeside: "inputs-beside", "inputs beside the directory of this job",
+    /// Adverts with only the reserved resources, and new files that come with a submission.
+    Changes: "changes", "messages with changes",
 }
 
 impl Feature {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// The id of a node, which is its Ed25519 public key. Text form: 64 lowercase hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub [u8; 32]);
 
 /// The id of a cluster. Its nodes share a secret and all logs. Text form: 32 lowercase hexadecimal digits.
@@ -16,7 +16,7 @@ pub struct ClusterId(pub [u8; 16]);
 
 /// The id of a group of jobs that were submitted together: one job, an array or a sweep. Text form: a UUID. Version 7
 /// is used, so that ids are sorted by age.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct GroupId(pub [u8; 16]);
 
 /// Identifies a job within its group.
@@ -196,11 +196,8 @@ fn refuse(text: &str, kind: &'static str) -> ParseIdError {
 /// Formats `bytes` as lowercase hexadecimal digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
-    use fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        text
-    })
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
 /// Parses exactly `2 * N` hexadecimal digits.
@@ -215,9 +212,42 @@ pub fn hex_bytes(text: &str) -> Option<Vec<u8>> {
     text.as_bytes().chunks(2).map(|pair| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok()).collect()
 }
 
+/// Orders ids by their bytes. The derived order calls `memcmp`, and maps of ids spend most of their time in that call.
+macro_rules! order_by_bytes {
+    ($($name:ty),*) => {$(
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+                let halves = |id: &Self| {
+                    let number = |half: Option<&[u8; 16]>| half.map_or(0, |&bytes| u128::from_be_bytes(bytes));
+                    (number(id.0.first_chunk()), number(id.0.last_chunk()))
+                };
+                halves(self).cmp(&halves(other))
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+                Some(self.cmp(other))
+            }
+        }
+    )*};
+}
+
+order_by_bytes!(NodeId, GroupId, crate::blob::ContentId);
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_have_the_order_of_their_bytes() {
+        let all = (0..32).flat_map(|at| [1, 128].map(|byte| std::array::from_fn(|it| if it == at { byte } else { 7 })));
+        for one in all.clone() {
+            all.clone().for_each(|other| assert_eq!(NodeId(one).cmp(&NodeId(other)), one.cmp(&other)));
+        }
+    }
 
     #[test]
     fn attempt_ids_are_parsed_from_file_names() {

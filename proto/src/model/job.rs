@@ -11,9 +11,10 @@ use crate::capacity::Requirement;
 use crate::id::{JobId, Member, NodeId};
 pub use crate::indices::{ARRAY_MAX, IndexRanges, ParseRangesError};
 use crate::input::Input;
-use crate::job_options::BoxedOptions;
+use crate::job_options::JobOptions;
 use crate::role::{JobOrigin, JobRole, JsonText};
 use crate::size::ByteSize;
+use crate::sparse::Sparse;
 
 /// The specification of a group of jobs. It contains everything that is needed to run them, on any node and at any
 /// time. Its stored layout is fixed. New options go into [`JobOptions`], and `stored_spec.rs` completes the encoding.
@@ -65,7 +66,7 @@ pub struct GroupSpec {
     /// Number of input bytes that are already on each node. This is only a hint for placement.
     pub near: BTreeMap<NodeId, ByteSize>,
     #[serde(skip)]
-    pub options: BoxedOptions,
+    pub options: Sparse<JobOptions>,
     #[serde(skip)]
     pub role: JobRole,
     /// The container image. Change it with [`crate::image::set`].
@@ -315,7 +316,7 @@ impl GroupSpec {
             checkout: None,
             parent: None,
             near: BTreeMap::new(),
-            options: BoxedOptions::default(),
+            options: Sparse::default(),
             role: JobRole::Plain,
             image: None,
             inputs: None,

@@ -157,42 +157,7 @@ impl GroupSpec {
     }
 }
 
-/// The options in a specification. Most jobs have none, and then need no memory for them.
-#[derive(Clone, Default, Eq)]
-pub struct BoxedOptions(Option<Box<JobOptions>>);
-
-impl From<JobOptions> for BoxedOptions {
-    fn from(options: JobOptions) -> Self {
-        Self((options != *Self(None)).then(|| Box::new(options)))
-    }
-}
-
-impl std::ops::Deref for BoxedOptions {
-    type Target = JobOptions;
-
-    fn deref(&self) -> &JobOptions {
-        static NONE: std::sync::LazyLock<JobOptions> = std::sync::LazyLock::new(JobOptions::default);
-        self.0.as_deref().unwrap_or(&NONE)
-    }
-}
-
-impl std::ops::DerefMut for BoxedOptions {
-    fn deref_mut(&mut self) -> &mut JobOptions {
-        self.0.get_or_insert_default()
-    }
-}
-
-impl PartialEq for BoxedOptions {
-    fn eq(&self, other: &Self) -> bool {
-        **self == **other
-    }
-}
-
-impl std::fmt::Debug for BoxedOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        (**self).fmt(f)
-    }
-}
+crate::sparse::shared_default!(JobOptions);
 
 #[cfg(test)]
 mod tests {

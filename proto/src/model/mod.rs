@@ -18,6 +18,7 @@ pub mod role;
 pub mod round;
 pub mod sharing;
 pub mod size;
+pub mod sparse;
 pub mod statistic;
 pub mod stored_spec;
 pub(crate) mod sweep;

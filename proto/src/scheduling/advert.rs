@@ -1,12 +1,14 @@
 //! Sends this node's advert: its resources and its current state. Changes are sent after a short delay. Without
-//! changes, the advert is repeated every minute.
+//! changes, the advert is repeated every minute. If only the reserved resources have changed, only they are sent.
 //!
 //! In a large cluster, most nodes get changes of the reserved resources less often. Coordinators with waiting jobs get
 //! them as fast as in a small cluster.
 
 use std::time::Duration;
 
+use crate::advert_message::AdvertMessage;
 use crate::core_io::Now;
+use crate::feature::Feature;
 use crate::id::NodeId;
 use crate::message::{Advert, Message};
 use crate::outbox::Out;
@@ -32,6 +34,10 @@ pub(crate) struct OwnAdvert {
     /// The parts of the advert that do not come from the worker. It contains the version that was sent last.
     base: Advert,
     last: Option<Advert>,
+    /// The counter of the first advert that equals `last`, except for the reserved resources.
+    same_since: u64,
+    /// The revision of the worker's capacity that `last` is known to have.
+    capacity_revision: Option<u64>,
     sent_at: Timestamp,
     sent_to_all_at: Timestamp,
     /// Minimum interval between adverts to all peers if only the reserved resources have changed.
@@ -47,7 +53,17 @@ impl OwnAdvert {
         let base = Advert { version: (life, 0), name, software, addrs, ..Advert::default() };
         let (sent_at, sent_to_all_at) = (Timestamp::default(), Timestamp::default());
         let (pause, log_delay) = (Duration::ZERO, Duration::ZERO);
-        Self { base, last: None, sent_at, sent_to_all_at, pause, changed_at: None, log_delay }
+        Self {
+            base,
+            last: None,
+            same_since: 0,
+            capacity_revision: None,
+            sent_at,
+            sent_to_all_at,
+            pause,
+            changed_at: None,
+            log_delay,
+        }
     }
 
     pub(crate) fn set_log_delay(&mut self, delay: Duration) {
@@ -68,9 +84,12 @@ impl OwnAdvert {
     }
 
     /// Whether the last advert is wrong in such a way that other nodes would send useless offers.
-    pub(crate) fn is_outdated(&self, worker: &Worker) -> bool {
-        let says = |last: &Advert| last.accepting == worker.accepting() && last.capacity == *worker.offered();
-        self.last.as_ref().is_none_or(|last| !says(last))
+    pub(crate) fn is_outdated(&mut self, worker: &Worker) -> bool {
+        let (Some(last), revision) = (&self.last, Some(worker.capacity_revision())) else { return true };
+        if self.capacity_revision != revision && last.capacity == *worker.offered() {
+            self.capacity_revision = revision;
+        }
+        last.accepting != worker.accepting() || self.capacity_revision != revision
     }
 
     /// Sends the advert if it is due, either to all peers or only to those with waiting jobs. Returns the advert that
@@ -88,6 +107,9 @@ impl OwnAdvert {
             return None;
         }
         self.base.version.1 += 1;
+        if is_outdated || self.changed_at.is_none() || self.last.as_ref().is_some_and(|last| self.base_differs(last)) {
+            self.same_since = self.base.version.1;
+        }
         let mut advert = self.base.clone();
         advert.capacity = worker.offered().clone();
         advert.used = worker.used().clone();
@@ -107,13 +129,22 @@ impl OwnAdvert {
             self.pause = if peers.len() > ALL_MAX { PAUSE_PER_PEER * count } else { Duration::ZERO };
         }
         for node in peers {
-            out.send(node, Message::Advert(Box::new(advert.clone())));
+            let (since, version) = (self.same_since, advert.version);
+            if since < version.1 && view.nodes[&node].has(Feature::Changes) {
+                out.send(node, AdvertMessage::Used { since, version, used: advert.used.clone() }.into());
+            } else {
+                out.send(node, Message::Advert(Box::new(advert.clone())));
+            }
         }
         Some(advert)
     }
 
     fn differs(&self, last: &Advert, worker: &Worker) -> bool {
-        last.used != *worker.used() || last.addrs != self.base.addrs || last.bundles != self.base.bundles
+        last.used != *worker.used() || self.base_differs(last)
+    }
+
+    fn base_differs(&self, last: &Advert) -> bool {
+        last.addrs != self.base.addrs || last.bundles != self.base.bundles
     }
 }
 
@@ -155,6 +186,23 @@ mod tests {
         assert_eq!(advertise(&mut own, 60_201, &worker), Some((3, 5)));
         worker.set_capacity(capacity(2_000));
         assert!(own.is_outdated(&worker));
+    }
+
+    #[test]
+    fn only_nodes_that_know_changes_get_the_reserved_resources_alone() {
+        let (mut view, worker) = (view(&[TWO, THREE]), Worker::new(capacity(4_000)));
+        view.nodes.get_mut(&TWO).expect("a peer").capacity.labels.extend(Feature::labels());
+        view.nodes.get_mut(&THREE).expect("a peer").capacity.labels.clear();
+        let mut own = OwnAdvert::new(3, String::new(), String::new(), Vec::new());
+        let mut whole = |ms, change: fn(&mut Advert)| {
+            own.last.iter_mut().for_each(change);
+            let sent = did(|out| drop(own.next_advert(at(ms), &worker, &view, out))).sends;
+            Vec::from_iter(sent.iter().map(|(_, message)| matches!(message, Message::Advert(_))))
+        };
+        assert_eq!(whole(0, |_| ()), [true, true]);
+        assert_eq!(whole(100, |last| last.used.cpu_milli = 1), [false, true]);
+        assert_eq!(whole(200, |last| last.bundles.push([1; 8])), [true, true]);
+        assert_eq!(whole(60_200, |_| ()), [true, true]);
     }
 
     /// The view of `ME` with `count` other nodes, all alive and connected.

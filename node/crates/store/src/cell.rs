@@ -143,7 +143,7 @@ pub(crate) fn open_record(table: &dyn Table, key: &RecordKey, cell: &[u8]) -> Re
                 }
                 None => None,
             };
-            Record::Group(GroupRecord { submitted, claim, stop, marks, tally, sweep_state: None })
+            Record::Group(GroupRecord { submitted, claim, stop, marks: marks.into(), tally, sweep_state: None })
         }
         RecordKey::Job(_) => Record::Job(decode_job(&bytes)?),
         RecordKey::Node(_) => Record::Node(decode(&bytes)?),

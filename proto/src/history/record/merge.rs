@@ -61,7 +61,7 @@ impl GroupRecord {
             raise_claim(self, group, claim);
         }
         earliest_of(&mut self.stop, theirs.stop);
-        self.marks.merge(theirs.marks);
+        theirs.marks.into_changed().into_iter().for_each(|marks| self.marks.merge(marks));
     }
 }
 
@@ -78,7 +78,7 @@ impl JobRecord {
         }
         self.fields.merge(&theirs.fields);
         earliest_of(&mut self.stop, theirs.stop);
-        self.marks.merge(theirs.marks);
+        theirs.marks.into_changed().into_iter().for_each(|marks| self.marks.merge(marks));
     }
 }
 

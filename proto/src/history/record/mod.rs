@@ -21,6 +21,7 @@ pub use crate::job::Checkpoint;
 use crate::job::{Ending, GroupSpec, JobState, LostReason};
 use crate::project::{self, ProjectRecord};
 pub use crate::ranking::rank;
+use crate::sparse::{Sparse, shared_default};
 use crate::sweep_record;
 use crate::sweep_record::{SweepRecord, TrialRecord};
 use crate::time::Hlc;
@@ -76,7 +77,7 @@ pub struct GroupRecord {
     /// The time at which a user requested to stop the whole group. The earliest request wins.
     pub stop: Option<Hlc>,
     /// Tags, notes and other marks that users have set.
-    pub marks: Marks,
+    pub marks: Sparse<Marks>,
     /// Number of jobs in each state. It is always computed from the job records.
     pub tally: Tally,
     /// How a sweep has ended. It is set only where a record is shown to users, or read for a dependency.
@@ -132,7 +133,7 @@ pub struct JobRecord {
     /// The time at which a user requested to stop this job of an array. The earliest request wins.
     pub stop: Option<Hlc>,
     /// Tags, notes and other marks that users have set for this job of an array.
-    pub marks: Marks,
+    pub marks: Sparse<Marks>,
     /// Not a part of the record in a snapshot, which keeps their events instead.
     #[serde(skip)]
     pub fields: TaggedFields,
@@ -194,6 +195,8 @@ pub struct Marks {
     /// Whether its files are protected from garbage collection.
     pub kept: Option<(Stamp, bool)>,
 }
+
+shared_default!(Marks);
 
 /// Defines the order of writes: by time, then by position in the log. So two stamps are never equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -26,7 +26,7 @@ fn names(check: &Check) -> String {
 #[test]
 fn the_types_of_the_queue_stay_small() {
     let sizes = [size_of::<crate::GroupSpec>(), size_of::<LiveGroup>(), size_of::<GroupState>()];
-    assert!(sizes.iter().zip([1_100, 640, 800]).all(|(size, max)| *size <= max), "{sizes:?}");
+    assert!(sizes.iter().zip([1_100, 280, 800]).all(|(size, max)| *size <= max), "{sizes:?}");
 }
 
 #[test]

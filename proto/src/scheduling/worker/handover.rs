@@ -29,7 +29,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 impl Worker {
     /// The number of accepted attempts that wait for resources.
     pub(crate) fn backlog(&self) -> usize {
-        self.waiting.order.len()
+        // An announced job cannot start before its entry is written.
+        if self.announced.is_empty() { self.waiting.order.len() } else { 0 }
     }
 
     /// The resources that running replicas of services have reserved.

@@ -56,6 +56,7 @@ pub(crate) struct Worker {
     /// The node's own capacity plus the labels that users have set. Offers are checked against it.
     capacity: Capacity,
     own_capacity: Capacity,
+    capacity_revision: u64,
     user_labels: BTreeMap<String, String>,
     accepting: Accepting,
     used: Reservation,
@@ -129,6 +130,7 @@ impl Worker {
     pub(crate) fn new(capacity: Capacity) -> Self {
         Self {
             own_capacity: capacity.clone(),
+            capacity_revision: 0,
             capacity,
             user_labels: BTreeMap::new(),
             accepting: Accepting::Starting,
@@ -169,6 +171,11 @@ impl Worker {
         &self.own_capacity
     }
 
+    /// While this number stays the same, so does [`Self::offered`].
+    pub(crate) fn capacity_revision(&self) -> u64 {
+        self.capacity_revision
+    }
+
     pub(crate) fn set_capacity(&mut self, capacity: Capacity) {
         let left = std::mem::replace(&mut self.own_capacity, capacity).time_left();
         left.into_iter().for_each(|left| self.own_capacity.set_time_left(left));
@@ -182,6 +189,7 @@ impl Worker {
     }
 
     fn merge_labels(&mut self) {
+        self.capacity_revision += 1;
         self.capacity = self.own_capacity.clone();
         self.capacity.labels.extend(self.user_labels.clone());
     }

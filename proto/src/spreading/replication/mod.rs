@@ -26,6 +26,7 @@ use crate::time::Timestamp;
 use crate::vector_digests::PartDigest;
 use crate::view::View;
 
+mod bystanders;
 mod retired;
 
 /// Up to this number of peers, new entries are sent to all of them directly.
@@ -61,6 +62,7 @@ pub(crate) struct Replication {
     durable: VersionVector,
     /// The part of `durable` that changed since the last call of [`Self::take_new_durable`].
     grown: VersionVector,
+    bystanders: bystanders::Bystanders,
     synced_at: Timestamp,
     /// When this node last started a comparison with a newly connected node, and when it last replied to one.
     begun_at: Option<Timestamp>,
@@ -162,8 +164,10 @@ impl Replication {
         for (&log, &seq) in heads.iter().filter(|(log, _)| says_so(log)) {
             out.send(log.author, Message::Held(vec![Position { log, seq }]));
         }
-        if fresh || from.is_none() {
-            spread(entries, from, view, out);
+        if from.is_none() && is_small {
+            self.bystanders.send(now.at, entries, &Vec::from_iter(connected_peers(view)), view, out);
+        } else if from.is_none() || (fresh && has_peers(view, RELAY_MIN)) {
+            send_fresh(&relays(view, from), entries, out);
         }
         self.keep_promises(out);
         self.seek_holders(now, view, out);
@@ -436,6 +440,7 @@ impl Replication {
 
     /// Compares entries with a random peer at regular intervals, and asks the next node to store waiting submissions.
     pub(crate) fn on_tick(&mut self, now: Now, view: &View, rng: &mut StdRng, out: &mut Out) {
+        self.bystanders.on_tick(now.at, out);
         if self.synced_at + SYNC_EVERY * view.slowdown <= now.at {
             self.synced_at = now.at;
             let peers: Vec<NodeId> = connected_peers(view).collect();
@@ -448,6 +453,11 @@ impl Replication {
         self.seek_holders(now, view, out);
     }
 
+    /// Sends what has waited for its batch.
+    pub(crate) fn on_leave(&mut self, out: &mut Out) {
+        std::mem::take(&mut self.bystanders).flush(out);
+    }
+
     /// Whether a submission still needs a node that stores it.
     pub(crate) fn has_submissions(&self) -> bool {
         !self.submissions.is_empty()
@@ -455,7 +465,9 @@ impl Replication {
 
     /// Whether a user or another node waits for an answer.
     pub(crate) fn is_busy(&self) -> bool {
-        self.submissions.iter().any(|submission| submission.request.is_some()) || !self.promises.is_empty()
+        self.submissions.iter().any(|submission| submission.request.is_some())
+            || !self.promises.is_empty()
+            || self.bystanders.has_waiting()
     }
 }
 
@@ -503,30 +515,20 @@ fn may_compare(last: &mut Option<Timestamp>, now: Now, view: &View) -> bool {
     may
 }
 
-fn spread(entries: &[VerifiedEntry], from: Option<NodeId>, view: &View, out: &mut Out) {
-    let peers = match from {
-        None if !has_peers(view, DIRECT_MAX + 1) => connected_peers(view).collect(),
-        Some(_) if !has_peers(view, RELAY_MIN) => return, // The author has sent the entries to all nodes.
-        _ => relays(view, from),
-    };
+fn send_fresh(peers: &[NodeId], entries: &[VerifiedEntry], out: &mut Out) {
+    let mut send = |batch: Vec<_>| peers.iter().for_each(|&peer| out.send(peer, Message::Fresh(batch.clone())));
     let mut batch = Vec::new();
     let mut size = 0;
     for entry in entries {
         let signed = entry.signed().clone();
         if size + signed.bytes.len() > FRESH_MAX && !batch.is_empty() {
-            send_fresh(&peers, std::mem::take(&mut batch), out);
+            send(std::mem::take(&mut batch));
             size = 0;
         }
         size += signed.bytes.len() + 80;
         batch.push(signed);
     }
-    send_fresh(&peers, batch, out);
-}
-
-fn send_fresh(peers: &[NodeId], batch: Vec<crate::entry::SignedEntry>, out: &mut Out) {
-    for &peer in peers {
-        out.send(peer, Message::Fresh(batch.clone()));
-    }
+    send(batch);
 }
 
 #[cfg(test)]

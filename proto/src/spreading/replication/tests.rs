@@ -486,3 +486,28 @@ fn in_a_small_cluster_the_author_sends_an_entry_to_every_node() {
     let result = stored(&mut Replication::default(), at(0), std::slice::from_ref(&entry), &view);
     assert_eq!(result, Did::sent(peers.map(|peer| (peer, Message::Fresh(vec![entry.signed().clone()])))));
 }
+
+#[test]
+fn bystanders_get_all_reports_of_a_busy_node_in_order_and_in_few_messages() {
+    let (mut replication, mut own, mut view) = (Replication::default(), log(1), view(&[2, 3]));
+    let (coordinator, bystander) = (identity(3).node(), identity(2).node());
+    view.groups.entry(group(1)).or_default().record.claim = Some(crate::record::Claim { epoch: 1, coordinator });
+    let job = crate::JobId { group: group(1), member: crate::Member::Only };
+    let (mut written, mut sent) = (Vec::new(), Vec::new());
+    for number in 0..200 {
+        let started = Event::AttemptStarted { attempt: crate::AttemptId { job, epoch: 1, number }, started_unix_ms: 0 };
+        let next =
+            if number == 199 { entry(&mut own) } else { own.append(5, &mut [started].into()).expect("an event") };
+        written.push(next.signed().clone());
+        sent.extend(tick(&mut replication, at(u64::from(number) * 10), &view).sends);
+        sent.extend(stored(&mut replication, at(u64::from(number) * 10), &[next], &view).sends);
+    }
+    for (node, messages) in [(coordinator, 200), (bystander, 31 + 4)] {
+        let fresh = |(to, message): &(NodeId, Message)| match message {
+            Message::Fresh(entries) if *to == node => Some(entries.clone()),
+            _ => None,
+        };
+        let batches = Vec::from_iter(sent.iter().filter_map(fresh));
+        assert_eq!((batches.len(), batches.concat()), (messages, written.clone()));
+    }
+}

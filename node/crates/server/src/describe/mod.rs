@@ -388,7 +388,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let Some(submitted) = &group.submitted else { return JobDetails { line, ..JobDetails::default() } };
     let spec = &*submitted.spec;
     // The marks of a single job are stored with its group.
-    let own = job.filter(|_| matches!(id.member, Member::Index(_))).map(|job| &job.marks);
+    let own = job.filter(|_| matches!(id.member, Member::Index(_))).map(|job| &*job.marks);
     let kept = |marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept);
     let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
     let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);

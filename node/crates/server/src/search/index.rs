@@ -134,7 +134,7 @@ impl Table {
     ) -> Result<(), NodeError> {
         self.put(JobId::only(id), group, node.job(JobId::only(id))?.as_ref(), names);
         let is_array = group.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty());
-        if !is_array || self.arrays.insert(id, group.marks.clone()).as_ref() == Some(&group.marks) {
+        if !is_array || self.arrays.insert(id, (*group.marks).clone()).as_ref() == Some(&group.marks) {
             return Ok(());
         }
         for found in daemon::in_batches(None, |after, max| node.jobs().jobs_of(id, after, max)) {

@@ -1,0 +1,30 @@
+//! The change of an advert, in a few bytes. Only nodes with `Feature::Changes` get it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::capacity::Reservation;
+use crate::codec::{decode_body, encode_body};
+use crate::event::Frame;
+use crate::message::Message;
+
+const KIND: u16 = 7;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AdvertMessage {
+    /// The adverts from the counter `since` to `version` differ only in the reserved resources.
+    Used { since: u64, version: (u64, u64), used: Reservation },
+    /// The sender has none of these adverts, and needs the whole one.
+    Repeat,
+}
+
+impl AdvertMessage {
+    pub(crate) fn of(frame: &Frame) -> Option<Self> {
+        ((frame.kind, frame.version) == (KIND, 1)).then(|| decode_body(&frame.body).ok())?
+    }
+}
+
+impl From<AdvertMessage> for Message {
+    fn from(message: AdvertMessage) -> Self {
+        Self::Framed(Frame { kind: KIND, version: 1, body: encode_body(&message) })
+    }
+}
