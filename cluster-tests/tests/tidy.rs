@@ -332,6 +332,18 @@ fn modules_of_proto_form_no_cycle_and_the_model_knows_no_rules() {
     assert_no_cycle(used, &[("history", "model"), ("cluster", "history"), ("core", "scheduling")]);
 }
 
+#[test]
+fn blobs_are_stored_then_form_directories_and_are_then_transferred() {
+    let sources = sources();
+    let mut used = imports(&sources, "node/crates/blobs/src/");
+    used.insert(("transfer".to_owned(), "directories".to_owned()));
+    assert_no_cycle(used, &[("directories", "store"), ("transfer", "store")]);
+    // This type has the methods of all layers.
+    for source in sources.iter().filter(|it| it.path.contains("blobs/src/store/") && !it.path.ends_with("tests.rs")) {
+        assert!(source.code().all(|(_, line)| !line.contains("BlobStore")), "{}", source.path);
+    }
+}
+
 /// With these imports, one from an earlier phase to a later one would close a cycle.
 #[test]
 fn a_job_is_prepared_then_runs_and_is_then_collected() {

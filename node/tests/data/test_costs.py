@@ -10,17 +10,17 @@ import subprocess
 import unittest
 
 from labs import DataCase
-from lab import until
+from lab import files_with, until
 
 OUTPUT = "ls; echo result $FNODE_ARRAY_INDEX > out$FNODE_ARRAY_INDEX"
 
 
 class Costs(DataCase):
     @contextlib.contextmanager
-    def calls(self, node):
-        """Counts the system calls of a daemon that name its stored files."""
+    def calls(self, node, about="/data/blobs"):
+        """Counts the system calls of a daemon that name such files. `self.traced` has the lines of all calls."""
         log, counts = self.lab.base / f"{node}.calls", collections.Counter()
-        command = ["strace", "-f", "-y", "-s0", "-e", "trace=%file,%desc", "-o", log, "-p", str(self.lab.api(node)["pid"])]
+        command = ["strace", "-f", "-Y", "-y", "-s0", "-e", "trace=%file,%desc,%net", "-o", log, "-p", str(self.lab.api(node)["pid"])]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
             if "attached" not in tracer.stderr.readline():
                 self.skipTest("it needs the right to trace")
@@ -29,7 +29,8 @@ class Costs(DataCase):
             finally:
                 tracer.send_signal(signal.SIGINT)
                 tracer.communicate()
-        counts.update(re.findall(r"^\d+ +(\w+)\(.*/data/blobs", log.read_text(), re.MULTILINE))
+        self.traced = log.read_text()
+        counts.update(re.findall(rf"^\S+ +(\w+)\(.*{about}", self.traced, re.MULTILINE))
 
     def stored_files(self, node):
         return len(list(self.lab.home(node).glob("blobs/blobs/*/*")))
@@ -45,6 +46,7 @@ class Costs(DataCase):
             self.assertLess(self.stored_files(node), 10)
             self.assertTrue(0 < calls["write"] + calls["pwrite64"] < 100, calls)
             self.assertTrue(calls["fsync"] + calls["fdatasync"] < 30 and not calls["syncfs"], calls)
+            self.assertLess(sum(calls.values()), 1_000 * 10, calls)
 
     @unittest.skipUnless(shutil.which("strace"), "it needs strace")
     def test_a_small_output_needs_no_file_and_at_most_one_sync(self):
@@ -53,6 +55,30 @@ class Costs(DataCase):
             self.run_job(OUTPUT, "--array", "1-50")
         self.assertLess(self.stored_files("a"), 5)
         self.assertTrue(0 < calls["fsync"] + calls["fdatasync"] < 50 + 10, calls)
+
+    @unittest.skipUnless(shutil.which("strace"), "it needs strace")
+    def test_a_job_with_an_output_needs_few_calls(self):
+        self.start("a")
+        self.run_job(OUTPUT, "--array", "1-10")
+        with self.calls("a", "/data/(?:jobs|blobs|sdk)") as calls:
+            self.run_job(OUTPUT, "--array", "1-400")
+        self.assertLess(sum(calls.values()), 400 * 60, calls)
+
+    @unittest.skipUnless(shutil.which("strace"), "it needs strace")
+    def test_an_edit_reaches_the_second_node_in_the_one_round_trip_of_its_submission(self):
+        self.start("a", "b")
+        self.write("unchanged", os.urandom(100_000).hex())
+        self.run_job("true", "--node", "b")
+        self.write("edited", edited := os.urandom(50_000).hex())
+        with self.calls("a") as calls:
+            self.submit("true", "--memory", "4TiB")
+        self.assertTrue(files_with(self.lab.home("b") / "blobs", edited.encode()))
+        sent = collections.Counter()
+        for thread, count in re.findall(r"^\d+<(fnode-\w+)> .*(?:sendto|writev).* = (\d+)$", self.traced, re.MULTILINE):
+            sent[thread] += int(count)
+        # A fetch would get its files from the threads of the bulk plane.
+        self.assertTrue(sent["fnode-bulk"] < len(edited) < sent["fnode-net"] < 2 * len(edited), sent)
+        self.assertLessEqual(calls["fsync"] + calls["fdatasync"], 4, calls)
 
     def test_jobs_that_share_a_directory_in_turn_begin_alike_and_keep_their_own_files(self):
         self.start("a")

@@ -97,18 +97,16 @@ class Travel(unittest.TestCase):
         self.lab.run("a", "submit", self.project, "--node=b", "--wait", "--", "true")
         self.assertLess(self.sent(), 1.3 * SIZE)
 
-    def test_a_file_that_is_sent_while_it_is_hashed_travels_once(self):
+    def test_a_large_file_travels_once_over_a_fast_and_a_slow_link(self):
         file = self.project / "large"
         job = ["submit", "--no-bundle", "--node=a", "--wait", "--", "cp", file, "model"]
         fast, slow = (["dataset", "add", name, file] for name in ("fast", "slow"))
-        # An output goes early only from a machine with processors to spare.
-        for counts, mbit, command in ([1], 10_000, fast), ([2], 100, slow), ([2, 3], 100, job):
+        for mbit, command in (10_000, fast), (100, slow), (100, job):
             self.lab.network.limit("a", mbit)
-            file.write_bytes(data := random.randbytes(128 * MIB + 1))
+            file.write_bytes(data := random.randbytes(64 * MIB + 1))
             self.lab.run("a", *command)
             self.wait_for(data)
             self.assertLess(self.sent(), 1.15 * len(data))
-            self.assertIn((self.lab.home("b") / "daemon.log").read_text().count("while it is hashed"), counts)
         file.write_bytes(data := data[:-MIB] + random.randbytes(MIB))
         self.lab.run("a", *job)
         self.wait_for(data)

@@ -10,8 +10,8 @@ use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile};
 use tempfile::TempDir;
 
-use super::store::MODE_DURABLE;
 use super::{BlobError, BlobStore, PackError, RESERVE_BYTES, SkipReason, UnpackError};
+use crate::store::MODE_DURABLE;
 
 struct Bench {
     tmp: TempDir,
@@ -27,7 +27,7 @@ pub(crate) struct Packed {
 impl BlobStore {
     /// Stores a bundle in the steps of `fnode submit`: the survey, the missing files, the manifest.
     pub(crate) fn pack(&self, dir: &Path, progress: impl FnMut(super::PackProgress)) -> Result<Packed, PackError> {
-        let surveyed = super::survey(dir, &self.dir().join("survey"), u64::MAX, false, progress)?;
+        let surveyed = crate::survey(dir, &self.dir().join("survey"), u64::MAX, false, progress)?;
         for file in &surveyed.manifest.files {
             if matches!(file.kind, FileKind::File { content, .. } if self.has(content).is_none()) {
                 self.put_file(&dir.join(proto::blob::os_path(&file.path)).canonicalize().unwrap())?;

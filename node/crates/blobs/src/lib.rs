@@ -1,76 +1,100 @@
 //! Stores bundles, outputs and logs as files that are named by the BLAKE3 hash of their content.
 //!
-//! Read in this order: [`BlobStore`] in `store.rs` (the layout, and what is durable when), `data.rs` and `unpack/`
-//! (from a directory to a manifest and back), `fetch.rs` and `serve.rs` (verified transfer over any byte stream),
-//! `gc.rs`. The daemon calls all of them. It implements [`OpenStream`] with the network layer, and passes incoming
-//! streams to [`serve()`].
+//! There are three layers, and each knows only those before it: `store/` (the layout, and what is durable when),
+//! `directories/` (from a directory to a manifest and back) and `transfer/` (verified transfer over any byte stream).
+//! The daemon implements [`OpenStream`] with the network layer, and passes incoming streams to [`serve()`].
 //!
 //! Deliberately absent: libp2p, the log, and decisions about which files to keep and which nodes have them.
 //!
 //! The methods of [`BlobStore`] block on the disk, so call them on blocking threads. [`fetch()`] and [`serve()`] are
 //! futures that move their own disk access to such threads.
 
-mod adopt;
-mod archive;
-mod batch;
-mod checkpoints;
-mod damage;
-mod data;
-mod durable;
-mod erase;
+mod directories;
 mod error;
-mod gc;
-mod ignore_files;
-mod linked;
-mod links;
-mod outputs;
-mod pack;
-mod packed;
-mod packs;
-mod saves;
-mod seal;
-mod seeding;
-mod small;
-mod space;
-mod stat_cache;
 mod store;
-mod survey;
 mod threads;
-mod times;
 mod transfer;
-mod tree;
-mod unpack;
-mod verified;
-mod walk;
-mod whole;
-mod working;
-mod writeback;
 
 #[cfg(test)]
 mod disk_tests;
 
-pub use archive::{Archived, archive};
-pub use checkpoints::NotedCheckpoint;
-pub use data::{DATA_FILES_MAX, is_small_enough};
+use std::path::Path;
+use std::sync::Arc;
+
+pub use directories::archive::{Archived, archive};
+pub use directories::ignore_files::is_ignored;
+pub use directories::manifests::{DATA_FILES_MAX, is_small_enough};
+pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped};
+pub use directories::scan::PackProgress;
+pub use directories::small::SmallBundle;
+pub use directories::survey::{DirSurvey, survey, survey_data};
+pub use directories::times::{Checkout, time_of_content};
+pub use directories::walk::{LEFT_OUT, VENV_MARK, seen_by_git};
 pub use error::{BlobError, PackError, UnpackError};
-pub use gc::{BlobUsage, Freed, YOUNG};
-pub use ignore_files::is_ignored;
-pub use outputs::{Collecting, Outputs, SkipReason, Skipped};
-pub use pack::PackProgress;
-pub use seeding::Seed;
-pub use seeding::earlier::{EarlierForm, SAMPLE_BYTES, SEEDED_MIN, sample_offsets};
-pub use seeding::early::{Arrival, send_early};
-pub use small::SmallBundle;
-pub use space::{FreeSpace, RESERVE_BYTES};
-pub use store::BlobStore;
-pub use survey::{DirSurvey, survey, survey_data};
-pub use times::{Checkout, time_of_content};
+pub use store::BlobFiles;
+pub use store::checkpoints::NotedCheckpoint;
+pub use store::gc::{BlobUsage, Freed, YOUNG};
+pub use store::space::{FreeSpace, RESERVE_BYTES};
 pub use transfer::fetch::{
     FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with,
 };
+pub use transfer::seeding::Seed;
+pub use transfer::seeding::earlier::{EarlierForm, SAMPLE_BYTES, SEEDED_MIN, sample_offsets};
 pub use transfer::serve::{ServeError, serve};
 pub use transfer::wire::PROTOCOL;
-pub use walk::{LEFT_OUT, VENV_MARK, seen_by_git};
+
+/// All three layers of a store. Clones are cheap and share the same store.
+#[derive(Clone)]
+pub struct BlobStore {
+    files: BlobFiles,
+    directories: Arc<directories::DirectoryState>,
+    transfers: Arc<transfer::TransferState>,
+}
+
+impl BlobStore {
+    /// Opens the store in `dir`, and creates it if necessary. Clears `tmp/`. After a crash of the machine, verifies the
+    /// blobs that were not durable.
+    ///
+    /// # Errors
+    /// [`BlobError::Io`] with the path that cannot be created or read.
+    pub fn open(dir: &Path) -> Result<Self, BlobError> {
+        Self::open_with(dir, Arc::new(store::space::statvfs_free))
+    }
+
+    /// Like [`BlobStore::open`], with another function to determine the free disk space.
+    ///
+    /// # Errors
+    /// The same as for [`BlobStore::open`].
+    pub fn open_with(dir: &Path, free_space: FreeSpace) -> Result<Self, BlobError> {
+        Ok(Self {
+            files: BlobFiles::open_with(dir, free_space)?,
+            directories: Arc::default(),
+            transfers: Arc::default(),
+        })
+    }
+
+    /// The same store, for fetches of second copies. They will be synced, and nobody reads them soon. Large blobs then go
+    /// to the disk while they arrive, and do not stay in the page cache. Reading through it does not count as a use.
+    #[must_use]
+    pub fn for_copies(&self) -> Self {
+        Self { files: self.files.for_copies(), ..self.clone() }
+    }
+
+    /// The same store, for blobs that are discarded one by one.
+    #[must_use]
+    pub fn without_packs(mut self) -> Self {
+        self.files.uses_packs = false;
+        self
+    }
+}
+
+impl std::ops::Deref for BlobStore {
+    type Target = BlobFiles;
+
+    fn deref(&self) -> &BlobFiles {
+        &self.files
+    }
+}
 
 #[cfg(test)]
 mod golden_tests {

@@ -61,10 +61,7 @@ pub(crate) async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net
                 }
                 net::BulkProtocol::Import => drop(node.context.blob_link.serve_import(stream).await),
                 net::BulkProtocol::Chain => drop(node.context.blob_link.serve_chain(from, stream).await),
-                net::BulkProtocol::Seeds => {
-                    // Under `blobs_max`, only the ordinary copy can tell whether all files fit.
-                    node.context.blob_link.serve_seeds(stream, node.replication.blobs_max.is_none()).await;
-                }
+                net::BulkProtocol::Seeds => drop(node.context.blob_link.serve_seeds(stream).await),
                 net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
                 net::BulkProtocol::Ask => serve(node, from, stream).await,
                 net::BulkProtocol::Session => {

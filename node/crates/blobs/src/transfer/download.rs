@@ -2,21 +2,22 @@
 //! are told what has arrived. Data that arrives twice counts once, so a transfer can be dropped at any moment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use proto::ContentId;
 
-use super::fetch::{DownloadGuard, FetchProgress, Fetched, Wanted};
-use super::partial::{Partial, Stopped};
+use super::encoding::Proven;
+use super::fetch::{FetchProgress, Fetched, Wanted};
+use super::partial::Partial;
 use super::plan::Work;
 use super::wire::Lacked;
+use crate::BlobStore;
 use crate::error::BlobError;
-use crate::store::BlobStore;
+use crate::store::reserved::DownloadGuard;
+use crate::store::tree::WHOLE_MAX;
 use crate::threads::lock;
-use crate::tree::WHOLE_MAX;
 
 /// Maximum number of blobs that are resumed at the start. Each keeps two files open. The others wait for their turn.
 const RESUMED_MAX: usize = 128;
@@ -88,7 +89,7 @@ impl Download {
         let progress = FetchProgress { bytes_total, blobs_total: wanted.len() as u64, ..FetchProgress::default() };
         let state = State { missing: wanted.iter().map(|it| (it.id, it.size)).collect(), progress, ..State::default() };
         let download = Self { store: store.clone(), key, state: state.into(), opening: Mutex::default(), guard };
-        store.inner.fetches.register(download)
+        store.transfers.downloads.register(download)
     }
 
     /// Verifies what earlier fetches have left. Blocks on the disk.
@@ -177,35 +178,28 @@ impl Download {
         state.announce(&ids, sizes.iter().sum());
     }
 
-    /// Verifies and writes the encoded `range` of a large blob. Blocks while it reads from `encoded`.
-    pub(crate) fn receive(
-        &self,
-        id: ContentId,
-        size: u64,
-        range: &Range<u64>,
-        mut encoded: impl Read,
-    ) -> Result<(), Stopped> {
-        let Some(partial) = self.open(id, size).map_err(Stopped::Disk)? else {
-            return std::io::copy(&mut encoded, &mut std::io::sink()).map(drop).map_err(|_| Stopped::Short);
-        };
-        let received = partial.receive(encoded, range, |written| {
-            let mut state = lock(&self.state);
-            let Some((_, missing)) = state.begun.get_mut(&id) else { return };
-            let bytes = length(&within(missing, &written));
-            let places = overlapping(missing, &written);
-            let rest: Ranges =
-                missing[places.clone()].iter().flat_map(|it| outside(std::slice::from_ref(&written), it)).collect();
-            missing.splice(places, rest);
-            state.announce(&[id], bytes);
-            let is_followed = !state.followers.is_empty();
-            drop(state);
-            partial.write_back(written, is_followed);
-        });
-        self.finish_whole().map_err(Stopped::Disk).and(received)
+    /// Writes a part of a large blob. Blocks on the disk.
+    pub(super) fn write(&self, partial: &Partial, proven: Proven<'_>) -> Result<(), BlobError> {
+        let Some((first, last)) = proven.leaves.first().zip(proven.leaves.last()) else { return Ok(()) };
+        let written = first.0..last.0 + last.1.len() as u64;
+        partial.write(proven)?;
+        let mut state = lock(&self.state);
+        let Some((_, missing)) = state.begun.get_mut(&partial.id) else { return Ok(()) };
+        let bytes = length(&within(missing, &written));
+        let places = overlapping(missing, &written);
+        let rest: Ranges =
+            missing[places.clone()].iter().flat_map(|it| outside(std::slice::from_ref(&written), it)).collect();
+        missing.splice(places, rest);
+        let is_whole = missing.is_empty();
+        state.announce(&[partial.id], bytes);
+        let is_followed = !state.followers.is_empty();
+        drop(state);
+        partial.write_back(written, is_followed);
+        if is_whole { self.finish_whole() } else { Ok(()) }
     }
 
     /// `None` if the blob is complete.
-    fn open(&self, id: ContentId, size: u64) -> Result<Option<Arc<Partial>>, BlobError> {
+    pub(super) fn open(&self, id: ContentId, size: u64) -> Result<Option<Arc<Partial>>, BlobError> {
         let _opening = lock(&self.opening);
         let partial = || lock(&self.state).begun.get(&id).map(|it| it.0.clone());
         if partial().is_none() && self.lacks(id) {
@@ -227,5 +221,22 @@ impl Download {
     /// Removes the partial files to free disk space.
     pub(crate) fn discard(&self) {
         lock(&self.state).begun.values().for_each(|(partial, _)| partial.discard());
+    }
+}
+
+/// The running downloads of a store.
+#[derive(Default)]
+pub(super) struct Downloads(Mutex<Vec<Weak<Download>>>);
+
+impl Downloads {
+    pub(crate) fn register(&self, download: Download) -> Arc<Download> {
+        let (download, mut all) = (Arc::new(download), lock(&self.0));
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&download));
+        download
+    }
+
+    pub(crate) fn find(&self, is_meant: impl Fn(&Download) -> bool) -> Option<Arc<Download>> {
+        lock(&self.0).iter().filter_map(Weak::upgrade).find(|download| is_meant(download))
     }
 }

@@ -5,24 +5,24 @@
 //! Small blobs are hashed in memory, and large ones are verified piece by piece (`partial.rs`). If another fetch
 //! already downloads a blob, this one waits for it. The caller decides which providers to use.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::chain::{Advice, Report};
 use proto::{ContentId, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
 
 use super::download::Download;
 use super::session::Session;
+use crate::BlobStore;
 use crate::error::BlobError;
-use crate::store::BlobStore;
-use crate::threads::lock;
-use crate::tree::WHOLE_MAX;
+use crate::store::reserved::DownloadGuard;
+use crate::store::tree::WHOLE_MAX;
+use crate::threads::joined;
 
 /// Interval between two reports of the progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
@@ -43,6 +43,11 @@ pub trait OpenStream: Sync {
     /// Whether `node` is asked only for blobs that the other providers lack.
     fn is_far(&self, _node: NodeId) -> bool {
         false
+    }
+
+    /// Maximum number of streams to one fast provider. Each has a thread and a request of its own.
+    fn streams_max(&self) -> usize {
+        1
     }
 
     /// Whether the streams pause on purpose. Their rates then say nothing about the providers.
@@ -150,6 +155,15 @@ pub enum ProviderFailure {
     },
 }
 
+/// Reasons why a request was not served.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StopCause {
+    #[error(transparent)]
+    Provider(#[from] ProviderFailure),
+    #[error(transparent)]
+    Local(BlobError),
+}
+
 /// Reasons why a fetch is incomplete. Everything that was downloaded stays, including parts of large blobs.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
@@ -168,7 +182,7 @@ pub enum FetchError {
 
 /// Fetches the blobs of `wanted` that are not stored here. If there are more `providers` than are used at the same
 /// time, they are asked in this order. After success, all blobs are in the store and verified, but not durable until
-/// [`BlobStore::sync`] is called. If the future is dropped, verified data stays and is not fetched again.
+/// [`crate::BlobFiles::sync`] is called. If the future is dropped, verified data stays and is not fetched again.
 ///
 /// # Errors
 /// [`FetchError`].
@@ -211,7 +225,7 @@ pub async fn fetch_with<O: OpenStream>(
             drop(guard);
             while tokio::time::timeout(PROGRESS_EVERY, changes.changed()).await.is_err() {
                 let is_awaited = |other: &Download| rest.keys().next().is_some_and(|id| other.guard.ids.contains(id));
-                if let Some(other) = store.inner.fetches.find(is_awaited) {
+                if let Some(other) = store.transfers.downloads.find(is_awaited) {
                     progress(earlier.plus(other.progress()));
                 }
             }
@@ -258,7 +272,7 @@ async fn complete(
 /// Returns the blobs of `wanted` that are not stored. Updates the access times of the others, so that they are not
 /// removed.
 fn absent(store: &BlobStore, mut wanted: Vec<Wanted>) -> Vec<Wanted> {
-    let is_arriving = |id| store.inner.fetches.find(|other| other.lacks(id)).is_some();
+    let is_arriving = |id| store.transfers.downloads.find(|other| other.lacks(id)).is_some();
     let is_absent = |wanted: &Wanted| match (store.touched_size(wanted.id), wanted.size) {
         (Some(have), Some(size)) if have != size => !store.renew(wanted.id, size),
         // Readers verify a blob themselves, and can name the damaged file.
@@ -281,65 +295,6 @@ where
 {
     let store = store.clone();
     joined(tokio::task::spawn_blocking(move || work(&store, input))).await
-}
-
-/// Returns the result of a blocking task. If the task panicked, panics too.
-pub(crate) async fn joined<R>(task: tokio::task::JoinHandle<R>) -> R {
-    match task.await {
-        Ok(result) => result,
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
-    }
-}
-
-/// The blobs that are currently being fetched by any fetch of this store.
-#[derive(Default)]
-pub(crate) struct Fetches {
-    reserved: Mutex<HashSet<ContentId>>,
-    changed: watch::Sender<u64>,
-    downloads: Mutex<Vec<Weak<Download>>>,
-}
-
-impl Fetches {
-    pub(crate) fn register(&self, download: Download) -> Arc<Download> {
-        let (download, mut all) = (Arc::new(download), lock(&self.downloads));
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&download));
-        download
-    }
-
-    pub(crate) fn find(&self, is_meant: impl Fn(&Download) -> bool) -> Option<Arc<Download>> {
-        lock(&self.downloads).iter().filter_map(Weak::upgrade).find(|download| is_meant(download))
-    }
-
-    pub(crate) fn contains(&self, id: ContentId) -> bool {
-        lock(&self.reserved).contains(&id)
-    }
-}
-
-/// The exclusive right of one fetch to download some blobs. It is released when this value is dropped.
-pub(crate) struct DownloadGuard {
-    store: BlobStore,
-    pub(crate) ids: HashSet<ContentId>,
-}
-
-impl DownloadGuard {
-    pub(crate) fn of(store: &BlobStore, ids: impl Iterator<Item = ContentId>) -> Self {
-        let fetches = &store.inner.fetches;
-        let mut reserved = lock(&fetches.reserved);
-        Self { store: store.clone(), ids: ids.filter(|&id| reserved.insert(id)).collect() }
-    }
-}
-
-impl Drop for DownloadGuard {
-    fn drop(&mut self) {
-        if self.ids.is_empty() {
-            return;
-        }
-        let mut reserved = lock(&self.store.inner.fetches.reserved);
-        reserved.retain(|id| !self.ids.contains(id));
-        drop(reserved);
-        self.store.inner.fetches.changed.send_modify(|changes| *changes += 1);
-    }
 }
 
 fn list(missing: &[ContentId]) -> String {

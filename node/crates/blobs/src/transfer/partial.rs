@@ -5,28 +5,22 @@
 //! works if the machine crashed and the disk lost some writes.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::sync::{PoisonError, RwLock};
 
-use bao_tree::TreeNode;
-use bao_tree::io::outboard::PostOrderOutboard;
-use bao_tree::io::sync::{DecodeResponseIter, encode_ranges};
-use bao_tree::io::{BaoContentItem, DecodeError};
 use proto::ContentId;
 
+use super::encoding::{Proven, write_pieces};
+use crate::BlobStore;
 use crate::error::{BlobError, at};
-use crate::store::BlobStore;
-use crate::tree::{self, GROUP_BYTES, PAIR_BYTES};
-use crate::writeback::write_and_evict;
+use crate::store::tree;
+use crate::store::writeback::write_and_evict;
 
-/// Size of the pieces that are written together.
-const PIECE_BYTES: u64 = 16 * GROUP_BYTES;
 /// Number of bytes of a followed blob after which the disk gets new work.
 const WRITE_BACK_BYTES: u64 = 4 << 20;
 
-/// A blob that is being downloaded. Only one fetch uses it at a time (`Fetches` in `fetch.rs`).
+/// A blob that is being downloaded. Only one fetch uses it at a time (`store/reserved.rs`).
 pub(crate) struct Partial {
     store: BlobStore,
     pub(crate) id: ContentId,
@@ -35,17 +29,6 @@ pub(crate) struct Partial {
     tree: File,
     /// Locked for reading during a write. An interrupted transfer must not write to the complete blob.
     is_finished: RwLock<bool>,
-}
-
-/// Reasons why a transfer stopped before the end of its range.
-#[derive(Debug)]
-pub(crate) enum Stopped {
-    /// The data ended too early. The sender of the data knows the reason.
-    Short,
-    /// The data does not belong to the blob.
-    HashMismatch,
-    /// An error of this node's disk.
-    Disk(BlobError),
 }
 
 impl Partial {
@@ -71,52 +54,9 @@ impl Partial {
         Ok((partial, missing))
     }
 
-    fn outboard(&self) -> PostOrderOutboard<&File> {
-        PostOrderOutboard { root: self.id.0.into(), tree: tree::shape(self.size), data: &self.tree }
-    }
-
-    /// Encodes a range that was written.
-    pub(crate) fn encode(&self, range: &Range<u64>, writer: impl Write) -> io::Result<()> {
-        Ok(encode_ranges(&self.data, self.outboard(), &tree::chunks(range, self.size), writer)?)
-    }
-
-    /// Writes the encoded `range` as long as it can be verified, and calls `written` for each part. Blocks while it reads
-    /// from `encoded`.
-    pub(crate) fn receive(
-        &self,
-        encoded: impl Read,
-        range: &Range<u64>,
-        written: impl Fn(Range<u64>),
-    ) -> Result<(), Stopped> {
-        let chunks = tree::chunks(range, self.size);
-        let mut items = DecodeResponseIter::new(self.id.0.into(), tree::shape(self.size), encoded, &chunks);
-        let mut pairs = Pairs { partial: self, held: Vec::new() };
-        let (mut end, mut leaves) =
-            (range.start, Vec::with_capacity(PIECE_BYTES.min(range.end - range.start) as usize));
-        let mut write = |pairs: &mut Pairs<'_>, leaves: &mut Vec<u8>| {
-            if !leaves.is_empty() {
-                pairs.write()?;
-                self.write(&self.data, end, leaves)?;
-                written(end..end + leaves.len() as u64);
-                end += leaves.len() as u64;
-                leaves.clear();
-            }
-            Ok(())
-        };
-        let decoded = items.try_for_each(|item| match item {
-            Ok(BaoContentItem::Parent(parent)) => {
-                pairs.hold(parent.node, parent.pair);
-                Ok(())
-            }
-            Ok(BaoContentItem::Leaf(leaf)) => {
-                leaves.extend_from_slice(&leaf.data);
-                if (leaves.len() as u64) < PIECE_BYTES { Ok(()) } else { write(&mut pairs, &mut leaves) }
-            }
-            Err(DecodeError::ParentHashMismatch(_) | DecodeError::LeafHashMismatch(_)) => Err(Stopped::HashMismatch),
-            Err(_) => Err(Stopped::Short),
-        });
-        // After an error, the verified part is kept.
-        write(&mut pairs, &mut leaves).and(decoded)
+    /// The data and the hash tree.
+    pub(crate) fn files(&self) -> (&File, &File) {
+        (&self.data, &self.tree)
     }
 
     /// Lets the disk begin its work on a blob that will be synced. Data that a follower reads stays in the page cache.
@@ -130,15 +70,13 @@ impl Partial {
         }
     }
 
-    fn write(&self, file: &File, offset: u64, bytes: &[u8]) -> Result<(), Stopped> {
+    pub(super) fn write(&self, proven: Proven<'_>) -> Result<(), BlobError> {
         let is_finished = self.is_finished.read().unwrap_or_else(PoisonError::into_inner);
         if *is_finished {
             return Ok(());
         }
-        file.write_all_at(bytes, offset).map_err(|error| {
-            let error = at("write", &self.store.partial_path(self.id))(error);
-            Stopped::Disk(self.store.full(error, self.size))
-        })
+        let written = write_pieces(&self.tree, proven.pairs).and_then(|()| write_pieces(&self.data, proven.leaves));
+        written.map_err(|error| self.store.full(at("write", &self.store.partial_path(self.id))(error), self.size))
     }
 
     /// Moves the complete blob to its final place.
@@ -163,39 +101,5 @@ impl Partial {
         // The data file is removed last, because a sweep uses it to find incomplete blobs.
         let _ = fs::remove_file(self.store.partial_tree_path(self.id));
         let _ = fs::remove_file(self.store.partial_path(self.id));
-    }
-}
-
-/// Verified hash pairs, which are written in larger blocks. Otherwise each 16 KiB of the blob would need a system call
-/// for only 64 bytes.
-struct Pairs<'a> {
-    partial: &'a Partial,
-    held: Vec<(u64, [u8; PAIR_BYTES as usize])>,
-}
-
-impl Pairs<'_> {
-    fn hold(&mut self, node: TreeNode, pair: (blake3::Hash, blake3::Hash)) {
-        let Some(offset) = tree::shape(self.partial.size).post_order_offset(node) else { return };
-        let mut bytes = [0; PAIR_BYTES as usize];
-        bytes[..32].copy_from_slice(pair.0.as_bytes());
-        bytes[32..].copy_from_slice(pair.1.as_bytes());
-        self.held.push((offset.value() * PAIR_BYTES, bytes));
-    }
-
-    fn write(&mut self) -> Result<(), Stopped> {
-        self.held.sort_unstable_by_key(|&(offset, _)| offset);
-        let mut run: Vec<u8> = Vec::with_capacity(self.held.len() * PAIR_BYTES as usize);
-        let mut run_start = 0;
-        for (offset, bytes) in self.held.drain(..) {
-            if offset != run_start + run.len() as u64 && !run.is_empty() {
-                self.partial.write(&self.partial.tree, run_start, &run)?;
-                run.clear();
-            }
-            if run.is_empty() {
-                run_start = offset;
-            }
-            run.extend_from_slice(&bytes);
-        }
-        if run.is_empty() { Ok(()) } else { self.partial.write(&self.partial.tree, run_start, &run) }
     }
 }

@@ -10,10 +10,13 @@ use proto::{ContentId, NodeId};
 
 use super::fetch::Wanted;
 use super::wire::WHOLE_IDS_MAX;
-use crate::tree::WHOLE_MAX;
+use crate::store::tree::WHOLE_MAX;
 
-/// Maximum number of providers that are used at the same time.
-const PROVIDERS_MAX: usize = 8;
+/// Maximum number of requests at the same time, to all providers together.
+const REQUESTS_MAX: usize = 8;
+/// From this rate of one stream on, in bytes per second, a provider gets further ones. On a slower link, they would only
+/// lengthen the queue in which control messages wait.
+const FAST_RATE: u64 = 25_000_000;
 /// Maximum size of a batch of small blobs in bytes.
 const BATCH_BYTES: u64 = 8 << 20;
 /// What a blob of unknown size counts in a batch. These are manifests, of which most are far smaller.
@@ -59,7 +62,7 @@ pub(crate) struct Provider {
     is_far: bool,
     /// Whether it probably has nothing.
     is_unlikely: bool,
-    is_busy: bool,
+    requests: usize,
     /// Bytes per second in its last request.
     rate: Option<u64>,
     /// The first blobs of work that it does not have.
@@ -117,7 +120,7 @@ impl Work {
 
 impl Provider {
     pub(crate) fn new(node: NodeId, is_far: bool, is_unlikely: bool) -> Self {
-        Self { node, is_far, is_unlikely, is_busy: false, rate: None, lacking: BTreeSet::new() }
+        Self { node, is_far, is_unlikely, requests: 0, rate: None, lacking: BTreeSet::new() }
     }
 }
 
@@ -137,7 +140,7 @@ impl FetchPlan {
     /// The best idle provider for `work`. One that was never asked comes before the fastest.
     fn idle_for(&self, work: &Work) -> Option<&Provider> {
         let knows_enough = self.is_followed && self.candidates(work).filter(|it| self.delivers(it)).count() > 1;
-        let idle = self.candidates(work).filter(|it| !it.is_busy && (it.rate.is_some() || !knows_enough));
+        let idle = self.candidates(work).filter(|it| it.requests == 0 && (it.rate.is_some() || !knows_enough));
         idle.min_by_key(|it| it.rate.map(Reverse))
     }
 
@@ -152,18 +155,24 @@ impl FetchPlan {
     }
 
     /// The next request to start. Work that no provider has is dropped.
-    pub(crate) fn take(&mut self) -> Option<(NodeId, Work)> {
+    pub(crate) fn take(&mut self, streams_max: usize) -> Option<(NodeId, Work)> {
         while self.candidates(self.queue.front()?).next().is_none() {
             self.queue.pop_front();
         }
-        if self.providers.iter().filter(|it| it.is_busy).count() >= PROVIDERS_MAX {
+        if self.providers.iter().map(|it| it.requests).sum::<usize>() >= REQUESTS_MAX {
             return None;
         }
-        let is_supplied = self.is_followed && self.providers.iter().any(|it| it.is_busy && self.delivers(it));
+        let is_supplied = self.is_followed && self.providers.iter().any(|it| it.requests > 0 && self.delivers(it));
         let is_needed = |it: &&Provider| !is_supplied || it.rate.is_none();
+        let takes_more = |it: &&Provider| !self.is_followed && it.requests < streams_max && it.rate >= Some(FAST_RATE);
+        let choose = |work| {
+            self.idle_for(work)
+                .filter(is_needed)
+                .or_else(|| self.candidates(work).filter(takes_more).min_by_key(|it| it.requests))
+        };
         let mut first = self.queue.iter().take(LOOK_AHEAD).enumerate();
-        let (at, node) = first.find_map(|(at, work)| Some((at, self.idle_for(work).filter(is_needed)?.node)))?;
-        self.providers.iter_mut().find(|it| it.node == node)?.is_busy = true;
+        let (at, node) = first.find_map(|(at, work)| Some((at, choose(work)?.node)))?;
+        self.providers.iter_mut().find(|it| it.node == node)?.requests += 1;
         Some((node, self.queue.remove(at)?))
     }
 
@@ -182,7 +191,7 @@ impl FetchPlan {
         self.sender = self.sender.filter(|&sender| sender != node);
         self.providers.retain(|it| it.node != node || outcome != Outcome::Failed);
         if let Some(provider) = self.providers.iter_mut().find(|it| it.node == node) {
-            (provider.is_busy, provider.rate) = (false, Some(rate(bytes, time)));
+            (provider.requests, provider.rate) = (provider.requests - 1, Some(rate(bytes, time)));
             if outcome == Outcome::Served {
                 provider.is_unlikely = bytes == 0;
                 provider.lacking.extend(rest.iter().map(Work::first));
@@ -225,7 +234,7 @@ mod tests {
         let (size, mut end) = ((1 << 30) + 12_345, 0);
         for piece in Work::all(&[wanted(1, size)]) {
             let Work::Piece { range, .. } = piece else { panic!("only pieces") };
-            assert!(range.start == end && crate::tree::is_valid_range(&range, size));
+            assert!(range.start == end && crate::store::tree::is_valid_range(&range, size));
             end = range.end;
         }
         assert_eq!(end, size);
@@ -234,35 +243,47 @@ mod tests {
     #[test]
     fn a_far_provider_is_asked_last_and_nobody_twice() {
         let mut plan = two_pieces(true);
-        let (node, work) = plan.take().unwrap();
-        assert_eq!((node, plan.take()), (B, None));
+        let (node, work) = plan.take(1).unwrap();
+        assert_eq!((node, plan.take(1)), (B, None));
         plan.settle(B, Outcome::Served, Some(work.clone()), 0, SECOND);
-        assert_eq!(plan.take(), Some((A, work.clone())));
+        assert_eq!(plan.take(1), Some((A, work.clone())));
         plan.settle(A, Outcome::Served, Some(work), 0, SECOND);
-        assert_eq!(plan.take(), None);
+        assert_eq!(plan.take(1), None);
+    }
+
+    #[test]
+    fn only_a_fast_provider_gets_several_requests_at_once() {
+        for (rate, is_followed, expected) in [(FAST_RATE, false, 4), (FAST_RATE / 2, false, 1), (FAST_RATE, true, 1)] {
+            let mut plan =
+                FetchPlan::new(Work::all(&[wanted(1, 1 << 30)]).into(), vec![Provider::new(A, false, false)]);
+            assert_eq!(std::iter::from_fn(|| plan.take(4)).count(), 1);
+            assert!(!plan.is_surplus(A, 1, is_followed));
+            plan.settle(A, Outcome::Served, None, rate, SECOND);
+            assert_eq!(std::iter::from_fn(|| plan.take(4)).count(), expected);
+        }
     }
 
     #[test]
     fn a_node_with_a_follower_uses_one_provider_at_a_time() {
         let mut plan = two_pieces(false);
-        let (_, (_, work)) = (plan.take().unwrap(), plan.take().unwrap());
+        let (_, (_, work)) = (plan.take(1).unwrap(), plan.take(1).unwrap());
         assert!(!plan.is_surplus(A, 1, false) && !plan.is_surplus(B, 1, false));
         assert!(!plan.is_surplus(A, 1, true) && plan.is_surplus(B, 1, true));
         plan.settle(B, Outcome::Interrupted, Some(work.clone()), 1, SECOND);
-        assert_eq!(plan.take(), None);
+        assert_eq!(plan.take(1), None);
         plan.settle(A, Outcome::Served, None, PIECE_MIN, SECOND);
-        assert_eq!(plan.take(), Some((A, work)));
+        assert_eq!(plan.take(1), Some((A, work)));
     }
 
     #[test]
     fn an_idle_provider_takes_the_last_piece_from_a_much_slower_one() {
         let mut plan = two_pieces(false);
-        let ((_, slow), _) = (plan.take().unwrap(), plan.take().unwrap());
+        let ((_, slow), _) = (plan.take(1).unwrap(), plan.take(1).unwrap());
         assert!(!plan.is_too_slow(&slow, 0, SECOND), "nobody is idle");
         plan.settle(B, Outcome::Served, None, PIECE_MIN, SECOND);
         assert!(!plan.is_too_slow(&slow, PIECE_MIN / 2, SECOND));
         assert!(plan.is_too_slow(&slow, PIECE_MIN / 10, SECOND));
         plan.settle(A, Outcome::Interrupted, Some(slow.clone()), PIECE_MIN / 10, SECOND);
-        assert_eq!(plan.take(), Some((B, slow)));
+        assert_eq!(plan.take(1), Some((B, slow)));
     }
 }

@@ -1,5 +1,5 @@
-//! The stream to one provider: sends requests, and passes the responses to the blocking threads that verify and write
-//! them.
+//! The stream to one provider: sends requests, and verifies and writes the responses. One thread does all work on a
+//! piece of a large blob.
 
 use std::io;
 use std::ops::Range;
@@ -8,44 +8,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use proto::{ContentId, NodeId};
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, timeout};
 
 use super::download::Download;
-use super::fetch::{OpenStream, Patience, ProviderFailure, Wanted};
-use super::partial::Stopped;
-use super::pipe::{copy_from_stream, fill, inbound};
+use super::encoding::{RangeVerifier, blocks};
+use super::fetch::{OpenStream, Patience, ProviderFailure, StopCause, Wanted};
 use super::plan::Work;
 use super::wire::{FORWARDED_MAX, Forwarded, LACKED_MAX, RESPONSE_MAX, Request, Response, UNSIZED_MAX, frame};
-use crate::batch::BatchWriter;
-use crate::error::BlobError;
-use crate::tree::{self, WHOLE_MAX};
+use crate::store::tree::{self, WHOLE_MAX};
+use crate::threads::on_own_thread;
+use crate::transfer::batch::BatchWriter;
 
 /// Memory is allocated in steps of this size while a small blob arrives. A wrong length in a response then costs no
 /// memory.
 const STEP: u64 = 256 << 10;
-/// Size of the read buffer of a stream in bytes. One system call can read many small blobs.
-const BUFFER: usize = 64 << 10;
+/// Size of the read buffer of a stream in bytes. Larger reads bypass it.
+const BUFFER: usize = 8 << 10;
 /// Maximum number of requests that are sent together. They fit into the window of a stream, so sending never blocks.
 const PIPELINE_MAX: usize = 256;
-
-/// Reasons why a request was not served.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StopCause {
-    #[error(transparent)]
-    Provider(#[from] ProviderFailure),
-    #[error(transparent)]
-    Local(BlobError),
-}
 
 pub(crate) struct ProviderStream<S> {
     stream: BufReader<S>,
     writer: BatchWriter,
+    /// Room for one block of a large blob.
+    block: Vec<u8>,
     download: Arc<Download>,
     patience: Patience,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ProviderStream<S> {
     pub(crate) async fn open(
         opener: &impl OpenStream<Stream = S>,
         node: NodeId,
@@ -56,58 +48,58 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
         Ok(Self {
             stream: BufReader::with_capacity(BUFFER, opened.map_err(ProviderFailure::Open)?),
             writer: BatchWriter::new(download.clone()),
+            block: Vec::new(),
             download,
             patience,
         })
     }
 
     /// Fetches what the provider has of `work`. Counts the bytes in `arrived`.
-    pub(crate) async fn request(&mut self, work: &Work, arrived: &AtomicU64) -> Result<(), StopCause> {
-        let received = self.receive_work(work, arrived).await;
-        self.finish(received).await
+    pub(crate) async fn request(mut self, work: Work, arrived: Arc<AtomicU64>) -> Result<Self, StopCause> {
+        match work {
+            Work::Batch(batch) => {
+                self.send(&[Request::Whole(batch.iter().map(|wanted| wanted.id).collect())]).await?;
+                let received = self.receive_batch(&batch, &arrived).await;
+                self.finish(received.map_err(StopCause::from)).await
+            }
+            Work::Piece { id, size, range } => {
+                on_own_thread(async move || self.receive_gaps(id, size, range, &arrived).await.map(|()| self)).await
+            }
+        }
     }
 
     /// Waits until all received data is written. An error of a writer is the cause of any later one.
-    async fn finish(&mut self, received: Result<(), ProviderFailure>) -> Result<(), StopCause> {
-        match (self.writer.finish().await, received) {
-            (Some((_, Stopped::Disk(error))), _) => Err(StopCause::Local(error)),
-            (None | Some((_, Stopped::Short)), Err(failure)) => Err(failure.into()),
-            (Some((id, _)), _) => Err(ProviderFailure::WrongBytes(id).into()),
-            (None, Ok(())) => Ok(()),
-        }
+    async fn finish(mut self, received: Result<(), StopCause>) -> Result<Self, StopCause> {
+        self.writer.finish().await.map_or(received, Err).map(|()| self)
     }
 
-    async fn receive_work(&mut self, work: &Work, arrived: &AtomicU64) -> Result<(), ProviderFailure> {
-        match *work {
-            Work::Batch(ref batch) => {
-                self.send(&[Request::Whole(batch.iter().map(|wanted| wanted.id).collect())]).await?;
-                self.receive_batch(batch, arrived).await
-            }
-            Work::Piece { id, size, ref range } => {
-                for gaps in self.download.gaps(id, range).chunks(PIPELINE_MAX) {
-                    self.send(&Vec::from_iter(gaps.iter().map(|&Range { start, end }| Request::Range {
-                        id,
-                        size,
-                        start,
-                        end,
-                    })))
-                    .await?;
-                    for gap in gaps {
-                        self.receive_piece(id, size, gap.clone(), arrived).await?;
-                    }
-                }
-                Ok(())
+    async fn receive_gaps(
+        &mut self,
+        id: ContentId,
+        size: u64,
+        range: Range<u64>,
+        arrived: &AtomicU64,
+    ) -> Result<(), StopCause> {
+        for gaps in self.download.gaps(id, &range).chunks(PIPELINE_MAX) {
+            let requests = gaps.iter().map(|&Range { start, end }| Request::Range { id, size, start, end });
+            self.send(&Vec::from_iter(requests)).await?;
+            for gap in gaps {
+                self.receive_piece(id, size, gap.clone(), arrived).await?;
             }
         }
+        Ok(())
     }
 
     /// Takes what the provider has or receives of the first missing blobs, until it expects no more of them.
-    pub(crate) async fn follow(&mut self) -> Result<(), StopCause> {
-        let received = self.receive_forwarded().await;
-        self.finish(received).await
+    pub(crate) async fn follow(mut self) -> Result<Self, StopCause> {
+        on_own_thread(async move || {
+            let received = self.receive_forwarded().await;
+            self.finish(received).await
+        })
+        .await
     }
 
-    async fn receive_forwarded(&mut self) -> Result<(), ProviderFailure> {
+    async fn receive_forwarded(&mut self) -> Result<(), StopCause> {
         let lacked = self.download.lacked(LACKED_MAX);
         let wanted: Vec<Wanted> = lacked.iter().map(|it| Wanted { id: it.id, size: Some(it.size) }).collect();
         self.send(&[Request::Follow { key: self.download.key, lacked }]).await?;
@@ -125,7 +117,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
                     Some(Wanted { id, size: Some(size) }) if size > WHOLE_MAX && tree::is_valid_range(&range, size) => {
                         self.receive_piece(id, size, range, &arrived).await?;
                     }
-                    _ => return Err(invalid()),
+                    _ => return Err(invalid().into()),
                 },
                 Forwarded::End => return Ok(()),
             }
@@ -133,7 +125,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
                 last = (self.download.fetched(), Instant::now());
             }
         }
-        Err(ProviderFailure::Stalled)
+        Err(ProviderFailure::Stalled.into())
     }
 
     async fn send(&mut self, requests: &[Request]) -> Result<(), ProviderFailure> {
@@ -165,26 +157,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
         }
     }
 
-    /// Reads from the network in this task, and hashes and writes on a blocking thread.
+    /// Blocks on the disk.
     async fn receive_piece(
         &mut self,
         id: ContentId,
         size: u64,
         range: Range<u64>,
         arrived: &AtomicU64,
-    ) -> Result<(), ProviderFailure> {
+    ) -> Result<(), StopCause> {
         if self.response(Wanted { id, size: Some(size) }).await?.is_none() {
             return Ok(());
         }
-        let ((chunks, reader), download, encoded) = (inbound(), self.download.clone(), tree::encoded_len(&range, size));
-        self.writer.spawn(move || download.receive(id, size, &range, reader).err().map(|stopped| (id, stopped)));
-        let mut copied = 0;
-        let count = |bytes: u64| {
-            copied += bytes;
-            arrived.fetch_add(bytes, Ordering::Relaxed);
-        };
-        copy_from_stream(&mut self.stream, encoded, chunks, self.patience.chunk, count).await.map_err(broken)?;
-        if copied == encoded && self.writer.flush().await { Ok(()) } else { Err(invalid()) }
+        let (partial, mut verifier) = (self.download.open(id, size).map_err(StopCause::Local)?, RangeVerifier::new(id));
+        for block in blocks(&tree::chunks(&range, size), size) {
+            self.block.resize(self.block.len().max(block.len), 0);
+            let (len, filled) = fill(&mut self.stream, &mut self.block[..block.len], self.patience, arrived).await;
+            // What has arrived before an error is kept, too.
+            let proven = verifier.verify(&block, &self.block[..len]);
+            let ended = if proven.has_mismatch { Err(ProviderFailure::WrongBytes(id)) } else { filled };
+            partial
+                .as_ref()
+                .map_or(Ok(()), |partial| self.download.write(partial, proven))
+                .map_err(StopCause::Local)?;
+            ended?;
+        }
+        Ok(())
     }
 
     async fn receive_batch(&mut self, batch: &[Wanted], arrived: &AtomicU64) -> Result<(), ProviderFailure> {
@@ -202,13 +199,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ProviderStream<S> {
         let mut bytes = Vec::new();
         for Range { start, end } in super::plan::split(0..size, STEP) {
             bytes.resize(end as usize, 0);
-            let count = |read| {
-                arrived.fetch_add(read as u64, Ordering::Relaxed);
-            };
-            fill(&mut self.stream, &mut bytes[start as usize..], self.patience.chunk, count).await.map_err(broken)?;
+            fill(&mut self.stream, &mut bytes[start as usize..], self.patience, arrived).await.1?;
         }
         Ok(bytes)
     }
+}
+
+/// Returns how much of `buffer` was filled. Each read counts at once, so that a slow link does not look like a silent one.
+async fn fill(
+    stream: &mut (impl AsyncRead + Unpin),
+    buffer: &mut [u8],
+    patience: Patience,
+    arrived: &AtomicU64,
+) -> (usize, Result<(), ProviderFailure>) {
+    let mut len = 0;
+    let filling = async {
+        while len < buffer.len() {
+            let read = stream.read(&mut buffer[len..]).await?;
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            len += read;
+            arrived.fetch_add(read as u64, Ordering::Relaxed);
+        }
+        Ok(())
+    };
+    let filled = timeout(patience.chunk, filling).await.unwrap_or_else(|late| Err(late.into()));
+    (len, filled.map_err(broken))
 }
 
 fn invalid() -> ProviderFailure {

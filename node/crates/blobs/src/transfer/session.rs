@@ -15,10 +15,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::download::Download;
-use super::fetch::{FetchError, OpenStream, Patience, ProviderFailure, joined};
+use super::fetch::{FetchError, OpenStream, Patience, ProviderFailure, StopCause};
 use super::plan::{FetchPlan, Outcome, Provider, Work};
-use super::receive::{ProviderStream, StopCause};
-use crate::threads::lock;
+use super::receive::ProviderStream;
+use crate::threads::{joined, lock};
 
 /// Maximum number of times that a failed stream is opened again before its provider is given up.
 const REOPEN_MAX: u32 = 3;
@@ -43,7 +43,7 @@ pub(crate) struct Session<'a, O> {
     needs_advice: Notify,
 }
 
-/// What is kept between two requests to a provider.
+/// What is kept between two requests on one stream to a provider.
 struct Contact<S> {
     stream: Option<ProviderStream<S>>,
     breaks: u32,
@@ -130,7 +130,7 @@ impl<'a, O: OpenStream> Session<'a, O> {
         let (mut stream, mut before) = (self.open(source).await?, None);
         while !self.download.is_complete() && before != Some(self.download.fetched()) {
             before = Some(self.download.fetched());
-            stream.follow().await?;
+            stream = stream.follow().await?;
         }
         Ok(())
     }
@@ -145,17 +145,24 @@ impl<'a, O: OpenStream> Session<'a, O> {
 
     async fn ask_providers(&self, last_source: Option<NodeId>, receivers: &[NodeId]) -> Result<(), FetchError> {
         let plan = &Mutex::new(self.plan(last_source, receivers));
-        let (mut contacts, mut failures, mut requests) = (BTreeMap::new(), Vec::new(), FuturesUnordered::new());
+        let (mut contacts, mut failures, mut requests) =
+            (BTreeMap::<NodeId, Vec<_>>::new(), Vec::new(), FuturesUnordered::new());
         loop {
-            while let Some((node, work)) = lock(plan).take() {
-                let mut contact = contacts.remove(&node).unwrap_or(Contact { stream: None, breaks: 0, refusals: 0 });
+            while let Some((node, work)) = lock(plan).take(self.opener.streams_max()) {
+                let mut contact = contacts.get_mut(&node).and_then(Vec::pop).unwrap_or(Contact {
+                    stream: None,
+                    breaks: 0,
+                    refusals: 0,
+                });
                 requests.push(async move { (node, self.perform(plan, node, &mut contact, work).await, contact) });
             }
             match requests.next().await {
-                Some((node, Ok(()), contact)) => drop(contacts.insert(node, contact)),
+                Some((node, Ok(()), contact)) => contacts.entry(node).or_default().push(contact),
                 Some((node, Err(StopCause::Provider(failure)), _)) => {
                     tracing::debug!(%node, %failure, "giving up a provider");
-                    failures.push((node, failure));
+                    if failures.iter().all(|(failed, _)| *failed != node) {
+                        failures.push((node, failure));
+                    }
                 }
                 Some((_, Err(StopCause::Local(error)), _)) => return Err(error.into()),
                 None => break,
@@ -178,11 +185,11 @@ impl<'a, O: OpenStream> Session<'a, O> {
         contact: &mut Contact<O::Stream>,
         work: Work,
     ) -> Result<(), StopCause> {
-        let (arrived, began, open) = (AtomicU64::new(0), Instant::now(), contact.stream.take());
+        let (arrived, began, open) = (Arc::new(AtomicU64::new(0)), Instant::now(), contact.stream.take());
         let bytes = || arrived.load(Ordering::Relaxed);
         let request = async {
-            let mut stream = if let Some(stream) = open { stream } else { self.open(node).await? };
-            stream.request(&work, &arrived).await.map(|()| Some(stream))
+            let stream = if let Some(stream) = open { stream } else { self.open(node).await? };
+            stream.request(work.clone(), arrived.clone()).await.map(Some)
         };
         let gives_way = || {
             let mut plan = lock(plan);

@@ -419,7 +419,7 @@ async fn a_busy_provider_is_asked_again_later() {
     let bench = Bench::new();
     let (from, to) = (bench.store("from"), bench.store("to"));
     let wanted = [put(&from, b"small"), put(&from, &noise(8, 2 * MIB))];
-    let turns = from.inner.serving.acquire_many(crate::store::SERVE_MAX as u32).await.unwrap();
+    let turns = from.transfers.serving.acquire_many(super::SERVE_MAX as u32).await.unwrap();
     let net = Net::with(&[(A, Provider::Honest(from.clone()))]);
     let patience = Patience { busy: Duration::from_millis(1), ..Patience::default() };
     let mut fetching = pin!(fetch_with(&to, &wanted, &[A], &net, patience, |_| ()));

@@ -20,11 +20,15 @@ const ENTRIES_MAX_BYTES: usize = 4 << 20;
 impl LoopActor {
     pub(super) fn run_effect(&mut self, effect: Effect) {
         match effect {
+            Effect::Send { to, message: Message::Hold { position, bundle: Some(bundle) } } => {
+                self.ask_to_hold(to, position, bundle)
+            }
             Effect::Send { to, message } => {
                 self.context.send(to, &message);
             }
             Effect::Listen { node, within } => self.listen(node, within),
             Effect::Store { ticket, entries } => {
+                self.state.small_outputs.note(&entries, self.context.me);
                 self.state.commits.push(ticket, entries);
                 self.commit_waiting();
             }
@@ -108,30 +112,10 @@ impl LoopActor {
         });
     }
 
-    /// Copies the bundle of a submission to this disk in a task, and reports [`Input::Fetched`].
-    fn fetch(&self, position: proto::entry::Position, bundle: BundleRef, from: NodeId) {
-        let (context, reports) = (self.context.clone(), self.reports.0.clone());
-        spawn::task(async move {
-            let fetched = context.blob_link.fetch_bundle(bundle.manifest, &[from]).await;
-            let complete = match fetched {
-                Ok(files) => {
-                    let (blobs, ids) = (context.blobs.clone(), crate::bundle::contents(bundle.manifest, &files));
-                    let sync = move || {
-                        if !blobs.is_whole(bundle.manifest) {
-                            blobs.sync(&ids)?;
-                            blobs.mark_bundle_complete(bundle.manifest);
-                        }
-                        Ok::<_, blobs::BlobError>(())
-                    };
-                    matches!(spawn::blocking(sync).await, Ok(Ok(())))
-                }
-                Err(_) => false,
-            };
-            let _ = reports.send(TaskReport::Input(Input::Fetched { position, bundle, complete }));
-        });
-    }
-
-    fn keep(&self, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
+    fn keep(&mut self, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
+        if !skip_if_replicated && self.replication.copy_small(&artifacts, &self.state.small_outputs).is_some() {
+            return self.state.inputs.push(Input::Kept { artifacts, complete: true });
+        }
         let (replication, reports) = (self.replication.clone(), self.reports.0.clone());
         spawn::task(async move {
             let kept = replication.keep(&artifacts, &providers, skip_if_replicated).await;

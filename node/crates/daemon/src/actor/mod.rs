@@ -10,6 +10,7 @@
 mod commands;
 mod commits;
 mod effects;
+mod holding;
 mod network;
 mod news;
 mod refresh;
@@ -96,6 +97,7 @@ pub(crate) struct LoopState {
     data_wanted: BTreeSet<String>,
     data_paths_changed: bool,
     commits: CommitQueue,
+    small_outputs: crate::small_outputs::RecentOutputs,
 }
 
 impl LoopState {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use proto::hold_message::HoldWithFiles;
 use proto::mending::MendMessage;
 use proto::message::Message;
 use proto::snapshot::SnapshotMessage;
@@ -109,6 +110,9 @@ impl LoopActor {
                 self.state.secret_changes.push((from, change));
             }
             Ok(Message::Addrs(book)) => self.state.reported_addrs.extend(book),
+            Ok(Message::Framed(frame)) if let Some(request) = HoldWithFiles::of(&frame) => {
+                self.on_hold_with_files(from, request)
+            }
             Ok(message) => {
                 self.mend_with(from, &message);
                 self.state.inputs.push(Input::Received { from, message });

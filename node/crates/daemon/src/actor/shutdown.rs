@@ -56,7 +56,7 @@ impl LoopActor {
         self.admission.save();
         while let Some((ticket, entries)) = self.state.commits.take_waiting() {
             if self.context.store.commit_with(entries, self.report_commit(ticket)).await.is_err() {
-                tracing::error!("the store was closed before all log entries were written");
+                tracing::error!("the store was closed before all entries of the journal were written");
             }
         }
         self.context.store.close().await;

@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use blobs::{Arrival, BlobStore, EarlierForm, FetchProgress, SAMPLE_BYTES, SEEDED_MIN, Seed, Wanted, sample_offsets};
+use blobs::{BlobStore, EarlierForm, FetchProgress, SAMPLE_BYTES, SEEDED_MIN, Seed, Wanted, sample_offsets};
 use fastcdc::v2020::StreamCDC;
 use futures::{FutureExt as _, StreamExt as _};
 use net::{BulkProtocol, BulkStream};
@@ -64,9 +64,6 @@ impl BlobLink {
         large.sort_unstable_by_key(|&(id, size)| (Reverse(size), id));
         let bytes_total = sized().fold(0_u64, |sum, (_, size)| sum.saturating_add(size));
         let report = |bytes_done| progress(FetchProgress { bytes_done, bytes_total, ..FetchProgress::default() });
-        if !self.is_background {
-            large.iter().flat_map(|&(_, size)| self.blobs.arrivals(size)).for_each(|arrival| arrival.hurry());
-        }
         let (mut misses, mut strangers) = (0, 0);
         for (at, &(id, size)) in large.iter().enumerate() {
             if size < ALWAYS_MIN && misses >= MISSES_MAX {
@@ -74,24 +71,15 @@ impl BlobLink {
             }
             let Some(_turn) = self.blobs.turn_to_seed(id).await else { continue };
             let siblings = if strangers < MISSES_MAX { siblings(&large[at + 1..], size) } else { Vec::new() };
-            let arrivals = self.blobs.arrivals(size);
             let (blobs, began) = (self.blobs.clone(), tokio::time::Instant::now());
             let candidates = on_disk(move || blobs.has(id).is_none().then(|| blobs.candidates(id, size))).await;
-            let Some(candidates) = candidates.filter(|all| all.len() + arrivals.len() + siblings.len() > 0) else {
+            let Some(candidates) = candidates.filter(|all| all.len() + siblings.len() > 0) else {
                 continue;
             };
             let Some(mut source) = self.find_source(id, size, providers).await else {
                 if began.elapsed() >= SEARCH_MAX { return } else { continue }
             };
-            if let Some(arrival) = source.own(arrivals).await {
-                if let Some(part) = arrival.settle(report).await
-                    && let Some(seed) = source.add_tree(part).await
-                {
-                    let _ = seed.place(id);
-                }
-            } else if !candidates.is_empty()
-                && reporting(source.seed(&self.blobs, candidates, false).boxed(), report).await
-            {
+            if !candidates.is_empty() && reporting(source.seed(&self.blobs, candidates, false).boxed(), report).await {
                 misses = 0;
                 continue;
             }
@@ -102,8 +90,13 @@ impl BlobLink {
             if source.resembles(siblings).await.is_some() {
                 // This file comes first, so that it is the earlier form of the others. The caller sees any error again.
                 let (wanted, site) = ([Wanted { id, size: Some(size) }], self.site().await);
-                let first =
-                    Opener { link: self, background: opener.background.clone(), site, tracker: Default::default() };
+                let first = Opener {
+                    link: self,
+                    background: opener.background.clone(),
+                    bytes: size,
+                    site,
+                    tracker: Default::default(),
+                };
                 let _ = blobs::fetch(&self.blobs, &wanted, providers, &first, progress).await;
             } else {
                 strangers += 1;
@@ -120,13 +113,10 @@ impl BlobLink {
         }
     }
 
-    /// Answers the requests of a node that makes seeds, or that sends a file early.
-    pub(crate) async fn serve_seeds(&self, mut stream: BulkStream, takes_early: bool) -> Option<()> {
+    /// Answers the requests of a node that makes seeds. The offer of a file without a hash, from 0.3.0, is declined.
+    pub(crate) async fn serve_seeds(&self, mut stream: BulkStream) -> Option<()> {
         loop {
             let (request, blobs) = (read_message(&mut stream).await.ok()?, self.blobs.for_copies());
-            if let (VersionRequest::Early { size, is_awaited }, true) = (&request, takes_early) {
-                return self.receive_early(*size, *is_awaited, stream).await;
-            }
             write_message(&mut stream, &on_disk(move || answer(&blobs, &request)).await?).await.ok()?;
         }
     }
@@ -165,17 +155,6 @@ impl ChunkSource {
             on_disk(move || seed.write_tree(offset, &bytes).ok()).await?;
         }
         Some(seed)
-    }
-
-    /// The one of `arrivals` that is this file. One of which nothing has arrived counts, because stopping it costs nothing.
-    async fn own(&mut self, arrivals: Vec<Arc<Arrival>>) -> Option<Arc<Arrival>> {
-        for arrival in arrivals {
-            let Some((offset, sample)) = arrival.last_sample() else { return Some(arrival) };
-            if self.read(vec![self.sample(offset)]).await == Some(vec![sample]) {
-                return Some(arrival);
-            }
-        }
-        None
     }
 
     /// Succeeds if one of `others` has half of the samples of this file, at nearly the same offsets.
@@ -297,7 +276,7 @@ async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 's
     spawn::blocking(work).await.ok()?
 }
 
-pub(super) async fn exchange(stream: &mut BulkStream, requests: Vec<VersionRequest>) -> Option<Vec<VersionResponse>> {
+async fn exchange(stream: &mut BulkStream, requests: Vec<VersionRequest>) -> Option<Vec<VersionResponse>> {
     let asked = async {
         let (count, mut responses) = (requests.len(), Vec::new());
         for request in requests {

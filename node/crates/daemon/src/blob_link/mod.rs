@@ -2,7 +2,6 @@
 //! network. Features use the link in the `Context`.
 
 pub(crate) mod chunks;
-mod early;
 pub(crate) mod progress;
 pub(crate) mod rate;
 mod share;
@@ -12,7 +11,7 @@ mod traffic;
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use proto::chain::{Advice, Report};
 use proto::event::INLINE_MAX;
@@ -35,6 +34,10 @@ use store::Store;
 const REPAIRS_MAX: usize = 3;
 /// A fetch of fewer bytes ignores sites and other receivers. It is not worth the additional round trips.
 const SHARED_MIN: u64 = 1 << 20;
+/// From this size on, a fetch is worth connections of its own.
+const DIRECT_MIN: u64 = 16 << 20;
+/// Maximum number of streams of one fetch to one node.
+const STREAMS_MAX: usize = 6;
 
 /// Fetches blobs to this node.
 #[derive(Clone)]
@@ -56,6 +59,8 @@ pub(crate) struct BlobLink {
 struct Opener<'a> {
     link: &'a BlobLink,
     background: Option<Arc<BackgroundFetch>>,
+    /// The size of the blobs, as far as it is known.
+    bytes: u64,
     site: Site,
     tracker: tokio::sync::Mutex<TrackerClient<'a>>,
 }
@@ -65,16 +70,27 @@ impl OpenStream for Opener<'_> {
 
     async fn open(&self, to: NodeId) -> io::Result<Self::Stream> {
         let BlobLink { net, traffic, .. } = self.link;
-        let Some(fetch) = self.background.clone().filter(|fetch| !fetch.is_awaited()) else {
-            let stream = net.open_bulk(to, BulkProtocol::Blobs).await.map_err(io::Error::other)?;
-            return Ok(traffic.pace(stream, Role::Foreground));
+        let (protocol, role) = match self.background.clone().filter(|fetch| !fetch.is_awaited()) {
+            Some(fetch) => (BulkProtocol::Copies, Role::FetchesCopy(fetch)),
+            None => (BulkProtocol::Blobs, Role::Foreground),
         };
-        let stream = match net.open_bulk(to, BulkProtocol::Copies).await {
+        if self.bytes >= DIRECT_MIN
+            && let Some(stream) = net.open_direct(to, protocol).await
+        {
+            return Ok(traffic.pace(stream, role));
+        }
+        let stream = match net.open_bulk(to, protocol).await {
             // A node of an earlier release sends all blobs alike.
             Err(BulkError::UnsupportedProtocol) => net.open_bulk(to, BulkProtocol::Blobs).await,
             opened => opened,
         };
-        Ok(traffic.pace(stream.map_err(io::Error::other)?, Role::FetchesCopy(fetch)))
+        Ok(traffic.pace(stream.map_err(io::Error::other)?, role))
+    }
+
+    /// A copy that nobody waits for leaves the other processors to the jobs.
+    fn streams_max(&self) -> usize {
+        static CPUS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+        if self.is_paced() { 1 } else { (*CPUS).clamp(2, STREAMS_MAX) }
     }
 
     async fn advise(&self, key: ContentId, mut report: Report) -> Advice {
@@ -182,7 +198,7 @@ impl BlobLink {
         let missing = spawn::blocking(look).await.map_err(|_| NodeError::Closing)?;
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
         let (mut opener, mut providers) = (self.opener(&missing), providers.to_vec());
-        if missing.iter().filter_map(|wanted| wanted.size).fold(0, u64::saturating_add) >= SHARED_MIN {
+        if opener.bytes >= SHARED_MIN {
             opener.site = self.site().await;
             providers.extend(opener.site.nodes.iter().filter(|_| opener.site.is_named));
         }
@@ -208,7 +224,8 @@ impl BlobLink {
             self.traffic.hurry(ids);
             None
         };
-        Opener { link: self, background, site: Site::default(), tracker: Default::default() }
+        let bytes = wanted.iter().filter_map(|wanted| wanted.size).fold(0, u64::saturating_add);
+        Opener { link: self, background, bytes, site: Site::default(), tracker: Default::default() }
     }
 
     /// Fetches a manifest without its files.

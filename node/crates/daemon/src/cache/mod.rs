@@ -480,7 +480,7 @@ pub(crate) async fn adopt(cache: Arc<Cache>) {
             Err(error) => Err(error),
         };
         if let Err(error) = adopted {
-            tracing::warn!(key = %key.short(), %error, "cannot add a cached result from before the start to the log");
+            tracing::warn!(key = %key.short(), %error, "cannot add a cached result from before the start to the journal");
         }
     }
 }

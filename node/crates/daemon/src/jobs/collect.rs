@@ -13,7 +13,7 @@ use proto::checkpoint::files::merged;
 use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
 use proto::job::{BundleRef, LostReason, OnLost, Usage};
-use proto::record::{AttemptKey, Checkpoint, rank};
+use proto::record::{AttemptKey, Checkpoint};
 use proto::sweep::trial::is_trial;
 use proto::track::Summary;
 use proto::verdict::{JobVerdict, judge};
@@ -410,12 +410,7 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
         is_secret || path == layout::PARAMS_FILE || (has_save && run.spec.options.is_saved(path))
     };
     let how = Collecting { dir: &dir, path: &path, original, is_ignored: &is_ignored, has_ended: true };
-    // The files of a higher rank go to rank 0.
-    let group = (run.attempt.node_rank() == 0).then_some(run.attempt.job.group);
-    let send = jobs.context.blob_link.early_sender(jobs.context.is_temporary, move |nodes| {
-        group.and_then(|group| nodes.into_iter().max_by_key(|&node| rank(group, node)))
-    });
-    let mut outputs = jobs.context.blobs.announcing(send).collect(how)?;
+    let mut outputs = jobs.context.blobs.collect(how)?;
     // Missing files count as removed by the job only if its directory was filled from its bundle. This is not so if the
     // preparation failed, or for external processes.
     if !has_started || run.spec.external_process.is_some() {

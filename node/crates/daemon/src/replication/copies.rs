@@ -20,6 +20,7 @@ use crate::bundle::contents;
 use crate::error::{NodeError, blocking};
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_keeper, ask_within};
+use crate::small_outputs::RecentOutputs;
 
 /// Maximum time to wait for a node that makes a copy in place of this one.
 const TAKING_MAX: Duration = Duration::from_secs(3_600);
@@ -45,8 +46,7 @@ impl Replication {
         providers: &[NodeId],
         skip_if_replicated: bool,
     ) -> Result<(), NodeError> {
-        if (!skip_if_replicated && self.copy_from_journal(artifacts).is_some())
-            || (skip_if_replicated && self.holders(&artifacts.roots()).await?.len() >= COPIES)
+        if (skip_if_replicated && self.holders(&artifacts.roots()).await?.len() >= COPIES)
             || self.copy_here(artifacts, providers).await?
         {
             return Ok(());
@@ -69,9 +69,9 @@ impl Replication {
     }
 
     /// `None` unless the job has only small outputs. They need no sync of their own, because the journal is durable.
-    fn copy_from_journal(&self, artifacts: &JobArtifacts) -> Option<()> {
+    pub(crate) fn copy_small(&self, artifacts: &JobArtifacts, recent: &RecentOutputs) -> Option<()> {
         let outputs = artifacts.outputs.filter(|_| artifacts.roots().len() == 1 && self.blobs_max.is_none())?;
-        let contents = crate::small_outputs::contents(outputs, |id| self.context.store.inline(id).ok()?)?;
+        let contents = recent.contents(outputs)?;
         let record = self.context.job(artifacts.job).ok()??;
         (record.attempts.len() == 1 && record.checkpoints.is_empty())
             .then(|| self.context.blobs.put_promised(&contents).ok())?

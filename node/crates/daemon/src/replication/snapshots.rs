@@ -67,7 +67,7 @@ pub(super) fn report_to(
 async fn make(context: Arc<Context>, results: Results) {
     let made = context.store.make_snapshot().await;
     if let Err(error) = &made {
-        tracing::warn!(%error, "cannot make a snapshot of the log; it is tried again later");
+        tracing::warn!(%error, "cannot make a snapshot of the journal; it is tried again later");
     }
     let _ = results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Made(made.ok()))));
 }
@@ -83,7 +83,7 @@ async fn keep(context: Arc<Context>, results: Results, signed: SignedSnapshot) {
 async fn compact(context: Arc<Context>, results: Results, before_unix_ms: u64) {
     match context.store.compact(before_unix_ms).await {
         Ok(floors) => drop(results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Compacted(floors))))),
-        Err(error) => tracing::warn!(%error, "cannot remove old segments of the log; it is tried again later"),
+        Err(error) => tracing::warn!(%error, "cannot remove old segments of the journal; it is tried again later"),
     }
 }
 
@@ -104,7 +104,7 @@ pub(super) async fn fetch(context: Arc<Context>, results: Results, signed: Signe
             }
         }
         Err(why) => {
-            tracing::warn!(%id, why, "cannot fetch a snapshot of the log that a peer offered");
+            tracing::warn!(%id, why, "cannot fetch a snapshot of the journal that a peer offered");
             let _ = results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Failed(id))));
         }
     }
@@ -115,7 +115,7 @@ fn on_base(results: &Results, id: ContentId, base: Result<Installed, StoreError>
     let input = match base {
         Ok(installed) => SnapshotInput::Installed(Box::new(installed)),
         Err(error) => {
-            tracing::warn!(%id, %error, "cannot use a snapshot of the log");
+            tracing::warn!(%id, %error, "cannot use a snapshot of the journal");
             SnapshotInput::Failed(id)
         }
     };
@@ -137,12 +137,12 @@ pub(crate) fn offer(context: &Arc<Context>, offered: &mut BTreeSet<ContentId>) {
                     gone.push(id);
                     store.damage().report();
                 }
-                Err(error) => tracing::warn!(%error, "cannot offer a snapshot of the log to peers"),
+                Err(error) => tracing::warn!(%error, "cannot offer a snapshot of the journal to peers"),
             }
         }
         for id in gone {
             if let Err(error) = blobs.discard(id) {
-                tracing::warn!(%error, "cannot remove an old snapshot of the log");
+                tracing::warn!(%error, "cannot remove an old snapshot of the journal");
             }
         }
     });

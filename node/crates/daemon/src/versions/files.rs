@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
 use proto::blob::FileKind;
-use proto::version::{AssetKind, Input, Pattern, collection, ranked};
+use proto::version::{AssetKind, Input, Pattern, collection};
 use proto::{ContentId, Manifest, ManifestFile};
 
 use super::Versions;
@@ -50,10 +50,9 @@ impl Versions {
         let work = move |report: ProgressSink| {
             blocking(move || {
                 let kept = || this.latest_contents(kind, &name).unwrap_or_default();
-                let imported =
-                    this.store_for(collection(kind, &name).name().to_owned()).import(&path, &pattern, kept, |so_far| {
-                        report(Progress { bytes_done: so_far.bytes_done, bytes_total: so_far.bytes_total });
-                    });
+                let imported = this.context.blobs.import(&path, &pattern, kept, |so_far| {
+                    report(Progress { bytes_done: so_far.bytes_done, bytes_total: so_far.bytes_total });
+                });
                 imported.map_err(|error| match error {
                     PackError::Store(error) => error.into(),
                     error => NodeError::Invalid(error.to_string()),
@@ -61,17 +60,6 @@ impl Versions {
             })
         };
         self.imports.poll(key, wait, work).await
-    }
-
-    /// The store for a new version. Large files are sent at once, unless an earlier version may have most of their bytes.
-    fn store_for(self: &Arc<Self>, series: String) -> blobs::BlobStore {
-        let (this, name, is_first) = (self.clone(), series.clone(), std::sync::OnceLock::new());
-        let send = self.context.blob_link.early_sender(true, move |nodes| ranked(&name, nodes).first().copied());
-        self.context.blobs.announcing(move |file, size| {
-            if *is_first.get_or_init(|| this.base(&series, None).is_ok_and(|base| base.files.is_empty())) {
-                send(file, size);
-            }
-        })
     }
 
     /// The files of the latest version, if this node has and keeps them.

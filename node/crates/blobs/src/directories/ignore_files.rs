@@ -1,0 +1,69 @@
+//! Reads `.fnodeignore`. The library's own reader drops the patterns that it cannot decode, and the files that they
+//! name would be uploaded. Here, a file that cannot be read is an error.
+
+use std::path::Path;
+
+use ignore::Match;
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+
+use crate::error::PackError;
+
+/// The file with the patterns of files to exclude. It is itself part of the bundle, so that a job can be submitted
+/// again from its copy.
+pub(super) const IGNORE_FILE: &str = ".fnodeignore";
+
+/// The patterns of the file in `directory`. Without a file, there are none.
+pub(super) fn read(directory: &Path) -> Result<Gitignore, PackError> {
+    let path = directory.join(IGNORE_FILE);
+    if path.symlink_metadata().is_err() {
+        let of_notepad = path.with_extension("txt");
+        if of_notepad.is_file() {
+            return Err(PackError::IgnoreFile { path: of_notepad, reason: format!("rename it to {IGNORE_FILE}") });
+        }
+        return Ok(Gitignore::empty());
+    }
+    let refuse = |reason: String| PackError::IgnoreFile { path: path.clone(), reason };
+    // Reading a named pipe would block.
+    if !path.is_file() {
+        return Err(refuse("it is not a file, or links to none; correct or remove it".to_owned()));
+    }
+    let bytes = std::fs::read(&path).map_err(|error| refuse(format!("{error}; change its permissions")))?;
+    let mut patterns = GitignoreBuilder::new(directory);
+    let invalid = |place: String, error| refuse(format!("{place}{error}; {IGNORE_FILE} uses the syntax of .gitignore"));
+    for (index, line) in proto::text::decode(&bytes).map_err(refuse)?.lines().enumerate() {
+        if is_of_windows(line) {
+            let why = "this pattern would match nothing; write / between directories, and no quotes";
+            return Err(refuse(format!("line {}: {why}", index + 1)));
+        }
+        patterns.add_line(None, line).map_err(|error| invalid(format!("line {}: ", index + 1), error))?;
+    }
+    patterns.build().map_err(|error| invalid(String::new(), error))
+}
+
+/// Whether a pattern has backslashes between directories, or the quotes that `echo` of Windows writes.
+fn is_of_windows(line: &str) -> bool {
+    let starts_name = |rest: &str| rest.starts_with(|it: char| it.is_alphanumeric() || "._*".contains(it));
+    let is_quoted = line.starts_with('"') && line.trim_end().ends_with('"');
+    !line.starts_with('#') && (is_quoted || line.split('\\').skip(1).any(starts_name))
+}
+
+/// Whether the patterns of the directories above `path` exclude it. The innermost directory is the last, and decides.
+pub(super) fn excludes(above: &[Gitignore], path: &Path, is_dir: bool) -> bool {
+    let mut matches = above.iter().rev().map(|patterns| patterns.matched(path, is_dir));
+    matches!(matches.find(|found| !found.is_none()), Some(Match::Ignore(_)))
+}
+
+/// Whether the file `path` below `root` is excluded, or might be. It need not exist.
+#[must_use]
+pub fn is_ignored(root: &Path, path: &str) -> bool {
+    let (mut above, mut place, mut names) = (Vec::new(), root.to_owned(), path.split('/').peekable());
+    while let Some(name) = names.next() {
+        let Ok(patterns) = read(&place) else { return true };
+        above.push(patterns);
+        place.push(name);
+        if excludes(&above, &place, names.peek().is_some()) {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,28 @@
+//! From a directory to a manifest, and back. `walk.rs` lists the files, `scan.rs` hashes them, and `unpack/` writes them.
+
+pub(crate) mod archive;
+pub(crate) mod data;
+pub(crate) mod ignore_files;
+pub(crate) mod linked;
+pub(crate) mod links;
+pub(crate) mod manifests;
+pub(crate) mod outputs;
+pub(crate) mod scan;
+pub(crate) mod small;
+pub(crate) mod stat_cache;
+pub(crate) mod survey;
+pub(crate) mod times;
+pub(crate) mod unpack;
+pub(crate) mod walk;
+pub(crate) mod working;
+
+use std::sync::Mutex;
+
+/// What a store remembers about the directories that it has made.
+#[derive(Default)]
+pub(crate) struct DirectoryState {
+    small: small::SmallBundles,
+    linked: linked::LinkedDirectories,
+    times: Mutex<times::GivenTimes>,
+    spare: Mutex<unpack::spare::SpareFiles>,
+}

@@ -1,0 +1,249 @@
+//! [`BlobStore::collect`] stores all files that a job wrote into a directory. The result is a manifest, which also
+//! lists the files that the job removed.
+//!
+//! A file is not read again if its stat (size, mtime, ctime, inode) is the same as after unpacking or at the last call
+//! (see `stat_cache.rs`). This is safe, because unpacking sets the modification times to the past. Any later write
+//! changes the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, the files are
+//! hashed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use proto::Manifest;
+use proto::blob::{FileKind, os_path};
+
+use crate::BlobStore;
+use crate::directories::linked::is_linked_directory;
+use crate::directories::manifests::{DATA_FILES_MAX, is_small_enough};
+use crate::directories::scan::DirScan;
+use crate::directories::stat_cache::StatCache;
+use crate::directories::walk::{WalkedEntry, WalkedKind, walk_job};
+use crate::error::{BlobError, PackError, at};
+use crate::store::stamp::now_ns;
+use job_files::JobDirectory;
+
+/// Maximum number of listed files that were not collected. Further ones are only counted.
+const SKIPPED_MAX: usize = 1_000;
+
+/// The collected outputs of a job.
+#[derive(Debug, Default)]
+pub struct Outputs {
+    /// The created, changed and removed files, by path in the job's directory. The manifest always passes
+    /// [`Manifest::check`].
+    pub manifest: Manifest,
+    /// Total size of the files in bytes.
+    pub total_bytes: u64,
+    /// Files that were not collected, by path. At most 1,000 entries.
+    pub skipped: Vec<Skipped>,
+    /// Number of further files that were not collected.
+    pub skipped_more: u64,
+    /// The files of the bundle of which at most the permissions have changed.
+    pub touched: Vec<String>,
+    /// The permissions of files and directories as the job has left them, except 644 and 755.
+    pub modes: BTreeMap<String, u32>,
+}
+
+/// A file that was not collected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Skipped {
+    /// The path in the job's directory.
+    pub path: String,
+    /// Length in bytes. 0 if it is not a regular file.
+    pub size: u64,
+    pub reason: SkipReason,
+}
+
+/// Reasons why a file was not collected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SkipReason {
+    /// The limit for the save of a workspace was reached.
+    #[error("exceeds the output limit")]
+    Limit,
+    /// A manifest cannot contain this name or type of file.
+    #[error("its name or type is not supported")]
+    CannotTravel,
+    /// The file is not readable, or was removed in the meantime.
+    #[error("could not be read")]
+    Unreadable,
+    /// A process that outlived the job still writes to the file.
+    #[error("still being written to")]
+    Changing,
+    /// Some systems cannot unpack both names.
+    #[error("another name differs only in case")]
+    CaseTwin,
+    /// The file was written into a linked directory, which is made again for the next job.
+    #[error("inside a dataset or model, where the next start deletes it")]
+    InInput,
+}
+
+/// A directory of a job, and how to store it.
+#[derive(Clone, Copy)]
+pub struct Collecting<'a> {
+    pub dir: &'a JobDirectory,
+    /// The path at which it was unpacked or collected before.
+    pub path: &'a Path,
+    /// The bundle that was unpacked there. Files that the job has not written since then are left out.
+    pub original: Option<&'a Manifest>,
+    /// Paths that are neither stored nor listed.
+    pub is_ignored: &'a (dyn Fn(&str) -> bool + Sync),
+    /// Whether nothing will write to the directory again. Large files are then not copied, but become the blobs.
+    pub has_ended: bool,
+}
+
+impl BlobStore {
+    /// Like [`Self::collect`], for all of a directory that is still in use.
+    ///
+    /// # Errors
+    /// The same as for [`Self::collect`].
+    pub fn collect_outputs(&self, path: &Path, original: Option<&Manifest>) -> Result<Outputs, PackError> {
+        let dir = JobDirectory::open(path).map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
+        self.collect(Collecting { dir: &dir, path, original, is_ignored: &|_| false, has_ended: false })
+    }
+
+    /// Stores the files that a job has written. `.fnodeignore` has no effect, because it selects the files to submit,
+    /// and not the results. Only what has no content or belongs to another user is skipped.
+    ///
+    /// # Errors
+    /// [`PackError`], for example if the disk is full. The files stay in the directory, and a later call can succeed.
+    pub fn collect(&self, how: Collecting<'_>) -> Result<Outputs, PackError> {
+        let (mut outputs, taken_ns) = (Outputs::default(), now_ns());
+        let mut modes = BTreeMap::new();
+        let mut found = walk_job(how.dir, how.has_ended, &mut modes, |odd| {
+            let (path, reason) = match odd {
+                PackError::Unreadable { ref source, .. } if !is_lasting(source) => return Err(odd),
+                odd => skip_reason(odd)?,
+            };
+            outputs.skip(path.to_string_lossy().into_owned(), 0, reason);
+            Ok(())
+        })?;
+        let (real, nothing) = (canonical(how.path), Manifest::default());
+        let (original, cache) = (how.original.unwrap_or(&nothing), StatCache::load(self, &real));
+        let removed = removed(how.dir, &found, original);
+        let is_input = |kind: &WalkedKind| matches!(kind, WalkedKind::Link(to) if is_linked_directory(Path::new(to)));
+        found.retain(|entry| {
+            !(how.is_ignored)(&entry.path) && !is_input(&entry.kind) && !is_unchanged(entry, original, &cache)
+        });
+        let mut scan = DirScan::new(found, taken_ns);
+        scan.manifest.removed = removed;
+        if !is_small_enough(&scan.manifest) {
+            return Err(PackError::TooManyFiles { path: how.path.to_owned(), max: DATA_FILES_MAX });
+        }
+        let unreadable = self.store_files(how, &mut scan, &cache)?;
+        let mut manifest = scan.manifest;
+        for (index, (entry, file)) in scan.found.iter().zip(&mut manifest.files).enumerate() {
+            if unreadable.contains(&index) {
+                outputs.skip(std::mem::take(&mut file.path), entry.size(), SkipReason::Unreadable);
+            } else if original.get(&entry.path) == Some(file) && !is_written(entry, &cache) {
+                outputs.touched.push(std::mem::take(&mut file.path));
+            }
+        }
+        manifest.files.retain(|file| !file.path.is_empty());
+        if how.original.is_none() && !how.has_ended {
+            // Without the cache, the next call only reads all files again.
+            let _ = scan.cache.save(self, &real);
+        }
+        Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, modes, ..outputs })
+    }
+
+    /// Returns the positions of the files that can never be read.
+    fn store_files(
+        &self,
+        how: Collecting<'_>,
+        scan: &mut DirScan,
+        cache: &StatCache,
+    ) -> Result<BTreeSet<usize>, BlobError> {
+        let need = scan.recall(cache, |id, size| self.has_intact(id) == Some(size));
+        if !how.has_ended {
+            // Copying only some of the files would fill the disk for nothing.
+            drop(self.inner.space.reserve(self.dir(), need)?);
+        }
+        // The error says whether it is lasting.
+        let store = |entry: &WalkedEntry| {
+            let path = os_path(&entry.path);
+            if how.has_ended {
+                let _ = how.dir.allow_reading(&path);
+            }
+            let file = how.dir.read(&path).map_err(|error| (is_lasting(&error), at("read", &path)(error)))?;
+            self.store_opened(file, &path, how.has_ended).map(|(id, stamp)| (stamp, id)).map_err(|error| (false, error))
+        };
+        let mut unreadable = BTreeSet::new();
+        let skip = |index, failure: (bool, BlobError)| failure.0.then(|| unreadable.extend([index])).ok_or(failure);
+        scan.read(store, skip, |_| ()).map_err(|(_, error)| error)?;
+        Ok(unreadable)
+    }
+}
+
+/// Whether the file is gone, or belongs to somebody else. Waiting would not help then.
+fn is_lasting(error: &std::io::Error) -> bool {
+    use ErrorKind::{InvalidInput, NotADirectory, NotFound, PermissionDenied};
+    let is_link = error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error());
+    is_link || matches!(error.kind(), NotFound | NotADirectory | PermissionDenied | InvalidInput)
+}
+
+/// Unpacking saves its cache under the canonical path. The directory itself may have been moved since then.
+fn canonical(path: &Path) -> PathBuf {
+    let parent = path.parent().and_then(|parent| fs::canonicalize(parent).ok());
+    parent.zip(path.file_name()).map_or_else(|| path.to_owned(), |(parent, name)| parent.join(name))
+}
+
+impl Outputs {
+    pub(super) fn skip(&mut self, path: String, size: u64, reason: SkipReason) {
+        if self.skipped.len() < SKIPPED_MAX {
+            self.skipped.push(Skipped { path, size, reason });
+        } else {
+            self.skipped_more += 1;
+        }
+    }
+}
+
+/// Returns the entries of `original` that no longer exist. Entries that were only not visited, for example in
+/// unreadable directories or caches, still exist.
+fn removed(made: &JobDirectory, found: &[WalkedEntry], original: &Manifest) -> Vec<String> {
+    // Both lists are sorted.
+    let mut found = found.iter().map(|entry| entry.path.as_str()).peekable();
+    let mut is_found = |path: &str| {
+        while found.next_if(|&other| other < path).is_some() {}
+        found.peek().is_some_and(|&other| other == path)
+    };
+    let gone = original.files.iter().filter(|was| !is_found(&was.path) && is_gone(made, &was.path, &was.kind));
+    gone.map(|was| was.path.clone()).collect()
+}
+
+/// Whether an entry no longer exists. If a link replaced its directory, the entry counts as removed, because the file
+/// behind the link is another one.
+fn is_gone(made: &JobDirectory, path: &str, was: &FileKind) -> bool {
+    match made.metadata(&os_path(path)) {
+        Ok(metadata) => metadata.is_dir() && !matches!(was, FileKind::EmptyDirectory),
+        Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+    }
+}
+
+/// Whether an entry is as it was unpacked, as far as this can be decided without reading it.
+fn is_unchanged(entry: &WalkedEntry, original: &Manifest, cache: &StatCache) -> bool {
+    match (&entry.kind, original.get(&entry.path).map(|was| &was.kind)) {
+        (WalkedKind::EmptyDirectory, Some(FileKind::EmptyDirectory)) => true,
+        (WalkedKind::Link(now), Some(FileKind::Link(then))) => now == then,
+        (WalkedKind::File { stamp, executable: now }, Some(FileKind::File { content, executable: then, .. })) => {
+            now == then && cache.get(&entry.path, stamp) == Some(*content)
+        }
+        _ => false,
+    }
+}
+
+/// Whether the job has written a file of its bundle. It is then an output, also if its content is the same.
+fn is_written(entry: &WalkedEntry, cache: &StatCache) -> bool {
+    let WalkedKind::File { stamp, .. } = &entry.kind else { return false };
+    cache.stamp(&entry.path).map_or(!stamp.has_unpacked_time(), |unpacked| !unpacked.has_same_bytes(stamp))
+}
+
+/// Returns the path of a file that cannot be collected, and the reason. Errors that affect the whole directory are
+/// returned as errors.
+pub(super) fn skip_reason(odd: PackError) -> Result<(PathBuf, SkipReason), PackError> {
+    match odd {
+        PackError::Special { path, .. } => Ok((path, SkipReason::CannotTravel)),
+        PackError::Unreadable { path, .. } => Ok((path, SkipReason::Unreadable)),
+        other => Err(other),
+    }
+}

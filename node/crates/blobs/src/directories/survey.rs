@@ -1,0 +1,137 @@
+//! [`survey`] calculates the manifest of a directory without storing anything. It is for the command line, which has no
+//! store and sends the daemon only the missing files.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use proto::version::Pattern;
+use proto::{ByteSize, ContentId, Manifest, codec};
+
+use crate::directories::data::Listing;
+use crate::directories::links::{OutsideLinks, list};
+use crate::directories::manifests::{check_names, existing_directory};
+use crate::directories::scan::PackProgress;
+use crate::directories::stat_cache::StatCache;
+use crate::directories::walk::walk_repositories;
+use crate::error::{BlobError, PackError, at};
+use crate::store::ingest::{open_listed, read_unchanged};
+use crate::store::stamp::{Stamp, now_ns};
+use crate::store::tree::WHOLE_MAX;
+
+/// The result of [`survey`].
+#[derive(Debug)]
+pub struct DirSurvey {
+    /// The canonical path of the directory.
+    pub dir: PathBuf,
+    pub manifest: Manifest,
+    /// The encoded manifest, as it is stored and sent.
+    pub encoded: Vec<u8>,
+}
+
+/// Hashes the files that a bundle of `dir` would contain. Files whose stat matches the stat cache in the file `cache`
+/// are not read. Updates the cache. If it cannot be written, the next call is only slower.
+///
+/// Files that are not in the cache will probably be uploaded next. If they are larger than `free` bytes in total, fails
+/// without reading them. With `has_repositories`, the directories `.git` are included.
+///
+/// # Errors
+/// [`PackError`], whose message has one line.
+pub fn survey(
+    dir: &Path,
+    cache: &Path,
+    free: u64,
+    has_repositories: bool,
+    progress: impl FnMut(PackProgress),
+) -> Result<DirSurvey, PackError> {
+    let dir = existing_directory(dir)?;
+    let taken_ns = now_ns();
+    let mut found = list(&dir, OutsideLinks::Kept)?;
+    if has_repositories {
+        found.extend(walk_repositories(&dir, &found)?);
+        found.sort_by(|one, other| one.path.cmp(&other.path));
+        found.dedup_by(|one, other| one.path == other.path);
+    }
+    let listing = Listing::of(dir, found, taken_ns)?;
+    check_names(&listing.root, &listing.scan.manifest)?;
+    hash_all(listing, cache, free, progress)
+}
+
+/// Like [`survey`], for a dataset or a model.
+///
+/// # Errors
+/// [`PackError`].
+pub fn survey_data(
+    path: &Path,
+    pattern: &Pattern,
+    cache: &Path,
+    free: u64,
+    progress: impl FnMut(PackProgress),
+) -> Result<DirSurvey, PackError> {
+    let listing = Listing::new(path, pattern)?;
+    let dir = if listing.is_file { path.parent().unwrap_or(path) } else { &listing.root }.to_owned();
+    Ok(DirSurvey { dir, ..hash_all(listing, cache, free, progress)? })
+}
+
+fn hash_all(
+    mut listing: Listing,
+    cache: &Path,
+    free: u64,
+    progress: impl FnMut(PackProgress),
+) -> Result<DirSurvey, PackError> {
+    let need = listing.scan.recall(&StatCache::load_file(cache), |_, _| true);
+    if need > free {
+        return Err(PackError::NoRoom { dir: listing.root, need: ByteSize(need), free: ByteSize(free) });
+    }
+    let read = listing.read(hash, progress);
+    if !listing.scan.unread.is_empty() {
+        // Without the cache, the next call only reads all files again.
+        let _ = listing.scan.cache.save_file(cache);
+    }
+    read?;
+    Ok(DirSurvey { dir: listing.root, encoded: codec::encode(&listing.scan.manifest), manifest: listing.scan.manifest })
+}
+
+/// Hashes a file that may change meanwhile.
+fn hash(path: &Path) -> Result<(Stamp, ContentId), BlobError> {
+    read_unchanged(path, || open_listed(path), |file, size| hash_file(file, size).map(Some).map_err(at("read", path)))
+}
+
+fn hash_file(file: &mut File, size: u64) -> io::Result<ContentId> {
+    if size > WHOLE_MAX {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update_reader(io::BufReader::with_capacity(1 << 20, file))?;
+        return Ok(ContentId(*hasher.finalize().as_bytes()));
+    }
+    let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
+    // With the exact limit, one system call is enough. The caller sees whether the file has grown.
+    file.take(size.max(1)).read_to_end(&mut bytes)?;
+    Ok(ContentId::of(&bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BlobStore;
+
+    #[test]
+    fn survey_and_import_create_the_same_manifest() {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = tmp.path().join("project");
+        std::fs::create_dir_all(dir.join("a/.git")).unwrap();
+        std::fs::create_dir_all(dir.join("empty")).unwrap();
+        std::fs::write(dir.join("a/x.py"), "print(1)").unwrap();
+        std::fs::write(dir.join("a/.git/y"), "left out").unwrap();
+        std::fs::write(dir.join("big"), vec![7; 3 << 20]).unwrap();
+        let cache = tmp.path().join("cache");
+        let store = BlobStore::open(&tmp.path().join("store")).unwrap();
+        let surveyed = survey(&dir, &cache, u64::MAX, false, |_| {}).unwrap();
+        assert_eq!(
+            surveyed.manifest.id(),
+            store.import(&dir, &Pattern::parse("").unwrap(), Default::default, |_| {}).unwrap()
+        );
+        assert_eq!(ContentId::of(&surveyed.encoded), surveyed.manifest.id());
+        let again = survey(&dir, &cache, u64::MAX, false, |_| {}).unwrap();
+        assert_eq!(again.encoded, surveyed.encoded);
+    }
+}

@@ -1,0 +1,252 @@
+//! [`BlobStore::unpack`] creates a directory from a bundle. The manifest is verified before anything is written. The
+//! files are written to a temporary directory, so the target directory is either complete or missing.
+
+pub(super) mod spare;
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use proto::blob::{FileKind, os_path};
+use proto::{ContentId, Manifest, ManifestFile};
+
+use crate::BlobStore;
+use crate::directories::stat_cache::StatCache;
+use crate::directories::times::Checkout;
+use crate::error::{UnpackError, at};
+use crate::store::ingest::{Copying, ahead};
+use crate::store::stamp::Stamp;
+use crate::store::tree::WHOLE_MAX;
+use crate::store::verified::{hash_from_start, hash_of};
+use crate::threads::in_parallel;
+
+/// Minimum number of files per thread. Below this, another thread is not worth its start.
+const FILES_PER_THREAD: usize = 64;
+
+/// The times of unpacked files: `times`, and then a whole second in the past. Any later write changes the time,
+/// also if it writes the same content. [`BlobStore::collect_outputs`] therefore does not need to read unchanged files.
+pub(super) fn or_past(times: &[SystemTime]) -> impl Iterator<Item = SystemTime> {
+    let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    times
+        .iter()
+        .copied()
+        .chain(std::iter::repeat(SystemTime::UNIX_EPOCH + Duration::from_secs(now_s.saturating_sub(1))))
+}
+
+impl BlobStore {
+    /// Creates the directory `dest` with the files of the bundle. Files share disk blocks with the blobs if the file
+    /// system supports this, and are copies otherwise. They are never hard links, so a job cannot change a blob by
+    /// writing to its files. The modes are 0755 and 0644. `dest` must not exist or must be an empty directory, and its
+    /// parent must exist. The content of each file matches its hash (see `verified.rs`).
+    ///
+    /// # Errors
+    /// [`UnpackError`]. `dest` is unchanged in this case, and a damaged blob is removed.
+    pub fn unpack(&self, manifest: &Manifest, dest: &Path) -> Result<(), UnpackError> {
+        self.unpack_dated(manifest, dest, None)
+    }
+
+    /// Like [`BlobStore::unpack`], for a job. The files of a `checkout` keep their times from job to job.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn unpack_dated(
+        &self,
+        manifest: &Manifest,
+        dest: &Path,
+        checkout: Option<&Checkout>,
+    ) -> Result<(), UnpackError> {
+        manifest.check()?;
+        let name = dest.file_name().ok_or_else(|| UnpackError::Exists(dest.to_owned()))?;
+        let parent = match dest.parent() {
+            Some(parent) if !parent.as_os_str().is_empty() => parent,
+            _ => Path::new("."),
+        };
+        let mut aside = name.to_owned();
+        aside.push(format!(".partial-{}-{}", std::process::id(), rand::random::<u32>()));
+        let aside = Aside(parent.join(aside));
+        fs::create_dir(&aside.0).map_err(at("create", &aside.0))?;
+        let cache = self.write_tree(manifest, &aside.0, checkout)?;
+        // The system only allows this rename to replace an empty directory.
+        fs::rename(&aside.0, dest).map_err(|source| match source.kind() {
+            io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
+                UnpackError::Exists(dest.to_owned())
+            }
+            _ => at("create", dest)(source).into(),
+        })?;
+        // The cache is optional. Without it, collecting the outputs of the job must read more files.
+        if let Err(error) = fs::canonicalize(dest).map_err(at("find", dest)).and_then(|dest| cache.save(self, &dest)) {
+            tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle");
+        } else if let Some(checkout) = checkout {
+            self.lend(dest, manifest, checkout);
+        }
+        Ok(())
+    }
+
+    /// Checks that all blobs are stored with the length in the manifest. Also updates their access times, so that they
+    /// are not removed while the files are written.
+    fn check_contents<'a>(&self, files: impl Iterator<Item = &'a ManifestFile>) -> Result<(), UnpackError> {
+        for file in files {
+            let FileKind::File { content: id, size: declared, .. } = file.kind else { continue };
+            match self.touched_size(id) {
+                Some(have) if have == declared => {}
+                // The length of the file has changed, so the check has removed the blob.
+                Some(_) if !self.check(id)? => return Err(UnpackError::Missing { path: file.path.clone(), id }),
+                Some(have) => return Err(UnpackError::Size { path: file.path.clone(), id, have, declared }),
+                None => return Err(UnpackError::Missing { path: file.path.clone(), id }),
+            }
+        }
+        Ok(())
+    }
+
+    fn write_tree(
+        &self,
+        manifest: &Manifest,
+        root: &Path,
+        checkout: Option<&Checkout>,
+    ) -> Result<StatCache, UnpackError> {
+        let (files, mut stamps) = (&manifest.files, vec![None; manifest.files.len()]);
+        let times = checkout.map(|checkout| self.times_with_inputs(checkout, manifest)).unwrap_or_default();
+        for (at, stamp) in checkout.and_then(|it| self.take_spare(manifest, &times, it, root)).unwrap_or_default() {
+            stamps[at] = Some(stamp);
+        }
+        let missing: Vec<_> = (0..files.len()).zip(or_past(&times)).filter(|&(at, _)| stamps[at].is_none()).collect();
+        let entries = || missing.iter().map(|&(at, _)| &files[at]);
+        self.check_contents(entries())?;
+        let _room = self
+            .inner
+            .space
+            .reserve(root.parent().unwrap_or(root), entries().map(crate::directories::manifests::size_of).sum())?;
+        make_directories(manifest, root)?;
+        let writer =
+            Writer { store: self, root, owner: checkout.and_then(|it| it.owner), can_share: AtomicBool::new(true) };
+        let write = |&(at, time): &(usize, SystemTime)| writer.write(&files[at], time);
+        in_parallel(&missing, FILES_PER_THREAD, write, |at, stamp| stamp.map(|stamp| stamps[missing[at].0] = stamp))?;
+        Ok(StatCache::of_settled(files.iter().zip(stamps).filter_map(|(file, stamp)| match file.kind {
+            FileKind::File { content, .. } => Some((file.path.clone(), (stamp?, content))),
+            _ => None,
+        })))
+    }
+}
+
+/// The state of one call of [`BlobStore::unpack`].
+struct Writer<'a> {
+    store: &'a BlobStore,
+    root: &'a Path,
+    owner: Option<(u32, u32)>,
+    /// Whether to try to share disk blocks. `false` after the file system has rejected it.
+    can_share: AtomicBool,
+}
+
+impl Writer<'_> {
+    /// Writes one entry of the manifest. Returns the stamp of a file.
+    fn write(&self, entry: &ManifestFile, dated: SystemTime) -> Result<Option<Stamp>, UnpackError> {
+        let path = self.root.join(os_path(&entry.path));
+        match &entry.kind {
+            FileKind::EmptyDirectory => Ok(None),
+            FileKind::Link(target) => {
+                symlink(os_path(target), &path).map_err(at("create", &path))?;
+                Ok(None)
+            }
+            &FileKind::File { content, size, executable } => {
+                let meta = create_file(&path, executable, dated, |file| {
+                    self.fill(file, &path, content, size)?;
+                    // A later change of the owner would look like a write.
+                    let given = self.owner.map_or(Ok(()), |(user, group)| fchown(file, Some(user), Some(group)));
+                    Ok(given.map_err(at("give", &path))?)
+                })?;
+                Ok(Some(Stamp::of(&meta)))
+            }
+        }
+    }
+
+    fn fill(&self, file: &File, path: &Path, id: ContentId, size: u64) -> Result<(), UnpackError> {
+        if size <= WHOLE_MAX {
+            // Small files are read into memory anyway, so their hash is verified again.
+            let bytes = self.store.read_small(id, WHOLE_MAX)?;
+            return Ok((&*file)
+                .write_all(&bytes)
+                .map_err(at("write", path))
+                .map_err(|error| self.store.full(error, size))?);
+        }
+        let mut blob = self.store.open_unverified(id)?;
+        let seen = self.store.look_at(id, &blob)?;
+        let found = if self.share(file, &blob) {
+            if self.store.is_verified(id, &self.store.look_at(id, &blob)?) {
+                return Ok(());
+            }
+            hash_of(ahead(file))
+        } else if self.store.is_verified(id, &seen) {
+            // The standard library copies inside the kernel.
+            let copied = io::copy(&mut blob, &mut &*file);
+            if copied.is_ok() && self.store.is_verified(id, &self.store.look_at(id, &blob)?) {
+                return Ok(());
+            }
+            copied.and_then(|_| hash_from_start(file))
+        } else {
+            hash_of(ahead(Copying { from: &mut blob, to: file }))
+        };
+        let found = found.map_err(at("write", path)).map_err(|error| self.store.full(error, size))?;
+        Ok(self.store.judge(id, found, &blob, &seen)?)
+    }
+
+    /// Shares the disk blocks of `blob` with the empty `file`, if the file system supports this.
+    fn share(&self, file: &File, blob: &File) -> bool {
+        let is_shared = self.can_share.load(Ordering::Relaxed) && rustix::fs::ioctl_ficlone(file, blob).is_ok();
+        self.can_share.store(is_shared, Ordering::Relaxed);
+        is_shared
+    }
+}
+
+/// The temporary directory. It is removed when this value is dropped, unless it was renamed.
+struct Aside(PathBuf);
+
+impl Drop for Aside {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+pub(super) fn make_directories(manifest: &Manifest, root: &Path) -> Result<(), UnpackError> {
+    let mut made = BTreeSet::new();
+    for file in &manifest.files {
+        let directory = match &file.kind {
+            FileKind::EmptyDirectory => Some(file.path.as_str()),
+            _ => file.path.rsplit_once('/').map(|(directory, _)| directory),
+        };
+        if let Some(directory) = directory.filter(|&directory| made.insert(directory)) {
+            let path = root.join(os_path(directory));
+            fs::create_dir_all(&path).map_err(at("create", &path))?;
+        }
+    }
+    Ok(())
+}
+
+fn mode(is_executable: bool) -> u32 {
+    if is_executable { 0o755 } else { 0o644 }
+}
+
+pub(super) fn create_file(
+    path: &Path,
+    is_executable: bool,
+    dated: SystemTime,
+    fill: impl FnOnce(&File) -> Result<(), UnpackError>,
+) -> Result<fs::Metadata, UnpackError> {
+    let mode = mode(is_executable);
+    let file =
+        OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path).map_err(at("create", path))?;
+    fill(&file)?;
+    file.set_modified(dated).map_err(at("date", path))?;
+    let meta = file.metadata().map_err(at("read", path))?;
+    if meta.permissions().mode() & 0o7777 == mode {
+        return Ok(meta);
+    }
+    // The umask has removed permissions.
+    Ok(file
+        .set_permissions(Permissions::from_mode(mode))
+        .and_then(|()| file.metadata())
+        .map_err(at("set mode of", path))?)
+}

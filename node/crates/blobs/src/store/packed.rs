@@ -1,0 +1,72 @@
+//! What the store does with blobs that are in packs. Such a blob may also have a file of its own, for a linked directory.
+//! Only the pack counts then.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use proto::ContentId;
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::error::{BlobError, at};
+use crate::store::{BlobFiles, TOUCH_AFTER};
+
+pub(crate) fn write_damaged(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all_at(bytes, 0)
+}
+
+impl BlobFiles {
+    /// Stores blobs of a few kilobytes, and never waits for the disk. [`Self::sync_promised`] makes them durable.
+    ///
+    /// # Errors
+    /// [`BlobError::DiskFull`] or [`BlobError::Io`].
+    pub fn put_promised(&self, contents: &[Vec<u8>]) -> Result<(), BlobError> {
+        let mut blobs: Vec<_> = contents.iter().map(|bytes| (ContentId::of(bytes), bytes.as_slice())).collect();
+        blobs.retain(|&(id, _)| !self.inner.packs.size(id).is_some_and(|size| self.renew(id, size)));
+        self.append_packed(&blobs).map(|_| self.inner.has_promised.store(true, Ordering::SeqCst))
+    }
+
+    /// # Errors
+    /// [`BlobError::Io`].
+    pub fn sync_promised(&self) -> Result<(), BlobError> {
+        if self.inner.has_promised.swap(false, Ordering::SeqCst) { self.sync_packs() } else { Ok(()) }
+    }
+
+    /// Returns whether a sync is due.
+    pub(crate) fn append_packed(&self, blobs: &[(ContentId, &[u8])]) -> Result<bool, BlobError> {
+        if blobs.is_empty() {
+            return Ok(false);
+        }
+        let size = blobs.iter().map(|(_, bytes)| bytes.len() as u64).sum();
+        let _room = self.inner.space.reserve(self.dir(), size)?;
+        self.inner.packs.append(blobs).map_err(|error| self.full(at("write to", self.dir())(error), size))
+    }
+
+    pub(crate) fn sync_packs(&self) -> Result<(), BlobError> {
+        self.inner.packs.sync().map_err(at("sync", self.dir()))
+    }
+
+    /// Every removal ends with this.
+    pub(crate) fn rewrite_packs(&self) -> Result<(), BlobError> {
+        self.inner.packs.rewrite().map_err(at("rewrite the packs of", self.dir()))
+    }
+
+    /// The bytes are not verified. `None` if no pack has the blob.
+    pub(crate) fn read_packed(&self, id: ContentId) -> Result<Option<Vec<u8>>, BlobError> {
+        if !self.is_for_copies {
+            self.inner.packs.touch(id, TOUCH_AFTER);
+        }
+        self.inner.packs.read(id, false).map_err(|error| at("read", self.dir())(error))
+    }
+
+    /// The same as a file in memory.
+    pub(crate) fn open_packed(&self, id: ContentId) -> Result<Option<File>, BlobError> {
+        let open = |bytes: Vec<u8>| {
+            let file = File::from(memfd_create("blob", MemfdFlags::CLOEXEC)?);
+            file.write_all_at(&bytes, 0).map(|()| file)
+        };
+        self.read_packed(id)?.map(open).transpose().map_err(|error| at("read", self.dir())(error))
+    }
+}
