@@ -7,7 +7,7 @@ import tempfile
 import numpy
 from sklearn import ensemble
 from sklearn.pipeline import make_pipeline
-from sklearn.preprocessing import StandardScaler
+from sklearn.preprocessing import OneHotEncoder, StandardScaler
 from support import Case, models, tensor
 
 X = numpy.random.default_rng(0).normal(size=(200, 4))
@@ -36,6 +36,13 @@ class Estimators(Case):
             ):
                 status, answer = call(path, body)
                 self.assertEqual((status, word in str(answer)), (400 if word else 200, True), (path, answer))
+
+    def test_a_number_finds_its_category_in_each_precision(self):
+        rows = [[0.1], [0.2], [0.5]]
+        for kind in "float16", "float32", "float64":
+            model = make_pipeline(OneHotEncoder(handle_unknown="ignore"), ensemble.ExtraTreesRegressor(1))
+            call = self.serve(model=model.fit(numpy.array(rows, kind), [10, 20, 90]))
+            self.assertEqual(call("/predict", {"inputs": rows}), (200, [10, 20, 90]), kind)
 
     def test_forests_equal_the_library(self):
         forests = {

@@ -84,6 +84,17 @@ def _names_of(model: Any) -> list:
     return [] if invented and names == [invented.format(place) for place in range(len(names))] else names
 
 
+def _short_float(categories: list) -> str:
+    """The type that has rounded these categories, if any. The 0.1 of a request would not equal its 0.1 otherwise."""
+    numpy, values = require("numpy"), [each for each in categories if not is_missing(each)]
+    for kind in ("float16", "float32") if all(isinstance(each, float) for each in values) else ():
+        with numpy.errstate(over="ignore"):
+            short = numpy.array(values, kind)
+        if short.tolist() == values and any(len(repr(each)) > 12 and float(str(it)) != each for it, each in zip(short, values)):
+            return kind
+    return ""
+
+
 class _Trace:
     """Collects what the steps say about the columns of the input."""
 
@@ -173,7 +184,7 @@ class _Trace:
 
     def _categories(self, name: Any, known: list, dtype: str) -> None:
         is_text = all(isinstance(each, str) for each in known if not is_missing(each)) and name not in self.later_names
-        kind = "str" if is_text else "object" if dtype in ("O", "U") else ""
+        kind = "str" if is_text else "object" if dtype in ("O", "U") else _short_float(known)
         # A data frame has two missing texts, and an encoder distinguishes them.
         is_none = None in known and not any(each != each for each in known)
         column = Column("datetime") if dtype == "M" else Column(kind, None if is_none else NAN, known)
@@ -220,6 +231,7 @@ class Reader:
     def examples(self) -> dict:
         """A valid value for each column that is no number."""
         found = {name: column.categories or ["text"] * (column is _TEXT) for name, column in self.columns.items()}
+        found.update((name, ["2026-01-02T03:04:05"]) for name, column in self.columns.items() if column.kind == "datetime")
         return {name: values[0] for name, values in found.items() if values}
 
     def read(self, inputs: Inputs) -> Any:
