@@ -62,6 +62,13 @@ class Inputs(unittest.TestCase):
         got = self.ada.home / self.ada.json("job", "get", "use")["dir"]
         self.assertEqual({it.name: it.read_text() for it in got.rglob("a?")}, {"aa": "9\n"})
 
+    def test_a_link_beside_the_directory_is_kept_if_it_gets_another_target(self):
+        self.start()
+        self.add(3)
+        self.job("--dataset=../d=d", "--name", "use", "--", "ln", "-sfn", "other", "../d/link")
+        got = self.ada.home / self.ada.json("job", "get", "use")["dir"]
+        self.assertTrue((got / "fnode-beside/d/link").is_symlink())
+
     def test_on_a_node_with_namespaces(self):
         self.start()
         self.compare()

@@ -127,9 +127,19 @@ class Programs(NodesCase):
         self.assertEqual(copied, f"rows\n640 {ORDINARY_ID}\n")
         for command in f"chgrp {group}", "chown 65534:65534":
             self.assertIn("cannot give files another group", self.log(f"{command} README", "failed"))
+        if shutil.which("fakeroot", path="/usr/bin"):
+            self.assertEqual(self.log("fakeroot sh -c 'chown 7:7 README && stat -c %u README'"), "7\n")
         self.assertIn("snaps need privileges", self.log("uv", "failed"))
         doctor = self.lab.execute([*self.lab.inside("a"), *prefix, *self.lab.command("a", "doctor")], variables)
         self.assertNotRegex(doctor.stdout, f"\nuv +warning|{tools}/uv")
+
+    @needs_root
+    def test_a_job_learns_that_a_daemon_has_taken_its_path_for_one_of_the_machine(self):
+        self.start()
+        (machine := self.lab.shared / "opt").mkdir()
+        self.lab.start("a", prefix=["unshare", "-m", "sh", "-c", f'mount --bind {machine} /var/opt && exec "$@"', "-"])
+        self.assertEqual(self.log("true"), "")
+        self.assertIn("mount $FNODE_ATTEMPT_DIR/work", self.log(f"mkdir -p {machine}/job/work"))
 
     @unittest.skipUnless(shutil.which("sshfs") and os.access("/dev/fuse", os.W_OK), "it needs sshfs, sftp-server and /dev/fuse")
     def test_the_doctor_names_an_old_sshfs(self):

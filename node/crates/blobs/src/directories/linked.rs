@@ -283,7 +283,7 @@ mod tests {
     fn change_and_use(uses_packs: bool) {
         let tmp = tempfile::tempdir().unwrap();
         let (store, data) = (BlobStore::open(&tmp.path().join("store")).unwrap(), tmp.path().join("data"));
-        let store = BlobStore { uses_packs, ..store };
+        let store = if uses_packs { store } else { store.without_packs() };
         fs::create_dir_all(data.join("a/b")).unwrap();
         fs::write(data.join("a/b/x"), "good").unwrap();
         let import = || store.import(&data, &Pattern::default(), Default::default, |_| {}).unwrap();

@@ -119,6 +119,7 @@ fn decode(bytes: &[u8]) -> Option<BTreeMap<String, (Stamp, ContentId)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::stamp::now_ns;
     use fixtures::attack::attack;
     use fixtures::golden::{Sample, check};
 

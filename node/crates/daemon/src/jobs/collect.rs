@@ -165,6 +165,7 @@ pub(crate) async fn collect(
     let reported = finished(ended.clone());
     let decide = move |jobs: &Jobs, run: &Run| {
         imports::at_end(jobs, run, reported.started_unix_ms, &reported.ending)?;
+        edge::warn_of_files_on_machine(jobs, run, reported.started_unix_ms);
         Ok(decide_ending(jobs, run, reported.clone(), is_replaced))
     };
     let (result, last) = until_stored(jobs, run, &ended, decide).await?;

@@ -28,7 +28,7 @@ async fn a_follower_gets_the_pieces_of_an_unfinished_file_and_the_rest_even_if_i
         let wanted = files(&holder);
         let large = wanted[301];
         Net::with(&[(A, Provider::Breaks(holder.clone(), MIB as u64))]).fetch(&first, &[large]).await.unwrap_err();
-        let turns = holder.transfers.serving.acquire_many(crate::store::SERVE_MAX as u32).await.unwrap();
+        let turns = holder.transfers.serving.acquire_many(crate::transfer::SERVE_MAX as u32).await.unwrap();
         let (direct, chain) = (Net::with(&[(A, Provider::Honest(holder.clone()))]), following(&first, &holder));
         let lead = async {
             let mut fetching = Box::pin(direct.fetch(&first, &wanted));

@@ -491,8 +491,8 @@ mod tests {
         let base = tempfile::tempdir().unwrap();
         let home = Home::new(base.path());
         let mut spare = SpareDirs::default();
-        let replaced = (1..=70).filter_map(|index| spare.keep(made(&home, &run(index)))).count();
-        assert_eq!(replaced, 70 - SPARE_MAX);
+        let replaced = (1..=SPARE_MAX as u32 + 6).filter_map(|index| spare.keep(made(&home, &run(index)))).count();
+        assert_eq!(replaced, 6);
         assert!(spare.take_unused().is_empty(), "directories were added since the last call");
         assert_eq!(spare.take_unused().len(), SPARE_MAX);
     }

@@ -1,4 +1,4 @@
-//! Adapts programs that a job calls to its directories: Docker, Apptainer and the compiler of torch.
+//! Adapts programs that a job calls to its directories: Docker, Apptainer, fakeroot and the compiler of torch.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -34,6 +34,10 @@ pub(super) fn add_variables(jobs: &Jobs, spec: &GroupSpec, user: Option<&User>, 
     };
     if !dir.contains([',', '"']) && !MOUNT_VARIABLES.iter().any(|name| env.contains_key(*name)) {
         env.extend(MOUNT_VARIABLES.map(|name| (name.to_owned(), format!("type=bind,src={dir},dst={dir}"))));
+    }
+    // fakeroot expects `chown` to fail in another way than it does in a user namespace.
+    if is_fixed && *OWN_USER != 0 {
+        env.entry("FAKEROOTDONTTRYCHOWN".to_owned()).or_insert_with(|| "1".to_owned());
     }
     // The default is below `TMPDIR`, so each trial would compile again.
     if *HAS_TMP && !spec.env.contains_key("TMPDIR") {

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use api::submit::{Choices, USUAL_UMASK};
 use blobs::{BlobError, Outputs};
+use exec::place::{REAL_VARIABLE, ROOT};
 use job_files::JobDirectory;
 use local::home::ARTIFACTS_DIR;
 use proto::blob::{FileKind, os_path};
@@ -34,7 +35,8 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
                     |file| blake3::Hasher::new().update_reader(file).is_ok_and(|it| it.finalize() == content.0);
                 meta.len() == size && meta.mtime_nsec() == 0 && opened.read(&path).is_ok_and(is_same)
             }
-            _ => !meta.is_file(),
+            FileKind::Link(ref target) => opened.link_target(&path).is_ok_and(|now| now == os_path(target)),
+            FileKind::EmptyDirectory => meta.is_dir(),
         });
         let _ = path
             .ancestors()
@@ -71,6 +73,23 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
         run,
         &format!("warning: the job has written {} beside its directory, and {fate}; {remedy}", shown.join(", ")),
     );
+}
+
+/// Docker's daemon does not see the mounts of a job. It creates the fixed path on the machine if it is asked to mount it.
+pub(crate) fn warn_of_files_on_machine(jobs: &Jobs, run: &Run, started_unix_ms: u64) {
+    let (work, started) = (Path::new(ROOT).join("work"), i64::try_from(started_unix_ms / 1_000).unwrap_or(i64::MAX));
+    // A node that runs inside a job has its own directory there.
+    if started == 0 || !work.is_dir() || std::env::var_os(REAL_VARIABLE).is_some() {
+        return;
+    }
+    let entries = fs::read_dir(&work).into_iter().flatten().flatten().map(|entry| entry.metadata());
+    if entries.chain([work.metadata()]).flatten().any(|meta| meta.ctime() >= started) {
+        let text = format!(
+            "warning: something has written to {ROOT}/work of the machine, which is not this job's directory; \
+             if the job starts containers, mount $FNODE_ATTEMPT_DIR/work in place of $PWD"
+        );
+        note_in_log(jobs, run, &text);
+    }
 }
 
 /// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
