@@ -36,10 +36,10 @@ pub mod version;
 pub mod workspace;
 
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
-use cluster::{abilities, advert_message, temporary_message};
+use cluster::{abilities, temporary_message};
 pub use cluster::{
-    clones, copy_message, duty, edits, hold_message, keyring, membership, message, minority, patience, round_message,
-    ticket, view,
+    advert_message, clones, copy_message, duty, edits, hold_message, keyring, membership, message, minority, patience,
+    round_message, ticket, view,
 };
 pub use effects::core_io;
 use effects::outbox;

@@ -77,12 +77,7 @@ impl Settings {
             listen: if from.value("dial_only", yes_or_no, false)? { Vec::new() } else { listen },
             advertise: from.shown_as("advertise", parsers::advertised, Vec::new(), |all| joined(all))?,
             mdns: from.value("mdns", yes_or_no, true)?,
-            cpu_milli_max: from.optional(
-                "cpus",
-                values::offered_cpus,
-                |&milli| text(&(f64::from(milli) / 1_000.0)),
-                "all",
-            )?,
+            cpu_milli_max: from.optional("cpus", values::offered_cpus, |&milli| cpus_text(milli), "all")?,
             memory_max: from.optional("memory", values::memory, text, "all")?,
             gpus_max: from.optional("gpus", values::gpus, text, "all")?,
             labels: from.list("labels", values::label, Vec::new(), label)?.into_iter().collect(),
@@ -206,6 +201,10 @@ pub(crate) fn host_name() -> String {
     let host = uname.nodename().to_string_lossy();
     let short = host.split('.').next().unwrap_or_default();
     check_name(short).unwrap_or_else(|_| "node".to_owned())
+}
+
+fn cpus_text(milli: u32) -> String {
+    (f64::from(milli) / 1_000.0).to_string()
 }
 
 #[cfg(test)]

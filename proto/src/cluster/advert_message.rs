@@ -10,7 +10,7 @@ use crate::message::Message;
 const KIND: u16 = 7;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum AdvertMessage {
+pub enum AdvertMessage {
     /// The adverts from the counter `since` to `version` differ only in the reserved resources.
     Used { since: u64, version: (u64, u64), used: Reservation },
     /// The sender has none of these adverts, and needs the whole one.

@@ -1,7 +1,7 @@
 //! The nodes of a cluster: who is a member, who is alive, what each can do, and the messages between them.
 
 pub(crate) mod abilities;
-pub(crate) mod advert_message;
+pub mod advert_message;
 pub mod clones;
 pub mod copy_message;
 pub(crate) mod doubts;

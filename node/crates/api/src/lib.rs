@@ -30,7 +30,6 @@ pub mod environment;
 pub mod error;
 pub mod explain;
 pub mod forecast;
-pub mod form;
 pub mod http;
 pub mod image;
 pub mod job;

@@ -1,5 +1,7 @@
 //! The configuration that a replica gets from its controller, and the status that it reports.
 
+pub mod form;
+
 use serde::{Deserialize, Serialize};
 
 use super::service::{EntrypointInfo, TrafficInfo};

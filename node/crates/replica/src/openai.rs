@@ -6,7 +6,7 @@ pub(crate) mod llama;
 
 use std::collections::BTreeMap;
 
-use api::form;
+use api::replica::form;
 use hyper::http::request::Parts;
 use serde::Deserialize;
 use serde_json::Value;

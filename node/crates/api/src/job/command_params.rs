@@ -18,7 +18,8 @@ pub fn command_params(command: &[String]) -> BTreeMap<String, Value> {
     let script = script.replace("\\\n", " ").replace('\n', "\n; ");
     let mut programs = vec![Vec::new()];
     for word in shlex::split(&script).unwrap_or_default() {
-        let is_operator = word.trim_start_matches(['1', '2']).starts_with([';', '&', '|', '>', '<']);
+        let is_operator =
+            word.starts_with([';', '&', '|']) || word.trim_start_matches(['1', '2']).starts_with(['>', '<']);
         if let Some(program) = programs.last_mut().filter(|_| !is_operator) {
             program.push(word.trim_end_matches(';').to_owned());
         }

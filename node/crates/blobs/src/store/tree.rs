@@ -201,7 +201,7 @@ mod tests {
         let data: Vec<u8> = (0..40 * BLOCK_BYTES).map(|at| (at % 251) as u8).collect();
         for size in [BLOCK_BYTES + 1, 2 * BLOCK_BYTES, 37 * BLOCK_BYTES + GROUP_BYTES + 5] {
             let (mut ours, mut theirs, mut rest) = (Vec::new(), Vec::new(), &data[..]);
-            let id = hash_tree(&mut rest, size, &mut ours).unwrap();
+            let id = hash_tree(rest.by_ref(), size, &mut ours).unwrap();
             assert_eq!((data.len() - rest.len()) as u64, size, "nothing is read after the end");
             let root = bao_tree::io::sync::outboard_post_order(&data[..], shape(size), &mut theirs).unwrap();
             assert!(id.0 == *root.as_bytes() && ours == theirs, "{size}");

@@ -23,9 +23,7 @@ impl LoopActor {
             Effect::Send { to, message: Message::Hold { position, bundle: Some(bundle) } } => {
                 self.ask_to_hold(to, position, bundle)
             }
-            Effect::Send { to, message } => {
-                self.context.send(to, &message);
-            }
+            Effect::Send { to, message } => self.context.send(to, &message),
             Effect::Listen { node, within } => self.listen(node, within),
             Effect::Store { ticket, entries } => {
                 self.state.small_outputs.note(&entries, self.context.me);

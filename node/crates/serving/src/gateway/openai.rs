@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::form;
+use api::replica::form;
 use api::replica::{BY_MODEL_HEADER, OPENAI_PATHS};
 use axum::body::Body;
 use futures::StreamExt as _;
