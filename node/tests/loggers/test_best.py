@@ -43,6 +43,7 @@ class Values(LoggerCase):
             with self.subTest(kind):
                 values = {job: all[kind] for job, all in expected.items()}
                 self.assertEqual([values[job] for job in self.listed("--sort", f"{kind}:eval/loss")], sorted(values.values()))
+                self.assertIn("has the metric evl", self.fnode("jobs", "--sort", f"{kind}:evl").stderr)
                 for value in set(values.values()):
                     self.assertCountEqual(self.listed("--where", f"{kind}:eval/loss = {value}"), [it for it in values if values[it] == value])
                 column = kind.replace("metric", "metrics") + ".eval/loss"

@@ -55,6 +55,17 @@ class Calls(LoggerCase):
         self.assertNotRegex(self.ok("logs", job), "not stored|not connected|PYTHONPATH")
         return files
 
+    def test_a_rewound_run_replaces_its_later_points(self):
+        for mode in None, "offline":
+            job = self.train(f"""
+                import wandb
+                for more, values in (dict(id="a"), [1, 2, 3]), (dict(resume_from="a?_step=1"), [7, 8]):
+                    with wandb.init(mode={mode!r}, **more) as run:
+                        for value in values:
+                            run.log(dict(loss=value))
+            """)
+            self.assertEqual(self.curves(job), {"loss": [(0, 1), (1, 2), (2, 7), (3, 8)]})
+
     def test_without_an_account(self):
         self.assertEqual(list(self.assert_everything(self.train(EVERYTHING)).rglob("*.wandb")), [])
 

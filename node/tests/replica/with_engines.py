@@ -148,7 +148,7 @@ class OfEachEngine:
             self.assertTrue(a == b != c)
             # At max_tokens, llama.cpp does not stream what it has held back.
             held = [whole[-1] + "never"] if isinstance(self, Transformers) else []
-            for stop in (whole[5:8], whole[-2:], whole[:2] + "never", *held):
+            for stop in (whole[5:8], whole[-2:], whole[:2] + "never", "Once" + whole[0], *held):
                 for stream in (False, True):
                     with self.subTest(route=route, stop=stop, stream=stream):
                         for given in (stop, [stop, ""]):

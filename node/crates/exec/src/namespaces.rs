@@ -61,7 +61,9 @@ pub fn remedy_for_job(has: &dyn Fn(&[&str]) -> bool) -> Option<&'static str> {
         Some(
             "jobs of this node cannot gain privileges, as sudo, fusermount3 and other setuid programs do; that needs a node of root, or one with FNODE_ISOLATION=0",
         )
-    } else if has(&["invalid argument"]) && has(&["chgrp", "chown", "preserving permissions", "setfacl", "set_acl"]) {
+    } else if has(&["invalid argument"])
+        && has(&["chgrp", "chown", "ownership", "preserving permissions", "setfacl", "set_acl"])
+    {
         Some(
             "jobs of this node cannot give files another group or an ACL; copy with rsync -rlt or cp -r, into a directory with chmod g+s if the group matters",
         )

@@ -144,7 +144,9 @@ class _ConnectedRun:
     """Replaces the methods of one run. Each replacement gets the original as its first argument."""
 
     def __init__(self, wandb: Any, run: Any, directory: Any, lacks_account: bool = False) -> None:
-        self.run, self.values, self.is_finished = run, RunValues(str(run.id)), False
+        moment = getattr(run._settings, "resume_from", None)
+        rewound_to = int(moment.value) if moment and hasattr(moment, "value") else None
+        self.run, self.values, self.is_finished = run, RunValues(str(run.id), rewound_to), False
         self._is_disabled = run.disabled is True or getattr(run._settings, "mode", None) == "disabled"
         # The arguments of `save`. Their files are stored again at the end.
         self._saved: dict[tuple[str, str], None] = {}

@@ -33,13 +33,16 @@ class RunValues:
     """The values of one run. Its lines in the track file end with the number of the run, and with whether the step was
     counted."""
 
-    def __init__(self, run_id: str) -> None:
+    def __init__(self, run_id: str, rewound_to: int | None = None) -> None:
         self.rank = _rank()
         directory = f"rank{self.rank}" if self.rank else ""
+        if rewound_to is not None:
+            # The points of a new source replace those with the same steps.
+            run_id += f" {os.urandom(8).hex()}"
         self._source = zlib.crc32(f"{run_id} {directory}".encode()) + 2
         self._lock = threading.RLock()
         # The step that the next call gets, and that of the last call.
-        self.step: int = reports._untraced(_next_step, self._source, directory)
+        self.step: int = reports._untraced(_next_step, self._source, directory) if rewound_to is None else rewound_to + 1
         self._last_step = max(self.step - 1, 0)
         self._is_counted = True
         # The metrics whose values are steps, by the names or patterns of those that use them.

@@ -211,6 +211,17 @@ def _refuse_missing_weights() -> None:
     transformers.PreTrainedModel.from_pretrained = classmethod(checked)
 
 
+def _search_stops_in_answers_only() -> None:
+    """A stop string would also match if it begins in the prompt. Each generation has its own criterion."""
+    check = transformers.StopStringCriteria.__call__
+
+    def checked(self: Any, tokens: Any, *arguments: Any, **options: Any) -> Any:
+        start = vars(self).setdefault("answer_start", tokens.shape[1] - options.get("new_token_length", 1))
+        return check(self, tokens[:, start:], *arguments, **options)
+
+    transformers.StopStringCriteria.__call__ = checked
+
+
 def _record_last_tokens() -> None:
     """The engine only counts the tokens, so it overlooks an end that is the last one allowed."""
     client, streamer = _engine("serving.model_manager").EngineClient, _engine("serving.utils").Detokenizer
@@ -251,5 +262,6 @@ def main() -> None:
 # The engine loads the model in another process, which imports this module under the second name.
 if __name__ in ("__main__", "__mp_main__"):
     _refuse_missing_weights()
+    _search_stops_in_answers_only()
 if __name__ == "__main__":
     main()

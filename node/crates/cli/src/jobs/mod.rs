@@ -71,10 +71,23 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
     if let Some(hint) = list_hint(&all.jobs, args).filter(|_| screen::width().is_some() && !output.is_json()) {
         say(&format!("fnode: {hint}"));
     }
+    if let Some(name) = unknown_metric(&all.jobs, args) {
+        say(&format!(
+            "fnode: none of these jobs has the metric {}, so it sorts nothing; --metrics shows the names",
+            clean(name, &[])
+        ));
+    }
     if !rounds.is_empty() && !output.is_json() {
         say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
     }
     Ok(Exit::Done)
+}
+
+/// The first key of the order, if it is a metric that no job has. The newest job would look like the best one.
+fn unknown_metric<'a>(jobs: &[JobLine], args: &'a ListArgs) -> Option<&'a str> {
+    let (kind, name) = args.sort.as_ref()?.split(',').next()?.trim_start_matches('-').split_once(':')?;
+    let is_known = jobs.iter().any(|job| job.tracking.metrics.contains_key(name));
+    (!["param", "tag"].contains(&kind) && !jobs.is_empty() && !is_known).then_some(name)
 }
 
 /// Explains a list that has no rows, or rows without values.
