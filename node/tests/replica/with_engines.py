@@ -298,6 +298,7 @@ class LlamaCpp(OfEachEngine, Tiny):
         self.check_refusal("lower n", "completions", n=100, stream=True)
 
     def test_the_number_of_alternatives(self):
+        self.check_refusal("leave out stop", "chat/completions", logprobs=True, stop="a b")
         self.assertIsNone(self.create("chat/completions", top_logprobs=0).choices[0].logprobs)
         for count in (None, 0, 2):
             options = {"logprobs": True, "top_logprobs": count, "max_tokens": 2}

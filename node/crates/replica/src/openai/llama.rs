@@ -37,6 +37,12 @@ pub(crate) struct LlamaCall<'a> {
 
 impl LlamaCall<'_> {
     pub(crate) async fn respond(mut self) -> Result<ReplicaResponse, HttpError> {
+        // The engine merges the tokens that may begin a stop string, and a stream loses their probabilities.
+        if self.option("logprobs") == true && !self.stops().is_empty() {
+            return Err(HttpError::bad_request(
+                "llama.cpp gives wrong logprobs with stop; leave out stop, and cut the text yourself",
+            ));
+        }
         let expectation = Expectation {
             choices_per_prompt: self.option("n").as_u64().unwrap_or(1),
             top_logprobs: self.option("top_logprobs").as_u64().unwrap_or(0) as usize,
@@ -58,6 +64,15 @@ impl LlamaCall<'_> {
 
     fn option(&self, name: &str) -> Value {
         self.fields.get(name).and_then(|text| serde_json::from_str(text.get()).ok()).unwrap_or_default()
+    }
+
+    /// Completions ignore a single string, and an empty one would end every text at once.
+    fn stops(&self) -> Vec<Value> {
+        let stops = match self.option("stop") {
+            Value::Array(all) => all,
+            one => vec![one],
+        };
+        stops.into_iter().filter(|stop| stop != "" && !stop.is_null()).collect()
     }
 
     /// Without a stream, the engine reports the tokens of only one choice. So each choice is a request.
@@ -102,12 +117,7 @@ impl LlamaCall<'_> {
 
     /// `changes` apply only to options that the request has.
     async fn send(&self, mut changes: Vec<(&'static str, Value)>) -> Result<ReplicaResponse, HttpError> {
-        // Completions ignore a single string, and an empty one would end every text at once.
-        let stops = match self.option("stop") {
-            Value::Array(all) => all,
-            one => vec![one],
-        };
-        changes.push(("stop", stops.into_iter().filter(|stop| stop != "").collect()));
+        changes.push(("stop", self.stops().into()));
         let only_tool = self.named_tool()?;
         changes.extend(only_tool.is_some().then(|| ("tool_choice", json!("required"))));
         let texts: Vec<Box<RawValue>> = changes.iter().map(|it| to_raw_value(&it.1).unwrap_or_default()).collect();
