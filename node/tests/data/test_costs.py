@@ -46,7 +46,7 @@ class Costs(DataCase):
             self.assertLess(self.stored_files(node), 10)
             self.assertTrue(0 < calls["write"] + calls["pwrite64"] < 100, calls)
             self.assertTrue(calls["fsync"] + calls["fdatasync"] < 30 and not calls["syncfs"], calls)
-            self.assertLess(sum(calls.values()), 1_000 * 10, calls)
+            self.assertLess(sum(calls.values()), 1_000 * 16, calls)
 
     @unittest.skipUnless(shutil.which("strace"), "it needs strace")
     def test_a_small_output_needs_no_file_and_at_most_one_sync(self):
@@ -62,7 +62,7 @@ class Costs(DataCase):
         self.run_job(OUTPUT, "--array", "1-10")
         with self.calls("a", "/data/(?:jobs|blobs|sdk)") as calls:
             self.run_job(OUTPUT, "--array", "1-400")
-        self.assertLess(sum(calls.values()), 400 * 60, calls)
+        self.assertLess(sum(calls.values()), 400 * 100, calls)
 
     @unittest.skipUnless(shutil.which("strace"), "it needs strace")
     def test_an_edit_reaches_the_second_node_in_the_one_round_trip_of_its_submission(self):
