@@ -79,12 +79,14 @@ class Gpus(cases.Nodes):
     def test_a_reused_job_waits_for_no_card(self):
         self.cards(1)
         self.start(offers=1)
-        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "0")
+        # A job that ends before its runner has read the clock saves no time.
+        work = f"seq 5000000 | cksum; {SHOW}"
+        self.assertEqual(self.variables(self.submit("--gpus", "1", "--cache", script=work))["CUDA"], "0")
         busy = self.submit("--gpus", "1", script="sleep 1000")
         until(lambda: self.job(busy)["state"] == "running")
-        self.assertEqual(self.cuda("--gpus", "1", "--cache"), "0")
+        self.assertEqual(self.variables(self.submit("--gpus", "1", "--cache", script=work))["CUDA"], "0")
         self.assertGreater(json.loads(self.fnode("usage", "--json"))["total"]["gpu_hours_saved"], 0)
-        self.assertEqual(self.cuda("--cache"), "")
+        self.assertEqual(self.variables(self.submit("--cache", script=work))["CUDA"], "")
 
     def test_jobs_get_the_cards_that_they_ask_for(self):
         self.machine.nvidia("GPU-d", bus=1, name="NVIDIA L4", total=24 * GIB)
