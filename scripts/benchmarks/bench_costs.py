@@ -21,7 +21,8 @@ OUTPUT = ["sh", "-c", "echo $$ $FNODE_JOB_ID >out; echo done"]
 LEAN = ["--no-bundle", "--no-capture", "--no-outputs"]
 # The nodes copy and clean up after a command has returned.
 SETTLE_S = 2
-# Prints the seconds for so many tasks. Those with more than one word get a log.
+# Prints the seconds for so many tasks. Those with more than one word get a log. The client looks only once a second, so a
+# last task marks the end.
 HYPERQUEUE = """
 import os, sys, time
 from hyperqueue import Job, LocalCluster
@@ -31,11 +32,12 @@ with LocalCluster() as cluster:
     client = cluster.client()
     for count in 100, int(sys.argv[1]):
         job = Job()
-        for number in range(count):
-            job.program(sys.argv[2:], stdout=f"{count}-{number}.log" if sys.argv[3:] else None, stderr=None)
-        began = time.monotonic()
+        logs = [f"{count}-{number}.log" if sys.argv[3:] else None for number in range(count)]
+        tasks = [job.program(sys.argv[2:], stdout=log, stderr=None) for log in logs]
+        job.program(["touch", os.path.abspath("ended")], deps=tasks, stdout=None, stderr=None)
+        began = time.time()
         client.wait_for_jobs([client.submit(job)])
-    print(time.monotonic() - began)
+    print(os.stat("ended").st_mtime - began)
 """
 
 
@@ -157,7 +159,8 @@ def beside_hyperqueue(bench: Any, python_with: Callable[..., Any]) -> None:
         ):
             ratios = []
             for _ in range(bench.rounds(5)):
-                peer = subprocess.check_output([python, "-c", HYPERQUEUE, str(count), *theirs], cwd=tempfile.mkdtemp(dir=lab.base))
+                command = [python, "-c", HYPERQUEUE, str(count), *theirs]
+                peer = subprocess.check_output(command, cwd=tempfile.mkdtemp(dir=lab.base), stderr=subprocess.PIPE)
                 began = time.monotonic()
                 lab.run("n0", "submit", "--array", f"1-{count}", "--wait", *argv, cwd=project)
                 ratios.append(float(peer.split()[-1]) / (time.monotonic() - began))
