@@ -3,11 +3,13 @@
 
 use std::cell::OnceCell;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::{io, thread};
 
 use super::log::note;
 
+/// Maximum number of queued directories.
+const WAITING_MAX: usize = 16_384;
 /// Stack size of the thread. The removal is recursive, and a job can create deeply nested directories. Only the used
 /// part of the stack needs memory.
 const STACK_BYTES: usize = 64 << 20;
@@ -17,7 +19,7 @@ const COMPONENTS_MIN: usize = 4;
 /// The queue of directories to remove.
 #[derive(Default)]
 pub(super) struct Cleaner {
-    queue: OnceCell<Sender<PathBuf>>,
+    queue: OnceCell<SyncSender<PathBuf>>,
 }
 
 impl Cleaner {
@@ -28,12 +30,12 @@ impl Cleaner {
             return;
         }
         let start = || {
-            let (queue, waiting) = channel();
+            let (queue, waiting) = sync_channel(WAITING_MAX);
             let _ = thread::Builder::new().stack_size(STACK_BYTES).spawn(move || work(waiting));
             queue
         };
-        // Without a thread, the directory is left for the cleanup by the daemon.
-        let _ = self.queue.get_or_init(start).send(directory);
+        // Without a thread or room in the queue, the directory is left for the cleanup by the daemon.
+        let _ = self.queue.get_or_init(start).try_send(directory);
     }
 }
 
