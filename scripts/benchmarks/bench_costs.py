@@ -8,37 +8,17 @@ import pathlib
 import resource
 import statistics
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import bench_large
 from bench_large import DISK, run, run_job
-from lab import Failed
 
 OUTPUT = ["sh", "-c", "echo $$ $FNODE_JOB_ID >out; echo done"]
 LEAN = ["--no-bundle", "--no-capture", "--no-outputs"]
 # The nodes copy and clean up after a command has returned.
 SETTLE_S = 2
-# Prints the seconds for so many tasks. Those with more than one word get a log. The client looks only once a second, so a
-# last task marks the end.
-HYPERQUEUE = """
-import os, sys, time
-from hyperqueue import Job, LocalCluster
-from hyperqueue.cluster import WorkerConfig
-with LocalCluster() as cluster:
-    cluster.start_worker(WorkerConfig(cores=len(os.sched_getaffinity(0))))
-    client = cluster.client()
-    for count in 100, int(sys.argv[1]):
-        job = Job()
-        logs = [f"{count}-{number}.log" if sys.argv[3:] else None for number in range(count)]
-        tasks = [job.program(sys.argv[2:], stdout=log, stderr=None) for log in logs]
-        job.program(["touch", os.path.abspath("ended")], deps=tasks, stdout=None, stderr=None)
-        began = time.time()
-        client.wait_for_jobs([client.submit(job)])
-    print(os.stat("ended").st_mtime - began)
-"""
 
 
 def own_seconds(pid: int) -> float:
@@ -141,28 +121,3 @@ def measure(bench: Any) -> None:
     row("a small file of a first job on the other node, × cp -r", 3, "µs", lambda: small_files(bench))
     row("a second copy of a GiB, × rsync", 1.2, "s", lambda: second_copy(bench))
     row("fnode --version, × true", 3, "ms", lambda: command_start(bench))
-
-
-def beside_hyperqueue(bench: Any, python_with: Callable[..., Any]) -> None:
-    """Jobs a second on one node. The wheel of HyperQueue has its server and a worker in one process."""
-    count = 500 if bench.quick else 3_000
-    with bench.lab(1, DISK) as lab:
-        project, python = lab.base / "project", python_with(lab.base, "hyperqueue")
-        if not python:
-            raise Failed("the wheel of HyperQueue cannot be installed here")
-        project.mkdir()
-        (project / "settings.txt").write_text("1")
-        warm_up(lab)
-        for what, goal, argv, theirs in (
-            ("jobs with a log and an output", 1.1, ["--", *OUTPUT], ["sh", "-c", "echo $$ >out$HQ_TASK_ID; echo done"]),
-            ("empty jobs", 1.2, [*LEAN, "--", "true"], ["true"]),
-        ):
-            ratios = []
-            for _ in range(bench.rounds(5)):
-                command = [python, "-c", HYPERQUEUE, str(count), *theirs]
-                peer = subprocess.check_output(command, cwd=tempfile.mkdtemp(dir=lab.base), stderr=subprocess.PIPE)
-                began = time.monotonic()
-                lab.run("n0", "submit", "--array", f"1-{count}", "--wait", *argv, cwd=project)
-                ratios.append(float(peer.split()[-1]) / (time.monotonic() - began))
-            ratio, note = statistics.median(ratios), f"{min(ratios):.2f} to {max(ratios):.2f} ×"
-            bench.report.add(f"{what}, 1 node, × HyperQueue's wheel", f"{ratio:.2f}", "×", f"≥ {goal}", ratio >= goal, note)

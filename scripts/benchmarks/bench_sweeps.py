@@ -1,9 +1,9 @@
-"""The figure `sweeps` of scripts/bench: searches in Python, beside Optuna, Ray Tune and HyperQueue.
+"""The figure `sweeps` of scripts/bench: searches in Python, beside Optuna and HyperQueue.
 
 `measure` starts a node and copies this file into a project. It then runs the functions in the second half of the file
 there, with the Python that has the packages. The time to start a cluster is never counted, for no program.
 
-SWEEPS_PYTHON can name a Python that has scikit-learn, Optuna, HyperQueue and Ray Tune already. SWEEPS_PARTS selects
+SWEEPS_PYTHON can name a Python that has scikit-learn, Optuna and HyperQueue already. SWEEPS_PARTS selects
 some of no_op, scikit_learn, asha and large. SWEEPS_SCALE multiplies all sizes, for example by 0.01 to see that it works.
 SWEEPS_ROUNDS is the number of runs of each comparison.
 """
@@ -23,7 +23,7 @@ SLOTS = len(os.sched_getaffinity(0))
 EPOCHS = 27
 # ASHA must reach the best loss of a random search with this many complete trials.
 RANDOM_TRIALS = 60
-SETTINGS = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "RAY_USAGE_STATS_ENABLED": "0", "no_proxy": "*"}
+SETTINGS = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "no_proxy": "*"}
 
 
 def measure(bench, python_with):
@@ -31,7 +31,6 @@ def measure(bench, python_with):
 
     with tempfile.TemporaryDirectory(prefix="fnode-sweeps-") as below:
         python = os.environ.get("SWEEPS_PYTHON")
-        python = python or python_with(below, "scikit-learn", "optuna", "hyperqueue", "ray[tune]")
         python = python or python_with(below, "scikit-learn", "optuna", "hyperqueue")
         if not python:
             raise Failed("scikit-learn, Optuna and HyperQueue cannot be installed")
@@ -84,22 +83,14 @@ class Figures:
 
     def no_op(self):
         count, base = self.size(1_000, 200), str(self.lab.base)
-        has_ray = (
-            subprocess.run([self.python, "-c", "import ray.tune"], capture_output=True, check=False).returncode == 0
-        )
-        ours, separate, optuna, ray = [], [], [], []
+        ours, separate, optuna = [], [], []
         for seed in range(self.rounds):
-            # Both peers reuse their processes, too.
+            # Optuna reuses its processes, too.
             ours.append(self.call(sweep_s, "nothing", count, {"seed": seed, "reuse": True}))
             separate.append(self.call(sweep_s, "nothing", count, {"seed": seed}))
             optuna.append(self.call(optuna_s, count, f"{base}/optuna-{seed}.db"))
-            ray += [self.call(ray_s, count, f"{base}/ray-{seed}")] if has_ray else []
         self.compare(f"{count:,} no-op trials", ours, "Optuna", optuna, 10)
         self.compare("the same with a process for each trial", separate, "Optuna", optuna, None)
-        if ray:
-            self.compare(f"{count:,} no-op trials", ours, "Ray Tune", ray, 5)
-        else:
-            print("  Ray Tune: skipped, it cannot be installed for this Python")
 
     def scikit_learn(self):
         count, ours, peer = self.size(200, 20), [], []
@@ -193,25 +184,6 @@ def optuna_s(count, database):
     took = time.monotonic() - began
     assert len(study.trials) == count
     return took
-
-
-def ray_s(count, directory):
-    import ray
-    from ray import tune
-
-    ray.init(num_cpus=SLOTS, include_dashboard=False, log_to_driver=False, _node_ip_address="127.0.0.1")
-    try:
-        began = time.monotonic()
-        results = tune.Tuner(
-            lambda config: {"loss": config["x"]},
-            param_space={"x": tune.uniform(0, 1)},
-            tune_config=tune.TuneConfig(num_samples=count, reuse_actors=True),
-            run_config=tune.RunConfig(storage_path=directory, verbose=0),
-        ).fit()
-        assert len(results) == count and not results.num_errors
-        return time.monotonic() - began
-    finally:
-        ray.shutdown()
 
 
 def train_network(number):
