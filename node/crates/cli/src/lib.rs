@@ -1,6 +1,6 @@
-//! The command line. It uses only the HTTP API of the node. [`NodeProgram`] has the commands that need more.
+//! The command line. It talks to a node through the HTTP API. [`NodeProgram`] has the commands that need more.
 //!
-//! Start with `args.rs`, which defines the commands, and [`main`]. Each group of commands has its own file.
+//! Start with `args/mod.rs`, which defines the commands, and [`main`]. Each group of commands has its own file.
 //! `error.rs` converts errors to a message and an exit code.
 //!
 //! The command line asks questions only on a terminal, and every result is also available with `--json`.
