@@ -60,12 +60,12 @@ impl Listing {
     /// Ends at the first file that cannot be read.
     pub(super) fn read(
         &mut self,
-        read: impl Fn(&Path) -> Result<(Stamp, ContentId), BlobError> + Sync,
+        read: impl Fn(&Path, &WalkedEntry) -> Result<(Stamp, ContentId), BlobError> + Sync,
         progress: impl FnMut(PackProgress),
     ) -> Result<(), PackError> {
         let read = |entry: &WalkedEntry| {
             let path = if self.is_file { self.root.clone() } else { entry.file(&self.root) };
-            read(&path).map_err(|error| unreadable(error, &path))
+            read(&path, entry).map_err(|error| unreadable(error, &path))
         };
         self.scan.read(read, |_, error| Err(error), progress)
     }
@@ -98,7 +98,7 @@ impl BlobStore {
         let mut listing = listing?;
         let need = listing.scan.recall(&known, |id, size| kept.contains(&id) || self.renew(id, size));
         drop(self.inner.space.reserve(self.dir(), need)?);
-        let read = listing.read(|path| self.ingest(path), progress);
+        let read = listing.read(|path, _| self.ingest(path), progress);
         if !listing.scan.unread.is_empty() {
             let _ = listing.scan.cache.save(self, &listing.root);
         }

@@ -13,7 +13,7 @@ use crate::directories::links::{OutsideLinks, list};
 use crate::directories::manifests::{check_names, existing_directory};
 use crate::directories::scan::PackProgress;
 use crate::directories::stat_cache::StatCache;
-use crate::directories::walk::walk_repositories;
+use crate::directories::walk::{WalkedEntry, WalkedKind, walk_repositories};
 use crate::error::{BlobError, PackError, at};
 use crate::store::ingest::{open_listed, read_unchanged};
 use crate::store::stamp::{Stamp, now_ns};
@@ -93,7 +93,17 @@ fn hash_all(
 }
 
 /// Hashes a file that may change meanwhile.
-fn hash(path: &Path) -> Result<(Stamp, ContentId), BlobError> {
+fn hash(path: &Path, listed: &WalkedEntry) -> Result<(Stamp, ContentId), BlobError> {
+    // The stat of the listing serves as the one before the read.
+    if let WalkedKind::File { stamp, .. } = listed.kind
+        && stamp.size <= WHOLE_MAX
+        && let Ok(mut file) = open_listed(path)
+        && let Ok(id) = hash_file(&mut file, stamp.size)
+        && file.metadata().is_ok_and(|meta| Stamp::of(&meta) == stamp)
+    {
+        return Ok((stamp, id));
+    }
+
     read_unchanged(path, || open_listed(path), |file, size| hash_file(file, size).map(Some).map_err(at("read", path)))
 }
 

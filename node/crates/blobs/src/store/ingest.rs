@@ -13,10 +13,10 @@ use crate::store::BlobFiles;
 use crate::store::stamp::Stamp;
 use crate::store::tree::{self, WHOLE_MAX};
 use crate::store::writeback::WriteBehind;
-use crate::threads::in_parallel;
+use crate::threads::{in_parallel, lock};
 
-/// Number of uploaded blobs that share one write.
-const GROUP_BLOBS: usize = 128;
+/// Minimum number of uploaded blobs for each thread that creates their files.
+const FILES_PER_THREAD: usize = 32;
 /// Maximum number of attempts to read a file. If it changes during each of them, it is being written to.
 pub(crate) const READS_MAX: usize = 3;
 
@@ -27,7 +27,13 @@ impl BlobFiles {
     /// The same as for [`Self::put_bytes`]. Some of the blobs may be stored in this case.
     pub fn put_all(&self, contents: &[&[u8]]) -> Result<Vec<ContentId>, BlobError> {
         let blobs: Vec<_> = contents.iter().map(|&bytes| (ContentId::of(bytes), bytes)).collect();
-        in_parallel(&Vec::from_iter(blobs.chunks(GROUP_BLOBS)), 1, |group| self.put_hashed(group), |_, stored| stored)?;
+        // Clients upload what was missing, so the disk is not asked again. A twin outside the packs does no harm.
+        let is_new = |&(id, bytes): &(ContentId, &[u8])| {
+            self.goes_into_pack(bytes) && self.inner.packs.size(id).is_none() && !lock(&self.inner.marked).contains(&id)
+        };
+        let (new, others): (Vec<_>, Vec<_>) = blobs.iter().copied().partition(is_new);
+        self.put_absent(new.into_iter().inspect(|&(id, _)| self.inner.newest.note(id)))?;
+        in_parallel(&others, FILES_PER_THREAD, |&blob| self.put_hashed(&[blob]), |_, stored| stored)?;
         Ok(blobs.into_iter().map(|(id, _)| id).collect())
     }
 

@@ -18,6 +18,7 @@ pub(crate) mod durable;
 pub(crate) mod erase;
 pub(crate) mod gc;
 pub(crate) mod ingest;
+mod listing;
 pub(crate) mod newest;
 pub(crate) mod packed;
 pub(crate) mod packs;
@@ -59,6 +60,8 @@ const MODE_FRESH: u32 = 0o400;
 pub(crate) const MODE_DURABLE: u32 = 0o444;
 /// Access times are only updated if they are older than this, to avoid metadata writes.
 pub(crate) const TOUCH_AFTER: Duration = Duration::from_secs(60);
+/// Number of small blobs that share a write. They stay in the cache of the processor meanwhile.
+const BLOBS_PER_WRITE: usize = 64;
 /// The file with the kernel's id of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -264,12 +267,17 @@ impl BlobFiles {
 
     /// The same for blobs that were missing a moment ago.
     pub(crate) fn put_absent<'a>(&self, new: impl Iterator<Item = (ContentId, &'a [u8])>) -> Result<(), BlobError> {
-        let (small, large): (Vec<_>, Vec<_>) =
-            new.partition(|(_, bytes)| self.uses_packs && bytes.len() as u64 <= PACKED_MAX);
-        if self.append_packed(&small)? {
-            self.sync_packs()?;
+        let (small, large): (Vec<_>, Vec<_>) = new.partition(|(_, bytes)| self.goes_into_pack(bytes));
+        for group in small.chunks(BLOBS_PER_WRITE) {
+            if self.append_packed(group)? {
+                self.sync_packs()?;
+            }
         }
         large.into_iter().try_for_each(|(id, bytes)| self.put_alone(id, bytes))
+    }
+
+    pub(crate) fn goes_into_pack(&self, bytes: &[u8]) -> bool {
+        self.uses_packs && bytes.len() as u64 <= PACKED_MAX
     }
 
     /// Writes a blob as a file of its own.

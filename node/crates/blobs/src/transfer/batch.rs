@@ -1,7 +1,8 @@
 //! Stores the small blobs of a fetch while more of them arrive.
 //!
 //! Creating a file takes longer than receiving it, so several threads write. Each gets a group of blobs at a time,
-//! because waking a thread for each blob costs as much as writing it.
+//! because waking a thread for each blob costs as much as writing it. A group for a pack needs only one write, which the
+//! receiving thread does itself.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::transfer::download::Download;
 use crate::transfer::fetch::{ProviderFailure, StopCause};
 
 /// A group is complete when it has this number of blobs, or of bytes.
-const GROUP_BLOBS: usize = 128;
+const GROUP_BLOBS: usize = 64;
 const GROUP_BYTES: usize = 1 << 20;
 /// Maximum number of groups that are written at the same time. They need at most 8 MiB.
 const WRITERS_MAX: usize = 4;
@@ -22,7 +23,7 @@ const WRITERS_MAX: usize = 4;
 /// Why the first blob that has failed could not be stored.
 type Failure = Option<StopCause>;
 
-/// Verifies and stores the blobs of a fetch on blocking threads.
+/// Verifies and stores the blobs of a fetch. It blocks on the disk.
 pub(super) struct BatchWriter {
     download: Arc<Download>,
     group: Vec<(ContentId, Vec<u8>)>,
@@ -64,7 +65,11 @@ impl BatchWriter {
     fn start_group(&mut self) {
         let (download, group) = (self.download.clone(), std::mem::take(&mut self.group));
         self.group_bytes = 0;
-        self.writers.push_back(spawn_blocking(move || write(&download, &group)));
+        if group.iter().all(|(_, bytes)| download.store.goes_into_pack(bytes)) {
+            self.failure = self.failure.take().or(write(&download, &group));
+        } else {
+            self.writers.push_back(spawn_blocking(move || write(&download, &group)));
+        }
     }
 
     async fn wait_for_writers(&mut self, left: usize) {

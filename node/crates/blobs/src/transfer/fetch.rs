@@ -278,7 +278,8 @@ fn absent(store: &BlobStore, mut wanted: Vec<Wanted>) -> Vec<Wanted> {
         // Readers verify a blob themselves, and can name the damaged file.
         (have, _) => have.is_none(),
     };
-    wanted.retain(|wanted| is_arriving(wanted.id) || is_absent(wanted));
+    let may_have = store.may_have(wanted.len());
+    wanted.retain(|wanted| !may_have(wanted.id) || is_arriving(wanted.id) || is_absent(wanted));
     wanted
 }
 

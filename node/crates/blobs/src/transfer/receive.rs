@@ -1,5 +1,5 @@
 //! The stream to one provider: sends requests, and verifies and writes the responses. One thread does all work on a
-//! piece of a large blob.
+//! piece of a large blob, or on a batch of small ones.
 
 use std::io;
 use std::ops::Range;
@@ -59,8 +59,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ProviderStream<S> {
         match work {
             Work::Batch(batch) => {
                 self.send(&[Request::Whole(batch.iter().map(|wanted| wanted.id).collect())]).await?;
-                let received = self.receive_batch(&batch, &arrived).await;
-                self.finish(received.map_err(StopCause::from)).await
+                on_own_thread(async move || {
+                    let received = self.receive_batch(&batch, &arrived).await;
+                    self.finish(received.map_err(StopCause::from)).await
+                })
+                .await
             }
             Work::Piece { id, size, range } => {
                 on_own_thread(async move || self.receive_gaps(id, size, range, &arrived).await.map(|()| self)).await

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use api::blob::{BATCH_BLOBS_MAX, BATCH_BYTES_MAX, BlobBatchResponse};
+use api::blob::{BATCH_BYTES_MAX, BlobBatchResponse};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use hyper::Method;
@@ -15,6 +15,8 @@ use crate::error::CliError;
 
 /// Larger files get a request of their own.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// With more files in a request, both sides would spend their time on getting new memory.
+const FILES_MAX: usize = 200;
 /// Size of the length before each file.
 const LENGTH_BYTES: u64 = 4;
 
@@ -58,7 +60,7 @@ fn split<'a>(files: impl Iterator<Item = Upload<'a>>, bytes_max: u64) -> (Vec<Ve
         let need = file.2 + LENGTH_BYTES;
         if file.2 > FILE_BYTES_MAX || need > bytes_max {
             large.push(file);
-        } else if let Some(batch) = batches.last_mut().filter(|batch| need <= room && batch.len() < BATCH_BLOBS_MAX) {
+        } else if let Some(batch) = batches.last_mut().filter(|batch| need <= room && batch.len() < FILES_MAX) {
             batch.push(file);
             room -= need;
         } else {
@@ -71,16 +73,16 @@ fn split<'a>(files: impl Iterator<Item = Upload<'a>>, bytes_max: u64) -> (Vec<Ve
 
 /// The body of a request. A file that cannot be read completely is left empty, so it gets another content id.
 fn read(files: &[(PathBuf, u64)]) -> Bytes {
-    let mut body = Vec::with_capacity(files.iter().map(|(_, size)| size + LENGTH_BYTES).sum::<u64>() as usize);
+    // One more byte shows whether a file has grown.
+    let (mut body, mut len) = (vec![0; files.iter().map(|(_, size)| size + LENGTH_BYTES).sum::<u64>() as usize + 1], 0);
     for (path, size) in files {
-        let start = body.len();
-        body.extend((*size as u32).to_le_bytes());
-        let read = File::open(path).and_then(|file| file.take(size + 1).read_to_end(&mut body));
-        if !read.is_ok_and(|count| count as u64 == *size) {
-            body.truncate(start);
-            body.extend(0_u32.to_le_bytes());
-        }
+        let (length, content) = body[len..].split_at_mut(LENGTH_BYTES as usize);
+        let read = File::open(path).and_then(|mut file| file.read(&mut content[..=*size as usize]));
+        let count = read.ok().filter(|&count| count as u64 == *size).unwrap_or(0);
+        length.copy_from_slice(&(count as u32).to_le_bytes());
+        len += length.len() + count;
     }
+    body.truncate(len);
     body.into()
 }
 
@@ -96,7 +98,7 @@ mod tests {
     #[test]
     fn batches_stay_within_the_limits_of_the_daemon() {
         assert_eq!(counts(&[46, 46, 0, 97, 92], 100), (vec![2, 2], 1));
-        assert_eq!(counts(&[1; BATCH_BLOBS_MAX + 1], 1 << 20), (vec![BATCH_BLOBS_MAX, 1], 0));
+        assert_eq!(counts(&[1; FILES_MAX + 1], 1 << 20), (vec![FILES_MAX, 1], 0));
         assert_eq!(counts(&[FILE_BYTES_MAX, FILE_BYTES_MAX + 1], 8 << 20), (vec![1], 1));
         assert_eq!(counts(&[0, 5], 0), (vec![], 2), "a daemon of an earlier release takes no batches");
     }

@@ -1,7 +1,7 @@
 //! Sends a directory to the daemon as a bundle. The files are hashed first, and only those that the daemon does not
 //! have are sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
@@ -209,17 +209,16 @@ pub(crate) async fn upload(
     if response.missing.is_empty() {
         return Ok(0);
     }
-    let mut places: BTreeMap<String, (PathBuf, u64)> = BTreeMap::new();
-    for file in &surveyed.manifest.files {
-        if let FileKind::File { content, size, .. } = file.kind {
-            places.insert(content.to_string(), (surveyed.dir.join(proto::blob::os_path(&file.path)), size));
-        }
-    }
-    let wanted = response.missing.iter().filter_map(|id| places.get(id).map(|place| (id, place)));
-    let total: u64 = wanted.clone().map(|(_, (_, size))| size).sum();
+    let mut missing: HashSet<&str> = response.missing.iter().map(String::as_str).collect();
+    // In the order of their paths, the files are read from one directory after the other.
+    let wanted = Vec::from_iter(surveyed.manifest.files.iter().filter_map(|file| {
+        let FileKind::File { content, size, .. } = file.kind else { return None };
+        Some((missing.take(content.to_string().as_str())?, surveyed.dir.join(proto::blob::os_path(&file.path)), size))
+    }));
+    let total: u64 = wanted.iter().map(|(_, _, size)| size).sum();
     let bar = bar("sending", is_quiet);
     bar.set_length(total);
-    let wanted = wanted.map(|(id, (path, size))| (id.as_str(), path.as_path(), *size));
+    let wanted = wanted.iter().map(|(id, path, size)| (*id, path.as_path(), *size));
     for (id, path, size) in batches::send(client, wanted, response.batch_bytes_max, &bar).await? {
         let stored = put(client, id, path, size, &bar).await.map_err(|error| changed(error, path))?;
         if stored.content != id {

@@ -32,6 +32,8 @@ use store::Store;
 
 /// Maximum number of times that damaged files of a bundle are fetched again before the attempt fails.
 const REPAIRS_MAX: usize = 3;
+/// No bundle in an entry has more files. For longer lists, the journal is asked only if the providers fail.
+const JOURNAL_FIRST_MAX: usize = INLINE_MAX / size_of::<ContentId>();
 /// A fetch of fewer bytes ignores sites and other receivers. It is not worth the additional round trips.
 const SHARED_MIN: u64 = 1 << 20;
 /// From this size on, a fetch is worth connections of its own.
@@ -192,10 +194,7 @@ impl BlobLink {
         providers: &[NodeId],
         progress: impl Fn(FetchProgress) + Send + Sync,
     ) -> Result<(), NodeError> {
-        let (blobs, store) = (self.blobs.clone(), self.store.clone());
-        let is_here = move |wanted: &Wanted| blobs.has(wanted.id).is_some() || from_journal(&blobs, &store, wanted);
-        let look = move || wanted.into_iter().filter(|wanted| !is_here(wanted)).collect::<Vec<Wanted>>();
-        let missing = spawn::blocking(look).await.map_err(|_| NodeError::Closing)?;
+        let missing = self.missing(wanted, JOURNAL_FIRST_MAX).await?;
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
         let (mut opener, mut providers) = (self.opener(&missing), providers.to_vec());
         if opener.bytes >= SHARED_MIN {
@@ -211,8 +210,27 @@ impl BlobLink {
         match fetch(&self.blobs, &missing, &providers, &opener, progress).await {
             Ok(_) => Ok(()),
             Err(FetchError::Store(error)) if error.is_disk_full() => Err(error.into()),
+            Err(_)
+                if missing.len() > JOURNAL_FIRST_MAX && self.missing(missing.clone(), usize::MAX).await?.is_empty() =>
+            {
+                Ok(())
+            }
             Err(_) => Err(self.event_loop.unreachable(format!("blob {}", first.short())).await),
         }
+    }
+
+    /// Those of `wanted` that are not stored. If they are at most `journal_max`, they are looked for in the journal, too.
+    async fn missing(&self, mut wanted: Vec<Wanted>, journal_max: usize) -> Result<Vec<Wanted>, NodeError> {
+        let (blobs, store) = (self.blobs.clone(), self.store.clone());
+        let look = move || {
+            let may_have = blobs.may_have(wanted.len());
+            wanted.retain(|it| !may_have(it.id) || blobs.has(it.id).is_none());
+            if wanted.len() <= journal_max {
+                wanted.retain(|it| !from_journal(&blobs, &store, it));
+            }
+            wanted
+        };
+        spawn::blocking(look).await.map_err(|_| NodeError::Closing)
     }
 
     /// Registers a fetch of `wanted`. If somebody waits for it, copies of the same blobs no longer give way.

@@ -46,7 +46,8 @@ pub(crate) async fn bundle(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<Bundl
         let missing: BTreeMap<ContentId, u64> = if blobs.is_whole(ContentId::of(&bytes)) {
             BTreeMap::new()
         } else {
-            manifest.contents().filter(|&(content, size)| !blobs.renew(content, size)).collect()
+            let may_have = blobs.may_have(manifest.files.len());
+            manifest.contents().filter(|&(content, size)| !(may_have(content) && blobs.renew(content, size))).collect()
         };
         check_room(&dir, missing.values().sum())?;
         let id = blobs.put_bytes(&bytes)?;

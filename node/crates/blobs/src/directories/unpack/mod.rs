@@ -121,8 +121,13 @@ impl BlobStore {
             .space
             .reserve(root.parent().unwrap_or(root), entries().map(crate::directories::manifests::size_of).sum())?;
         make_directories(manifest, root)?;
-        let writer =
-            Writer { store: self, root, owner: checkout.and_then(|it| it.owner), can_share: AtomicBool::new(true) };
+        let writer = Writer {
+            store: self,
+            untouched: self.for_copies(),
+            root,
+            owner: checkout.and_then(|it| it.owner),
+            can_share: AtomicBool::new(true),
+        };
         let write = |&(at, time): &(usize, SystemTime)| writer.write(&files[at], time);
         in_parallel(&missing, FILES_PER_THREAD, write, |at, stamp| stamp.map(|stamp| stamps[missing[at].0] = stamp))?;
         Ok(StatCache::of_settled(files.iter().zip(stamps).filter_map(|(file, stamp)| match file.kind {
@@ -135,6 +140,8 @@ impl BlobStore {
 /// The state of one call of [`BlobStore::unpack`].
 struct Writer<'a> {
     store: &'a BlobStore,
+    /// For reads whose use is recorded already.
+    untouched: BlobStore,
     root: &'a Path,
     owner: Option<(u32, u32)>,
     /// Whether to try to share disk blocks. `false` after the file system has rejected it.
@@ -166,7 +173,7 @@ impl Writer<'_> {
     fn fill(&self, file: &File, path: &Path, id: ContentId, size: u64) -> Result<(), UnpackError> {
         if size <= WHOLE_MAX {
             // Small files are read into memory anyway, so their hash is verified again.
-            let bytes = self.store.read_small(id, WHOLE_MAX)?;
+            let bytes = self.untouched.read_small(id, WHOLE_MAX)?;
             return Ok((&*file)
                 .write_all(&bytes)
                 .map_err(at("write", path))

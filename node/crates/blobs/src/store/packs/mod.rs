@@ -27,7 +27,7 @@ const FULL: u32 = 8 << 20;
 const UNSYNCED_MAX: usize = 4;
 /// Number of packs that stay open for reading.
 const READERS_MAX: usize = 32;
-/// The many blobs of one directory share a look at the time of their pack.
+/// The many blobs of one directory share a look at the stat of their pack.
 const TIME_VALID: Duration = Duration::from_millis(5);
 /// The checks of the blobs of one pack share a read from the disk.
 const EVICT_EVERY: Duration = Duration::from_secs(600);
@@ -48,7 +48,8 @@ struct PackState {
     /// When each pack was last found to have a recent time, and when it was dropped from the page cache.
     found_recent: BTreeMap<u32, Instant>,
     evicted: BTreeMap<u32, Instant>,
-    readers: BTreeMap<u32, Arc<File>>,
+    /// Each with the time at which it still had its name.
+    readers: BTreeMap<u32, (Arc<File>, Instant)>,
     /// The packs with bytes that the index does not name.
     wasteful: BTreeSet<u32>,
     last_number: u32,
@@ -167,26 +168,23 @@ impl Packs {
         ))
     }
 
-    /// The file of a pack and its stat. Opening it for each blob would take longer than reading the blob.
-    fn reader(&self, number: u32) -> io::Result<(Arc<File>, fs::Metadata)> {
+    /// The file of a pack. Opening it for each blob would take longer than reading the blob.
+    fn reader(&self, number: u32, must_look: bool) -> io::Result<Arc<File>> {
         let kept = lock(&self.state).readers.get(&number).cloned();
-        if let Some(file) = kept
-            && let Ok(meta) = file.metadata()
-            && meta.nlink() > 0
-        {
-            return Ok((file, meta));
+        if let Some((file, _)) = kept.filter(|(_, seen)| !must_look && seen.elapsed() < TIME_VALID) {
+            return Ok(file);
         }
-        let file = Arc::new(File::open(self.path(number))?);
+        let opened = File::open(self.path(number));
         let mut state = lock(&self.state);
-        if state.readers.len() >= READERS_MAX {
+        if state.readers.remove(&number).is_none() && state.readers.len() >= READERS_MAX {
             state.readers.pop_first();
         }
+        let file = Arc::new(opened?);
         // An open file would keep the bytes that a rewrite erases.
-        let meta = file.metadata()?;
-        if meta.nlink() > 0 {
-            state.readers.insert(number, file.clone());
+        if file.metadata()?.nlink() > 0 {
+            state.readers.insert(number, (file.clone(), Instant::now()));
         }
-        Ok((file, meta))
+        Ok(file)
     }
 
     fn place(&self, id: ContentId) -> Option<PackPlace> {
@@ -208,7 +206,11 @@ impl Packs {
     pub(crate) fn last_use(&self, id: ContentId) -> Option<SystemTime> {
         let place = self.place(id)?;
         let own = UNIX_EPOCH + Duration::from_secs(place.used.into());
-        Some(self.reader(place.pack).and_then(|(_, meta)| meta.modified()).map_or(own, |of_pack| of_pack.min(own)))
+        Some(
+            self.reader(place.pack, false)
+                .and_then(|pack| pack.metadata()?.modified())
+                .map_or(own, |of_pack| of_pack.min(own)),
+        )
     }
 
     /// Records a use. The pack keeps its time if that is less than `after` ago. Returns the size.
@@ -243,7 +245,7 @@ impl Packs {
     fn read_at(&self, place: PackPlace, is_uncached: bool) -> io::Result<Option<Vec<u8>>> {
         use rustix::io::Errno;
         let mut bytes = vec![0; place.len as usize];
-        let read = self.reader(place.pack).and_then(|(pack, _)| {
+        let read = self.reader(place.pack, is_uncached).and_then(|pack| {
             if is_uncached && lock(&self.state).evicted.get(&place.pack).is_none_or(|at| at.elapsed() > EVICT_EVERY) {
                 lock(&self.state).evicted.insert(place.pack, Instant::now());
                 let _ = rustix::fs::fadvise(&pack, 0, None, rustix::fs::Advice::DontNeed);
