@@ -47,11 +47,11 @@ pub enum StoreError {
         source: Arc<io::Error>,
     },
     /// The index failed. It is opened again or rebuilt from the journal before the next commit.
-    #[error("the index of the log failed: {0}; it will be repaired from the journal")]
+    #[error("the index failed: {0}; it will be repaired from the journal")]
     Index(#[from] TableError),
     /// The commit contains an entry that does not follow the last stored one. This is a bug of the caller, or the
     /// commit with the previous entry failed.
-    #[error("entry {} of the log of node {} does not follow the last stored one, {head}", position.seq, position.log.author.short())]
+    #[error("entry {} of the journal of node {} does not follow the last stored one, {head}", position.seq, position.log.author.short())]
     NotNext {
         position: Position,
         /// The sequence number of the last stored entry.
