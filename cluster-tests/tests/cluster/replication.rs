@@ -186,29 +186,35 @@ fn a_log_that_was_lost_with_its_node_is_reported() {
     assert!(output.stderr.contains("was lost together with its node n1, and so was its output"), "{output:?}");
 }
 
+/// A job whose model is damaged on the first of two nodes, and the files of both copies.
+fn job_with_a_damaged_model(lab: &Lab) -> (String, [std::path::PathBuf; 2]) {
+    let job = submit_with_outputs(lab, 0, "n0");
+    lab.wait_ended(0, &job, SOON);
+    wait_for_holders(lab, 0, &job, &["n0", "n1"]);
+    let model = proto::ContentId::of(&[0; 300_000]).to_string();
+    let copies = [0, 1].map(|node| lab.home(node).join("blobs/blobs").join(&model[..2]).join(&model));
+    let mut bytes = std::fs::read(&copies[0]).expect("the model is here");
+    bytes[200_000] = 1;
+    std::fs::write(lab.path("damaged"), bytes).expect("the file is writable");
+    std::fs::rename(lab.path("damaged"), &copies[0]).expect("the file is writable");
+    (job, copies)
+}
+
 #[test]
 fn a_file_that_a_disk_has_damaged_is_fetched_again() {
     let lab = Lab::start(2);
-    let job = submit_with_outputs(&lab, 0, "n0");
-    lab.wait_ended(0, &job, SOON);
-    wait_for_holders(&lab, 0, &job, &["n0", "n1"]);
-    let model = proto::ContentId::of(&[0; 300_000]).to_string();
-    let blob = lab.home(0).join("blobs/blobs").join(&model[..2]).join(&model);
-    let damage = || {
-        let mut bytes = std::fs::read(&blob).expect("the model is here");
-        bytes[200_000] = 1;
-        std::fs::remove_file(&blob).expect("the file is writable");
-        std::fs::write(&blob, bytes).expect("the file is writable");
-    };
-    damage();
+    let (job, [here, _]) = job_with_a_damaged_model(&lab);
     let to = lab.path("mended");
     lab.fnode(0, &["job", "get", &job, "--to", to.to_str().expect("UTF-8")]).ok();
     assert_eq!(std::fs::read(to.join("model")).expect("kept"), [0; 300_000]);
-    assert_eq!(std::fs::read(&blob).expect("whole again"), [0; 300_000]);
+    assert_eq!(std::fs::read(here).expect("whole again"), [0; 300_000]);
+}
 
-    damage();
-    let there = lab.home(1).join("blobs/blobs").join(&model[..2]).join(&model);
-    std::fs::remove_file(&there).expect("the file is writable");
+#[test]
+fn a_damaged_file_without_another_copy_is_refused() {
+    let lab = Lab::start(2);
+    let (job, [_, there]) = job_with_a_damaged_model(&lab);
+    std::fs::remove_file(there).expect("the file is writable");
     let to = lab.path("lost");
     let output = lab.fnode(0, &["job", "get", &job, "--to", to.to_str().expect("UTF-8")]);
     output.refused(&["has a damaged copy of model", "no other node has an intact one"]);
