@@ -46,7 +46,7 @@ class Costs(DataCase):
             self.assertLess(self.stored_files(node), 10)
             self.assertTrue(0 < calls["write"] + calls["pwrite64"] < 100, calls)
             self.assertTrue(calls["fsync"] + calls["fdatasync"] < 30 and not calls["syncfs"], calls)
-            self.assertLess(sum(calls.values()), 1_000 * 8, calls)
+            self.assertLess(sum(calls.values()), 1_000 * 5, calls)
 
     @unittest.skipUnless(shutil.which("strace"), "it needs strace")
     def test_a_small_output_needs_no_file_and_at_most_one_sync(self):

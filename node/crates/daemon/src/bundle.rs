@@ -9,13 +9,9 @@ use crate::error::NodeError;
 use blobs::{BlobStore, PackError, UnpackError};
 use local::home::ARTIFACTS_DIR;
 
-/// Maximum size of a manifest. It is the maximum size of an encoded value.
-const MANIFEST_MAX: u64 = codec::BODY_MAX as u64 + 64;
-
 /// Reads the manifest `id`, which must be on this node.
 pub(crate) fn read_manifest(blobs: &BlobStore, id: ContentId) -> Result<Manifest, NodeError> {
-    let bytes = blobs.read_small(id, MANIFEST_MAX)?;
-    codec::decode(&bytes).map_err(|_| NodeError::Unknown(format!("{id} is not a bundle")))
+    blobs.read_manifest(id)?.ok_or_else(|| NodeError::Unknown(format!("{id} is not a bundle")))
 }
 
 /// The hashes of all files in a manifest, and of the manifest itself.

@@ -377,7 +377,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     spawn::task(crate::cleanup::erasure::erase_regularly(node.cleanup.clone(), lived.is_some()));
     spawn::task(crate::cleanup::saves::free_dropped_saves(node.cleanup.clone()));
     spawn::task(crate::cleanup::checkpoints::free_replaced_checkpoints(node.cleanup.clone()));
-    spawn::task(crate::cleanup::memory::release_free_memory());
+    spawn::task(crate::cleanup::memory::release_free_memory(node.blobs().clone()));
     let listener = socket::open(&config.home.cache_socket(), node.jobs.accounts().are_used());
     match listener.and_then(|listener| link_cache_socket(&config.home).map(|()| listener)) {
         Ok(listener) => drop(spawn::task(socket::serve(node.cache.clone(), listener))),

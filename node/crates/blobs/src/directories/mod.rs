@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod data;
+mod decoded;
 pub(crate) mod ignore_files;
 pub(crate) mod linked;
 pub(crate) mod links;
@@ -21,6 +22,7 @@ use std::sync::Mutex;
 /// What a store remembers about the directories that it has made.
 #[derive(Default)]
 pub(crate) struct DirectoryState {
+    manifest: decoded::LastManifest,
     small: small::SmallBundles,
     linked: linked::LinkedDirectories,
     times: Mutex<times::GivenTimes>,

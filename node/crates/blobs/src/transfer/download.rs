@@ -1,7 +1,7 @@
 //! What one fetch still lacks. The threads that verify and write its data update it, and nodes that follow this one
 //! are told what has arrived. Data that arrives twice counts once, so a transfer can be dropped at any moment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, Weak};
@@ -40,7 +40,10 @@ pub(crate) struct Download {
 
 #[derive(Default)]
 struct State {
-    missing: BTreeMap<ContentId, Option<u64>>,
+    missing: HashSet<ContentId>,
+    /// Small blobs as the caller has listed them, which keeps neighbours together, and then large ones by id.
+    /// Those that have arrived leave only at the front.
+    order: VecDeque<Wanted>,
     /// The large blobs that were begun, with their missing ranges.
     begun: BTreeMap<ContentId, (Arc<Partial>, Ranges)>,
     progress: FetchProgress,
@@ -71,6 +74,10 @@ fn length(ranges: &[Range<u64>]) -> u64 {
 }
 
 impl State {
+    fn missing(&self) -> impl Iterator<Item = Wanted> {
+        self.order.iter().copied().filter(|it| self.missing.contains(&it.id))
+    }
+
     fn announce(&mut self, ids: &[ContentId], bytes: u64) {
         self.progress.bytes_done += bytes;
         self.received += bytes;
@@ -87,7 +94,14 @@ impl Download {
         let key = wanted.iter().max_by_key(|it| (it.size, it.id)).expect("something is wanted").id;
         let bytes_total = wanted.iter().filter_map(|it| it.size).fold(0, u64::saturating_add);
         let progress = FetchProgress { bytes_total, blobs_total: wanted.len() as u64, ..FetchProgress::default() };
-        let state = State { missing: wanted.iter().map(|it| (it.id, it.size)).collect(), progress, ..State::default() };
+        let mut order = wanted.to_vec();
+        order.sort_by_key(|it| (it.size > Some(WHOLE_MAX)).then_some(it.id));
+        let state = State {
+            missing: wanted.iter().map(|it| it.id).collect(),
+            order: order.into(),
+            progress,
+            ..State::default()
+        };
         let download = Self { store: store.clone(), key, state: state.into(), opening: Mutex::default(), guard };
         store.transfers.downloads.register(download)
     }
@@ -118,18 +132,17 @@ impl Download {
     }
 
     pub(crate) fn lacks(&self, id: ContentId) -> bool {
-        lock(&self.state).missing.contains_key(&id)
+        lock(&self.state).missing.contains(&id)
     }
 
     pub(crate) fn missing(&self) -> Vec<Wanted> {
-        lock(&self.state).missing.iter().map(|(&id, &size)| Wanted { id, size }).collect()
+        lock(&self.state).missing().collect()
     }
 
     /// The first `count` missing blobs or ranges, of blobs with a known size. Small ones come first, as in a plan.
     pub(crate) fn lacked(&self, mut count: usize) -> Vec<Lacked> {
         let state = lock(&self.state);
-        let sized = state.missing.iter().filter_map(|(&id, &size)| Some((id, size?)));
-        let all = sized.clone().filter(|it| it.1 <= WHOLE_MAX).chain(sized.filter(|it| it.1 > WHOLE_MAX));
+        let all = state.missing().filter_map(|it| Some((it.id, it.size?)));
         let lacked = |(id, size)| {
             let ranges = state.begun.get(&id).map(|it| Ranges::from_iter(it.1.iter().take(count).cloned()));
             count = count.checked_sub(ranges.as_ref().map_or(1, |it| it.len().max(1)))?;
@@ -141,7 +154,7 @@ impl Download {
     /// The missing parts of a range of a large blob.
     pub(crate) fn gaps(&self, id: ContentId, range: &Range<u64>) -> Ranges {
         let state = lock(&self.state);
-        let all = || Vec::from_iter(state.missing.contains_key(&id).then(|| range.clone()));
+        let all = || Vec::from_iter(state.missing.contains(&id).then(|| range.clone()));
         state.begun.get(&id).map_or_else(all, |it| within(&it.1, range))
     }
 
@@ -171,9 +184,12 @@ impl Download {
     /// Records that these blobs are in the store. Each has the number of its bytes that were not counted yet.
     pub(crate) fn stored(&self, blobs: &[(ContentId, u64)]) {
         let mut state = lock(&self.state);
-        let new = blobs.iter().copied().filter(|(id, _)| state.missing.remove(id).is_some());
+        let new = blobs.iter().copied().filter(|(id, _)| state.missing.remove(id));
         let (ids, sizes): (Vec<ContentId>, Vec<u64>) = new.unzip();
         ids.iter().for_each(|id| drop(state.begun.remove(id)));
+        while state.order.front().is_some_and(|it| !state.missing.contains(&it.id)) {
+            state.order.pop_front();
+        }
         state.progress.blobs_done += ids.len() as u64;
         state.announce(&ids, sizes.iter().sum());
     }

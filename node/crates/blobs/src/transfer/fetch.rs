@@ -5,7 +5,7 @@
 //! Small blobs are hashed in memory, and large ones are verified piece by piece (`partial.rs`). If another fetch
 //! already downloads a blob, this one waits for it. The caller decides which providers to use.
 
-use std::collections::BTreeMap;
+use std::collections::HashSet;
 use std::future::Future;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -208,23 +208,23 @@ pub async fn fetch_with<O: OpenStream>(
     patience: Patience,
     progress: impl Fn(FetchProgress) + Send + Sync,
 ) -> Result<Fetched, FetchError> {
-    let mut rest: BTreeMap<ContentId, Wanted> = wanted.iter().map(|wanted| (wanted.id, *wanted)).collect();
+    let mut seen = HashSet::with_capacity(wanted.len());
+    let mut rest = Vec::from_iter(wanted.iter().copied().filter(move |it| seen.insert(it.id)));
     let (mut fetched, mut earlier) = (Fetched::default(), FetchProgress::default());
     loop {
         let mut changes = store.inner.fetches.changed.subscribe();
         // The blobs are reserved before the store is checked. Otherwise a blob that another fetch completes in between
         // would be fetched again.
-        let guard = DownloadGuard::of(store, rest.keys().copied());
-        let absent = blocking(store, rest.values().copied().collect(), absent).await;
-        rest = absent.into_iter().map(|wanted| (wanted.id, wanted)).collect();
+        let guard = DownloadGuard::of(store, rest.iter().map(|it| it.id));
+        rest = blocking(store, rest, absent).await;
         if rest.is_empty() {
             return Ok(fetched);
         }
-        let mine: Vec<Wanted> = rest.values().filter(|wanted| guard.ids.contains(&wanted.id)).copied().collect();
+        let mine: Vec<Wanted> = rest.iter().filter(|wanted| guard.ids.contains(&wanted.id)).copied().collect();
         if mine.is_empty() {
             drop(guard);
             while tokio::time::timeout(PROGRESS_EVERY, changes.changed()).await.is_err() {
-                let is_awaited = |other: &Download| rest.keys().next().is_some_and(|id| other.guard.ids.contains(id));
+                let is_awaited = |other: &Download| other.guard.ids.contains(&rest[0].id);
                 if let Some(other) = store.transfers.downloads.find(is_awaited) {
                     progress(earlier.plus(other.progress()));
                 }
@@ -241,7 +241,7 @@ pub async fn fetch_with<O: OpenStream>(
         let Fetched { blobs, bytes } = download.fetched();
         fetched = Fetched { blobs: fetched.blobs + blobs, bytes: fetched.bytes + bytes };
         earlier = earlier.plus(download.progress());
-        rest.retain(|id, _| !download.guard.ids.contains(id));
+        rest.retain(|it| !download.guard.ids.contains(&it.id));
     }
 }
 

@@ -14,6 +14,8 @@ use super::encoding::blocks;
 use super::wire::{Response, UNSIZED_MAX, frame};
 use crate::BlobStore;
 use crate::error::BlobError;
+use crate::store::TOUCH_AFTER;
+use crate::store::packs::runs::RUN_BLOBS;
 use crate::store::tree::{self, BLOCK_BYTES};
 
 /// A client that does not accept a block within this time counts as disconnected.
@@ -64,17 +66,29 @@ impl<'a> BlobSender<'a> {
 
     /// The hashes are verified again. A damaged blob is therefore reported as missing, and never sent.
     pub(super) async fn whole(&mut self, ids: &[ContentId]) -> io::Result<()> {
-        for &id in ids {
-            match self.store.read_small(id, UNSIZED_MAX) {
-                Ok(bytes) => {
-                    self.message(Response::Data { size: bytes.len() as u64 }).await?;
-                    self.bytes(&bytes).await?;
+        for ids in ids.chunks(RUN_BLOBS) {
+            let packed = self.store.inner.packs.read_runs(ids.iter().copied());
+            for &id in ids {
+                if let Some(bytes) = packed.get(id) {
+                    if !self.store.is_for_copies {
+                        self.store.inner.packs.touch(id, TOUCH_AFTER);
+                    }
+                    self.data(bytes).await?;
+                    continue;
                 }
-                Err(BlobError::TooLarge { size, .. }) => self.message(Response::OtherSize { size }).await?,
-                Err(error) => self.not_here(&error).await?,
+                match self.store.read_small(id, UNSIZED_MAX) {
+                    Ok(bytes) => self.data(&bytes).await?,
+                    Err(BlobError::TooLarge { size, .. }) => self.message(Response::OtherSize { size }).await?,
+                    Err(error) => self.not_here(&error).await?,
+                }
             }
         }
         Ok(())
+    }
+
+    async fn data(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.message(Response::Data { size: bytes.len() as u64 }).await?;
+        self.bytes(bytes).await
     }
 
     pub(super) async fn stored_range(&mut self, id: ContentId, size: u64, range: Range<u64>) -> io::Result<()> {

@@ -11,10 +11,11 @@ const MEMORY_EVERY: Duration = Duration::from_secs(10);
 const MEMORY_GROWTH: u64 = 24 << 20;
 
 /// Returns free memory to the operating system if there is much of it. Runs until the node shuts down.
-pub(crate) async fn release_free_memory() {
+pub(crate) async fn release_free_memory(blobs: blobs::BlobStore) {
     let mut after_last = 0;
     loop {
         tokio::time::sleep(MEMORY_EVERY).await;
+        blobs.forget_manifest();
         let look = move || {
             if exec::footprint::resident_bytes() > after_last + MEMORY_GROWTH {
                 exec::footprint::trim_free_memory();

@@ -444,8 +444,7 @@ pub(crate) async fn bundle_of(node: &NodeHandle, text: &str) -> Result<(BundleRe
 
 /// The manifest, if it and all its files are on this node.
 fn local_manifest(blobs: &BlobStore, id: ContentId) -> Option<Manifest> {
-    let bytes = blobs.read_small(id, proto::codec::BODY_MAX as u64 + 64).ok()?;
-    let manifest: Manifest = proto::codec::decode(&bytes).ok()?;
+    let manifest = blobs.read_manifest(id).ok()??;
     manifest.check().ok()?;
     let is_whole = blobs.is_whole(id) || manifest.contents().all(|(content, size)| blobs.has(content) == Some(size));
     is_whole.then_some(manifest)

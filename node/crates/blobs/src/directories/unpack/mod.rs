@@ -3,6 +3,7 @@
 
 pub(super) mod spare;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -19,6 +20,7 @@ use crate::directories::stat_cache::StatCache;
 use crate::directories::times::Checkout;
 use crate::error::{UnpackError, at};
 use crate::store::ingest::{Copying, ahead};
+use crate::store::packs::runs::{PackedRuns, RUN_BLOBS};
 use crate::store::stamp::Stamp;
 use crate::store::tree::WHOLE_MAX;
 use crate::store::verified::{hash_from_start, hash_of};
@@ -121,15 +123,18 @@ impl BlobStore {
             .space
             .reserve(root.parent().unwrap_or(root), entries().map(crate::directories::manifests::size_of).sum())?;
         make_directories(manifest, root)?;
-        let writer = Writer {
-            store: self,
-            untouched: self.for_copies(),
-            root,
-            owner: checkout.and_then(|it| it.owner),
-            can_share: AtomicBool::new(true),
+        let writer =
+            Writer { store: self, root, owner: checkout.and_then(|it| it.owner), can_share: AtomicBool::new(true) };
+        let write = |group: &&[(usize, SystemTime)]| -> Result<Vec<_>, UnpackError> {
+            let packed = self.inner.packs.read_runs(group.iter().filter_map(|&(at, _)| match files[at].kind {
+                FileKind::File { content, .. } => Some(content),
+                _ => None,
+            }));
+            group.iter().map(|&(at, time)| Ok((at, writer.write(&files[at], time, &packed)?))).collect()
         };
-        let write = |&(at, time): &(usize, SystemTime)| writer.write(&files[at], time);
-        in_parallel(&missing, FILES_PER_THREAD, write, |at, stamp| stamp.map(|stamp| stamps[missing[at].0] = stamp))?;
+        in_parallel(&Vec::from_iter(missing.chunks(RUN_BLOBS)), FILES_PER_THREAD / RUN_BLOBS, write, |_, written| {
+            written.map(|written| written.into_iter().for_each(|(at, stamp)| stamps[at] = stamp))
+        })?;
         Ok(StatCache::of_settled(files.iter().zip(stamps).filter_map(|(file, stamp)| match file.kind {
             FileKind::File { content, .. } => Some((file.path.clone(), (stamp?, content))),
             _ => None,
@@ -140,8 +145,6 @@ impl BlobStore {
 /// The state of one call of [`BlobStore::unpack`].
 struct Writer<'a> {
     store: &'a BlobStore,
-    /// For reads whose use is recorded already.
-    untouched: BlobStore,
     root: &'a Path,
     owner: Option<(u32, u32)>,
     /// Whether to try to share disk blocks. `false` after the file system has rejected it.
@@ -150,7 +153,12 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// Writes one entry of the manifest. Returns the stamp of a file.
-    fn write(&self, entry: &ManifestFile, dated: SystemTime) -> Result<Option<Stamp>, UnpackError> {
+    fn write(
+        &self,
+        entry: &ManifestFile,
+        dated: SystemTime,
+        packed: &PackedRuns,
+    ) -> Result<Option<Stamp>, UnpackError> {
         let path = self.root.join(os_path(&entry.path));
         match &entry.kind {
             FileKind::EmptyDirectory => Ok(None),
@@ -160,7 +168,7 @@ impl Writer<'_> {
             }
             &FileKind::File { content, size, executable } => {
                 let meta = create_file(&path, executable, dated, |file| {
-                    self.fill(file, &path, content, size)?;
+                    self.fill(file, &path, content, size, packed)?;
                     // A later change of the owner would look like a write.
                     let given = self.owner.map_or(Ok(()), |(user, group)| fchown(file, Some(user), Some(group)));
                     Ok(given.map_err(at("give", &path))?)
@@ -170,10 +178,13 @@ impl Writer<'_> {
         }
     }
 
-    fn fill(&self, file: &File, path: &Path, id: ContentId, size: u64) -> Result<(), UnpackError> {
+    fn fill(&self, file: &File, path: &Path, id: ContentId, size: u64, packed: &PackedRuns) -> Result<(), UnpackError> {
         if size <= WHOLE_MAX {
             // Small files are read into memory anyway, so their hash is verified again.
-            let bytes = self.untouched.read_small(id, WHOLE_MAX)?;
+            let bytes = match packed.get(id) {
+                Some(bytes) => Cow::Borrowed(bytes),
+                None => self.store.read_small(id, WHOLE_MAX)?.into(),
+            };
             return Ok((&*file)
                 .write_all(&bytes)
                 .map_err(at("write", path))

@@ -3,6 +3,7 @@
 
 mod format;
 mod rewrite;
+pub(crate) mod runs;
 #[cfg(test)]
 mod tests;
 
