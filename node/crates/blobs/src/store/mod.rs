@@ -20,6 +20,7 @@ pub(crate) mod gc;
 pub(crate) mod ingest;
 mod listing;
 pub(crate) mod newest;
+mod opening;
 pub(crate) mod packed;
 pub(crate) mod packs;
 pub(crate) mod reserved;
@@ -35,7 +36,7 @@ pub(crate) mod writeback;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -62,8 +63,6 @@ pub(crate) const MODE_DURABLE: u32 = 0o444;
 pub(crate) const TOUCH_AFTER: Duration = Duration::from_secs(60);
 /// Number of small blobs that share a write. They stay in the cache of the processor meanwhile.
 const BLOBS_PER_WRITE: usize = 64;
-/// The file with the kernel's id of the current boot.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// A directory of blobs. Clones are cheap and share the same store.
 #[derive(Clone)]
@@ -520,47 +519,6 @@ impl BlobFiles {
 
     pub(crate) fn partial_tree_path(&self, id: ContentId) -> PathBuf {
         self.inner.dir.join("partial").join(format!("{id}.tree"))
-    }
-
-    fn lay_out(&self) -> Result<(), BlobError> {
-        let dir = &self.inner.dir;
-        for name in ["blobs", "outboard", "partial", "cache", "tmp", "damaged"] {
-            let path = dir.join(name);
-            fs::create_dir_all(&path).map_err(at("create", &path))?;
-        }
-        let tmp = dir.join("tmp");
-        for entry in fs::read_dir(&tmp).map_err(at("list", &tmp))? {
-            let path = entry.map_err(at("list", &tmp))?.path();
-            job_files::remove_tree(&path).map_err(at("remove", &path))?;
-        }
-        Ok(())
-    }
-
-    /// After a new boot, verifies all blobs that were not durable.
-    fn recover(&self) -> Result<(), BlobError> {
-        let path = self.inner.dir.join("boot");
-        let boot = fs::read(BOOT_ID).unwrap_or_default();
-        if !boot.is_empty() && fs::read(&path).is_ok_and(|last| last == boot) {
-            return Ok(());
-        }
-        for prefix in 0..=u8::MAX {
-            for (id, meta) in self.files_with_prefix(prefix)? {
-                if meta.mode() & 0o777 != MODE_DURABLE
-                    && self.inner.packs.size(id).is_none()
-                    && self.hash_blob(id)? != id
-                {
-                    self.set_aside(id)?;
-                }
-            }
-        }
-        let outboards = self.inner.dir.join("outboard");
-        for entry in fs::read_dir(&outboards).map_err(at("list", &outboards))? {
-            let entry = entry.map_err(at("list", &outboards))?;
-            if entry.metadata().is_ok_and(|meta| meta.mode() & 0o777 != MODE_DURABLE) {
-                fs::remove_file(entry.path()).map_err(at("remove", &outboards))?;
-            }
-        }
-        fs::write(&path, boot).map_err(at("write", &path))
     }
 
     /// Calculates the hash of a blob as it is on the disk. The file is read and not mapped, so that a bad sector causes
