@@ -170,9 +170,12 @@ impl Packs {
     }
 
     /// The file of a pack. Opening it for each blob would take longer than reading the blob.
-    fn reader(&self, number: u32, must_look: bool) -> io::Result<Arc<File>> {
+    fn reader(&self, number: u32, is_uncached: bool) -> io::Result<Arc<File>> {
         let kept = lock(&self.state).readers.get(&number).cloned();
-        if let Some((file, _)) = kept.filter(|(_, seen)| !must_look && seen.elapsed() < TIME_VALID) {
+        if let Some((file, seen)) = kept
+            && seen.elapsed() < TIME_VALID
+            && (!is_uncached || file.metadata().is_ok_and(|meta| meta.nlink() > 0))
+        {
             return Ok(file);
         }
         let opened = File::open(self.path(number));
