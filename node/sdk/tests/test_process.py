@@ -377,7 +377,10 @@ class RuntimeInfo(support.Case):
         git("commit", "-m", "first")
         git("remote", "add", "origin", "https://me:secret@host/x.git")
         os.mkdir("sub")
+        for name in "a.py", ".git/index":
+            os.utime(name, (1, 1))
         state = runtime_info.git_state(self.path("sub"))
+        self.assertEqual(os.path.getmtime(".git/index"), 1, "git has not locked and rewritten its index")
         self.assertEqual(len(state["git_commit"]), 40)
         self.assertEqual((state["git_branch"], state["git_remote"]), ("work", "https://host/x.git"))
         self.assertNotIn("git_diff", state)

@@ -66,6 +66,26 @@ fn a_job_records_its_git_checkout() {
 }
 
 #[test]
+fn a_submission_leaves_the_index_of_git_alone() {
+    let node = Node::started("alpha");
+    let dir = node.file("project");
+    write(&dir.join("weights.bin"), "\0\0");
+    if checkout(&dir).is_none() {
+        eprintln!("skipped: there is no git here");
+        return;
+    }
+    // Git refreshes its index for files with the same content and another time.
+    for name in ["train.sh", "weights.bin"] {
+        std::fs::File::open(dir.join(name)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    let index = || std::fs::read(dir.join(".git/index")).unwrap();
+    let before = index();
+    let job = node.json(&["submit", dir.to_str().unwrap(), "--", "true"]);
+    assert_eq!(index(), before);
+    assert_eq!(node.json(&["job", "show", job["id"].as_str().unwrap()])["checkout"]["diff"], json!(null));
+}
+
+#[test]
 fn a_slow_git_delays_a_submission_by_a_second_and_no_more() {
     use std::os::unix::fs::PermissionsExt as _;
     let node = Node::started("alpha");

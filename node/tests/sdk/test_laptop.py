@@ -414,7 +414,10 @@ class Bundles(Lab):
         self.write("p/a.py", "2\r\n")
         os.remove("p/gone.py")
         os.remove("p/token.txt")
+        for name in "p/pyproject.toml", "p/.git/index":
+            os.utime(name, (1, 1))
         job = self.assert_same("p")
+        self.assertEqual(os.path.getmtime("p/.git/index"), 1, "git has not locked and rewritten its index")
         self.assertEqual((job["checkout"]["is_dirty"], job["environment"]["path"]), (True, "pyproject.toml"))
 
     def test_random_patterns(self):

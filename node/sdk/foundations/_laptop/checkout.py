@@ -64,7 +64,7 @@ def _bounded(text: str) -> str:
 
 def _git(root: str, words: str) -> str | None:
     # Git must not write files, ask questions or run helper programs of the repository.
-    command = ["git", "-c", "core.fsmonitor=false", "-c", "core.quotepath=off", *words.split()]
+    command = f"git -c core.fsmonitor=false -c core.quotepath=off -c diff.autoRefreshIndex=false {words}".split()
     variables = dict(os.environ, GIT_OPTIONAL_LOCKS="0", GIT_TERMINAL_PROMPT="0")
     try:
         done = subprocess.run(

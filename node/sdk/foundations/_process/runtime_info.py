@@ -133,7 +133,8 @@ def _run_git(directory: str, deadline: float, *arguments: str) -> Optional[str]:
 
     try:
         process = subprocess.Popen(
-            ["git", *arguments],
+            # Otherwise `git diff` locks the index, and the lock stays if git is killed.
+            ["git", "-c", "diff.autoRefreshIndex=false", *arguments],
             cwd=directory,
             env=dict(os.environ, GIT_OPTIONAL_LOCKS="0", GIT_TERMINAL_PROMPT="0"),
             stdin=subprocess.DEVNULL,

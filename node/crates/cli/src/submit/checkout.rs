@@ -100,7 +100,9 @@ fn names(text: &str) -> impl Iterator<Item = String> {
 fn git(dir: &Path, words: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
     // Git must not write files, ask questions or run helper programs of the repository.
-    command.args(["-c", "core.fsmonitor=false", "-c", "core.quotepath=off"]).args(words).current_dir(dir);
+    command.args(["-c", "core.fsmonitor=false", "-c", "core.quotepath=off"]);
+    // `git diff` ignores GIT_OPTIONAL_LOCKS. If it were killed with the lock, the user could no longer commit.
+    command.args(["-c", "diff.autoRefreshIndex=false"]).args(words).current_dir(dir);
     command.env("GIT_OPTIONAL_LOCKS", "0").env("GIT_TERMINAL_PROMPT", "0");
     command::run(&mut command, GIT_MAX).ok()?.success()
 }
