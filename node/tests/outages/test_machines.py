@@ -113,6 +113,18 @@ class Machines(OutageCase):
             self.lab.run(node, "stop", f"stopped-at-{node}")
             until(lambda name=f"stopped-at-{node}": not self.copies(name), "the job ends")
 
+    def test_no_job_starts_on_a_disk_that_has_just_become_full(self):
+        disk, project = self.small_disk(), self.lab.base / "small"
+        project.mkdir()
+        (project / "data").write_text("sent")
+        job = ["--array", "1-8", "--", "sh", "-c", '[ "$FNODE_NODE" = a ]']
+        self.lab.run("b", "submit", project, "--wait", "--node", "b", "--", "true")
+        self.lab.execute(["cp", "/dev/zero", disk / "filler"])
+        # Directories and the journal still have room, but no output has.
+        os.truncate(disk / "filler", (disk / "filler").stat().st_size - (25 << 20))
+        arrays = [self.lab.json("a", "submit", files, *job)["id"] for files in (project, "--no-bundle")]
+        self.lab.run("a", "wait", *arrays)
+
     def test_neither_a_log_nor_a_file_takes_the_reserve(self):
         disk = self.small_disk()
         self.submit("chatter", "--node", "b", "--wait", script="echo first; yes | head -c 600M; echo last >/dev/stderr")

@@ -190,6 +190,9 @@ impl LocalAttempts {
 
     /// Prepares an attempt without waiting for anything. `None` if the preparation may take long.
     fn prepare_now(&mut self, run: &Run) -> Option<Result<Prepared, StartFailure>> {
+        if let Err(failure) = prepare::check_disk(&self.jobs) {
+            return Some(Err(failure));
+        }
         if prepare::may_continue(run) || !self.jobs.accounts.is_known(&run.spec.user) {
             return None;
         }

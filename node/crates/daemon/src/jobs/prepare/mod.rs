@@ -257,7 +257,11 @@ async fn hand_over(jobs: &Arc<Jobs>, run: &Run) -> Result<(), StartFailure> {
     })
     .await;
     give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
-    // The capacity that has let the job come here can be ten seconds old.
+    check_disk(jobs)
+}
+
+/// Refuses a job whose results could not be stored. The capacity that has let it come here can be ten seconds old.
+pub(crate) fn check_disk(jobs: &Jobs) -> Result<(), StartFailure> {
     if jobs.context.blobs.is_full() || crate::files_disk::is_missing(&jobs.context.home) {
         return Err(StartFailure::DiskFull);
     }
