@@ -25,8 +25,10 @@ use cli::output::{Printer, fields, say};
 use daemon::{CLUSTER_LOG_TARGET, Config, Home, Running};
 use server::{Api, ApiListener, Facts, Sharing, WebFiles};
 
-/// Maximum time until a daemon in the background responds. Joining a cluster over a slow network takes time.
-const DETACH_MAX: Duration = Duration::from_secs(40);
+/// Maximum time until a daemon in the background responds. Its first start writes hundreds of files, which is slow on NFS.
+const DETACH_MAX: Duration = Duration::from_mins(10);
+/// Time after which the command says what it waits for. A join that fails has ended by then.
+const DETACH_SLOW: Duration = Duration::from_secs(40);
 /// Maximum time to wait for the response of another daemon with the same data directory.
 const SECOND_MAX: Duration = Duration::from_secs(2);
 /// Interval for checking whether the daemon in the background responds.
@@ -289,6 +291,7 @@ fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output
 
 async fn wait_for(child: &mut Child, home: &Home, written: u64) -> Result<NodeInfo, CliError> {
     let deadline = Instant::now() + DETACH_MAX;
+    let mut slow_at = Some(Instant::now() + DETACH_SLOW);
     loop {
         if let Ok(Some(_)) = child.try_wait() {
             return Err(CliError::Start(reason(&home.daemon_log(), written)));
@@ -298,6 +301,9 @@ async fn wait_for(child: &mut Child, home: &Home, written: u64) -> Result<NodeIn
             && info.pid == child.id()
         {
             return Ok(info);
+        }
+        if slow_at.take_if(|at| Instant::now() >= *at).is_some() {
+            say(&format!("fnode: the daemon is still starting; its log is {}", home.daemon_log().display()));
         }
         if Instant::now() >= deadline {
             let log = home.daemon_log();
