@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import functools
 import itertools
@@ -186,6 +187,7 @@ class Lab:
             (self.base / "home").mkdir()
             self.environment = {name: value for name, value in self.environment.items() if not re.match("XDG_.*_HOME", name)}
             self.environment["HOME"] = str(self.base / "home")
+        self.owner = os.getpid()
         _open_labs.append(self)
 
     @classmethod
@@ -398,6 +400,17 @@ class Lab:
         shutil.rmtree(self.base, ignore_errors=True)
         if exposed:
             raise Failed(f"nodes listened beyond loopback on the ports {exposed}; give 127.0.0.1, or use Lab(network=True)")
+
+
+@atexit.register
+def _close_open_labs() -> None:
+    """After Ctrl-C, unittest runs no clean-ups, and detached nodes get no signal."""
+    with contextlib.ExitStack() as stack:
+        for lab in _open_labs:
+            if lab.owner == os.getpid():
+                stack.callback(lab.close)
+                for node in lab.nodes:
+                    lab.kill(node)
 
 
 class Colleague:
