@@ -230,9 +230,7 @@ class Space(StorageCase):
         self.start("a", "b")
         job = self.train(100_001)
         self.safe()
-        # A file that the node uses after it was aged is spared.
-        expired = until(lambda: self.gc("a", "--max-size", "1B")["expired_jobs"], "the job expires")
-        self.assertEqual((expired, self.holders(100_001)), (1, ["b"]))
+        self.assertEqual((self.gc("a", "--max-size", "1B")["expired_jobs"], self.holders(100_001)), (1, ["b"]))
         self.ok("job", "keep", job)
         self.safe()
         for node in "ab":
