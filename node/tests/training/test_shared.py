@@ -176,6 +176,10 @@ class Mounted(BothMethods, SharingCase):
     def test_operations_give_the_same_as_in_a_plain_directory(self):
         super().test_operations_give_the_same_as_in_a_plain_directory()
 
+    @tiers.gate
+    def test_rank_1_outlasts_rank_0_with_its_own_dataset_and_can_be_entered(self):
+        super().test_rank_1_outlasts_rank_0_with_its_own_dataset_and_can_be_entered()
+
     def test_an_open_file_survives_the_restart_of_each_daemon(self):
         self.start_sharing("a", "b", "c")
         script = f"""echo up; exec 3>> lines; n=0

@@ -21,7 +21,7 @@ use proto::version::{Input, to_text};
 use super::missing;
 use crate::error::{NodeError, system};
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{MOUNTS_DIR, attempt_dir, shared_dir, work_dir};
+use crate::jobs::attempt::layout::{MOUNTS_DIR, attempt_dir, work_dir};
 use crate::jobs::rounds::sharing;
 use crate::spawn;
 use crate::versions::Polled;
@@ -59,7 +59,7 @@ pub(super) async fn open(jobs: &Jobs, run: &Run, input: &Input) -> Result<PathBu
 /// The view of the job, if an overlay works there. Blocks.
 fn probe(jobs: &Jobs, run: &Run) -> Option<JobView> {
     let (home, is_for_others) = (&jobs.context.home, jobs.accounts.of(&run.spec.user).is_some());
-    let view = jobs.processes.view(home, is_for_others).filter(|_| shared_dir(home, run).is_none())?;
+    let view = jobs.processes.view(home, is_for_others).filter(|_| !sharing::is_expected(jobs, run))?;
     let (dir, lower) = (attempt_dir(home, run.attempt).join(MOUNTS_DIR), jobs.context.blobs.linked_root());
     let made = fs::create_dir_all(dir.join("upper")).and_then(|()| fs::create_dir_all(&lower));
     let tried = made.and_then(|()| view.overlay(&lower, &dir.join("upper"), &dir.join("scratch")));

@@ -25,7 +25,8 @@ use super::{doubts, missing, unpack_bundle};
 use crate::bundle::{self, unpack_failure};
 use crate::error::system;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{BESIDE_FILE, attempt_dir, note_in_log, shared_dir, start_files_path, work_dir};
+use crate::jobs::attempt::layout::{BESIDE_FILE, attempt_dir, note_in_log, start_files_path, work_dir};
+use crate::jobs::rounds::sharing;
 
 /// The log explains a copy of this many bytes.
 const SLOW_COPY: u64 = 1 << 30;
@@ -177,11 +178,8 @@ impl StartFiles<'_> {
         let (lower, (files, others)) = (open(jobs, run, input).await?, self.select(input).await?);
         // A directory that is saved whole must not contain the files, and each rank must read its own node's.
         let is_saved = is_workspace || (options.checkpoint_paths.is_none() && options.is_saved(path));
-        let placing = if is_saved || shared_dir(&jobs.context.home, run).is_some() {
-            Placing::Link
-        } else {
-            self.choose(path, &files).await
-        };
+        let placing =
+            if is_saved || sharing::is_expected(jobs, run) { Placing::Link } else { self.choose(path, &files).await };
         self.linked.push((path.clone(), lower.clone()));
         match placing {
             Placing::Copy => {}

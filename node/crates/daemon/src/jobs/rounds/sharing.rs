@@ -145,6 +145,16 @@ pub(super) fn begin(jobs: &Jobs, run: &Run, method: SharingMethod) -> Result<(),
     make().map_err(|error| system(&error))
 }
 
+/// Whether a rank must prepare its inputs for a shared directory. A higher rank learns the method only when its files
+/// are ready, so it goes by what it has offered.
+pub(crate) fn is_expected(jobs: &Jobs, run: &Run) -> bool {
+    if run.attempt.node_rank() == 0 {
+        return shared_dir(&jobs.context.home, run).is_some();
+    }
+    let can_share = |it: &SharingOffer| it.obstacle.is_none() || (it.sees_lab && in_lab(jobs, run.attempt).is_some());
+    jobs.storing.of(run.attempt).rank.offer.get().is_some_and(can_share)
+}
+
 /// Makes the `link` to an input lead to the copy of whichever node follows it.
 pub(crate) fn keep_local(home: &Home, run: &Run, link: &Path) -> io::Result<()> {
     let target = link.read_link()?;
