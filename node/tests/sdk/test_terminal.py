@@ -107,7 +107,7 @@ class Terminal(unittest.TestCase):
     def test_the_help_has_all_commands_in_groups(self):
         text = self.shown("--help")
         self.assertEqual(on_terminal([support.PROGRAM], 80), text)
-        self.assertIn("Commands:\n Daily work\n  submit ", text)
+        self.assertIn("Commands:\n Daily work\n  run ", text)
         completed = re.findall(r'needs_command" -f -a "(\S+)"', self.ada.run("completion", "fish"))
         self.assertEqual({path[0] for path in self.commands}, set(completed) - {"help"})
 

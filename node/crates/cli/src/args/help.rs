@@ -19,8 +19,9 @@ const GROUPS: [(&str, &str); 7] = [
     ("Setup", "sdk config completion version help"),
 ];
 /// The options that `-h` shows, by the name of the command and of its parent.
-const USUAL: [(&str, &str); 13] = [
+const USUAL: [(&str, &str); 14] = [
     ("fnode doctor", "cluster node image active-env timeout"),
+    ("fnode run", "project name cpus memory gpus nodes image dataset env timeout cache"),
     ("fnode submit", "follow wait project name cpus memory gpus nodes image dataset env array timeout cache"),
     ("fnode shell", "attach cpus memory gpus node image dataset env timeout"),
     ("job rerun", "fresh resume failed follow wait name cpus memory gpus timeout"),
@@ -127,5 +128,16 @@ mod tests {
         all.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, all);
+    }
+
+    #[test]
+    fn every_command_with_the_options_of_a_job_has_a_short_help() {
+        let root = shorten_below(whole());
+        let mut commands = vec![&root];
+        while let Some(command) = commands.pop() {
+            let shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
+            assert!(shown.filter_map(Arg::get_long).all(|name| name != "gpu-vendor"), "{}", command.get_name());
+            commands.extend(command.get_subcommands());
+        }
     }
 }
