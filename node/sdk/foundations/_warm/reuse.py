@@ -172,7 +172,7 @@ class ReusableProcess:
         return None if is_same else "the trial has closed descriptors"
 
     def _file_obstacle(self) -> Optional[str]:
-        """Forbids reuse if a file in a job's directory is still open, because another job may get that file."""
+        """Forbids reuse if a job's log or a file in its directory is still open, because the next job would write there."""
         # Since Linux 6.2, this size is the number of open descriptors. `_stream_obstacle` has checked the known ones.
         if os.stat("/proc/self/fd").st_size == len(self._inodes):
             return None
@@ -184,6 +184,8 @@ class ReusableProcess:
                 continue
             if path.startswith(self._jobs):
                 return "the file {} is still open".format(os.path.basename(path))
+            if path == "pipe:[{}]".format(self._inodes[1]):
+                return "a copy of the trial's standard output is still open"
         return None
 
     def _logging_obstacle(self) -> Optional[str]:
