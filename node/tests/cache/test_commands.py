@@ -5,7 +5,7 @@ import os
 import random
 import shutil
 
-from commands import CommandCase
+from commands import WORK, CommandCase
 from lab import files_below, until
 from tiers import gate, sample, slow
 
@@ -146,12 +146,16 @@ class Jobs(CommandCase):
         self.assertIn("1\n1\n", self.bob.run("job", "rerun", reused["id"], "--resume", "--follow"))
 
     def test_a_job_runs_if_the_outputs_are_gone(self):
+        # A smaller output would share a pack with the code.
+        for who in (self.ada, self.bob):
+            who.write("p/work.py", WORK.format(control=str(self.control)).replace("digest[:16])", "digest * 1000)"))
         first = self.done(self.ada)["id"]
         expected = self.results(self.bob, first)
         until(lambda: len(self.ada.json("job", "show", first)["held_by"]) == 2)
-        for path in [path for node in "ab" for path in files_below(self.lab.home(node) / "blobs")]:
-            if path.read_bytes() == expected["files"]["out.txt"].encode():
-                path.unlink()
+        for node in "ab":
+            stored = files_below(self.lab.home(node) / "blobs")
+            (copy,) = [path for path in stored if path.read_bytes() == expected["files"]["out.txt"].encode()]
+            copy.unlink()
         self.assertEqual(self.results(self.bob, self.runs_because("has its files on no node", self.bob)), expected)
 
     def test_trust_and_rights(self):

@@ -210,7 +210,7 @@ class JobProcess(cases.Nodes):
         self.assertEqual(run("stranger-two", "a.py"), ("reused", "3.41.2"))
         self.assertEqual(run("root", "a.py"), ("ran", "3.40.1"))
         self.assertEqual(run("root", "b.py"), ("ran", "3.40.1"))
-        self.assertEqual(run("stranger-one", "b.py"), ("reused", "3.40.1"))
+        self.assertEqual(run("stranger-one", "b.py"), ("ran", "3.41.2"))
 
     def test_threads_follow_the_cpus_unless_somebody_sets_them(self):
         self.start("[env]\nRAYON_NUM_THREADS = 5", OMP_NUM_THREADS="64")
