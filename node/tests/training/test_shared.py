@@ -231,6 +231,15 @@ class Mounted(BothMethods, SharingCase):
         self.assertRegex(self.ok("logs", job), "its own copy .* node b .*/dev/fuse")
         self.assertEqual(sorted(files(self.get(job))), ["part-0", "part-1"])
 
+    def test_all_ranks_find_a_dataset_when_one_node_prevents_the_sharing(self):
+        self.start_sharing("a", "b")
+        self.start_sharing("c", fuse="none")
+        self.ok("dataset", "add", "words", ".")
+        job = self.sbatch("-N3", "srun sh -c 'cat datasets/words/README > part-$SLURM_PROCID'", "--dataset", "words")
+        self.completed(job)
+        self.assertRegex(self.ok("logs", job), "its own copy .* node c ")
+        self.assertEqual(files(self.get(job)), {f"part-{rank}": b"a project" for rank in range(3)})
+
     def test_files_are_served_with_the_account_of_the_job(self):
         accounts = {"FNODE_JOBS_AS": "unprivileged"}
         self.start_sharing("a", fuse="600", variables=accounts)

@@ -151,8 +151,10 @@ pub(crate) fn is_expected(jobs: &Jobs, run: &Run) -> bool {
     if run.attempt.node_rank() == 0 {
         return shared_dir(&jobs.context.home, run).is_some();
     }
-    let can_share = |it: &SharingOffer| it.obstacle.is_none() || (it.sees_lab && in_lab(jobs, run.attempt).is_some());
-    jobs.storing.of(run.attempt).rank.offer.get().is_some_and(can_share)
+    let Some(mut offer) = jobs.storing.of(run.attempt).rank.offer.get().cloned() else { return false };
+    // Rank 0 may not have made the directory yet.
+    offer.sees_lab &= in_lab(jobs, run.attempt).is_some();
+    choose_method(&[offer]).is_ok()
 }
 
 /// Makes the `link` to an input lead to the copy of whichever node follows it.
