@@ -162,3 +162,12 @@ class Programs(NodesCase):
         self.log("true")
         flags = until(lambda: re.findall(r"SECCOMP_SET_MODE_FILTER, (\w+)", calls.read_text()))
         self.assertEqual(set(flags), {"SECCOMP_FILTER_FLAG_SPEC_ALLOW"})
+
+    @unittest.skipUnless(shutil.which("strace"), "it needs strace")
+    def test_a_slow_runner_dates_the_start_before_all_that_the_job_does(self):
+        self.start()
+        forks = "/^(clone|vfork)"
+        trace = ["strace", "-DDD", "-fqq", "-e", f"trace={forks}", "-e", f"inject={forks}:delay_exit=50000", "-o", os.devnull]
+        self.lab.start("a", prefix=["sh", "-c", 'exec "$@" >/dev/null 2>&1', "sh", *trace])
+        job = self.submit("exec date +%s%3N")
+        self.assertLessEqual(self.ended(job)["started_unix_ms"], int(self.lines(job)[0]))

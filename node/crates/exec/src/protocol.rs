@@ -279,7 +279,7 @@ pub struct Started {
     pub attempt: AttemptId,
     /// The main process, which also leads the process group.
     pub process: ProcessId,
-    /// Start time in milliseconds since 1970.
+    /// Start time in milliseconds since 1970. It is taken before the job can write a file, so it tells which are its own.
     pub started_unix_ms: u64,
 }
 

@@ -387,7 +387,7 @@ impl AttemptTable {
             log: log.as_ref().map(AsFd::as_fd),
             ..ProcessMarks::default()
         };
-        let tag = place.tag;
+        let (tag, started_unix_ms) = (place.tag, unix_ms());
         let warm = if let StartMode::Warm(plan) = start { self.warm.start(plan, place, now) } else { None };
         let (warm, reusable) = warm.unzip();
         let spawned = warm.map_or_else(|| self.spawner.spawn(order, rights, place), Ok);
@@ -400,7 +400,7 @@ impl AttemptTable {
             cgroups.give_back(group);
         }
         let process = spawned?.process;
-        let started = Started { attempt: order.attempt, process, started_unix_ms: unix_ms() };
+        let started = Started { attempt: order.attempt, process, started_unix_ms };
         let mut attempt = Attempt::new(order, started, (cgroup, tag), oom_count, now);
         attempt.is_supervisor = crate::container::is_supervisor(order, rights);
         self.add_live(attempt, reusable.flatten(), now);

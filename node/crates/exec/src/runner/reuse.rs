@@ -131,9 +131,10 @@ impl AttemptTable {
 
     /// Starts `order` in an idle process. Returns false if it needs a new one.
     pub(super) fn start_in_idle_process(&mut self, order: &JobOrder, now: Instant) -> bool {
+        let started_unix_ms = unix_ms();
         let Some(idle) = self.reuse.hand_over(order, &mut self.logs) else { return false };
         let IdleProcess { reusable, cgroup, tag, cpu_ms, .. } = idle;
-        let started = Started { attempt: order.start.attempt, process: reusable.process, started_unix_ms: unix_ms() };
+        let started = Started { attempt: order.start.attempt, process: reusable.process, started_unix_ms };
         let attempt = Attempt::new(&order.start, started, (cgroup, tag), self.oom_count.recent(now), now);
         self.add_live(Attempt { earlier_cpu_ms: cpu_ms, ..attempt }, Some(reusable), now);
         true
