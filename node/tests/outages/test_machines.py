@@ -134,6 +134,23 @@ class Machines(OutageCase):
         self.assertIn("goes on writing although the disk of b is full", self.job("flood")["ending"]["text"])
         until(lambda: (disk / "store/reserve").stat().st_size > 32 << 20, "the reserve is filled again")
 
+    def test_a_flood_is_stopped_on_a_node_that_is_asked_all_the_time(self):
+        disk = self.small_disk()
+        self.submit("flood", "--node", "b", script='while :; do cat /dev/zero >> "$TMPDIR/flood"; done 2>/dev/null')
+        until(lambda: self.job("flood", "b")["state"] == "stopped", every=0)
+        until(lambda: (disk / "store/reserve").stat().st_size > 32 << 20, "the reserve is filled again")
+
+    def test_the_temporary_files_of_a_job_make_room_for_its_end(self):
+        disk = self.small_disk()
+        script = 'head -c 300M /dev/zero > "$TMPDIR/big"; touch "$1/written"; until [ -e "$1/go" ]; do sleep 0.05; done'
+        self.submit("big", "--node", "b", script=script)
+        until((self.lab.shared / "written").exists)
+        (disk / "store/reserve").rename(disk / "used")
+        self.lab.execute(["cp", "/dev/zero", disk / "filler"])
+        os.truncate(disk / "filler", (disk / "filler").stat().st_size - (8 << 20))
+        (self.lab.shared / "go").touch()
+        until(lambda: self.job("big")["state"] == "completed")
+
     def test_a_log_survives_the_removal_of_its_file(self):
         self.start("a", network=False)
         self.submit("train", "--wait", script='echo one; rm "$FNODE_ATTEMPT_DIR/log"; echo two')

@@ -165,7 +165,7 @@ impl Medium for Directory {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        self.reserve.make_room()
+        self.reserve.make_room_for_commit()
     }
 
     fn bases(&self) -> io::Result<Vec<u64>> {

@@ -60,12 +60,23 @@ impl DiskReserve {
     /// # Errors
     /// The directory of the store cannot be examined.
     pub fn make_room(&self) -> io::Result<u64> {
+        self.release(0)
+    }
+
+    /// The same, but only from its first third. A job can take what is released within milliseconds, so the node
+    /// releases the rest in steps, between which it measures its jobs.
+    pub(crate) fn make_room_for_commit(&self) -> io::Result<u64> {
+        self.release(2 * FREE_MIN)
+    }
+
+    fn release(&self, kept: u64) -> io::Result<u64> {
         let free = self.free_bytes()?;
         if free >= FREE_MIN {
             return Ok(free);
         }
         let _resizing = RESIZING.lock().unwrap_or_else(PoisonError::into_inner);
-        let rest = self.size().saturating_sub(FREE_MIN.saturating_sub(self.free_bytes()?));
+        let size = self.size();
+        let rest = size.saturating_sub(FREE_MIN.saturating_sub(self.free_bytes()?)).max(size.min(kept));
         // Without a reserve, the caller finds that the disk is full.
         let _ = File::options().write(true).open(&self.path).and_then(|file| file.set_len(rest));
         self.free_bytes()

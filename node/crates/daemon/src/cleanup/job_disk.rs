@@ -24,6 +24,8 @@ const PAUSE_FACTOR: u32 = 50;
 const FULL_BELOW: u64 = 22 << 20;
 /// How much a job may still write then. A job that writes little goes on, and so does one that gives up a save.
 const GROWTH_MAX: u64 = 16 << 20;
+/// A job has got its signal by then, even if the stop still waits for the room that the next check makes.
+const STOP_WAIT: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
 struct JobSizes {
@@ -41,8 +43,12 @@ pub(crate) async fn enforce(cleanup: Arc<Cleanup>, max: Option<ByteSize>) {
         let Ok((events, kept)) = spawn::blocking(move || (sizes.check(&shared), sizes)).await else { return };
         sizes = kept;
         let pause = INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
-        if !events.is_empty() && cleanup.context.event_loop.write_all(events).await.is_err() {
-            sizes.stopped.clear();
+        if !events.is_empty() {
+            let shared = cleanup.clone();
+            let write = spawn::task(async move { shared.context.event_loop.write_all(events).await });
+            if let Ok(Ok(Err(_))) = tokio::time::timeout(STOP_WAIT, write).await {
+                sizes.stopped.clear();
+            }
         }
         tokio::time::sleep(pause).await;
     }
@@ -74,6 +80,10 @@ impl JobSizes {
                 let (job, fields) = (run.attempt.job, TaggedFields::of(&STOP_REASON, &(run.attempt, reason)));
                 events.extend([Event::JobFields { job, fields }, Event::StopRequested { job }]);
             }
+        }
+        if !events.is_empty() {
+            // The job still runs, and would take the room that its end needs.
+            return events;
         }
         // The node also works on a file system that cannot set space aside.
         let _ = if is_full || cleanup.context.is_temporary { reserve.make_room().map(drop) } else { reserve.fill() };

@@ -194,6 +194,9 @@ pub(crate) async fn collect(
         let small = outputs.and_then(|it| {
             small_outputs::contents(it, |id| jobs.context.blobs.read_small(id, small_outputs::BYTES_MAX).ok())
         });
+        if jobs.context.store.check_room().is_err() {
+            remove_temporary_files(jobs, run);
+        }
         Ok((log, update, runtime_info, small))
     };
     let (log, update, runtime_info, small) = until_stored(jobs, run, &ended, rest).await?;
@@ -246,8 +249,7 @@ async fn until_stored<T: Send + 'static>(
         let attempt = move || {
             let (jobs, run, ended, work) = shared;
             work(&jobs, &run).inspect_err(|_| {
-                // Temporary files are no outputs, and may be what fills the disk.
-                let _ = job_files::remove_tree(layout::attempt_dir(&jobs.context.home, run.attempt).join("tmp"));
+                remove_temporary_files(&jobs, &run);
                 leftovers::remember_end(&jobs, &ended);
             })
         };
@@ -269,6 +271,11 @@ async fn until_stored<T: Send + 'static>(
         }
         tokio::time::sleep(RETRY_AFTER.max(began.elapsed() * PAUSE_FACTOR)).await;
     }
+}
+
+/// They are no outputs, and may be what fills the disk. Blocks.
+fn remove_temporary_files(jobs: &Jobs, run: &Run) {
+    let _ = job_files::remove_tree(layout::attempt_dir(&jobs.context.home, run.attempt).join("tmp"));
 }
 
 /// The result as the log gets it, and what the checkpoint directory contains. Blocks.
