@@ -44,7 +44,11 @@ impl Lab {
     }
 
     async fn pair(&self) -> (Running, Running) {
-        let one = self.start("one", None).await;
+        self.pair_with(self.start("one", None).await).await
+    }
+
+    /// Waits until both know each other. Before that, the node that manages a lease can change.
+    async fn pair_with(&self, one: Running) -> (Running, Running) {
         let two = self.start("two", Some(&one.handle)).await;
         for (node, other) in [(&one, &two), (&two, &one)] {
             until(async || {
@@ -195,8 +199,7 @@ fn is_private(path: &Path) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn users_who_do_not_trust_each_other_compute_for_themselves() {
     let lab = Lab::new();
-    let one = lab.start_with("one", None, CacheTrust::SameUser).await;
-    let two = lab.start("two", Some(&one.handle)).await;
+    let (one, two) = lab.pair_with(lab.start_with("one", None, CacheTrust::SameUser).await).await;
     let mut program = lab.program("one").await;
     let ask = |user: &str| json!({"ask": {"key": key(1), "function": "lab.f", "user": user}});
     assert!(is_compute(&program.request(ask("ada")).await));
