@@ -9,6 +9,8 @@ class Fault:
     """Base class of faults. `recovery` describes how the recovery time is measured."""
 
     name = recovery = ""
+    # Whether the other nodes cannot reach its victims.
+    cuts_off = False
     # Maximum number of affected machines.
     victims_max = 1
     # Minimum number of unaffected machines.
@@ -34,6 +36,7 @@ class Interruption(Fault):
 
 class PowerCut(Interruption):
     name = "power cut"
+    cuts_off = True
     longest_s = 15
 
     def inject(self, cluster, victims, rng):
@@ -83,6 +86,7 @@ class Disturbance(Fault):
 
 class KilledDaemon(Disturbance):
     name = "killed daemon"
+    cuts_off = True
     longest_s = 0
 
     def inject(self, cluster, victims, rng):
@@ -92,6 +96,7 @@ class KilledDaemon(Disturbance):
 
 class Sleep(Disturbance):
     name = "machine asleep"
+    cuts_off = True
     longest_s = 15
 
     def inject(self, cluster, victims, rng):
@@ -105,6 +110,7 @@ class Sleep(Disturbance):
 
 class Partition(Disturbance):
     name = "partition"
+    cuts_off = True
     longest_s = 20
     victims_max = 100
     spares = 1

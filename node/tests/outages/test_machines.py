@@ -193,6 +193,30 @@ class Machines(OutageCase):
         self.lab.meet()
         until(lambda: "may be on holder" in self.lab.refused("a", "job", "get", "train", "--to", self.lab.base / "got"))
 
+    def test_a_retry_says_how_to_get_the_files_that_are_on_a_dead_node(self):
+        self.start("", network=False)
+        self.lab.start("a", "--blobs-max", "1MiB")
+        self.lab.start("holder")
+        self.lab.meet()
+        self.lab.run("a", "pause")
+        script = """echo "on $FNODE_NODE"; until [ -e "$1/$FNODE_NODE" ]; do sleep 0.05; done
+            [ "$FNODE_NODE" = a ] || { head -c 5M /dev/urandom | tee model > "$1/model"; exit 1; }"""
+        self.submit("train", "--retries", "1", script=script)
+        until(lambda: "on holder" in self.lab.call("a", "logs", "train").stdout)
+        self.lab.run("a", "resume")
+        self.lab.run("holder", "pause")
+        (self.lab.shared / "holder").touch()
+        until(lambda: "on a" in self.lab.call("a", "logs", "train").stdout)
+        self.lab.stop("holder")
+        (self.lab.shared / "a").touch()
+        self.lab.run("a", "wait", "train")
+        log = self.lab.run("a", "logs", "train")
+        self.assertIn("files of an earlier attempt may be missing", log)
+        self.lab.restart("holder")
+        self.lab.meet()
+        self.lab.run("holder", *log.rpartition("try fnode ")[2].split(), "--to", self.lab.base / "got")
+        self.assertEqual((self.lab.base / "got/model").read_bytes(), (self.lab.shared / "model").read_bytes())
+
     def test_a_backup_notices_that_its_disk_is_not_mounted(self):
         self.start("a", network=False)
         disk, inside = self.lab.shared / "disk", self.lab.inside("a")
