@@ -9,8 +9,6 @@ class Fault:
     """Base class of faults. `recovery` describes how the recovery time is measured."""
 
     name = recovery = ""
-    # Whether the other nodes cannot reach its victims.
-    cuts_off = False
     # Maximum number of affected machines.
     victims_max = 1
     # Minimum number of unaffected machines.
@@ -36,7 +34,6 @@ class Interruption(Fault):
 
 class PowerCut(Interruption):
     name = "power cut"
-    cuts_off = True
     longest_s = 15
 
     def inject(self, cluster, victims, rng):
@@ -86,7 +83,6 @@ class Disturbance(Fault):
 
 class KilledDaemon(Disturbance):
     name = "killed daemon"
-    cuts_off = True
     longest_s = 0
 
     def inject(self, cluster, victims, rng):
@@ -96,7 +92,6 @@ class KilledDaemon(Disturbance):
 
 class Sleep(Disturbance):
     name = "machine asleep"
-    cuts_off = True
     longest_s = 15
 
     def inject(self, cluster, victims, rng):
@@ -110,7 +105,6 @@ class Sleep(Disturbance):
 
 class Partition(Disturbance):
     name = "partition"
-    cuts_off = True
     longest_s = 20
     victims_max = 100
     spares = 1

@@ -5,7 +5,6 @@ import contextlib
 import hashlib
 import json
 import random
-import re
 import subprocess
 import threading
 import time
@@ -20,7 +19,6 @@ ARRAY = 4
 # Users stop submitting above this number of unfinished jobs.
 UNFINISHED_MAX = 60
 ENDED = ("completed", "failed", "stopped")
-EARLIER_FILES = re.compile(r"fnode: warning: files of an earlier attempt may be missing \(no node .* --attempt (\S+)\n")
 
 VALUE_PROGRAM = """
 import sys
@@ -49,8 +47,6 @@ class Job:
         self.is_stop_accepted, self.has_ended = False, False
         # The nodes that have the outputs of each member, and the members whose only copy was on a lost disk.
         self.copies, self.alone = {}, set()
-        # The nodes that a fault has cut off from the others while it was unfinished.
-        self.cut_off = set()
 
     def members(self):
         """Maps the id suffix of each member to its expected log."""
@@ -296,8 +292,6 @@ def check_results(job, api):
         # Whether a value was computed or found depends on who asked first. A full disk delays the storing of files.
         varying = ("computed ", "fnode: the job has ended, but its files are not stored yet")
         shown = "".join(line for line in shown.splitlines(True) if not line.startswith(varying))
-        if (warning := EARLIER_FILES.search(shown)) and was_unreachable(job, member, warning[1], api):
-            shown = shown.replace(warning[0], "", 1)
         if shown != log:
             found.append(f"the log of {job.id}{member} is {shown[:100]!r} instead of {log[:100]!r}")
         if job.outputs:
@@ -307,13 +301,6 @@ def check_results(job, api):
                 if member not in job.alone:
                     raise
     return found
-
-
-def was_unreachable(job, member, earlier, api):
-    """Whether a fault has separated the node of an earlier attempt from that of the attempt that counts."""
-    attempts = json.loads(api.read_with_retry(job.path(member)))["attempts"]
-    nodes = {attempt["node"]["name"] for attempt in attempts if attempt["id"] == earlier or attempt["counts"]}
-    return len(nodes) == 2 and bool(nodes & job.cut_off)
 
 
 def wrong_outputs(job, member, api):
