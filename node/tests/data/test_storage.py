@@ -10,6 +10,7 @@ import subprocess
 import threading
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 from labs import DataCase
 from nodes import PATIENCE_S
@@ -236,6 +237,21 @@ class Space(StorageCase):
         for node in "ab":
             os.remove(*self.stored(node, 100_001))
         self.assertEqual(self.risks(), ["no_copy"])
+
+    def test_a_look_at_the_storage_during_a_clean_up_brings_no_copy_back(self):
+        self.start("a", "b")
+        with ThreadPoolExecutor(3) as pool:
+            for size in range(100_001, 100_011):
+                self.train(size)
+                self.safe()
+                clean_up = pool.submit(self.gc, "a", "--max-size", "1B")
+                list(pool.map(self.look_during, [clean_up] * 2))
+                self.safe()
+                self.assertEqual((clean_up.result()["expired_jobs"], self.holders(size)), (1, ["b"]))
+
+    def look_during(self, work):
+        while not work.done():
+            self.report()
 
     def test_a_spare_copy_stays_if_the_others_are_damaged(self):
         self.start("a", "b")

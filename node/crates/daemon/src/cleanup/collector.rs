@@ -95,6 +95,8 @@ async fn try_collect(cleanup: &Arc<Cleanup>, options: CollectOptions) -> Result<
             confirm(cleanup, &mut members, &mut removals.decided, std::future::pending()).await;
         }
     }
+    // Until the marks are written, a survey would take these copies for lost, and fetch them again.
+    let _pause = if options.dry_run || removals.decided.is_empty() { None } else { Some(keeper.pause_surveys().await) };
     let (shared, has_changed) = (cleanup.clone(), chosen + removals.decided.len() > 0);
     let (collection, marks) = blocking(move || {
         let (mut collection, replication) = (remove(&shared, &removals, options.dry_run)?, &shared.keeper.replication);

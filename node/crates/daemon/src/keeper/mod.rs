@@ -131,6 +131,11 @@ impl FileKeeper {
         lock(&self.state).is_stuck_above_limit = is_stuck;
     }
 
+    /// Waits for the current survey. No other begins until the guard is dropped.
+    pub(crate) async fn pause_surveys(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.surveying.lock().await
+    }
+
     /// Asks the keepers of all nodes for a pass, after copies or secrets have changed.
     pub fn wake_all(self: &Arc<Self>) {
         let this = self.clone();
