@@ -193,24 +193,35 @@ class Machines(OutageCase):
         self.lab.meet()
         until(lambda: "may be on holder" in self.lab.refused("a", "job", "get", "train", "--to", self.lab.base / "got"))
 
-    def test_a_retry_says_how_to_get_the_files_that_are_on_a_dead_node(self):
+    def log_of_retry_without_holder(self, first_attempt, room):
         self.start("", network=False)
-        self.lab.start("a", "--blobs-max", "1MiB")
+        self.lab.start("a", "--blobs-max", room)
         self.lab.start("holder")
         self.lab.meet()
         self.lab.run("a", "pause")
-        script = """echo "on $FNODE_NODE"; until [ -e "$1/$FNODE_NODE" ]; do sleep 0.05; done
-            [ "$FNODE_NODE" = a ] || { head -c 5M /dev/urandom | tee model > "$1/model"; exit 1; }"""
+        script = f"""echo "on $FNODE_NODE"; until [ -e "$1/$FNODE_NODE" ]; do sleep 0.05; done
+            [ "$FNODE_NODE" = a ] || {{ {first_attempt}; exit 1; }}"""
         self.submit("train", "--retries", "1", script=script)
         until(lambda: "on holder" in self.lab.call("a", "logs", "train").stdout)
         self.lab.run("a", "resume")
         self.lab.run("holder", "pause")
         (self.lab.shared / "holder").touch()
         until(lambda: "on a" in self.lab.call("a", "logs", "train").stdout)
-        self.lab.stop("holder")
+        self.lab.kill("holder")
         (self.lab.shared / "a").touch()
         self.lab.run("a", "wait", "train")
-        log = self.lab.run("a", "logs", "train")
+        return self.lab.run("a", "logs", "train")
+
+    def test_a_retry_misses_no_files_of_an_attempt_that_had_only_metrics(self):
+        log = self.log_of_retry_without_holder("""echo '["u", "progress", 0.5, 1]' >> $FNODE_TRACK""", room="1B")
+        self.assertEqual(log, "on holder\non a\n")
+
+    def test_a_retry_misses_an_artifact_without_a_name(self):
+        write = "mkdir -p $FNODE_ARTIFACTS_DIR; head -c 5M /dev/urandom > $FNODE_ARTIFACTS_DIR/model"
+        self.assertIn("files of an earlier attempt may be missing", self.log_of_retry_without_holder(write, room="1B"))
+
+    def test_a_retry_says_how_to_get_the_files_that_are_on_a_dead_node(self):
+        log = self.log_of_retry_without_holder('head -c 5M /dev/urandom | tee model > "$1/model"', room="1MiB")
         self.assertIn("files of an earlier attempt may be missing", log)
         self.lab.restart("holder")
         self.lab.meet()

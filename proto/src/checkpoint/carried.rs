@@ -7,7 +7,7 @@ use super::files::{ARTIFACT_NAMES, ARTIFACTS, OUTPUTS, free_path, inside, merged
 use super::moves::ancestors;
 use super::saves::DirectoryListing;
 use crate::blob::{FileKind, Manifest, ManifestFile};
-use crate::track::ArtifactNote;
+use crate::track::{ArtifactNote, Summary};
 
 /// A checkpoint has other outputs of this size, or [`SAVES_MAX`] times that of its save. More would delay its copy.
 const BYTES_MAX: u64 = 1 << 30;
@@ -42,6 +42,14 @@ impl CarriedFiles {
         artifacts.files.push(note(ARTIFACT_NAMES, &self.artifacts.names));
         merged(&artifacts, &prefixed(&self.outputs, OUTPUTS))
     }
+}
+
+/// Whether the record of an ended attempt shows that its bundle of `files` has data points and no artifact. A job can
+/// write artifacts without names, and a trial with one value for each metric has no file of data points.
+#[must_use]
+pub fn has_only_points(summary: &Summary, files: u32, is_trial: bool) -> bool {
+    let has_points = summary.metrics.values().any(|metric| !is_trial || metric.count > 1);
+    has_points && files == 1 && summary.artifacts.is_empty()
 }
 
 impl Artifacts {
@@ -122,6 +130,20 @@ pub fn with_rank(all: &Manifest, rank: usize, theirs: &Manifest, restored: &Mani
 mod tests {
     use super::super::saves::FileVersion;
     use super::*;
+    use crate::track::{MetricSummary, Scalar};
+
+    #[test]
+    fn a_file_counts_as_an_artifact_unless_metrics_explain_it() {
+        let with_values = |count| {
+            let loss = MetricSummary { count, ..MetricSummary::of(Scalar::Number(0.5.into()), 0, 0) };
+            Summary { metrics: [("loss".to_owned(), loss)].into(), ..Summary::default() }
+        };
+        assert!(has_only_points(&with_values(1), 1, false));
+        assert!(has_only_points(&with_values(2), 1, true));
+        assert!(!has_only_points(&with_values(1), 1, true));
+        assert!(!has_only_points(&with_values(2), 2, false));
+        assert!(!has_only_points(&Summary::default(), 1, false));
+    }
 
     #[test]
     fn a_rank_keeps_its_earlier_file_that_it_did_not_get_back() {

@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use blobs::PackError;
 use exec::protocol::LOG_MODE;
-use proto::checkpoint::carried::{Artifacts, CarriedFiles};
+use proto::checkpoint::carried::{Artifacts, CarriedFiles, has_only_points};
 use proto::checkpoint::files::{saved_files, without_saves};
 use proto::checkpoint::known;
 use proto::core_io::Run;
@@ -15,7 +15,7 @@ use proto::record::{AttemptKey, JobRecord};
 use proto::round::round_number;
 use proto::track::{Summary, Tracked};
 use proto::version::is_within;
-use proto::{AttemptId, Ending, JobId, Manifest, codec};
+use proto::{AttemptId, Ending, JobId, JobRole, Manifest, codec};
 
 use super::beside::artifacts;
 use super::keep_present;
@@ -70,6 +70,8 @@ impl EarlierAttempt {
     async fn fetch(&self, jobs: &Jobs, is_wanted: impl Fn(&str) -> bool) -> Result<CarriedFiles, NodeError> {
         let (attempt, mut left) = (&self.record.attempts[&self.key], CarriedFiles::default());
         let submitted = jobs.context.group(self.job.group)?.and_then(|group| group.submitted);
+        let is_trial =
+            submitted.as_ref().is_none_or(|it| matches!(it.spec.role, JobRole::Sweep { .. } | JobRole::Trial(_)));
         if let Some((outputs, submitted)) = attempt.finished.as_ref().and_then(|it| it.outputs).zip(submitted) {
             let saved = match known(&submitted.spec, &self.record).first().filter(|_| self.record.outcome.is_some()) {
                 Some(last) => jobs.replication.fetch_manifest(last.bundle.manifest).await.unwrap_or_default(),
@@ -82,8 +84,11 @@ impl EarlierAttempt {
         if let Some(tracked) = &attempt.tracked
             && let Some(files) = tracked.files
         {
-            jobs.replication.fetch_manifest(files.manifest).await?;
-            left.artifacts = artifacts(jobs, tracked);
+            match jobs.replication.fetch_manifest(files.manifest).await {
+                Ok(_) => left.artifacts = artifacts(jobs, tracked),
+                Err(_) if has_only_points(&tracked.summary, files.files, is_trial) => {}
+                Err(error) => return Err(error),
+            }
         }
         jobs.replication.fetch_blobs(&Vec::from_iter(left.entries().contents()), |_| {}).await?;
         Ok(left)
