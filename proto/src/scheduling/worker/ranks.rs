@@ -88,6 +88,8 @@ impl Rank {
             let is_gone = match view.presence(peer.node) {
                 Presence::Up if view.nodes[&peer.node].connected => is_awaited && peer.heard_at + PATIENCE <= now.at,
                 Presence::Up => is_awaited && peer.heard_at + SILENCE_MAX <= now.at,
+                // A node that shuts down can be gone before this one has stored the end of its rank.
+                _ if peer.state == Some(RankState::Ended) => peer.heard_at + SILENCE_MAX <= now.at,
                 // Its processes go on while its daemon restarts, or while its cable is out.
                 Presence::DaemonDown(_) | Presence::Down => {
                     peer.heard_at = now.at;
@@ -305,4 +307,32 @@ impl Worker {
 
 fn record_of(view: &View, attempt: AttemptId, worker: NodeId) -> Option<&AttemptRecord> {
     view.groups.get(&attempt.job.group)?.jobs.get(&attempt.job.member)?.attempts.get(&AttemptKey::of(attempt, worker))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::{ME, TWO, at, attempt, did, ended, group, job, learned, record, spec, submitted, view};
+
+    #[test]
+    fn the_announced_end_of_a_rank_is_awaited_after_its_node_has_left() {
+        let (first, mut spec, mut view) = (attempt(7, 1, 1), spec(1_000), view(&[]));
+        spec.options.round = Some(vec![ME, TWO]);
+        submitted(&mut view, group(7), spec.clone(), 1, ME);
+        let ending = |said, times: &[u64], view: &View| {
+            let mut rank = Rank::new(at(0), first, &Arc::new(spec.clone()), true).expect("a rank");
+            rank.peers[0].state = Some(said);
+            for &time in times {
+                let _ = did(|out| rank.watch_peers(at(time), false, view, out));
+            }
+            rank.peers[0].ending.clone()
+        };
+        let node_down = Some(Ending::Lost(LostReason::NodeDown));
+        assert_eq!(ending(RankState::Broken, &[1], &view), node_down);
+        assert_eq!(ending(RankState::Ended, &[1, 14_999], &view), None);
+        assert_eq!(ending(RankState::Ended, &[1, 14_999, 15_000], &view), node_down);
+        let (second, shut_down) = (first.of_rank(1), Ending::Lost(LostReason::RunnerDown));
+        learned(&mut view, job(7), &record([(1, second.number, TWO, ended(second, shut_down.clone()))]));
+        assert_eq!(ending(RankState::Ended, &[1], &view), Some(shut_down));
+    }
 }
