@@ -193,7 +193,7 @@ class Machines(OutageCase):
         self.lab.meet()
         until(lambda: "may be on holder" in self.lab.refused("a", "job", "get", "train", "--to", self.lab.base / "got"))
 
-    def log_of_retry_without_holder(self, first_attempt, room):
+    def log_of_retry_without_holder(self, first_attempt, room, shuts_down=False):
         self.start("", network=False)
         self.lab.start("a", "--blobs-max", room)
         self.lab.start("holder")
@@ -207,21 +207,22 @@ class Machines(OutageCase):
         self.lab.run("holder", "pause")
         (self.lab.shared / "holder").touch()
         until(lambda: "on a" in self.lab.call("a", "logs", "train").stdout)
-        self.lab.kill("holder")
+        (self.lab.stop if shuts_down else self.lab.kill)("holder")
         (self.lab.shared / "a").touch()
         self.lab.run("a", "wait", "train")
         return self.lab.run("a", "logs", "train")
 
-    def test_a_retry_misses_no_files_of_an_attempt_that_had_only_metrics(self):
+    def test_a_retry_does_not_warn_of_an_attempt_that_had_only_metrics(self):
         log = self.log_of_retry_without_holder("""echo '["u", "progress", 0.5, 1]' >> $FNODE_TRACK""", room="1B")
         self.assertEqual(log, "on holder\non a\n")
 
-    def test_a_retry_misses_an_artifact_without_a_name(self):
+    def test_a_retry_warns_of_a_missing_artifact_without_a_name(self):
         write = "mkdir -p $FNODE_ARTIFACTS_DIR; head -c 5M /dev/urandom > $FNODE_ARTIFACTS_DIR/model"
         self.assertIn("files of an earlier attempt may be missing", self.log_of_retry_without_holder(write, room="1B"))
 
     def test_a_retry_says_how_to_get_the_files_that_are_on_a_dead_node(self):
-        log = self.log_of_retry_without_holder('head -c 5M /dev/urandom | tee model > "$1/model"', room="1MiB")
+        write = 'head -c 5M /dev/urandom | tee model > "$1/model"'
+        log = self.log_of_retry_without_holder(write, room="1MiB", shuts_down=True)
         self.assertIn("files of an earlier attempt may be missing", log)
         self.lab.restart("holder")
         self.lab.meet()
