@@ -3,6 +3,7 @@
 import concurrent.futures
 import http.client
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -244,9 +245,12 @@ class Machines(unittest.TestCase):
         lab.start("full")
         lab.meet()
         # These tests are about a node that has used up its reserve.
-        until((home / "store/reserve").exists)
+        reserve = home / "store/reserve"
+        until(lambda: reserve.exists() and reserve.stat().st_size, "the reserve is filled")
+        # Without a second name, its space would become free whenever the node closes the file.
+        os.link(reserve, home / "used")
         (home / "empty").symlink_to("/dev/null")
-        (home / "empty").replace(home / "store/reserve")
+        (home / "empty").replace(reserve)
         return lab, home
 
     def test_commands_say_that_the_disk_of_their_node_is_full(self):
