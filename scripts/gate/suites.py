@@ -173,6 +173,7 @@ def python_tests() -> Iterator[Step]:
 def python_tests_without_a_node() -> Iterator[Step]:
     yield Step("rules of the gate", discover("scripts/gate/tests"), needs=("install lints",), after=("types of Python",))
     modules = ["test_cache", "test_jobs", "test_stages.Results", "test_tracking.Numpy"]
+    modules.append("test_cache_mutations.Mutations.test_each_mutation_with_arrays_is_a_hit_or_a_miss_as_expected")
     yield sdk_tests("arrays and tables in the package", SCIENCE, modules, needs=("install science",), strict=False)
     yield sdk_tests(
         "cases of the cache with numpy, pandas and scikit-learn",
