@@ -38,7 +38,7 @@ SCRIPTS = {
 # Only the checks of all files read these.
 ONLY_LINTED = """
     ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md docs/design/ node/sdk/COMPATIBILITY.md node/sdk/benches/ node/examples/
-    cluster-tests/benches/ scripts/bench scripts/benchmarks/ scripts/fix scripts/mutants .cargo/mutants.toml .ci/run
+    cluster-tests/benches/ scripts/bench scripts/benchmarks/ scripts/fix .cargo/mutants.toml .ci/run
     .gitignore
 """
 NO_TESTS = "!*/test_*.py !*/with_*.py"
@@ -70,7 +70,7 @@ ALSO_READ = {
     "node/tests/system/test_systemd.py": [*INSTALLATION, "docs/operate/system-service.md"],
     "node/tests/training/test_hardware.py": [SDK_HELPERS],
     "node/tests/training/with_slurm.py": ["docs/reference/batch-scripts.md"],
-    "scripts/gate/tests/": [EVERYTHING, "scripts/gate/ scripts/test scripts/test-tools"],
+    "scripts/gate/tests/": [EVERYTHING, "scripts/gate/ scripts/mutants scripts/test scripts/test-tools"],
 }
 
 
