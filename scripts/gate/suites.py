@@ -501,6 +501,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *release_tests(),
         *random_faults(tier >= THOROUGH),
         *modules_of("node/tests/outages", "outages", ["cables", "machines"]),
+        *modules_of("node/tests/power", "power cuts", ["disks"]),
         *modules_of("node/tests/here", "fnode run", ["by_hand", "run", "packages", "steps", "inputs"]),
         *system_tests(),
         *web_tests(),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import atexit
 import contextlib
 import functools
-import itertools
 import json
 import os
 import re
@@ -17,10 +16,12 @@ import tempfile
 import textwrap
 import time
 import unittest
+import uuid
 import warnings
 from pathlib import Path
-from typing import Any, Callable, Mapping, Optional, Sequence
+from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
+from lab_disks import Disk, disk_obstacle
 from lab_namespaces import FIREWALL, WITHOUT_NAMESPACES, Namespace, Network, obstacle
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -34,6 +35,7 @@ SETTINGS["FNODE_LOST_AFTER"] = "2s"
 HAS_NAMESPACES = os.environ.get("FNODE_TEST_NAMESPACES") != "0"
 # With huge pages, the allocator of rustc causes a third of the page faults.
 HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 Variables = Optional[Mapping[str, object]]
 _open_labs: list[Lab] = []
 
@@ -150,6 +152,22 @@ def exposed_ports(process: int) -> list[int]:
     return ports
 
 
+def send_signal(number: int, processes: Iterable[int]) -> None:
+    for process in processes:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process, number)
+
+
+def _has_halted(process: int) -> bool:
+    """Whether a process that was sent SIGSTOP runs no more code. The first thread that stops takes the others along."""
+    states = []
+    with contextlib.suppress(OSError):
+        for thread in os.listdir(f"/proc/{process}/task"):
+            with contextlib.suppress(OSError):
+                states.append(Path(f"/proc/{process}/task/{thread}/stat").read_bytes().rpartition(b")")[2].split()[0])
+    return len(states) < 2 or b"T" in states
+
+
 def _output(done: subprocess.CompletedProcess[str]) -> str:
     if done.returncode != 0:
         raise Failed(f"{[str(word) for word in done.args]} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
@@ -162,11 +180,20 @@ class Lab:
     Each node has its own home and /tmp. Of `base`, it sees only its own files and the directory `shared`.
     Without `isolated`, all nodes use the file system and the home of the tester.
     With `network`, each node has its own address on a switch. Commands reach it, but its ports are not on loopback.
+    With `disks`, each `disk(node)` is a file system that loses its unsynced writes at `kill`.
     """
 
     def __init__(
-        self, program: Path | None = None, below: Path | None = None, *, isolated: bool = True, network: bool = False
+        self,
+        program: Path | None = None,
+        below: Path | None = None,
+        *,
+        isolated: bool = True,
+        network: bool = False,
+        disks: bool = False,
     ) -> None:
+        if disks and disk_obstacle():
+            raise unittest.SkipTest(disk_obstacle())
         if network and obstacle(network=True):
             raise unittest.SkipTest(obstacle(network=True))
         self.program = program or build("dev")
@@ -179,6 +206,9 @@ class Lab:
         self.shared = self.base / "shared"
         self.shared.mkdir()
         self.isolated, self.network = isolated, Network() if network else None
+        self.has_disks = disks
+        self.has_boot_ids = isolated or disks
+        self.disks: dict[str, Disk] = {}
         self._spaces: dict[str, Namespace] = {}
         self._starts: dict[str, tuple[list[str], Sequence[object], dict[str, Any]]] = {}
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("FNODE_")}
@@ -200,8 +230,22 @@ class Lab:
     def disk(self, node: str) -> Path:
         """The directory that only this node sees. It has the data directory, and `home` and `tmp` of the machine."""
         disk = self.base / "nodes" / node
-        disk.mkdir(parents=True, exist_ok=True)
+        if node not in self.disks:
+            disk.mkdir(parents=True, exist_ok=True)
+            if self.has_disks:
+                self.disks[node] = Disk(self._hardware(node) / "image", disk)
         return disk
+
+    def _hardware(self, node: str) -> Path:
+        """The directory with the boot id of a machine and the image of its disk."""
+        directory = self.base / "hardware" / node
+        directory.mkdir(parents=True, exist_ok=True)
+        return directory
+
+    def flush(self) -> None:
+        """Makes all files on the `disks` durable, as if they had been written long ago."""
+        for disk in self.disks.values():
+            disk.flush()
 
     def home(self, node: str) -> Path:
         """The data directory of a node."""
@@ -220,6 +264,11 @@ class Lab:
 
     def command(self, node: str, *argv: object) -> list[str]:
         return [str(word) for word in (self.programs.get(node, self.program), "--home", self.home(node), *argv)]
+
+    def command_on(self, node: str, directory: Path, *argv: object) -> list[str]:
+        """A command of fnode that runs on the machine of a node, and so has its files and its boot id."""
+        home = f"HOME={self.disk(node) / 'home'}"
+        return [*self.inside(node), "env", "-C", str(directory), "-u", "TMPDIR", home, *self.command(node, *argv)]
 
     def execute(self, command: Sequence[str], variables: Variables = None, **more: Any) -> subprocess.CompletedProcess[str]:
         """Runs any program. None in `variables` removes a variable, and `more` has options of `subprocess.run`."""
@@ -279,10 +328,13 @@ class Lab:
         if config:
             self.home(node).mkdir(mode=0o700, exist_ok=True)
             (self.home(node) / "config.toml").write_text(config)
-        enter = [*self.inside(node, desk), *(prefix if prefix or HAS_NAMESPACES else WITHOUT_NAMESPACES)]
+        self.inside(node, desk)
+        if node in self.disks and node not in self.nodes:
+            self.disks[node].flush()
+        prefix = list(prefix if prefix or HAS_NAMESPACES else WITHOUT_NAMESPACES)
         if firewall:
             self._spaces[node].run("nft", "-f", "-", text=FIREWALL)
-        self._starts[node] = enter, argv, {**own, **(variables or {})}
+        self._starts[node] = prefix, argv, {**own, **(variables or {})}
         others = [other for other in self.running() if join and other != node]
         return self.restart(node, ticket=ticket or (self.ticket(others[0]) if others else ""))
 
@@ -291,7 +343,8 @@ class Lab:
 
     def restart(self, node: str, *argv: object, ticket: str = "", variables: Variables = None) -> str:
         """Starts a stopped or killed node, with its first options unless others are given."""
-        enter, first, own = self._starts[node]
+        prefix, first, own = self._starts[node]
+        enter = [*(self._spaces[node].enter if node in self._spaces else []), *prefix]
         words = ["start", "--detach", "--no-mdns", *(argv or first)]
         addresses = {} if self.network else {"--listen": "127.0.0.1:0", "--api": "127.0.0.1:0"}
         for option, value in {"--name": node, **addresses}.items():
@@ -306,11 +359,22 @@ class Lab:
 
     def inside(self, node: str, desk: bool = False) -> list[str]:
         """The first words of a command that runs on the machine of a node. The first call makes that machine."""
-        if node not in self._spaces and ((mounts := self._mounts(node, desk)) or self.network):
+        if node not in self._spaces and ((mounts := self._boot_mounts(node) + self._mounts(node, desk)) or self.network):
             self._spaces[node] = Namespace(mounts, network=bool(self.network))
             if self.network:
                 self.network.plug(node, self._spaces[node])
         return self._spaces[node].enter if node in self._spaces else []
+
+    def _boot_mounts(self, node: str) -> list[tuple[Path | None, Path]]:
+        if not self.has_boot_ids or obstacle():
+            return []
+        self.disk(node)
+        hardware = self._hardware(node)
+        (hardware / "boot_id").write_text(BOOT_ID.read_text())
+        # A container without root can mount /proc only while one mount of it has no covered file. That one is hidden.
+        spare = [(Path("/proc"), hardware / "spare/proc"), (hardware / "empty", hardware / "spare")]
+        (hardware / "empty").mkdir(exist_ok=True)
+        return [*spare, (hardware / "boot_id", BOOT_ID)]
 
     def _mounts(self, node: str, desk: bool) -> list[tuple[Path | None, Path]]:
         if not self.isolated:
@@ -367,18 +431,63 @@ class Lab:
         self.run(node, "shutdown", *argv)
         self.down.add(node)
 
-    def kill(self, node: str) -> None:
-        """Kills all processes of the node, like a power cut. None of them can react to the end of another."""
-        self.down.add(node)
+    def _powered(self, nodes: Sequence[str]) -> set[int]:
+        """The processes that a power cut ends. With a disk, these include all that could keep it mounted."""
+        spaces = [self._spaces[node] for node in nodes if node in self.disks and node in self._spaces]
+        return set().union(*map(self.processes, nodes), *(space.processes() for space in spaces))
+
+    def freeze(self, *nodes: str) -> None:
+        """Halts all processes of these machines, so that a test can look at their files just before `kill`."""
+        frozen: set[int] = set()
+        while processes := self._powered(nodes) - frozen:
+            send_signal(signal.SIGSTOP, processes)
+            frozen |= processes
+            # A thread that waits for a halted process, as in vfork, never takes the signal.
+            deadline = time.monotonic() + 2
+            while not all(map(_has_halted, processes)) and time.monotonic() < deadline:
+                time.sleep(0.002)
+
+    def kill(self, *nodes: str, commit_names: bool = True) -> None:
+        """Cuts the power of these machines at one moment. Each gets a new boot id, and none of its processes can react.
+
+        In a lab with `disks`, unsynced content is lost, and the test can read at once what is left.
+
+        :param commit_names: unsynced files keep their names, and are empty. Otherwise, the newest names are lost too.
+        """
+        with_disks = [node for node in nodes if node in self.disks]
+        self.freeze(*with_disks)
+        for node in with_disks:
+            if commit_names:
+                self.disks[node].commit_names()
+            self.disks[node].cut_power()
+        self.end_processes(*nodes)
+        for node in nodes:
+            (self._hardware(node) / "boot_id").write_text(f"{uuid.uuid4()}\n")
+        for node in with_disks:
+            self._mount_again(node)
+
+    def _mount_again(self, node: str) -> None:
+        disk = self.disks[node]
+        space = self._spaces.get(node)
+        disk.unmount()
+        if space:
+            space.replace_mounts([])
+        until(disk.is_released, f"no process has a file or its directory on the disk of {node}", every=0.01)
+        disk.mount()
+        if space:
+            space.replace_mounts(space.mounts)
+
+    def end_processes(self, *nodes: str) -> None:
+        """Kills all processes of these nodes. Their machines stay on, with the same boot id and all unsynced writes."""
+        self.down.update(nodes)
 
         def are_gone() -> bool:
-            processes = self.processes(node)
-            for number, process in itertools.product((signal.SIGSTOP, signal.SIGKILL), processes):
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(process, number)
+            processes = sorted(self._powered(nodes))
+            send_signal(signal.SIGSTOP, processes)
+            send_signal(signal.SIGKILL, processes)
             return not processes
 
-        until(are_gone, f"the end of {node}", every=0.01)
+        until(are_gone, f"the end of {' and '.join(nodes)}", every=0.01)
 
     def close(self) -> None:
         """Ends all nodes and removes their files. It fails if other machines could reach one of them."""
@@ -390,9 +499,12 @@ class Lab:
                     exposed += [] if self.network else exposed_ports(self.api(node)["pid"])
                     self.run(node, "shutdown", "--jobs", timeout=15, cwd="/")
                     until(functools.partial(self._has_ended, node), seconds=5, every=0.02)
-            self.kill(node)
+            self.end_processes(node)
         for space in [*self._spaces.values(), *([self.network.switch] if self.network else [])]:
             space.close()
+        self._spaces.clear()
+        for disk in self.disks.values():
+            disk.unmount()
         for directory, _, _ in os.walk(self.base):
             # Nodes protect some directories against changes.
             with contextlib.suppress(OSError):
@@ -410,7 +522,7 @@ def _close_open_labs() -> None:
             if lab.owner == os.getpid():
                 stack.callback(lab.close)
                 for node in lab.nodes:
-                    lab.kill(node)
+                    lab.end_processes(node)
 
 
 class Colleague:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import functools
 import json
@@ -37,13 +38,34 @@ class Namespace:
     """
 
     def __init__(self, mounts: Sequence[tuple[Path | None, Path]] = (), network: bool = False) -> None:
-        command = [sys.executable, "-SI", __file__, json.dumps([mounts, network], default=str)]
+        self.mounts = mounts
+        self.has_network = network
+        self._start([], mounts, network)
+
+    def _start(self, prefix: list[str], mounts: Sequence[tuple[Path | None, Path]], network: bool) -> None:
+        command = [*prefix, sys.executable, "-SI", __file__, json.dumps([mounts, network], default=str)]
         pipe = subprocess.PIPE
         self.holder = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True)
         if not (self.holder.stdout and self.holder.stdout.read(1)):
             raise OSError(self.holder.communicate()[1].decode().strip().rpartition("\n")[2])
-        kinds = ["--mount"] * bool(mounts) + ["--net"] * network + ["--user"] * (os.geteuid() != 0)
+        kinds = ["--mount"] * bool(mounts) + ["--net"] * self.has_network + ["--user"] * (os.geteuid() != 0)
         self.enter = [shutil.which("nsenter") or "nsenter", f"--target={self.holder.pid}", "--preserve-credentials", *kinds]
+
+    def replace_mounts(self, mounts: Sequence[tuple[Path | None, Path]]) -> None:
+        """Drops all mounts, makes these, and keeps the network. It changes `enter`, and needs root."""
+        with self.holder as old:
+            self._start(["nsenter", f"--target={old.pid}", "--net"], mounts, False)
+            old.kill()
+
+    def processes(self) -> list[int]:
+        """The processes that have entered it, and their children."""
+        own = os.readlink(f"/proc/{self.holder.pid}/ns/mnt")
+        found = []
+        for name in filter(str.isdigit, os.listdir("/proc")):
+            with contextlib.suppress(OSError):
+                if int(name) != self.holder.pid and os.readlink(f"/proc/{name}/ns/mnt") == own:
+                    found.append(int(name))
+        return found
 
     def run(self, *argv: str, text: str = "") -> str:
         return subprocess.check_output([*self.enter, *argv], input=text, text=True)
@@ -68,6 +90,13 @@ def obstacle(network: bool = False) -> str:
     except OSError as error:
         return f"it needs root or user namespaces ({error})"
     return ""
+
+
+@functools.lru_cache
+def keep_mounts_private() -> None:
+    """Gives this thread, and the threads and processes that it starts, mounts that end with them. It needs root."""
+    _system_call("unshare", NEW_MOUNTS)
+    _system_call("mount", None, "/", None, RECURSIVE | FOLLOWER, None)
 
 
 class Network:
