@@ -55,7 +55,7 @@ MODULE_TIERS = {
     "test_packaging": PACKAGING,
     **dict.fromkeys(["test_image_ids", "test_jupyter_server"], THOROUGH),
 }
-NEWEST_RELEASE = "0f0d214"
+NEWEST_RELEASE = "7c58d3c"
 WEB = "node/web/"
 UNITTEST = [sys.executable, "-B", "-m", "unittest", "-v"]
 

@@ -31,7 +31,7 @@ def gate(test: T) -> T:
 
 
 def packaging(test: T) -> T | None:
-    """Leaves a test with a node of a release before 0.3.0 to `scripts/test --packaging`, where a step must name it."""
+    """Leaves a test with a node of a release before 0.4.0 to `scripts/test --packaging`, where a step must name it."""
     return test if TIER == "packaging" else None
 
 

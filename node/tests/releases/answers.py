@@ -7,7 +7,7 @@ import hashlib
 import json
 from urllib.parse import quote
 
-from nodes import API, FIRST, SECOND, lab
+from nodes import API, FIRST, FOURTH, SECOND, THIRD, lab
 
 ALL_JOBS = "/jobs?all=true&parts=true&record=1"
 MLFLOW = "/api/2.0/mlflow"
@@ -49,6 +49,8 @@ def record(nodes, release):
         get("/pools")
         get("/pools/spare")
         read_files(get)
+    if release not in (FIRST, SECOND, THIRD, FOURTH):
+        get("/pipelines/declared")
     return recorded
 
 
@@ -80,7 +82,7 @@ def read_jobs(get, release):
 def read_files(get):
     """Reads the files of jobs and of the registered model by their names."""
     for job in get(ALL_JOBS)["jobs"]:
-        if job.get("name") in ("epochs", "unfinished", "ranks", "reused", "follower"):
+        if job.get("name") in ("epochs", "unfinished", "ranks", "reused", "follower", "here", "declared.fit-small"):
             path = f"/jobs/{quote(job['id'], safe='')}"
             get(f"{path}/log")
             for file in get(f"{path}/files")["files"]:

@@ -7,7 +7,7 @@ paused, the service and the workspace are stopped, and the webhook belongs to a 
 import json
 import subprocess
 
-from nodes import API, FIRST, SECOND, THIRD, until
+from nodes import API, FIRST, FOURTH, SECOND, THIRD, until
 
 TRAIN = """
 import os
@@ -53,6 +53,16 @@ steps:
     command: [python3, -c, "import foundations; foundations.log_metric('accuracy', 0.${epochs})"]
     inputs: [prepare]
   publish: {command: echo published, inputs: [fit], if: fit.accuracy >= 0.9}
+"""
+DECLARED = """
+cache: true
+steps:
+  split: {command: cp params.yaml data/rows.txt, files: ["params.yaml:split"], writes: [data/rows.txt]}
+  fit:
+    foreach: [small, large]
+    command: [sh, -c, 'cat data/rows.txt > weights/${item}.txt']
+    files: [data/rows.txt]
+    writes: ["weights/${item}.txt"]
 """
 SWEEP = """
 command: [sh, -c, '"$FNODE_BIN" sweep report 1 ${x}']
@@ -103,6 +113,9 @@ def before_snapshot(nodes, release):
             feature(nodes)
     if release not in (FIRST, SECOND, THIRD):
         for feature in (reuse, logs_of_other_tools, personal_secret):
+            feature(nodes)
+    if release not in (FIRST, SECOND, THIRD, FOURTH):
+        for feature in (run_here, declared_steps):
             feature(nodes)
 
 
@@ -300,6 +313,20 @@ def personal_secret(nodes):
     nodes.environment["FNODE_TOKEN"] = nodes.json("a", "token", "create", "own", "--user", "reader", "--secrets")["token"]
     nodes.run("a", "secret", "set", "OWN_KEY", input="made-up")
     del nodes.environment["FNODE_TOKEN"]
+
+
+def run_here(nodes):
+    """The job changes, renames and protects files, and writes one beside its directory."""
+    nodes.write("tables/raw.csv", "1,2\n")
+    script = """mv raw.csv done.csv; chmod 600 done.csv; echo more >> ../README; echo '{"f1": 0.5}' > scores.json"""
+    options = ["--name", "here", "--chdir", "tables", "--lost-after", "10m", "--metrics", "tables/scores.json"]
+    nodes.run("a", "run", *options, "--", "sh", "-c", f"{script}; echo beside > ../../beside.txt")
+
+
+def declared_steps(nodes):
+    nodes.write("params.yaml", "split: {rows: 3}\nfit: {rate: 0.1}\n")
+    nodes.write("declared.yaml", DECLARED)
+    nodes.run("a", "pipeline", "run", "declared.yaml", "--name", "declared", "--wait")
 
 
 def erasure(nodes):

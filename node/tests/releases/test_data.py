@@ -8,7 +8,7 @@ import unittest
 from urllib.parse import quote
 
 import answers
-from nodes import FIRST, FOURTH, HERE, SECOND, THIRD, Nodes, current_program, lab, until
+from nodes import FIFTH, FIRST, FOURTH, HERE, SECOND, THIRD, Nodes, current_program, lab, until
 
 # The patterns match places in answers, as `answers.differences` prints them.
 NOT_STORED = [
@@ -169,6 +169,10 @@ class FourthRelease(ThirdRelease):
     release = FOURTH
 
 
+class FifthRelease(ThirdRelease):
+    release = FIFTH
+
+
 class BackupOfRelease:
     """Node `a` is restored from the backup that the release has made of its data directory."""
 
@@ -196,4 +200,8 @@ class BackupOfThirdRelease(BackupOfRelease, ThirdRelease):
 
 
 class BackupOfFourthRelease(BackupOfRelease, FourthRelease):
+    pass
+
+
+class BackupOfFifthRelease(BackupOfRelease, FifthRelease):
     pass

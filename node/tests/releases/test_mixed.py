@@ -5,7 +5,7 @@ import subprocess
 import unittest
 
 from history import PIPELINE, SWEEP
-from nodes import FIRST, FOURTH, ROOT, SECOND, THIRD, Nodes, current_program, until
+from nodes import FIFTH, FIRST, FOURTH, ROOT, SECOND, THIRD, Nodes, current_program, until
 
 CONDITION = """
 steps:
@@ -105,13 +105,13 @@ class MixedCluster(unittest.TestCase):
 
 class NewestRelease(MixedCluster):
     def test_the_newest_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
-        self.check_pipelines_and_sweeps_with(FOURTH)
+        self.check_pipelines_and_sweeps_with(FIFTH)
 
     def test_files_travel_to_and_from_the_newest_release(self):
-        self.check_files_travel_with(FOURTH)
+        self.check_files_travel_with(FIFTH)
 
     def test_a_job_runs_on_while_a_cluster_of_the_newest_release_is_upgraded(self):
-        self.check_upgrade_from(FOURTH)
+        self.check_upgrade_from(FIFTH)
 
 
 class EarlierReleases(MixedCluster):
@@ -162,6 +162,9 @@ class EarlierReleases(MixedCluster):
     def test_the_third_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
         self.check_pipelines_and_sweeps_with(THIRD)
 
+    def test_the_fourth_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
+        self.check_pipelines_and_sweeps_with(FOURTH)
+
     def test_files_travel_to_and_from_the_first_release(self):
         self.check_files_travel_with(FIRST)
 
@@ -171,6 +174,9 @@ class EarlierReleases(MixedCluster):
     def test_files_travel_to_and_from_the_third_release(self):
         self.check_files_travel_with(THIRD)
 
+    def test_files_travel_to_and_from_the_fourth_release(self):
+        self.check_files_travel_with(FOURTH)
+
     def test_a_job_completes_although_a_cluster_of_the_first_release_is_upgraded(self):
         self.check_upgrade_from(FIRST)
 
@@ -179,3 +185,6 @@ class EarlierReleases(MixedCluster):
 
     def test_a_job_runs_on_while_a_cluster_of_the_third_release_is_upgraded(self):
         self.check_upgrade_from(THIRD)
+
+    def test_a_job_runs_on_while_a_cluster_of_the_fourth_release_is_upgraded(self):
+        self.check_upgrade_from(FOURTH)
