@@ -23,9 +23,10 @@ class Cluster:
     def start(self, count, is_isolated):
         """Starts this many machines; isolated ones have a network and a disk of their own."""
         self.network = Network() if is_isolated and shutil.which("ip") else None
+        self.lab.has_boot_ids = is_isolated
         library = build_library(self.lab.base)
         for number in range(count):
-            self.machines.append(Machine(self.lab, number, self.network, is_isolated, library))
+            self.machines.append(Machine(self.lab, number, self.network, is_isolated and not self.lab.has_disks, library))
         self.machines[0].start()
         for machine in self.machines[1:]:
             self.join(machine)

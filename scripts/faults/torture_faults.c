@@ -1,10 +1,13 @@
 // Injects clock jumps and slow disk syncs without privileges. scripts/torture loads this library with LD_PRELOAD and
 // writes the two parameters to the file in TORTURE_FAULTS. File timestamps are not affected.
+// TORTURE_DROP_SYNCS names an ending, such as ".pack". Syncs of these files do nothing, which a power cut must reveal.
 
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -39,12 +42,24 @@ static void wait_for_disk(void) {
     if (delay_ms > 0) nanosleep(&pause, NULL);
 }
 
+static int is_dropped(int file) {
+    const char *ending = getenv("TORTURE_DROP_SYNCS");
+    if (!ending) return 0;
+    char link[32];
+    char path[4096] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    ssize_t start = readlink(link, path, sizeof path - 1) - (ssize_t)strlen(ending);
+    return start >= 0 && strcmp(path + start, ending) == 0;
+}
+
 int fsync(int file) {
+    if (is_dropped(file)) return 0;
     wait_for_disk();
     return (int)syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
+    if (is_dropped(file)) return 0;
     wait_for_disk();
     return (int)syscall(SYS_fdatasync, file);
 }

@@ -38,7 +38,8 @@ class PowerCut(Interruption):
 
     def inject(self, cluster, victims, rng):
         for victim in victims:
-            victim.cut_power()
+            victim.unplug()
+        cluster.lab.kill(*(victim.node for victim in victims), commit_names=rng.random() < 0.75)
 
     def heal(self, cluster, victims):
         for victim in victims:
@@ -125,7 +126,7 @@ class FullDisk(Disturbance):
     name = "full disk"
 
     def reason_to_skip(self, cluster):
-        return "" if cluster.machines[0].resize_disk() else "the size of a mounted disk cannot be changed here"
+        return "" if cluster.machines[0].free_disk() else "the size of a mounted disk cannot be changed here"
 
     def inject(self, cluster, victims, rng):
         for victim in victims:
@@ -133,7 +134,7 @@ class FullDisk(Disturbance):
 
     def heal(self, cluster, victims):
         for victim in victims:
-            victim.resize_disk()
+            victim.free_disk()
 
 
 class SlowDisk(Disturbance):

@@ -6,7 +6,6 @@ import json
 import os
 import pathlib
 import shutil
-import signal
 import socket
 import struct
 import subprocess
@@ -17,7 +16,7 @@ from stored_blobs import stored_blobs
 
 # Maximum time for each wait, even on a busy machine. After this time without progress, the cluster is stuck.
 STUCK_S = 240
-# Size of each tmpfs disk. Only written data uses memory.
+# Size of the tmpfs that a machine gets if the lab has no disks. Only written data uses memory.
 DISK_SIZE = "16g"
 DAEMON, RUNNER, JOB, COMMAND = "daemon", "runner", "job", "command"
 
@@ -129,8 +128,8 @@ def ip(*argv, inside=()):
 class Machine:
     """One machine. A new disk means a new node, with another name and identity, at the same address."""
 
-    def __init__(self, lab, number, network, has_own_disk, library):
-        self.lab, self.number, self.network, self.has_own_disk, self.library = lab, number, network, has_own_disk, library
+    def __init__(self, lab, number, network, has_tmpfs, library):
+        self.lab, self.number, self.network, self.has_tmpfs, self.library = lab, number, network, has_tmpfs, library
         self.address, self.inside = network.plug(number) if network else ("127.0.0.1", [])
         self.port = 7000 if network else 0
         self.generation, self.is_on = 0, False
@@ -150,12 +149,12 @@ class Machine:
         self.generation += 1
         self.node = f"n{self.number}" + (f"-{self.generation}" if self.generation > 1 else "")
         self.home.mkdir(mode=0o700)
-        if self.has_own_disk:
+        if self.has_tmpfs:
             mount("-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=700", "torture", self.home)
 
     def lose_disk(self):
         """The machine must be off."""
-        if self.has_own_disk:
+        if self.has_tmpfs:
             subprocess.run(["umount", "--lazy", self.home], check=True)
         shutil.rmtree(self.home)
         self.new_disk()
@@ -203,17 +202,10 @@ class Machine:
                     count += 1
         return count
 
-    def cut_power(self):
-        """Disconnects the machine and kills all its processes before any of them can react."""
+    def unplug(self):
         self.is_on = False
         if self.network:
             self.network.switch(self.number, False)
-        self.signal(signal.SIGSTOP, DAEMON, RUNNER)
-        deadline = time.monotonic() + STUCK_S
-        while self.signal(signal.SIGKILL, DAEMON, RUNNER, JOB):
-            if time.monotonic() > deadline:
-                raise Failed(f"processes of {self.node} do not die: {self.processes()}")
-            time.sleep(0.01)
 
     def set_faults(self, clock_ahead_s=0, sync_delay_ms=0):
         with open(self.faults, "r+b") as file:
@@ -221,10 +213,19 @@ class Machine:
 
     def resize_disk(self, size=DISK_SIZE):
         """Resizes the disk and returns whether that succeeded. It cannot shrink below its used size."""
-        return self.has_own_disk and mount("-o", f"remount,size={size}", self.home, must=False)
+        return self.has_tmpfs and mount("-o", f"remount,size={size}", self.home, must=False)
+
+    def free_disk(self):
+        """Ends `fill_disk`. Returns whether this disk can be filled at all."""
+        if self.lab.has_disks:
+            self.lab.disks[self.node].free()
+        return self.lab.has_disks or self.resize_disk()
 
     def fill_disk(self):
-        """Shrinks the disk to its used size."""
+        """Leaves no free space. A tmpfs shrinks to its used size."""
+        if self.lab.has_disks:
+            self.lab.disks[self.node].fill()
+            return
 
         def shrink():
             disk = os.statvfs(self.home)

@@ -61,6 +61,7 @@ ALSO_READ = {
     "node/tests/loggers/": [TRAINING_HELPERS],
     "node/tests/old_systems/": INSTALLATION,
     "node/tests/outages/test_demo.py": [DEMOS],
+    "node/tests/power/": [SCRIPTS["scripts/torture"]],
     "node/tests/same/": [TRAINING_HELPERS],
     "node/tests/sdk/test_laptop.py": [PACKAGING],
     "node/tests/sdk/test_packaging.py": [*INSTALLATION, DEMOS],

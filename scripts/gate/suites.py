@@ -435,6 +435,14 @@ def random_faults(is_thorough: bool) -> Iterator[Step]:
     yield with_nodes("a year of storage", command, needs, tier=THOROUGH, cpus=2, timeout_s=3600)
 
 
+def power_cuts() -> Iterator[Step]:
+    for step in modules_of("node/tests/power", "power cuts", ["disks", "endings", "seeded"]):
+        step.needs += ("newest release",) * step.name.endswith("known_bugs")
+        yield step
+    command = ["scripts/torture", "--power-cuts", "100", "--seed", "1"]
+    yield with_nodes("power cuts, a hundred", command, tier=THOROUGH, cpus=2, timeout_s=3600)
+
+
 def installations() -> Iterator[Step]:
     yield tool("actionlint", tier=PACKAGING)
     linters = TARGET / "actionlint" / "bin"
@@ -501,7 +509,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *release_tests(),
         *random_faults(tier >= THOROUGH),
         *modules_of("node/tests/outages", "outages", ["cables", "machines"]),
-        *modules_of("node/tests/power", "power cuts", ["disks"]),
+        *power_cuts(),
         *modules_of("node/tests/here", "fnode run", ["by_hand", "run", "packages", "steps", "inputs"]),
         *system_tests(),
         *web_tests(),
