@@ -78,6 +78,8 @@ pub struct BlobCheck {
 pub struct OutputsQuery {
     /// `1`: also include the submitted files that the job did not change or remove.
     pub whole: u8,
+    /// `1`: only the files as they were submitted, also before the job has ended.
+    pub submitted: u8,
     /// `EPOCH.NUMBER`: the outputs of this attempt, instead of those of the job.
     pub attempt: String,
 }
@@ -87,6 +89,8 @@ pub struct OutputsQuery {
 pub struct FetchOutputsQuery {
     /// `1`: also fetch the submitted files.
     pub whole: u8,
+    /// `1`: only the files as they were submitted, also before the job has ended.
+    pub submitted: u8,
     /// `EPOCH.NUMBER`: the outputs of this attempt, instead of those of the job.
     pub attempt: String,
     /// Fetch only this file, or the files below this directory. Submitted files are included.

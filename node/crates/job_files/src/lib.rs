@@ -3,6 +3,7 @@
 //! links. Each part of a path is opened relative to the part before it, and the type of the opened file is checked.
 //! Used for logs, metrics, outputs, artifacts and checkpoints.
 
+mod durable;
 mod remote;
 mod remove;
 mod writers;
@@ -19,6 +20,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, fchown, openat, openat2, readlinkat};
 use rustix::io::Errno;
 
+pub use durable::{sync_paths, sync_tree};
 pub use remote::{caches_attributes, refresh_attributes};
 pub use remove::remove_tree;
 pub use writers::{is_appended, is_in_use, is_open_for_writing};

@@ -145,7 +145,9 @@ def _parser() -> argparse.ArgumentParser:
         "paths", nargs="*", metavar="PATH", help="Files and directories [default: all that the job changed]"
     )
     one.add_argument("--to", metavar="DIR", help="Directory for the files [default: the id of the job]")
-    one.add_argument("--whole", action="store_true", help="Also copy the submitted files")
+    which = one.add_mutually_exclusive_group()
+    which.add_argument("--whole", action="store_true", help="Also copy the submitted files")
+    which.add_argument("--submitted", action="store_true", help="Copy the files as they were submitted")
     add(verbs, "files", "List the files of a job", _files, None)
     secret = commands.add_parser("secret", description="Manage your secrets. The token needs --secrets", **style)
     verbs = secret.add_subparsers(metavar="COMMAND", required=True)
@@ -582,7 +584,11 @@ def _files(options: argparse.Namespace) -> None:
 
 def _get(options: argparse.Namespace) -> None:
     job = _connect().job(options.job)["id"]
-    got = download.get(transport.shared(), job, options.paths, options.whole, options.to or job.replace("/", "."), _say)
+    to = options.to or job.replace("/", ".")
+    if options.submitted:
+        got = download.get_submitted(transport.shared(), job, options.paths, to, _say)
+    else:
+        got = download.get(transport.shared(), job, options.paths, options.whole, to, _say)
     if not options.to:
         download.mark_fetched(got["dir"])
     what = f"{counted(got['files'], 'file')}, {size_text(got['total_bytes'])}"

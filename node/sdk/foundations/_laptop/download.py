@@ -9,7 +9,7 @@ import re
 import tempfile
 from typing import Any, Callable, Iterator, Sequence
 
-from .. import _client, _system
+from .. import _client, _durable, _system
 from .._errors import CommandError, RefusedError
 from . import listing, upload
 from .merge import Merge, is_in_repository
@@ -54,9 +54,32 @@ def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, 
         part, query = "artifacts", ""
     if not files:
         raise CommandError(f"job {job} has created or changed no files; get the submitted ones with --whole")
+    return {"job": job, **_copy(transport, f"{route}/{part}/{{}}{query}", files, to, merge, say), "attempt": attempt or None}
+
+
+def get_submitted(transport: HttpsTransport, job: str, paths: Sequence[str], to: str, say: Say) -> dict[str, Any]:
+    """Copies the files of a job as they were submitted."""
+    client = _client.Client(transport)
+    route = f"/jobs/{_client.segment(job)}/bundle"
+    merge = None
+    if os.path.lexists(to) and not (os.path.isdir(to) and not os.listdir(to)):
+        if not (paths and os.path.isdir(to)):
+            raise CommandError(f"{to} already exists; choose another directory with --to")
+        merge = Merge(transport, client.job(job), to, say)
+    sent = [it for it in client.request("GET", route)["files"] if it["path"] != listing.ORDER_FILE]
+    files: dict[str, Any] = {}
+    for path in [os.path.normpath(path).replace("\\", "/") for path in paths] or ["."]:
+        found = {it["path"]: it for it in sent if path == "." or f"{it['path']}/".startswith(f"{path}/")}
+        if not found:
+            raise CommandError(f"job {job} was submitted without {path}; name no PATH to get all files")
+        files.update(found)
+    return {"job": job, **_copy(transport, route + "/{}", files, to, merge, say), "attempt": None}
+
+
+def _copy(transport: HttpsTransport, route: str, files: dict[str, Any], to: str, merge: Merge | None, say: Say) -> dict[str, Any]:
     above = to if os.path.isdir(to) else os.path.dirname(os.path.abspath(to))
     os.makedirs(above, exist_ok=True)
-    with _downloaded(transport, f"{route}/{part}/{{}}{query}", files, above, say) as (made, total):
+    with _downloaded(transport, route, files, above, say) as (made, total):
         for path, _, place in made:
             if merge and merge.protect(path, place):
                 continue
@@ -64,7 +87,9 @@ def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, 
             os.makedirs(os.path.dirname(target), exist_ok=True)
             if not (os.path.isdir(target) and os.path.isdir(place) and not os.path.islink(place)):
                 os.replace(place, target)
-    return {"job": job, "dir": to, "files": len(made), "total_bytes": total, "attempt": attempt or None}
+    _durable.sync_names(to, (path for path, _, _ in made))
+    _durable.sync(above)
+    return {"dir": to, "files": len(made), "total_bytes": total}
 
 
 def bring_back(transport: HttpsTransport, job: dict[str, Any], merge: Merge, say: Say) -> dict[str, Any]:
@@ -80,6 +105,7 @@ def bring_back(transport: HttpsTransport, job: dict[str, Any], merge: Merge, say
         b"".join(client.download(route + "/outputs/fetch"))
     with _downloaded(transport, route + "/files/{}", files, merge.root, say) as (made, total):
         merge.apply(made, listed.get("removed", []))
+    _durable.sync_names(merge.root, [*(path for path, _, _ in made), *listed.get("removed", [])])
     counts = {"files": len(files.keys() - {listing.MODES_FILE}), "total_bytes": total, "removed": listed.get("removed", [])}
     return {"job": job["id"], "dir": merge.root, **counts, "attempt": None, "conflicts": merge.conflicts}
 
@@ -116,6 +142,7 @@ def _downloaded(
                     say(f"warning: this system refuses the link {path} to {file['target']}; it is left out")
                     continue
                 made.append((os.path.relpath(place, aside).replace(os.sep, "/"), file, place))
+        _durable.sync_all(place for _, file, place in made if file["kind"] == "file")
         yield made, total
 
 

@@ -135,6 +135,7 @@ pub(crate) enum JobCommand {
             fnode job get 0193c2 --to results\n  \
             fnode job get 0193c2 checkpoint logs/loss.csv --to .\n  \
             fnode job get 0193c2 --whole\n  \
+            fnode job get 0193c2 --submitted     the directory as you sent it\n  \
             fnode job get 0193c2/7 --to seven --json")]
     Get(GetArgs),
     /// Hide a job from lists
@@ -393,7 +394,10 @@ pub(crate) struct GetArgs {
     /// Also copy the submitted files, to get the whole directory of the job
     #[arg(long)]
     pub(crate) whole: bool,
-    /// Copy what an earlier attempt has left. fnode job show lists the attempts
+    /// Copy the files as they were submitted, without any change of the job
+    #[arg(long, conflicts_with_all = ["whole", "attempt"])]
+    pub(crate) submitted: bool,
+    /// Copy what an earlier attempt has left, which may be incomplete after a crash. fnode job show lists the attempts
     #[arg(long, value_name = "EPOCH.NUMBER", conflicts_with = "paths")]
     pub(crate) attempt: Option<String>,
 }

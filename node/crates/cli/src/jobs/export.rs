@@ -86,7 +86,10 @@ impl ExportTarget {
         // Temporary files are only readable for their owner, but other users can normally read files that a user
         // creates.
         let mode = std::fs::Permissions::from_mode(0o644);
-        file.as_file().set_permissions(mode).map_err(|error| unwritable(out, error))?;
+        file.as_file()
+            .set_permissions(mode)
+            .and_then(|()| file.as_file().sync_all())
+            .map_err(|error| unwritable(out, error))?;
         file.persist(out).map(drop).map_err(|error| unwritable(out, error.error))
     }
 }

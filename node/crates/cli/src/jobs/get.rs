@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use http_body_util::BodyExt as _;
 use indicatif::ProgressBar;
 use proto::ByteSize;
-use proto::directory::{FETCHED_MARK, MODES_FILE, is_in_repository};
+use proto::directory::{FETCHED_MARK, MODES_FILE, ORDER_FILE, is_in_repository};
 use serde::Serialize;
 
 use super::find_job::find_job;
@@ -61,6 +61,8 @@ impl Got {
 pub(crate) struct WantedFiles<'a> {
     /// The submitted files, too.
     pub(crate) whole: bool,
+    /// Only the submitted files, as they were sent.
+    pub(crate) submitted: bool,
     /// Empty for the result of the job.
     pub(crate) attempt: &'a str,
 }
@@ -69,12 +71,14 @@ impl WantedFiles<'_> {
     fn of(args: &GetArgs) -> WantedFiles<'_> {
         WantedFiles {
             whole: args.whole || !args.paths.is_empty(),
+            submitted: args.submitted,
             attempt: args.attempt.as_deref().unwrap_or_default(),
         }
     }
 
     fn query(self) -> String {
-        query(&[("whole", if self.whole { "1" } else { "" }.to_owned()), ("attempt", self.attempt.to_owned())])
+        let flag = |is_set| if is_set { "1" } else { "" }.to_owned();
+        query(&[("whole", flag(self.whole)), ("submitted", flag(self.submitted)), ("attempt", self.attempt.to_owned())])
     }
 }
 
@@ -98,6 +102,9 @@ pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> 
 
 /// `None` if the attempt has ended meanwhile. Nothing is kept then, so that files of two states are not mixed.
 async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Option<Got>, CliError> {
+    if args.submitted {
+        return get_submitted(client, id, args, is_quiet).await.map(Some);
+    }
     if let Some(merge) = merge_for(client, id, args).await? {
         return bring_back(client, id, merge, is_quiet).await.map(Some);
     }
@@ -141,6 +148,22 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
     get_stored(client, outputs, args, is_quiet).await.map(Some)
 }
 
+async fn get_submitted(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
+    destination(id, args)?;
+    let mut sent = outputs(client, id, WantedFiles::of(args), is_quiet).await?;
+    let is_below = |file: &OutputFile, path: &str| {
+        let path = Path::new(path);
+        Path::new(&file.path).starts_with(path.strip_prefix(".").unwrap_or(path))
+    };
+    if let Some(path) = args.paths.iter().find(|path| !sent.files.iter().any(|file| is_below(file, path))) {
+        return Err(CliError::usage(format!("job {id} was submitted without {path}"), "name no PATH to get all files"));
+    }
+    let is_wanted = |file: &OutputFile| args.paths.is_empty() || args.paths.iter().any(|path| is_below(file, path));
+    sent.files.retain(|file| file.path != ORDER_FILE && is_wanted(file));
+    sent.total_bytes = sent.files.iter().map(|file| file.size_bytes).sum();
+    get_stored(client, sent, args, is_quiet).await
+}
+
 async fn get_stored(client: &mut Client, outputs: Outputs, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
     let dest = destination(&outputs.job, args)?;
     let aside = copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?;
@@ -163,6 +186,7 @@ async fn deliver<'a>(
     } else if check_free(&dest).is_err() {
         let job = client.get(&format!("/jobs/{}", segment(id))).await?;
         let mut merge = Merge::new(client, &job, &dest, None).await?;
+        aside.make_durable(&dest)?;
         merge.protect(paths, &aside).map_err(|error| file_error(&dest, error))?;
         conflicts = merge.conflicts;
     }

@@ -1,7 +1,7 @@
 //! Applies the changes of a job to the directory that was submitted, where its user may have gone on working.
 //! `proto::directory` has the rule for each path. `_laptop/merge.py` does the same on machines without a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -191,6 +191,7 @@ impl Merge {
     pub(crate) fn apply(&mut self, outputs: &Outputs, mut aside: Aside) -> Result<(), CliError> {
         let made = manifest_of(outputs);
         made.check().map_err(|error| CliError::Wrong(format!("the outputs of the job are invalid: {error}")))?;
+        aside.make_durable(&self.root)?;
         let modes =
             fs::read_to_string(aside.files().join(MODES_FILE)).ok().and_then(|text| serde_json::from_str(&text).ok());
         // After a failed download, a removed file may be the only copy here of what the job has renamed.
@@ -234,7 +235,9 @@ impl Merge {
                 self.tag
             ));
         }
-        aside.failures.check(&self.root)
+        let paths = made.files.iter().map(|file| &file.path).chain(&made.removed);
+        let changed: BTreeSet<&str> = paths.flat_map(|path| ancestors(path)).chain(["."]).collect();
+        aside.finish(&self.root, changed.into_iter().map(|dir| self.place(dir)).collect())
     }
 
     /// A small file may point at a checkpoint by the path that it had in the job.

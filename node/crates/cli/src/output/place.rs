@@ -75,9 +75,9 @@ impl Failures {
 
 /// A temporary directory on the file system of the destination. Dropping it removes the files that were not moved.
 pub struct Aside {
-    directory: tempfile::TempDir,
-    /// Its lock shows that the command still runs.
+    /// Its lock shows that the command still runs. It is closed first, because NFS cannot remove an open file.
     _mark: File,
+    directory: tempfile::TempDir,
     pub(crate) failures: Failures,
 }
 
@@ -104,6 +104,21 @@ impl Aside {
         self.directory.path().join("files")
     }
 
+    /// Call it before the files replace anything, or anything is removed for them.
+    pub(crate) fn make_durable(&self, dest: &Path) -> Result<(), CliError> {
+        job_files::sync_tree(&self.files()).map_err(|source| file_error(dest, source))
+    }
+
+    /// Removes the temporary directory, and makes the names in the `changed` directories durable. Fails if a file is
+    /// missing in `dest`.
+    pub(crate) fn finish(mut self, dest: &Path, mut changed: Vec<PathBuf>) -> Result<(), CliError> {
+        let failures = std::mem::take(&mut self.failures);
+        changed.extend(self.directory.path().parent().map(|above| above.join(".")));
+        drop(self);
+        job_files::sync_paths(dest, &changed).map_err(|source| file_error(dest, source))?;
+        failures.check(dest)
+    }
+
     /// Creates the links and the empty directories of a list. They come after the files, because a file system that
     /// ignores case can hold only one of two names, and a file is worth more.
     pub(crate) fn add_others<'a>(&mut self, files: impl IntoIterator<Item = &'a OutputFile>) {
@@ -121,10 +136,15 @@ impl Aside {
     /// Moves the files to `dest`, where they replace files and links with the same name. Fails afterwards if one is
     /// missing.
     pub fn move_to(mut self, dest: &Path) -> Result<(), CliError> {
-        let moved =
-            if dest.is_dir() { merge(&self.files(), dest, &mut self.failures) } else { fs::rename(self.files(), dest) };
+        self.make_durable(dest)?;
+        let mut changed = Vec::new();
+        let moved = if dest.is_dir() {
+            merge(&self.files(), dest, &mut changed, &mut self.failures)
+        } else {
+            fs::rename(self.files(), dest)
+        };
         moved.map_err(|source| file_error(dest, source))?;
-        self.failures.check(dest)
+        self.finish(dest, changed)
     }
 }
 
@@ -139,12 +159,13 @@ fn remove_abandoned(dir: &Path) {
     }
 }
 
-fn merge(from: &Path, to: &Path, failures: &mut Failures) -> io::Result<()> {
+fn merge(from: &Path, to: &Path, changed: &mut Vec<PathBuf>, failures: &mut Failures) -> io::Result<()> {
+    changed.push(to.join("."));
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         let moved = match is_directory(&from) {
-            true if is_directory(&to) => merge(&from, &to, failures),
+            true if is_directory(&to) => merge(&from, &to, changed, failures),
             true if to.is_symlink() => fs::remove_file(&to).and_then(|()| fs::rename(&from, &to)),
             _ => fs::rename(&from, &to),
         };

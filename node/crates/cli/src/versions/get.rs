@@ -82,8 +82,10 @@ pub(super) async fn fetch(
         let copying = bar("copying", is_quiet);
         let failures = copy(client, &files, Path::new(&path), &aside.join("files"), &copying).await?;
         copying.finish_and_clear();
+        job_files::sync_tree(&aside).map_err(unwritable)?;
         fs::rename(aside.join("files"), &dest).map_err(unwritable)?;
         let _ = fs::remove_dir(aside);
+        job_files::sync_paths(parent, &[parent.join(".")]).map_err(unwritable)?;
         failures.check(&dest)?;
     }
     let (dir, total_bytes) = (dest.display().to_string(), files.total_bytes());

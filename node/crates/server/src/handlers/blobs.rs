@@ -115,7 +115,10 @@ pub(crate) async fn outputs(
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OutputsQuery>,
 ) -> ApiResult<Outputs> {
-    let StoredJobFiles { job, bundles } = kept(&node, &id, query.whole > 0, &query.attempt).await?;
+    let StoredJobFiles { job, bundles } = match query.submitted {
+        0 => kept(&node, &id, query.whole > 0, &query.attempt).await?,
+        _ => submitted(&node, &id).await?,
+    };
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
     for bundle in &bundles {
@@ -208,6 +211,7 @@ pub(crate) async fn fetch_outputs(
     ValidQuery(query): ValidQuery<FetchOutputsQuery>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
     let wanted = match query.path.as_str() {
+        _ if query.submitted > 0 => Either::Left(submitted(&node, &id).await?),
         "" => Either::Left(kept(&node, &id, query.whole > 0, &query.attempt).await?),
         path => Either::Right(stored_below(&node, &id, path).await?),
     };
@@ -241,6 +245,13 @@ struct StoredJobFiles {
     job: JobId,
     /// Bundles with the files. Files in later bundles replace those in earlier ones. There is at least one bundle.
     bundles: Vec<BundleRef>,
+}
+
+async fn submitted(node: &NodeHandle, id: &str) -> Result<StoredJobFiles, ApiError> {
+    let job = job_id(node, id).await?;
+    let (group, _) = job_records(node, job).await?;
+    let missing = || ErrorBody::not_found(format!("job {job} was submitted without files"), "leave out --submitted");
+    Ok(StoredJobFiles { job, bundles: vec![group.submitted.and_then(|it| it.spec.bundle).ok_or_else(missing)?] })
 }
 
 /// Finds the files that a job created or changed. With `whole`, the submitted files are included.

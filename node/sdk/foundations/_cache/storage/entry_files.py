@@ -14,7 +14,7 @@ import time
 from json import dumps, loads
 from zlib import crc32
 
-from ... import _home
+from ... import _durable, _home
 from .container import Container, DamagedContainerError, read_header
 
 TYPE_CHECKING = False
@@ -156,6 +156,8 @@ def write(record: Dict[str, Any], container: Container) -> None:
         record["crc32"] = crc32(body)
     else:
         _write_atomically(path + ".value", container)
+        # A hit does not hash this file.
+        _durable.sync(path + ".value")
         record.update(blob=None, path=path + ".value", seen=_file_identity(os.stat(path + ".value")))
     _write_record(path, record, body)
 
@@ -167,6 +169,7 @@ def write_from_file(record: Dict[str, Any], size: int, file: str) -> None:
     """
     path = record_path(record["key"])
     os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
+    _durable.sync(file)
     os.replace(file, path + ".value")
     record = dict(record, v=_FORMAT_VERSION, bytes=size, inline=False, blob=None, path=path + ".value")
     record["seen"] = _file_identity(os.stat(path + ".value"))
