@@ -57,12 +57,14 @@ impl BlobFiles {
     }
 
     pub(crate) fn set_aside(&self, id: ContentId) -> Result<(), BlobError> {
-        tracing::warn!(blob = %id, "a file is damaged and was set aside; a good copy is fetched if a node has one");
         let path = self.blob_path(id);
-        let moved = match self.inner.packs.read(id, false) {
-            Ok(Some(bytes)) => crate::store::packed::write_damaged(&self.damaged_path(id), &bytes),
-            _ => fs::rename(&path, self.damaged_path(id)),
+        let moved = match self.inner.packs.read_suspect(id).map_err(at("read", self.dir()))? {
+            // The error has passed.
+            Some(bytes) if ContentId::of(&bytes) == id => return Ok(()),
+            Some(bytes) => crate::store::packed::write_damaged(&self.damaged_path(id), &bytes),
+            None => fs::rename(&path, self.damaged_path(id)),
         };
+        tracing::warn!(blob = %id, "a file is damaged and was set aside; a good copy is fetched if a node has one");
         match moved {
             Err(error) if self.has(id).is_some() => return Err(at("set aside", &path)(error)),
             _ => self.remove(id)?,

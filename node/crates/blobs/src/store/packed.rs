@@ -50,7 +50,23 @@ impl BlobFiles {
 
     /// Every removal ends with this.
     pub(crate) fn rewrite_packs(&self) -> Result<(), BlobError> {
-        self.inner.packs.rewrite().map_err(at("rewrite the packs of", self.dir()))
+        let has_unreadable = self.inner.packs.rewrite(&self.dir().join("damaged"));
+        if !matches!(has_unreadable, Ok(false)) {
+            self.inner.whole.forget();
+        }
+        if has_unreadable.map_err(at("rewrite the packs of", self.dir()))? {
+            self.inner.damage_found.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Reads the packs again that were set aside. Returns whether one still has an unreadable blob.
+    ///
+    /// # Errors
+    /// [`BlobError::Io`].
+    pub fn retry_unreadable(&self) -> Result<bool, BlobError> {
+        let damaged = self.dir().join("damaged");
+        self.inner.packs.take_back(&damaged).map_err(at("read the packs in", &damaged))
     }
 
     /// The bytes are not verified. `None` if no pack has the blob.

@@ -27,6 +27,9 @@ const WHAT_MAX: usize = 400;
 const PIECE: u64 = 128 << 10;
 const SECTOR: usize = 4_096;
 const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// The first and the longest pause before an unreadable pack is read again.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
 /// A damaged file that an item needs.
 struct NamedDamage {
@@ -40,21 +43,33 @@ impl FileKeeper {
     /// Mends at once, and again after each survey, because a node with a good copy may have returned.
     pub(super) async fn mend_when_found(self: Arc<Self>) {
         let mut surveys = self.survey.subscribe();
+        let mut retry_after = None;
         loop {
             let is_new = tokio::select! {
                 () = self.context.blobs.damage_found() => true,
                 _ = surveys.changed() => false,
+                () = tokio::time::sleep(retry_after.unwrap_or_default()), if retry_after.is_some() => true,
             };
-            match self.mend().await {
+            let mended = self.mend().await;
+            let longer = retry_after.map_or(RETRY_MIN, |pause: Duration| RETRY_MAX.min(pause * 2));
+            retry_after = matches!(mended, Ok(true)).then_some(longer);
+            match mended {
                 Err(NodeError::Closing) => return,
                 Err(error) => tracing::warn!(%error, "cannot replace damaged files"),
-                Ok(()) if is_new => self.wake_all(),
-                Ok(()) => {}
+                Ok(_) if is_new => self.wake_all(),
+                Ok(_) => {}
             }
         }
     }
 
-    pub(crate) async fn mend(self: &Arc<Self>) -> Result<(), NodeError> {
+    /// Returns whether a pack was still unreadable.
+    pub(crate) async fn mend(self: &Arc<Self>) -> Result<bool, NodeError> {
+        let blobs = self.context.blobs.clone();
+        let has_unreadable =
+            blocking(move || Ok::<_, NodeError>(blobs.retry_unreadable()?)).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot read the packs that were set aside");
+                true
+            });
         let (this, mut left) = (self.clone(), Vec::new());
         for (id, NamedDamage { size, shown }) in blocking(move || this.name_damage()).await? {
             let (link, providers) =
@@ -71,7 +86,7 @@ impl FileKeeper {
         left.truncate(REPORTED_MAX);
         lock(&self.state).damaged = left;
         let blobs = self.context.blobs.clone();
-        blocking(move || Ok(blobs.damaged().map(drop)?)).await
+        blocking(move || Ok(blobs.damaged().map(|_| has_unreadable)?)).await
     }
 
     async fn is_intact_on_any(&self, id: ContentId, nodes: &[NodeId]) -> bool {

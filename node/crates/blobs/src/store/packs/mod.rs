@@ -6,6 +6,7 @@ mod rewrite;
 pub(crate) mod runs;
 #[cfg(test)]
 mod tests;
+mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -53,6 +54,8 @@ struct PackState {
     readers: BTreeMap<u32, (Arc<File>, Instant)>,
     /// The packs with bytes that the index does not name.
     wasteful: BTreeSet<u32>,
+    /// The blobs that the disk has not returned, by their packs.
+    unreadable: BTreeMap<u32, Vec<PackRecord>>,
     last_number: u32,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
+use std::path::Path;
 
 use proto::ContentId;
 
@@ -14,8 +15,10 @@ use crate::threads::lock;
 const SMALL_PACKS_MAX: usize = 16;
 
 impl Packs {
-    /// Afterwards, no file has the bytes of a blob that was removed before this call.
-    pub(crate) fn rewrite(&self) -> io::Result<()> {
+    /// Afterwards, no file has the bytes of a blob that was removed before this call. Returns whether a blob was
+    /// unreadable. Its pack is in the directory `damaged` then.
+    pub(crate) fn rewrite(&self, damaged: &Path) -> io::Result<bool> {
+        let mut has_unreadable = false;
         let (_turn, mut old) = (lock(&self.rewriting), self.outdated());
         while !old.is_empty() {
             let (mut bytes, mut records, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
@@ -23,10 +26,8 @@ impl Packs {
                 && let Some((number, blobs)) = old.pop_first()
             {
                 for (id, place) in blobs {
-                    match self.read_at(place, false)? {
-                        Some(content) => records.push(PackRecord::append(&mut bytes, 0, id, &content)),
-                        None => lock(&self.state).remove_from(number, id),
-                    }
+                    let content = self.read_or_note(id, place)?;
+                    records.extend(content.map(|content| PackRecord::append(&mut bytes, 0, id, &content)));
                 }
                 numbers.push(number);
             }
@@ -35,6 +36,7 @@ impl Packs {
             }
             for number in numbers {
                 lock(&self.state).open.remove(&number);
+                has_unreadable |= self.set_aside(number, damaged)?;
                 for path in [self.index_path(number), self.path(number)] {
                     fs::remove_file(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })?;
                 }
@@ -44,8 +46,10 @@ impl Packs {
                 state.evicted.remove(&number);
                 state.wasteful.remove(&number);
             }
+            // Otherwise a power cut could bring erased blobs back.
+            job_files::sync_paths(&self.dir, std::slice::from_ref(&self.dir))?;
         }
-        Ok(())
+        Ok(has_unreadable)
     }
 
     /// The packs to replace, each with the blobs that stay. They no longer grow.

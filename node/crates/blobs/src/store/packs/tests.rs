@@ -46,7 +46,7 @@ fn synced_blobs_outlast_power_cuts_and_removed_ones_leave_the_disk() {
                 }
                 2 => {
                     packs.remove(blob(number).0);
-                    packs.rewrite().unwrap();
+                    packs.rewrite(dir.path()).unwrap();
                     is_durable.remove(&number);
                     let disk: Vec<u8> =
                         dir.path().read_dir().unwrap().flat_map(|it| fs::read(it.unwrap().path()).unwrap()).collect();
@@ -85,7 +85,7 @@ fn readers_and_writers_lose_nothing_to_a_rewrite() {
                 for number in first..first + 40 {
                     [number, number + 1_000].into_iter().for_each(|it| add(packs, it));
                     packs.remove(blob(number + 1_000).0);
-                    packs.sync().and_then(|()| packs.rewrite()).unwrap();
+                    packs.sync().and_then(|()| packs.rewrite(&packs.dir)).unwrap();
                     assert!((first..=number).all(|it| has(packs, it)));
                 }
             });
@@ -93,4 +93,29 @@ fn readers_and_writers_lose_nothing_to_a_rewrite() {
     });
     let again = Packs::open(dir.path(), |_, _| panic!("nothing is damaged")).unwrap();
     assert!((0..2_000).filter(|&number| has(&again, number)).eq(0..120));
+}
+
+#[test]
+fn unreadable_blobs_wait_until_the_disk_returns_them() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let [dir, damaged] = [0, 1].map(|_| tempfile::tempdir().unwrap());
+    let packs = Packs::open(dir.path(), |_, _| ()).unwrap();
+    (0..5).for_each(|number| add(&packs, number));
+    let whole = fs::read(packs.path(1)).unwrap();
+    let readable = packs.place(blob(2).0).unwrap().offset as usize;
+    fs::set_permissions(packs.path(1), fs::Permissions::from_mode(0o600)).unwrap();
+    let disk = File::options().read(true).write(true).open(packs.path(1)).unwrap();
+    disk.set_len(readable as u64).unwrap();
+
+    packs.remove(blob(0).0);
+    assert_eq!(packs.read_suspect(blob(2).0).unwrap(), Some(Vec::new()));
+    assert!(packs.rewrite(damaged.path()).unwrap() && packs.take_back(damaged.path()).unwrap());
+    assert!((0..5).filter(|&number| has(&packs, number)).eq([1]));
+    assert!(!io::read_to_string(&disk).unwrap().contains("<blob 0>"), "an erased blob is not kept");
+
+    fs::remove_file(damaged.path().join(blob(4).0.to_string())).unwrap();
+    disk.write_all_at(&whole[readable..], readable as u64).unwrap();
+    assert!(!packs.take_back(damaged.path()).unwrap());
+    assert!((0..5).filter(|&number| has(&packs, number)).eq([1, 2, 3]));
+    assert_eq!(disk.metadata().unwrap().nlink(), 0);
 }
