@@ -33,6 +33,8 @@ const ORIGIN_FILE: &str = "origin.json";
 const BUILDING_FILE: &str = "building.json";
 /// The modification time of this file is the time of the last use.
 const USED_FILE: &str = "used";
+/// This directory has a file with the boot id for each build that has not ended with a sync.
+const UNSYNCED_DIR: &str = "unsynced";
 /// Prefix of directories that are being removed. They are renamed first, so that no incomplete environment exists under
 /// a key.
 const TRASH_PREFIX: &str = "trash-";
@@ -186,7 +188,31 @@ impl EnvironmentStore {
         let place = self.place(key);
         self.remove(key)?;
         fs::create_dir_all(&place)?;
+        let notes = self.dir.join(UNSYNCED_DIR);
+        fs::create_dir_all(&notes)?;
+        fs::write(notes.join(key), boot_id()?)?;
+        job_files::sync_paths(&self.dir, &[notes, self.dir.clone()])?;
         Ok(place)
+    }
+
+    /// Empties the caches of the installers if a build of an earlier boot has not synced them. uv and conda would link
+    /// the files that a power cut has emptied into the next environment.
+    fn drop_unsynced_caches(&self) -> io::Result<()> {
+        let entries = |name| match fs::read_dir(self.dir.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            listed => listed?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>(),
+        };
+        let notes = entries(UNSYNCED_DIR)?;
+        let boot = boot_id()?;
+        if notes.iter().all(|note| fs::read_to_string(note).is_ok_and(|noted| noted == boot)) {
+            return Ok(());
+        }
+        for cache in entries("cache")? {
+            let trash = tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.dir)?.keep();
+            fs::rename(cache, trash.join("cache"))?;
+        }
+        job_files::sync_paths(&self.dir, &[self.dir.join("cache")])?;
+        notes.iter().try_for_each(fs::remove_file)
     }
 
     /// Records the process group that builds the environment `key`.
@@ -213,6 +239,9 @@ impl EnvironmentStore {
         let directory = File::open(&place)?;
         // There are tens of thousands of files, so one sync of the whole file system is cheaper than one per file.
         rustix::fs::syncfs(&directory)?;
+        if let Err(error) = fs::remove_file(self.dir.join(UNSYNCED_DIR).join(key)) {
+            tracing::debug!(environment = key, %error, "the caches of the installers may be emptied after a reboot");
+        }
         let mut file = tempfile::NamedTempFile::new_in(&place)?;
         file.write_all(&serde_json::to_vec(&complete)?)?;
         file.as_file().sync_all()?;
@@ -273,6 +302,7 @@ impl EnvironmentStore {
         for key in self.incomplete() {
             self.remove(&key)?;
         }
+        self.drop_unsynced_caches()?;
         for entry in fs::read_dir(&self.dir)?.flatten() {
             if entry.file_name().to_string_lossy().starts_with(TRASH_PREFIX) {
                 let _ = job_files::remove_tree(entry.path());
@@ -345,6 +375,20 @@ mod tests {
         let place = store.clear(key).unwrap();
         fs::create_dir_all(place.join("venv/bin")).unwrap();
         fs::write(place.join("venv/bin/python"), "x".repeat(100)).unwrap();
+    }
+
+    #[test]
+    fn caches_go_if_a_build_of_another_boot_has_not_synced_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = EnvironmentStore::new(dir.path());
+        let cached = dir.path().join("cache/uv/archive");
+        fs::create_dir_all(&cached).unwrap();
+        store.clear(KEY).unwrap();
+        store.sweep().unwrap();
+        assert!(cached.exists());
+        fs::write(dir.path().join(UNSYNCED_DIR).join(KEY), "another boot").unwrap();
+        store.sweep().unwrap();
+        assert!(!cached.exists());
     }
 
     #[test]
