@@ -19,6 +19,8 @@ pub enum InjectedBug {
     EarlyHold = 3,
     /// I5: forgets a job that a worker refused.
     ForgetRefused = 4,
+    /// Endings: believes the exit code of a process that was told to stop.
+    ExitCodeDecides = 60,
     /// I6: does not stop running jobs.
     IgnoreStop = 5,
     /// I4: the last claim to arrive wins.
@@ -104,11 +106,12 @@ pub enum InjectedBug {
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 45] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 46] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
     (InjectedBug::ForgetRefused, "forget-refused", "I5"),
+    (InjectedBug::ExitCodeDecides, "exit-code-decides", "endings"),
     (InjectedBug::IgnoreStop, "ignore-stop", "I6"),
     (InjectedBug::LastArrivalWins, "last-arrival-wins", "I4"),
     (InjectedBug::NoFence, "no-fence", "I2"),

@@ -13,6 +13,7 @@ pub mod core;
 pub mod dependency;
 pub mod directory;
 mod effects;
+pub mod ending;
 mod history;
 pub mod injected_bug;
 pub mod keeping;
@@ -39,7 +40,7 @@ pub mod workspace;
 use cluster::{abilities, temporary_message};
 pub use cluster::{
     advert_message, clones, copy_message, duty, edits, hold_message, keyring, membership, message, minority, patience,
-    round_message, ticket, view,
+    round_message, stops, ticket, view,
 };
 pub use effects::core_io;
 use effects::outbox;

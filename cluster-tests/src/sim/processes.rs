@@ -1,12 +1,13 @@
 //! Simulates the processes of attempts: their preparation, their checkpoints, their ends, and their adoption.
 
 use proto::core_io::{Input, Run};
+use proto::ending::StopCause;
 use proto::event::AttemptFinished;
 use proto::job::{BundleRef, Ending, StartFailure, Usage};
 use proto::{AttemptId, ContentId, JobState};
 use rand::RngExt as _;
 
-use super::invariants::{Violation, i14_features};
+use super::invariants::{Violation, endings, i14_features};
 use super::runner::Phase;
 use super::workload::{Behaviour, ending, length_us};
 use super::world::{SimEvent, World};
@@ -157,6 +158,8 @@ impl World {
             return self.kill(host, true);
         }
         let run = process.run.clone();
+        let cause = if process.halted { StopCause::Daemon } else { StopCause::SweepPause };
+        let ending = if ending == Ending::Stopped { endings::interrupted(&run, cause, serial)? } else { ending };
         let is_consequence = ending != Ending::Stopped && self.misses_rank(&run);
         let finished = Box::new(AttemptFinished {
             attempt,

@@ -3,7 +3,7 @@
 use proto::core_io::{Input, Run};
 use proto::event::AttemptFinished;
 use proto::job::IndexRanges;
-use proto::round::{NodeCount, deciding_ranks, round_ending};
+use proto::round::{NodeCount, deciding_ranks, rank_endings, round_ending};
 use proto::{AttemptId, Ending, GroupSpec, JobState, Requirement};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -89,9 +89,7 @@ impl World {
         else {
             return;
         };
-        let own =
-            if is_cancelled && finished.ending == Ending::Stopped { Ending::Untold } else { finished.ending.clone() };
-        let endings = [vec![own], others].concat();
+        let endings = rank_endings(&finished.ending, is_cancelled, others);
         let ending = round_ending(&endings[deciding_ranks(&endings)[0]]);
         let finished = Box::new(AttemptFinished { ending, ..(**finished).clone() });
         self.coverage.count(match finished.ending {

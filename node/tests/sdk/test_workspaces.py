@@ -240,7 +240,7 @@ class Workspaces(cases.Nodes):
         self.workspace("remove", "--yes", name=name)
         self.assertEqual([it["name"] for it in self.lab.json("alpha", "workspace", "list")["workspaces"]], ["notes"])
 
-    def test_nothing_is_lost_by_a_restart_of_the_daemon_or_of_the_machine(self):
+    def test_nothing_is_lost_by_a_restart_of_the_daemon_or_of_all_processes(self):
         browser = self.start("--save-every", "1h")
         # A save cannot have the second name.
         process = browser.run(r"echo unsaved > a.txt; echo odd > 'b\c.txt'; echo $PPID")
@@ -250,7 +250,7 @@ class Workspaces(cases.Nodes):
         browser.cookie = cookie
         self.assertEqual(browser.run("echo $PPID"), process)
 
-        self.lab.kill("alpha")
+        self.lab.end_processes("alpha")
         self.lab.restart("alpha")
         browser = Browser(self.workspace("start")["url"])
         self.reaches(lambda it: browser.request("/shell/")[0] == 200)
@@ -261,7 +261,7 @@ class Workspaces(cases.Nodes):
         self.join("beta")
         browser = self.start("--node", "beta", "--save-every", "1h")
         browser.run("echo unsaved > a.txt")
-        self.lab.kill("beta")
+        self.lab.end_processes("beta")
         self.lab.restart("beta")
         self.reaches(lambda it: browser.request("/shell/")[0] == 200)
         self.assertEqual(browser.run("cat a.txt; echo $FNODE_NODE"), "unsaved\nbeta")

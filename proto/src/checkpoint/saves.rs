@@ -51,6 +51,8 @@ pub enum ProcessEnd {
     Failed,
     /// After a signal of the node at this time, in milliseconds since 1970, and within their grace period.
     Interrupted(u64),
+    /// The same while no daemon ran, as at a reboot. Nobody has seen which files were open at the signal.
+    Unwatched { signal_unix_ms: u64, has_handled: bool },
     /// By another signal, at any point of their work.
     Killed,
     /// With their machine, which may not have written the files to its disk.
@@ -113,6 +115,15 @@ impl SaveWatch {
         let usual = data(&listing.files, &finder.logs).map(|(path, file)| (role(path), file.size)).collect();
         let restored_bytes = data(&listing.files, &finder.logs).map(|(_, file)| file.size).max();
         Self { finder, seen: listing.files, usual, saves: 1, restored_bytes, ..Self::default() }
+    }
+
+    /// Takes the sizes in a `checkpoint` as the usual ones, for a watch that has seen no save itself.
+    pub fn compare_with(&mut self, checkpoint: &crate::blob::Manifest) {
+        for file in &checkpoint.files {
+            if let crate::blob::FileKind::File { size, .. } = file.kind {
+                self.usual.entry(role(&file.path)).and_modify(|usual| *usual = size.min(*usual)).or_insert(size);
+            }
+        }
     }
 
     /// The files that may grow while a checkpoint is stored.
@@ -336,14 +347,21 @@ impl SaveWatch {
         let looks_complete = !self.lacks_files() && !is_short && !self.has_cut_file(is_unseen || was_writing);
         match end {
             ProcessEnd::Succeeded => true,
-            // Linux writes changed files to the disk within half a minute.
-            ProcessEnd::Vanished if rest < PATIENCE => false,
+            ProcessEnd::Vanished => false,
             _ if self.uses_markers() => self.is_marked(),
-            ProcessEnd::Interrupted(at) if at + ANSWER_MS < saved_unix_ms => !self.has_cut_file(false),
-            ProcessEnd::Interrupted(at) if at <= saved_unix_ms + TICK_MS && !was_writing => !self.has_cut_file(true),
+            ProcessEnd::Interrupted(at) | ProcessEnd::Unwatched { signal_unix_ms: at, .. }
+                if at + ANSWER_MS < saved_unix_ms =>
+            {
+                !self.has_cut_file(false)
+            }
+            ProcessEnd::Interrupted(at) | ProcessEnd::Unwatched { signal_unix_ms: at, has_handled: true }
+                if at <= saved_unix_ms + TICK_MS && !was_writing =>
+            {
+                !self.has_cut_file(true)
+            }
             ProcessEnd::Failed => !is_recent || looks_complete,
             ProcessEnd::Interrupted(_) => !was_writing && (!is_recent || looks_complete),
-            ProcessEnd::Killed | ProcessEnd::Vanished => {
+            ProcessEnd::Killed | ProcessEnd::Unwatched { .. } => {
                 !was_writing && (!is_recent || (looks_complete && !is_unseen && self.saves > 0))
             }
         }

@@ -231,6 +231,24 @@ fn the_end_of_an_attempt_does_not_make_half_a_save_a_checkpoint() {
 }
 
 #[test]
+fn after_a_reboot_only_a_whole_answer_to_sigterm_is_a_checkpoint() {
+    use crate::blob::{ContentId, FileKind, Manifest, ManifestFile};
+    let kind = FileKind::File { content: ContentId([1; 32]), size: 9 << 20, executable: false };
+    let last = Manifest { files: vec![ManifestFile { path: "model".to_owned(), kind }], removed: Vec::new() };
+    let counts = |size, end, ended_unix_ms| {
+        let mut job = Training { now_s: 20, ..Training::default() };
+        let listing = job.write("model", size).listing();
+        job.watch.compare_with(&last);
+        job.watch.look_at_end(Duration::ZERO, &listing, end, ended_unix_ms)
+    };
+    let signalled = |signal_unix_ms, has_handled| ProcessEnd::Unwatched { signal_unix_ms, has_handled };
+    assert!(counts(9 << 20, signalled(19_000, false), 21_000) && counts(9 << 20, signalled(20_000, true), 21_000));
+    assert!(!counts(4 << 20, signalled(19_000, true), 21_000) && !counts(4 << 20, signalled(20_000, true), 21_000));
+    assert!(!counts(9 << 20, signalled(20_000, false), 21_000) && !counts(9 << 20, signalled(20_500, true), 21_000));
+    assert!(!counts(9 << 20, ProcessEnd::Vanished, 3_600_000), "no age shows that a file has reached the disk");
+}
+
+#[test]
 fn no_kind_of_log_prevents_checkpoints_and_no_slow_save_passes_for_a_log() {
     use FileContent::{Events, Lines, Other};
     let mut random = rand::rngs::StdRng::seed_from_u64(2);

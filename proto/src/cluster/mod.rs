@@ -15,6 +15,7 @@ pub mod minority;
 pub mod patience;
 mod retirement;
 pub mod round_message;
+pub mod stops;
 pub(crate) mod temporary_message;
 pub mod ticket;
 pub mod view;

@@ -182,7 +182,7 @@ pub fn of_job(group: GroupId, record: &JobRecord, need: Need) -> Vec<Item> {
     for (key, attempt) in &record.attempts {
         let finished = attempt.finished.as_deref();
         let need = need.optional_if(finished.is_none());
-        let is_joined = joined.contains(key) && attempt.lost.is_none();
+        let is_joined = joined.contains(key) && attempt.lost.is_none() && !finished.is_some_and(|it| it.has_vanished());
         let outputs = finished.and_then(|it| it.outputs).filter(|_| !is_joined);
         items.extend(outputs.map(|bundle| Item::of_bundle(ItemKind::Outputs, bundle, group, need)));
         let tracked = attempt.tracked.as_ref().and_then(|it| it.files);

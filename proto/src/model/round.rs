@@ -98,6 +98,18 @@ impl Capacity {
     }
 }
 
+/// The endings of all ranks as [`deciding_ranks`] needs them. Rank 0 `is_cancelled` if another one is why it was stopped.
+#[must_use]
+pub fn rank_endings(first: &Ending, is_cancelled: bool, others: Vec<Ending>) -> Vec<Ending> {
+    let first = if is_cancelled && *first == Ending::Stopped { Ending::Untold } else { first.clone() };
+    let mut endings = [vec![first], others].concat();
+    // Ranks that were stopped before their start must not excuse one that can never start.
+    if endings.iter().any(|ending| matches!(round_ending(ending), Ending::NotStarted(_))) {
+        endings.iter_mut().filter(|ending| **ending == Ending::Stopped).for_each(|ending| *ending = Ending::Untold);
+    }
+    endings
+}
+
 /// The ranks whose ending can be that of the round, from the `endings` of all ranks. There are several if several have
 /// failed. A rank that was stopped because of another one has the ending [`Ending::Untold`].
 ///

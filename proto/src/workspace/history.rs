@@ -57,6 +57,9 @@ pub struct Session {
     pub problem: String,
     /// Whether its process has ended and its files were saved afterwards.
     pub is_closed: bool,
+    /// The kernel's id of the boot in which it began. Empty if that is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub boot: String,
 }
 
 /// A save as users see it.
@@ -92,6 +95,25 @@ impl Session {
     #[must_use]
     pub fn has_left_files(&self) -> bool {
         self.is_closed && !self.problem.is_empty()
+    }
+
+    /// The session that takes over the directory of this one after a crash of the machine. It is older than all others,
+    /// and none descends from it. So every release lists its save as a conflict copy.
+    #[must_use]
+    pub fn salvage(&self) -> Self {
+        // No attempt has such an epoch.
+        Self { generation: 0, epoch: !self.epoch, saves: Vec::from_iter(self.saves.last().copied()), ..self.clone() }
+    }
+
+    #[must_use]
+    pub fn is_salvage(&self) -> bool {
+        self.generation == 0
+    }
+
+    /// Whether its directory may have lost writes, unless a runner has synced it. `boot` is the present one.
+    #[must_use]
+    pub fn needs_salvage(&self, boot: &str) -> bool {
+        !self.is_closed && !self.is_salvage() && (self.boot.is_empty() || self.boot != boot)
     }
 
     /// Gives `save` its number and adds it, unless the files have not changed.
@@ -153,6 +175,7 @@ impl SessionHistory {
             reason: String::new(),
             problem: String::new(),
             is_closed: false,
+            boot: String::new(),
         }
     }
 

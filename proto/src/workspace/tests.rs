@@ -108,6 +108,23 @@ impl Documents {
 }
 
 #[test]
+fn what_a_crash_has_left_is_a_conflict_copy_and_never_the_next_start() {
+    let mut all = Documents::default();
+    let mut crashed = Session { boot: "one".to_owned(), ..all.begin(1, 1, 1) };
+    all.save(&mut crashed, content(1), 10);
+    assert!(crashed.needs_salvage("two") && !crashed.needs_salvage("one"));
+    assert!(!Session { is_closed: true, ..crashed.clone() }.needs_salvage("two"));
+    assert!(Session { boot: String::new(), ..crashed.clone() }.needs_salvage(""));
+    let mut salvage = crashed.salvage();
+    assert!(!salvage.needs_salvage("two"));
+    all.save(&mut salvage, content(1), 20);
+    assert_eq!(all.listed(), [(content(1), false), (content(0), false)], "equal files are no conflict");
+    all.save(&mut salvage, content(2), 20);
+    assert_eq!(all.begin(1, 2, 1).saves[0].manifest, content(1));
+    assert_eq!(all.listed(), [(content(1), false), (content(0), false), (content(2), true)]);
+}
+
+#[test]
 fn a_node_that_returns_is_fenced_and_its_files_become_a_second_version() {
     let mut here = Documents::default();
     let mut old = here.begin(1, 1, 1);

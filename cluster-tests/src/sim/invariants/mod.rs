@@ -2,6 +2,7 @@
 //! I19 is in [`super::years`], which has its own world. I20 belongs to `overload.rs`, and I21 to I23 to `long_work.rs`.
 
 mod checkpoints;
+pub(crate) mod endings;
 mod i10_sweeps;
 pub(crate) mod i11_services;
 pub(crate) mod i12_versions;
@@ -34,7 +35,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I23`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I23`, `once`, `checkpoints`, `endings`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,

@@ -7,7 +7,6 @@ use std::time::Duration;
 use daemon::workspaces::Hosted;
 use daemon::{ChangeWatch, NodeError, NodeHandle, spawn, unix_ms};
 use proto::DocumentKey;
-use proto::event::Event;
 use proto::version::{is_within, to_text};
 use proto::workspace::{Activity, Fence, IdleClock, Idleness, Session, StoredWorkspace, WORKSPACES, is_name};
 use serde::{Deserialize, Serialize};
@@ -107,7 +106,7 @@ impl Keeper {
     /// Returns the time until the next look.
     async fn look(&self, began: Instant, clock: &mut IdleClock) -> Result<Duration, NodeError> {
         let read = self.hosted.read()?.filter(|(stored, session)| stored.fence(session) != Fence::EndJob);
-        let Some((stored, session)) = read else { return self.stop().await };
+        let Some((stored, session)) = read else { return self.stop("its workspace was replaced or removed").await };
         let report = timeout(AGENT_TIMEOUT, self.ask_agent(&stored, &session)).await.ok().flatten();
         let (now_ms, idle_s) = (began.elapsed().as_millis() as u64, stored.workspace.idle_s);
         let (jobs, attempt) = (self.node.jobs().clone(), self.hosted.attempt);
@@ -137,7 +136,7 @@ impl Keeper {
         });
         edit.await?;
         if is_stopping {
-            return self.stop().await;
+            return self.stop("its workspace was idle").await;
         }
         Ok(match idle_s {
             _ if is_starting => began.elapsed() / 10,
@@ -146,8 +145,8 @@ impl Keeper {
         })
     }
 
-    async fn stop(&self) -> Result<Duration, NodeError> {
-        self.node.write(Event::StopRequested { job: self.hosted.attempt.job }).await?;
+    async fn stop(&self, reason: &str) -> Result<Duration, NodeError> {
+        self.node.write_all(proto::stops::automatic_stop(self.hosted.attempt.job.group, reason).into()).await?;
         // Nothing is left to decide. This task is dropped when the job has ended.
         std::future::pending().await
     }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use exec::client::RunnerHandle;
 use exec::presence::{Activity, Owners, Presence};
 use proto::core_io::Run;
+use proto::ending::StopCause;
 use proto::owner::{ACTIVE_FACT, ACTIVITY_FACT, Desktop, POLICY_FACT, Policy, pauses};
 use proto::{AttemptId, GroupSpec, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
@@ -177,7 +178,7 @@ impl Watcher {
                     format!("the owner of {} needs it, so the job moves to another node", self.jobs.context.name);
                 layout::note_in_log(&self.jobs, run, &text);
             }
-            self.jobs.stop_processes(&self.runner, run);
+            self.jobs.stop_processes(&self.runner, run, StopCause::Owner);
         }
     }
 }

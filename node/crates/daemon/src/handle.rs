@@ -193,7 +193,7 @@ impl NodeHandle {
             )));
         }
         let may_wait =
-            |event: &Event| matches!(event, Event::StopRequested { .. } | Event::Marked { mark: Mark::Deleted, .. });
+            |event: &Event| proto::stops::is_stop(event) || matches!(event, Event::Marked { mark: Mark::Deleted, .. });
         if !events.iter().all(may_wait) {
             self.context.store.check_room()?;
         }

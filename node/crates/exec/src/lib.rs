@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod container;
+pub mod end_facts;
 pub mod environment;
 pub mod file_stats;
 pub mod footprint;

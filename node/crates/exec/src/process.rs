@@ -39,6 +39,7 @@ pub struct ProcessRow {
     pub cpu_ticks: u64,
     /// Whether the process has exited and only waits for its parent.
     pub zombie: bool,
+    pub handles_sigterm: bool,
 }
 
 /// A snapshot of all processes. It may be outdated as soon as it is read.
@@ -225,7 +226,7 @@ fn orphan_roots(table: &ProcessTable, markers: &BTreeSet<String>) -> BTreeSet<u3
 fn parse_stat(pid: u32, text: &[u8]) -> Option<ProcessRow> {
     let after_name = text.iter().rposition(|&byte| byte == b')')? + 1;
     let text = std::str::from_utf8(&text[after_name..]).ok()?;
-    let fields: Vec<&str> = text.split_ascii_whitespace().take(22).collect();
+    let fields: Vec<&str> = text.split_ascii_whitespace().take(32).collect();
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
     Some(ProcessRow {
         id: ProcessId { pid, start_time: number(22)? },
@@ -235,6 +236,7 @@ fn parse_stat(pid: u32, text: &[u8]) -> Option<ProcessRow> {
         resident_pages: number(24)?,
         cpu_ticks: (14..=17).filter_map(number).fold(0, u64::saturating_add),
         zombie: matches!(fields.first(), Some(&("Z" | "X" | "x"))),
+        handles_sigterm: number(34).is_some_and(|caught| caught >> (proto::ending::SIGTERM - 1) & 1 == 1),
     })
 }
 
@@ -260,6 +262,7 @@ mod tests {
             resident_pages: 0,
             cpu_ticks: 0,
             zombie,
+            handles_sigterm: false,
         }
     }
 

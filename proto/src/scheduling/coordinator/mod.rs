@@ -25,7 +25,6 @@ use crate::backlog::Backlog;
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::core_io::{Effect, News, Now};
 use crate::dependency::{DependencyStatus, Gate, gate};
-use crate::event::Event;
 use crate::group_state::{Closed, GroupState, RecountId};
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
@@ -494,9 +493,8 @@ impl Coordinator {
         }
         if parent.has_ended {
             parent.is_followed = true;
-            let job = JobId { group, member: Member::Only };
             if view.groups.get(&group).is_some_and(|live| live.record.stop.is_none()) {
-                out.events.push(Event::StopRequested { job });
+                out.events.extend(crate::stops::automatic_stop(group, "its parent job has ended"));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::edits::JobEdit;
-use crate::event::JobOutcome;
+use crate::event::{Event, JobOutcome};
 use crate::job::{GroupSpec, IndexRanges, LostReason, Trigger};
 use crate::membership::Liveness;
 use crate::message::{Accepting, Demand, Offer, OfferReply};
@@ -605,7 +605,7 @@ fn a_job_is_stopped_when_its_parent_has_ended() {
     let mut coordinator = leading(&mut view, GroupSpec { parent: Some(job(8)), ..spec(9_000) });
     assert_eq!(tick(&mut coordinator, at(25), &view), Did::NOTHING, "its parent runs");
     edit_group(&mut view, group(8), |record| record.tally = tally(0, 1, 0));
-    let stops = Did::wrote([Event::StopRequested { job: job(7) }]);
+    let stops = Did::wrote(crate::stops::automatic_stop(group(7), "its parent job has ended"));
     assert_eq!(tick(&mut coordinator, at(50), &view), stops);
     assert_eq!(tick(&mut coordinator, at(75), &view), Did::NOTHING, "reported once");
 }
@@ -623,7 +623,7 @@ fn a_parent_that_is_not_in_memory_is_read_from_the_store() {
     edit_group(&mut view, group(8), |record| record.tally = tally(1, 0, 0));
     let over = view.groups.remove(&group(8)).expect("just put").record;
     coordinator.on_looked_up(job(8), Some(&over), None);
-    let stops = Did::wrote([Event::StopRequested { job: job(7) }]);
+    let stops = Did::wrote(crate::stops::automatic_stop(group(7), "its parent job has ended"));
     assert_eq!(tick(&mut coordinator, at(2_050), &view), stops);
 }
 

@@ -54,10 +54,7 @@ impl LoopActor {
                 self.on_reports(reports);
             }
             Effect::Preempt { attempt, .. } => {
-                self.attempts.note(
-                    attempt,
-                    "another job needs the resources; this one runs again later, and uses no retry".to_owned(),
-                );
+                self.attempts.note_preemption(attempt);
                 self.run_effect(Effect::Halt(attempt));
             }
             Effect::StartRank(attempt) => self.attempts.start_rank(attempt),

@@ -51,7 +51,9 @@ pub(super) fn paths_of_job(job: &JobRecord, dir: &str) -> Vec<NamedPath> {
         let (finished, tracked) = (attempt.finished.as_deref(), attempt.tracked.as_ref().and_then(|it| it.files));
         // Rank 0 has the outputs of the other ranks.
         let outputs = finished.and_then(|it| it.outputs).filter(|_| firsts.contains(key));
-        paths.extend(outputs.map(|it| NamedPath::directory(format!("{dir}outputs/"), it.manifest)));
+        let name =
+            if finished.is_some_and(|it| it.has_vanished()) && Some(*key) == counted { "unsynced" } else { "outputs" };
+        paths.extend(outputs.map(|it| NamedPath::directory(format!("{dir}{name}/"), it.manifest)));
         paths.extend(tracked.map(|it| NamedPath::directory(format!("{dir}tracked/"), it.manifest)));
         let log = finished.and_then(|it| it.log.as_ref());
         paths.extend(log.map(|it| NamedPath { path: format!("{dir}{LOG_FILE}"), id: it.content, size: Some(it.size) }));

@@ -13,7 +13,7 @@ use proto::keyring::{Adoption, SecretChange};
 use proto::message::Message;
 use proto::ticket::Secret;
 use proto::view::{NodeView, Presence, View};
-use proto::{Core, GroupId, JobId, Member, NodeId};
+use proto::{Core, GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -180,7 +180,7 @@ impl Admission {
         let groups = groups.filter(|&(group, _)| comes_from(view, *group, &self.expelled));
         groups
             .take(STOPS_MAX)
-            .map(|(&group, _)| Event::StopRequested { job: JobId { group, member: Member::Only } })
+            .flat_map(|(&group, _)| proto::stops::automatic_stop(group, "the node that submitted it was removed"))
             .collect()
     }
 

@@ -11,8 +11,9 @@ use job_files::JobDirectory;
 use proto::blob::FileKind;
 use proto::checkpoint::files::merged;
 use proto::core_io::Run;
+use proto::ending::{EndingCause, set_apart};
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
-use proto::job::{BundleRef, LostReason, OnLost, Usage};
+use proto::job::{BundleRef, LostReason};
 use proto::record::{AttemptKey, Checkpoint};
 use proto::sweep::trial::is_trial;
 use proto::track::Summary;
@@ -23,17 +24,17 @@ use tokio::sync::oneshot;
 
 use crate::bundle;
 use crate::bundle::store_manifest;
+use crate::jobs::Jobs;
+use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::{note_in_log, note_skipped};
-use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::checkpoints::listing::has_git_credentials;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::checkpoints::{advice, earlier, has_own_files, parts};
-use crate::jobs::results::{edge, log_times, runtime_info, traceback};
+use crate::jobs::observe::{self, ObservedEnd};
+use crate::jobs::results::{edge, log_times, runtime_info};
 use crate::jobs::rounds::ending::RoundEnd;
-use crate::jobs::running::{gpus, interrupt, leftovers, shared_memory, warning};
-use crate::jobs::tracks::{imports, tracking};
-use crate::jobs::{Jobs, rounds};
+use crate::jobs::tracks::tracking;
 use crate::small_outputs;
 use crate::spawn;
 use crate::spawn::lock;
@@ -142,33 +143,14 @@ fn summary_of_trial<'a>(run: &Run, update: Option<&'a mut TrackUpdate>) -> Optio
 pub(crate) async fn collect(
     jobs: &Arc<Jobs>,
     run: &Arc<Run>,
-    mut ended: Ended,
+    ended: Ended,
     round_end: Option<oneshot::Receiver<RoundEnd>>,
     on_saved: impl Fn(Checkpoint) -> Option<()>,
 ) -> Option<Collected> {
-    // The signal of an engine may have reached the job or the runner first.
-    if jobs.context.is_temporary && !matches!(ended.ending, Ending::Exited { code: 0 } | Ending::Stopped) {
-        tokio::time::sleep(proto::temporary::SIGNAL_SPREAD).await;
-    }
-    if proto::image::has_image(&run.spec) {
-        jobs.end_container(&mut ended).await;
-    }
-    if interrupt::was_interrupted(jobs, run) {
-        ended.ending = Ending::Stopped;
-    }
-    excuse_failed_gpu(jobs, run, &mut ended).await;
-    let hang = rounds::ending::note_hang(jobs, &mut ended);
-    if let Some(round_end) = round_end {
-        rounds::ending::conclude(jobs, run, (&mut ended, hang), round_end).await?;
-    }
-    let is_replaced = crate::workspaces::finish(&jobs.workspaces, run).await;
-    let reported = finished(ended.clone());
-    let decide = move |jobs: &Jobs, run: &Run| {
-        imports::at_end(jobs, run, reported.started_unix_ms, &reported.ending)?;
-        edge::warn_of_files_on_machine(jobs, run, reported.started_unix_ms);
-        Ok(decide_ending(jobs, run, reported.clone(), is_replaced))
-    };
-    let (result, last) = until_stored(jobs, run, &ended, decide).await?;
+    let seen = observe::processes(jobs, run, &ended, round_end).await?;
+    let look = move |jobs: &Jobs, run: &Run| observe::files(jobs, run, seen.clone());
+    let ObservedEnd { result, cause, last_save: last } = until_stored(jobs, run, &ended, look).await?;
+    observe::record_cause(jobs, run, cause);
     advice::check_restart(jobs, run).await;
     let (mut collected, has_started) = (Collected::from(result.clone()), result.started_unix_ms > 0);
     let left = earlier::for_result(jobs, run).await;
@@ -178,7 +160,7 @@ pub(crate) async fn collect(
     if let Some(checkpoint) = checkpoint {
         on_saved(checkpoint)?;
         // The node is about to leave, and the job continues elsewhere.
-        let (is_leaving, since) = (ended.ending == Ending::Lost(LostReason::RunnerDown), Instant::now());
+        let (is_leaving, since) = (collected.finished.ending == Ending::Lost(LostReason::RunnerDown), Instant::now());
         while is_leaving && is_being_copied(jobs, checkpoint.bundle, since).await {
             tokio::time::sleep(COPY_CHECK_EVERY).await;
         }
@@ -210,31 +192,6 @@ pub(crate) async fn collect(
     Some(collected)
 }
 
-/// Reads the GPUs of an attempt before the next job gets them. If one has failed, so that the attempt has failed too,
-/// the attempt counts as stopped. Its job then runs again without using a retry.
-async fn excuse_failed_gpu(jobs: &Jobs, run: &Run, ended: &mut Ended) {
-    if run.reservation.gpus.is_empty() {
-        return;
-    }
-    let (machine, own) = (jobs.machine.clone(), run.reservation.clone());
-    let has_failed = matches!(ended.ending, Ending::Exited { code: 1.. } | Ending::Signalled { .. } | Ending::TimedOut);
-    let check = move || {
-        if has_failed {
-            machine.try_cuda(&own.cards());
-        }
-        machine.check_gpus(&own.gpus).fault(&own.cards())
-    };
-    let Ok(Some(fault)) = spawn::blocking(check).await else {
-        return;
-    };
-    if has_failed && run.spec.on_lost == OnLost::Rerun {
-        ended.ending = Ending::Stopped;
-        note_in_log(jobs, run, &format!("{fault}; the job runs again, and this uses no retry"));
-    } else {
-        note_in_log(jobs, run, &fault);
-    }
-}
-
 /// Repeats `work` on a blocking thread until it succeeds, and tells users why it does not.
 async fn until_stored<T: Send + 'static>(
     jobs: &Arc<Jobs>,
@@ -250,7 +207,11 @@ async fn until_stored<T: Send + 'static>(
             let (jobs, run, ended, work) = shared;
             work(&jobs, &run).inspect_err(|_| {
                 remove_temporary_files(&jobs, &run);
-                leftovers::remember_end(&jobs, &ended);
+                // The files may wait for long, and the runner has the end only in memory. The next try repeats this.
+                let dir = layout::attempt_dir(&jobs.context.home, run.attempt);
+                if let Err(error) = exec::end_facts::make_durable(&dir, &ended) {
+                    tracing::debug!(attempt = %run.attempt, %error, "cannot store the end of an attempt");
+                }
             })
         };
         let why = match spawn::blocking(attempt).await {
@@ -278,52 +239,6 @@ fn remove_temporary_files(jobs: &Jobs, run: &Run) {
     let _ = job_files::remove_tree(layout::attempt_dir(&jobs.context.home, run.attempt).join("tmp"));
 }
 
-/// The result as the log gets it, and what the checkpoint directory contains. Blocks.
-fn decide_ending(
-    jobs: &Jobs,
-    run: &Run,
-    mut result: AttemptFinished,
-    is_replaced: bool,
-) -> (AttemptFinished, LastSave) {
-    if result.started_unix_ms > 0 {
-        edge::keep_files_beside(jobs, run);
-    }
-    let last = ending::examine(jobs, run, &result);
-    traceback::note(jobs, run.attempt, &result.ending);
-    traceback::note_remedy(jobs, run, &result.ending);
-    shared_memory::note_leftovers(jobs, run, &result);
-    if run.spec.external_process.is_some() {
-        // The process that waited for the external one used almost nothing. The usage of the external process itself is
-        // in its metrics.
-        result.usage = Usage::default();
-    }
-    // A stopped attempt leaves its job unfinished, and does not count as a failure.
-    if result.ending == Ending::Stopped && gpus::has_exceeded_share(&jobs.context.home, run) {
-        result.ending = Ending::OutOfMemory;
-    } else if is_replaced || trials::has_paused(&jobs.context.home, run, &result.ending) {
-        result.ending = Ending::Stopped;
-    } else if result.ending == Ending::Stopped && imports::was_pruned(&jobs.context.home, run) {
-        result.ending = Ending::Exited { code: 0 };
-    } else if matches!(last, LastSave::Suspect(fallback) if fallback.is_older) {
-        let code = result.ending.exit_code();
-        note_in_log(jobs, run, &format!("failed with code {code} right after a restore; trying the checkpoint before"));
-        result.ending = Ending::Stopped;
-    } else if result.ending == (Ending::Exited { code: 0 })
-        && run.spec.options.warning.is_some()
-        && warning::was_warned(&jobs.context.home, run.attempt)
-    {
-        note_in_log(jobs, run, "the job has ended after the warning about its timeout, so it counts as timed out");
-        result.ending = Ending::TimedOut;
-    }
-    if result.ending == (Ending::Exited { code: 0 }) && edge::lacks_declared_path(jobs, run) {
-        result.ending = Ending::Exited { code: 1 };
-    }
-    if jobs.archives.ignores_named_place(run, jobs.has_account_of(run)) {
-        note_in_log(jobs, run, "--archive was ignored: only the node's own user can name a directory; use a bucket");
-    }
-    (result, last)
-}
-
 /// Whether the job ends with this attempt, as far as this node knows. Blocks.
 fn is_last_attempt(jobs: &Jobs, run: &Run, result: &AttemptFinished) -> bool {
     let job = run.attempt.job;
@@ -349,13 +264,13 @@ fn store_files(
         return Ok((None, None));
     }
     if run.attempt.node_rank() > 0 {
-        return Ok((if has_own_files(jobs, run) { store_files_of_rank(jobs, run)? } else { None }, None));
+        return Ok((if has_own_files(jobs, run) { store_files_of_rank(jobs, run, result)? } else { None }, None));
     }
     let save = ending::store_last(jobs, run, last, has_completed)?;
     if !run.spec.keep_outputs {
         return Ok((None, save.checkpoint));
     }
-    let made = outputs(jobs, run, result.started_unix_ms > 0, last != LastSave::None)?;
+    let made = outputs(jobs, run, result, last != LastSave::None)?;
     let is_last = has_completed || (last != LastSave::None && is_last_attempt(jobs, run, result));
     let restored = earlier::restored(jobs, run).outputs;
     let of_all_ranks =
@@ -366,9 +281,12 @@ fn store_files(
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
     let bundle = if is_empty { None } else { Some(store_manifest(&jobs.context.blobs, &manifest)?) };
     note_skipped(jobs, run, "output not stored", &made);
+    let AttemptId { job, epoch, number } = run.attempt;
+    let get = format!("fnode job get {job} --attempt {epoch}.{number}");
+    if result.has_vanished() && bundle.is_some() {
+        note_in_log(jobs, run, &format!("{}; {get} has them", EndingCause::Crash));
+    }
     if let Some(path) = incomplete.filter(|_| last == LastSave::Incomplete) {
-        let AttemptId { job, epoch, number } = run.attempt;
-        let get = format!("fnode job get {job} --attempt {epoch}.{number}");
         note_in_log(
             jobs,
             run,
@@ -379,8 +297,8 @@ fn store_files(
 }
 
 /// Stores what a higher rank leaves to rank 0: its outputs, and its part of the checkpoint. Blocks.
-fn store_files_of_rank(jobs: &Jobs, run: &Run) -> Result<Option<BundleRef>, PackError> {
-    let mut made = if run.spec.keep_outputs { outputs(jobs, run, true, true)? } else { Outputs::default() };
+fn store_files_of_rank(jobs: &Jobs, run: &Run, result: &AttemptFinished) -> Result<Option<BundleRef>, PackError> {
+    let mut made = if run.spec.keep_outputs { outputs(jobs, run, result, true)? } else { Outputs::default() };
     note_skipped(jobs, run, "output not stored", &made);
     make_links_relative(&mut made.manifest, &layout::work_dir(&jobs.context.home, run), "");
     let all = parts::add_own(jobs, run, made.manifest)?;
@@ -388,7 +306,8 @@ fn store_files_of_rank(jobs: &Jobs, run: &Run) -> Result<Option<BundleRef>, Pack
 }
 
 /// The files in the working directory. With `has_save`, a checkpoint directory in it was stored separately.
-fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<Outputs, PackError> {
+fn outputs(jobs: &Jobs, run: &Run, result: &AttemptFinished, has_save: bool) -> Result<Outputs, PackError> {
+    let has_started = result.started_unix_ms > 0 || run.attempt.node_rank() > 0;
     let small = run.spec.bundle.and_then(|bundle| jobs.context.blobs.small_bundle(bundle.manifest));
     let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&jobs.context.blobs, bundle.manifest).ok());
     let large = if small.is_none() { read() } else { None };
@@ -403,7 +322,7 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
             JobDirectory::open(&path).map_err(|_| PackError::Unreadable { path: path.clone(), source })?
         }
         Err(_) => {
-            if has_started {
+            if has_started && !result.has_vanished() {
                 note_in_log(jobs, run, "cannot store the outputs: the job has removed or replaced its directory");
             }
             return Ok(Outputs::default());
@@ -419,6 +338,9 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
     };
     let how = Collecting { dir: &dir, path: &path, original, is_ignored: &is_ignored, has_ended: true };
     let mut outputs = jobs.context.blobs.collect(how)?;
+    if result.has_vanished() {
+        outputs.manifest = set_apart(outputs.manifest, original.unwrap_or(&Manifest::default()));
+    }
     // Missing files count as removed by the job only if its directory was filled from its bundle. This is not so if the
     // preparation failed, or for external processes.
     if !has_started || run.spec.external_process.is_some() {

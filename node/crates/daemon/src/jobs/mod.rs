@@ -1,7 +1,8 @@
 //! Jobs on this node, from the order of the core to the record of their end. Start reading at `lifecycle/`.
 //!
 //! It leads an attempt through three phases: `prepare/` makes its directory, environment and variables, `running/`
-//! observes it, and `collect.rs` stores what it leaves. No phase imports a later one.
+//! watches it, and `collect.rs` stores what it leaves, after `observe.rs` has gathered the facts about its end. No phase
+//! imports a later one.
 //!
 //! The phases use `containers/`, `environments/`, `rounds/` (jobs on several nodes) and `checkpoints/`. `results/` and
 //! `live_files/` read for users, and `clients/` stores what MLflow clients send. `tracks/` and `attempt/` are below all
@@ -16,6 +17,7 @@ pub mod containers;
 pub mod environments;
 pub(crate) mod lifecycle;
 pub mod live_files;
+mod observe;
 pub(crate) mod prepare;
 mod records;
 pub(crate) mod requests;

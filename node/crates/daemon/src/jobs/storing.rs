@@ -8,7 +8,6 @@ use std::time::Duration;
 use exec::protocol::Started;
 use proto::{AttemptId, JobId, NodeId};
 
-use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::checkpoints::Saving;
 use crate::jobs::tracks::imports::Imports;
@@ -34,7 +33,8 @@ pub(crate) struct Storing {
     pub(crate) restored_unix_ms: OnceLock<u64>,
     /// Set when users have been told that it has not continued from there.
     pub(crate) began_again: OnceLock<()>,
-    signalled_unix_ms: OnceLock<u64>,
+    /// The requests of this daemon, and what it has found when it adopted the attempt.
+    pub(crate) end_facts: Mutex<Vec<proto::ending::EndFact>>,
     pub(crate) rank: crate::jobs::rounds::RankNotes,
     /// The last listing that this rank has sent to rank 0.
     pub(crate) last_part: Mutex<proto::checkpoint::parts::PartListing>,
@@ -42,17 +42,6 @@ pub(crate) struct Storing {
 
 #[derive(Default)]
 pub(crate) struct AllStoring(Mutex<BTreeMap<AttemptId, Weak<Storing>>>);
-
-impl Storing {
-    /// Records that the processes are about to get SIGTERM.
-    pub(crate) fn note_signal(&self) {
-        self.signalled_unix_ms.get_or_init(unix_ms);
-    }
-
-    pub(crate) fn signalled_unix_ms(&self) -> Option<u64> {
-        self.signalled_unix_ms.get().copied()
-    }
-}
 
 impl AllStoring {
     pub(crate) fn of(&self, attempt: AttemptId) -> Arc<Storing> {

@@ -8,13 +8,13 @@ use exec::client::RunnerHandle;
 use futures::future::join_all;
 use metrics::PointSelection;
 use proto::core_io::Run;
+use proto::ending::StopCause;
 use proto::sweep::{Goal, Objective, Report};
 use proto::track::{MetricSummary, Scalar};
 use proto::{AttemptId, JobRole};
 
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::note_in_log;
-use crate::jobs::tracks::imports::note_pruned;
 use crate::spawn;
 use crate::sweeps::reports::compared;
 use crate::sweeps::{ReportDecision, Sweeps, TrialReport};
@@ -66,7 +66,9 @@ async fn advance(
         let read = spawn::blocking(move || report_at(&shared.0, &shared.1, &shared.2, step));
         let Ok(Some(values)) = read.await else { return stage };
         if let PruningStage::Decided(step, decision) = stage {
-            if decision == ReportDecision::Stop && note_pruned(&sweeps.context.home, run).is_err() {
+            if decision == ReportDecision::Stop
+                && sweeps.jobs.store_end_request(run.attempt, StopCause::SweepStop, None).is_err()
+            {
                 return stage;
             }
             let verb = if decision == ReportDecision::Stop { "stops" } else { "pauses" };
@@ -75,7 +77,7 @@ async fn advance(
                 run,
                 &format!("the sweep {verb} this trial for value {step} of {}", objective.metric),
             );
-            sweeps.jobs.stop_processes(runner, run);
+            sweeps.jobs.stop_processes(runner, run, StopCause::Daemon);
             return PruningStage::Nothing;
         }
         stage = match sweeps.decide(run, TrialReport { step, values, log: false }).await {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proto::JobId;
 use proto::core_io::Run;
+use proto::ending::StopCause;
 use proto::event::Event;
 use proto::statistic::{MetricView, Statistic};
 use proto::sweep::trial::is_trial;
@@ -70,7 +71,7 @@ impl Sweeps {
         let decision = self.decide(&run, report).await?;
         // Rank 0 may leave its loop now, without the others.
         if decision == ReportDecision::Finish && run.attempt.node_rank() == 0 && !run.spec.round().is_empty() {
-            trials::note_pruned(&self.context.home, run.attempt)?;
+            trials::ask_to_end(&self.jobs, run.attempt, StopCause::SweepStop)?;
         }
         Ok(decision)
     }
@@ -90,9 +91,9 @@ impl Sweeps {
         };
         match decision {
             _ if run.attempt.node_rank() > 0 => {}
-            ReportDecision::Pause => trials::note_paused(&self.context.home, run.attempt)?,
+            ReportDecision::Pause => trials::ask_to_end(&self.jobs, run.attempt, StopCause::SweepPause)?,
             ReportDecision::Stop if !run.spec.round().is_empty() => {
-                trials::note_pruned(&self.context.home, run.attempt)?
+                trials::ask_to_end(&self.jobs, run.attempt, StopCause::SweepStop)?
             }
             _ => {}
         }

@@ -2,12 +2,13 @@
 //! files, and `upkeep.rs` finishes what has failed. The crate `controllers` decides when a running one is saved or
 //! stopped. `proto::workspace` has the rules.
 
+mod crash;
 mod saves;
 mod upkeep;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use proto::core_io::Run;
@@ -42,6 +43,7 @@ pub struct Workspaces {
     files: Mutex<BTreeMap<GroupId, Weak<tokio::sync::Mutex<()>>>>,
     /// The ended attempts whose last save has failed. It is tried again.
     unsaved: Mutex<BTreeMap<AttemptId, WorkspaceOrigin>>,
+    held: OnceLock<Vec<AttemptId>>,
 }
 
 /// A running attempt, and a token that is cancelled at its end, before its last save.
@@ -51,7 +53,16 @@ impl Workspaces {
     pub(crate) fn new(context: Arc<Context>, replication: Arc<Replication>, versions: Arc<Versions>) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (edits, files, unsaved) = Default::default();
-        Self { context, replication, versions, started: (sender, receiver.into()), edits, files, unsaved }
+        Self {
+            context,
+            replication,
+            versions,
+            started: (sender, receiver.into()),
+            edits,
+            files,
+            unsaved,
+            held: OnceLock::new(),
+        }
     }
 
     /// Hands the attempt of a workspace to its controller, until the result is dropped. `None` for other jobs.
@@ -134,9 +145,19 @@ impl Hosted {
 
     /// Saves the files for the last time. The directory is removed only if the save has everything.
     async fn close(&self) -> Result<(), NodeError> {
+        if let Some(aside) = self.set_aside_after_crash().await?
+            && let Err(error) = Box::pin(aside.close_or_retry()).await
+        {
+            tracing::warn!(workspace = self.origin.name, %error, "cannot save the files that a crash has left");
+        }
         let (directory, mut is_unneeded) = (self.directory(), self.workspace()?.is_none());
         if self.read()?.is_some_and(|(_, session)| !session.is_closed) {
             is_unneeded = !directory.exists() || self.save(None).await?;
+            if !is_unneeded {
+                // A later session takes the unsaved files from there, perhaps after a power cut.
+                let left = directory.clone();
+                blocking(move || job_files::sync_tree(&left).map_err(|it| NodeError::Invalid(it.to_string()))).await?;
+            }
             self.edit(|session| (session.is_closed, session.stops_unix_ms) = (true, None)).await?;
         }
         blocking(move || {
@@ -265,12 +286,18 @@ impl Hosted {
         let last = stored.history.last_save().filter(|last| last.manifest == files);
         let unix_ms = last.map_or(session.began_unix_ms, |last| last.unix_ms);
         session.add(Save { unix_ms, ..saves::describe(files, &manifest, copies) });
+        session.boot = exec::process::boot_id().unwrap_or_default();
         session.served = stored.requests.saves;
         let turn = self.all.edits.lock().await;
         self.write(&current()?, session).await.map_err(failure)?;
         drop(turn);
         // This comes last, because only the directory of a recorded session is saved after a crash.
-        for earlier in stored.history.sessions().iter().filter(|it| it.node == context.me && it.has_left_files()) {
+        for earlier in stored
+            .history
+            .sessions()
+            .iter()
+            .filter(|it| it.node == context.me && it.has_left_files() && !it.is_salvage())
+        {
             if let Err(error) = self.bring_back(earlier, manifest.clone()).await {
                 context.notice(format!("cannot bring back the unsaved files of workspace {}: {error}", stored.name));
             }

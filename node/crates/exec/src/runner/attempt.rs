@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use proto::ending::{EndRequest, SIGKILL, SIGTERM, StopCause, runner_ending};
 use proto::job::{Ending, LostReason, Usage};
 use rustix::process::Signal;
 
@@ -29,8 +30,10 @@ const REMOVAL_TIME: Duration = Duration::from_secs(5);
 pub(super) struct Attempt {
     pub(super) started: Started,
     pub(super) phase: Phase,
-    /// The reason why the runner stops it. `None` if it ends by itself.
-    pub(super) cause: Option<Cause>,
+    /// The first signal of the runner. `None` if it ends by itself.
+    pub(super) request: Option<EndRequest>,
+    /// Whether one of its processes was seen with a handler for SIGTERM.
+    pub(super) handles_sigterm: bool,
     /// The exit status of the main process. `None` while it runs.
     pub(super) exit: Option<Reaped>,
     /// The time when `attempts.rs` must check it again.
@@ -68,16 +71,8 @@ pub(super) enum Phase {
     Stopping,
     /// SIGKILL is sent repeatedly. The timer is the time of the next round.
     Killing { since: Instant, pause: Duration },
-}
-
-/// The reason why the runner stops an attempt. Later reasons do not replace the first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
-    Stopped,
-    TimedOut,
-    OutOfMemory,
-    /// The runner itself shuts down.
-    Shutdown,
+    /// All processes have exited, perhaps because of a shutdown. The timer is the end of the wait for its signal.
+    Exited { unix_ms: u64 },
 }
 
 /// When a timeout expires. One that exceeds the range of the clock never does.
@@ -98,7 +93,8 @@ impl Attempt {
         Self {
             started,
             phase: Phase::Running,
-            cause: None,
+            request: None,
+            handles_sigterm: false,
             exit: None,
             timer: deadline(now, timeout),
             timeout,
@@ -129,6 +125,7 @@ impl Attempt {
 
     /// Measures the memory of `tree`, its processes. Returns whether the runner must kill it for exceeding its limit.
     pub(super) fn measure_memory(&mut self, tree: &[ProcessRow], now: Instant) -> bool {
+        self.handles_sigterm |= tree.iter().any(|row| row.handles_sigterm);
         let limited = self.cgroup.as_ref().filter(|group| group.is_limited);
         let limit = Some(self.memory_limit_bytes).filter(|&limit| limit > 0 && limited.is_none());
         self.memory.measure(tree, limited.and_then(Cgroup::memory_used), limit, now)
@@ -136,16 +133,16 @@ impl Attempt {
 
     /// Begins to stop it for the reason `cause`. Returns whether to send SIGTERM now. Repeated calls can only shorten
     /// the grace period.
-    pub(super) fn stop(&mut self, cause: Cause, grace: Duration, now: Instant) -> bool {
+    pub(super) fn stop(&mut self, cause: StopCause, grace: Duration, now: Instant) -> bool {
         let end = now.checked_add(if self.is_supervisor { grace.saturating_add(REMOVAL_TIME) } else { grace });
         match self.phase {
-            Phase::Killing { .. } => false,
+            Phase::Killing { .. } | Phase::Exited { .. } => false,
             Phase::Stopping => {
                 self.timer = [self.timer, end].into_iter().flatten().min();
                 false
             }
             Phase::Running => {
-                self.cause = self.cause.or(Some(cause));
+                self.note_request(cause, SIGTERM);
                 self.phase = Phase::Stopping;
                 self.timer = end;
                 true
@@ -155,17 +152,22 @@ impl Attempt {
 
     /// Begins or continues to kill it, and sets the timer for the next round. `cause` is used only if there was no
     /// earlier reason.
-    pub(super) fn kill(&mut self, cause: Option<Cause>, now: Instant) {
+    pub(super) fn kill(&mut self, cause: Option<StopCause>, now: Instant) {
         self.phase = match self.phase {
             Phase::Killing { since, pause } => Phase::Killing { since, pause: (pause * 2).min(ROUND_MAX) },
+            Phase::Exited { .. } => return,
             Phase::Running | Phase::Stopping => Phase::Killing { since: now, pause: ROUND_MIN },
         };
-        if self.exit.is_none() {
-            self.cause = self.cause.or(cause);
+        if let Some(cause) = cause.filter(|_| self.exit.is_none()) {
+            self.note_request(cause, SIGKILL);
         }
         if let Phase::Killing { pause, .. } = self.phase {
             self.timer = now.checked_add(pause);
         }
+    }
+
+    pub(super) fn note_request(&mut self, cause: StopCause, signal: u8) {
+        self.request.get_or_insert_with(|| EndRequest { cause, signal: Some(signal), unix_ms: unix_ms() });
     }
 
     /// Whether the main process has exited but the other processes have survived SIGKILL for too long.
@@ -182,22 +184,14 @@ impl Attempt {
         usage.memory_max_bytes = self.cgroup.as_ref().map_or(peak, |group| group.memory_peak(peak));
         Ended {
             attempt: self.started.attempt,
-            ending: self.ending(oom_count),
+            ending: runner_ending(self.request.map(|request| request.cause), self.exit_of_main(oom_count)),
             usage,
             started_unix_ms: self.started.started_unix_ms,
-            ended_unix_ms: unix_ms(),
+            ended_unix_ms: if let Phase::Exited { unix_ms } = self.phase { unix_ms } else { unix_ms() },
         }
     }
 
-    fn ending(&self, oom_count: impl FnOnce() -> u64) -> Ending {
-        match self.cause {
-            Some(Cause::Stopped) => return Ending::Stopped,
-            Some(Cause::TimedOut) => return Ending::TimedOut,
-            Some(Cause::OutOfMemory) => return Ending::OutOfMemory,
-            Some(Cause::Shutdown) => return Ending::Lost(LostReason::RunnerDown),
-            None => {}
-        }
-        // Without a cause, only an attempt whose main process has exited gets here.
+    pub(super) fn exit_of_main(&self, oom_count: impl FnOnce() -> u64) -> Ending {
         let Some(exit) = self.exit else { return Ending::Lost(LostReason::RunnerDown) };
         if !exit.status.success() && self.cgroup.as_ref().is_some_and(|group| group.oom_kills() > 0) {
             return Ending::OutOfMemory;
@@ -234,7 +228,8 @@ mod tests {
                 started_unix_ms: 4,
             },
             phase: Phase::Running,
-            cause: None,
+            request: None,
+            handles_sigterm: false,
             exit: None,
             timer: Some(now + Duration::from_secs(60)),
             timeout: Duration::from_secs(60),
@@ -275,14 +270,14 @@ mod tests {
     fn the_first_cause_stays_and_a_second_stop_only_shortens_the_grace() {
         let now = Instant::now();
         let mut attempt = attempt(now);
-        assert!(attempt.stop(Cause::TimedOut, Duration::from_secs(5), now));
-        assert!(!attempt.stop(Cause::Stopped, Duration::from_secs(9), now));
+        assert!(attempt.stop(StopCause::Timeout, Duration::from_secs(5), now));
+        assert!(!attempt.stop(StopCause::Daemon, Duration::from_secs(9), now));
         assert_eq!(attempt.timer, Some(now + Duration::from_secs(5)));
-        assert!(!attempt.stop(Cause::Stopped, Duration::from_secs(1), now));
+        assert!(!attempt.stop(StopCause::Daemon, Duration::from_secs(1), now));
         assert_eq!(attempt.timer, Some(now + Duration::from_secs(1)));
         attempt.kill(None, now);
         assert_eq!(attempt.timer, Some(now + ROUND_MIN));
-        attempt.kill(Some(Cause::OutOfMemory), now);
+        attempt.kill(Some(StopCause::MemoryLimit), now);
         assert_eq!(attempt.timer, Some(now + 2 * ROUND_MIN));
         attempt.exit = exited(0);
         assert_eq!(attempt.ended(|| 0).ending, Ending::TimedOut);
@@ -294,7 +289,7 @@ mod tests {
         let now = Instant::now();
         let mut attempt = attempt(now);
         attempt.exit = exited(3 << 8);
-        attempt.kill(Some(Cause::OutOfMemory), now);
+        attempt.kill(Some(StopCause::MemoryLimit), now);
         assert_eq!(attempt.ended(|| 0).ending, Ending::Exited { code: 3 });
     }
 }

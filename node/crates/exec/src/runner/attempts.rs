@@ -9,13 +9,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proto::AttemptId;
+use proto::ending::StopCause;
 use proto::job::{Ending, LostReason, StartFailure, Usage};
 use rustix::process::{Pid, Signal, test_kill_process, test_kill_process_group};
 
-use super::attempt::{Attempt, Cause, Phase};
+use super::attempt::{Attempt, Phase};
 use super::cgroup::{Cgroup, Cgroups};
 use super::cleaner::Cleaner;
 use super::job_logs::JobLogs;
@@ -30,6 +32,8 @@ use super::warm::{ReusableProcess, StartMode, WarmStarts};
 use crate::process::{ProcessRow, ProcessTable, raw_pid, signal, signal_group};
 use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started};
 
+#[path = "exits.rs"]
+mod exits;
 #[path = "pauses.rs"]
 mod pauses;
 #[path = "reuse.rs"]
@@ -64,6 +68,7 @@ pub(super) struct AttemptTable {
     /// is enough.
     stopping: BTreeSet<AttemptId>,
     pauses: pauses::Pauses,
+    exits: exits::Exits,
     orphans: Orphans,
     tags: Tags,
     watchdog: Watchdog,
@@ -76,7 +81,13 @@ pub(super) struct AttemptTable {
 
 impl AttemptTable {
     /// Creates an empty table with the endings `ended` of the previous runner.
-    pub(super) fn new(spawner: Spawner, cgroups: Option<Cgroups>, tags: Tags, ended: Vec<Ended>) -> Self {
+    pub(super) fn new(
+        spawner: Spawner,
+        cgroups: Option<Cgroups>,
+        tags: Tags,
+        ended: Vec<Ended>,
+        jobs: PathBuf,
+    ) -> Self {
         Self {
             spawner,
             cgroups,
@@ -92,6 +103,7 @@ impl AttemptTable {
             timers: BTreeSet::new(),
             stopping: BTreeSet::new(),
             pauses: pauses::Pauses::default(),
+            exits: exits::Exits::new(jobs),
             orphans: Orphans::new(),
             tags,
             watchdog: Watchdog::default(),
@@ -181,7 +193,7 @@ impl AttemptTable {
             self.is_urgent = true;
             self.events.push(Event::Ended(ended.clone()));
         } else if self.live.contains_key(&id) {
-            self.begin_stop(id, Cause::Stopped, grace, now);
+            self.begin_stop(id, StopCause::Daemon, grace, now);
         } else if let Some(order) = self.waiting.remove(id) {
             self.clean_unstarted(order);
             self.report(never_started(id, Ending::Stopped));
@@ -219,7 +231,7 @@ impl AttemptTable {
         }
         let all: Vec<_> = self.live.iter().map(|(&id, attempt)| (id, attempt.grace)).collect();
         for (id, grace) in all {
-            self.begin_stop(id, Cause::Shutdown, grace, now);
+            self.begin_stop(id, StopCause::Shutdown, grace, now);
         }
     }
 
@@ -254,6 +266,7 @@ impl AttemptTable {
                 // This must happen before the wait. Until then, the kernel cannot reuse the group number.
                 kill_group(pid);
             }
+            exits::look_at_zombie(attempt, now);
             attempt.exit = Some(sys::reap(pid).expect("a child that exited stays until it is waited for"));
             // The timeout applies only to the main process, so its timer is removed. The timer of a grace period stays,
             // because it applies to all processes.
@@ -286,8 +299,9 @@ impl AttemptTable {
             self.set_timer(id, None);
             let attempt = self.live.get(&id).expect("only live attempts have timers");
             match attempt.phase {
-                Phase::Running => self.begin_stop(id, Cause::TimedOut, attempt.grace, now),
+                Phase::Running => self.begin_stop(id, StopCause::Timeout, attempt.grace, now),
                 Phase::Stopping | Phase::Killing { .. } => killing.push(id),
+                Phase::Exited { .. } => self.finish(id, now),
             }
         }
         self.kill_round(&killing, None, now);
@@ -428,7 +442,7 @@ impl AttemptTable {
         .ok()
     }
 
-    fn begin_stop(&mut self, id: AttemptId, cause: Cause, grace: Duration, now: Instant) {
+    fn begin_stop(&mut self, id: AttemptId, cause: StopCause, grace: Duration, now: Instant) {
         let Some(attempt) = self.live.get_mut(&id) else { return };
         let before = attempt.timer;
         // If the main process has exited, the remaining processes are already being killed.
@@ -450,7 +464,7 @@ impl AttemptTable {
         for id in draining {
             let attempt = self.live.get(&id).expect("draining attempts are live");
             if !self.has_survivors(id, attempt) {
-                self.finish(id, now);
+                self.on_all_exited(id, now);
             } else if attempt.phase == Phase::Running {
                 leftover.push(id);
             }
@@ -467,7 +481,7 @@ impl AttemptTable {
     }
 
     /// Sends SIGKILL to all processes of these attempts. Finishes the attempts that have no process left.
-    fn kill_round(&mut self, ids: &[AttemptId], cause: Option<Cause>, now: Instant) {
+    fn kill_round(&mut self, ids: &[AttemptId], cause: Option<StopCause>, now: Instant) {
         if ids.is_empty() {
             return;
         }
@@ -490,7 +504,7 @@ impl AttemptTable {
             }
             let populated = attempt.cgroup.as_ref().is_some_and(Cgroup::is_populated);
             if attempt.exit.is_some() && tree.is_empty() && !populated {
-                self.finish(id, now);
+                self.on_all_exited(id, now);
             } else if attempt.is_stuck(now) {
                 note(format_args!("{id}: {} processes survived SIGKILL; the attempt is reported as ended", tree.len()));
                 self.finish(id, now);
@@ -512,23 +526,6 @@ impl AttemptTable {
         let is_main = |pid| self.mains.contains_key(&pid) || self.reuse.is_idle(pid);
         let live = self.live.iter().map(|(&attempt, live)| Marks { attempt, group: live.pid(), tag: live.tag });
         self.orphans.find(is_main, live, &self.tags, &self.warm);
-    }
-
-    fn finish(&mut self, id: AttemptId, now: Instant) {
-        let mut attempt = self.live.remove(&id).expect("only live attempts can finish");
-        if let Some(timer) = attempt.timer {
-            self.timers.remove(&(timer, id));
-        }
-        self.draining.remove(&id);
-        self.reuse.busy.remove(&id);
-        let ended = attempt.ended(|| self.oom_count.now(now));
-        if let (Some(group), Some(cgroups)) = (attempt.cgroup.take(), &mut self.cgroups) {
-            cgroups.give_back(group);
-        }
-        if let Some(directory) = attempt.cleanup_dir {
-            self.cleaner.remove(directory);
-        }
-        self.report(ended);
     }
 
     fn report(&mut self, ended: Ended) {
@@ -556,7 +553,7 @@ impl AttemptTable {
         // Each attempt limits the cost of its own measurement, so a large one does not delay the checks of others.
         self.watchdog.on_measured(now, clock.elapsed(), more);
         due.retain(|id| self.live.get_mut(id).is_some_and(|attempt| attempt.measure_memory(&trees[id], now)));
-        self.kill_round(&due, Some(Cause::OutOfMemory), now);
+        self.kill_round(&due, Some(StopCause::MemoryLimit), now);
     }
 
     fn set_timer(&mut self, id: AttemptId, timer: Option<Instant>) {

@@ -193,7 +193,7 @@ fn run(args: Args) -> Result<(), RunnerFailure> {
     note(format_args!("runner {} of fnode {}", record.process.pid, env!("CARGO_PKG_VERSION")));
     let respawns = std::env::var_os(RESPAWN_VARIABLE).is_none_or(|value| value != "0");
     let daemon = DaemonCommand::new(if respawns { args.daemon } else { Vec::new() }, files.clone());
-    let attempts = AttemptTable::new(spawner, cgroups, tags, ended);
+    let attempts = AttemptTable::new(spawner, cgroups, tags, ended, home.join(JOBS_DIR));
     let mut server = RunnerServer::new((signals, listener), attempts, record, daemon);
     crate::footprint::reset_peak_memory();
     let result = server.run().map_err(system("wait for events"));
@@ -248,7 +248,7 @@ fn listen(files: &RunnerFiles) -> io::Result<UnixListener> {
 fn finish(files: &RunnerFiles, server: &RunnerServer) {
     let left = server.attempts.unconfirmed();
     note(format_args!("exits; {} results are saved for the next runner", left.len()));
-    if let Err(error) = endings::save(&files.endings(), left) {
+    if let Err(error) = server.attempts.sync_unconfirmed().and_then(|()| endings::save(&files.endings(), left)) {
         note(format_args!("cannot write {}: {error}", files.endings().display()));
     }
     for path in [files.socket(), files.pid()] {

@@ -162,7 +162,7 @@ impl RunnerServer {
         // At a reboot, the jobs get the signal, too. How they exit then says nothing about their work.
         if arrived.terminate {
             note(format_args!("received a termination signal; stopping all attempts"));
-            self.attempts.shut_down(now);
+            self.attempts.on_sigterm(now);
             self.ends_when_idle = true;
         }
         if arrived.child {

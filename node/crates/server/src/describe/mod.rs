@@ -2,13 +2,14 @@
 //! uses these functions. They do no I/O.
 
 pub(crate) mod cached_run;
+mod endings;
 pub(crate) mod estimate;
 pub(crate) mod owner;
 
 use std::collections::BTreeMap;
 
 use proto::event::AttemptFinished;
-use proto::fields::{JOB_WARNING, ROUND_CAUSE, SKIP_REASON, STOP_REASON};
+use proto::fields::{JOB_WARNING, SKIP_REASON};
 use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
@@ -313,19 +314,20 @@ pub(crate) fn bare_line(
         line.started_unix_ms = started(attempt);
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
     }
-    add_outcome(&mut line, spec, job);
+    add_outcome(&mut line, spec, group, job);
     Some(line)
 }
 
 /// Adds how a job has ended, and the doubts about its result.
-fn add_outcome(line: &mut JobLine, spec: &proto::GroupSpec, job: &JobRecord) {
+fn add_outcome(line: &mut JobLine, spec: &proto::GroupSpec, group: &GroupRecord, job: &JobRecord) {
     if let Ok(Some(text)) = job.fields.get(&JOB_WARNING)
         && line.warning.is_empty()
     {
         line.warning = text;
     }
     if let Some(outcome) = &job.outcome {
-        let mut ending = ending_info(job, outcome.attempt.map(|(it, on)| AttemptKey::of(it, on)), &outcome.ending);
+        let mut ending =
+            endings::of_job(group, job, outcome.attempt.map(|(it, on)| AttemptKey::of(it, on)), &outcome.ending);
         if proto::pipeline::is_skipped(spec, job) {
             line.state = JobStatus::Skipped;
             let reason = job.fields.get(&SKIP_REASON).unwrap_or_else(|error| Some(error.to_string()));
@@ -342,26 +344,6 @@ fn add_outcome(line: &mut JobLine, spec: &proto::GroupSpec, job: &JobRecord) {
         line.reused_from = proto::reuse::origin(job).map(|(origin, _)| origin.to_string());
         line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));
     }
-}
-
-/// An ending, with the reason that the node has given if it has stopped `attempt`.
-fn ending_info(job: &JobRecord, attempt: Option<AttemptKey>, ending: &Ending) -> EndingInfo {
-    let mut info = EndingInfo::from(ending);
-    if let Ok(Some((stopped, reason))) = job.fields.get(&STOP_REASON)
-        && attempt.is_some_and(|key| key.id(stopped.job) == stopped)
-        && matches!(ending, Ending::Stopped | Ending::OutOfMemory)
-    {
-        info.text = reason;
-    } else if let Ok(Some((first, cause))) = job.fields.get(&ROUND_CAUSE)
-        && attempt.is_some_and(|key| key.id(first.job) == first)
-        && ending.state() == proto::JobState::Failed
-        && *ending != Ending::Lost(proto::job::LostReason::CrashLimit)
-    {
-        info.text = cause;
-    } else if let Some((origin, _)) = proto::reuse::origin(job).filter(|_| *ending == Ending::Exited { code: 0 }) {
-        info.text = format!("reused from job {origin}");
-    }
-    info
 }
 
 /// Whether only this node is known to have stored the end of the job.
@@ -391,7 +373,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let own = job.filter(|_| matches!(id.member, Member::Index(_))).map(|job| &*job.marks);
     let kept = |marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept);
     let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
-    let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.intact_outputs());
     JobDetails {
         sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
         env: spec.shown_variables().into_iter().filter(|(name, _)| name != api::submit::CHOICES).collect(),
@@ -415,7 +397,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
         stop_requested: group.stop.is_some() || job.is_some_and(|job| job.stop.is_some()),
         kept: kept(&group.marks) || own.is_some_and(kept),
         note: own.and_then(note).or_else(|| note(&group.marks)).unwrap_or_default(),
-        attempts: job.map(|job| attempts(job, names)).unwrap_or_default(),
+        attempts: job.map(|job| attempts(group, job, names)).unwrap_or_default(),
         line,
         ..JobDetails::from(spec)
     }
@@ -470,19 +452,14 @@ pub(crate) fn bundle(bundle: BundleRef) -> BundleInfo {
     BundleInfo { manifest: bundle.manifest.to_string(), total_bytes: bundle.total_bytes, files: bundle.files }
 }
 
-fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
+fn attempts(group: &GroupRecord, job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
     let counts = job.outcome.is_some().then(|| job.counted().map(|(key, _)| key)).flatten();
     let info = |(key, attempt): (&AttemptKey, &AttemptRecord)| {
         let finished: Option<&AttemptFinished> = attempt.finished.as_deref();
         let is_presumed_lost = job.is_replaced(*key) && names.absent.contains(&key.worker);
         let lost = attempt.lost.or(is_presumed_lost.then_some(proto::job::LostReason::NodeDown)).map(Ending::Lost);
         let ending = finished.map(|finished| &finished.ending).or(lost.as_ref());
-        let mut described = ending.map(|ending| ending_info(job, Some(*key), ending));
-        let has_gone_on = (job.outcome.is_none() && job.stop.is_none())
-            || job.valid_rounds().any(|(later, _)| later.number > key.number);
-        if let Some(it) = described.as_mut().filter(|_| has_gone_on && ending == Some(&Ending::Stopped)) {
-            "ended, and the job went on; its log says why".clone_into(&mut it.text);
-        }
+        let mut described = ending.map(|ending| endings::of_attempt(group, job, *key, ending));
         if attempt.is_superseded() && counts != Some(*key) {
             let own = finished.map_or(&Ending::Stopped, |finished| &finished.ending);
             described = Some(EndingInfo { text: "superseded by another copy of the job".to_owned(), ..own.into() });
@@ -563,8 +540,10 @@ mod tests {
         let lost = Ending::Lost(proto::job::LostReason::NotFound);
         let known = [(key(1), attempt(lost)), (key(2), attempt(Ending::Exited { code: 0 }))];
         let job = JobRecord { attempts: known.into_iter().collect(), ..JobRecord::default() };
-        let ends: Vec<bool> =
-            attempts(&job, &Names::default()).iter().map(|attempt| attempt.ended_unix_ms.is_some()).collect();
+        let ends: Vec<bool> = attempts(&GroupRecord::default(), &job, &Names::default())
+            .iter()
+            .map(|attempt| attempt.ended_unix_ms.is_some())
+            .collect();
         assert_eq!(ends, [false, true]);
     }
 

@@ -284,6 +284,13 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool, attempt: &str) -> Result
     if !bundles.is_empty() {
         return Ok(StoredJobFiles { job: id, bundles });
     }
+    if let Some((key, attempt)) = job.as_ref().and_then(JobRecord::counted).filter(|_| has_ended)
+        && attempt.finished.as_ref().is_some_and(|it| it.has_vanished() && it.outputs.is_some())
+    {
+        let hint = format!("to get them anyway, add --attempt {}.{}", key.epoch, key.number);
+        let message = format!("the files of job {id} may be incomplete, because its node has crashed");
+        return Err(ErrorBody::not_found(message, hint).into());
+    }
     let (code, message, hint) = if has_ended {
         (
             ErrorCode::NotFound,

@@ -307,7 +307,8 @@ async fn make_way(node: &NodeHandle, start: &Start) -> Result<Option<Vec<JobId>>
     };
     let jobs = blocking(read).await?;
     if let Some(jobs) = jobs.as_ref().filter(|jobs| !jobs.is_empty()) {
-        node.write_all(jobs.iter().map(|&job| Event::StopRequested { job }).collect()).await?;
+        let stop = |job: &JobId| proto::stops::automatic_stop(job.group, "a later run of its schedule replaces it");
+        node.write_all(jobs.iter().flat_map(stop).collect()).await?;
     }
     Ok(jobs)
 }

@@ -150,14 +150,21 @@ fn warnings(
     }
     warnings.extend(around.full_disk(stored).map(|text| format!("{text}; free some space there")));
     for session in stored.history.sessions().iter().filter(|session| !session.problem.is_empty()) {
-        let advice = "; they return when the workspace starts there, or you can delete that directory";
+        let advice = match session.is_salvage() {
+            true => "; a crash may have left them incomplete, so check what you need, and delete that directory",
+            false => "; they return when the workspace starts there, or you can delete that directory",
+        };
         warnings.push(format!("{}{}", session.problem, if session.has_left_files() { advice } else { "" }));
     }
     warnings.extend(around.name_warning(stored));
     let is_recent = |save: &&SaveInfo| now.saturating_sub(save.saved_unix_ms) < SECOND_VERSION_WARNED_MS;
     if let Some(SaveInfo { id, node, .. }) = saves.iter().filter(is_recent).find(|save| save.is_second_version) {
         let get = format!("fnode workspace get {name} --from {id}");
-        warnings.push(format!("{} had later changes, which are a conflict copy; get them with: {get}", node.name));
+        let is_its_salvage = |it: &Session| it.is_salvage() && it.saves.iter().any(|it| it.manifest.short() == *id);
+        let has_crashed = stored.history.sessions().iter().any(is_its_salvage);
+        let doubt = if has_crashed { " and may be incomplete, because it has crashed" } else { "" };
+        warnings
+            .push(format!("{} had later changes, which are a conflict copy{doubt}; get them with: {get}", node.name));
     }
     warnings
 }

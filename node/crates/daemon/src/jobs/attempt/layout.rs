@@ -97,8 +97,7 @@ pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
     if !own.exists() && left.exists() && shared_dir(home, run).is_none() { left } else { own }
 }
 
-/// Where the checkpoint directory waits for the next attempt after a crash of the machine. Attempts that an earlier
-/// release has started write there.
+/// The checkpoint directory of an attempt that an earlier release has started.
 pub(crate) fn left_checkpoint_dir(jobs: &Path, job: proto::JobId) -> PathBuf {
     let dir = jobs.join(CHECKPOINTS_DIR).join(job.group.to_string());
     match job.member {

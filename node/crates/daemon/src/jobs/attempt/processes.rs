@@ -24,7 +24,6 @@ use tokio::sync::Notify;
 
 use crate::jobs::Jobs;
 use crate::spawn::lock;
-use exec::client::RunnerHandle;
 use exec::process::{marker_of, read_row};
 use exec::protocol::{ProcessId, REUSE_VARIABLE};
 
@@ -279,15 +278,6 @@ fn lock_limit(limits: &str) -> Option<u64> {
 
 fn user_of(pid: u32) -> Option<u32> {
     fs::metadata(format!("/proc/{pid}")).ok().map(|found| found.uid())
-}
-
-impl Jobs {
-    /// Sends SIGTERM to the processes of an attempt, and SIGKILL after its grace period.
-    pub(crate) fn stop_processes(&self, runner: &RunnerHandle, run: &Run) {
-        self.storing.of(run.attempt).note_signal();
-        // This fails only without a runner, and then the attempt is lost.
-        let _ = runner.stop(run.attempt, run.spec.options.grace());
-    }
 }
 
 #[cfg(test)]

@@ -1,28 +1,25 @@
 //! The files by which the attempt of a trial differs from that of other jobs: its parameters are recorded before it
-//! starts, and a marker says that it was asked to pause.
+//! starts.
 
 use std::borrow::Cow;
 use std::io::{self, Write as _};
 use std::path::Path;
 
 use proto::core_io::Run;
+use proto::ending::StopCause;
 use proto::feature::Feature;
 use proto::record::AttemptRecord;
 use proto::sweep::trial::{FROM_ZERO_HINT, FROM_ZERO_TAG, is_trial};
 use proto::sweep::{TrialPlan, spelling};
-use proto::{AttemptId, Ending, GroupSpec, JobRole};
+use proto::{AttemptId, GroupSpec, JobRole};
 use serde_json::{Value, json};
 
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, note_in_log, track_path};
+use crate::jobs::attempt::layout::{PARAMS_FILE, note_in_log, track_path};
 use exec::protocol::LOG_MODE;
 use local::home::Home;
-
-/// A file in the attempt's directory. It survives a restart of the daemon.
-const PAUSED_FILE: &str = "paused";
-const PRUNED_FILE: &str = "pruned";
 
 /// Writes the parameters of a trial to its track file, so that its record has them whatever its program logs.
 pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
@@ -90,24 +87,9 @@ fn append(home: &Home, attempt: AttemptId, line: &Value) -> io::Result<()> {
     job_files::append_to(&track_path(home, attempt), LOG_MODE)?.write_all(format!("{line}\n").as_bytes())
 }
 
-pub(crate) fn note_paused(home: &Home, attempt: AttemptId) -> Result<(), NodeError> {
-    job_files::append_to(&attempt_dir(home, attempt).join(PAUSED_FILE), LOG_MODE).map(drop).map_err(unwritable)
-}
-
-pub(crate) fn note_pruned(home: &Home, attempt: AttemptId) -> Result<(), NodeError> {
-    job_files::append_to(&attempt_dir(home, attempt).join(PRUNED_FILE), LOG_MODE).map(drop).map_err(unwritable)
-}
-
-/// Whether the attempt has ended because it was asked to pause or to stop.
-pub(crate) fn was_told_to_end(home: &Home, run: &Run, ending: &Ending) -> bool {
-    let is_pruned = || attempt_dir(home, run.attempt).join(PRUNED_FILE).exists();
-    has_paused(home, run, ending) || (*ending == Ending::Exited { code: 0 } && is_pruned())
-}
-
-/// Whether the attempt has ended because it was asked to pause.
-pub(crate) fn has_paused(home: &Home, run: &Run, ending: &Ending) -> bool {
-    let is_marked = || attempt_dir(home, run.attempt).join(PAUSED_FILE).exists();
-    *ending == Ending::Exited { code: 0 } && is_trial(&run.spec) && is_marked()
+/// Records that the answer to its report asks the trial to end.
+pub(crate) fn ask_to_end(jobs: &Jobs, attempt: AttemptId, cause: StopCause) -> Result<(), NodeError> {
+    jobs.store_end_request(attempt, cause, None).map_err(unwritable)
 }
 
 fn unwritable(error: io::Error) -> NodeError {

@@ -27,7 +27,7 @@ use crate::jobs::tracks::imports::CARRIED_FILE;
 use crate::jobs::tracks::tracking::{SERIES_FILE, store_bundle};
 use crate::task_report::TrackUpdate;
 
-/// The last attempt before a run that has left a result. It contains the results of those before it.
+/// The last attempt before a run that has left a result and has not crashed. It contains the results of those before it.
 struct EarlierAttempt {
     job: JobId,
     record: JobRecord,
@@ -43,7 +43,7 @@ fn find(jobs: &Jobs, run: &Run) -> Option<EarlierAttempt> {
     for job in [own].into_iter().chain(run.spec.options.resume.as_ref().map(|it| it.job)).chain(continued) {
         let record = jobs.context.job(job).ok().flatten().unwrap_or_default();
         let is_earlier = |key: &AttemptKey| job != own || (key.epoch, key.number) < (epoch, round_number(number));
-        let has_result = |it: &AttemptFinished| it.started_unix_ms > 0 || it.outputs.is_some();
+        let has_result = |it: &AttemptFinished| !it.has_vanished() && (it.started_unix_ms > 0 || it.outputs.is_some());
         let found = record.valid_rounds().filter(|(key, _)| is_earlier(key)).rfind(|(key, attempt)| {
             let ending = attempt.finished.as_ref().map(|it| &it.ending);
             let is_lost = matches!(ending, None | Some(Ending::Lost(LostReason::NodeDown | LostReason::NotFound)));

@@ -7,7 +7,6 @@ use proto::checkpoint::saves::ProcessEnd;
 use proto::checkpoint::{Fallback, fallback};
 use proto::core_io::Run;
 use proto::event::AttemptFinished;
-use proto::job::LostReason;
 use proto::record::Checkpoint;
 use proto::sweep::trial::is_trial;
 use proto::{Ending, Manifest};
@@ -18,7 +17,6 @@ use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log};
 use crate::spawn::lock;
-use crate::temporary::leaving_since;
 
 /// The ranks of one job get a signal within this time of each other, in milliseconds.
 const SIGNALS_APART_MS: u64 = 1_000;
@@ -47,27 +45,6 @@ pub(crate) struct StoredSave {
     incomplete: Manifest,
 }
 
-/// How the processes have ended. `signalled_unix_ms` is when this daemon has asked them to.
-fn process_end(jobs: &Jobs, run: &Run, finished: &AttemptFinished, signalled_unix_ms: Option<u64>) -> ProcessEnd {
-    let has_ranks = run.spec.round().len() > 1;
-    let interrupted = match finished.ending {
-        Ending::Exited { code: 0 } => return ProcessEnd::Succeeded,
-        // The other ranks were cut off at any point of their work.
-        Ending::Exited { .. } | Ending::Lost(LostReason::NodeDown) if has_ranks => return ProcessEnd::Killed,
-        // A shell reports the signal that has killed its child as a code above 128.
-        Ending::Exited { code: ..=128 } => return ProcessEnd::Failed,
-        Ending::Lost(LostReason::NodeDown | LostReason::NotFound) => return ProcessEnd::Vanished,
-        Ending::TimedOut => Some(finished.started_unix_ms.saturating_add(jobs.timeout_s(run).saturating_mul(1_000))),
-        Ending::Stopped | Ending::Lost(_) => {
-            signalled_unix_ms.into_iter().chain(leaving_since(&jobs.context.home)).min()
-        }
-        _ => None,
-    };
-    let is_in_time =
-        |at: &u64| u128::from(finished.ended_unix_ms.saturating_sub(*at)) < run.spec.options.grace().as_millis();
-    interrupted.filter(is_in_time).map_or(ProcessEnd::Killed, ProcessEnd::Interrupted)
-}
-
 /// False if the attempt has ended while it was prepared.
 pub(crate) fn has_run(run: &Run, finished: &AttemptFinished) -> bool {
     let is_unstarted_rank =
@@ -76,12 +53,19 @@ pub(crate) fn has_run(run: &Run, finished: &AttemptFinished) -> bool {
 }
 
 /// Looks at the directory for the last time. Blocks.
-pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> LastSave {
+pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished, end: ProcessEnd) -> LastSave {
     if !has_checkpoints(run) || !has_run(run, finished) || run.attempt.node_rank() > 0 {
         return LastSave::None;
     }
     let (opened, storing) = (open(&jobs.context.home, run).ok(), jobs.storing.of(run.attempt));
-    let (end, saving) = (process_end(jobs, run, finished, storing.signalled_unix_ms()), &mut *lock(&storing.saving));
+    let saving = &mut *lock(&storing.saving);
+    if let ProcessEnd::Unwatched { .. } = end
+        && let Ok(Some(job)) = jobs.context.job(run.attempt.job)
+        && let Some(last) = newest(jobs, run, saving, &job)
+    {
+        saving.watch.compare_with(&saved_files(&last));
+    }
+    let is_interrupted = matches!(end, ProcessEnd::Interrupted(_) | ProcessEnd::Unwatched { .. });
     let joined = opened.as_ref().and_then(|(dir, _)| saving.parts.list_at_end(jobs, run, dir, saving.watch.logs()));
     let paths = run.spec.options.given_paths().join(" or ");
     if !paths.is_empty() && saving.last.is_none() && joined.is_none_or(|it| it.all.files.is_empty()) {
@@ -95,7 +79,7 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> Las
     let is_complete = saving.watch.look_at_end(saving.began.elapsed(), &joined.all, end, finished.ended_unix_ms);
     // Some ranks may have saved after the signal, and others not.
     let has_parts = !joined.ranks.is_empty() && end != ProcessEnd::Succeeded;
-    let is_answer = matches!(end, ProcessEnd::Interrupted(_)) && !saving.watch.saves_often();
+    let is_answer = is_interrupted && !saving.watch.saves_often();
     let ended_unix_ms = finished.ended_unix_ms + if is_answer { SIGNALS_APART_MS } else { 0 };
     let ended_unix_ns = ended_unix_ms.saturating_mul(1_000_000).cast_signed();
     let is_marked_or_whole = saving.watch.uses_markers() || !saving.watch.lacks_files();

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use proto::AttemptId;
 use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL, IMAGES, StoredImage};
-use proto::{AttemptId, Ending};
 use tokio::sync::Mutex;
 
 use crate::event_loop::LoopCommand;
@@ -21,7 +21,6 @@ use crate::jobs::Jobs;
 use crate::spawn;
 use crate::versions::Tasks;
 use exec::container::{self, Engine, EngineKind, LocalImage};
-use exec::protocol::Ended;
 pub use images::NewImage;
 pub(super) use order::wrap;
 
@@ -134,27 +133,14 @@ impl Jobs {
         }
     }
 
-    /// Makes sure that the container of an ended attempt is gone, and takes the ending from its supervisor's report.
-    pub(super) async fn end_container(&self, ended: &mut Ended) {
-        let (home, attempt) = (self.context.home.dir().to_owned(), ended.attempt);
+    /// Makes sure that the container of an ended attempt is gone. Returns the report of its supervisor.
+    pub(super) async fn end_container(&self, attempt: AttemptId) -> Option<container::ContainerReport> {
+        let home = self.context.home.dir().to_owned();
         let report = container::report(&home, attempt);
         if !try_to_remove(home.clone(), attempt).await {
             spawn::task(remove(home, attempt));
         }
-        let is_own_end = matches!(ended.ending, Ending::Exited { .. } | Ending::Signalled { .. });
-        match report {
-            Some(report) => {
-                ended.usage = report.usage;
-                if is_own_end {
-                    ended.ending = report.ending;
-                }
-            }
-            // The job cannot reach its supervisor, so this is not its fault.
-            None if ended.ending == Ending::Signalled { signal: 9 } => {
-                ended.ending = Ending::Lost(proto::job::LostReason::RunnerDown);
-            }
-            None => {}
-        }
+        report
     }
 
     /// Removes the containers of all attempts that the runner does not hold. Call it before any attempt starts.

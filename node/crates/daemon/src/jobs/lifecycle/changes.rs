@@ -2,6 +2,7 @@
 
 use exec::client::RunnerError;
 use proto::AttemptId;
+use proto::ending::StopCause;
 
 use super::LocalAttempts;
 use crate::jobs::attempt::layout::note_in_log;
@@ -15,6 +16,11 @@ impl LocalAttempts {
         if matches!(result, Err(RunnerError::TooOld)) && timeout_s != live.run.spec.timeout_s {
             self.note(attempt, "this attempt keeps its timeout, because an earlier fnode supervises it".to_owned());
         }
+    }
+
+    pub(crate) fn note_preemption(&self, attempt: AttemptId) {
+        self.jobs.note_end_request(attempt, StopCause::Preemption, None);
+        self.note(attempt, "another job needs the resources; this one runs again later, and uses no retry".to_owned());
     }
 
     /// Writes a line into the log of an attempt.

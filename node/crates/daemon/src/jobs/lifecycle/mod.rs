@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use proto::core_io::{Adopted, Run};
+use proto::ending::{SIGTERM, StopCause};
 use proto::event::AttemptFinished;
 use proto::job::{Ending, LostReason, StartFailure, Usage};
 use proto::record::Checkpoint;
@@ -30,7 +31,6 @@ use crate::spawn;
 use crate::task_report::TaskReport;
 use exec::client::RunnerHandle;
 use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VARIABLE, ShutdownWhen, Started};
-use metrics::last_exit;
 
 mod changes;
 mod ranks;
@@ -238,7 +238,7 @@ impl LocalAttempts {
                 if api::submit::Choices::of(&run.spec.env).is_run {
                     spawn::task(crate::jobs::running::interrupt::stop(self.jobs.clone(), self.runner.clone(), run));
                 } else {
-                    self.jobs.stop_processes(&self.runner, &run);
+                    self.jobs.stop_processes(&self.runner, &run, StopCause::Daemon);
                 }
             }
             Some((AttemptStage::Collecting, _)) | None => {}
@@ -257,7 +257,7 @@ impl LocalAttempts {
         self.is_interrupted = true;
         let mut unstarted = Vec::new();
         for (&attempt, live) in &self.table {
-            live.storing.note_signal();
+            self.jobs.note_end_request(attempt, StopCause::Shutdown, Some(SIGTERM));
             if let AttemptStage::Preparing(task) = &live.stage {
                 task.abort();
             }
@@ -404,7 +404,7 @@ impl LocalAttempts {
         }
     }
 
-    fn on_ended(&mut self, mut ended: Ended, reports: &mut Vec<TaskReport>) {
+    fn on_ended(&mut self, ended: Ended, reports: &mut Vec<TaskReport>) {
         self.jobs.processes.remove(ended.attempt);
         let Some(live) = self.table.get_mut(&ended.attempt) else {
             // The runner has reported this end before, and the directory was removed then.
@@ -422,14 +422,6 @@ impl LocalAttempts {
             collected.runtime_info(runtime_info);
             report_end(collected, reports);
             return;
-        }
-        if live.run.spec.external_process.is_some() && matches!(ended.ending, Ending::Exited { .. }) {
-            let track = layout::track_path(&self.jobs.context.home, ended.attempt);
-            // This exit code belongs to the process that waited for the external one. Only the parent of a process
-            // learns its exit code. So it is known only if the process has written it to its track file.
-            if last_exit(&track).ok().flatten().is_none() {
-                ended.ending = Ending::Untold;
-            }
         }
         live.end_watch();
         let dir = live.dir.take().filter(|_| ended.ending == Ending::Exited { code: 0 });
@@ -460,6 +452,7 @@ impl LocalAttempts {
     /// Continues with the attempts that the runner holds when the daemon starts, and with those that have left files.
     pub(crate) fn adopt(&mut self, attempts: Vec<AttemptStatus>, reports: &mut Vec<TaskReport>) -> Vec<Adopted> {
         let mut adopted = Vec::new();
+        self.jobs.workspaces.note_held(attempts.iter().map(AttemptStatus::attempt).collect());
         let leftovers = crate::jobs::running::leftovers::find(&self.jobs, &attempts);
         for status in attempts.into_iter().chain(leftovers) {
             let mut runs = None;
@@ -470,7 +463,8 @@ impl LocalAttempts {
                     runs = Some(started);
                     (started.attempt, started.started_unix_ms, None)
                 }
-                AttemptStatus::Ended(ended) => (ended.attempt, ended.started_unix_ms, Some(ended)),
+                // With a start, the core would take it for a running copy, and the downtime for its work.
+                AttemptStatus::Ended(ended) => (ended.attempt, 0, Some(ended)),
             };
             if layout::is_recorded(&self.jobs, attempt) {
                 // The log already contains the end of the attempt, but the runner was not informed before the restart.
@@ -491,13 +485,15 @@ impl LocalAttempts {
             });
             self.jobs.track(&run);
             let (run, stage, storing) = (Arc::new(run), AttemptStage::Ordered, self.jobs.storing.of(attempt));
+            let dir = layout::attempt_dir(&self.jobs.context.home, attempt);
+            *spawn::lock(&storing.end_facts) = exec::end_facts::read_adopted(&dir);
             self.table.insert(attempt, Live { run, stage, dir: None, watch: None, after: None, storing });
             if let Some(started) = runs {
                 self.measure(&started, false);
             }
-            self.watch(attempt, Instant::now());
-            if let Some(ended) = ended {
-                self.on_ended(ended, reports);
+            match ended {
+                Some(ended) => self.on_ended(ended, reports),
+                None => self.watch(attempt, Instant::now()),
             }
         }
         spawn::task(crate::workspaces::recover(

@@ -223,9 +223,6 @@ impl AttemptDir {
 
     /// Renames the directory for `run`.
     fn hand_over(&mut self, home: &Home, run: &Run) -> io::Result<()> {
-        if layout::left_checkpoint_dir(&home.jobs(), run.attempt.job).exists() {
-            return Err(io::Error::other("an earlier attempt has left checkpoints"));
-        }
         let dir = layout::attempt_dir(home, run.attempt);
         fs::rename(&self.dir, &dir)?;
         self.dir = dir;
@@ -330,13 +327,6 @@ pub(crate) fn take_unneeded_dirs(jobs: &Path, held: &[String]) -> Option<PathBuf
     let target = jobs.join(format!("unneeded-{:016x}", rand::random::<u64>()));
     fs::create_dir(&target).ok()?;
     for name in unneeded {
-        if let Some(attempt) = name.to_str().and_then(proto::AttemptId::from_file_name) {
-            let (saved, left) =
-                (jobs.join(&name).join(CHECKPOINTS_DIR), layout::left_checkpoint_dir(jobs, attempt.job));
-            if fs::read_dir(&saved).is_ok_and(|mut files| files.next().is_some()) {
-                let _ = fs::create_dir_all(&left).and_then(|()| fs::rename(saved, left));
-            }
-        }
         // If this fails, the next start tries it again.
         let _ = fs::rename(jobs.join(&name), target.join(&name));
     }
@@ -466,24 +456,6 @@ mod tests {
         fs::remove_file(track).unwrap();
         std::os::unix::fs::symlink(&other, track).unwrap();
         assert!(!dir.only_new_files().is_some_and(<[_]>::is_empty));
-    }
-
-    #[test]
-    fn checkpoints_of_an_earlier_attempt_are_not_lost() {
-        let base = tempfile::tempdir().unwrap();
-        let (home, again) = (Home::new(base.path()), run(2));
-        let mut spare = SpareDirs::default();
-        assert!(spare.keep(made(&home, &run(1))).is_none());
-        let checkpoints = layout::left_checkpoint_dir(&home.jobs(), again.attempt.job);
-        fs::create_dir_all(&checkpoints).unwrap();
-        fs::write(checkpoints.join("epoch-3"), "").unwrap();
-        assert!(
-            spare.take(&home, &again).is_none(),
-            "the directory must not be reused, because the job has checkpoints"
-        );
-        assert!(checkpoints.join("epoch-3").exists());
-        fs::create_dir_all(layout::attempt_dir(&home, again.attempt)).unwrap();
-        assert!(AttemptDir::remember(&home, &again).is_none(), "the next job must not get these checkpoints");
     }
 
     #[test]

@@ -411,8 +411,10 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         }
         job_files::repair_directory(&home.checkpoints())?;
         if run.spec.options.checkpoint.is_none() {
-            let _ =
-                std::fs::rename(layout::left_checkpoint_dir(&home.jobs(), run.attempt.job), dir.join(CHECKPOINTS_DIR));
+            // What an earlier release has left after a crash may be incomplete, so the attempt gets a new directory.
+            if layout::left_checkpoint_dir(&home.jobs(), run.attempt.job).exists() {
+                std::fs::create_dir_all(dir.join(CHECKPOINTS_DIR))?;
+            }
             std::fs::create_dir_all(checkpoint_dir(home, run))?;
         }
         trials::record_params(home, run)?;

@@ -268,7 +268,7 @@ fn linked(jobs: &Jobs, input: &StepInput, member: Member, outputs: Option<Conten
 }
 
 pub(crate) fn outputs(job: &JobRecord) -> Option<ContentId> {
-    Some(job.counted()?.1.finished.as_ref()?.outputs?.manifest)
+    Some(job.counted()?.1.finished.as_ref()?.intact_outputs()?.manifest)
 }
 
 /// The outputs of earlier jobs that a group still needs.

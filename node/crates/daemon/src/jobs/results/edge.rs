@@ -123,15 +123,9 @@ pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outpu
     Ok(proto::checkpoint::files::merged(&outputs, &Manifest { files, removed: Vec::new() }))
 }
 
-/// Says so if a job has not written one of its `writes`. Blocks.
-pub(crate) fn lacks_declared_path(jobs: &Jobs, run: &Run) -> bool {
-    let (work, options) = (work_dir(&jobs.context.home, run), &run.spec.options);
-    let mut paths = options.writes.iter().flatten().filter(|_| run.attempt.node_rank() == 0);
-    let Some(path) = paths.find(|path| work.join(path).symlink_metadata().is_err()) else { return false };
-    note_in_log(
-        jobs,
-        run,
-        &format!("the job fails, because its command has not written {path}; correct the command or `writes`"),
-    );
-    true
+/// One of its `writes` that a job has not written. Blocks.
+pub(crate) fn missing_declared_path(jobs: &Jobs, run: &Run) -> Option<String> {
+    let work = work_dir(&jobs.context.home, run);
+    let mut paths = run.spec.options.writes.iter().flatten().filter(|_| run.attempt.node_rank() == 0);
+    paths.find(|path| work.join(path).symlink_metadata().is_err()).cloned()
 }

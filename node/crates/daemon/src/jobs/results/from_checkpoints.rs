@@ -19,12 +19,14 @@ impl Jobs {
     /// # Errors
     /// The disk is full.
     pub async fn results(&self, spec: &GroupSpec, record: &JobRecord) -> Result<Option<BundleRef>, NodeError> {
-        let outputs = record.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+        let outputs = record.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.intact_outputs());
         if !matches!(record.state(), JobState::Failed | JobState::Stopped) || !spec.keep_outputs {
             return Ok(outputs);
         }
-        let earlier =
-            record.valid_rounds().rev().find_map(|(&key, attempt)| Some((key, attempt.finished.as_ref()?.outputs?)));
+        let earlier = record
+            .valid_rounds()
+            .rev()
+            .find_map(|(&key, attempt)| Some((key, attempt.finished.as_ref()?.intact_outputs()?)));
         let saver = record.checkpoints.keys().next_back().map(|&(key, _)| record.saver(key));
         let is_outdated = outputs.is_none() && earlier.is_none_or(|(key, _)| Some(key) < saver);
         let outputs = outputs.or(earlier.map(|(_, outputs)| outputs));

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::ending::EndingInfo;
-use exec::protocol::Ended;
 use proto::core_io::Run;
+use proto::ending::{Observations, StopCause, conclude};
 use proto::event::{AttemptFinished, Event};
 use proto::fields::{ROUND_CAUSE, TaggedFields};
 use proto::job::LostReason;
 use proto::record::AttemptKey;
-use proto::round::{deciding_ranks, last_exception, round_ending};
+use proto::round::{deciding_ranks, last_exception, rank_endings, round_ending};
 use proto::view::ADOPTION_GRACE;
 use proto::{Ending, JobState, Manifest};
 use tokio::sync::oneshot;
@@ -20,7 +20,6 @@ use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{is_mounted, log_len, log_path, note_in_log, shared_dir};
 use crate::jobs::attempt::ranks::finished;
-use crate::jobs::attempt::trials;
 use crate::spawn::lock;
 
 /// The part of a log in which its exception is searched, in bytes, and the lines that rank 0 repeats in its own.
@@ -33,33 +32,20 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Whether rank 0 was stopped because of another rank, and the endings of the others.
 pub(crate) type RoundEnd = (bool, Vec<Ending>);
 
-/// Gives a rank that this node has stopped because it hung its ending. Returns the reason.
-pub(crate) fn note_hang(jobs: &Jobs, ended: &mut Ended) -> Option<String> {
-    let hung = lock(&jobs.storing.of(ended.attempt).rank.activity).hung.clone();
-    let (ending, reason) = hung.filter(|_| ended.ending == Ending::Stopped)?;
-    ended.ending = ending;
-    Some(reason)
-}
-
-/// Replaces the ending of rank 0 by that of its round, and fetches what the others have left. `None` if the node shuts
-/// down.
-pub(crate) async fn conclude(
+/// Adds the ending of its round to what rank 0 has `seen`, and fetches what the others have left. `None` if the node
+/// shuts down.
+pub(crate) async fn observe(
     jobs: &Arc<Jobs>,
     run: &Run,
-    (ended, hang): (&mut Ended, Option<String>),
+    seen: &mut Observations,
     end: oneshot::Receiver<RoundEnd>,
 ) -> Option<()> {
     let (is_cancelled, others) = end.await.ok()?;
     if shared_dir(&jobs.context.home, run).is_some() && !is_mounted(&jobs.context.home, run) {
         // The other ranks have written there until now, and may have been killed at the end of their grace period.
-        ended.ended_unix_ms = crate::context::unix_ms();
+        seen.ended_unix_ms = crate::context::unix_ms();
     }
-    let own = if is_cancelled && ended.ending == Ending::Stopped { Ending::Untold } else { ended.ending.clone() };
-    let mut endings = [vec![own], others].concat();
-    // Ranks that were stopped before their start must not excuse one that can never start.
-    if endings.iter().any(|ending| matches!(round_ending(ending), Ending::NotStarted(_))) {
-        endings.iter_mut().filter(|ending| **ending == Ending::Stopped).for_each(|ending| *ending = Ending::Untold);
-    }
+    let mut endings = rank_endings(&conclude(&run.spec, seen).of_processes, is_cancelled, others);
     let must_be_whole = endings.iter().all(|ending| ending.state() == JobState::Completed);
     let mut outputs = Vec::new();
     for (rank, ending) in endings.iter_mut().enumerate().skip(1) {
@@ -71,25 +57,24 @@ pub(crate) async fn conclude(
     }
     lock(&jobs.storing.of(run.attempt).saving).parts.outputs = outputs;
     let ranks = deciding_ranks(&endings);
-    // The others fail if only rank 0 has asked whether its trial goes on.
-    if trials::was_told_to_end(&jobs.context.home, run, &endings[0])
-        && matches!(endings[ranks[0]], Ending::Exited { .. })
-    {
-        return Some(());
-    }
     let (rank, tail) = first_failure(jobs, run, &ranks, &endings).await;
-    ended.ending = round_ending(&endings[rank]);
-    if ended.ending.state() == JobState::Completed {
-        warn_if_alone(jobs, run);
-    } else if run.spec.round().len() > 1 && (rank > 0 || ended.ending != Ending::Stopped) {
+    seen.round = Some(round_ending(&endings[rank]));
+    let ending = conclude(&run.spec, seen).of_processes;
+    if ending.state() == JobState::Completed {
+        if !seen.has(StopCause::SweepPause) && !seen.has(StopCause::SweepStop) {
+            warn_if_alone(jobs, run);
+        }
+    } else if run.spec.round().len() > 1 && (rank > 0 || ending != Ending::Stopped) {
+        let hang = lock(&jobs.storing.of(run.attempt).rank.activity).hang.clone();
         explain(jobs, run, (rank, &endings[rank]), &tail, hang.filter(|_| rank == 0)).await;
     }
     Some(())
 }
 
-/// The outputs of another rank, which are then on this node. `None` if it has not ended, or if it has taken them away.
+/// The outputs of another rank, which are then on this node. `None` if it has not ended, has crashed, or has taken them away.
 async fn fetch_outputs(jobs: &Jobs, run: &Run, rank: usize, is_patient: bool) -> Option<Manifest> {
-    let Some(outputs) = finished(jobs, run, rank)?.outputs else { return Some(Manifest::default()) };
+    let end = finished(jobs, run, rank).filter(|end| !end.has_vanished())?;
+    let Some(outputs) = end.outputs else { return Some(Manifest::default()) };
     let (worker, mut since, storing) = (run.spec.round()[rank], Instant::now(), jobs.storing.of(run.attempt));
     loop {
         match jobs.context.blob_link.fetch_bundle(outputs.manifest, &[worker]).await {

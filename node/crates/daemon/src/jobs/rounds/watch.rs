@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use exec::client::RunnerHandle;
 use exec::process::TICKS_PER_SECOND;
 use futures::future::join_all;
+use proto::AttemptId;
 use proto::core_io::Run;
 use proto::edits::warning_event;
-use proto::job::LostReason;
+use proto::ending::StopCause;
 use proto::round::HANG_DEFAULT;
-use proto::{AttemptId, Ending};
 
 use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
@@ -41,8 +41,8 @@ pub(super) struct RankActivity {
     uses_framework: bool,
     /// Whether the port of the meeting was used, or a warning has said that it was not.
     is_meeting_settled: bool,
-    /// The ending and its reason, if this node has stopped the rank.
-    pub(super) hung: Option<(Ending, String)>,
+    /// Why this node has stopped the rank, for people.
+    pub(super) hang: Option<String>,
 }
 
 /// For how long a rank on this node has done nothing. One without a process does nothing any more.
@@ -62,19 +62,19 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, runner: RunnerHandle) 
         if began.elapsed() > MEETING_MAX && warn_if_alone(&jobs, &run) {
             let _ = jobs.context.event_loop.write(warning_event(run.attempt, Some(ALONE))).await;
         }
-        let hung = if limit.is_zero() {
+        let (cause, reason) = if limit.is_zero() {
             continue;
         } else if frozen_for >= limit.min(FROZEN_MAX) {
-            (Ending::Lost(LostReason::NotFound), format!("a process was suspended for {} s", frozen_for.as_secs()))
+            (StopCause::Frozen, format!("a process was suspended for {} s", frozen_for.as_secs()))
         } else if still_for(&jobs, run.attempt) >= limit && are_others_still(&jobs, &run, limit).await {
             let time = humantime::format_duration(limit);
-            (Ending::TimedOut, format!("no rank has computed or written for {time}; --hang-timeout changes this limit"))
+            (StopCause::Hang, format!("no rank has computed or written for {time}; --hang-timeout changes this limit"))
         } else {
             continue;
         };
-        note_in_log(&jobs, &run, &format!("the job hangs: {}", hung.1));
-        lock(&jobs.storing.of(run.attempt).rank.activity).hung = Some(hung);
-        return jobs.stop_processes(&runner, &run);
+        note_in_log(&jobs, &run, &format!("the job hangs: {reason}"));
+        lock(&jobs.storing.of(run.attempt).rank.activity).hang = Some(reason);
+        return jobs.stop_processes(&runner, &run, cause);
     }
 }
 

@@ -11,6 +11,7 @@ use exec::protocol::LOG_MODE;
 use proto::capacity::Reservation;
 use proto::core_io::Run;
 use proto::edits::warning_event;
+use proto::ending::{EndRequest, SIGTERM, StopCause};
 use proto::event::Event;
 use proto::fields::{STOP_REASON, TaggedFields};
 use proto::gpus::idle::{IDLE_PERCENT, IdleGpuNews, IdleGpuRules, IdleGpuWatch};
@@ -22,18 +23,10 @@ use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
 use crate::recent_ends::millis;
 use crate::spawn;
-use local::home::Home;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// A file in the attempt's directory. It survives a restart of the daemon.
-const EXCEEDED_FILE: &str = "gpu-share-exceeded";
-/// Likewise: the attempt was warned that its share cannot be enforced.
+/// A file in the attempt's directory: the attempt was warned that its share cannot be enforced.
 const UNENFORCED_FILE: &str = "gpu-share-unenforced";
-
-/// Whether the attempt was stopped because it held more memory than its share.
-pub(crate) fn has_exceeded_share(home: &Home, run: &Run) -> bool {
-    run.spec.requirement.gpu_share().is_some() && attempt_dir(home, run.attempt).join(EXCEEDED_FILE).exists()
-}
 
 /// Runs as long as the daemon.
 pub(crate) async fn watch(jobs: Arc<Jobs>, runner: RunnerHandle, rules: IdleGpuRules) {
@@ -80,11 +73,13 @@ fn enforce_share(jobs: &Jobs, runner: &RunnerHandle, run: &Run, usage: &[GpuUsag
     let held = |gpu: &GpuUsage| gpu.holders.iter().filter(|(pid, _)| is_own(*pid)).map(|(_, bytes)| bytes).sum::<u64>();
     let held = ByteSize(usage.iter().filter(|gpu| cards.contains(&gpu.uuid)).map(held).max()?);
     // A job that saves its work after SIGTERM keeps its ending.
-    if held <= share || jobs.storing.of(run.attempt).signalled_unix_ms().is_some() {
+    let is_other_stop =
+        |it: &EndRequest| it.signal.is_some() && !matches!(it.cause, StopCause::GpuShare | StopCause::TimeoutWarning);
+    if held <= share || jobs.has_end_request(run.attempt, is_other_stop) {
         return None;
     }
-    let is_news = !has_exceeded_share(home, run);
-    job_files::append_to(&attempt_dir(home, run.attempt).join(EXCEEDED_FILE), LOG_MODE).ok()?;
+    let is_news = !jobs.has_end_request(run.attempt, |it| it.cause == StopCause::GpuShare);
+    jobs.store_end_request(run.attempt, StopCause::GpuShare, Some(SIGTERM)).ok()?;
     // Its neighbours need the memory, so it gets no long grace period. After an error, the next look tries again.
     let _ = runner.stop(run.attempt, run.spec.options.grace().min(GRACE_DEFAULT));
     is_news.then(|| explain_stop(jobs, run, format!("it held {held} of a GPU, more than its --gpu-share of {share}")))

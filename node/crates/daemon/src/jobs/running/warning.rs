@@ -8,31 +8,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use exec::process::{ProcessRow, ProcessTable, signal};
-use exec::protocol::{LOG_MODE, Started};
-use proto::AttemptId;
+use exec::protocol::Started;
 use proto::core_io::Run;
+use proto::ending::StopCause;
 use proto::job_options::TimeoutWarning;
 use rustix::process::Signal;
 
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{attempt_dir, is_mounted, note_in_log};
+use crate::jobs::attempt::layout::{is_mounted, note_in_log};
 use crate::spawn;
-use local::home::Home;
 
-/// A file in the attempt's directory. It survives a restart of the daemon.
-const WARNED_FILE: &str = "warned";
 /// The flag of a process that has not run another program since its parent forked it (`PF_FORKNOEXEC`).
 const ONLY_FORKED: u64 = 0x40;
 /// While no process handles the signal, the job may still be starting.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A user may change the timeout while the job runs.
 const READ_TIMEOUT_EVERY: Duration = Duration::from_secs(2);
-
-/// Whether the attempt has got its warning. It is then interrupted, whatever its exit code says.
-pub(crate) fn was_warned(home: &Home, attempt: AttemptId) -> bool {
-    attempt_dir(home, attempt).join(WARNED_FILE).exists()
-}
 
 /// Waits for the time of the warning, and sends it.
 pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
@@ -50,7 +42,7 @@ pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
         }
     }
     let mut is_first = true;
-    while !was_warned(&jobs.context.home, run.attempt) {
+    while !jobs.has_end_request(run.attempt, |it| it.cause == StopCause::TimeoutWarning) {
         let (jobs, run, explains) = (jobs.clone(), run.clone(), std::mem::take(&mut is_first));
         if spawn::blocking(move || warn(&jobs, &run, (warning, started), explains)).await.unwrap_or(true) {
             return;
@@ -61,7 +53,7 @@ pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
 
 /// Returns whether a process has got the signal. Blocks.
 fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), explains: bool) -> bool {
-    let (home, name) = (&jobs.context.home, api::submit::signal_name(warning.signal));
+    let name = api::submit::signal_name(warning.signal);
     let Some(number) = Signal::from_named_raw(warning.signal.into()) else { return true };
     let mut processes = of_program(jobs, run, started);
     processes.retain(|row| handles(row, warning.signal));
@@ -75,7 +67,7 @@ fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), e
         return false;
     }
     // The cause is recorded first, so that exit code 0 cannot complete the job.
-    if job_files::append_to(&attempt_dir(home, run.attempt).join(WARNED_FILE), LOG_MODE).is_err() {
+    if jobs.store_end_request(run.attempt, StopCause::TimeoutWarning, Some(warning.signal)).is_err() {
         return false;
     }
     note_in_log(jobs, run, &format!("sending SIG{name}, because the timeout is near"));

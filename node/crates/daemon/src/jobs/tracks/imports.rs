@@ -12,7 +12,6 @@ use exec::protocol::LOG_MODE;
 use metrics::{ImportReason, LogImporter, LogPlaces};
 use proto::core_io::Run;
 use proto::job::Ending;
-use proto::sweep::trial::is_trial;
 use proto::workspace::WorkspaceOrigin;
 use proto::{AttemptId, JobRole};
 
@@ -24,7 +23,6 @@ use crate::jobs::attempt::layout::{
 };
 use crate::spawn;
 use crate::spawn::lock;
-use local::home::Home;
 
 /// Interval between two reads. It is shorter for a trial that a scheduler may stop.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -35,8 +33,6 @@ const START_DELAY_MAX_MS: u64 = 2_000;
 const FILE_CLOCK_LAG_MS: u64 = 10;
 /// The name of the checkpoint directory in paths for users, unless it is in the job's directory.
 const CHECKPOINT_TITLE: &str = "$FNODE_CHECKPOINT_DIR";
-/// A file in the attempt's directory. It survives a restart of the daemon.
-const PRUNED_FILE: &str = "pruned";
 /// An attempt that continues from a checkpoint has this file, which lists the other outputs that it has got.
 pub(crate) const CARRIED_FILE: &str = "carried";
 
@@ -154,13 +150,4 @@ fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) ->
     imports.has_ended = reason.is_last() && result.is_ok();
     imports.importer.take_notes().iter().for_each(|note| note_in_log(jobs, run, note));
     result
-}
-
-/// Records that the node stops this trial for its scheduler. It then counts as completed, like one that ends itself.
-pub(crate) fn note_pruned(home: &Home, run: &Run) -> io::Result<()> {
-    job_files::append_to(&attempt_dir(home, run.attempt).join(PRUNED_FILE), LOG_MODE).map(drop)
-}
-
-pub(crate) fn was_pruned(home: &Home, run: &Run) -> bool {
-    is_trial(&run.spec) && attempt_dir(home, run.attempt).join(PRUNED_FILE).exists()
 }

@@ -84,7 +84,7 @@ async fn placed(node: &NodeHandle, job: JobId) -> Result<AttemptId, ApiError> {
         }
         if Instant::now() >= deadline {
             // Stops the job, because the node must not start to track the script after this error.
-            let _ = node.write(proto::event::Event::StopRequested { job }).await;
+            let _ = node.write_all(proto::stops::automatic_stop(job.group, "its tracking began too late").into()).await;
             let message = "the node did not start to track the script in time";
             return Err(ApiError(ErrorBody::new(ErrorCode::Conflict, message, "see fnode status and fnode doctor")));
         }

@@ -221,7 +221,10 @@ async fn resume_of(
     if takes_outputs {
         let mut ends = record.valid_rounds().rev().filter_map(|(_, attempt)| attempt.finished.as_deref());
         let outputs = ends.find_map(|end| {
-            Some(Checkpoint { bundle: end.outputs.filter(|it| it.files > 0)?, saved_unix_ms: end.ended_unix_ms })
+            Some(Checkpoint {
+                bundle: end.intact_outputs().filter(|it| it.files > 0)?,
+                saved_unix_ms: end.ended_unix_ms,
+            })
         });
         checkpoints
             .push(outputs.ok_or_else(|| refuse("has no checkpoint and no outputs", "leave out --resume".to_owned()))?);
