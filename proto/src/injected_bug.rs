@@ -103,6 +103,8 @@ pub enum InjectedBug {
     KeepLosersCheckpoint = 44,
     /// I23: lets the failure of a copy end a job whose original may live.
     FailAtOnce = 45,
+    /// I24: a node without a majority takes itself for the whole cluster after a while.
+    ForgetAbsent = 50,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
@@ -153,6 +155,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 46] = [
     (InjectedBug::YoungestSurvives, "youngest-survives", "I23"),
     (InjectedBug::KeepLosersCheckpoint, "keep-losers-checkpoint", "I23"),
     (InjectedBug::FailAtOnce, "fail-at-once", "I23"),
+    (InjectedBug::ForgetAbsent, "forget-absent", "I24"),
 ];
 
 #[cfg(debug_assertions)]

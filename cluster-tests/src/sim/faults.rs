@@ -342,6 +342,10 @@ impl World {
         for host in 0..self.hosts.len() {
             let machine = &self.hosts[host];
             if machine.gone {
+                // The first removal may have been lost in a crash. Nodes without a majority wait for it.
+                if self.plan.permanent.is_none_or(|permanent| host < permanent) {
+                    self.after(2_000_000, SimEvent::Fault(Fault::RemoveGone { host }));
+                }
                 continue;
             }
             if machine.disk_full {

@@ -104,11 +104,8 @@ pub struct Plan {
 }
 
 /// Most runs last about a minute, and all waits must be able to end in them.
-const SHORT_PATIENCE: OutageWaits = OutageWaits {
-    lost_after: Duration::from_secs(4),
-    restart_grace: proto::view::ADOPTION_GRACE,
-    minority_max: Duration::from_secs(40),
-};
+const SHORT_PATIENCE: OutageWaits =
+    OutageWaits { lost_after: Duration::from_secs(4), restart_grace: proto::view::ADOPTION_GRACE };
 /// Number of crashes of a daemon in a crash loop.
 pub(crate) const CRASH_LOOP_DEATHS: u32 = 100;
 

@@ -97,6 +97,12 @@ impl World {
             return Ok(());
         }
         let Orders { rows, start } = all.schedule.decide(&all.timetable, &history, now, |run| machine.disk.run(run));
+        let start = start.map(|start| all.schedule.on_side(start, Nodes { me: view.me, all: &view.nodes }));
+        if let Some(start) =
+            start.as_ref().filter(|it| it.row.cut_off.is_some() && machine.disk.run(it.id) != RunState::Absent)
+        {
+            return self.write_rows(all, host, rows.into_iter().chain([start.row.clone()]).collect());
+        }
         if rows.iter().any(|row| !row.is_started()) {
             self.coverage.count("tick skipped");
         }
@@ -104,7 +110,7 @@ impl World {
         let Some(start) = start else { return Ok(()) };
         // Clocks that differ by the waiting time of a node give two nodes the same turn.
         let is_calm = self.plan.calm && self.plan.skew_ms < 1_000;
-        if all.firings.on_fired(host, &self.hosts, start.row.unix_ms, start.id, is_calm)? {
+        if all.firings.on_fired(host, &self.hosts, &start.row, start.id, is_calm)? {
             self.coverage.count("tick fired by two nodes");
         }
         for run in start.replaces {

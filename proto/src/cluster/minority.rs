@@ -1,5 +1,5 @@
-//! Notices when this node reaches fewer than half of the nodes. It is then probably the one that is cut off, and the
-//! others go on without it. Exactly half is no minority, so that a lab of two nodes recovers from a loss.
+//! Notices when this node reaches no majority of the nodes. The others may then go on without it, so it decides nothing
+//! that would end their work. With fewer than half, it is probably the one that is cut off, and also defers to them.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -25,14 +25,18 @@ pub struct Absence {
 /// On which side of an outage a node is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Side {
-    /// `None` in the majority.
+    /// Set while it reaches fewer than half of the nodes.
     pub minority_since: Option<Timestamp>,
     /// Whether it leaves alone all work that the others know.
     pub defers: bool,
     defers_until: Timestamp,
-    /// Set while it reaches exactly half of the nodes, and shortly afterwards. Both halves start the jobs that waited.
-    pub halved: Option<Absence>,
-    halved_until: Timestamp,
+    /// Whether it reaches at most half of the nodes.
+    pub lacks_majority: bool,
+    /// When it lost the majority. It stays set after the outage, until the news of the other side have arrived.
+    pub split: Option<Absence>,
+    split_until: Timestamp,
+    /// Whether the other side of `split` is the larger one.
+    pub is_outnumbered: bool,
 }
 
 impl Nodes<'_> {
@@ -49,34 +53,35 @@ impl View {
     }
 
     /// Notes which nodes are absent. Returns whether the side of this node has changed.
-    pub(crate) fn count_absent(&mut self, now: Now) -> bool {
+    pub(crate) fn count_absent(&mut self, now: Now, is_catching_up: bool) -> bool {
         for (&node, seen) in &mut self.nodes {
             let is_absent = node != self.me && seen.presence() != Presence::Up;
             seen.absence = is_absent.then(|| seen.absence.unwrap_or(Absence { since: now.at, unix_ms: now.unix_ms }));
             seen.has_announced_shutdown &= is_absent;
         }
         let (before, balance) = (self.side(), self.balance(now));
+        let settled = |since: Timestamp| now.at + (now.at - since).min(SETTLE_MAX).min(self.patience.lost_after);
         let (minority_since, defers_until) = match (before.minority_since, balance.is_lt()) {
             (None, true) => (Some(now.at), now.at + self.patience.deferral()),
-            (Some(since), false) => (None, now.at + (now.at - since).min(SETTLE_MAX).min(self.patience.lost_after)),
+            (Some(since), false) => (None, settled(since)),
             _ => (before.minority_since, before.defers_until),
         };
         let is_anybody_absent = self.nodes.values().any(|seen| seen.absence.is_some());
-        let (halved, halved_until) = match before.halved {
-            halved if balance.is_eq() => {
-                (halved.or(Some(Absence { since: now.at, unix_ms: now.unix_ms })), Timestamp(u64::MAX))
-            }
-            Some(_) if now.at < before.halved_until => {
-                (before.halved, before.halved_until.min(now.at + SETTLE_MAX.min(self.patience.lost_after)))
-            }
-            _ => (None, Timestamp::default()),
+        let lacks_majority = balance.is_le();
+        let (split, split_until) = match (before.split, before.lacks_majority, lacks_majority) {
+            (_, false, true) => (Some(Absence { since: now.at, unix_ms: now.unix_ms }), Timestamp::default()),
+            (Some(split), true, false) => (Some(split), settled(split.since)),
+            (_, false, false) if before.split_until <= now.at && !is_catching_up => (None, Timestamp::default()),
+            _ => (before.split, before.split_until),
         };
         let side = Side {
             minority_since,
             defers: now.at < defers_until && is_anybody_absent,
             defers_until,
-            halved,
-            halved_until,
+            lacks_majority,
+            split,
+            split_until,
+            is_outnumbered: balance.is_lt() || (before.is_outnumbered && !lacks_majority && split.is_some()),
         };
         self.nodes.entry(self.me).or_default().side = side;
         side != before
@@ -91,17 +96,18 @@ impl View {
 
     /// Compares the nodes on this side with those on the other one.
     fn balance(&self, now: Now) -> Ordering {
-        let (began, deferral) = (self.side().minority_since.unwrap_or(now.at), self.patience.deferral());
+        let split = self.side().split.filter(|_| self.side().lacks_majority && !is_injected(InjectedBug::ForgetAbsent));
+        let began = split.map_or(now.at, |split| split.since);
         let (mut reached, mut suspects, mut silent) = (0, 0, 0);
         // A daemon that is known to be down is on no side.
         for seen in self.nodes.values().filter(|seen| !seen.is_temporary() && seen.refused_at.is_none()) {
-            // A node that this daemon has never reached may have been dead for years.
-            let counts_for = if seen.away_since_unix_ms.is_some() { self.patience.minority_max } else { deferral };
             match seen.absence {
+                // This machine may have booted without a network.
+                None if seen.silent_since_start && !seen.connected => silent += 1,
                 None if seen.liveness == Some(Liveness::Suspect) && !seen.is_stalled => suspects += 1,
                 None => reached += 1,
-                // Machines that are switched off one after the other make no minority.
-                Some(Absence { since, .. }) if began < since + deferral && now.at < since + counts_for => silent += 1,
+                // A node that a majority has missed for long is on no side. Without a majority, nobody is forgotten.
+                Some(Absence { since, .. }) if began < since + self.patience.deferral() => silent += 1,
                 Some(_) => {}
             }
         }
@@ -126,7 +132,7 @@ mod tests {
             seen.liveness = Some(if silent.contains(node) { Liveness::Down } else { Liveness::Alive });
             seen.away_since_unix_ms = silent.contains(node).then_some(1);
         }
-        view.count_absent(at(seconds * 1_000));
+        view.count_absent(at(seconds * 1_000), false);
         (view.side().minority_since.is_some(), view.side().defers)
     }
 
@@ -147,5 +153,36 @@ mod tests {
         let view = &mut view(&[TWO, THREE]);
         side_at(view, 0, &[TWO]);
         assert_eq!(side_at(view, 600, &[TWO, THREE]), (false, false));
+    }
+
+    #[test]
+    fn no_absence_is_long_enough_to_make_a_majority() {
+        const YEAR_S: u64 = 365 * 86_400;
+        for others in [&[TWO][..], &[TWO, THREE]] {
+            let view = &mut view(others);
+            side_at(view, 0, others);
+            side_at(view, YEAR_S, others);
+            assert!(view.side().lacks_majority);
+            for (seconds, is_catching_up, is_split) in
+                [(1, false, true), (20, false, true), (21, true, true), (21, false, false)]
+            {
+                view.nodes.values_mut().for_each(|seen| seen.liveness = Some(Liveness::Alive));
+                view.count_absent(at((YEAR_S + seconds) * 1_000), is_catching_up);
+                let side = view.side();
+                assert_eq!((side.lacks_majority, side.split.is_some()), (false, is_split), "{seconds} s");
+                assert_eq!(side.is_outnumbered, is_split && others.len() == 2);
+            }
+        }
+    }
+
+    #[test]
+    fn a_daemon_has_no_majority_before_it_has_heard_of_the_others() {
+        let view = &mut view(&[TWO]);
+        view.nodes.entry(TWO).and_modify(|seen| (seen.silent_since_start, seen.connected) = (true, false));
+        view.count_absent(at(0), false);
+        assert!(view.side().lacks_majority);
+        view.nodes.entry(TWO).and_modify(|seen| seen.refused_at = Some(Timestamp(1)));
+        view.count_absent(at(1), false);
+        assert!(!view.side().lacks_majority, "the other daemon is down");
     }
 }

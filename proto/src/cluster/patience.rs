@@ -20,17 +20,11 @@ pub struct OutageWaits {
     pub lost_after: Duration,
     /// The shortest wait for an attempt on a machine that answers while its daemon is down.
     pub restart_grace: Duration,
-    /// After this time, a minority takes itself for the whole cluster.
-    pub minority_max: Duration,
 }
 
 impl Default for OutageWaits {
     fn default() -> Self {
-        Self {
-            lost_after: Duration::from_mins(5),
-            restart_grace: ADOPTION_GRACE,
-            minority_max: Duration::from_hours(7 * 24),
-        }
+        Self { lost_after: Duration::from_mins(5), restart_grace: ADOPTION_GRACE }
     }
 }
 

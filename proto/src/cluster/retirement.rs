@@ -58,7 +58,7 @@ impl View {
     /// Retires the temporary nodes that have been away since `unix_ms`. Only the first permanent node does this.
     pub(crate) fn retire_silent(&self, unix_ms: u64) -> impl Iterator<Item = Event> + '_ {
         let is_first = !self.is_temporary(self.me) && self.permanent_peers().all(|node| node > self.me);
-        let is_majority = self.side().minority_since.is_none();
+        let is_majority = self.side().split.is_none();
         let is_silent = move |seen: &NodeView| {
             seen.presence() != Presence::Up && seen.away_since_unix_ms.is_none_or(|since| since <= unix_ms)
         };

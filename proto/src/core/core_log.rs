@@ -2,6 +2,7 @@
 //! new events.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use super::{Core, Storing, take_over_orphan};
 use crate::core_io::{Effect, News, Now, Reply, RequestId, StoreTicket};
@@ -14,7 +15,18 @@ use crate::output_replication::{JobArtifacts, is_fresh, is_recent};
 use crate::record::{JobRecord, Record, RecordKey};
 use crate::snapshot::{Installed, SnapshotInput};
 
+/// While a node catches up, the next part of the log arrives within this time.
+const NEXT_PART_WITHIN: Duration = Duration::from_secs(3);
+
 impl Core {
+    /// Whether this node still fetches what the others have written in its absence.
+    pub(super) fn is_catching_up(&mut self, now: Now) -> bool {
+        if self.more_from.is_some() || self.snapshotting.is_fetching() {
+            self.behind_until = now.at + NEXT_PART_WITHIN;
+        }
+        now.at < self.behind_until
+    }
+
     pub(super) fn on_signed(
         &mut self,
         now: Now,
@@ -67,6 +79,7 @@ impl Core {
             self.replication.want(now, from, gaps.into_values().collect(), out);
         }
         if more {
+            self.behind_until = now.at + NEXT_PART_WITHIN;
             self.more_from = Some((from, StoreTicket(self.tickets)));
             self.ask_for_more(out);
         }

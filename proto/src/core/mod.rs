@@ -130,6 +130,8 @@ pub struct Core {
     collect_events_until: Option<Timestamp>,
     /// A node that has more entries to send, and the batch that must be on disk before we request them.
     more_from: Option<(NodeId, StoreTicket)>,
+    /// Until this time, the records may lack much of what other nodes have written.
+    behind_until: Timestamp,
     /// Groups that this node claims, with the highest epoch that it has written for each.
     taking: BTreeMap<GroupId, u32>,
     /// A node became reachable or unreachable. In this step, look for groups without a coordinator and for jobs on lost
@@ -202,6 +204,7 @@ impl Core {
             collecting_since: None,
             collect_events_until: None,
             more_from: None,
+            behind_until: Timestamp::default(),
             taking: BTreeMap::new(),
             members_changed: false,
             awaited_adverts: BTreeSet::new(),
@@ -465,7 +468,8 @@ impl Core {
         self.on_membership(now, news, out);
         self.refresh_liveness(now);
         self.look_at_suspects(now, out);
-        if self.view.count_absent(now) {
+        let is_catching_up = self.is_catching_up(now);
+        if self.view.count_absent(now, is_catching_up) {
             self.coordinator.on_side_changed(&self.view);
             self.members_changed = true;
         }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::timetable::{TimeError, Timetable};
 use crate::collection::{Collection, Documents};
-use crate::id::GroupId;
+use crate::id::{GroupId, NodeId};
 
 /// The collection of schedules, by name.
 pub const SCHEDULES: Collection<Schedule> = Collection::json("schedules");
@@ -59,6 +59,9 @@ pub struct Row {
     /// The earlier tick for which a user has started this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_tick: Option<u64>,
+    /// The node that has started this run without a majority. The other side may have its own run of the tick.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_off: Option<NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,11 +120,14 @@ impl Schedule {
         Timetable::new(&self.pattern, &self.timezone)
     }
 
-    /// The id of the run of a row. Every node computes the same id for a tick, so their submissions merge.
+    /// The id of the run of a row. All nodes of a majority compute the same id for a tick, so their submissions merge.
     #[must_use]
     pub fn run_id(&self, row: &Row) -> GroupId {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.id.0).update(&row.unix_ms.to_be_bytes()).update(&[u8::from(row.is_manual())]);
+        if let Some(node) = row.cut_off {
+            hasher.update(&node.0);
+        }
         GroupId::v7(row.unix_ms, hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default())
     }
 }
@@ -129,7 +135,7 @@ impl Schedule {
 impl Row {
     #[must_use]
     pub fn new(unix_ms: u64, verdict: Verdict) -> Self {
-        Self { unix_ms, verdict, several: None, for_tick: None }
+        Self { unix_ms, verdict, several: None, for_tick: None, cut_off: None }
     }
 
     #[must_use]
@@ -152,8 +158,8 @@ impl TickHistory {
     #[must_use]
     pub fn rows(&self) -> Vec<&Row> {
         let mut rows: Vec<&Row> = self.slots.values().collect();
-        rows.sort_by_key(|row| (Reverse(row.unix_ms), row.is_manual(), !row.is_started()));
-        rows.dedup_by_key(|row| (row.unix_ms, row.is_manual()));
+        rows.sort_by_key(|row| (Reverse(row.unix_ms), row.is_manual(), row.cut_off, !row.is_started()));
+        rows.dedup_by_key(|row| (row.unix_ms, row.is_manual(), row.cut_off));
         rows
     }
 
@@ -166,7 +172,11 @@ impl TickHistory {
 
     /// Puts a row into a free slot, or else replaces the oldest row that need not stay. Returns the slot.
     pub fn add(&mut self, row: Row, must_stay: impl Fn(&Row) -> bool) -> String {
-        let (prefix, count) = if row.is_manual() { ("manual-", MANUAL_SLOTS) } else { ("", TICK_SLOTS) };
+        let (prefix, count) = match row.cut_off {
+            _ if row.is_manual() => ("manual-".to_owned(), MANUAL_SLOTS),
+            Some(node) => (format!("{}-", node.short()), TICK_SLOTS),
+            None => (String::new(), TICK_SLOTS),
+        };
         let slots = (0..count).map(|number| format!("{prefix}{number:02}"));
         // Later rows come from a clock that is ahead, or this clock is behind. Each side keeps half of the slots.
         let is_later = |old: &Row| old.unix_ms > row.unix_ms;

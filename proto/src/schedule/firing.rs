@@ -161,6 +161,17 @@ impl Schedule {
         Orders { rows, start: Some(Start { id, row, replaces }) }
     }
 
+    /// Gives a run its own id if this node has no majority. With the common id, its outcome would end or replace the
+    /// run of the other side.
+    #[must_use]
+    pub fn on_side(&self, start: Start, nodes: Nodes<'_>) -> Start {
+        if !nodes.side().lacks_majority {
+            return start;
+        }
+        let row = Row { cut_off: Some(nodes.me), ..start.row };
+        Start { id: self.run_id(&row), row, ..start }
+    }
+
     /// A run that a user starts now. It follows the rule for overlaps, but not a pause. A run for an earlier tick
     /// replaces none, because the others have other dates.
     ///

@@ -257,3 +257,21 @@ fn a_past_tick_is_found_by_its_time_or_its_date() {
         assert_eq!(found.as_deref(), expected, "{text} of {pattern}");
     }
 }
+
+#[test]
+fn a_node_without_a_majority_starts_a_run_of_its_own() {
+    use crate::test_support::{TWO, at, group, view};
+    let schedule = Schedule::new(group(1), "ada".to_owned());
+    let row = Row::new(HOUR, Verdict::Started);
+    let common = Start { id: schedule.run_id(&row), row, replaces: Vec::new() };
+    let mut view = view(&[TWO]);
+    assert_eq!(schedule.on_side(common.clone(), Nodes { me: view.me, all: &view.nodes }), common);
+    view.nodes.entry(TWO).and_modify(|seen| seen.liveness = None);
+    view.count_absent(at(0), false);
+    let own = schedule.on_side(common.clone(), Nodes { me: view.me, all: &view.nodes });
+    assert_ne!(own.id, common.id);
+    let mut history = TickHistory::default();
+    assert_ne!(history.clone().add(common.row.clone(), |_| false), history.add(own.row, |_| false));
+    history.add(common.row, |_| false);
+    assert_eq!(Vec::from_iter(history.rows().into_iter().map(|row| schedule.run_id(row))), [common.id, own.id]);
+}

@@ -64,11 +64,13 @@ struct Timers {
     is_finishing: bool,
     /// See [`EndedReplica::cut_after_s`].
     cut_after_s: Option<u32>,
+    /// Whether it was running when this controller found it.
+    is_adopted: bool,
 }
 
 impl Timers {
     fn new(now: Timestamp) -> Self {
-        Self { since: now, good_at: now, is_finishing: false, cut_after_s: None }
+        Self { since: now, good_at: now, is_finishing: false, cut_after_s: None, is_adopted: false }
     }
 }
 
@@ -154,8 +156,10 @@ impl Controller {
     }
 
     fn follow_replicas(&mut self, now: Timestamp, seen: &Observed<'_>, state: &mut ServiceState, orders: &mut Orders) {
+        state.replicas.retain(|replica| !seen.jobs.get(&replica.job).is_some_and(|job| may_serve_others(seen, job)));
         for mut replica in std::mem::take(&mut state.replicas) {
-            let timers = self.timers.entry(replica.job).or_insert(Timers::new(now));
+            let is_adopted = seen.jobs.get(&replica.job).is_some_and(|job| matches!(job.phase, JobPhase::Running(_)));
+            let timers = self.timers.entry(replica.job).or_insert(Timers { is_adopted, ..Timers::new(now) });
             let failure = match fate(now, seen, &mut replica, timers, orders) {
                 Fate::Goes(phase) => {
                     if (replica.phase, phase) == (ReplicaPhase::Starting, ReplicaPhase::Ready) {
@@ -254,6 +258,16 @@ impl Controller {
             let lasting: Vec<&Replica> = live().filter(|replica| is_lasting(seen, replica)).collect();
             let ready = lasting.iter().filter(|replica| replica.phase == ReplicaPhase::Ready).count();
             let crowd = |replica: &Replica| lasting.iter().filter(|other| other.node == replica.node).count();
+            // An adopted replica may be ready, and older than its replacement.
+            let is_unasked = |replica: &&Replica| {
+                self.timers
+                    .get(&replica.job)
+                    .is_some_and(|it| it.is_adopted && elapsed_ms(now, it.good_at) < UNRESPONSIVE_MS)
+                    && replica.phase == ReplicaPhase::Starting
+            };
+            if wanted > 0 && lasting.iter().any(is_unasked) {
+                return;
+            }
             let surplus = if lasting.len() > wanted {
                 let order = |replica: &&Replica| {
                     (replica.phase, self.updates.is_in_the_way(replica), crowd(replica), replica.job)
@@ -303,10 +317,16 @@ fn new_id(now: Now, seen: &Observed<'_>, serial: u64) -> GroupId {
     GroupId::v7(now.unix_ms, ContentId::of(&parts.concat()).0.first_chunk().copied().unwrap_or_default())
 }
 
+/// Whether a replica may serve the other side of an outage. It is replaced but not stopped, and adopted when it returns.
+fn may_serve_others(seen: &Observed<'_>, job: &ReplicaJob) -> bool {
+    job.phase == JobPhase::Unreachable && seen.nodes.side().split.is_some()
+}
+
 /// Adds the replicas that another controller has started, for example on the other side of a partition.
 fn adopt(seen: &Observed<'_>, state: &mut ServiceState) {
     for (&job, found) in seen.jobs.iter().filter(|(_, job)| job.is_active() && job.origin.service == seen.service.id) {
-        if !state.replicas.iter().any(|replica| replica.job == job) && !is_injected(InjectedBug::ForgetReplicas) {
+        let is_listed = state.replicas.iter().any(|replica| replica.job == job);
+        if !is_listed && !may_serve_others(seen, found) && !is_injected(InjectedBug::ForgetReplicas) {
             // If this controller has given it up, the request to stop it has not been stored yet.
             let has_ended = state.ended.iter().any(|ended| ended.job == job);
             let phase = if has_ended { ReplicaPhase::Draining } else { ReplicaPhase::Starting };

@@ -487,3 +487,18 @@ fn no_busy_model_waits_for_more_than_two_rounds_of_turns() {
         }
     }
 }
+
+#[test]
+fn without_a_majority_a_replica_is_replaced_but_outlives_its_replacement() {
+    let mut model = Model::new(2, 1, 1, 1);
+    let original = model.state.replicas[0].job;
+    let split = crate::minority::Absence { since: Timestamp(0), unix_ms: 0 };
+    model.nodes.entry(node(1)).and_modify(|own| own.side.split = Some(split));
+    model.set_phase(original, JobPhase::Unreachable);
+    model.reports.clear();
+    model.run(60_000);
+    assert_eq!((model.state.ready(1), &model.jobs[&original].phase), (1, &JobPhase::Unreachable));
+    model.set_phase(original, JobPhase::Running(node(2)));
+    model.run(5_000);
+    assert_eq!(Vec::from_iter(model.state.replicas.iter().map(|replica| replica.job)), [original]);
+}

@@ -1,6 +1,6 @@
 //! I13: a schedule fires once per tick.
 //!
-//! - All nodes that fire a tick submit the same group, so I2 gives the tick one outcome.
+//! - All nodes that fire a tick with a majority submit the same group, so I2 gives the tick one outcome.
 //! - No node fires a tick whose group is on its disk, also if a user has deleted that group.
 //! - Without faults, only one node fires a tick.
 //! - After the faults have ended, every tick gets a row, and every row that says so has a run.
@@ -9,15 +9,15 @@
 
 use std::collections::BTreeMap;
 
-use proto::GroupId;
-use proto::schedule::{RunState, Schedule, Verdict};
+use proto::schedule::{Row, RunState, Schedule, Verdict};
+use proto::{GroupId, NodeId};
 
 use super::super::host::Host;
 use super::Violation;
 
 /// The group of each tick that was fired.
 #[derive(Debug, Default)]
-pub(crate) struct Firings(BTreeMap<u64, GroupId>);
+pub(crate) struct Firings(BTreeMap<(u64, Option<NodeId>), GroupId>);
 
 impl Firings {
     /// Returns whether the tick was fired before.
@@ -25,11 +25,18 @@ impl Firings {
         &mut self,
         host: usize,
         hosts: &[Host],
-        tick: u64,
+        row: &Row,
         group: GroupId,
         is_calm: bool,
     ) -> Result<bool, Violation> {
-        let Some(earlier) = self.0.insert(tick, group) else { return Ok(false) };
+        let tick = row.unix_ms;
+        if is_calm && row.cut_off.is_some() {
+            return Err(Violation::new(
+                "I13",
+                format!("host {host} lacks a majority at {tick}, in a run without faults"),
+            ));
+        }
+        let Some(earlier) = self.0.insert((tick, row.cut_off), group) else { return Ok(false) };
         let problem = if earlier != group {
             "as another group"
         } else if hosts[host].disk.run(group) != RunState::Absent {
@@ -55,7 +62,7 @@ impl Firings {
             let rows = history.rows();
             let is_handled = |tick: &u64| match rows.iter().find(|row| row.unix_ms == *tick) {
                 Some(row) if row.is_started() => {
-                    self.0.get(tick).is_some_and(|&group| host.disk.run(group) != RunState::Absent)
+                    self.0.get(&(*tick, row.cut_off)).is_some_and(|&group| host.disk.run(group) != RunState::Absent)
                 }
                 Some(row) => matches!(row.verdict, Verdict::Overlap(_) | Verdict::TooMany),
                 None => false,

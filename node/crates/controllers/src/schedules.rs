@@ -192,7 +192,9 @@ async fn fire(node: NodeHandle, name: String, is_patient: bool) -> Result<(), Ap
     if is_patient && is_behind && oldest.is_some_and(|row| row.unix_ms + OLD_MS < unix_ms()) {
         return Err(NodeError::Unreachable("the newest entries of the journal".to_owned()).into());
     }
-    if let Some(mut start) = start {
+    if let Some(start) = start {
+        let view = node.view().await?;
+        let mut start = stored.schedule.on_side(start, Nodes { me: view.me, all: &view.nodes });
         match start_run(&node, &stored, &start).await {
             Ok(()) => {}
             Err(error) if must_retry(error.0.code, is_patient) => return Err(error),

@@ -29,7 +29,7 @@ pub(crate) fn of_job(
     view: &ViewSnapshot,
 ) -> Result<Option<String>, NodeError> {
     let since = away(worker, name, view);
-    if since.is_none() && side(view).minority_since.is_none() && side(view).halved.is_none() {
+    if since.is_none() && side(view).split.is_none() {
         return Ok(None);
     }
     let Some(submitted) = node.group(job.group)?.and_then(|group| group.submitted) else { return Ok(since) };
@@ -40,10 +40,14 @@ pub(crate) fn of_job(
         }
         (Some(since), None) => Some(since),
         (None, _) => has_failed(job, &submitted.spec, &record).then(|| {
-            let cause = if side(view).minority_since.is_some() { MINORITY } else { "half of the nodes were cut off" };
+            let cause = cause(view);
             format!("it has failed here, but {cause}, and they may run it; if they are gone: fnode node remove")
         }),
     })
+}
+
+fn cause(view: &ViewSnapshot) -> &'static str {
+    if side(view).is_outnumbered { MINORITY } else { "half of the nodes were cut off" }
 }
 
 fn has_failed(job: JobId, spec: &GroupSpec, record: &JobRecord) -> bool {
@@ -61,8 +65,8 @@ fn next((job, key): (JobId, AttemptKey), spec: &GroupSpec, record: &JobRecord, v
     let would_fail = has_failed(job, spec, &presumed);
     let must_give_up = would_fail || !proto::patience::may_have_copies(spec);
     let deadline = after(view.patience.wait(spec, record.attempts[&key].started_unix_ms, seen));
-    if side(view).minority_since.is_some() && (side(view).defers || must_give_up) {
-        format!("{MINORITY}, so it leaves the job to them; if they are gone: fnode node remove")
+    if side(view).lacks_majority && (side(view).defers || must_give_up) {
+        format!("{}, so the job is left to the others; if they are gone: fnode node remove", cause(view))
     } else if would_fail && record.is_replaced(key) {
         let time = clock_time(after(view.patience.failure_delay()));
         format!("its replacement has failed, so the job fails at {time} unless that node returns")

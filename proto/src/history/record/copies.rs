@@ -8,6 +8,11 @@ use crate::record::{AttemptKey, AttemptRecord, JobRecord};
 pub(crate) const SUPERSEDED: LostReason = LostReason::CrashLimit;
 
 impl AttemptRecord {
+    /// The start of its process. A short attempt reports it only with its end.
+    pub(crate) fn began_unix_ms(&self) -> Option<u64> {
+        self.started_unix_ms.or(self.finished.as_ref().map(|end| end.started_unix_ms)).filter(|&at| at > 0)
+    }
+
     #[must_use]
     pub fn is_superseded(&self) -> bool {
         self.lost == Some(SUPERSEDED)

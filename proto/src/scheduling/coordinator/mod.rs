@@ -265,19 +265,18 @@ impl Coordinator {
             // The job is still at a worker. The worker will report how it ended.
             JobVerdict::Done { ending: Ending::Stopped, .. } if is_assigned => {}
             JobVerdict::Done { ending, .. }
-                if ending.state() == JobState::Failed
-                    && state.withholds_failure(now, &submitted.spec, logged, view) =>
+                if ending.state() == JobState::Failed && state.withholds_failure(now, job, logged, view) =>
             {
                 state.jobs.dequeue(job.member);
                 state.doubted.entry(job.member).or_default();
             }
-            JobVerdict::Done { attempt, ending } => state.decide(job, attempt, ending, out),
+            JobVerdict::Done { attempt, ending } => state.decide(job, attempt, ending, view, out),
             JobVerdict::Running => {}
             JobVerdict::Needed if !state.rules.is_held && state.closed.is_none() && view.is_on_hold(job) => {
                 state.jobs.dequeue(job.member);
             }
             JobVerdict::Needed => {
-                if submitted.spec.contains(job.member) && state.on_needed(job, record, out) {
+                if submitted.spec.contains(job.member) && state.on_needed(job, record, view, out) {
                     self.needs_placement = true;
                     // A sweep queues a trial only when there is room for it.
                     self.urgent |= state.sweep.is_some();
@@ -311,12 +310,12 @@ impl Coordinator {
                 Closed::Stopped => self.judge_job(now, job, view, out),
                 Closed::Impossible(on) => {
                     let state = self.groups.get_mut(&group).expect("the key was read above");
-                    state.decide(job, None, Ending::NotStarted(StartFailure::Dependency(on)), out);
+                    state.decide(job, None, Ending::NotStarted(StartFailure::Dependency(on)), view, out);
                 }
                 Closed::NodesRemoved => {
                     let state = self.groups.get_mut(&group).expect("the key was read above");
                     let why = "the node that --node names was removed from the cluster; submit the job for another one";
-                    state.decide(job, None, Ending::NotStarted(StartFailure::System(why.to_owned())), out);
+                    state.decide(job, None, Ending::NotStarted(StartFailure::System(why.to_owned())), view, out);
                 }
             }
         }

@@ -136,7 +136,7 @@ impl Coordinator {
 
 impl GroupState {
     /// Handles a job that needs an attempt. Returns whether it was queued.
-    pub(super) fn on_needed(&mut self, job: JobId, record: &JobRecord, out: &mut Out) -> bool {
+    pub(super) fn on_needed(&mut self, job: JobId, record: &JobRecord, view: &View, out: &mut Out) -> bool {
         let (Some(sweep), Member::Index(number)) = (self.sweep.as_deref_mut(), job.member) else {
             return self.jobs.enqueue(job.member);
         };
@@ -150,7 +150,7 @@ impl GroupState {
             Next::Wait => self.jobs.dequeue(job.member),
             Next::Complete => {
                 let attempt = record.last_finished().or_else(|| record.rounds().next_back().map(|(key, _)| *key));
-                self.decide(job, attempt.map(|key| (key.id(job), key.worker)), Ending::Exited { code: 0 }, out);
+                self.decide(job, attempt.map(|key| (key.id(job), key.worker)), Ending::Exited { code: 0 }, view, out);
             }
         }
         false

@@ -61,7 +61,7 @@ pub(crate) struct GroupState {
     pub(crate) doubted: BTreeMap<Member, Copies>,
     /// When this daemon has accepted the group. `None` if it has taken the group over.
     pub(crate) accepted_at: Option<Timestamp>,
-    /// Whether this node is in the minority, and the majority probably runs the group, too.
+    /// Whether this node has no majority, and the other side may run the group, too.
     is_contested: bool,
     /// Whether no job starts for that reason.
     is_deferred: bool,
@@ -345,13 +345,21 @@ impl GroupState {
         }
     }
 
-    pub(crate) fn decide(&mut self, job: JobId, attempt: Option<(AttemptId, NodeId)>, ending: Ending, out: &mut Out) {
+    pub(crate) fn decide(
+        &mut self,
+        job: JobId,
+        attempt: Option<(AttemptId, NodeId)>,
+        ending: Ending,
+        view: &View,
+        out: &mut Out,
+    ) {
         if !self.jobs.decide(job.member) && !injected_bug::is_injected(InjectedBug::DecideTwice) {
             return;
         }
         let outcome = JobOutcome { member: job.member, attempt, ending };
-        // Whatever the majority decides outranks epoch 0. Its later steps may have read the outputs already.
-        let epoch = if self.is_contested { 0 } else { self.claim.epoch };
+        // Whatever the other side decides outranks epoch 0. Its later steps may have read the outputs already.
+        let key = attempt.map(|(attempt, worker)| AttemptKey::of(attempt, worker));
+        let epoch = if self.yields(job, key, view) { 0 } else { self.claim.epoch };
         out.outcomes.entry((job.group, epoch)).or_default().push(outcome);
     }
 

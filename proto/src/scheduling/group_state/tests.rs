@@ -5,7 +5,9 @@ use crate::assignment::Check;
 use crate::id::Member;
 use crate::job::StartFailure;
 use crate::job_table::JobPhase;
-use crate::test_support::{Did, ME, THREE, TWO, at, attempt, did, ended, group, job, record, running, spec, view};
+use crate::test_support::{
+    Did, ME, THREE, TWO, at, attempt, did, ended, group, job, learned, record, running, spec, submitted, view,
+};
 use crate::view::Presence;
 
 fn new_state() -> GroupState {
@@ -111,10 +113,10 @@ fn a_node_that_cannot_prepare_a_job_is_avoided_longer_each_time() {
 fn an_outcome_is_written_once_and_cancels_all_attempts() {
     let view = view(&[TWO, THREE]);
     let mut state = new_state();
-    let result = did(|out| state.decide(job(7), None, Ending::Stopped, out));
+    let result = did(|out| state.decide(job(7), None, Ending::Stopped, &view, out));
     let outcome = JobOutcome { member: Member::Only, attempt: None, ending: Ending::Stopped };
     assert_eq!(result, Did { outcomes: BTreeMap::from([((group(7), 2), vec![outcome])]), ..Did::NOTHING });
-    assert_eq!(did(|out| state.decide(job(7), None, Ending::Stopped, out)), Did::NOTHING);
+    assert_eq!(did(|out| state.decide(job(7), None, Ending::Stopped, &view, out)), Did::NOTHING);
     state.jobs.assign(Member::Only, Assignment::new(at(0), attempt(7, 2, 2), TWO, &view));
     let result = did(|out| state.settle(job(7), &record([(1, 1, THREE, running())]), out));
     let cancel = |to, attempt| (to, Message::Cancel(vec![attempt]));
@@ -147,4 +149,32 @@ fn only_an_idle_job_can_be_queued() {
     assert_eq!((jobs.enqueue(job), jobs.phase(job), jobs.queued().len()), (false, JobPhase::Decided, 0));
     jobs.settle(job);
     assert_eq!((jobs.phase(job), jobs.used_number(job)), (JobPhase::Idle, 0));
+}
+
+#[test]
+fn without_a_majority_no_loss_is_written_and_a_repetition_yields() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    for (others, epoch_of_original) in [(&[TWO][..], 2), (&[TWO, THREE], 0)] {
+        let mut view = view(others);
+        submitted(&mut view, group(7), spec(1), 2, ME);
+        submitted(&mut view, group(8), GroupSpec { on_lost: crate::job::OnLost::Fail, ..spec(1) }, 2, ME);
+        for node in others {
+            view.nodes.entry(*node).and_modify(|seen| seen.liveness = Some(crate::membership::Liveness::Down));
+        }
+        view.count_absent(at(0), false);
+        view.count_absent(at(YEAR_MS), false);
+        let elsewhere = record([(1, 1, TWO, running())]);
+        assert_eq!(did(|out| drop(new_state().presume(at(YEAR_MS), job(8), &elsewhere, &view, out))), Did::NOTHING);
+        assert!(new_state().withholds_failure(at(YEAR_MS), job(7), &elsewhere, &view));
+        for (started, epoch) in [(5, epoch_of_original), (at(9).unix_ms, 0)] {
+            let mut here = ended(attempt(7, 2, 2), Ending::Exited { code: 0 });
+            here.started_unix_ms = Some(started);
+            learned(&mut view, job(7), &record([(2, 2, ME, here)]));
+            let mut state = new_state();
+            state.note_side(&view);
+            let result =
+                did(|out| state.decide(job(7), Some((attempt(7, 2, 2), ME)), Ending::Exited { code: 0 }, &view, out));
+            assert_eq!(Vec::from_iter(result.outcomes.into_keys()), [(group(7), epoch)]);
+        }
+    }
 }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use super::GroupState;
-use crate::capacity::Reservation;
+use crate::capacity::{Reservation, UnmetRequirement};
 use crate::core_io::Now;
 use crate::event::Event;
 use crate::id::JobId;
@@ -25,12 +25,14 @@ enum AttemptFate {
 }
 
 impl GroupState {
-    /// Notes whether the majority knows the group while this node is in the minority.
+    /// Notes whether the other side of an outage knows the group.
     pub(crate) fn note_side(&mut self, view: &View) {
         let side = view.side();
-        let is_older = side.minority_since.is_some_and(|since| self.accepted_at.is_none_or(|at| at < since));
-        self.is_contested = is_older && self.position.is_some_and(|position| view.is_held(position));
-        self.is_deferred = self.is_contested && side.defers;
+        let since = side.minority_since.or(side.split.map(|split| split.since));
+        // A daemon does not remember who has the entries from before its start.
+        let is_held = self.position.is_some_and(|position| view.is_held(position));
+        self.is_contested = since.is_some_and(|since| self.accepted_at.is_none_or(|at| at < since && is_held));
+        self.is_deferred = self.is_contested && side.minority_since.is_some() && side.defers;
     }
 
     /// The record by which the job is judged: the attempts whose wait is over are lost in it.
@@ -84,26 +86,30 @@ impl GroupState {
         }
     }
 
-    /// Whether the job was waiting when the lab split into equal halves.
-    fn may_run_in_other_half(&self, record: &JobRecord, view: &View) -> bool {
-        view.side().halved.is_some_and(|split| {
-            let cut_unix_ms = split.unix_ms.saturating_sub(2 * millis(NOTICED_AFTER));
-            let started = record.rounds().next_back().and_then(|(_, attempt)| attempt.started_unix_ms);
-            self.accepted_at.is_none_or(|at| at < split.since)
-                && self.position.is_some_and(|position| view.is_held(position))
-                && started.is_none_or(|started| cut_unix_ms < started)
-        })
+    /// Whether the other side of an outage may have a result of the job that counts before the one on this side.
+    pub(super) fn yields(&self, job: JobId, attempt: Option<AttemptKey>, view: &View) -> bool {
+        let side = view.side();
+        let Some((split, spec)) = side.split.filter(|_| self.is_contested).zip(view.spec(job.group)) else {
+            return false;
+        };
+        let record = view.groups[&job.group].jobs.get(&job.member);
+        let started = attempt.and_then(|key| record?.attempts.get(&key)?.began_unix_ms());
+        let cut_unix_ms = split.unix_ms.saturating_sub(2 * millis(NOTICED_AFTER));
+        let is_original = started.is_some_and(|started| started <= cut_unix_ms);
+        let could_run = |node| {
+            view.lacks(node, &spec.requirement, &Reservation::default()).iter().all(UnmetRequirement::is_passing)
+        };
+        (!is_original || (side.is_outnumbered && spec.on_lost == OnLost::Rerun))
+            && view.nodes.keys().any(|&node| node != view.me && could_run(node))
     }
 
     /// Whether the job must not fail yet, because a healthy copy may run on the other side of an outage.
-    pub(crate) fn withholds_failure(&self, now: Now, spec: &GroupSpec, record: &JobRecord, view: &View) -> bool {
-        let is_minority = view.side().minority_since.is_some();
-        let may_live =
-            |key: &AttemptKey| is_minority || view.absent_for(now, key.worker) < view.patience.failure_delay();
-        let is_replica = matches!(spec.role, JobRole::Replica { .. });
-        (((self.is_contested || (spec.on_lost == OnLost::Rerun && self.may_run_in_other_half(record, view)))
-            && !is_replica)
-            || record.running().any(may_live))
+    pub(crate) fn withholds_failure(&self, now: Now, job: JobId, record: &JobRecord, view: &View) -> bool {
+        let is_split = view.side().split.is_some();
+        let may_live = |key: &AttemptKey| is_split || view.absent_for(now, key.worker) < view.patience.failure_delay();
+        let is_replica = view.spec(job.group).is_some_and(|spec| matches!(spec.role, JobRole::Replica { .. }));
+        let last = record.rounds().next_back().map(|(key, _)| *key);
+        ((self.yields(job, last, view) && !is_replica) || record.running().any(may_live))
             && !is_injected(InjectedBug::FailAtOnce)
     }
 }
@@ -119,9 +125,9 @@ fn fate(now: Now, (job, key): (JobId, AttemptKey), spec: &GroupSpec, record: &Jo
         AttemptFate::GivenUp
     } else if !view.is_overdue(now, key.worker, spec, record.attempts[&key].started_unix_ms) {
         AttemptFate::Awaited
-    } else if may_have_copies(spec) && (!seen.is_temporary() || view.side().minority_since.is_some()) {
+    } else if may_have_copies(spec) && (!seen.is_temporary() || view.side().split.is_some()) {
         AttemptFate::PresumedLost
-    } else if view.side().minority_since.is_some()
+    } else if view.side().split.is_some()
         || (matches!(spec.role, JobRole::Workspace(_)) && !view.nodes.keys().any(fits))
     {
         AttemptFate::Awaited

@@ -78,12 +78,20 @@ impl Worker {
 }
 
 /// The outcome that replaces a failure, if an attempt on `me` has completed the job on the other side of an outage.
+/// If no side had the right to decide, the success that has started first counts.
 pub(super) fn restored_success(job: JobId, record: &JobRecord, me: NodeId) -> Option<Event> {
-    let outcome = record.outcome.as_ref().filter(|outcome| outcome.ending.state() == JobState::Failed)?;
+    let outcome = record
+        .outcome
+        .as_ref()
+        .filter(|outcome| outcome.ending.state() == JobState::Failed || outcome.claim.epoch == 0)?;
     // The runs of tracking clients have epoch 0, and their clients may change their state.
-    let mut ends =
+    let ends =
         record.rounds().filter(|(key, _)| key.epoch > 0).filter_map(|(key, it)| Some((key, it.finished.as_ref()?)));
-    let (&AttemptKey { worker, .. }, end) = ends.find(|(_, end)| end.ending.state() == JobState::Completed)?;
+    let successes = ends.filter(|(_, end)| end.ending.state() == JobState::Completed);
+    let (&AttemptKey { worker, .. }, end) = successes.min_by_key(|(_, end)| end.started_unix_ms)?;
+    if outcome.ending.state() == JobState::Completed && outcome.attempt == Some((end.attempt, worker)) {
+        return None;
+    }
     let jobs =
         vec![JobOutcome { member: job.member, attempt: Some((end.attempt, worker)), ending: end.ending.clone() }];
     (worker == me).then_some(Event::Outcomes { group: job.group, epoch: outcome.claim.epoch.checked_add(1)?, jobs })
@@ -108,5 +116,25 @@ mod tests {
         assert_eq!(restored_success(job(1), &failed, TWO), None);
         assert_eq!(restored_success(job(1), &decided(Ending::Stopped), ME), None);
         assert_eq!(restored_success(job(1), &decided(success.clone()), ME), None);
+    }
+
+    #[test]
+    fn of_two_successes_in_equal_halves_the_earlier_one_counts() {
+        let success = Ending::Exited { code: 0 };
+        let mut later = ended(attempt(1, 1, 1), success.clone());
+        later.finished.as_mut().unwrap().started_unix_ms = 9;
+        let both = record([(1, 1, TWO, later), (2, 1, ME, ended(attempt(1, 2, 1), success.clone()))]);
+        let mut both = with_outcome(both, TWO, success);
+        for (epoch, counted, is_restored) in [
+            (0, (attempt(1, 1, 1), TWO), true),
+            (0, (attempt(1, 2, 1), ME), false),
+            (1, (attempt(1, 1, 1), TWO), false),
+        ] {
+            let outcome = both.outcome.as_mut().unwrap();
+            outcome.claim.epoch = epoch;
+            outcome.attempt = Some(counted);
+            assert_eq!(restored_success(job(1), &both, ME).is_some(), is_restored);
+            assert_eq!(restored_success(job(1), &both, TWO), None);
+        }
     }
 }

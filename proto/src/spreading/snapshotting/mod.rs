@@ -94,6 +94,10 @@ struct Fetching {
 }
 
 impl Snapshotting {
+    pub(crate) fn is_fetching(&self) -> bool {
+        self.fetching.is_some()
+    }
+
     pub(crate) fn new(rules: SnapshotRules, held: Vec<SignedSnapshot>, floors: VersionVector) -> Self {
         Self {
             rules,

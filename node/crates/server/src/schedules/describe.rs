@@ -172,7 +172,9 @@ pub(super) fn tick(node: &NodeHandle, stored: &StoredSchedule, row: &Row) -> Res
         job: (has_run && !is_pipeline).then(|| id.to_string()),
         pipeline: (has_run && is_pipeline).then(|| id.to_string()),
         state: state.filter(|_| has_run),
-        reason: if has_run == row.is_started() {
+        reason: if has_run && row.cut_off.is_some() && row.verdict == Verdict::Started {
+            "started without a majority of the nodes".to_owned()
+        } else if has_run == row.is_started() {
             reason(stored, &row.verdict) + purpose.as_str()
         } else {
             String::new()

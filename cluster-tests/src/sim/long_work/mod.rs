@@ -3,6 +3,9 @@
 //! - I21: an outage that is shorter than the wait ends and starts no process.
 //! - I22: soon after an outage, each job has one copy, and all records name exactly those.
 //! - I23: that copy is the one with the most work, and the newest checkpoint is its own.
+//! - I24: a machine that was away ends no work and replaces no result of the others (`absence.rs`).
+
+mod absence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -61,7 +64,7 @@ impl World {
             self.work_for(WAIT_S + HEALED_AFTER_S, &mut |_| Ok(()))?;
             self.endure_any_outage()?;
         }
-        Ok(())
+        self.endure_absence()
     }
 
     fn submit_long_work(&mut self) -> Result<(), Violation> {
