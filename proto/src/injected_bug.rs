@@ -105,10 +105,12 @@ pub enum InjectedBug {
     FailAtOnce = 45,
     /// I24: a node without a majority takes itself for the whole cluster after a while.
     ForgetAbsent = 50,
+    /// I23: forgets the checkpoint of a rebooted machine when that of a replacement arrives.
+    ForgetDisplaced = 51,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 46] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 47] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -156,6 +158,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 46] = [
     (InjectedBug::KeepLosersCheckpoint, "keep-losers-checkpoint", "I23"),
     (InjectedBug::FailAtOnce, "fail-at-once", "I23"),
     (InjectedBug::ForgetAbsent, "forget-absent", "I24"),
+    (InjectedBug::ForgetDisplaced, "forget-displaced", "I23"),
 ];
 
 #[cfg(debug_assertions)]

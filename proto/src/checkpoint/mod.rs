@@ -3,6 +3,7 @@
 //! and `files.rs` how a checkpoint is laid out and how it becomes a result.
 
 pub mod carried;
+mod displaced;
 pub mod files;
 pub mod logs;
 pub mod moves;
@@ -37,6 +38,7 @@ pub(crate) struct Checkpoints {
     reported: BTreeMap<AttemptId, ((AttemptKey, u32), Checkpoint)>,
     /// Attempts whose saves no longer count.
     superseded: BTreeSet<AttemptId>,
+    displaced: BTreeMap<JobId, displaced::DisplacedSave>,
 }
 
 impl Checkpoints {
@@ -72,8 +74,10 @@ impl Checkpoints {
             return;
         }
         let next = last.map_or((own, 1), |((key, number), _)| (key, number.saturating_add(1)));
-        let place = record.and_then(|record| above_superseded(next.0, record)).unwrap_or(next);
-        self.write(attempt, place, Checkpoint { bundle, saved_unix_ms }, out);
+        let checkpoint = Checkpoint { bundle, saved_unix_ms };
+        let above = record.and_then(|record| above_superseded(next.0, record));
+        let place = above.unwrap_or_else(|| self.place_of(attempt.job, next, checkpoint, view));
+        self.write(attempt, place, checkpoint, out);
     }
 
     /// Writes the last checkpoint of a surviving attempt again, if those of a superseded copy have displaced it.
@@ -108,8 +112,12 @@ impl Checkpoints {
 fn above_superseded(used: AttemptKey, record: &JobRecord) -> Option<(AttemptKey, u32)> {
     let &(top, _) = record.checkpoints.keys().next_back().filter(|(top, _)| *top > used)?;
     let is_displaced = record.attempts.get(&record.saver(top))?.is_superseded();
-    let key = AttemptKey { epoch: top.epoch, number: record.last_number() + 1, worker: used.worker };
-    (is_displaced && !is_injected(InjectedBug::KeepLosersCheckpoint)).then_some((key, 1))
+    (is_displaced && !is_injected(InjectedBug::KeepLosersCheckpoint)).then(|| above(top, record, used.worker))
+}
+
+/// A place for a checkpoint of `worker` that outranks `top`, and that the next attempt outranks.
+fn above(top: AttemptKey, record: &JobRecord, worker: NodeId) -> (AttemptKey, u32) {
+    (AttemptKey { epoch: top.epoch, number: record.last_number() + 1, worker }, 1)
 }
 
 /// The specification and the checkpoints with which `job` runs. A trial gets its own parameters, and may continue from

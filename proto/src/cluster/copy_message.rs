@@ -18,9 +18,9 @@ pub enum CopyMessage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyWork {
-    /// Without the time in which its machine was suspended.
+    /// Without the time in which its machine was suspended, and with the work of its checkpoint if that is known.
     pub ran_ms: u64,
-    /// When the checkpoint from which it has continued was saved. 0 without one.
+    /// When the checkpoint from which it has continued was saved. 0 without one, or if `ran_ms` includes it.
     pub restored_unix_ms: u64,
 }
 

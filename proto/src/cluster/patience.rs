@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use crate::capacity::Reservation;
-use crate::id::NodeId;
+use crate::id::{JobId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::{GroupSpec, OnLost};
+use crate::record::JobWork;
 use crate::role::JobRole;
 use crate::time::Now;
 use crate::view::{ADOPTION_GRACE, NodeView, Presence, View};
@@ -71,6 +72,17 @@ pub fn may_have_copies(spec: &GroupSpec) -> bool {
 }
 
 impl View {
+    /// `None` unless the job has a record, and may have copies whose work is compared.
+    pub(crate) fn work(&self, job: JobId) -> Option<JobWork<'_>> {
+        let live = self.groups.get(&job.group).filter(|_| self.spec(job.group).is_some_and(may_have_copies))?;
+        Some(JobWork { group: &live.record, job: live.jobs.get(&job.member)? })
+    }
+
+    /// Like [`Self::work`], but not for a trial. Its sweep chooses the checkpoint from which it continues.
+    pub(crate) fn saved_work(&self, job: JobId) -> Option<JobWork<'_>> {
+        self.work(job).filter(|_| self.spec(job.group).is_some_and(|it| !matches!(it.role, JobRole::Sweep { .. })))
+    }
+
     /// For how long `node` has been unreachable. A node that is not in the view has always been.
     pub(crate) fn absent_for(&self, now: Now, node: NodeId) -> Duration {
         let since = |seen: &NodeView| seen.absence.map_or(now.at, |absence| absence.since);

@@ -205,6 +205,7 @@ impl Core {
         for (job, record) in jobs {
             if let Record::Job(record) = &record {
                 self.worker.on_record(now, job, record, &self.view, out);
+                self.checkpoints.note_displaced(job, record, &self.view);
                 self.checkpoints.on_record(job, record, self.view.me, out);
                 self.replicate_artifacts(now, job, record, out);
                 self.coordinator.on_trial_job(job, record);

@@ -432,10 +432,13 @@ impl Core {
                 self.worker.on_started(now, attempt, started_unix_ms);
                 self.worker.follow_timeout(attempt, &self.view, out);
             }
-            Input::Restored { attempt, saved_unix_ms } => self.worker.on_restored(attempt, saved_unix_ms),
+            Input::Restored { attempt, saved_unix_ms } => {
+                self.worker.on_restored(now, attempt, saved_unix_ms, &self.view, out)
+            }
             Input::RankPrepared(attempt) => self.worker.on_rank_prepared(attempt),
             Input::RankExited { attempt, has_succeeded } => self.worker.on_rank_exited(attempt, has_succeeded),
             Input::Checkpoint { attempt, bundle, saved_unix_ms } => {
+                self.worker.record_origin(now, attempt, &self.view, out);
                 self.checkpoints.on_saved(attempt, bundle, saved_unix_ms, &self.view, out);
             }
             Input::Ended { finished, inline } => self.worker.on_ended(now, finished, inline, out),
@@ -472,6 +475,9 @@ impl Core {
         if self.view.count_absent(now, is_catching_up) {
             self.coordinator.on_side_changed(&self.view);
             self.members_changed = true;
+        }
+        if !is_catching_up {
+            self.checkpoints.on_tick(now, &self.view, out);
         }
         self.reclaim_name();
         self.tend_temporary(now, out);

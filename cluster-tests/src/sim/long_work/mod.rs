@@ -6,6 +6,7 @@
 //! - I24: a machine that was away ends no work and replaces no result of the others (`absence.rs`).
 
 mod absence;
+mod reboot;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,6 +65,7 @@ impl World {
             self.work_for(WAIT_S + HEALED_AFTER_S, &mut |_| Ok(()))?;
             self.endure_any_outage()?;
         }
+        self.endure_reboot_with_a_lead()?;
         self.endure_absence()
     }
 

@@ -586,10 +586,13 @@ mod arrival;
 mod copies;
 mod merge;
 mod ranks;
+mod work;
 
 pub(crate) use copies::SUPERSEDED;
 pub(crate) use merge::latest_of;
 pub use merge::merge;
+pub use work::JobWork;
+pub(crate) use work::LEAD_MIN_MS;
 
 #[cfg(test)]
 mod tests;

@@ -13,15 +13,13 @@ use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::JobState;
 use crate::message::Accepting;
 use crate::outbox::Out;
-use crate::record::{AttemptKey, AttemptRecord, JobRecord, SUPERSEDED};
+use crate::record::{AttemptKey, AttemptRecord, JobRecord, JobWork, LEAD_MIN_MS, SUPERSEDED};
 use crate::time::Timestamp;
 use crate::verdict::counts;
 use crate::view::View;
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_VALID_FOR: Duration = Duration::from_secs(3);
-/// A later copy must be ahead by this much, in milliseconds, because answers and clocks are not exact.
-const LEAD_MIN_MS: u64 = 10_000;
 
 /// What the coordinator knows about the copies of one job, beyond its record.
 #[derive(Debug, Default)]
@@ -50,7 +48,8 @@ impl GroupState {
         let copies = self.doubted.entry(job.member).or_default();
         let has_rivals =
             reachable.first().is_some_and(|&first| !copies.rivals(first, (record, presumed), view).is_empty());
-        if !has_rivals || is_injected(InjectedBug::KeepCopies) {
+        let better = view.saved_work(job).and_then(|work| better_checkpoint(now, work, &reachable, view));
+        if !(has_rivals || better.is_some()) || is_injected(InjectedBug::KeepCopies) {
             if record.running().all(|key| view.is_up(key.worker)) {
                 self.doubted.remove(&job.member);
             }
@@ -61,7 +60,8 @@ impl GroupState {
         }
         copies.ask_at = now.at + ASK_EVERY;
         let Some(works) = copies.works(now, job, &reachable, record, view, out) else { return };
-        let losers = match survivor(&works, record) {
+        let saved_ms = better.filter(|(author, _)| view.is_up(author.worker)).map(|(_, saved_ms)| saved_ms);
+        let losers = match survivor(&works, record, saved_ms) {
             Some(survivor) => copies.rivals(survivor, (record, presumed), view),
             None => reachable,
         };
@@ -122,9 +122,27 @@ fn has_failed(attempt: &AttemptRecord) -> bool {
     attempt.finished.as_ref().is_some_and(|end| end.ending.state() == JobState::Failed && counts(&end.ending))
 }
 
-/// The copy with the most work since the start of the first one. `None` if the checkpoint of a later attempt has more.
-fn survivor(works: &[(AttemptKey, CopyWork)], record: &JobRecord) -> Option<AttemptKey> {
-    let began = record.attempts[&works.first()?.0].started_unix_ms.unwrap_or(u64::MAX);
+/// The author and the work of the newest checkpoint, if its attempt has ended and it may be ahead of all `copies`.
+fn better_checkpoint(now: Now, work: JobWork<'_>, copies: &[AttemptKey], view: &View) -> Option<(AttemptKey, u64)> {
+    let (author, saved_ms) = work.newest().filter(|&(author, _)| work.was_interrupted(author))?;
+    let saved_unix_ms = work.job.checkpoints.last_key_value()?.1.saved_unix_ms;
+    let is_behind = |key: &AttemptKey| {
+        let started = work.job.attempts[key].started_unix_ms;
+        // A copy that has replaced a superseded one could not get the checkpoint. The next one would not, either.
+        let has_tried = work.job.rounds().rfind(|(earlier, _)| *earlier < key).is_some_and(|(_, it)| {
+            it.is_superseded()
+                && started > Some(saved_unix_ms)
+                && it.finished.as_ref().is_none_or(|end| end.ended_unix_ms > saved_unix_ms)
+        });
+        let least_ms = work.origin(*key).or(started).map_or(u64::MAX, |origin| now.unix_ms.saturating_sub(origin));
+        saved_ms.saturating_sub(least_ms) > LEAD_MIN_MS && !has_tried && view.nodes[&key.worker].has(Feature::Outages)
+    };
+    (!copies.is_empty() && copies.iter().all(is_behind)).then_some((author, saved_ms))
+}
+
+/// The copy with the most work. `None` if a checkpoint has more: one with `better_ms`, or that of a later attempt.
+fn survivor(works: &[(AttemptKey, CopyWork)], record: &JobRecord, better_ms: Option<u64>) -> Option<AttemptKey> {
+    let began = record.rounds().filter_map(|(_, attempt)| attempt.began_unix_ms()).min().unwrap_or(u64::MAX);
     let total = |&(key, work): &(AttemptKey, CopyWork)| {
         (key, work.restored_unix_ms.saturating_sub(began).saturating_add(work.ran_ms))
     };
@@ -137,7 +155,7 @@ fn survivor(works: &[(AttemptKey, CopyWork)], record: &JobRecord) -> Option<Atte
         let attempt = record.attempts.get(&saver).filter(|it| !it.is_superseded() && !has_failed(it))?;
         checkpoint.saved_unix_ms.checked_sub(attempt.started_unix_ms?)
     });
-    saved_ms.is_none_or(|saved_ms| !is_ahead(saved_ms, best_ms)).then_some(best)
+    saved_ms.max(better_ms).is_none_or(|saved_ms| !is_ahead(saved_ms, best_ms)).then_some(best)
 }
 
 #[cfg(test)]
@@ -160,11 +178,13 @@ mod tests {
             (work(72, 0), work(8, 0), original),
             (work(72, 0), work(72, 0), original),
         ] {
-            assert_eq!(survivor(&[(original, of_original), (copy, of_copy)], &record), Some(expected));
+            assert_eq!(survivor(&[(original, of_original), (copy, of_copy)], &record, None), Some(expected));
         }
+        assert_eq!(survivor(&[(copy, work(8, 0))], &record, Some(72 * HOUR_MS)), None);
+        assert_eq!(survivor(&[(copy, work(8, 70))], &record, Some(72 * HOUR_MS)), Some(copy));
         let bundle = BundleRef { manifest: crate::ContentId::of(b""), total_bytes: 1, files: 1 };
         record.checkpoints.insert((copy, 1), Checkpoint { bundle, saved_unix_ms: 173 * HOUR_MS });
-        assert_eq!(survivor(&[(original, work(72, 0))], &record), None);
-        assert_eq!(survivor(&[(original, work(172, 0))], &record), Some(original));
+        assert_eq!(survivor(&[(original, work(72, 0))], &record, None), None);
+        assert_eq!(survivor(&[(original, work(172, 0))], &record, None), Some(original));
     }
 }

@@ -12,8 +12,8 @@ use crate::id::{AttemptId, JobId, NodeId};
 use crate::job::JobState;
 use crate::outbox::Out;
 use crate::patience::may_have_copies;
-use crate::record::{AttemptKey, JobRecord};
-use crate::time::millis;
+use crate::record::{AttemptKey, JobRecord, JobWork, LEAD_MIN_MS};
+use crate::time::{Timestamp, millis};
 use crate::view::View;
 
 /// A process of this age is worth a comparison with other copies, even if its offer was taken back.
@@ -21,35 +21,82 @@ const WORTH_KEEPING_AFTER: Duration = Duration::from_secs(5);
 /// If a timer is this late, the machine has hung or was frozen.
 const STANDSTILL_MIN: Duration = Duration::from_secs(10);
 
+/// The work that an attempt had at the time `since`, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AttemptWork {
+    since: Timestamp,
+    ran_ms: u64,
+    restored_ms: u64,
+}
+
+impl AttemptWork {
+    fn at(self, now: Now) -> Self {
+        Self { since: now.at, ran_ms: self.ran_ms + millis(now.at - self.since), ..self }
+    }
+
+    fn total_ms(self) -> u64 {
+        self.restored_ms.saturating_add(self.ran_ms)
+    }
+}
+
 impl Worker {
     /// Takes the time by which a timer is `late` out of the work of all attempts.
     pub(crate) fn discount_standstill(&mut self, now: Now, late: Duration) {
         if late >= STANDSTILL_MIN {
-            self.work.values_mut().for_each(|(since, _)| *since = now.at.min(*since + late));
+            self.work.values_mut().for_each(|work| work.since = now.at.min(work.since + late));
         }
     }
 
     /// From now on the monotonic clock counts, which stands still while the machine is suspended.
     pub(super) fn begin_work(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
-        let work = CopyWork { ran_ms: now.unix_ms.saturating_sub(started_unix_ms), restored_unix_ms: 0 };
-        self.work.insert(attempt, (now.at, work));
+        let ran_ms = now.unix_ms.saturating_sub(started_unix_ms);
+        self.work.insert(attempt, AttemptWork { since: now.at, ran_ms, restored_ms: 0 });
     }
 
-    pub(crate) fn on_restored(&mut self, attempt: AttemptId, saved_unix_ms: u64) {
-        self.work.entry(attempt).and_modify(|(_, work)| work.restored_unix_ms = saved_unix_ms);
+    /// Takes the work of an adopted attempt from the log. Without an origin, it may have restored all earlier work.
+    pub(super) fn recall_work(&mut self, attempt: AttemptId, started_unix_ms: u64, view: &View) {
+        let Some((known, work)) = view.work(attempt.job).zip(self.work.get_mut(&attempt)) else { return };
+        let earliest = || known.first_start().filter(|_| !known.job.checkpoints.is_empty());
+        let origin = known.origin(AttemptKey::of(attempt, view.me)).or_else(earliest).unwrap_or(started_unix_ms);
+        work.restored_ms = started_unix_ms.saturating_sub(origin);
+        work.ran_ms = work.ran_ms.saturating_sub(origin.saturating_sub(started_unix_ms));
+    }
+
+    pub(crate) fn on_restored(&mut self, now: Now, attempt: AttemptId, saved_unix_ms: u64, view: &View, out: &mut Out) {
+        let Some((slot, work)) = self.slots.get(&attempt).zip(self.work.get_mut(&attempt)) else { return };
+        let known = view.work(attempt.job);
+        let mut all = slot.checkpoints.iter().chain(known.into_iter().flat_map(|it| &it.job.checkpoints));
+        let exact = all
+            .find(|(_, it)| it.saved_unix_ms == saved_unix_ms)
+            .and_then(|((key, _), it)| known?.saved_ms(key.worker, it));
+        let began = known.and_then(JobWork::first_start).unwrap_or(attempt.job.group.unix_ms());
+        work.restored_ms = exact.unwrap_or(saved_unix_ms.saturating_sub(began));
+        self.record_origin(now, attempt, view, out);
+    }
+
+    /// Writes the origin of an attempt, unless the log has it. The work of its checkpoints follows from it.
+    pub(crate) fn record_origin(&self, now: Now, attempt: AttemptId, view: &View, out: &mut Out) {
+        let Some((known, work)) = view.work(attempt.job).zip(self.work.get(&attempt)) else { return };
+        let key = AttemptKey::of(attempt, view.me);
+        let origin = now.unix_ms.saturating_sub(work.at(now).total_ms());
+        if known.origin(key).is_none_or(|logged| logged.abs_diff(origin) > LEAD_MIN_MS / 2) {
+            out.events.push(JobWork::origin_event(attempt.job, key, origin));
+        }
     }
 
     /// `None` unless the process of the attempt runs, and is meant to go on.
-    fn work_of(&self, now: Now, attempt: AttemptId) -> Option<CopyWork> {
+    fn work_of(&self, now: Now, attempt: AttemptId) -> Option<AttemptWork> {
         let goes_on =
             matches!(self.slots.get(&attempt), Some(Slot { phase: Phase::Running { halted: false, .. }, .. }));
-        let &(since, work) = self.work.get(&attempt).filter(|_| goes_on)?;
-        Some(CopyWork { ran_ms: work.ran_ms + millis(now.at - since), ..work })
+        self.work.get(&attempt).filter(|_| goes_on).map(|work| work.at(now))
     }
 
     pub(crate) fn on_copy_question(&self, now: Now, from: NodeId, attempt: AttemptId, out: &mut Out) {
         if let Some(work) = self.work_of(now, attempt) {
-            out.send(from, CopyMessage::Runs(attempt, work).into());
+            out.send(
+                from,
+                CopyMessage::Runs(attempt, CopyWork { ran_ms: work.total_ms(), restored_unix_ms: 0 }).into(),
+            );
         }
     }
 

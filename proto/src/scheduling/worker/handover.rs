@@ -136,6 +136,7 @@ impl Worker {
             // An attempt that still waits in the runner has no start time. The runner will report it.
             if started_unix_ms > 0 {
                 self.begin_work(now, attempt, started_unix_ms);
+                self.recall_work(attempt, started_unix_ms, view);
                 self.unreported.insert(attempt, started_unix_ms);
                 self.due.push_front((now.at, attempt));
                 self.follow_timeout(attempt, view, out);

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use crate::capacity::{Capacity, Reservation};
 use crate::checkpoint::for_attempt;
-use crate::copy_message::CopyWork;
 use crate::core_io::{Effect, Now, Run};
 use crate::entry::Position;
 use crate::event::{AttemptFinished, Event};
@@ -62,7 +61,7 @@ pub(crate) struct Worker {
     used: Reservation,
     slots: BTreeMap<AttemptId, Slot>,
     /// The work that each started attempt had at some time.
-    work: BTreeMap<AttemptId, (Timestamp, CopyWork)>,
+    work: BTreeMap<AttemptId, copies::AttemptWork>,
     waiting: AcceptedAttempts,
     announced: BTreeSet<AttemptId>,
     successors: successors::Successors,

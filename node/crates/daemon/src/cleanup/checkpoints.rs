@@ -1,14 +1,14 @@
 //! Frees the files of checkpoints that newer ones have replaced, while their jobs run and whatever limits are
 //! configured. Only blobs of such checkpoints are removed, and only if nothing else refers to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use blobs::{BlobStore, Freed, NotedCheckpoint};
 use proto::checkpoint::kept;
 use proto::core_io::Run;
-use proto::record::JobRecord;
+use proto::record::{JobRecord, JobWork};
 use proto::{ContentId, JobId, JobState};
 
 use super::{Cleanup, PAUSE_FACTOR, References};
@@ -25,6 +25,12 @@ const OUTPUTS_WITHIN_MS: u64 = 3_600_000;
 /// Time until the files of a checkpoint that were still in use are tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(120);
 
+#[derive(Default)]
+struct EarlierLooks {
+    tried: BTreeMap<ContentId, Instant>,
+    leading_since: BTreeMap<JobId, Instant>,
+}
+
 /// The newest checkpoint of each job, if its record may still follow. Rank 0 may need long to fetch the part of a
 /// higher rank, and the survivor of an outage records its checkpoint again.
 fn unrecorded(noted: &[NotedCheckpoint], running: &[Arc<Run>]) -> Vec<ContentId> {
@@ -35,6 +41,26 @@ fn unrecorded(noted: &[NotedCheckpoint], running: &[Arc<Run>]) -> Vec<ContentId>
         .filter(|one| (one.age < RECORD_WITHIN || runs(one)) && is_newest(one))
         .map(|one| one.manifest)
         .collect()
+}
+
+/// The checkpoints of the jobs that have come further here than their records show, because one may be recorded again.
+/// `since` has the time at which each was first found so.
+fn leading(
+    cleanup: &Cleanup,
+    noted: &[NotedCheckpoint],
+    since: &mut BTreeMap<JobId, Instant>,
+) -> Result<Vec<ContentId>, NodeError> {
+    let before = std::mem::take(since);
+    for id in BTreeSet::from_iter(noted.iter().map(|one| one.job)) {
+        let Some(job) = cleanup.context.job(id)?.filter(|job| job.attempts.len() > 1) else { continue };
+        let group = cleanup.context.group(id.group)?.unwrap_or_default();
+        if (JobWork { group: &group, job: &job }).is_led_by(cleanup.context.me) {
+            since.insert(id, before.get(&id).copied().unwrap_or_else(Instant::now));
+        }
+    }
+    // Much younger ones are copies of the checkpoints of other nodes.
+    let is_own = |one: &&NotedCheckpoint| since.get(&one.job).is_some_and(|at| at.elapsed() < one.age + RECORD_WITHIN);
+    Ok(noted.iter().filter(is_own).map(|one| one.manifest).collect())
 }
 
 /// Whether a job has just completed, and its outputs are not here. A checkpoint may be the only second copy of its work.
@@ -48,11 +74,14 @@ fn awaits_outputs(blobs: &BlobStore, record: &JobRecord) -> bool {
 }
 
 /// Removes the replaced checkpoints that are not in `tried`, and adds them there. Returns whether any are left. Blocks.
-fn remove_replaced(cleanup: &Cleanup, tried: &mut BTreeMap<ContentId, Instant>) -> Result<bool, NodeError> {
+fn remove_replaced(
+    cleanup: &Cleanup,
+    EarlierLooks { tried, leading_since }: &mut EarlierLooks,
+) -> Result<bool, NodeError> {
     let (blobs, mut replaced) = (&cleanup.context.blobs, BTreeMap::<JobId, Vec<ContentId>>::new());
     let noted = blobs.noted_checkpoints();
     tried.retain(|_, at| at.elapsed() < RETRY_AFTER);
-    let fresh = unrecorded(&noted, &cleanup.jobs.running());
+    let fresh = [unrecorded(&noted, &cleanup.jobs.running()), leading(cleanup, &noted, leading_since)?].concat();
     for &NotedCheckpoint { job, manifest, .. } in noted.iter().filter(|it| !tried.contains_key(&it.manifest)) {
         let record = cleanup.context.job(job)?.unwrap_or_default();
         if !kept(&record).any(|checkpoint| checkpoint.bundle.manifest == manifest) {
@@ -86,7 +115,7 @@ fn remove_replaced(cleanup: &Cleanup, tried: &mut BTreeMap<ContentId, Instant>) 
 
 /// Runs until the node shuts down.
 pub(crate) async fn free_replaced_checkpoints(cleanup: Arc<Cleanup>) {
-    let mut tried = BTreeMap::new();
+    let mut tried = EarlierLooks::default();
     loop {
         let (shared, began, mut known) = (cleanup.clone(), Instant::now(), std::mem::take(&mut tried));
         match blocking(move || Ok((remove_replaced(&shared, &mut known)?, known))).await {

@@ -1,0 +1,140 @@
+//! A record keeps the checkpoints of the latest attempts, which need not have the most work. A node whose last save is
+//! displaced by one with less work records it again.
+
+use std::time::Duration;
+
+use super::{Checkpoints, above};
+use crate::core_io::Now;
+use crate::event::Event;
+use crate::id::JobId;
+use crate::injected_bug::{InjectedBug, is_injected};
+use crate::outbox::Out;
+use crate::record::{AttemptKey, Checkpoint, JobRecord, LEAD_MIN_MS};
+use crate::time::Timestamp;
+use crate::view::View;
+
+/// Later checkpoints, or the outcome, may still be on their way for this time.
+const COMPARE_AFTER: Duration = Duration::from_secs(2);
+
+/// The last save of a job on this node, if it is not the newest one in the record.
+#[derive(Debug)]
+pub(super) struct DisplacedSave {
+    checkpoint: Checkpoint,
+    compare_at: Option<Timestamp>,
+}
+
+impl Checkpoints {
+    /// Call it before `record` is in the view.
+    pub(crate) fn note_displaced(&mut self, job: JobId, record: &JobRecord, view: &View) {
+        if record.checkpoints.last_key_value().is_some_and(|((key, _), _)| key.worker != view.me)
+            && let Some(((key, _), &checkpoint)) =
+                view.saved_work(job).and_then(|it| it.job.checkpoints.last_key_value())
+            && key.worker == view.me
+        {
+            let mut last = self.reported.iter().filter(|(attempt, _)| attempt.job == job).map(|(_, (_, it))| *it);
+            let checkpoint = last.next_back().unwrap_or(checkpoint);
+            self.displaced.insert(job, DisplacedSave { checkpoint, compare_at: None });
+        }
+    }
+
+    /// The place of a new save. It is `next`, unless the save has caught up with one that was recorded again.
+    pub(super) fn place_of(
+        &mut self,
+        job: JobId,
+        next: (AttemptKey, u32),
+        checkpoint: Checkpoint,
+        view: &View,
+    ) -> (AttemptKey, u32) {
+        let Some(work) = view.saved_work(job) else { return next };
+        let Some(&(top, _)) = work.job.checkpoints.keys().next_back().filter(|top| **top > next) else { return next };
+        let has_caught_up = work.newest().is_some_and(|(author, newest_ms)| {
+            let is_level = |own_ms: u64| newest_ms.saturating_sub(own_ms) <= LEAD_MIN_MS;
+            author != top && work.was_interrupted(author) && work.saved_ms(view.me, &checkpoint).is_some_and(is_level)
+        });
+        if has_caught_up {
+            return above(top, work.job, view.me);
+        }
+        self.displaced.insert(job, DisplacedSave { checkpoint, compare_at: None });
+        next
+    }
+
+    /// Compares the displaced saves whose attempts have ended. A running attempt is compared by its coordinator.
+    pub(crate) fn on_tick(&mut self, now: Now, view: &View, out: &mut Out) {
+        self.displaced.retain(|&job, DisplacedSave { checkpoint, compare_at }| {
+            let Some(work) = view.saved_work(job).filter(|it| it.is_led_by(view.me)) else { return false };
+            let Some(author) = work.author(view.me, checkpoint) else { return false };
+            if now.at < *compare_at.get_or_insert(now.at + COMPARE_AFTER)
+                || work.job.attempts[&author].finished.is_none()
+            {
+                return true;
+            }
+            if let Some((own_ms, (_, newest_ms))) = work.saved_ms(view.me, checkpoint).zip(work.newest())
+                && own_ms.saturating_sub(newest_ms) > LEAD_MIN_MS
+                && work.was_interrupted(author)
+                && !is_injected(InjectedBug::ForgetDisplaced)
+                && let Some(&(top, _)) = work.job.checkpoints.keys().next_back()
+            {
+                let (key, number) = above(top, work.job, view.me);
+                let Checkpoint { bundle, saved_unix_ms } = *checkpoint;
+                out.events.push(Event::CheckpointSaved { attempt: key.id(job), number, bundle, saved_unix_ms });
+            }
+            false
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::{BundleRef, Ending, LostReason};
+    use crate::record::{AttemptRecord, JobWork, Stamp, apply_event};
+    use crate::test_support::{
+        ME, TWO, at, attempt, did, ended, group, job, learned, position, record, spec, submitted, view,
+    };
+
+    const MINUTE: u64 = 60_000;
+
+    /// An attempt here has saved at minute 60, and has ended. Its replacement has saved at minute 70.
+    fn events(ending: Ending, origins: &[(u32, u64)], after_ms: u64) -> Vec<Event> {
+        let keys = [AttemptKey::of(attempt(1, 1, 1), ME), AttemptKey::of(attempt(1, 1, 2), TWO)];
+        let mut view = view(&[TWO]);
+        submitted(&mut view, group(1), spec(1), 1, TWO);
+        for &(number, minute) in origins {
+            let stamp = Stamp { hlc: crate::Hlc::default(), position: position(TWO), event: 0 };
+            apply_event(stamp, &JobWork::origin_event(job(1), keys[number as usize - 1], minute * MINUTE), &mut view);
+        }
+        let mut original = ended(attempt(1, 1, 1), ending);
+        original.finished.as_mut().unwrap().ended_unix_ms = 61 * MINUTE;
+        let copy = AttemptRecord { started_unix_ms: Some(55 * MINUTE), ..AttemptRecord::default() };
+        let mut record = record([(1, 1, ME, original), (1, 2, TWO, copy)]);
+        let mut checkpoints = Checkpoints::default();
+        for (key, minute) in keys.into_iter().zip([60, 70]) {
+            record.checkpoints = [((key, 1), Checkpoint { bundle: bundle(), saved_unix_ms: minute * MINUTE })].into();
+            checkpoints.note_displaced(job(1), &record, &view);
+            learned(&mut view, job(1), &record);
+        }
+        did(|out| [0, after_ms, after_ms].into_iter().for_each(|ms| checkpoints.on_tick(at(ms), &view, out))).events
+    }
+
+    fn bundle() -> BundleRef {
+        BundleRef { manifest: crate::ContentId::of(b""), total_bytes: 1, files: 1 }
+    }
+
+    #[test]
+    fn only_a_save_with_more_work_is_recorded_again() {
+        for ending in [Ending::Stopped, Ending::Lost(LostReason::NotFound)] {
+            let again = Event::CheckpointSaved {
+                attempt: attempt(1, 1, 3),
+                number: 1,
+                bundle: bundle(),
+                saved_unix_ms: 60 * MINUTE,
+            };
+            assert_eq!(events(ending, &[(2, 50)], 2_000), [again]);
+        }
+        assert_eq!(events(Ending::Stopped, &[(2, 50)], 1_999), []);
+        assert_eq!(events(Ending::Stopped, &[(2, 10)], 2_000), [], "the replacement is level");
+        assert_eq!(events(Ending::Stopped, &[(1, 45), (2, 50)], 2_000), [], "this machine has slept");
+        assert_eq!(events(Ending::Stopped, &[], 2_000), [], "an earlier release does not say its work");
+        assert_eq!(events(Ending::Exited { code: 1 }, &[(2, 50)], 2_000), []);
+    }
+}
