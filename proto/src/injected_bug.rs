@@ -107,10 +107,14 @@ pub enum InjectedBug {
     ForgetAbsent = 50,
     /// I23: forgets the checkpoint of a rebooted machine when that of a replacement arrives.
     ForgetDisplaced = 51,
+    /// I25: keeps giving jobs to a node that fails them all.
+    FeedBrokenNode = 52,
+    /// I25: sets a node aside although its jobs succeed nowhere.
+    BlameAnyNode = 53,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 47] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 49] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -159,6 +163,8 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 47] = [
     (InjectedBug::FailAtOnce, "fail-at-once", "I23"),
     (InjectedBug::ForgetAbsent, "forget-absent", "I24"),
     (InjectedBug::ForgetDisplaced, "forget-displaced", "I23"),
+    (InjectedBug::FeedBrokenNode, "feed-broken-node", "I25"),
+    (InjectedBug::BlameAnyNode, "blame-any-node", "I25"),
 ];
 
 #[cfg(debug_assertions)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::duty::{Duty, Nodes};
 use crate::entry::Position;
+use crate::failures::NodeFailures;
 use crate::feature::Feature;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{GroupSpec, JobState};
@@ -57,6 +58,7 @@ pub struct View {
     /// Time after which a waiting large job comes before younger jobs.
     pub overdue_after: Duration,
     pub patience: OutageWaits,
+    pub failures: NodeFailures,
 }
 
 /// What this node knows about a node.
@@ -141,6 +143,7 @@ impl View {
             slowdown: 1,
             overdue_after: Duration::from_hours(8),
             patience: OutageWaits::default(),
+            failures: NodeFailures::default(),
         }
     }
 

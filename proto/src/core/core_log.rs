@@ -202,6 +202,7 @@ impl Core {
                 }
             }
         }
+        self.count_failures(now, &jobs, &finished);
         for (job, record) in jobs {
             if let Record::Job(record) = &record {
                 self.worker.on_record(now, job, record, &self.view, out);
@@ -225,6 +226,22 @@ impl Core {
         }
         if had_quotas || self.coordinator.has_dependents() {
             self.coordinator.mark_dirty();
+        }
+    }
+
+    /// A group that is submitted and `finished` in one batch is never in the view.
+    fn count_failures(&mut self, now: Now, jobs: &[(JobId, Record)], finished: &[(RecordKey, Record)]) {
+        let finished: BTreeMap<_, _> = finished.iter().map(|(key, record)| (key, record)).collect();
+        for (job, record) in jobs {
+            let group = match finished.get(&RecordKey::Group(job.group)) {
+                Some(Record::Group(group)) => Some(group),
+                _ => self.view.groups.get(&job.group).map(|live| &live.record),
+            };
+            if let (Record::Job(record), Some(submitted)) = (record, group.and_then(|it| it.submitted.as_ref()))
+                && crate::reuse::origin(record).is_none()
+            {
+                self.view.failures.on_record(now, record, &submitted.spec);
+            }
         }
     }
 

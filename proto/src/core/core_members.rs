@@ -78,6 +78,9 @@ impl Core {
         let (before, is_announcing) =
             (features(self), self.view.nodes.get(&self.view.me).is_some_and(|own| own.features() > 0));
         let is_first = self.view.nodes.get(&from).is_none_or(|seen| seen.advert.is_none());
+        if !is_first && self.view.nodes[&from].version().0 < advert.version.0 {
+            self.view.failures.on_restart(from);
+        }
         // The daemon on a new connection may have started before the last one, if that was its clone.
         if self.awaited_adverts.remove(&from)
             && let Some(seen) = self.view.nodes.get_mut(&from)

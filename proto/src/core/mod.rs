@@ -344,7 +344,12 @@ impl Core {
             Input::Write { event, .. } | Input::Tracked(event) if self.is_temporary() => {
                 self.temporary.handover.note(event)
             }
-            Input::Ended { finished, .. } => self.note_interruption(finished),
+            Input::Ended { finished, .. } => {
+                self.note_interruption(finished);
+                if let Some(spec) = self.worker.spec_of(finished.attempt) {
+                    self.view.failures.on_ended(now, self.view.me, finished, spec);
+                }
+            }
             _ => {}
         }
         self.view.slowdown = self.congestion.slowdown(now.at);
@@ -479,6 +484,7 @@ impl Core {
         if !is_catching_up {
             self.checkpoints.on_tick(now, &self.view, out);
         }
+        self.view.watch_suspects(now, self.coordinator.assigned());
         self.reclaim_name();
         self.tend_temporary(now, out);
         self.replication.on_tick(now, &self.view, &mut self.rng, out);

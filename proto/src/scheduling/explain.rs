@@ -91,6 +91,8 @@ pub(crate) fn explain(
     let running = live.jobs.get(&job.member).and_then(|record| record.running().next_back());
     let unfit = coordinator.unfit(job.group);
     let requirement = live.record.submitted.as_ref().map(|submitted| &submitted.spec.requirement);
+    let project = view.spec(job.group).filter(|spec| spec.requirement.nodes.len() != 1).map(|spec| &spec.project);
+    let aside = Vec::from_iter(view.failures.set_aside().filter(|it| Some(&it.project) == project).map(|it| it.node));
     let mut nodes: Vec<(NodeId, Vec<UnmetRequirement>)> = view
         .nodes
         .iter()
@@ -99,7 +101,7 @@ pub(crate) fn explain(
             let used = if node == view.me { own_used.clone() } else { seen.used() };
             let mut lacks = requirement.map(|requirement| view.lacks(node, requirement, &used)).unwrap_or_default();
             let is_kept_out = view.spec(job.group).is_some_and(|it| !view.admits(node, &it.user, &it.requirement));
-            if is_kept_out && !lacks.contains(&UnmetRequirement::NotAccepting) {
+            if (is_kept_out || aside.contains(&node)) && !lacks.contains(&UnmetRequirement::NotAccepting) {
                 lacks.push(UnmetRequirement::NotAccepting);
             }
             let feature = view.spec(job.group).and_then(|spec| view.missing_feature(node, spec));

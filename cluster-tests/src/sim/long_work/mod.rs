@@ -4,8 +4,10 @@
 //! - I22: soon after an outage, each job has one copy, and all records name exactly those.
 //! - I23: that copy is the one with the most work, and the newest checkpoint is its own.
 //! - I24: a machine that was away ends no work and replaces no result of the others (`absence.rs`).
+//! - I25: a broken node fails few jobs, and a wrong script sets no node aside (`broken_node.rs`).
 
 mod absence;
+mod broken_node;
 mod reboot;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +62,7 @@ impl Plan {
 impl World {
     pub(crate) fn run_long_work(&mut self) -> Result<(), Violation> {
         self.run_until(10_000_000)?;
+        self.endure_broken_node()?;
         self.submit_long_work()?;
         for _ in 0..OUTAGES {
             self.work_for(WAIT_S + HEALED_AFTER_S, &mut |_| Ok(()))?;

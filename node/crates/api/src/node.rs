@@ -86,6 +86,18 @@ pub enum AcceptingState {
     Draining,
 }
 
+/// Why a node gets no jobs of a project, unless no other node can run them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SetAsideInfo {
+    pub project: String,
+    /// Id of the last job that has failed there.
+    pub failed_job: String,
+    /// When the node is tried again.
+    pub until_unix_ms: u64,
+    /// The cause and the remedy, for people.
+    pub reason: String,
+}
+
 /// A node of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
@@ -97,6 +109,9 @@ pub struct NodeStatus {
     pub presence: PresenceState,
     /// Whether the node accepts new jobs.
     pub accepting: AcceptingState,
+    /// The projects whose jobs fail on this node, while they succeed on others. Only the status has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<SetAsideInfo>,
     /// Version of the software.
     pub version: String,
     /// Addresses of the node, as multiaddresses.

@@ -96,6 +96,7 @@ pub struct ViewSnapshot {
     /// Nodes that the log contains but that are not members. They joined with a secret that had already been replaced.
     pub outsiders: BTreeSet<NodeId>,
     pub patience: proto::patience::OutageWaits,
+    pub set_aside: Vec<proto::failures::SetAside>,
 }
 
 impl ViewSnapshot {

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::node::{NodeStatus, SetAsideInfo};
 use daemon::{NodeError, NodeHandle, ViewSnapshot};
 use proto::duty::Nodes;
+use proto::failures::SetAside;
 use proto::job::{LostReason, OnLost};
 use proto::minority::Side;
 use proto::record::{AttemptKey, JobRecord};
@@ -108,4 +110,19 @@ pub(crate) fn with_deferral(reason: String, view: &ViewSnapshot) -> String {
     let time = humantime::format_duration(view.patience.deferral());
     let separator = if reason.is_empty() { "" } else { "; " };
     format!("{reason}{separator}{MINORITY}, so jobs from before the outage wait for up to {time}")
+}
+
+/// Adds why `node` is set aside, for the projects that the caller can read.
+pub(crate) fn add_set_aside(node: &mut NodeStatus, view: &ViewSnapshot) {
+    let is_shown =
+        |it: &&SetAside| it.node.to_string() == node.id && crate::auth::rights::visible().allows(&it.project);
+    for SetAside { project, failed_job, until_unix_ms, .. } in view.set_aside.iter().filter(is_shown).cloned() {
+        let reason = format!(
+            "it is set aside for project {project} until {}, because jobs fail there and succeed elsewhere; \
+             see fnode logs {failed_job}; a job of the project that completes with --node {} brings it back",
+            clock_time(until_unix_ms),
+            node.name
+        );
+        node.set_aside.push(SetAsideInfo { project, failed_job: failed_job.to_string(), until_unix_ms, reason });
+    }
 }

@@ -123,6 +123,13 @@ impl Coordinator {
         Some((assignment.attempt, assignment.worker))
     }
 
+    /// The group and the worker of each job that is offered, prepared or run.
+    pub(crate) fn assigned(&self) -> impl Iterator<Item = (GroupId, NodeId)> {
+        self.active
+            .iter()
+            .flat_map(|&group| self.groups[&group].jobs.assignments().values().map(move |it| (group, it.worker)))
+    }
+
     /// The jobs that `group` waits for.
     pub(crate) fn waits_for(&self, group: GroupId) -> Vec<JobId> {
         let state = self.groups.get(&group);

@@ -100,7 +100,7 @@ impl Coordinator {
                 is_busy(node)
                     || home.is_some_and(|home| home != node)
                     || state.is_unfit(node, now, self.node_came_at)
-                    || state.queued_for(now, node, view).next().is_none()
+                    || state.queued_for(now, (group, node), view).next().is_none()
                     || view.missing_feature(node, spec).is_some()
             };
             let mut candidates = rooms.candidates(group, spec, &is_unfit);
@@ -110,7 +110,7 @@ impl Coordinator {
             }
             let offerable = state.offerable();
             let nodes = (0..offerable.min(allowed).min(turn_max)).map_while(|_| rooms.choose(&mut candidates));
-            let chosen = distribute(now, state, nodes, view);
+            let chosen = distribute(now, group, state, nodes, view);
             let count = chosen.values().map(Vec::len).sum::<usize>() as u64;
             // The group gets another turn if only the share of its user has ended this one.
             let next = if count == turn_max && count < offerable { Some(group) } else { next };
@@ -167,7 +167,7 @@ impl Coordinator {
         let (state, Some(spec)) = (&self.groups[&group], view.spec(group)) else { return false };
         view.nodes.iter().any(|(&node, seen)| {
             !state.is_unfit(node, now, self.node_came_at)
-                && state.queued_for(now, node, view).next().is_some()
+                && state.queued_for(now, (group, node), view).next().is_some()
                 && seen.capacity.has_disk_for(spec)
                 && view.missing_feature(node, spec).is_none()
                 && view.lacks(node, &spec.requirement, &Reservation::default()).is_empty()
@@ -224,7 +224,7 @@ impl Coordinator {
                 continue;
             }
             let offerable = usize::try_from(state.offerable()).unwrap_or(usize::MAX);
-            let members: Vec<Member> = state.queued_for(now, from, view).take(left.min(offerable)).collect();
+            let members: Vec<Member> = state.queued_for(now, (waiting, from), view).take(left.min(offerable)).collect();
             if members.is_empty() {
                 continue;
             }
@@ -363,13 +363,14 @@ impl Coordinator {
 /// Gives each of `nodes` the first queued job that it may get. A node appears once for each job that fits there.
 fn distribute(
     now: Now,
+    group: GroupId,
     state: &GroupState,
     nodes: impl Iterator<Item = NodeId>,
     view: &View,
 ) -> BTreeMap<NodeId, Vec<Member>> {
     let (mut queues, mut taken, mut chosen) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
     for node in nodes {
-        let queue = queues.entry(node).or_insert_with(|| state.queued_for(now, node, view));
+        let queue = queues.entry(node).or_insert_with(|| state.queued_for(now, (group, node), view));
         if let Some(member) = queue.find(|&member| taken.insert(member)) {
             chosen.entry(node).or_default().push(member);
         }

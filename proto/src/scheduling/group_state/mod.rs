@@ -5,7 +5,7 @@
 //! cancellations that follow from a record.
 
 mod copies;
-mod failures;
+mod retries;
 mod unreachable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use crate::dependency::DependencyStatus;
 use crate::edits::{QueueRules, set_aside_event};
 use crate::entry::Position;
 use crate::event::JobOutcome;
-use crate::id::{AttemptId, JobId, Member, NodeId};
+use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{Dependency, Ending, GroupSpec, JobState, StartFailure};
 use crate::job_table::JobTable;
@@ -32,7 +32,7 @@ use crate::time::Timestamp;
 use crate::view::{LiveGroup, View};
 
 use copies::Copies;
-use failures::NodeFailures;
+use retries::Retries;
 
 /// Time after which a node that could not prepare a job is offered jobs of the same group again. The time doubles with
 /// each failure. Disks may have free space again, and nodes with missing files may return.
@@ -65,7 +65,7 @@ pub(crate) struct GroupState {
     is_contested: bool,
     /// Whether no job starts for that reason.
     is_deferred: bool,
-    pub(crate) failures: NodeFailures,
+    retries: Retries,
     /// The nodes that the log shows as set aside.
     shown_aside: Vec<NodeId>,
     /// Nodes that could not prepare a job of this group.
@@ -166,7 +166,7 @@ impl GroupState {
             accepted_at: None,
             is_contested: false,
             is_deferred: false,
-            failures: NodeFailures::default(),
+            retries: Retries::default(),
             shown_aside: live.record.set_aside(),
             unfit: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -216,17 +216,16 @@ impl GroupState {
     pub(crate) fn queued_for<'a>(
         &'a self,
         now: Now,
-        node: NodeId,
+        (group, node): (GroupId, NodeId),
         view: &View,
     ) -> impl Iterator<Item = Member> + use<'a> {
-        let workers = self.jobs.assignments().values().map(|assignment| assignment.worker);
-        let limit = self.failures.limit(now, node, workers, view).unwrap_or(usize::MAX);
+        let is_usable = |other| self.unfit.get(&other).is_none_or(|unfit| unfit.until <= now.at);
+        let is_avoided = view.spec(group).is_some_and(|spec| view.avoids(now, node, (group, spec), is_usable));
         self.jobs
             .queued()
             .iter()
-            .take(LOOKED_AT_MAX)
-            .filter(move |&member| !self.failures.avoids(now, member, node))
-            .take(limit)
+            .take(if is_avoided { 0 } else { LOOKED_AT_MAX })
+            .filter(move |&member| !self.retries.avoids(now, member, node))
     }
 
     /// Whether `node` recently failed to prepare a job of this group. Missing files are tried again if a node was
@@ -297,10 +296,8 @@ impl GroupState {
                 }
                 self.note_unfit_ranks(now, job, *key, record);
                 if let Some(finished) = &attempt.finished {
-                    self.failures.on_ended(now, key.worker, finished, view);
-                    let before = std::mem::replace(&mut self.shown_aside, self.failures.set_aside(view));
-                    out.events
-                        .extend((before != self.shown_aside).then(|| set_aside_event(job.group, &self.shown_aside)));
+                    self.retries.on_ended(now, key.worker, finished, view);
+                    self.show_aside(job.group, view, out);
                 }
             }
         }
@@ -327,6 +324,17 @@ impl GroupState {
             }
             self.jobs.assign(job.member, Assignment::running(now, id, key.worker));
             return;
+        }
+    }
+
+    /// Writes into the record of an array which nodes are set aside, because that explains its failures later.
+    fn show_aside(&mut self, group: GroupId, view: &View, out: &mut Out) {
+        let Some(spec) = view.spec(group).filter(|spec| !spec.array.is_empty()) else { return };
+        let of_project = view.failures.set_aside().filter(|it| it.project == spec.project);
+        let aside: Vec<NodeId> = of_project.map(|it| it.node).collect();
+        if aside != self.shown_aside {
+            out.events.push(set_aside_event(group, &aside));
+            self.shown_aside = aside;
         }
     }
 
@@ -367,7 +375,7 @@ impl GroupState {
     pub(crate) fn settle(&mut self, job: JobId, record: &JobRecord, out: &mut Out) {
         self.rounds.remove(&job.member);
         self.doubted.remove(&job.member);
-        self.failures.forget(job.member);
+        self.retries.forget(job.member);
         let assignment = self.jobs.settle(job.member).map(|assignment| (assignment.attempt, assignment.worker));
         let running = record.running().map(|key| (key.id(job), key.worker));
         for (attempt, worker) in running.chain(assignment).collect::<BTreeSet<_>>() {

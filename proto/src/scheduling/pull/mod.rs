@@ -149,6 +149,10 @@ impl Pull {
         self.paces.insert(group, pace);
     }
 
+    pub(crate) fn has_pace(&self, group: GroupId) -> bool {
+        self.paces.contains_key(&group)
+    }
+
     pub(crate) fn on_tick(&mut self, now: Now, alive: impl Fn(&GroupId) -> bool) {
         self.nothing_fits_beside = None;
         self.paces.retain(|group, _| alive(group));

@@ -356,6 +356,7 @@ impl Worker {
     pub(crate) fn on_ended(&mut self, now: Now, finished: Box<AttemptFinished>, inline: Vec<Vec<u8>>, out: &mut Out) {
         let group = finished.attempt.job.group;
         let was_stopped_unstarted = finished.ending == Ending::Stopped && finished.started_unix_ms == 0;
+        let is_first_failure = finished.ending.state() == crate::job::JobState::Failed && !self.pull.has_pace(group);
         match self.release(now, finished.attempt, out) {
             // This says nothing about the duration of the group's jobs.
             Some(Slot { phase: Phase::Running { .. } | Phase::Successor { .. }, .. }) if was_stopped_unstarted => {}
@@ -368,6 +369,10 @@ impl Worker {
             }
             Some(_) => self.waiting.order.retain(|waiting| *waiting != finished.attempt),
             None => {}
+        }
+        if is_first_failure {
+            // A broken node must not take jobs in advance because it fails them quickly.
+            self.pull.forget_pace(group);
         }
         self.report(finished, inline, out);
     }

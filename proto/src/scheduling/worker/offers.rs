@@ -6,6 +6,7 @@ use super::{Phase, Slot, Worker};
 use crate::capacity::{Requirement, Reservation, UnmetRequirement};
 use crate::core_io::Now;
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
+use crate::job::GroupSpec;
 use crate::message::{HELD_MAX, Message, Offer, OfferReply};
 use crate::outbox::Out;
 use crate::record::{AttemptKey, Claim};
@@ -40,7 +41,7 @@ impl Worker {
             let limit_s = self.time_limit_for(now, waiting, held.as_ref(), view);
             let is_in_time = |limit_s| spec.longest_s().is_some_and(|longest_s| longest_s <= limit_s);
             let fills_gap = |limit_s| is_in_time(limit_s) && self.fits_beside_planned(&spec.requirement);
-            let open = open && limit_s.is_none_or(fills_gap) && self.may_start(now, job, view);
+            let open = open && limit_s.is_none_or(fills_gap) && self.may_start(now, job, &spec, view);
             let is_blocked = self.is_blocked_by_claims(&spec.requirement);
             let fits = self.fits_beside_planned(&spec.requirement) && !is_blocked;
             let claims = std::mem::take(&mut is_wanted_claim) && !fits && self.may_claim(&spec.user, &spec.requirement);
@@ -98,8 +99,17 @@ impl Worker {
         );
     }
 
-    fn may_start(&self, now: Now, job: JobId, view: &View) -> bool {
-        !view.is_on_hold(job) && !view.is_stop_requested(job) && !self.runs_copy_of(now, job)
+    fn may_start(&self, now: Now, job: JobId, spec: &GroupSpec, view: &View) -> bool {
+        let accepted =
+            self.slots.values().filter(|slot| slot.spec.project == spec.project).map(|slot| slot.accepted_at);
+        !view.is_on_hold(job)
+            && !view.is_stop_requested(job)
+            && !self.runs_copy_of(now, job)
+            && !view.declines(now, (job.group, spec), accepted)
+    }
+
+    pub(crate) fn spec_of(&self, attempt: AttemptId) -> Option<&GroupSpec> {
+        self.slots.get(&attempt).map(|slot| &*slot.spec)
     }
 
     fn accept(&mut self, attempt: AttemptId, slot: Slot) {

@@ -104,6 +104,7 @@ impl LoopActor {
         let view = self.core.view();
         ViewSnapshot {
             patience: view.patience,
+            set_aside: view.failures.set_aside().collect(),
             me: view.me,
             nodes: view.nodes.clone(),
             groups_unfinished: view.groups.len(),

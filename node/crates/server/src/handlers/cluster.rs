@@ -68,7 +68,8 @@ pub(crate) async fn status(api: Api) -> ApiResult<Status> {
     let storage = api.node.keeper().summary()?.unwrap_or_default();
     let repairs = storage.repairs.iter().filter(|it| it.state == api::storage::RepairState::Copying);
     let copies_pending = api.node.replication().copies_pending().await?.max(repairs.map(|it| it.items).sum());
-    let nodes = describe::nodes(&view, &names);
+    let mut nodes = describe::nodes(&view, &names);
+    nodes.iter_mut().for_each(|node| crate::outage::add_set_aside(node, &view));
     let known = (view.clone(), names.clone());
     let filter = GroupFilter { unfinished: true, hidden: true, ..GroupFilter::default() };
     let counts = api.node.jobs().unfinished().await?;
