@@ -215,6 +215,18 @@ impl History {
         self.versions.iter().rfind(|version| version.manifest == manifest)
     }
 
+    /// The label that means the same version as `selector` for ever. `None` unless that is the label of a version.
+    #[must_use]
+    pub fn lasting_label(&self, selector: &Selector) -> Option<String> {
+        let version = self.resolve(selector).ok().filter(|_| matches!(selector, Selector::Label(_)))?;
+        Some(format!("v{}", version.key()))
+    }
+
+    /// The versions whose numbers the other side of a partition has given to older ones.
+    pub fn renamed(&self) -> impl Iterator<Item = &Version> {
+        self.versions.iter().filter(|version| version.label.contains('-'))
+    }
+
     /// Whether versions had this content, and all of them were removed.
     #[must_use]
     pub fn was_removed(&self, manifest: ContentId) -> bool {

@@ -163,3 +163,20 @@ fn inputs_stay_inside_the_directory_and_apart() {
     let stored = format!(r#"[{{"kind":"model","name":"m","label":"","manifest":"{hash}","pattern":"","path":"a"}}]"#);
     assert_eq!((&spec.variables()["FNODE_INPUTS"], inputs(&spec)), (&stored, vec![input("a")]));
 }
+
+#[test]
+fn a_lasting_label_keeps_its_content_when_an_older_version_takes_its_number() {
+    let [older, own] = [1, 2].map(|at| Version {
+        number: 2,
+        manifest: ContentId([at; 32]),
+        added_unix_ms: at.into(),
+        ..Version::default()
+    });
+    let apart = History::read([own.document()]);
+    assert_eq!((apart.lasting_label(&Selector::Latest), apart.renamed().count()), (None, 0));
+    let label = apart.lasting_label(&Selector::Label("v2".to_owned())).unwrap();
+    let pinned = Reference::parse(AssetKind::Dataset, &format!("data@{label}")).unwrap();
+    let healed = History::read([own.document(), older.document()]);
+    let found = healed.resolve(&pinned.selector).unwrap();
+    assert_eq!((found.manifest, Vec::from_iter(healed.renamed())), (own.manifest, vec![found]));
+}

@@ -90,6 +90,9 @@ pub struct Schedules {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleInfo {
     pub name: String,
+    /// Says that both sides of a partition have taken its name. Empty: they have not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub conflict: String,
     pub project: String,
     pub user: String,
     pub state: ScheduleState,

@@ -162,6 +162,9 @@ pub enum ServiceStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ServiceInfo {
     pub name: String,
+    /// Says that both sides of a partition have taken its name. Empty: they have not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub conflict: String,
     pub project: String,
     pub user: String,
     pub state: ServiceStatus,

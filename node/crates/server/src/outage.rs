@@ -126,3 +126,15 @@ pub(crate) fn add_set_aside(node: &mut NodeStatus, view: &ViewSnapshot) {
         node.set_aside.push(SetAsideInfo { project, failed_job: failed_job.to_string(), until_unix_ms, reason });
     }
 }
+
+/// Reports the objects that have `lost` a name to the one that is shown. Empty if there are none.
+pub(crate) fn name_conflict(noun: &str, lost: &[String]) -> String {
+    if lost.is_empty() {
+        return String::new();
+    }
+    format!(
+        "another {noun} got this name during an outage, and no longer runs ({}); create it again with another name; \
+         a change of this {noun} removes the notice",
+        lost.join("; ")
+    )
+}

@@ -18,6 +18,13 @@ pub(crate) enum WorkRequest {
 }
 
 impl WorkRequest {
+    pub(crate) fn jobs_mut(&mut self) -> Vec<&mut SubmitRequest> {
+        match self {
+            Self::Job(job) => vec![&mut **job],
+            Self::Pipeline(pipeline) => pipeline.definition.steps.iter_mut().map(|step| &mut step.job).collect(),
+        }
+    }
+
     pub(crate) fn jobs(&self) -> Vec<&SubmitRequest> {
         match self {
             Self::Job(job) => vec![&**job],

@@ -48,6 +48,9 @@ pub struct Assets {
 pub struct AssetInfo {
     pub kind: AssetKind,
     pub name: String,
+    /// Says that both sides of a partition have taken the number of a version. Empty: they have not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub conflict: String,
     pub project: String,
     /// The user who added the first version.
     pub owner: String,

@@ -252,6 +252,13 @@ fn ended(mut text: String) -> String {
     text
 }
 
+/// Adds the notes that are not empty below a table, each after the name of its row.
+pub(crate) fn with_notes<'a>(table: String, notes: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+    let notes =
+        notes.filter(|(_, note)| !note.is_empty()).map(|(name, note)| screen::hanging(&format!("{name}: "), note));
+    notes.fold(table, |text, note| format!("{}\n\n{}", text.trim_end(), note.trim_end()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

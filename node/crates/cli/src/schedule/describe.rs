@@ -21,7 +21,8 @@ pub(super) fn list(schedules: &[ScheduleInfo], output: Printer) -> String {
         let last = one.last.as_ref().map_or_else(|| Cell::new(""), |last| state(last, output));
         texts.into_iter().map(Cell::new).chain([last]).collect()
     };
-    table(&["name", "project", "user", "when", "next", "last"], schedules.iter().map(row))
+    let rows = table(&["name", "project", "user", "when", "next", "last"], schedules.iter().map(row));
+    crate::output::with_notes(rows, schedules.iter().map(|it| (&it.name, &it.conflict)))
 }
 
 pub(super) fn summary(details: &ScheduleDetails) -> String {
@@ -32,6 +33,7 @@ fn first_fields(schedule: &ScheduleInfo) -> Vec<(&'static str, String)> {
     let mut lines = vec![
         ("schedule", schedule.name.clone()),
         ("state", serde_text(&schedule.state)),
+        ("conflict", schedule.conflict.clone()),
         ("when", format!("{}, {} ({})", schedule.words, schedule.timezone, schedule.pattern)),
     ];
     lines.extend(next_fields(&schedule.next));

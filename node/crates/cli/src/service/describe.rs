@@ -25,7 +25,8 @@ pub(super) fn list(services: &[ServiceInfo], output: Printer) -> String {
             Cell::new(&service.url),
         ]
     };
-    table(&["service", "project", "user", "state", "replicas", "source", "url"], services.iter().map(row))
+    let rows = table(&["service", "project", "user", "state", "replicas", "source", "url"], services.iter().map(row));
+    crate::output::with_notes(rows, services.iter().map(|it| (&it.name, &it.conflict)))
 }
 
 /// What a user needs after a change: the state, and how to send a request.
@@ -68,6 +69,7 @@ fn summary_fields(details: &ServiceDetails) -> Vec<(&'static str, String)> {
     vec![
         ("service", service.name.clone()),
         ("state", if service.reason.is_empty() { state } else { format!("{state}: {}", service.reason) }),
+        ("conflict", service.conflict.clone()),
         ("replicas", replica_counts(service)),
         ("traffic", shares.join("; ")),
         ("url", service.url.clone()),

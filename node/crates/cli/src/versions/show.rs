@@ -56,7 +56,8 @@ pub(super) fn list_text(kind: AssetKind, assets: &[AssetInfo]) -> String {
             asset.description.lines().next().unwrap_or_default().chars().take(50).collect(),
         ])
     };
-    table(&["name", "latest", "size", "added", "owner", "aliases", "description"], assets.iter().map(row))
+    let rows = table(&["name", "latest", "size", "added", "owner", "aliases", "description"], assets.iter().map(row));
+    crate::output::with_notes(rows, assets.iter().map(|it| (&it.name, &it.conflict)))
 }
 
 pub(super) fn files_text(files: &VersionFiles) -> String {
@@ -85,6 +86,7 @@ pub(super) fn details_text(details: &AssetDetails) -> String {
     let held = if details.held_by.is_empty() { "no reachable node".to_owned() } else { details.held_by.join(", ") };
     let head = fields(&[
         (AssetKind::from(asset.kind).to_string().as_str(), format!("{}@{}", asset.name, version.label)),
+        ("conflict", asset.conflict.clone()),
         ("description", asset.description.clone()),
         ("project", asset.project.clone()),
         ("owner", asset.owner.clone()),

@@ -57,6 +57,7 @@ fn describe(node: &NodeHandle, model: Model) -> Result<Option<RegisteredModel>, 
         latest,
         aliases: aliases.collect(),
         registry: "mlflow".to_owned(),
+        conflict: String::new(),
     };
     Ok(Some(RegisteredModel { asset, versions }))
 }

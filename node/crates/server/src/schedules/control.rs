@@ -14,6 +14,7 @@ use proto::event::Event;
 use proto::schedule::{HISTORIES, SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Timetable, Verdict};
 use proto::{GroupId, NodeId};
 
+use super::claims::{self, CLAIMS};
 use super::pattern::from_cron;
 use super::work::{self, Work};
 use super::{StoredSchedule, describe};
@@ -164,6 +165,8 @@ async fn save(
         events.extend(work::events(node, stored, work).await?);
     }
     events.push(SCHEDULES.put(&stored.name, &stored.schedule));
+    events.push(CLAIMS.of(&stored.name).put(stored.schedule.id, &stored.schedule));
+    events.extend(claims::dismiss(node, stored)?);
     Ok(node.write_all(events).await?)
 }
 
@@ -191,7 +194,8 @@ pub(crate) async fn run(
 pub(crate) async fn remove(node: NodeHandle, Path(name): Path<String>) -> ApiResult<Done> {
     let _editing = turns::take(&node, SCHEDULES.name()).await?;
     let stored = own(&node, &name).await?;
-    let mut events = vec![SCHEDULES.delete(&name)];
+    let mut events = vec![SCHEDULES.delete(&name), CLAIMS.of(&name).delete(stored.schedule.id)];
+    events.extend(claims::dismiss(&node, &stored)?);
     events.extend(work::events(&node, &stored, None).await?);
     events.extend(HISTORIES.of(stored.schedule.id).clear(&node)?);
     node.write_all(events).await?;

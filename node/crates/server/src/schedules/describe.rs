@@ -24,6 +24,7 @@ use crate::auth::blocking::blocking;
 use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::view;
+use crate::versions::labels::LabelForm;
 
 /// Number of future ticks in the description of a schedule.
 const NEXT: usize = 3;
@@ -88,7 +89,10 @@ pub(super) async fn details(
         let history = history.collect::<Result<_, _>>()?;
         let ScheduleSettings { mut job, mut pipeline, .. } = settings;
         let steps = pipeline.iter_mut().flat_map(|pipeline| &mut pipeline.definition.steps).map(|step| &mut step.job);
-        job.iter_mut().chain(steps).for_each(rights::foreign::shorten_references);
+        for job in job.iter_mut().chain(steps) {
+            LabelForm::Shown.apply(&node, job)?;
+            rights::foreign::shorten_references(job);
+        }
         Ok::<_, NodeError>(ScheduleDetails { schedule, job, pipeline, node: first, history, warning })
     };
     blocking(read).await
@@ -136,6 +140,7 @@ fn info(node: &NodeHandle, stored: &StoredSchedule, work: Option<&Work>) -> Resu
     let Times { words, next, .. } = times(schedule, timetable);
     Ok(ScheduleInfo {
         name: name.clone(),
+        conflict: super::claims::conflict(node, stored)?,
         project: schedule.project.clone(),
         user: schedule.user.clone(),
         state: match (schedule.paused, next.is_empty()) {

@@ -1,6 +1,7 @@
 //! The routes about schedules. `control.rs` changes schedules, `describe.rs` shows them, and `work.rs` checks and
 //! submits what they run. `controllers/schedules.rs` waits for their ticks.
 
+mod claims;
 pub(crate) mod control;
 pub(crate) mod describe;
 mod pattern;

@@ -31,6 +31,7 @@ use crate::pipelines;
 use crate::scheduled_work::{WORK, WorkRequest};
 use crate::submission::{self, accept, bundle_of, checked_spec};
 use crate::versions;
+use crate::versions::labels::LabelForm;
 
 /// Maximum time that a user waits for the second copy of the files.
 const COPY_WAIT: Duration = Duration::from_secs(10);
@@ -81,6 +82,7 @@ impl Work {
             let (message, hint) = ("a schedule with hf:// needs this release on all nodes", "upgrade the others");
             return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
         }
+        work.request.jobs_mut().into_iter().try_for_each(|job| LabelForm::Stored.apply(node, job))?;
         work.spec.near.clear();
         // Other nodes will submit it, but it comes from this one.
         work.spec.origin.submitted_on.insert(0, node.me());

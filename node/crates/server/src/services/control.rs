@@ -276,6 +276,7 @@ pub(super) async fn save(node: &NodeHandle, stored: &StoredService, added: Optio
     let added = added.and_then(|number| revisions.get_key_value(&number));
     events.extend(added.map(|(number, revision)| collection.put(revision_document(service.id, *number), revision)));
     events.push(SERVICES.put(name, service));
+    events.extend(describe::rivals(node, stored)?.iter().map(|(document, _)| collection.delete(document)));
     let old = revisions.keys().rev().skip(REVISIONS_MAX).filter(|number| !service.uses(state, **number));
     events.extend(old.map(|number| collection.delete(revision_document(service.id, *number))));
     Ok(node.write_all(events).await?)

@@ -1,9 +1,11 @@
 //! Converts the documents of a service and the status of its replicas to the types of the API.
 
 use api::replica::ReplicaStatus;
-use api::service::{ReplicaInfo, ReplicaState, RevisionInfo, ServiceDetails, ServiceInfo, ServiceStatus, TrafficInfo};
+use api::service::{
+    ReplicaInfo, ReplicaState, RevisionInfo, RevisionRequest, ServiceDetails, ServiceInfo, ServiceStatus, TrafficInfo,
+};
 use daemon::NodeHandle;
-use proto::service::{Replica, ReplicaPhase, Revision, main_revision};
+use proto::service::{REVISIONS, Replica, ReplicaPhase, Revision, main_revision};
 use proto::{GroupId, JobId};
 use serving::{StoredService, replica_status};
 
@@ -12,12 +14,14 @@ use crate::error::ApiError;
 use crate::explain;
 use crate::lookup::view;
 use crate::state::RouterState;
+use crate::versions::labels::LabelForm;
 
 pub(super) async fn info(shared: &RouterState, stored: &StoredService, names: &Names) -> Result<ServiceInfo, ApiError> {
     let StoredService { name, service, state, revisions, .. } = stored;
     let main = main_revision(&state.shares).or_else(|| main_revision(&service.traffic));
     Ok(ServiceInfo {
         name: name.clone(),
+        conflict: conflict(&shared.api.node, stored)?,
         project: service.project.clone(),
         user: service.user.clone(),
         state: status(stored),
@@ -32,6 +36,19 @@ pub(super) async fn info(shared: &RouterState, stored: &StoredService, names: &N
         public: service.token_hash.is_some(),
         created_unix_ms: service.id.unix_ms(),
     })
+}
+
+/// The revisions that the other side of a partition has stored for another service with this name, by their documents.
+pub(super) fn rivals(node: &NodeHandle, stored: &StoredService) -> Result<Vec<(String, Revision)>, ApiError> {
+    Ok(REVISIONS.of(&stored.name).all(node)?.into_iter().filter(|(_, it)| it.service != stored.service.id).collect())
+}
+
+fn conflict(node: &NodeHandle, stored: &StoredService) -> Result<String, ApiError> {
+    let text = |(_, rival): (String, Revision)| match crate::auth::rights::visible().allows(&rival.spec.project) {
+        true => format!("{} by {}", rival.source, rival.user),
+        false => "in a closed project".to_owned(),
+    };
+    Ok(crate::outage::name_conflict("service", &Vec::from_iter(rivals(node, stored)?.into_iter().map(text))))
 }
 
 fn status(stored: &StoredService) -> ServiceStatus {
@@ -117,7 +134,9 @@ pub(super) async fn details(shared: &RouterState, stored: &StoredService) -> Res
     let serving =
         state.replicas.iter().zip(statuses).find(|(replica, status)| status.ready && Some(replica.revision) == main);
     let revisions = stored.revisions.iter().rev();
-    let revisions = revisions.map(|(&number, revision)| revision_info(stored, number, revision, &replicas)).collect();
+    let revisions = revisions
+        .map(|(&number, revision)| revision_info(node, stored, number, revision, &replicas))
+        .collect::<Result<_, _>>()?;
     Ok(ServiceDetails {
         service: info(shared, stored, &names).await?,
         target_requests: service.target_requests,
@@ -151,16 +170,24 @@ fn replica_info(node: &NodeHandle, job: GroupId, revision: u32, names: &Names) -
     })
 }
 
-fn revision_info(stored: &StoredService, number: u32, revision: &Revision, replicas: &[ReplicaInfo]) -> RevisionInfo {
+fn revision_info(
+    node: &NodeHandle,
+    stored: &StoredService,
+    number: u32,
+    revision: &Revision,
+    replicas: &[ReplicaInfo],
+) -> Result<RevisionInfo, ApiError> {
     let StoredService { service, state, .. } = stored;
     // Until the controller has seen a change, the revisions that it names count as not rejected.
     let is_forgiven = !stored.is_current() && (service.traffic.contains_key(&number) || service.shadow == Some(number));
     let rejection = state.rejected.get(&number).filter(|_| !is_forgiven);
     let is_served = state.ready(number) > 0 || stored.is_asleep();
-    RevisionInfo {
+    let mut request: Option<RevisionRequest> = proto::version::from_text(&revision.request);
+    request.iter_mut().try_for_each(|request| LabelForm::Shown.apply_to_revision(node, request))?;
+    Ok(RevisionInfo {
         number,
         source: revision.source.clone(),
-        options: proto::version::from_text(&revision.request)
+        options: request
             .iter()
             .flat_map(super::request::options_of)
             .map(|word| crate::auth::rights::foreign::shorten_hashes(&word))
@@ -179,7 +206,7 @@ fn revision_info(stored: &StoredService, number: u32, revision: &Revision, repli
             .filter(|one| one.revision == number)
             .map(|one| one.traffic)
             .fold(TrafficInfo::default(), combine),
-    }
+    })
 }
 
 /// The traffic of two replicas together. The median is their weighted mean, and the 99th percentile the higher one.

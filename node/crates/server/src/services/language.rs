@@ -32,7 +32,11 @@ pub(super) async fn complete(
         if input.kind != proto::version::AssetKind::Model || inputs(spec).iter().any(|own| own.path == input.path) {
             continue;
         }
-        let reference = format!("{}@{}", input.name, input.label);
+        let reference = format!(
+            "{}@{}",
+            input.name,
+            if input.label.starts_with('v') { input.manifest.to_string() } else { input.label }
+        );
         let request = InputRequest { kind: AssetKind::Model, reference, pattern: input.pattern, path: input.path };
         // If the base is gone or hidden, the replica says so.
         if let Ok(base) = resolve_input(node, &request).await

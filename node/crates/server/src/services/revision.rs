@@ -20,6 +20,7 @@ use crate::auth::rights;
 use crate::error::ApiError;
 use crate::lookup::{check_readable, job_id, job_records, view};
 use crate::submission::{bundle_of, spec_for_any_project};
+use crate::versions::labels::LabelForm;
 use crate::versions::{ResolvedInput, add_inputs, resolve_input};
 
 /// After ten minutes, OpenAI's clients give up by themselves, and send the request again.
@@ -87,6 +88,7 @@ impl RevisionDraft {
             manifest: model.input.manifest,
         };
         let models: Vec<ServedModel> = request.models.iter().zip(&models).map(served).collect();
+        LabelForm::Stored.apply_to_revision(node, &mut request)?;
         let revision = Revision {
             service: proto::GroupId([0; 16]),
             created_unix_ms: unix_ms(),

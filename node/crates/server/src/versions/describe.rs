@@ -47,7 +47,11 @@ pub(super) fn version_info(history: &History, version: &Version) -> VersionInfo 
 
 pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &History) -> AssetInfo {
     let label = |alias: &String| Some((alias.clone(), history.aliased(alias)?.label.clone()));
+    let renamed = history.renamed().map(|Version { number, label, user, .. }| {
+        format!("two versions became v{number} during an outage, and the later one, by {user}, is now {label}")
+    });
     AssetInfo {
+        conflict: Vec::from_iter(renamed).join("; "),
         kind: kind.into(),
         name,
         project: asset.project,

@@ -6,6 +6,7 @@ pub(crate) mod describe;
 pub(crate) mod files;
 mod hints;
 pub(crate) mod hub;
+pub(crate) mod labels;
 mod registered;
 mod users;
 

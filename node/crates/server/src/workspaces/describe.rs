@@ -15,6 +15,7 @@ use crate::describe::Names;
 use crate::error::ApiError;
 use crate::explain;
 use crate::lookup::view;
+use crate::versions::labels::LabelForm;
 
 /// Time for which a second version causes a warning.
 const SECOND_VERSION_WARNED_MS: u64 = 3 * 24 * 3_600_000;
@@ -218,6 +219,7 @@ pub(super) async fn info(
 pub(super) async fn details(node: &NodeHandle, stored: &StoredWorkspace) -> Result<WorkspaceDetails, ApiError> {
     let around = Surroundings::read(node).await?;
     let mut request = request_of(&stored.workspace);
+    LabelForm::Shown.apply(node, &mut request)?;
     crate::auth::rights::foreign::shorten_references(&mut request);
     Ok(WorkspaceDetails {
         workspace: info(node, stored, &around).await?,

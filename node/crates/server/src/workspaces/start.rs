@@ -23,6 +23,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{node_id, view};
 use crate::submission::{self, accept, bundle_of, checked_spec};
 use crate::turns;
+use crate::versions::labels::LabelForm;
 
 const WORKSPACES_MAX: usize = 500;
 const OWN_TOOLS_MAX: usize = 16;
@@ -59,7 +60,9 @@ pub(crate) async fn start(
     match &before {
         Some(before) if describe::is_wanted(node, before)? => {
             let is_on_other_node = preferred.zip(last_node(before)).is_some_and(|(wanted, last)| wanted != last);
-            if stored.workspace.request != before.workspace.request || !request.from.is_empty() || is_on_other_node {
+            stored.workspace.request = pinned_request(node, &stored)?;
+            if stored.workspace.request != pinned_request(node, before)? || !request.from.is_empty() || is_on_other_node
+            {
                 let message = format!("workspace {name} runs, so its resources, its node and its files cannot change");
                 let hint = format!("stop it first with: fnode workspace stop {name}");
                 return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
@@ -236,6 +239,7 @@ async fn launch(
     }
     let job = GroupId::v7(unix_ms(), rand::random());
     stored.workspace.job = job;
+    stored.workspace.request = pinned_request(node, &stored)?;
     // A node runs only the job that the document names, so that comes first.
     node.write_all(name_events(&stored.name, stored.workspace.id, Some(&stored.workspace))).await?;
     let accepted = accept(node, Some(job), spec, &view, &names).await;
@@ -245,6 +249,13 @@ async fn launch(
         node.write(stop_event(before)).await?;
     }
     accepted.map(drop)
+}
+
+fn pinned_request(node: &NodeHandle, stored: &StoredWorkspace) -> Result<String, NodeError> {
+    let given = request_of(&stored.workspace);
+    let mut pinned = given.clone();
+    LabelForm::Stored.apply(node, &mut pinned)?;
+    Ok(if pinned == given { stored.workspace.request.clone() } else { to_text(&pinned) })
 }
 
 async fn job_request(node: &NodeHandle, stored: &StoredWorkspace) -> Result<SubmitRequest, ApiError> {

@@ -1,0 +1,35 @@
+"""Both sides of a partition take the same names and numbers."""
+
+from outage_case import OutageCase, until
+
+
+class Names(OutageCase):
+    def test_a_pinned_version_keeps_its_files_and_a_shared_name_is_reported(self):
+        self.start("ab")
+        users = {node: self.lab.colleague(f"user-{node}", node) for node in "ab"}
+        bob = users["b"]
+        pinned = ["--cpus", "0.1", "--dataset", "data@v1"]
+        served = self.lab.shared / "served"
+        with self.unplugged("a"):
+            until(lambda: all(self.lab.alive(node) == [node] for node in "ab"))
+            for node, user in users.items():
+                user.write("rows", f"rows of {node}\n")
+                user.run("dataset", "add", "data", "rows")
+                user.run("schedule", "add", "@yearly", "--name", "night", "--no-bundle", *pinned, "--", "cat", "datasets/data/rows")
+                user.write("app/serve.sh", f"cat datasets/data/rows > {served}$ROUND; exec python3 -m http.server -b 127.0.0.1 $PORT")
+                user.run("service", "start", "web", "app", *pinned, "--", "sh", "serve.sh")
+            bob.run("workspace", "start", "notes", "--no-open", *pinned)
+        for user in users.values():
+            for noun, name in ("dataset", "data"), ("schedule", "night"), ("service", "web"):
+                until(lambda user=user, noun=noun: "during an outage" in user.run(noun, "list"))
+                self.assertIn("during an outage", user.run(noun, "show", name))
+
+        bob.run("schedule", "edit", "night", "--cpus", "0.2")
+        self.assertIn("rows of b", bob.run("schedule", "run", "night", "--follow"))
+        bob.run("service", "update", "web", "--env", "ROUND=2")
+        until(served.with_name("served2").exists)
+        self.assertEqual(served.with_name("served2").read_text(), "rows of b\n")
+        self.assertNotIn("during an outage", bob.run("schedule", "list") + bob.run("service", "list"))
+        label = bob.json("dataset", "show", "data")["version"]["label"]
+        self.assertRegex(label, r"v1-\w{4}")
+        self.assertEqual(bob.json("workspace", "show", "notes")["request"]["inputs"][0]["reference"], f"data@{label}")
