@@ -7,6 +7,7 @@ from outage_case import OutageCase, until
 import tiers
 
 
+@tiers.slow
 class Lead(OutageCase):
     def check(self, is_orderly):
         self.start(lost_after="1s")
@@ -30,9 +31,9 @@ class Lead(OutageCase):
         until(lambda: max(restored(), default=0) >= 40 and len(self.copies("train")) == 1, "it continues from b's lead")
         self.assert_unchanged({"train": self.copies("train")}, 3)
 
+    @tiers.gate
     def test_after_a_power_cut(self):
         self.check(is_orderly=False)
 
-    @tiers.thorough
     def test_after_a_shutdown(self):
         self.check(is_orderly=True)

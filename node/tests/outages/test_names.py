@@ -18,7 +18,7 @@ class Names(OutageCase):
                 user.run("schedule", "add", "@yearly", "--name", "night", "--no-bundle", *pinned, "--", "cat", "datasets/data/rows")
                 user.write("app/serve.sh", f"cat datasets/data/rows > {served}$ROUND; exec python3 -m http.server -b 127.0.0.1 $PORT")
                 user.run("service", "start", "web", "app", *pinned, "--", "sh", "serve.sh")
-            bob.run("workspace", "start", "notes", "--no-open", *pinned)
+            bob.run("workspace", "start", "notes", "--print", *pinned)
         for user in users.values():
             for noun, name in ("dataset", "data"), ("schedule", "night"), ("service", "web"):
                 until(lambda user=user, noun=noun: "during an outage" in user.run(noun, "list"))
