@@ -165,7 +165,6 @@ fn patience(from: &mut SettingSources<'_>) -> Result<OutageWaits, CliError> {
     Ok(OutageWaits {
         lost_after: from.shown_as("lost_after", values::duration, usual.lost_after, time)?,
         restart_grace: from.shown_as("restart_grace", values::duration, usual.restart_grace, time)?,
-        ..usual
     })
 }
 

@@ -6,8 +6,11 @@ from outage_case import OutageCase, until
 class Absence(OutageCase):
     def test_a_machine_that_booted_without_a_network_ends_nothing(self):
         self.start(lost_after="1s")
-        self.train_on_b(once=["--on-lost", "fail"], fragile=[])
-        (self.lab.shared / "fragile-fails-on-a").touch()
+        self.train_on_b(once=["--on-lost", "fail"])
+        self.lab.run("a", "pause")
+        self.submit("fragile", script='[ "$FNODE_NODE" != a ] && sleep 9999; exit 3')
+        until(lambda: self.job("fragile")["state"] == "running")
+        self.lab.run("a", "resume")
         self.submit("ranks", "--nodes", "2", "--node", "b", "--node", "c", script="sleep 9999; true")
         until(lambda: len(self.copies("ranks")) == 2 and self.job("ranks")["state"] == "running")
         before = {name: self.copies(name) for name in ("once", "ranks", "fragile")}

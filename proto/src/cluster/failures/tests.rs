@@ -92,6 +92,7 @@ fn a_node_is_tried_with_one_job_and_a_failure_doubles_its_time() {
     assert!(avoids(&view, 600_002, "a") && !avoids(&view, 600_003, "a"));
     let declines = |accepted_ms| view.declines(at(700_000), (group(9), &script("a")), [at(accepted_ms).at].into_iter());
     assert!(declines(640_001) && !declines(640_000));
+    end(&mut view, 690_000, TWO, "a", 0);
     end(&mut view, 700_000, ME, "a", 1);
     assert!(avoids(&view, 1_899_999, "other") && !avoids(&view, 1_900_000, "other"));
 }

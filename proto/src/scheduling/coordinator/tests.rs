@@ -427,7 +427,7 @@ fn an_attempt_that_fits_nowhere_else_goes_on_when_its_node_returns() {
         [(50, Liveness::Down, None), (400_000, Liveness::Down, Some(false)), (900_000, Liveness::Alive, Some(true))]
     {
         view.nodes.get_mut(&TWO).expect("a peer").liveness = Some(liveness);
-        view.count_absent(at(ms));
+        view.count_absent(at(ms), false);
         assert_eq!(tick(&mut coordinator, at(ms), &view).events, []);
         assert!(is_assigned.is_none_or(|it| coordinator.assignment(job(7)) == it.then_some((attempt(7, 1, 1), TWO))));
     }
@@ -441,7 +441,7 @@ fn a_job_is_replaced_after_its_wait_without_a_loss_in_the_log() {
     view.on_advert(ME, advert(3, &capacity(4_000), Accepting::Yes));
     view.nodes.get_mut(&TWO).expect("a peer").refused_at = Some(at(50).at);
     view.patience.lost_after = Duration::from_secs(1);
-    view.count_absent(at(50));
+    view.count_absent(at(50), false);
     for (ms, expected) in [(30_049, Did::NOTHING), (30_550, offers(ME, 1, 2, &spec(1_000)))] {
         assert_eq!(tick(&mut coordinator, at(ms), &view), Did::NOTHING);
         assert_eq!(work(&mut coordinator, at(ms), &view), expected);
