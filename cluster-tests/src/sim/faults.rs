@@ -123,6 +123,7 @@ impl World {
             Fault::OwnersResume => return self.resume_all_nodes(),
             Fault::DiskHasRoom { host } => return self.set_disk_full(host, false),
             Fault::ClockJumps { host, by_ms } => self.jump_clock(host, by_ms),
+            Fault::RemoveGone { host } if self.is_majority_missing() => return self.remove_gone(host),
             // Faults that were planned for phase one but are late are skipped.
             _ if self.faults_over => {}
             Fault::DaemonDies => return self.kill_any(false),
@@ -243,6 +244,10 @@ impl World {
         self.checks.accepted.on_disk_lost(host);
     }
 
+    fn is_majority_missing(&self) -> bool {
+        self.hosts.iter().flat_map(|host| &host.daemon).any(|daemon| daemon.core.view().side().lacks_majority)
+    }
+
     fn remove_gone(&mut self, gone: usize) -> Result<(), Violation> {
         let node = self.hosts[gone].id;
         let up = (0..self.hosts.len()).find(|&host| self.hosts[host].daemon.is_some());
@@ -342,9 +347,9 @@ impl World {
         for host in 0..self.hosts.len() {
             let machine = &self.hosts[host];
             if machine.gone {
-                // The first removal may have been lost in a crash. Nodes without a majority wait for it.
+                // Nodes without a majority wait for the removal. All others must recover without it.
                 if self.plan.permanent.is_none_or(|permanent| host < permanent) {
-                    self.after(2_000_000, SimEvent::Fault(Fault::RemoveGone { host }));
+                    self.after(30_000_000, SimEvent::Fault(Fault::RemoveGone { host }));
                 }
                 continue;
             }
