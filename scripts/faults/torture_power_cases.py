@@ -190,7 +190,9 @@ class Run(Case):
     def check_work(self) -> None:
         result = self.result("train")
         until(self.has_returned, "fnode run returns")
-        if USER in self.victims or (self.machine == USER and not self.has_succeeded()):
+        # Large outputs are only on the worker at first. While it is off, the command fails and names the next step.
+        lacked_worker = WORKER in self.victims and "which may be on worker" in self.output()
+        if USER in self.victims or (lacked_worker and not self.has_succeeded()):
             done = self.lab.execute(self.lab.command_on(USER, self.project, "job", "get", "train", "--to", "."))
             if done.returncode:
                 raise Failed(f"fnode job get --to . failed: {done.stderr}")
