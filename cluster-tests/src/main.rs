@@ -57,7 +57,7 @@ struct Args {
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I23`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I25`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions

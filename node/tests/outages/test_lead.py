@@ -19,6 +19,8 @@ class Lead(OutageCase):
         until(lambda: "b 50\n" in self.lab.run("b", "logs", "train"))
         self.lab.run("a", "resume")
         until(lambda: self.job("train").get("checkpoint", {}).get("attempt") == "1.2", "the replacement saves")
+        # Otherwise b itself may continue before it hears of the replacement.
+        self.lab.run("b", "node", "drain", "b")
         if is_orderly:
             self.lab.run("b", "shutdown", "--jobs")
         self.lab.kill("b")

@@ -2,6 +2,7 @@
 //! the jobs continue from its checkpoints.
 
 use proto::core_io::Input;
+use proto::event::Event;
 use proto::message::Accepting;
 use rand::RngExt as _;
 
@@ -26,13 +27,19 @@ impl World {
             self.work_for(seconds, &mut |_| Ok(()))?;
         }
         let second = self.now_us / 1_000_000;
+        let offline_s = [0, WAIT_S / 2][self.rng.random_range(0..2)];
+        // Unless it is drained, the machine itself continues from its checkpoint.
+        let is_drained = self.plan.seed % 3 < 2;
+        self.set_drained(cut, is_drained)?;
         self.crash(cut, true)?;
         self.on_fault(Fault::HostReturns { host: cut })?;
-        let offline_s = [0, WAIT_S / 2][self.rng.random_range(0..2)];
         self.work_for(offline_s, &mut |_| Ok(()))?;
         self.network.broken.clear();
+        self.work_for(HEALED_AFTER_S, &mut |_| Ok(()))?;
+        self.set_drained(cut, false)?;
         self.work_for(2 * HEALED_AFTER_S, &mut |_| Ok(()))?;
-        let is_last = |manifest| (second - 2 * SAVE_EVERY_S..=second).any(|at| save_of(original, cut, at) == manifest);
+        let is_last =
+            |manifest| (second - 2 * SAVE_EVERY_S..=second + 1).any(|at| save_of(original, cut, at) == manifest);
         for (attempt, host, _) in self.process_table().into_iter().filter(|it| it.0.job == original.job) {
             let restored = &self.hosts[host].runner.processes[&attempt].run.checkpoint;
             if !restored.as_ref().is_some_and(|it| is_last(it.bundles[0].1.bundle.manifest)) {
@@ -43,5 +50,11 @@ impl World {
             }
         }
         self.check_one_copy()
+    }
+
+    fn set_drained(&mut self, host: usize, drained: bool) -> Result<(), Violation> {
+        let request = self.next_request();
+        self.step(host, Input::Write { request, event: Event::MemberDrained { node: self.hosts[host].id, drained } })?;
+        self.work_for(1, &mut |_| Ok(()))
     }
 }
