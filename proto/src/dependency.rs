@@ -205,4 +205,29 @@ mod tests {
             !DependencyStatus::default().has_ended() && !stands(9, 4, 4).has_ended() && stands(9, 5, 4).has_ended()
         );
     }
+
+    #[test]
+    fn a_sweep_counts_as_a_whole_whatever_its_trials_did() {
+        use crate::test_support::{ME, array, changed, group, job, submitted, tally, view};
+        let mut view = view(&[]);
+        submitted(
+            &mut view,
+            group(7),
+            changed(array(3), |spec| crate::sweep::Definition::default().write_to(spec)),
+            1,
+            ME,
+        );
+        for (sweep_state, completed, expected) in [
+            (Some(JobState::Completed), 2, (3, 0)),
+            (Some(JobState::Running), 2, (0, 0)),
+            (Some(JobState::Failed), 2, (0, 3)),
+            (None, 1, (1, 0)),
+            (None, 2, (2, 1)),
+        ] {
+            let record =
+                GroupRecord { sweep_state, tally: tally(completed, 1, 0), ..view.groups[&group(7)].record.clone() };
+            let status = DependencyStatus::of(job(7), &record, JobState::Queued);
+            assert_eq!((status.succeeded, status.failed), expected);
+        }
+    }
 }

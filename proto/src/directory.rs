@@ -124,4 +124,13 @@ mod tests {
     fn inputs_cannot_take_the_places_of_the_node() {
         assert_eq!(["../data/x", "../work/x", "../log", "data"].map(beside), [Some("data/x"), None, None, None]);
     }
+
+    #[test]
+    fn files_of_git_and_of_editors_are_recognised() {
+        assert_eq!(["lib/.GIT/config", ".gitignore"].map(is_in_repository), [true, false]);
+        assert_eq!(
+            [".idea/misc.xml", "lib/.a.py.swp", "a.py~", "data.swp", ".env"].map(is_of_editor),
+            [true, true, true, false, false]
+        );
+    }
 }

@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use crate::blob::ContentId;
+use crate::blob::{FileKind, Manifest, ManifestFile};
 use crate::capacity::{Capacity, Requirement};
 use crate::core_io::{Effect, Now};
 use crate::edits::JobEdit;
 use crate::entry::{LogId, Position};
 use crate::event::{AttemptFinished, Event, JobOutcome};
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
+use crate::job::BundleRef;
 use crate::job::{Ending, GroupSpec, IndexRanges, Usage};
 use crate::membership::Liveness;
 use crate::message::{Accepting, Advert, Message, OfferReply};
@@ -203,4 +206,34 @@ pub(crate) fn finished(attempt: AttemptId, ending: Ending) -> AttemptFinished {
 pub(crate) fn reply(number: u8, epoch: u32, accepted: &[u32], refused: &[u32]) -> OfferReply {
     let named = |counts: &[u32]| counts.iter().map(|&count| (Member::Only, count)).collect();
     OfferReply { group: group(number), epoch, accepted: named(accepted), refused: named(refused), lacks: Vec::new() }
+}
+
+/// The stamp of an event that [`TWO`] has written at this time.
+pub(crate) fn stamp_at(unix_ms: u64) -> Stamp {
+    Stamp { hlc: Hlc { unix_ms, ..Hlc::default() }, position: position(TWO), event: 0 }
+}
+
+/// A stored directory with one file of 100 bytes.
+pub(crate) fn stored_files(number: u8) -> BundleRef {
+    BundleRef { manifest: ContentId([number; 32]), total_bytes: 100, files: 1 }
+}
+
+/// Returns `value` after a change.
+pub(crate) fn changed<T>(mut value: T, change: impl FnOnce(&mut T)) -> T {
+    change(&mut value);
+    value
+}
+
+#[track_caller]
+pub(crate) fn assert_near(found: f64, expected: f64, tolerance: f64) {
+    assert!((found - expected).abs() <= tolerance, "{found} is not {expected}");
+}
+
+/// Equal files at these sorted paths.
+pub(crate) fn files_at(paths: &[&str]) -> Manifest {
+    let kind = FileKind::File { content: ContentId([1; 32]), size: 1, executable: false };
+    Manifest {
+        files: paths.iter().map(|&path| ManifestFile { path: path.to_owned(), kind: kind.clone() }).collect(),
+        removed: Vec::new(),
+    }
 }

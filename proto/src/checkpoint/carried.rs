@@ -130,6 +130,7 @@ pub fn with_rank(all: &Manifest, rank: usize, theirs: &Manifest, restored: &Mani
 mod tests {
     use super::super::saves::FileVersion;
     use super::*;
+    use crate::test_support::files_at;
     use crate::track::{MetricSummary, Scalar};
 
     #[test]
@@ -165,5 +166,45 @@ mod tests {
         let mut outputs = [("best.pt", 2 << 30), ("data/a", 1), ("data/b", 90 << 30)].map(file).into();
         assert_eq!(keep_fitting(&mut outputs, 2 << 30), ["data"]);
         assert_eq!(Vec::from_iter(outputs.keys()), ["best.pt"]);
+    }
+
+    fn artifact(key: &str, file: &str, content: &str) -> Artifacts {
+        let note =
+            ArtifactNote { key: key.to_owned(), file: file.to_owned(), mime: String::new(), is_directory: false };
+        let mut files = files_at(&[file]);
+        files.files[0].kind = FileKind::Link(content.to_owned());
+        Artifacts { files, names: [(key.to_owned(), note)].into() }
+    }
+
+    #[test]
+    fn a_later_artifact_replaces_only_the_one_with_its_name() {
+        for (later, paths) in [
+            (artifact("plot", "b", "new"), &["b"][..]),
+            (artifact("table", "b", "new"), &["a", "b"]),
+            (artifact("table", "a", "new"), &["a", "earlier/a"]),
+        ] {
+            let all = artifact("plot", "a", "old").then(&later);
+            assert_eq!(Vec::from_iter(all.files.files.iter().map(|file| &*file.path)), paths);
+            assert_eq!(all.names.len(), paths.len());
+            let read =
+                CarriedFiles::of(&CarriedFiles { outputs: files_at(&["out"]), artifacts: all.clone() }.entries());
+            assert_eq!(
+                (read.outputs, read.artifacts.files, read.artifacts.names),
+                (files_at(&["out"]), all.files, all.names)
+            );
+        }
+    }
+
+    #[test]
+    fn only_entries_of_a_rank_that_collide_go_into_its_own_directory() {
+        let mut theirs = files_at(&["empty", "file/below", "full", "same"]);
+        for index in [0, 2] {
+            theirs.files[index].kind = FileKind::EmptyDirectory;
+        }
+        let all = with_rank(&files_at(&["file", "full/a", "same"]), 1, &theirs, &Manifest::default());
+        assert_eq!(
+            Vec::from_iter(all.files.iter().map(|file| &*file.path)),
+            ["empty", "file", "full/a", "rank-1/file/below", "same"]
+        );
     }
 }

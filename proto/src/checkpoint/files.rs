@@ -230,4 +230,64 @@ mod tests {
         assert_eq!(joined.files, manifest(&["checkpoint", "checkpoint-2/a", "out/model"]).files);
         assert_eq!((joined.check(), joined.removed), (Ok(()), vec!["gone".to_owned()]));
     }
+
+    /// Files with their sizes, sorted by path.
+    fn sized(files: &[(&str, u64)]) -> Manifest {
+        let file = |&(path, size): &(&str, u64)| ManifestFile {
+            path: path.to_owned(),
+            kind: FileKind::File { content: crate::ContentId([1; 32]), size, executable: false },
+        };
+        Manifest { files: files.iter().map(file).collect(), removed: Vec::new() }
+    }
+
+    #[test]
+    fn a_save_is_lost_if_its_largest_file_is_gone_and_only_logs_have_changed() {
+        let before = sized(&[("config", 1), ("log", 500), ("step-1", 50), ("step-2", 50)]);
+        let is_lost = |now: &[(&str, u64)]| has_lost_save(&before, &sized(now), &["log".to_owned()].into());
+        assert!(is_lost(&[("config", 1), ("log", 600)]));
+        assert!(!is_lost(&[("step-2", 50)]));
+        assert!(!is_lost(&[("config", 2)]));
+    }
+
+    #[test]
+    fn a_save_is_found_among_the_outputs_by_its_largest_file() {
+        let saved = sized(&[("config", 1), ("model", 50)]);
+        for (option, output, expected) in [
+            (None, ("checkpoint/model", 50), Some("checkpoint")),
+            (None, ("checkpoint/model", 51), Some("checkpoint")),
+            (None, ("checkpoint/model", 49), None),
+            (Some("out"), ("out/newer", 1), Some("out")),
+            (Some("out"), ("model", 50), None),
+            (Some("."), ("model", 50), Some(".")),
+            (Some("."), ("newer", 1), None),
+        ] {
+            let mut spec = spec(1_000);
+            spec.options.checkpoint = option.map(str::to_owned);
+            assert_eq!(found_at(&spec, &sized(&[output]), &saved).as_deref(), expected, "{output:?}");
+        }
+    }
+
+    #[test]
+    fn complete_and_incomplete_saves_are_taken_out_of_the_outputs() {
+        let outputs = sized(&[("checkpoint-incomplete/model", 9), ("checkpoint/model", 50), ("plots/loss", 3)]);
+        assert_eq!(without_saves(&spec(1_000), &outputs, &sized(&[("model", 50)])), sized(&[("plots/loss", 3)]));
+        assert_eq!([".", "out"].map(incomplete_path), ["checkpoint-incomplete", "out-incomplete"]);
+    }
+
+    #[test]
+    fn a_note_is_read_from_the_manifest_alone() {
+        let checkpoint = Manifest { files: vec![note(LOGS, &7)], removed: Vec::new() };
+        assert_eq!([LOGS, FREED].map(|path| read_note::<u32>(&checkpoint, path)), [7, 0]);
+    }
+
+    #[test]
+    fn merged_outputs_keep_removals_and_the_files_below_an_empty_directory() {
+        let earlier = Manifest { removed: vec!["b".to_owned(), "c".to_owned()], ..sized(&[("a/file", 1)]) };
+        let mut later = sized(&[("a", 0), ("b", 2)]);
+        later.files[0].kind = FileKind::EmptyDirectory;
+        assert_eq!(
+            merged(&earlier, &later),
+            Manifest { removed: vec!["c".to_owned()], ..sized(&[("a/file", 1), ("b", 2)]) }
+        );
+    }
 }

@@ -193,3 +193,136 @@ impl LogFinder {
         file.was_ever_open |= is_open;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND_NS: i64 = 1_000_000_000;
+
+    /// A closed file that was written at once.
+    fn closed(size: u64, changed_unix_ns: i64) -> FollowedFile {
+        FollowedFile::new(
+            Duration::ZERO,
+            FileVersion { size, inode: 1, changed_unix_ns },
+            FileWriting::default(),
+            false,
+        )
+    }
+
+    /// An open file of 100 bytes that was begun at 0, and last changed after 10 s.
+    fn open(content: FileContent, growths: u32) -> FollowedFile {
+        FollowedFile {
+            is_open: true,
+            growths,
+            begun_unix_ns: 0,
+            outlasted: (0, 0),
+            writing: FileWriting { content, ..FileWriting::default() },
+            ..closed(100, 10 * SECOND_NS)
+        }
+    }
+
+    fn is_log(mut file: FollowedFile, seconds: u64, others: &[FollowedFile]) -> bool {
+        file.is_log(Duration::from_secs(seconds), others, false)
+    }
+
+    #[test]
+    fn the_first_and_last_bytes_show_the_kind_of_a_file() {
+        for (head, tail, expected) in [
+            ("", "", FileContent::Lines),
+            ("step,loss", "1,0.5\n", FileContent::Lines),
+            ("{", "}", FileContent::Other),
+            ("\0", "\n", FileContent::Other),
+            ("a", "\0\n", FileContent::Other),
+            (":W&B", "\0", FileContent::Events),
+            ("\0\0brain.Event:2", "\0", FileContent::Events),
+        ] {
+            assert_eq!(FileContent::of(head.as_bytes(), tail.as_bytes()), expected, "{head:?} {tail:?}");
+        }
+    }
+
+    #[test]
+    fn an_open_text_alone_is_a_log_after_a_minute_of_growth_or_at_a_marker() {
+        for (growths, seconds, expected) in [(3, 60, true), (2, 60, false), (3, 59, false)] {
+            assert_eq!(is_log(open(FileContent::Lines, growths), seconds, &[]), expected);
+        }
+        assert!(!is_log(open(FileContent::Other, 3), 60, &[]));
+        assert!(open(FileContent::Lines, 0).is_log(Duration::ZERO, &[], true));
+        assert!(!closed(100, 0).is_log(Duration::ZERO, &[], true));
+    }
+
+    #[test]
+    fn an_open_text_is_a_log_if_it_outlasts_a_later_file() {
+        for (growths, seconds, other, expected) in [
+            (0, 0, closed(1, TOGETHER_NS + 1), true),
+            (0, 0, closed(1, TOGETHER_NS), false),
+            (0, 60, closed(1, 1), true),
+            (1, 0, closed(1, 1), true),
+            (1, 0, FollowedFile { was_ever_open: true, ..closed(1, 1) }, false),
+            (1, 0, FollowedFile { begun_unix_ns: 1, ..closed(1, 10 * SECOND_NS) }, false),
+            (1, 0, closed(101, 0), true),
+            (1, 0, closed(100, 0), false),
+            (1, 60, closed(101, -1), false),
+        ] {
+            assert_eq!(is_log(open(FileContent::Lines, growths), seconds, &[other]), expected, "{:?}", other.version);
+        }
+    }
+
+    #[test]
+    fn a_binary_log_is_appended_to_after_a_later_and_larger_file() {
+        let appended = |growths| FollowedFile { is_reopened: true, ..open(FileContent::Other, growths) };
+        assert!(is_log(appended(1), 0, &[closed(101, SECOND_NS)]));
+        assert!(!is_log(appended(1), 0, &[closed(100, SECOND_NS)]));
+        assert!(!is_log(appended(1), 0, &[closed(101, 1)]));
+        assert!(!is_log(appended(0), 0, &[closed(101, SECOND_NS)]));
+        assert!(!is_log(open(FileContent::Other, 1), 0, &[closed(101, SECOND_NS)]));
+    }
+
+    #[test]
+    fn a_growing_file_that_outlasts_two_larger_saves_is_a_log() {
+        let fast = FollowedFile { is_fast: true, ..open(FileContent::Lines, 2) };
+        for (mut file, seconds, size, gap_ns, expected) in [
+            (open(FileContent::Other, 2), 0, 101, SECOND_NS, true),
+            (open(FileContent::Other, 1), 0, 101, SECOND_NS, false),
+            (open(FileContent::Other, 2), 0, 100, SECOND_NS, false),
+            (open(FileContent::Other, 2), 0, 101, TOGETHER_NS, false),
+            (fast, 59, 101, SECOND_NS, false),
+            (fast, 60, 101, SECOND_NS, true),
+        ] {
+            assert!(!file.is_log(Duration::from_secs(seconds), &[closed(size, SECOND_NS)], false));
+            assert_eq!(is_log(file, seconds, &[closed(size, SECOND_NS + gap_ns)]), expected);
+        }
+    }
+
+    #[test]
+    fn a_text_with_the_name_of_a_save_must_stay_open_for_a_minute_beside_a_later_save() {
+        let file = FollowedFile { is_save: true, is_reopened: true, ..open(FileContent::Lines, 0) };
+        for (seconds, begun_ns, expected) in [(60, SECOND_NS, true), (59, SECOND_NS, false), (60, TOGETHER_NS, false)] {
+            assert_eq!(is_log(file, seconds, &[closed(1, begun_ns)]), expected);
+        }
+    }
+
+    #[test]
+    fn a_closed_text_is_a_log_while_it_only_grows() {
+        // Each listing has the size, the inode and the number of rewrites.
+        let ends_as_log = |listings: &[(u64, u64, u32)]| {
+            let mut finder = LogFinder::default();
+            for (changed_unix_ns, &(size, inode, rewrites)) in (0..).zip([(10, 1, 0)].iter().chain(listings)) {
+                let files = [("table".to_owned(), FileVersion { size, inode, changed_unix_ns })].into();
+                let writing = [("table".to_owned(), FileWriting { rewrites, ..FileWriting::default() })].into();
+                finder.look(Duration::ZERO, &files, &BTreeSet::new(), &writing);
+            }
+            finder.logs.contains("table")
+        };
+        assert!(ends_as_log(&[(20, 1, 0)]));
+        assert!(ends_as_log(&[(20, 1, 0), (20, 1, 0)]));
+        assert!(!ends_as_log(&[(10, 1, 0)]));
+        for rewritten in [(19, 1, 0), (30, 2, 0), (30, 1, 1)] {
+            assert!(!ends_as_log(&[(20, 1, 0), rewritten]), "{rewritten:?}");
+        }
+        assert!(ends_as_log(&[(20, 1, 0), (5, 1, 0), (9, 1, 0)]), "a known log may be emptied");
+        assert!(ends_as_log(&[(20, 1, 1), (30, 1, 1)]), "a table may get a new column");
+        assert!(!ends_as_log(&[(20, 2, 0), (30, 2, 0)]), "a replaced file is a save");
+        assert!(!ends_as_log(&[(5, 1, 0), (30, 1, 0)]), "a shortened file is a save");
+    }
+}

@@ -274,3 +274,6 @@ mod tests {
         assert_eq!(bundles(run), [(NodeId([7; 32]), bundle(9)), (ME, bundle(4))]);
     }
 }
+
+#[cfg(test)]
+mod endings_tests;

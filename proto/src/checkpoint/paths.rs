@@ -111,4 +111,18 @@ mod tests {
         assert_eq!(["a/last.pt", "out/x", "a", "outer"].map(|it| named.is_saved(it)), [true, true, false, false]);
         assert!(named.leads_to_saves("a") && options(".").is_saved("outer"));
     }
+
+    #[test]
+    fn a_save_among_the_submitted_files_is_found() {
+        let submitted = crate::test_support::files_at(&["main.py", "out/.gitkeep", "out/state", "weights.pt"]);
+        assert_eq!(
+            ["out", ".", "other"].map(|given| options(given).submitted_save(&submitted)),
+            [Some("out/state"), Some("weights.pt"), None]
+        );
+        assert_eq!(["model.h5", "ckpt/state", "main.py"].map(looks_like_save), [true, true, false]);
+        assert_eq!(
+            ["out", "out/saves/1", "other"].map(|path| options("out/saves").leads_to_saves(path)),
+            [true, true, false]
+        );
+    }
 }

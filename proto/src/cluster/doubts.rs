@@ -162,4 +162,18 @@ mod tests {
             assert_eq!((DoubtMessage::of(&frame), message.into()), (Some(message), Message::Framed(frame)));
         }
     }
+
+    #[test]
+    fn a_quiet_node_is_asked_first_and_then_its_neighbours() {
+        let mut doubts = Doubts::default();
+        assert_eq!([(); 3].map(|()| doubts.look(TWO)), [Hearing::Knock, Hearing::Knock, Hearing::AskOthers]);
+        doubts.on_sign(TWO, LifeSign::Packet);
+        assert_eq!(
+            [(); 3].map(|()| (doubts.look(TWO), doubts.is_witness(TWO))),
+            [(Hearing::Heard, true), (Hearing::Knock, true), (Hearing::AskOthers, false)]
+        );
+        assert!(!doubts.is_empty());
+        doubts.retain(|_| false);
+        assert!(doubts.is_empty());
+    }
 }

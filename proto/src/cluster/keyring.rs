@@ -262,4 +262,11 @@ mod tests {
         assert_eq!(keyring.earlier()[0], secret(20, 19));
         assert_eq!(keyring.earlier()[EARLIER_MAX - 1], secret(5, 4));
     }
+
+    #[test]
+    fn only_members_that_are_gone_are_forgotten() {
+        let mut keyring = member(&[ME, TWO]);
+        assert_eq!([(); 2].map(|()| keyring.forget_members(|node| node == TWO)), [true, false]);
+        assert_eq!(keyring.latest().members, set(&[ME]));
+    }
 }

@@ -577,4 +577,6 @@ fn take_over_orphan(group: GroupId, live: &LiveGroup, view: &View, taking: &mut 
 }
 
 #[cfg(test)]
+mod members_tests;
+#[cfg(test)]
 mod tests;

@@ -51,7 +51,7 @@ fn other(effect: Effect) -> Done {
 }
 
 /// The initial state of node 1 at its first start.
-fn boot() -> Boot {
+pub(super) fn boot() -> Boot {
     Boot {
         identity: identity(1),
         incarnation: 1,

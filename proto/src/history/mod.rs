@@ -15,3 +15,6 @@ pub mod record;
 pub mod snapshot;
 pub(crate) mod sweep_record;
 pub(crate) mod vector_digests;
+
+#[cfg(test)]
+mod erasure_tests;

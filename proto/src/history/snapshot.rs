@@ -420,6 +420,7 @@ impl SignedSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::entry::FIRST_INCARNATION;
     use crate::message::Message;
     use crate::record::{ClusterRecord, NodeRecord};
 
@@ -531,5 +532,62 @@ mod tests {
         assert!(!signed.is_genuine(), "another node");
         signed.signatures.clear();
         assert!(!signed.is_genuine(), "nobody");
+    }
+
+    #[test]
+    fn temporary_members_do_not_count_as_signers() {
+        let all = identities();
+        let is_accepted = |members: usize, temporary: &[usize], signers: &[usize]| {
+            let (_, mut head, mut name) = any_snapshot(&all[..members]);
+            let (_, state) = head.logs.pop_first().unwrap();
+            let log = |index: usize| LogId { author: all[index].node(), incarnation: FIRST_INCARNATION };
+            head.logs.extend(temporary.iter().map(|&index| (log(index), state)));
+            name.vector = head.vector();
+            let signatures = signers.iter().map(|&index| (all[index].node(), name.sign(&all[index]))).collect();
+            SignedSnapshot { name, signatures }.check(&head).is_ok()
+        };
+        assert!(is_accepted(3, &[2], &[0, 1]));
+        assert!(!is_accepted(3, &[2], &[0, 2]));
+        assert!(is_accepted(3, &[1, 2], &[0]), "the only permanent member signs alone");
+        assert!(!is_accepted(3, &[1, 2], &[1, 2]));
+        assert!(!is_accepted(2, &[0, 1], &[0, 1]));
+        assert!(is_accepted(1, &[0], &[0]), "a node that erases names only itself");
+        assert!(!is_accepted(1, &[0], &[1]));
+    }
+
+    #[test]
+    fn the_format_must_be_readable_and_equal_to_the_signed_one() {
+        let [one, ..] = identities();
+        let (_, head, name) = any_snapshot(std::slice::from_ref(&one));
+        let error = |signed, format| {
+            let name = SnapshotName { format: signed, ..name.clone() };
+            let signatures = [(one.node(), name.sign(&one))].into();
+            SignedSnapshot { name, signatures }.check(&SnapshotHead { format, ..head.clone() }).err()
+        };
+        let older = [1, Record::KIND, FOLDED_KINDS - 1];
+        assert_eq!(error(older, older), None);
+        assert_eq!(error(older, FORMAT), Some(SnapshotError::Format));
+        for part in 0..3 {
+            let mut newer = FORMAT;
+            newer[part] += 1;
+            assert_eq!(error(newer, newer), Some(SnapshotError::Format), "{newer:?}");
+        }
+    }
+
+    #[test]
+    fn only_nodes_that_have_joined_and_were_not_removed_are_members() {
+        let Record::Node(joined) = node_record("n") else { unreachable!() };
+        let records = [NodeRecord::default(), NodeRecord { removed: true, ..joined.clone() }, joined].map(Record::Node);
+        let keys = [1, 2, 3].map(|number| RecordKey::Node(NodeId([number; 32])));
+        assert_eq!(SnapshotHead::new(BTreeMap::new(), keys.iter().zip(&records)).members, [NodeId([3; 32])].into());
+    }
+
+    #[test]
+    fn a_missing_part_is_noticed_at_the_end() {
+        let (mut writing, first) = Writing::begin(any_snapshot(&identities()).1);
+        writing.part(&SnapshotPart::Inline(vec![1]));
+        let mut reading = Reading::default();
+        reading.push(&[first, writing.end().0].concat());
+        assert_eq!(reading.part(), Err(SnapshotError::NotAsNamed));
     }
 }

@@ -250,3 +250,24 @@ fn a_keeper_with_a_wrong_clock_uses_the_time_of_most_members() {
     assert_eq!((three.clock, three.now_unix_ms, three.retains(0, OLD)), (ClockCheck::Disputed, NOW + DAY, false));
     assert_eq!((two.clock, two.now_unix_ms, two.retains(0, OLD)), (ClockCheck::Disputed, NOW, true));
 }
+
+#[test]
+fn a_drained_node_takes_no_copy_that_another_node_can_take() {
+    let lab = disks(3, |all| all[..2].iter_mut().for_each(|disk| disk.is_drained = true));
+    assert_eq!(repair(&lab, &[Whole, Nothing, Nothing]), (vec![2], None));
+}
+
+#[test]
+fn parts_of_an_optional_item_are_rescued_unless_it_has_expired() {
+    let optional = Need { may_be_gone: true, ..OLD };
+    for (need, held, is_fetched) in
+        [(optional, Part(1), true), (optional, Part(0), false), (OLD, Part(0), true), (GONE, Part(1), false)]
+    {
+        assert_eq!(
+            !healthy(2).assess(&item(need), &[held, Nothing], 0).fetchers.is_empty(),
+            is_fetched,
+            "{need:?} {held:?}"
+        );
+    }
+    assert_eq!([Need::PROTECTED, OLD].map(Need::is_protected), [true, false]);
+}

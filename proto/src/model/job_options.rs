@@ -189,4 +189,11 @@ mod tests {
             assert_eq!(encode_body(&read), bytes);
         }
     }
+
+    #[test]
+    fn a_personal_secret_is_a_variable_without_the_name_of_its_user() {
+        assert_eq!(["KEY@ada", "TOKEN"].map(secret_parts), [("KEY", Some("ada")), ("TOKEN", None)]);
+        let spec = GroupSpec { secrets: ["KEY@ada".to_owned()].into(), ..crate::test_support::spec(1_000) };
+        assert!(spec.secret_variables().eq(["KEY"]));
+    }
 }

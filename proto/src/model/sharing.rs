@@ -55,6 +55,8 @@ pub fn choose_method(offers: &[SharingOffer]) -> Result<SharingMethod, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::round::{ComputeEngine, NodeCount};
+    use crate::test_support::{ME, changed, spec};
 
     #[test]
     fn a_method_needs_all_nodes_and_that_of_the_lab_comes_first() {
@@ -67,5 +69,22 @@ mod tests {
         assert_eq!(choose((true, true), (true, false)), Ok(SharingMethod::Lab));
         assert_eq!(choose((true, true), (false, true)), Ok(SharingMethod::Mount));
         assert_eq!(choose((true, false), (false, true)).unwrap_err(), "node b cannot share a directory: no sshfs");
+    }
+
+    #[test]
+    fn the_ranks_of_batch_scripts_and_engines_share_a_directory_without_asking() {
+        let with = |change: fn(&mut GroupSpec)| changed(spec(1_000), change);
+        for (mut spec, shares) in [
+            (spec(1_000), false),
+            (with(|it| it.options.shared_directory = Some(true)), true),
+            (with(|it| it.options.engine = Some(ComputeEngine::Dask)), true),
+            (with(|it| it.command = BATCH_COMMAND.map(str::to_owned).into()), true),
+        ] {
+            for (max, expected) in [(1, (false, false)), (2, (shares, !shares))] {
+                spec.options.nodes = Some(NodeCount { min: 1, max });
+                spec.options.round = Some(vec![ME; max as usize]);
+                assert_eq!((wants_sharing(&spec), crate::checkpoint::parts::has_separate_directories(&spec)), expected);
+            }
+        }
     }
 }

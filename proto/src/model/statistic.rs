@@ -247,4 +247,21 @@ mod tests {
         summary.metrics.get_mut("loss").unwrap().push(Scalar::Number(1.0.into()), 3, 0);
         assert_eq!(shown(&summary), Some((Some(1.0), None)));
     }
+
+    #[test]
+    fn the_longest_pattern_chooses_the_statistic_and_a_later_attempt_keeps_it() {
+        let mut notes = MetricNotes::default();
+        assert!(notes.choose("*".to_owned(), Statistic::Max) && notes.choose("lo*".to_owned(), Statistic::Mean));
+        assert_eq!(
+            ["accuracy", "loss", "system/cpu"].map(|name| notes.chosen(name)),
+            [Statistic::Max, Statistic::Mean, Statistic::Last]
+        );
+        let mut later = MetricNotes::default();
+        later.choose_as(&summary_of(&[1.0], notes));
+        assert_eq!(summary_of(&[1.0, 2.0, 9.0], later).value("loss").unwrap().number(), Some(4.0));
+        assert_eq!(
+            ["val.loss.mean", "val.loss"].map(Statistic::split_suffix),
+            [Some((Statistic::Mean, "val.loss")), None]
+        );
+    }
 }

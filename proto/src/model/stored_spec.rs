@@ -316,4 +316,12 @@ mod tests {
             assert!(read(variables).check_readable().is_err(), "{variables:?}");
         }
     }
+
+    #[test]
+    fn internal_variables_are_not_shown_and_an_adopted_origin_keeps_its_other_parts() {
+        let mut spec = read(&[(ONLY_PROJECT, "vision")]);
+        spec.origin.adopt(&JobOrigin { submitted_on: vec![TWO], ..JobOrigin::default() });
+        assert_eq!(spec.origin.submitted_on, [TWO]);
+        assert!(spec.shown_variables().keys().eq([ONLY_PROJECT, "OWN"]));
+    }
 }

@@ -423,4 +423,16 @@ mod tests {
         assert_eq!(kept(SUMMARY_MAX / 2), error(SUMMARY_MAX / 2));
         assert_eq!(kept(SUMMARY_MAX / 2 + 1), None, "empty lines need space as well");
     }
+
+    #[test]
+    fn artifacts_that_do_not_fit_are_counted() {
+        let artifact = |number| {
+            let key = format!("{number:0100}");
+            (key.clone(), ArtifactNote { key, file: "f".repeat(800), mime: "m".repeat(16), is_directory: false })
+        };
+        // With its lengths, each artifact takes 1 KiB, and the error takes one byte more.
+        let error = Some(ErrorNote { kind: "k".repeat(1_000), message: "m".repeat(25), traceback: Vec::new() });
+        let bounded = Summary { artifacts: (0..70).map(artifact).collect(), error, ..Summary::default() }.bounded();
+        assert_eq!((bounded.artifacts.len(), bounded.left_out), (62, 8));
+    }
 }

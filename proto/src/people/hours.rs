@@ -116,7 +116,9 @@ pub fn hours_by_week(
 mod tests {
     use super::*;
     use crate::job::{Ending, LostReason};
+    use crate::test_support::{ME, assert_near, job, record, with_outcome};
     use crate::test_support::{attempt, finished, spec};
+    use crate::track::{MetricSummary, Scalar, Summary, Tracked};
 
     /// 2024-01-01.
     const MONDAY: u64 = 1_704_067_200_000;
@@ -154,5 +156,71 @@ mod tests {
         assert_eq!(hours_by_week(&spec(1_000), &running, 0, MONDAY + HOUR_MS)[0].1.cpu.reserved, 1.0);
         let lost = AttemptRecord { lost: Some(LostReason::NodeDown), ..running };
         assert!(hours_by_week(&spec(1_000), &lost, 0, MONDAY + HOUR_MS).is_empty());
+    }
+
+    fn with_three_gpus() -> GroupSpec {
+        let mut spec = spec(4_000);
+        spec.requirement.gpus = 3;
+        spec
+    }
+
+    #[test]
+    fn a_sum_of_hours_weighs_each_share_by_its_measured_time() {
+        let mut sum = JobHours::default();
+        for (reserved, share) in [(2.0, Some(1.0)), (6.0, Some(0.5)), (5.0, None)] {
+            sum.add(JobHours {
+                gpu: ResourceHours { saved: 3.0, ..ResourceHours::new(reserved, share) },
+                ..JobHours::default()
+            });
+        }
+        assert_eq!(
+            (sum.gpu.reserved, sum.gpu.saved, sum.gpu.used_share(), sum.cpu.used_share()),
+            (13.0, 9.0, Some(0.625), None)
+        );
+    }
+
+    #[test]
+    fn a_reused_job_saves_the_hours_of_its_origin() {
+        let success = Ending::Exited { code: 0 };
+        let mut reused = with_outcome(
+            record([(1, 1, ME, crate::test_support::ended(attempt(7, 1, 1), success.clone()))]),
+            ME,
+            success,
+        );
+        reused.outcome.as_mut().unwrap().hlc.unix_ms = MONDAY + 5;
+        reused.fields = crate::fields::TaggedFields::of(&crate::fields::REUSED, &(job(6), 2 * HOUR_MS));
+        let (week, hours) = saved_hours(&with_three_gpus(), &reused).unwrap();
+        assert_eq!((week, hours.cpu.saved, hours.gpu.saved), (MONDAY, 8.0, 6.0));
+    }
+
+    #[test]
+    fn twelve_samples_count_more_than_the_total_cpu_time() {
+        for (count, cpu_ms, cpu_share) in [(12, 2 * HOUR_MS, 0.75), (11, 2 * HOUR_MS, 0.25), (11, 0, 0.75)] {
+            let metric = |(name, mean): (&str, f64)| {
+                (
+                    name.to_owned(),
+                    MetricSummary {
+                        count,
+                        sum: (mean * count as f64).into(),
+                        ..MetricSummary::of(Scalar::Bool(true), 0, 0)
+                    },
+                )
+            };
+            let summary = Summary {
+                metrics: [("system/cpu", 3.0), ("system/gpu_percent", 40.0)].map(metric).into(),
+                ..Summary::default()
+            };
+            let mut end =
+                crate::event::AttemptFinished::bare(attempt(7, 1, 1), Ending::Stopped, MONDAY, MONDAY + 2 * HOUR_MS);
+            end.usage.cpu_ms = cpu_ms;
+            let attempt = AttemptRecord {
+                finished: Some(Box::new(end)),
+                tracked: Some(Box::new(Tracked { revision: 1, summary, files: None })),
+                ..AttemptRecord::default()
+            };
+            let (_, hours) = hours_by_week(&with_three_gpus(), &attempt, 0, MONDAY + WEEK_MS)[0];
+            assert_eq!((hours.cpu.used_share(), hours.gpu.reserved), (Some(cpu_share), 6.0));
+            assert_near(hours.gpu.used_share().unwrap(), 0.4, 1e-9);
+        }
     }
 }

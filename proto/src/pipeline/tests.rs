@@ -1,6 +1,7 @@
 //! Tests of the rules of pipelines.
 
 use super::*;
+use crate::test_support::{ME, files_at, record, with_outcome};
 use crate::track::Scalar;
 
 const ID: GroupId = GroupId([7; 16]);
@@ -160,4 +161,52 @@ fn conditions_compare_numbers_texts_and_metrics() {
     let holds = |value: f64| comparison.test(&Scalar::Number(value.into())).0;
     assert_eq!([0.9, 0.89, f64::NAN].map(holds), [true, false, false]);
     assert!(!comparison.test(&Scalar::Text("high".to_owned())).0);
+}
+
+#[test]
+fn only_a_step_whose_dependency_cannot_be_met_counts_as_skipped() {
+    let step = spec_of(&round(diamond(), &Round::default(), &[]), "b");
+    let unmet = with_outcome(record([]), ME, Ending::NotStarted(StartFailure::Dependency(JobId::only(ID))));
+    assert!(is_skipped(&step, &unmet));
+    assert!(!is_skipped(&step, &with_outcome(record([]), ME, Ending::TimedOut)));
+    assert!(!is_skipped(&crate::test_support::spec(1_000), &unmet));
+    assert!(input_paths(&step).eq(["inputs/a"]));
+}
+
+#[test]
+fn the_steps_before_one_include_those_that_it_needs_indirectly() {
+    let graph = sorted(diamond()).unwrap();
+    assert_eq!(paths::steps_before(&graph, "d"), ["a", "b", "c"].into());
+    assert_eq!(paths::steps_before(&graph, "c"), ["a"].into());
+}
+
+#[test]
+fn a_step_starts_without_what_it_writes_but_with_the_directory_for_it() {
+    let left = paths::without_writes(files_at(&["out/model/old", "train.py"]), &["out/model".to_owned()].into());
+    assert!(left.files.iter().map(|file| &file.path).eq(["out", "train.py"]));
+}
+
+#[test]
+fn an_old_file_of_a_series_that_a_job_has_not_written_again_is_noticed() {
+    let submitted = files_at(&["main.py", "part-1", "part-2", "part-3"]);
+    let outputs = crate::Manifest { removed: vec!["part-2".to_owned()], ..files_at(&["part-1"]) };
+    assert_eq!(paths::skipped_part(&submitted, &outputs), Some("part-3"));
+    assert_eq!(paths::skipped_part(&submitted, &files_at(&["model"])), None);
+}
+
+#[test]
+fn a_job_after_a_pipeline_needs_only_the_end_of_steps_that_may_be_skipped() {
+    use Trigger::{AllDone, AllSucceeded, OneFailed};
+    let steps = [
+        step("train", &[]),
+        only_if("train.loss < 1", step("publish", &["train"])),
+        step("announce", &["publish"]),
+        Step { when: OneFailed, ..step("alert", &["train"]) },
+        Step { when: AllDone, ..step("clean", &["publish"]) },
+    ]
+    .map(|step| Step { job: Some(ID), ..step });
+    let triggers =
+        |trigger| crate::names::after_pipeline(&steps, trigger).iter().map(|it| it.trigger).collect::<Vec<_>>();
+    assert_eq!(triggers(AllSucceeded), [AllSucceeded, AllDone, AllDone, AllDone, AllSucceeded]);
+    assert_eq!(triggers(OneFailed), [OneFailed, AllDone, AllDone, AllDone, AllDone, OneFailed, AllDone]);
 }

@@ -5,6 +5,9 @@ use std::time::Duration;
 use super::controller::APPEARS_WITHIN_MS;
 use super::*;
 use crate::capacity::Requirement;
+use crate::message::Accepting;
+use crate::record::Tally;
+use crate::test_support::{self, ME, TWO, array, capacity, changed, edit_group, group, submitted, view};
 
 fn pool() -> Pool {
     Pool {
@@ -193,4 +196,162 @@ fn no_fault_exceeds_the_maximum_or_loses_a_machine() {
         assert!(machines.is_empty() && stored.allocations.is_empty(), "seed {seed}: {stored:?}");
     }
     assert!(started > 1_000, "{started}");
+}
+
+fn with_phases(phases: &[AllocationPhase]) -> PoolState {
+    let allocation = |(serial, &phase)| Allocation { id: format!("fnode-1-{serial}"), phase, ..Allocation::default() };
+    PoolState { allocations: (1..).zip(phases).map(allocation).collect(), ..PoolState::default() }
+}
+
+fn interruptible() -> Requirement {
+    changed(Requirement::default(), |job| job.allow_outside(None))
+}
+
+#[test]
+fn the_status_names_what_matters_most() {
+    use AllocationPhase::{Joined, Queued, Requested, Starting};
+    let failed = |failures| PoolState { failures, failure: "no disk".to_owned(), ..PoolState::default() };
+    for (state, expected) in [
+        (with_phases(&[]), "has no machines, and asks for some while jobs wait"),
+        (with_phases(&[Joined, Joined]), "has 2 machines of at most 3"),
+        (with_phases(&[Joined, Starting]), "is starting 1 machine"),
+        (
+            changed(with_phases(&[Requested, Queued, Queued]), |it| it.allocations[2].reason = "Priority".to_owned()),
+            "has asked for 3 machines (Priority)",
+        ),
+        (failed(4), "will try again after a failure: no disk"),
+        (failed(5), "is paused after 5 failures: no disk"),
+        (
+            PoolState { refusal: "full".to_owned(), ..with_phases(&[Joined]) },
+            "has 1 machine, and its provider gives no more for now: full",
+        ),
+        (PoolState { engine_error: "no squeue".to_owned(), ..failed(5) }, "cannot use its provider: no squeue"),
+    ] {
+        assert_eq!(pool().status(&state, true), expected);
+        assert!(pool().status(&state, false).starts_with("cannot act"));
+    }
+}
+
+#[test]
+fn only_jobs_that_wait_for_nothing_but_room_need_machines() {
+    let waiting = |change: fn(&mut crate::GroupSpec), completed| {
+        let mut view = view(&[]);
+        submitted(&mut view, group(6), array(1), 1, ME);
+        submitted(
+            &mut view,
+            group(7),
+            changed(crate::GroupSpec { requirement: interruptible(), ..array(10) }, change),
+            1,
+            ME,
+        );
+        edit_group(&mut view, group(7), |record| record.tally = Tally { running: 2, completed, ..Tally::default() });
+        waiting_groups(&view).iter().map(|it| (it.group, it.jobs)).collect::<Vec<_>>()
+    };
+    assert_eq!(waiting(|_| (), 3), [(group(7), 5)]);
+    assert_eq!(waiting(|_| (), 8), []);
+    assert_eq!(waiting(|spec| spec.options.array_limit = Some(3), 3), [(group(7), 1)]);
+    assert_eq!(waiting(|spec| spec.options.cache = Some(true), 3), []);
+    assert_eq!(
+        waiting(
+            |spec| spec.after.push(crate::job::Dependency { on: test_support::job(6), trigger: Default::default() }),
+            3
+        ),
+        []
+    );
+}
+
+#[test]
+fn free_room_on_open_nodes_is_used_before_new_machines() {
+    for (accepting, cpu_milli, jobs, ranks, machines) in [
+        (Accepting::Yes, 0, 8, 1, 0),
+        (Accepting::Starting, 0, 8, 1, 0),
+        (Accepting::Paused, 0, 8, 1, 1),
+        (Accepting::Yes, 1_000, 8, 1, 1),
+        (Accepting::Yes, 0, 1, 3, 2),
+    ] {
+        let mut view = view(&[TWO]);
+        let machine = changed(capacity(4_000), |it| it.make_temporary(Some("hpc"), Some("fnode-1-1")));
+        view.on_advert(TWO, changed(test_support::advert(2, &machine, accepting), |it| it.used.cpu_milli = cpu_milli));
+        view.nodes.values_mut().for_each(|seen| seen.capacity.labels.extend(crate::feature::Feature::labels()));
+        let demand = pool().demand(&[(&interruptible(), jobs, ranks)], ME, &view.nodes);
+        assert_eq!((demand.machines, demand.nodes), (machines, [("fnode-1-1".to_owned(), cpu_milli > 0)].into()));
+    }
+}
+
+#[test]
+fn a_job_goes_to_the_first_active_pool_that_can_run_it() {
+    let labelled = Pool {
+        name: "paused".to_owned(),
+        mode: Mode::Paused,
+        labels: [("rack".to_owned(), "4".to_owned())].into(),
+        ..pool()
+    };
+    let pools = [labelled, pool()].map(|pool| (pool, PoolState::default()));
+    let chosen =
+        |requirement| pool_for(&pools, &crate::GroupSpec { requirement, ..array(1) }).map(|it| it.0.name.as_str());
+    assert_eq!(chosen(interruptible()), Some("hpc"));
+    assert_eq!(chosen(changed(interruptible(), |job| job.require_pool("paused"))), Some("paused"));
+    for (rack, expected) in [("4", Some("paused")), ("", Some("paused")), ("5", None)] {
+        assert_eq!(
+            chosen(changed(interruptible(), |job| job.labels.extend([("rack".to_owned(), rack.to_owned())]))),
+            expected
+        );
+    }
+    assert_eq!(chosen(Requirement { memory: ByteSize(8 << 30), ..interruptible() }), Some("hpc"));
+    assert_eq!(chosen(Requirement { memory: ByteSize(9 << 30), ..interruptible() }), None);
+    assert_eq!(pool().refusal(&interruptible(), 4).unwrap(), "has --max-nodes 3");
+    assert!(pool().refusal(&Requirement { cpu_milli: 4_001, ..interruptible() }, 1).unwrap().contains("only 4 CPUs"));
+}
+
+#[test]
+fn the_log_of_a_slow_machine_is_read_and_it_is_stopped_at_its_limit() {
+    let listed = ListedMachine::parse("fnode-1-1");
+    for (time_s, limit_ms) in [(600, 660_000), (6_000, 900_000)] {
+        let mut state = PoolState::default();
+        let orders = [0, 9_999, 10_000, limit_ms, limit_ms + 1]
+            .map(|ms| state.step(&Pool { time_s, ..pool() }, &needs(1), Some(&listed), 500 + ms));
+        assert_eq!(
+            orders.map(|it| (it.read_log.is_some(), it.stop.len())),
+            [(false, 0), (false, 0), (true, 0), (true, 0), (true, 1)]
+        );
+    }
+}
+
+#[test]
+fn a_node_that_ends_without_a_job_is_a_failure_only_while_jobs_wait() {
+    for (is_busy, machines, failures) in [(false, 1, 1), (false, 0, 0), (true, 1, 0)] {
+        let mut state = with_phases(&[AllocationPhase::Starting]);
+        state.step(&pool(), &Demand { machines, nodes: [("fnode-1-1".to_owned(), is_busy)].into() }, None, 0);
+        let orders = state.step(&pool(), &needs(machines), Some(&[]), 1);
+        assert_eq!((state.failures, orders.read_log.as_deref()), (failures, Some("fnode-1-1")));
+    }
+}
+
+#[test]
+fn the_youngest_machines_beyond_a_lower_maximum_are_stopped() {
+    let listed = ListedMachine::parse("fnode-1-1\nfnode-1-2\nfnode-1-3");
+    assert_eq!(
+        PoolState::default().step(&Pool { max_nodes: 1, ..pool() }, &needs(3), Some(&listed), 0).stop,
+        ["fnode-1-2", "fnode-1-3"]
+    );
+}
+
+#[test]
+fn the_wait_after_a_failed_start_depends_on_the_answer_and_on_earlier_failures() {
+    for (listed, error, failures, wait_ms) in [
+        ("", "down", 0, 15_000),
+        ("", "down", 3, 960_000),
+        ("", "exceeded quota", 0, 60_000),
+        ("fnode-1-1", "down", 0, 300_000),
+    ] {
+        let mut state = PoolState { failures, ..PoolState::default() };
+        let id = state
+            .step(&pool(), &needs(1 + listed.lines().count()), Some(&ListedMachine::parse(listed)), 500)
+            .start
+            .remove(0);
+        let asked = state.allocations.last().unwrap();
+        assert_eq!((asked.asked_unix_ms, asked.expected_until_unix_ms), (500, 500 + START_MAX_MS + APPEARS_WITHIN_MS));
+        state.on_started(vec![(id, Err(error.to_owned()))], 500);
+        assert_eq!([499, 500].map(|ms| state.missing(&pool(), &needs(2), wait_ms + ms) > 0), [false, true], "{error}");
+    }
 }

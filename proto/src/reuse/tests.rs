@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::blob::FileKind;
+use crate::test_support::{ME, attempt, changed, group, job, record, spec, stamp_at, stored_files, submitted, view};
 use crate::{GroupId, GroupSpec, Manifest, ManifestFile, Member};
 
 /// Three jobs read and write their stages in every order of ten such steps, and then take turns.
@@ -48,4 +49,78 @@ fn links_that_may_leave_a_directory_are_found() {
         let files = vec![ManifestFile { path: "dir/link".to_owned(), kind: FileKind::Link(target.to_owned()) }];
         assert_eq!(leaving_link(&Manifest { files, removed: Vec::new() }).is_some(), leaves, "{target}");
     }
+}
+
+/// The record of job 7 after these events.
+fn after(events: &[Event]) -> JobRecord {
+    let mut view = view(&[]);
+    submitted(&mut view, group(7), spec(1_000), 1, ME);
+    events.iter().for_each(|event| crate::record::apply_event(stamp_at(1), event, &mut view));
+    view.groups[&group(7)].jobs[&Member::Only].clone()
+}
+
+#[test]
+fn the_last_stage_that_was_written_counts() {
+    let mut events = Vec::new();
+    let mut record = JobRecord::default();
+    for stage in [ReuseStage::WaitsFor(job(6)), ReuseStage::Claims, ReuseStage::Runs] {
+        events.insert(0, stage.event(job(7), &record, "why".to_owned()));
+        record = after(&events);
+        assert_eq!(ReuseStage::of(&record), Some((stage, "why".to_owned())));
+    }
+}
+
+#[test]
+fn a_reused_job_has_the_outputs_and_the_log_of_its_origin_and_saves_its_useful_time() {
+    let ran = |number, ending, started_unix_ms| {
+        let end = AttemptFinished {
+            outputs: Some(stored_files(1)),
+            runtime_info: Some(ContentId([2; 32])),
+            ..AttemptFinished::bare(attempt(6, 1, number), ending, started_unix_ms, 100)
+        };
+        (1, number, ME, AttemptRecord { finished: Some(Box::new(end)), ..AttemptRecord::default() })
+    };
+    let first = record([
+        ran(1, Ending::TimedOut, 1),
+        ran(2, Ending::Stopped, 0),
+        ran(3, Ending::Stopped, 90),
+        ran(4, Ending::Exited { code: 0 }, 70),
+    ]);
+    let mut reused = after(&completion(attempt(7, 1, 1), (job(6), &first), 500));
+    assert_eq!(origin(&reused), Some((job(6), 40)));
+    assert_eq!(origin(&JobRecord { fields: reused.fields.clone(), ..first.clone() }), None, "it has run after all");
+    let files = |record: &JobRecord| {
+        record.counted().unwrap().1.finished.clone().map(|end| (end.outputs, end.runtime_info, end.log))
+    };
+    assert_ne!(files(&reused), files(&first));
+    lend(&mut reused, &first);
+    assert_eq!(files(&reused), files(&first));
+}
+
+#[test]
+fn a_key_changes_only_with_what_can_change_the_result() {
+    let key = |spec: GroupSpec| JobKey::new(&spec, Member::Only, &CIRCUMSTANCES.into());
+    let plain = key(spec(1_000));
+    assert_eq!(JobKey::of(&after(&[plain.event(job(7))])).unwrap().shelf(), plain.shelf());
+    let with = |change: fn(&mut GroupSpec)| key(changed(spec(1_000), change));
+    for (other, expected) in [
+        (with(|it| it.options.grace_s = Some(1)), None),
+        (with(|it| it.env = [(CACHE_MODE.into(), "on".into())].into()), None),
+        (key(spec(500)), None),
+        (key(spec(1_001)), Some("the variable FNODE_JOB_CPUS")),
+        (with(|it| it.options.processes = Some(2)), Some("the options")),
+        (with(|it| it.project.clear()), Some("the variable FNODE_PROJECT")),
+        (with(|it| it.requirement.nodes = ["a".into()].into()), Some("the variable FNODE_NODE")),
+        (with(|it| it.env = [("SEED".into(), "1".into())].into()), Some("the variable SEED")),
+    ] {
+        assert_eq!(other.differences(&plain).first().copied(), expected);
+        assert_eq!(other.shelf() == plain.shelf(), expected.is_none());
+    }
+}
+
+#[test]
+fn a_job_that_continues_another_one_or_turns_the_cache_off_reuses_nothing() {
+    let with_mode = |mode: &str| GroupSpec { env: [(CACHE_MODE.into(), mode.into())].into(), ..spec(1_000) };
+    assert_eq!(["on", "off"].map(|mode| obstacle(&with_mode(mode))), [None, Some("FNODE_CACHE is set")]);
+    assert!(obstacle(&changed(spec(1_000), |it| it.options.continues = Some(vec![group(6)]))).is_some());
 }

@@ -202,4 +202,23 @@ mod tests {
         assert_eq!(desktop.paused(minute(2), "ada", &running), [attempt(1), attempt(3)], "it needs to run to end");
         assert!(!desktop.wants_to_move(minute(2)), "the other node does not show the first job yet");
     }
+
+    #[test]
+    fn a_foreign_rank_leaves_once_when_the_owner_returns() {
+        let on_nodes =
+            |user, nodes| crate::test_support::changed(of(user, 1_000), |it| it.options.round = Some(vec![ME; nodes]));
+        let specs = [
+            on_nodes("bob", 2),
+            on_nodes("ada", 2),
+            on_nodes("bob", 1),
+            GroupSpec { on_lost: OnLost::Fail, ..on_nodes("bob", 2) },
+        ];
+        let running: Vec<_> = (1..).map(attempt).zip(&specs).collect();
+        let mut desktop = desktop();
+        assert_eq!(desktop.leaving(minute(1), "ada", &running), []);
+        desktop.on_activity(minute(1), Duration::ZERO);
+        assert_eq!(desktop.paused(minute(1), "ada", &running), [attempt(3)]);
+        assert_eq!(desktop.leaving(minute(1), "ada", &running), [attempt(1)]);
+        assert_eq!(desktop.leaving(minute(2), "ada", &running), []);
+    }
 }

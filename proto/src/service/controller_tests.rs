@@ -502,3 +502,44 @@ fn without_a_majority_a_replica_is_replaced_but_outlives_its_replacement() {
     model.run(5_000);
     assert_eq!(Vec::from_iter(model.state.replicas.iter().map(|replica| replica.job)), [original]);
 }
+
+#[test]
+fn a_revision_is_in_use_while_it_has_traffic_or_replicas_or_is_the_fallback() {
+    let Model { service, state, revisions, .. } = Model::new(1, 1, 1, 1);
+    assert_eq!([1, 2].map(|revision| service.runs_only(&state, revision)), [true, false]);
+    let service = Service { traffic: [(2, 100)].into(), shadow: Some(3), previous: Some(4), ..service };
+    assert_eq!([1, 2, 3, 4, 5].map(|revision| service.uses(&state, revision)), [true, true, true, true, false]);
+    assert!(!service.runs_only(&state, 2));
+    let documents = [(service.id, 5), (GroupId([8; 16]), 6)]
+        .map(|(id, number)| (crate::service::revision_document(id, number), revisions[&1].clone()));
+    assert!(crate::service::read_revisions(service.id, documents.into()).into_keys().eq([5]));
+}
+
+#[test]
+fn probation_measures_the_old_error_rate_and_ends_ten_minutes_after_the_switch() {
+    let mut model = Model::new(1, 2, 1, 1);
+    model.error_percent = [(1, 20), (2, 20)].into();
+    model.now_ms += 60_000;
+    model.run(1_000);
+    assert_eq!(model.state.probation, None);
+    model.update(&[(2, 100)], None);
+    model.run(5_000);
+    model.now_ms += 590_000;
+    model.step();
+    assert!(model.state.probation.unwrap().baseline_permille.abs_diff(200) <= 20, "{:?}", model.state.probation);
+    model.now_ms += 10_000;
+    model.step();
+    assert_eq!((model.state.probation, model.running()), (None, vec![2]));
+}
+
+#[test]
+fn a_replica_fails_when_its_start_timeout_is_over() {
+    let mut model = Model::new(1, 2, 1, 1);
+    model.hanging.insert(2);
+    model.update(&[(2, 100)], None);
+    model.run(5_000);
+    assert_eq!(model.state.last_failure(2), None);
+    model.run(300);
+    assert!(model.state.last_failure(2).unwrap().contains("start timeout of 5 s"));
+    assert_eq!(model.state.failure(2), None, "one failure may be chance");
+}

@@ -162,3 +162,59 @@ impl Nodes<'_> {
         self.lacks(node, wanted).is_some_and(|lacks| !lacks.is_empty() && lacks.iter().all(is_mended))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::Liveness;
+    use crate::test_support::{
+        ME, THREE, TWO, attempt, ended, group, job, record, running, spec, submitted, view, with_outcome,
+    };
+
+    #[test]
+    fn the_phase_of_a_replica_follows_from_its_records_and_its_node() {
+        let mut view = view(&[TWO, THREE]);
+        view.nodes.get_mut(&THREE).unwrap().liveness = Some(Liveness::Down);
+        let role = crate::JobRole::Replica { config: None, revision: Some((1, 1, "chat".to_owned())) };
+        submitted(&mut view, group(7), crate::GroupSpec { role, parent: Some(job(1)), ..spec(1_000) }, 1, ME);
+        for (job, usual, after_stop) in [
+            (record([]), JobPhase::Queued, JobPhase::Stopping),
+            (record([(1, 1, TWO, running())]), JobPhase::Running(TWO), JobPhase::Stopping),
+            (record([(1, 1, THREE, running())]), JobPhase::Unreachable, JobPhase::Stopped),
+            (record([(1, 1, TWO, ended(attempt(7, 1, 1), Ending::TimedOut))]), JobPhase::Queued, JobPhase::Stopping),
+            (with_outcome(record([]), ME, Ending::Stopped), JobPhase::Stopped, JobPhase::Stopped),
+            (
+                with_outcome(record([]), ME, Ending::TimedOut),
+                JobPhase::Failed("TimedOut".to_owned()),
+                JobPhase::Stopped,
+            ),
+        ] {
+            let phase = |stop| {
+                let group = GroupRecord { stop, ..view.groups[&group(7)].record.clone() };
+                ReplicaJob::of(&group, Some(&job), Nodes { me: ME, all: &view.nodes }, |ending| format!("{ending:?}"))
+                    .unwrap()
+                    .phase
+            };
+            assert_eq!([None, Some(crate::Hlc::default())].map(phase), [usual, after_stop]);
+        }
+    }
+
+    #[test]
+    fn replicas_make_room_only_if_they_hold_all_that_is_missing() {
+        let needs = |cpu_milli, gibibytes: u64| Requirement {
+            cpu_milli,
+            memory: crate::ByteSize(gibibytes << 30),
+            ..Requirement::default()
+        };
+        let mut view = view(&[]);
+        let used = &mut view.nodes.get_mut(&ME).unwrap().advert.as_mut().unwrap().used;
+        used.cpu_milli = 3_000;
+        used.memory.0 = 7 << 30;
+        let elsewhere = Requirement { nodes: ["other".to_owned()].into(), ..needs(3_000, 3) };
+        let fits = |wanted| Nodes { me: ME, all: &view.nodes }.would_fit(ME, &wanted, &needs(1_000, 1), 2);
+        assert_eq!(
+            [needs(3_000, 3), needs(3_001, 3), needs(3_000, 4), needs(1_000, 1), elsewhere].map(fits),
+            [true, false, false, false, false]
+        );
+    }
+}

@@ -215,3 +215,81 @@ pub(super) fn shares(state: &ServiceState, wanted: &BTreeMap<u32, u32>) -> Share
     }
     shares
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service() -> Service {
+        Service::new(GroupId([7; 16]), "vision".to_owned(), "ada".to_owned())
+    }
+
+    #[test]
+    fn errors_reject_a_revision_if_they_are_beyond_the_margin_and_beyond_chance() {
+        let objection = |responses, errors, baseline_permille| {
+            let updates = Updates { recent: [(2, (responses, errors))].into(), ..Updates::default() };
+            updates.objection(&service(), &ServiceState::default(), 2, Probation { baseline_permille })
+        };
+        for (responses, tolerated, baseline_permille) in
+            [(10.0, 4.0, 0), (1_000.0, 50.0, 0), (100.0, 40.0, 250), (10_000.0, 3_000.0, 250)]
+        {
+            assert_eq!(
+                [tolerated, tolerated + 1.0].map(|errors| objection(responses, errors, baseline_permille).is_some()),
+                [false, true]
+            );
+        }
+        assert_eq!(objection(100.0, 41.0, 250).unwrap(), "41% of its responses were errors, and 25% before it");
+    }
+
+    #[test]
+    fn without_automatic_rollback_only_a_revision_that_never_served_is_rejected() {
+        for (auto_rollback, serving, is_rejected) in [(true, 2, true), (false, 2, false), (false, 1, true)] {
+            let state = ServiceState {
+                failures: [(2, FAILURES_MAX)].into(),
+                shares: [(serving, 100)].into(),
+                ..ServiceState::default()
+            };
+            assert_eq!(
+                Updates::default()
+                    .objection(&Service { auto_rollback, ..service() }, &state, 2, Probation::default())
+                    .is_some(),
+                is_rejected
+            );
+        }
+    }
+
+    #[test]
+    fn the_fallback_is_the_revision_that_loses_most_unless_it_was_rejected() {
+        let mut state = ServiceState { shares: [(1, 70), (2, 30)].into(), ..ServiceState::default() };
+        let after = |state: &ServiceState, traffic| {
+            let mut service = service();
+            service.set_traffic(state, traffic, None, 0);
+            (service.previous, service.generation)
+        };
+        assert_eq!(after(&state, state.shares.clone()), (None, 2));
+        assert_eq!(after(&state, [(3, 100)].into()), (Some(1), 2));
+        assert_eq!(after(&state, [(1, 60), (3, 40)].into()), (Some(2), 2));
+        state.rejected.insert(1, Rejection { generation: 1, reason: String::new() });
+        assert_eq!(after(&state, [(3, 100)].into()), (Some(2), 2));
+    }
+
+    #[test]
+    fn during_an_update_the_share_grows_with_the_ready_replicas() {
+        for (ready, expected) in [
+            (&[1][..], &[(1, 100)][..]),
+            (&[1, 2, 2, 2], &[(1, 25), (2, 75)]),
+            (&[1, 2, 2, 2, 2], &[(2, 100)]),
+            (&[2], &[(2, 100)]),
+        ] {
+            let replica =
+                |&revision| Replica { job: GroupId([1; 16]), revision, phase: ReplicaPhase::Ready, node: None };
+            let state = ServiceState {
+                target: [(2, 100)].into(),
+                rollout: Some(Rollout { from: 1, keep: 1 }),
+                replicas: ready.iter().map(replica).collect(),
+                ..ServiceState::default()
+            };
+            assert_eq!(Vec::from_iter(shares(&state, &[(2, 4)].into())), expected);
+        }
+    }
+}

@@ -205,4 +205,25 @@ mod tests {
         damage.on_surveyed(&absent);
         assert_eq!((damage.has_loss(), damage.wanted), (false, [had, other].into()));
     }
+
+    #[test]
+    fn entries_are_withheld_only_until_a_journal_with_gaps_is_rewritten() {
+        let due = |damage| JournalDamage { is_rewrite_due: true, ..damage };
+        assert_eq!(
+            [due(with_gap()), with_gap(), due(JournalDamage::default())].map(|it| it.withholds_entries()),
+            [true, false, false]
+        );
+    }
+
+    #[test]
+    fn lost_blobs_are_requested_from_connected_peers_that_know_the_message() {
+        for (connected, software, expected) in [(true, "0.3.0", true), (false, "0.3.0", false), (true, "0.2.1", false)]
+        {
+            let advert = Some(crate::message::Advert { software: software.to_owned(), ..Default::default() });
+            assert_eq!(MendMessage::is_answered_by(&NodeView { connected, advert, ..NodeView::default() }), expected);
+        }
+        let Message::Framed(frame) = MendMessage::Want(Vec::new()).into() else { unreachable!() };
+        assert!(matches!(MendMessage::of(&frame), Some(MendMessage::Want(_))));
+        assert!(MendMessage::of(&Frame { version: 2, ..frame }).is_none());
+    }
 }

@@ -71,3 +71,56 @@ fn divergence(bins: &[Vec<f64>], is_best: impl Fn(f64) -> bool) -> f64 {
     // A small part always stays, so that there is an order even if no effect is larger than chance.
     (statistic - (counts.len() - 1) as f64).max(statistic / 100.0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sweep::Parameter;
+    use crate::test_support::assert_near;
+
+    fn up_to(max: i64) -> Distribution {
+        Distribution::Integer { min: 0, max, log: false, step: 1 }
+    }
+
+    #[test]
+    fn the_divergence_is_chi_squared_less_the_degrees_of_freedom() {
+        let of = |best: &[usize]| {
+            let bin = |&best: &usize| [vec![0.0; best], vec![1.0; 10 - best]].concat();
+            divergence(&best.iter().map(bin).collect::<Vec<_>>(), |loss| loss == 0.0)
+        };
+        assert_near(of(&[7, 2, 0]), 26.0 / 2.1 - 2.0, 1e-9);
+        assert_near(of(&[4, 2]), 2.0 / 2.1 / 100.0, 1e-9);
+        assert_eq!([of(&[3]), of(&[0, 0]), of(&[10, 10]), of(&[])], [0.0; 4]);
+    }
+
+    #[test]
+    fn a_range_is_cut_into_equal_bins_unless_it_has_few_values() {
+        let sizes = |max: i64| {
+            let results: Vec<_> = (0..32).map(|x| ([("x".to_owned(), max.min(x).into())].into(), 0.0)).collect();
+            bins(&up_to(max), "x", &results).iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!(sizes(100), [8; 4]);
+        assert_eq!(sizes(3), [1, 1, 1, 29]);
+        assert_eq!(sizes(4), [32]);
+    }
+
+    #[test]
+    fn the_shares_add_up_three_meanings_of_best() {
+        let parameter =
+            |(name, max): (&str, i64)| Parameter { path: vec![name.to_owned()], distribution: up_to(max), when: None };
+        let space = Space {
+            parameters: [("half", 1), ("top", 1), ("constant", 0)].map(parameter).into(),
+            constraints: Vec::new(),
+        };
+        let shares = |count: u32, worst: u32| {
+            let params = |rank: u32| {
+                [("half".to_owned(), (rank / 4).into()), ("top".to_owned(), (rank / 2).min(1).into())].into()
+            };
+            importance(&space, &(0..count).map(|rank| (params(rank), rank.min(worst).into())).collect::<Vec<_>>())
+        };
+        // The best two count twice, and the best four once. A perfect split gives 7, and the other one 5/3.
+        assert_near(shares(8, 9)["top"], 47.0 / 78.0, 1e-9);
+        assert_near(shares(8, 1)["top"], 17.0 / 18.0, 1e-9);
+        assert_eq!([shares(8, 9).len(), shares(7, 9).len(), shares(8, 0).len()], [2, 0, 0]);
+    }
+}

@@ -41,3 +41,6 @@ pub use crate::sweep_record::{EndReason, REPORTS_MAX, Report, SweepRecord, Trial
 pub use outcome::{GENERATOR_FAILED, generator_id, outcome};
 pub use sample::{Axis, Sampler};
 pub use scale::round_to_decimals;
+
+#[cfg(test)]
+mod history_tests;

@@ -134,3 +134,70 @@ impl Density {
         largest + libm::log(terms.sum())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sweep::{Distribution, Parameter, Space};
+    use crate::test_support::assert_near;
+
+    fn space(distribution: Distribution) -> Space {
+        Space {
+            parameters: vec![Parameter { path: vec!["x".to_owned()], distribution, when: None }],
+            constraints: Vec::new(),
+        }
+    }
+
+    fn point(sampler: &Sampler, value: impl Into<serde_json::Value>) -> Point {
+        Point::of(sampler, &[("x".to_owned(), value.into())].into())
+    }
+
+    #[test]
+    fn a_bell_is_a_normal_density_that_is_cut_off_and_has_flat_tails() {
+        // From tables: the density at 1.5 is 0.129518, and 0.839995 lies between -1 and 3.
+        assert_near(Factor::bell(0.25, 0.25).log_at(0.625).exp(), 0.129_518 / 0.25 / 0.839_995, 1e-5);
+        assert_near(Factor::bell(0.25, 0.25).log_at(1.0).exp(), 0.1, 1e-9);
+    }
+
+    #[test]
+    fn the_draws_of_a_bell_follow_its_density() {
+        let mut random = Random::new(1, "");
+        let draws: Vec<_> = (0..4_000).map(|_| Factor::bell(0.6, 0.4).draw(&mut random)).collect();
+        assert!(draws.iter().all(|draw| (0.0..=1.0).contains(draw)));
+        // From tables: 0.0918 lies between -1.5 and -1, and 0.7745 between -1.5 and 1.
+        assert_near(
+            draws.iter().filter(|&&draw| draw < 0.2).count() as f64 / 4e3,
+            0.9 * 0.0918 / 0.7745 + 0.1 * 0.2,
+            0.015,
+        );
+    }
+
+    #[test]
+    fn a_choice_is_drawn_as_often_as_its_density_says() {
+        let space = space(Distribution::Choice {
+            values: ["a", "b", "c", "d", "e"].map(Into::into).into(),
+            weights: Vec::new(),
+        });
+        let sampler = Sampler::new(&space);
+        let density =
+            Density::new(&sampler, &["a", "b"].map(|value| point(&sampler, value)), |index| [3.0, 1.0][index], 11.0);
+        let mut random = Random::new(1, "");
+        let draws: Vec<_> = (0..2_000).map(|_| density.draw(&sampler, &Params::new(), &mut random)).collect();
+        // The kernels weigh 1/2 and 1/6, and each keeps its value in three of four draws. The rest is spread evenly.
+        for (value, share) in [("a", 0.475), ("b", 0.225), ("c", 0.1)] {
+            assert_near(density.log_at(&point(&sampler, value)).exp() / 5.0, share, 1e-9);
+            assert_near(draws.iter().filter(|draw| draw["x"] == value).count() as f64 / 2e3, share, 0.03);
+        }
+    }
+
+    #[test]
+    fn kernels_get_narrower_with_evidence_but_still_reach_the_next_step() {
+        for (step, deviation) in [(None, 0.06), (Some(1.0), 0.11)] {
+            let space = space(Distribution::Uniform { min: 1.0, max: 5.0, log: false, step });
+            let sampler = Sampler::new(&space);
+            let density = Density::new(&sampler, &[point(&sampler, 3)], |_| 1.0, 8.0);
+            assert_near(density.log_at(&point(&sampler, 3)).exp(), 0.5 + 0.5 * 0.398_942 / deviation, 1e-4);
+            assert_eq!([point(&sampler, 3).is_empty(), point(&sampler, "three").is_empty()], [false, true]);
+        }
+    }
+}

@@ -202,3 +202,85 @@ pub(super) fn normal_quantile(share: f64) -> f64 {
     }
     if share > 0.5 { -z } else { z }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::assert_near;
+    use serde_json::json;
+
+    const QUARTERS: Distribution = Distribution::Uniform { min: 3.0, max: 4.0, log: false, step: Some(0.25) };
+    const THREES: Distribution = Distribution::Integer { min: 5, max: 17, log: false, step: 3 };
+
+    fn normal(step: Option<f64>) -> Distribution {
+        Distribution::Normal { mean: 10.0, deviation: 3.0, log: false, step }
+    }
+
+    fn choice(values: Value, weights: &[f64]) -> Distribution {
+        Distribution::Choice { values: serde_json::from_value(values).unwrap(), weights: weights.to_vec() }
+    }
+
+    #[test]
+    fn five_levels_have_their_indices_and_a_fifth_of_the_positions_each() {
+        let letters = json!(["a", "b", "c", "d", "e"]);
+        for (distribution, values) in [
+            (QUARTERS, json!([3.0, 3.25, 3.5, 3.75, 4.0])),
+            (THREES, json!([5, 8, 11, 14, 17])),
+            (choice(letters.clone(), &[]), letters.clone()),
+            (choice(letters.clone(), &[3.0; 5]), letters),
+        ] {
+            assert_eq!(
+                (distribution.levels(), &distribution.level(9), distribution.index_of(&json!(6))),
+                (Some(5), &values[4], None)
+            );
+            for (index, center) in [0.1, 0.3, 0.5, 0.7, 0.9].into_iter().enumerate() {
+                let value = &values[index];
+                assert_eq!((&distribution.at(center), distribution.index_of(value)), (value, Some(index)));
+                assert_near(distribution.cell(value).unwrap().center, center, 1e-9);
+                assert_near(distribution.cell(value).unwrap().width, 0.2, 1e-9);
+            }
+        }
+    }
+
+    #[test]
+    fn positions_and_values_of_continuous_ranges_are_inverse() {
+        let range = |log| Distribution::Uniform { min: 2.0, max: 32.0, log, step: None };
+        for (distribution, position, value) in
+            [(range(false), 0.25, 9.5), (range(true), 0.25, 4.0), (normal(None), 0.977_249_868, 16.0)]
+        {
+            assert_near(distribution.at(position).as_f64().unwrap(), value, 1e-6);
+            assert_near(distribution.cell(&json!(value)).unwrap().center, position, 1e-6);
+        }
+        assert_eq!(Distribution::Uniform { min: 2.0, max: 2.0, log: false, step: None }.levels(), Some(1));
+    }
+
+    #[test]
+    fn a_logarithmic_range_is_widened_by_half_a_step_but_stays_positive() {
+        assert_eq!(
+            [10, 1].map(|min| Distribution::Integer { min, max: 20, log: true, step: 6 }.edges()),
+            [(7.0, 19.0), (0.5, 22.0)]
+        );
+    }
+
+    #[test]
+    fn a_number_is_rounded_to_the_nearest_step() {
+        for (distribution, number, expected) in [
+            (QUARTERS, 3.6, json!(3.5)),
+            (THREES, 13.0, json!(14)),
+            (THREES, -1.0, json!(5)),
+            (normal(Some(3.0)), 13.0, json!(12)),
+            (normal(Some(0.1)), 0.31, json!(0.3)),
+            (normal(Some(1.0)), 1e19, json!(1e19)),
+        ] {
+            assert_eq!(distribution.nearest(number), expected);
+        }
+        assert_eq!(round_to_decimals(3.0 * 1e-11, 1e-11), 3e-11);
+        assert!(round_to_decimals(-1e-20, 0.1).is_sign_positive());
+    }
+
+    #[test]
+    fn a_choice_is_ordered_if_it_has_at_least_three_sorted_numbers() {
+        let values = [json!([1, 2, 4]), json!([4, 2, 1]), json!([1, 4, 2]), json!([1, 2]), json!([1, 2, "4"])];
+        assert_eq!(values.map(|values| choice(values, &[]).is_ordered()), [true, true, false, false, false]);
+    }
+}

@@ -364,3 +364,71 @@ fn importance_finds_the_parameters_that_matter() {
     assert!(importance(&random.space, &results[..7]).is_empty());
     assert!(importance(&random.space, &run(&random, 50, |_| 1.0)).is_empty());
 }
+
+#[test]
+fn an_expression_lists_its_names_and_the_values_that_they_are_compared_with() {
+    let expression = Expression::parse("a in [1, 2] and not 3 == b or c + d < 4").unwrap();
+    assert_eq!(BTreeSet::from_iter(expression.names()), ["a", "b", "c", "d"].into());
+    assert_eq!(json!(expression.equalities()), json!([["a", 1], ["a", 2], ["b", 3]]));
+}
+
+#[test]
+fn each_placeholder_is_spelled_for_the_program_that_gets_it() {
+    for (command, value, expected) in [
+        ("python|${args_no_equals}", json!("-v"), "python|--x=-v"),
+        ("run|${args_no_equals}", json!("-v"), "run|--x|-v"),
+        ("python|${args_no_equals}", json!(-1e-7), "python|--x|-0.0000001"),
+        ("run|${x}", json!(-1e17), "run|-100000000000000000.0"),
+        ("python|${args_no_hyphens}", json!("a b"), "python|x='a b'"),
+        ("run|${args_no_hyphens}", json!("a b"), "run|x=a b"),
+        ("run|${args_override_hydra}|${args_no_boolean_flags}", json!(true), "run|++x=True|--x"),
+        (
+            "run|${args_json}|-p=${args_json}|a ${args_json}",
+            json!({"f": "nan"}),
+            r#"run|{"x":NaN}|-p={"x":NaN}|a '{"x":NaN}'"#,
+        ),
+        ("run|${args_json_file}|x}", json!(1), "run|foundations_job_parameters.json|x}"),
+        ("sh|-c|run ${x} '${args_json_file}'", json!(1), r#"sh|-c|run 1 ''"${FNODE_PARAMS_FILE}"''"#),
+        ("sh|-c|${x}", json!("a b"), "sh|-c|a b"),
+        ("sh|-c|cat <<'E'\n${x}\nE", json!("a b"), "sh|-c|cat <<'E'\na b\nE"),
+        ("run|a|${off}|--|${off}|-b=1|${off}|-c|${off}", json!(1), "run|a||--||-b=1|"),
+    ] {
+        let words: Vec<_> = command.split('|').map(str::to_owned).collect();
+        let space = definition(TPE, [("off", integer(1, 2))]).space;
+        assert_eq!(fill(&words, &space, &params(json!({"x": value})), true).join("|"), expected);
+    }
+}
+
+#[test]
+fn a_range_needs_exact_values_only_if_a_negative_fraction_can_reach_the_command() {
+    let normal = |log| Distribution::Normal { mean: 0.0, deviation: 1.0, log, step: None };
+    for (range, expected) in
+        [(uniform(-1.0, 1.0), true), (uniform(0.0, 1.0), false), (normal(false), true), (normal(true), false)]
+    {
+        let definition = definition(TPE, [("x", range)]);
+        assert_eq!(["${x}", "run"].map(|word| needs_exact_values(&[word.to_owned()], &definition)), [expected, false]);
+    }
+}
+
+#[test]
+fn large_integers_are_compared_exactly_and_only_nesting_counts_as_depth() {
+    for text in [
+        "9007199254740993 != 9007199254740992",
+        "3 > 2 >= 2",
+        "not (2 > 2 or false)",
+        "7 / 2 == 3.5",
+        &["(true)"; 40].join(" and "),
+    ] {
+        assert_eq!(Expression::parse(text).unwrap().test(&Params::new()), Some(true), "{text}");
+    }
+}
+
+#[test]
+fn a_perturbed_value_moves_up_as_often_as_down() {
+    let space = definition(TPE, [("rate", uniform(0.0, 100.0)), ("size", choice((0..50).collect()))]).space;
+    let trials: Vec<_> = (0..200).map(|seed| space.perturb(&params(json!({"rate": 10, "size": 10})), seed)).collect();
+    for (name, value) in [("rate", 8.0), ("rate", 12.0), ("size", 9.0), ("size", 11.0)] {
+        let count = trials.iter().filter(|trial| number(trial, name) == value).count();
+        assert!((55..=95).contains(&count), "{name} is {value} in {count} trials");
+    }
+}

@@ -164,3 +164,43 @@ impl Tpe {
 fn fingerprint(params: &Params) -> u64 {
     Random::new(0, &serde_json::to_string(params).expect("the names of parameters are texts")).bits()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sweep::{Distribution, Parameter, Space};
+
+    #[test]
+    fn smaller_losses_and_later_steps_rank_first() {
+        let complete = [-2.0, -1.0, 0.0, 1.0].map(TrialScore::Complete);
+        let others = [
+            TrialScore::Pruned { step: 9, loss: 5.0 },
+            TrialScore::Pruned { step: 0, loss: -5.0 },
+            TrialScore::Complete(f64::NAN),
+            TrialScore::Running,
+        ];
+        assert!(complete.into_iter().chain(others).map(Rank::from).is_sorted_by(|one, other| one < other));
+    }
+
+    #[test]
+    fn results_count_towards_the_startup_also_when_they_are_no_longer_kept() {
+        let distribution = Distribution::Integer { min: 0, max: 999, log: false, step: 1 };
+        let space = Space {
+            parameters: vec![Parameter { path: vec!["x".to_owned()], distribution, when: None }],
+            constraints: Vec::new(),
+        };
+        let trial = |x: usize| Params::from([("x".to_owned(), x.into())]);
+        for results in [10, 400] {
+            let mut tpe = Tpe::default();
+            (0..results).for_each(|x| tpe.observe(trial(x), TrialScore::Complete(x as f64)));
+            assert_eq!(
+                (tpe.best.len(), tpe.sample.len(), tpe.tried.len()),
+                (results.min(BEST_MAX), results.min(SAMPLE_MAX), results)
+            );
+            let learns = |needed| {
+                tpe.densities(&Sampler::new(&space), [((Rank::Failed, 0), &trial(999))].into(), needed).is_some()
+            };
+            assert_eq!([0, results, results + 1].map(learns), [true, true, false]);
+        }
+    }
+}

@@ -19,3 +19,6 @@ pub use crate::entry::FIRST_INCARNATION;
 pub const RETIRE_AFTER: Duration = Duration::from_secs(180);
 /// An engine sends its signal to all processes. A job may end this long before the daemon has seen it.
 pub const SIGNAL_SPREAD: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests;

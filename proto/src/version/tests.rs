@@ -180,3 +180,51 @@ fn a_lasting_label_keeps_its_content_when_an_older_version_takes_its_number() {
     let found = healed.resolve(&pinned.selector).unwrap();
     assert_eq!((found.manifest, Vec::from_iter(healed.renamed())), (own.manifest, vec![found]));
 }
+
+#[test]
+fn a_holder_changes_only_its_own_pins() {
+    let [one, two, three] = [1, 2, 3].map(|byte| ContentId([byte; 32]));
+    let mut log = pin_changes(&Vec::new(), "other/", "other", [one]).unwrap();
+    log.extend(pin_changes(&log, "chat/", "chat", [one, two]).unwrap());
+    assert_eq!(
+        pin_changes(&log, "chat/", "chat", [two, three]).unwrap(),
+        [
+            PINS.delete(format!("chat/{one}")),
+            PINS.put(format!("chat/{three}"), &Pin { manifest: three, service: "chat".to_owned() })
+        ]
+    );
+}
+
+#[test]
+fn content_counts_as_removed_when_its_last_version_is_gone() {
+    let [first, second, third] = [version(1, 1, 1), version(2, 1, 2), version(3, 2, 3)];
+    let history = History::read([
+        first.document(),
+        first.removal(),
+        second.document(),
+        third.document(),
+        third.removal(),
+        (metadata_document(first.manifest), r#"{"rows":5}"#.to_owned()),
+        (alias_document("best"), first.manifest.to_string()),
+    ]);
+    assert_eq!(
+        [first.manifest, third.manifest]
+            .map(|id| (history.was_removed(id), history.with_content(id).map(|it| it.number))),
+        [(false, Some(2)), (true, None)]
+    );
+    assert_eq!(history.metadata(first.manifest), [("rows".to_owned(), 5.into())].into());
+    assert_eq!(*history.aliases(), [("best".to_owned(), first.manifest)].into());
+}
+
+#[test]
+fn a_pattern_reaches_the_directories_that_lead_to_its_files() {
+    for (pattern, path, expected) in [
+        ("train/*.png", "train", true),
+        ("train/*.png", "test", false),
+        ("*.png", "train", false),
+        ("*.png", "train/a.png", true),
+    ] {
+        assert_eq!(Pattern::parse(pattern).unwrap().reaches(path), expected, "{pattern} {path}");
+    }
+    assert_eq!([256, 257].map(|length| Pattern::parse(&"a".repeat(length)).is_ok()), [true, false]);
+}

@@ -190,3 +190,35 @@ fn memory_that_a_card_shares_with_its_machine_is_given_out_once() {
         assert!(!node.fits(second, &node.reserve(first, &Reservation::default()).unwrap()));
     }
 }
+
+#[test]
+fn memory_beyond_the_shares_and_the_driver_is_unexplained() {
+    let mut requirement = wants(1, None, None);
+    requirement.share_gpus(Some(ByteSize(1_024 << 20)));
+    let reserved = node(&[A100]).reserve(&requirement, &Reservation::default()).unwrap();
+    for (used, known, expected) in [(1_280, 0, false), (1_281, 0, true), (1_281, 1_025, false)] {
+        assert_eq!(reserved.has_unexplained_use("0", used << 20, known << 20), expected);
+    }
+}
+
+#[test]
+fn unified_memory_of_gpus_is_taken_from_the_memory_of_the_node() {
+    let mut node = node(&[A100, A100]);
+    let requirement = Requirement { gpu_memory: ByteSize(30), memory: ByteSize(5), ..wants(2, None, None) };
+    assert_eq!(node.taken_by(&requirement).1, ByteSize(5));
+    node.facts.insert(UNIFIED_MEMORY_FACT.to_owned(), String::new());
+    assert_eq!(node.taken_by(&requirement).1, ByteSize(65));
+}
+
+#[test]
+fn a_job_on_several_nodes_counts_all_their_gpus_and_needs_one_model() {
+    let node = node(&["AMD MI300", A100]);
+    assert_eq!(
+        [wants(0, None, None), wants(1, Some(ANY_MODEL), None), wants(1, None, Some("nvidia"))]
+            .map(|it| node.kind(&it).1),
+        ["", "", A100]
+    );
+    let mut spec = crate::GroupSpec { requirement: wants(2, None, None), ..crate::test_support::spec(1_000) };
+    spec.options.nodes = Some(crate::round::NodeCount { min: 3, max: 5 });
+    assert_eq!(crate::people::cost(&spec.whole_requirement()), 3 * (1_000 + 2 * 8_000));
+}

@@ -157,3 +157,30 @@ fn short(number: f64) -> String {
     let rounded: f64 = format!("{number:.5e}").parse().unwrap_or(number);
     if rounded == 0.0 || (1e-4..1e9).contains(&rounded.abs()) { rounded.to_string() } else { format!("{rounded:e}") }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distribution_is_described_in_few_words() {
+        let choice =
+            |count: u8| Distribution::Choice { values: (1..=count).map(Value::from).collect(), weights: Vec::new() };
+        for (distribution, text) in [
+            (choice(1), "always 1"),
+            (choice(2), "one of 1, 2"),
+            (choice(11), "one of 1, 2, 3, 4, 5, 6, 7, 8 and 3 more"),
+            (
+                Distribution::Uniform { min: 1e-5, max: 1.0 / 3.0, log: true, step: None },
+                "log-uniform 1e-5 to 0.333333",
+            ),
+            (Distribution::Integer { min: 1, max: 9, log: false, step: 2 }, "integer 1 to 9 in steps of 2"),
+            (
+                Distribution::Normal { mean: 0.0, deviation: 2.0, log: false, step: None },
+                "normal with mu 0 and sigma 2",
+            ),
+        ] {
+            assert_eq!(distribution.to_string(), text);
+        }
+    }
+}

@@ -102,3 +102,29 @@ fn nested(
         _ => value.to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn each_receiver_gets_a_value_in_its_own_spelling() {
+        for (value, for_python, for_hydra) in [
+            (json!("data/a-1.csv"), "data/a-1.csv", "data/a-1.csv"),
+            (json!("/tmp"), "/tmp", "/tmp"),
+            (json!("TRUE"), "TRUE", "'TRUE'"),
+            (json!("1e3"), "1e3", "'1e3'"),
+            (json!(r"it\'s ${x}\"), r"it\'s ${x}\", r"'it\\\'s \${x}\\'"),
+            (json!([null, true, {"f": "-inf"}]), "[None, True, -inf]", "[null,True,-inf]"),
+            (json!({"a b": "c"}), "{'a b': 'c'}", r"{a\ b:c}"),
+        ] {
+            assert_eq!((&*python(&value), &*hydra(&value)), (for_python, for_hydra));
+        }
+        assert_eq!(python(&json!(["it's", "'\"", "\\\n\u{1}"])), r#"["it's", '\'"', '\\\n\x01']"#);
+        assert_eq!(
+            json(&json!({"a": [{"f": "nan"}], "b": {"f": "inf", "g": 1}})),
+            r#"{"a":[NaN],"b":{"f":"inf","g":1}}"#
+        );
+    }
+}

@@ -549,4 +549,8 @@ impl LiveGroup {
 }
 
 #[cfg(test)]
+mod gathering_tests;
+#[cfg(test)]
+mod placing_tests;
+#[cfg(test)]
 mod tests;

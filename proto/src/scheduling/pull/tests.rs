@@ -7,6 +7,7 @@ use crate::id::{AttemptId, Member};
 use crate::job::Ending;
 use crate::message::{Accepting, Offer};
 use crate::record::rank;
+use crate::test_support::changed;
 use crate::test_support::{Did, ME, THREE, TWO, at, attempt, capacity, did, finished, group, position, spec, view};
 
 /// A worker with four CPUs that accepts jobs.
@@ -424,4 +425,59 @@ fn jobs_that_cannot_delay_a_waiting_one_are_requested_and_accepted() {
     let offer = Offer { group: group(2), epoch: 1, members, spec: spec(1_000), position: position(TWO), checkpoints };
     did(|out| worker.on_offer(now, TWO, offer, &view, out));
     assert_eq!(worker.planned().cpu_milli, 3_000, "one CPU stays free for the old job");
+}
+
+#[test]
+fn only_a_job_that_does_not_fit_claims_the_room_of_a_preemptible_one() {
+    for (cpu_milli, count, is_claim) in [(1_000, 2, false), (3_000, 1, true)] {
+        let mut view = view(&[TWO]);
+        let own = &mut view.nodes.get_mut(&ME).unwrap().capacity;
+        own.labels.extend(Feature::labels());
+        let mut worker = changed(Worker::new(own.clone()), |it| it.set_accepting(Accepting::Yes));
+        let spare = changed(spec(2_000), |it| Feature::Preemption.require(&mut it.requirement, true));
+        run(&mut worker, &view, at(0), 1, spare.clone());
+        worker.pull_mut().on_demands(at(0), TWO, vec![demand(7, 9, cpu_milli)]);
+        assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 7, count));
+        assert_eq!(
+            [TWO, THREE].map(|from| worker.pull().has_asked_to_claim(from, &spec(cpu_milli))),
+            [is_claim, false]
+        );
+        assert!(worker.pull().has_asked_for_another_user(&spare));
+    }
+}
+
+#[test]
+fn a_worker_that_keeps_room_asks_only_for_a_job_that_ends_before_it_is_needed() {
+    let limited = Did::sent([(TWO, RoundMessage::PullWithin(group(7), 58).into())]);
+    for (starts_in_s, expected) in [(60, limited), (2, Did::NOTHING)] {
+        let mut view = view(&[TWO]);
+        view.nodes.get_mut(&TWO).unwrap().capacity.labels.extend(Feature::labels());
+        let mut worker = open(&view);
+        let job = crate::test_support::job(1);
+        let claim = crate::round_message::RoomClaim {
+            job,
+            epoch: 1,
+            since_unix_ms: 1,
+            user: "ada".to_owned(),
+            requirement: spec(4_000).requirement,
+            longest_s: None,
+            starts_in_s,
+        };
+        did(|out| worker.on_round_message(at(0), TWO, RoundMessage::Keep(Box::new(claim)), &view, out));
+        worker.pull_mut().on_demands(at(0), TWO, vec![demand(7, 9, 1_000)]);
+        assert_eq!(asks(&mut worker, at(0), &view), expected);
+        did(|out| worker.on_round_message(at(0), TWO, RoundMessage::Release(job), &view, out));
+        assert_eq!(asks(&mut worker, at(500), &view), requests(TWO, 7, 4));
+    }
+}
+
+#[test]
+fn past_use_is_halved_every_minute_until_it_is_forgotten() {
+    let mut pull = Pull::default();
+    pull.record_duration(group(1), &spec(1), Duration::from_millis(5));
+    let spent = [60_000, 120_000, 180_000].map(|ms| {
+        pull.on_tick(at(ms), |_| true);
+        pull.spent.get("ada").map(|projects| projects["vision"])
+    });
+    assert_eq!(spent, [Some(2), Some(1), None]);
 }

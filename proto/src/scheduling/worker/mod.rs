@@ -584,4 +584,6 @@ fn ended(attempt: AttemptId, ending: Ending, now: Now) -> AttemptFinished {
 }
 
 #[cfg(test)]
+mod ranks_tests;
+#[cfg(test)]
 mod tests;

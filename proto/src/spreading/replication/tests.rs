@@ -511,3 +511,44 @@ fn bystanders_get_all_reports_of_a_busy_node_in_order_and_in_few_messages() {
         assert_eq!((batches.len(), batches.concat()), (messages, written.clone()));
     }
 }
+
+#[test]
+fn a_submission_on_a_temporary_node_needs_two_permanent_holders_if_there_are_two() {
+    let position =
+        Position { log: LogId { author: identity(1).node(), incarnation: crate::entry::FIRST_INCARNATION }, seq: 1 };
+    for peers in [&[2][..], &[2, 3], &[2, 3, 4]] {
+        let mut replication = Replication::default();
+        replication.on_submitted(at(0), RequestId(3), group(1), position, None);
+        let holders = &ranked(peers)[..peers.len().min(2)];
+        assert!(replication.has_submissions());
+        let result = did(|out| {
+            holders.iter().for_each(|&node| replication.on_hold_done(node, position, None, &view(peers), out))
+        });
+        assert_eq!(result, Did::ordered([accepted(holders)]));
+        assert!(!replication.has_submissions());
+    }
+}
+
+#[test]
+fn each_bundle_of_an_entry_is_confirmed_only_when_it_has_arrived() {
+    let position = entry(&mut log(2)).position();
+    let from = position.log.author;
+    let mut replication = Replication::new(VersionVector([(position.log, position.seq)].into()));
+    for files in [bundle(), crate::test_support::stored_files(9)] {
+        did(|out| replication.on_store_request(at(0), from, position, Some(files), out));
+    }
+    assert_eq!(
+        did(|out| replication.on_fetched(position, bundle(), true, out)),
+        Did::sent([(from, Message::HoldDone { position, bundle: Some(bundle()) })])
+    );
+}
+
+#[test]
+fn a_bundle_of_many_files_gets_more_time_to_reach_a_second_node() {
+    let position = entry(&mut log(1)).position();
+    let view = view(&[2, 3]);
+    let mut replication = Replication::new(VersionVector([(position.log, position.seq)].into()));
+    replication.on_submitted(at(0), RequestId(3), group(1), position, Some(BundleRef { files: 10_000, ..bundle() }));
+    let results = [0, 2_999, 3_000, 6_999, 7_000].map(|ms| did(|out| replication.seek_holders(at(ms), &view, out)));
+    assert_eq!(results.map(|it| (it.sends.len(), it.effects.len())), [(1, 0), (0, 0), (1, 0), (1, 0), (0, 1)]);
+}

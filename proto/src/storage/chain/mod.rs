@@ -252,3 +252,6 @@ impl Chain {
         }
     }
 }
+
+#[cfg(test)]
+mod rules_tests;
