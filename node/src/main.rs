@@ -3,6 +3,7 @@
 
 mod first_node;
 mod hypot;
+mod logging;
 mod program;
 mod restore;
 mod settings;

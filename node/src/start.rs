@@ -1,7 +1,7 @@
 //! `fnode start`: starts the daemon in this process, or in the background.
 
 use std::fs::OpenOptions;
-use std::io::{IsTerminal as _, Write as _};
+use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -22,7 +22,7 @@ use cli::cluster::join::read_ticket;
 use cli::error::{CliError, plain};
 use cli::exit::Exit;
 use cli::output::{Printer, fields, say};
-use daemon::{CLUSTER_LOG_TARGET, Config, Home, Running};
+use daemon::{Config, Home, Running};
 use server::{Api, ApiListener, Facts, Sharing, WebFiles};
 
 /// Maximum time until a daemon in the background responds. Its first start writes hundreds of files, which is slow on NFS.
@@ -61,7 +61,7 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
         respawn_args: respawn,
         ..config
     };
-    start_logging();
+    let _log = crate::logging::start(&config.home);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::Start(format!("cannot start threads: {}", plain(&error))))?;
     let result = runtime.block_on(run(config, sharing, shown, output));
@@ -246,17 +246,6 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
     words
 }
 
-/// Starts logging to standard error. By default, this prints warnings, errors and important events of the cluster.
-/// `FNODE_LOG` changes the filter.
-fn start_logging() {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("FNODE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(format!("warn,{CLUSTER_LOG_TARGET}=info")));
-    let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    // A failed write would be reported with `eprintln!`, which panics if the log is on a full disk.
-    let builder = tracing_subscriber::fmt().log_internal_errors(false);
-    let _ = builder.with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi).try_init();
-}
-
 /// Starts this program again in the background and waits until it responds.
 fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output: Printer) -> Result<Exit, CliError> {
     let home = Home::new(&settings.home.value);
@@ -318,7 +307,8 @@ async fn wait_for(child: &mut Child, home: &Home, written: u64) -> Result<NodeIn
 /// The reason why the daemon ended: the last line of its log.
 fn reason(log: &Path, written: u64) -> String {
     let bytes = std::fs::read(log).unwrap_or_default();
-    let fresh = bytes.get(usize::try_from(written).unwrap_or(usize::MAX)..).unwrap_or_default();
+    // A shorter log was rotated.
+    let fresh = bytes.get(usize::try_from(written).unwrap_or(usize::MAX)..).unwrap_or(&bytes);
     let end = &fresh[fresh.len().saturating_sub(REASON_MAX)..];
     let text = String::from_utf8_lossy(end);
     let last = text.lines().rev().find(|line| !line.trim().is_empty());

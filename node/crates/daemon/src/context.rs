@@ -17,6 +17,8 @@ use store::Store;
 
 /// Log target for events of the cluster that `daemon.log` contains at the default log level.
 pub const CLUSTER_LOG_TARGET: &str = "fnode::cluster";
+/// The same for attempts, transfers and requests to peers, which can be frequent.
+pub const JOBS_LOG_TARGET: &str = "daemon::activity";
 
 pub(crate) struct Context {
     pub(crate) home: Home,

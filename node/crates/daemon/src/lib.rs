@@ -61,7 +61,7 @@ pub use cleanup::Retention;
 pub use cluster::exclusion::Membership;
 pub use cluster::{Cluster, ClusterError};
 pub use config::{API_PORT, Config, P2P_PORT};
-pub use context::{CLUSTER_LOG_TARGET, NodeNews, unix_ms};
+pub use context::{CLUSTER_LOG_TARGET, JOBS_LOG_TARGET, NodeNews, unix_ms};
 pub use desktop::WhenIdle;
 pub use error::NodeError;
 pub use event_loop::ViewSnapshot;

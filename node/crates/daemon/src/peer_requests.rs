@@ -15,7 +15,7 @@ use proto::track::Tracked;
 use proto::{AttemptId, CacheKey, ContentId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
+use crate::context::{Context, JOBS_LOG_TARGET};
 use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_messages::files::FilesRequest;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
@@ -178,7 +178,7 @@ pub(crate) enum PeerResponse {
     Placement(Option<(AttemptId, NodeId)>),
 }
 
-/// Sends a request to `node`. `None` if it does not respond in time.
+/// Sends a request to `node`. `None` if it does not respond in time. The cause is logged.
 pub(crate) async fn ask(context: &Context, node: NodeId, question: &PeerRequest) -> Option<PeerResponse> {
     ask_within(context, node, question, ANSWER_MAX).await
 }
@@ -204,11 +204,32 @@ pub(crate) async fn ask_within(
     limit: Duration,
 ) -> Option<PeerResponse> {
     let asked = async {
-        let mut stream = context.net.open_bulk(node, BulkProtocol::Ask).await.ok()?;
-        write_message(&mut stream, question).await.ok()?;
-        read_message(&mut stream).await.ok()
+        let mut stream = context.net.open_bulk(node, BulkProtocol::Ask).await?;
+        write_message(&mut stream, question).await?;
+        Ok(read_message(&mut stream).await?)
     };
-    tokio::time::timeout(limit, asked).await.ok().flatten()
+    let answer = tokio::time::timeout(limit, asked).await.unwrap_or(Err(PeerError::Timeout(limit)));
+    let log = |error: &PeerError| {
+        tracing::info!(target: JOBS_LOG_TARGET, peer = %node.short(), request = %question.kind(), %error, "a request has failed");
+    };
+    answer.inspect_err(log).ok()
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PeerError {
+    #[error("cannot open a stream: {0}")]
+    Unreachable(#[from] net::BulkError),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("no valid response: {0}")]
+    Stream(#[from] std::io::Error),
+}
+
+impl PeerRequest {
+    /// The name of the variant, without its values.
+    fn kind(&self) -> String {
+        format!("{self:?}").chars().take_while(char::is_ascii_alphabetic).collect()
+    }
 }
 
 #[cfg(test)]

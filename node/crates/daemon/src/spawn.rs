@@ -37,7 +37,8 @@ fn boxed_task(work: BoxFuture<'static, AnyResult>) -> JoinHandle<AnyResult> {
 }
 
 fn boxed_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
-    tokio::task::spawn_blocking(work)
+    let span = tracing::Span::current();
+    tokio::task::spawn_blocking(move || span.in_scope(work))
 }
 
 impl<T> TaskHandle<T> {

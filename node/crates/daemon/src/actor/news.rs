@@ -21,6 +21,7 @@ impl LoopActor {
         for (key, record) in changed {
             match (key, record) {
                 (RecordKey::Node(node), Record::Node(record)) if record.removed => {
+                    tracing::info!(target: CLUSTER_LOG_TARGET, peer = %node.short(), name = self.name_of(*node), "was removed");
                     self.admission.shut_out(*node);
                     self.peers.forget(*node);
                 }

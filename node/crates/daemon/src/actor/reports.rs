@@ -55,6 +55,7 @@ impl LoopActor {
                 if let Input::Snapshot(SnapshotInput::Installed(installed)) = &mut input {
                     installed.changed.extend(self.context.people_records());
                 }
+                crate::jobs::attempt::activity::log(&input);
                 self.before_input(&input);
                 self.state.inputs.push(input);
             }

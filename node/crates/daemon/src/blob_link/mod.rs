@@ -207,7 +207,11 @@ impl BlobLink {
             progress(so_far);
         };
         self.seed_all(&missing, &providers, &opener, &progress).await;
-        match fetch(&self.blobs, &missing, &providers, &opener, progress).await {
+        let fetched = fetch(&self.blobs, &missing, &providers, &opener, progress).await.inspect_err(|error| {
+            let peers = Vec::from_iter(providers.iter().map(|node| node.short())).join(",");
+            tracing::info!(target: crate::context::JOBS_LOG_TARGET, %peers, files = missing.len(), %error, "a transfer has failed");
+        });
+        match fetched {
             Ok(_) => Ok(()),
             Err(FetchError::Store(error)) if error.is_disk_full() => Err(error.into()),
             Err(_)

@@ -23,7 +23,7 @@ pub struct DiskUse {
 pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
     let environments = home.environments();
     let downloads = environments.join("cache");
-    let logs = vec![home.daemon_log(), home.run().join("runner.log")];
+    let logs = vec![home.daemon_log(), home.daemon_log().with_extension("log.1"), home.run().join("runner.log")];
     let (homes, reserve) = (home.homes(), store::DiskReserve::of(&home.store()).path().to_owned());
     let parts = [
         ("files of jobs and large cached results", vec![home.blobs().canonicalize().unwrap_or_else(|_| home.blobs())]),

@@ -1,5 +1,6 @@
 //! What all phases of an attempt share: its directory, its processes, and the way to its other ranks.
 
+pub(crate) mod activity;
 mod end_requests;
 pub(crate) mod frameworks;
 pub(crate) mod homes;

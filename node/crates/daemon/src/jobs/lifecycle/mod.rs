@@ -15,9 +15,10 @@ use proto::verdict::is_node_specific;
 use proto::{AttemptId, Input, Member};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use tracing::Instrument as _;
 
 use crate::context::unix_ms;
-use crate::jobs::attempt::{layout, trials};
+use crate::jobs::attempt::{activity, layout, trials};
 use crate::jobs::collect::{Collected, finished};
 use crate::jobs::prepare;
 use crate::jobs::prepare::Prepared;
@@ -207,6 +208,7 @@ impl LocalAttempts {
     /// Prepares an attempt in a separate task.
     fn prepare_in_task(&self, run: Arc<Run>) -> AbortHandle {
         let (jobs, done) = (self.jobs.clone(), self.done.clone());
+        let span = activity::span(run.attempt);
         let work = async move {
             let from_memory =
                 if prepare::needs_only_files(&run) { prepare::from_memory(&jobs, &run).await } else { None };
@@ -217,7 +219,7 @@ impl LocalAttempts {
             let prepared = prepared.inspect(|_| trials::warn_if_from_zero(&jobs, &run));
             let _ = done.send(AttemptUpdate::Prepared(run.attempt, prepared.map(Box::new)));
         };
-        spawn::task(work).abort_handle()
+        spawn::task(work.instrument(span)).abort_handle()
     }
 
     /// Stops an attempt, as the core has ordered.
@@ -314,7 +316,6 @@ impl LocalAttempts {
                         self.orders.push(prepared.order);
                     }
                     Err(failure) if is_node_specific(&failure) => {
-                        tracing::info!(%attempt, why = ?failure, "the job is queued again: this node cannot prepare it");
                         self.discard(attempt);
                         reports.push(TaskReport::Input(Input::Unprepared { attempt, why: Box::new(failure) }));
                     }
@@ -400,7 +401,7 @@ impl LocalAttempts {
             let (done, attempt) = (self.done.clone(), live.run.attempt);
             let on_saved = move |checkpoint| drop(done.send(AttemptUpdate::Saved(attempt, checkpoint)));
             let task = watch::watch(self.jobs.clone(), live.run.clone(), began, on_saved, self.runner.clone());
-            live.watch = Some(spawn::task(task).abort_handle());
+            live.watch = Some(spawn::task(task.instrument(activity::span(attempt))).abort_handle());
         }
     }
 
@@ -443,7 +444,8 @@ impl LocalAttempts {
         }
         spawn::task(async move {
             let on_saved = |checkpoint| done.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok();
-            if let Some(collected) = collect::collect(&jobs, &run, ended, round_end, on_saved).await {
+            let collecting = collect::collect(&jobs, &run, ended, round_end, on_saved);
+            if let Some(collected) = collecting.instrument(activity::span(run.attempt)).await {
                 let _ = done.send(AttemptUpdate::Collected(collected));
             }
         });
