@@ -10,7 +10,6 @@
 - `fitted` and `boosters`: what an estimator says about its input. `own_code`: the modules that a pickle needs.
 - `engines`: which engine answers OpenAI's protocol, with `engine_options`, `adapters`, `supplies` and `transformers_serve`.
 - `engine_limits` and `cuda_memory`: keep an engine within the memory of its service.
-- `forests`: quicker predictions of random forests.
 - `retrain`: the jobs of ``POST /retrain``.
 
 HTTP, the queue and the limits are in ``node/crates/replica``. numpy and pandas are imported only when they are needed.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib.util
 import json
 
-from . import LoadError, RequestError, fitted, forests, require
+from . import LoadError, RequestError, fitted, require
 from .boosters import Booster
 from .columns import is_missing, is_time
 from .inputs import listed
@@ -40,7 +40,6 @@ class Estimator(Model):
             raise LoadError(text.format(source["name"], type(self.model).__name__))
         self.reader, self.is_rowwise = fitted.Reader(self.model), fitted.is_rowwise(self.model)
         self.names = self.reader.names
-        forests.speed_up(self.model)
         if self.reader.takes_texts:
             self.inputs = [describe_tensor("input-0", "object", [-1])]
         elif 0 < len(self.names) <= _COLUMNS_MAX:

@@ -6,7 +6,7 @@ import base64
 import functools
 import json
 
-from . import fitted, forests
+from . import fitted
 from .columns import JSON, NAN, REFUSED, UNKNOWN, Column, frame, objects
 from .estimators import call_with_times
 from .inputs import rows_of
@@ -60,7 +60,6 @@ class PyFunc(Model):
         self._method = source["mlmodel"]["flavors"]["python_function"].get("predict_fn") or "predict"
         if hasattr(wrapper, "sklearn_model"):
             self.output_hint = '; for another method, log the model with an argument like pyfunc_predict_fn="predict_proba"'
-        forests.speed_up(estimator)
         known = self.reader.columns if self.reader else {}
         specs = {each.get("name", index): each for index, each in enumerate(self.schema)}
         self.columns = {name: _column(spec, known.get(name)) for name, spec in specs.items()}
