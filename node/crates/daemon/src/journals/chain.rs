@@ -91,7 +91,7 @@ impl Chain {
     }
 
     /// Whether a batch after `cursor` was written for `request`.
-    pub(super) fn has_end_request(&self, cursor: Cursor, request: u128) -> bool {
+    pub(super) fn has_request(&self, cursor: Cursor, request: u128) -> bool {
         self.links.iter().skip(cursor.length).any(|link| link.request == request)
     }
 
@@ -185,10 +185,10 @@ mod tests {
         let common = grow(&mut tree, Cursor::default(), &[1, 2]);
         let ours = grow(&mut tree, common, &[3]);
         assert_eq!(updated(&mut chain, &tree), [1, 2, 3]);
-        assert!(chain.has_end_request(common, 3) && !chain.has_request(ours, 3));
+        assert!(chain.has_request(common, 3) && !chain.has_request(ours, 3));
         grow(&mut tree, common, &[8, 9]);
         assert_eq!(updated(&mut chain, &tree), [1, 2, 8, 9]);
-        assert!(chain.contains(common) && !chain.contains(ours) && !chain.has_end_request(common, 3));
+        assert!(chain.contains(common) && !chain.contains(ours) && !chain.has_request(common, 3));
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl Journals {
         while Instant::now() < deadline {
             let (is_settled, end, last) = journal
                 .inspect(&self.context, move |chain| {
-                    Ok((!chain.contains(after) || chain.has_end_request(after, request), chain.end(), chain.last()))
+                    Ok((!chain.contains(after) || chain.has_request(after, request), chain.end(), chain.last()))
                 })
                 .await?;
             if is_settled {
@@ -95,7 +95,7 @@ async fn order_locked(journals: &Arc<Journals>, append: JournalAppend) -> Result
     let (after, request) = (append.after, id_of(&append.id));
     let look = || {
         journal.inspect(&journals.context, move |chain| {
-            Ok((chain.end(), chain.last(), chain.contains(after), chain.has_end_request(after, request)))
+            Ok((chain.end(), chain.last(), chain.contains(after), chain.has_request(after, request)))
         })
     };
     let mut seen = look().await?;
