@@ -122,6 +122,7 @@ pub(super) async fn for_restore(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -
     let inputs = Vec::from_iter(proto::pipeline::input_paths(&run.spec).filter(|_| run.spec.options.resume.is_some()));
     let is_input = |path: &str| inputs.iter().any(|input| is_within(path, input));
     carried.outputs.files.retain(|file| !run.spec.options.leads_to_saves(&file.path) && !is_input(&file.path));
+    carried.outputs.removed.retain(|path| !is_input(path));
     carried
 }
 

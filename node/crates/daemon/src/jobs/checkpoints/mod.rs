@@ -24,7 +24,7 @@ use proto::record::Checkpoint;
 use proto::workspace::WorkspaceOrigin;
 
 use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, is_mounted, shared_dir, work_dir};
+use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, is_mounted, shared_dir, start_files, work_dir};
 use local::home::Home;
 
 /// What this daemon knows about the checkpoints of one attempt.
@@ -94,12 +94,10 @@ pub(super) fn has_own_files(jobs: &Jobs, run: &Run) -> bool {
     run.attempt.node_rank() == 0 || has_parts(jobs, run)
 }
 
-/// The files with which the job was submitted. Blocks.
+/// The files with which the job was submitted, and its inputs. Blocks.
 fn submitted(jobs: &Jobs, run: &Run) -> Manifest {
-    run.spec
-        .bundle
-        .and_then(|it| crate::bundle::read_manifest(&jobs.context.blobs, it.manifest).ok())
-        .unwrap_or_default()
+    let bundle = || crate::bundle::read_manifest(&jobs.context.blobs, run.spec.bundle?.manifest).ok();
+    start_files(&jobs.context.home, run.attempt).or_else(bundle).unwrap_or_default()
 }
 
 /// Leaves out the files that are not on this node. Blocks.
