@@ -508,7 +508,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *rust_suites.simulations(),
         *release_tests(),
         *random_faults(tier >= THOROUGH),
-        *modules_of("node/tests/outages", "outages", ["cables", "machines"]),
+        *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead"]),
         *power_cuts(),
         *modules_of("node/tests/here", "fnode run", ["by_hand", "run", "packages", "steps", "inputs"]),
         *system_tests(),
