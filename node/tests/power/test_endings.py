@@ -99,6 +99,13 @@ class Endings(unittest.TestCase):
         self.assertEqual(self.job("saves")["attempts"][0]["ending"]["text"], "its node was shut down")
         self.assertEqual(self.get("job", "get", "ends", "--whole"), {**SENT, "model": "whole\n"})
 
+    def test_a_job_that_begins_anew_after_a_reboot_has_only_its_own_files(self):
+        self.begin("shards", 'rm -rf out; mkdir out; echo row > out/$FNODE_ATTEMPT; [ ! -e "$0" ] || exit 0; echo half > data.csv')
+        self.lab.stop("a")
+        self.end_runner()
+        self.lab.run("a", "wait", "shards")
+        self.assertEqual(list(self.get("job", "get", "shards").values()), ["row\n"])
+
     def test_a_shutdown_that_reaches_the_job_first_does_not_complete_it(self):
         for state, attempts in ("running", 1), ("stopping", 2):
             self.state.write_text(state)

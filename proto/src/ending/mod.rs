@@ -3,6 +3,7 @@
 
 mod crash;
 mod facts;
+mod fresh_start;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 pub use crash::{UNSYNCED_DIR, set_apart, surviving_end};
 pub use facts::{ContainerEnd, EndFact, EndRequest, Observations, StopCause, StoredEnd};
+pub use fresh_start::inherited_outputs;
 
 use crate::checkpoint::saves::ProcessEnd;
 use crate::injected_bug::{InjectedBug, is_injected};

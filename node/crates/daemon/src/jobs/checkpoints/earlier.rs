@@ -1,5 +1,5 @@
 //! The outputs and artifacts of earlier attempts. An attempt that continues from a checkpoint finds those outputs in its
-//! directory. One that starts from the beginning does not, and they are added to its result.
+//! directory. One that starts from the beginning does not, and `proto::ending` says which join its result.
 
 use std::io::Write as _;
 
@@ -155,6 +155,24 @@ pub(crate) async fn for_result(jobs: &Jobs, run: &Run) -> CarriedFiles {
             earlier.fetch(jobs, is_wanted).await.inspect_err(|it| earlier.note_missing(jobs, run, it)).unwrap_or(left);
     }
     CarriedFiles { artifacts: left.artifacts.then(&artifacts), ..left }
+}
+
+/// The part of what earlier attempts have `left` that joins the `own` outputs of one that has completed. Blocks.
+pub(crate) fn for_success(jobs: &Jobs, run: &Run, left: &Manifest, own: &Manifest) -> Manifest {
+    let has_continued = || attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE).exists();
+    let earlier = if left.files.is_empty() || has_continued() { None } else { find(jobs, run) };
+    let Some(end) = earlier.and_then(|it| it.record.attempts[&it.key].finished.clone()) else { return left.clone() };
+    let kept = proto::ending::inherited_outputs(&end.ending, left, own);
+    let AttemptId { job, epoch, number } = end.attempt;
+    if let Some(file) = kept.files.first() {
+        let text = format!("warning: the result also has files of an attempt that has failed, such as {}", file.path);
+        note_in_log(jobs, run, &text);
+    }
+    if left.files.iter().any(|file| own.get(&file.path).or(kept.get(&file.path)).is_none()) {
+        let get = format!("fnode job get {job} --attempt {epoch}.{number}");
+        note_in_log(jobs, run, &format!("this attempt has begun anew; {get} has the files of the one before"));
+    }
+    kept
 }
 
 /// Adds `earlier` artifacts to the last report of an attempt. Blocks.

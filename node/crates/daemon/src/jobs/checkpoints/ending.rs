@@ -68,7 +68,11 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished, end: P
     let is_interrupted = matches!(end, ProcessEnd::Interrupted(_) | ProcessEnd::Unwatched { .. });
     let joined = opened.as_ref().and_then(|(dir, _)| saving.parts.list_at_end(jobs, run, dir, saving.watch.logs()));
     let paths = run.spec.options.given_paths().join(" or ");
-    if !paths.is_empty() && saving.last.is_none() && joined.is_none_or(|it| it.all.files.is_empty()) {
+    if !paths.is_empty()
+        && end != ProcessEnd::Vanished
+        && saving.last.is_none()
+        && joined.is_none_or(|it| it.all.files.is_empty())
+    {
         note_in_log(
             jobs,
             run,
