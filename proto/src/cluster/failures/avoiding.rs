@@ -47,9 +47,12 @@ impl View {
         let likeness = Likeness::of(group, spec);
         let is_tried = now.at < suspicion.tried_at + HEAD_START;
         let has_room = |other| self.lacks(other, &spec.requirement, &self.nodes[&other].used()).is_empty();
-        let similar = project.nodes[&node].in_a_row().filter(|it| it.likeness.resembles(likeness));
+        let similar = project.nodes[&node].in_a_row().filter(|it| it.likeness.repeats(likeness));
+        let has_failed = |other| {
+            project.nodes.get(&other).is_some_and(|it| it.failures.iter().any(|it| it.likeness.repeats(likeness)))
+        };
         similar.count() >= suspicion.failures_needed()
-            && others.any(|other| !project.has_failed(other, likeness) && (is_tried || has_room(other)))
+            && others.any(|other| !has_failed(other) && (is_tried || has_room(other)))
     }
 
     /// Whether this node refuses a job. It knows of its failures before the coordinators do. When it is tried again, it

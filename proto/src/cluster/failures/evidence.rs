@@ -53,6 +53,12 @@ impl Likeness {
         let are_together = self.submitted_unix_ms.abs_diff(other.submitted_unix_ms) <= TOGETHER_MS;
         self.code == other.code && (self.arguments == other.arguments || are_together)
     }
+
+    /// Also true for the same command with other files, because `fnode run` sends what the failed run has written. That
+    /// is a reason to try another node, but no proof.
+    pub(super) fn repeats(self, other: Self) -> bool {
+        self.arguments == other.arguments || self.resembles(other)
+    }
 }
 
 /// Any rank can fail a job on several nodes, and a workspace belongs where its files are.

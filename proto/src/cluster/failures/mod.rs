@@ -122,7 +122,7 @@ impl ProjectResults {
         }
         self.failed_at = now.at;
         let before = results.suspicion;
-        let similar = results.in_a_row().filter(|it| it.likeness.resembles(result.likeness)).count();
+        let similar = results.in_a_row().filter(|it| it.likeness.repeats(result.likeness)).count();
         let is_suspected = match before {
             Some(before) if before.is_current(now.at) => !before.is_proven && similar == FAILURES_MIN,
             Some(before) if before.is_proven => true,

@@ -123,3 +123,13 @@ fn long_jobs_prove_a_fault_before_they_end() {
         assert_eq!(view.failures.set_aside().count(), count);
     }
 }
+
+#[test]
+fn the_same_command_with_other_files_tries_another_node_until_that_fails_too() {
+    let bundle = crate::job::BundleRef { manifest: crate::ContentId([9; 32]), total_bytes: 1, files: 1 };
+    let edited = GroupSpec { bundle: Some(bundle), ..script("a") };
+    let mut view = suspected();
+    assert!(view.avoids(at(9_000), ME, (group(9), &edited), |_| true));
+    end(&mut view, 9_000, TWO, "a", 1);
+    assert!(!view.avoids(at(9_000), ME, (group(9), &edited), |_| true));
+}
