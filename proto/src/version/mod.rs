@@ -1,6 +1,7 @@
 //! Datasets and models: names for series of versions. This file has the documents that describe them, and the rules
 //! that give every node the same labels from the same documents. `docs/design/versions.md` explains the design.
 
+mod copies;
 mod pattern;
 mod reference;
 #[cfg(test)]
@@ -84,6 +85,9 @@ pub struct Version {
     pub job: String,
     /// The address that it was copied from. Empty if none.
     pub source: String,
+    /// The node on which that job has run, if it has added the version itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker: Option<NodeId>,
 }
 
 impl Default for Version {
@@ -99,6 +103,7 @@ impl Default for Version {
             added_unix_ms: 0,
             job: String::new(),
             source: String::new(),
+            worker: None,
         }
     }
 }
@@ -158,6 +163,8 @@ pub struct History {
     metadata: BTreeMap<ContentId, String>,
     /// The highest number, including those of removed versions.
     last_number: u64,
+    /// The labels of the versions from copies of a job that do not count, with those that stand for them.
+    superseded: BTreeMap<String, String>,
 }
 
 impl History {

@@ -63,7 +63,7 @@ impl Versions {
     }
 
     pub fn history(&self, kind: AssetKind, name: &str) -> Result<History, NodeError> {
-        Ok(History::read(collection(kind, name).all(&self.context.store)?))
+        History::read(collection(kind, name).all(&self.context.store)?).with_copies(|job| self.context.job(job))
     }
 
     /// The version that a reference names now.

@@ -99,6 +99,10 @@ impl Editing {
         }
         for alias in &change.set_aliases {
             check_alias(alias)?;
+            if let Some(other) = self.history.superseded().get(&version.label) {
+                let message = format!("{} is from a copy of its job that does not count", version.label);
+                return Err(ErrorBody::bad_input(message, format!("use {other}, or add these files again")).into());
+            }
             events.push(self.written((alias_document(alias), manifest.to_string())));
             events.push(self.written((alias_version_document(alias), version.key())));
         }
@@ -169,6 +173,7 @@ pub(crate) async fn add(
     version.user = acting_user::user(&caller, &request.user).await?;
     let (manifest, job) = (version.manifest, version.job.parse::<JobId>().ok());
     let spec = job.map(|job| node.group(job.group)).transpose()?.flatten().and_then(|group| group.submitted);
+    version.worker = job.filter(|_| !request.bundle.is_empty()).map(|_| node.me());
     let is_named = !request.project.is_empty();
     let project = spec.filter(|_| !is_named).map_or(request.project, |it| it.spec.project.clone());
 

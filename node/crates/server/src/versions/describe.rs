@@ -50,8 +50,11 @@ pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &
     let renamed = history.renamed().map(|Version { number, label, user, .. }| {
         format!("two versions became v{number} during an outage, and the later one, by {user}, is now {label}")
     });
+    let superseded = history.superseded().iter().map(|(lost, kept)| {
+        format!("{lost} is from a copy of its job that does not count, so the metrics and aliases are those of {kept}")
+    });
     AssetInfo {
-        conflict: Vec::from_iter(renamed).join("; "),
+        conflict: Vec::from_iter(renamed.chain(superseded)).join("; "),
         kind: kind.into(),
         name,
         project: asset.project,

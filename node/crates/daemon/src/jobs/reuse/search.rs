@@ -168,6 +168,10 @@ impl<'a> ResultSearch<'a> {
         if record.state() != JobState::Completed || record.counted().is_none_or(|(_, it)| it.finished.is_none()) {
             return Ok(Some("has not succeeded"));
         }
+        // The record has the key and the packages of only one copy, and the two may have had other inputs.
+        if record.rival_success().is_some() {
+            return Ok(Some("has completed on both sides of an outage, with different outputs"));
+        }
         if !self.installed.agrees(self.jobs, self.spec, record).await? {
             return Ok(Some("had another Python or other packages than the nodes have now"));
         }
