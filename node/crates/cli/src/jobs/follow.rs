@@ -172,7 +172,10 @@ async fn print_earlier_logs(
         let rest = match print_log(client, &job.line.id, &start, &mut position, None, output).await {
             Err(CliError::Refused(body)) => format!("; {}", body.message),
             Ok(false) => continue,
-            Ok(true) if attempt.log_bytes.is_none() && attempt.ending.iter().any(|it| it.reason.is_lost()) => {
+            Ok(true)
+                if attempt.log_bytes.is_none()
+                    && attempt.ending.iter().any(|it| it.reason == api::ending::EndReason::NodeDown) =>
+            {
                 "; its output after the last checkpoint comes back with that node".to_owned()
             }
             printed => printed.map(|_| String::new())?,

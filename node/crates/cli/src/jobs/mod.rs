@@ -285,7 +285,8 @@ fn job_text(job: &JobDetails) -> String {
     let after: Vec<String> =
         job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger))).collect();
     let count = |count: u32| if count == 0 { String::new() } else { count.to_string() };
-    let runtime_info = job.attempts.last().and_then(|last| last.runtime_info.as_ref());
+    let runtime_info =
+        job.attempts.iter().max_by_key(|it| (it.counts, !it.is_superseded)).and_then(|it| it.runtime_info.as_ref());
     fields(&[
         ("job", line.id.clone()),
         ("project", line.project.clone()),

@@ -21,6 +21,11 @@ pub(super) fn of_job(group: &GroupRecord, job: &JobRecord, attempt: Option<Attem
         info.text = cause;
     } else if let Some((origin, _)) = proto::reuse::origin(job).filter(|_| *ending == Ending::Exited { code: 0 }) {
         info.text = format!("reused from job {origin}");
+    } else if let Ok(Some((interrupted, cause))) = job.fields.get(&INTERRUPTION_CAUSE)
+        && attempt.is_some_and(|key| key.id(interrupted.job) == interrupted)
+        && *ending == Ending::Lost(proto::job::LostReason::RunnerDown)
+    {
+        info.text = cause;
     } else if let Some(reason) = group.stop_reason(job).filter(|_| *ending == Ending::Stopped) {
         info.text = reason;
     }
@@ -32,12 +37,15 @@ pub(super) fn of_attempt(group: &GroupRecord, job: &JobRecord, key: AttemptKey, 
     let mut info = of_job(group, job, Some(key), ending);
     let is_job_stopped = job.stop.is_some()
         || job.outcome.as_ref().map_or(group.stop.is_some(), |outcome| outcome.ending == Ending::Stopped);
-    let is_last = job.valid_rounds().all(|(other, _)| *other <= key);
+    let is_last = job.counted().is_some_and(|(counted, _)| counted == key);
     if let Ok(Some((interrupted, cause))) = job.fields.get(&INTERRUPTION_CAUSE)
         && key.id(interrupted.job) == interrupted
     {
         info.text = cause;
-    } else if *ending == Ending::Stopped && job.attempts.get(&key).is_some_and(|attempt| attempt.lost.is_some()) {
+    } else if *ending == Ending::Stopped
+        && !is_job_stopped
+        && job.attempts.get(&key).is_some_and(|attempt| attempt.lost.is_some())
+    {
         "given up while its node was unreachable".clone_into(&mut info.text);
     } else if *ending == Ending::Stopped && !(is_job_stopped && is_last) {
         "ended, and the job went on; its log says why".clone_into(&mut info.text);

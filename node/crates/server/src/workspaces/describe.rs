@@ -159,7 +159,7 @@ fn warnings(
     }
     warnings.extend(around.name_warning(stored));
     let is_recent = |save: &&SaveInfo| now.saturating_sub(save.saved_unix_ms) < SECOND_VERSION_WARNED_MS;
-    if let Some(SaveInfo { id, node, .. }) = saves.iter().filter(is_recent).find(|save| save.is_second_version) {
+    for SaveInfo { id, node, .. } in saves.iter().filter(is_recent).filter(|save| save.is_second_version) {
         let get = format!("fnode workspace get {name} --from {id}");
         let is_its_salvage = |it: &Session| it.is_salvage() && it.saves.iter().any(|it| it.manifest.short() == *id);
         let has_crashed = stored.history.sessions().iter().any(is_its_salvage);
