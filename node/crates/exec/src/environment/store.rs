@@ -458,6 +458,7 @@ mod tests {
         let aside = store.discard(KEY).unwrap().expect("it was there");
         assert_eq!((store.get(KEY), store.discard(KEY).unwrap()), (None, None));
         job_files::remove_tree(&aside).unwrap();
+        fs::remove_dir(dir.path().join(UNSYNCED_DIR)).expect("a finished build leaves no note");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
