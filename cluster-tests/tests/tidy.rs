@@ -42,6 +42,7 @@ const FEATURES: [&str; 13] = [
 
 /// The modules of the daemon that features may use. Each uses only those before it, and no feature.
 const BELOW_FEATURES: &[&str] = &[
+    "log_targets",
     "spawn",
     "files_disk",
     "small_outputs",

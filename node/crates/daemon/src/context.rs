@@ -15,11 +15,6 @@ use local::home::Home;
 use net::{Multiaddr, NetHandle};
 use store::Store;
 
-/// Log target for events of the cluster that `daemon.log` contains at the default log level.
-pub const CLUSTER_LOG_TARGET: &str = "fnode::cluster";
-/// The same for attempts, transfers and requests to peers, which can be frequent.
-pub const JOBS_LOG_TARGET: &str = "daemon::activity";
-
 pub(crate) struct Context {
     pub(crate) home: Home,
     pub(crate) me: NodeId,

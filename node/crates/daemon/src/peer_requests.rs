@@ -15,7 +15,8 @@ use proto::track::Tracked;
 use proto::{AttemptId, CacheKey, ContentId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::context::{Context, JOBS_LOG_TARGET};
+use crate::context::Context;
+use crate::log_targets::JOBS_LOG_TARGET;
 use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_messages::files::FilesRequest;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};

@@ -8,7 +8,8 @@ use tokio::sync::broadcast;
 
 use super::LoopActor;
 use crate::changes::is_new_or_marked;
-use crate::context::{CLUSTER_LOG_TARGET, NodeNews};
+use crate::context::NodeNews;
+use crate::log_targets::CLUSTER_LOG_TARGET;
 
 impl LoopActor {
     /// Informs the cache, the archive, the jobs and event streams about changed records.

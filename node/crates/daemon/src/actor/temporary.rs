@@ -5,7 +5,7 @@ use proto::{Input, NodeId};
 use tokio::sync::oneshot;
 
 use super::LoopActor;
-use crate::context::CLUSTER_LOG_TARGET;
+use crate::log_targets::CLUSTER_LOG_TARGET;
 use crate::spawn;
 use crate::task_report::TaskReport;
 

@@ -24,7 +24,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::upload_queue::{Subject, UploadQueue, UploadTask};
-use crate::context::{CLUSTER_LOG_TARGET, Context, unix_ms};
+use crate::context::{Context, unix_ms};
+use crate::log_targets::CLUSTER_LOG_TARGET;
 pub use crate::peer_messages::payloads::Archived;
 use crate::replication::Replication;
 use crate::spawn::{lock, sleep_until};

@@ -23,6 +23,7 @@ use crate::blob_link::traffic::{BackgroundFetch, PacedStream, Role, Traffic};
 use crate::bundle::read_manifest;
 use crate::error::NodeError;
 use crate::event_loop::EventLoop;
+use crate::log_targets::JOBS_LOG_TARGET;
 use crate::spawn;
 use blobs::{
     BlobStore, FetchError, FetchProgress, OpenStream, ProviderFailure, ServeError, UnpackError, Wanted, fetch,
@@ -209,7 +210,7 @@ impl BlobLink {
         self.seed_all(&missing, &providers, &opener, &progress).await;
         let fetched = fetch(&self.blobs, &missing, &providers, &opener, progress).await.inspect_err(|error| {
             let peers = Vec::from_iter(providers.iter().map(|node| node.short())).join(",");
-            tracing::info!(target: crate::context::JOBS_LOG_TARGET, %peers, files = missing.len(), %error, "a transfer has failed");
+            tracing::info!(target: JOBS_LOG_TARGET, %peers, files = missing.len(), %error, "a transfer has failed");
         });
         match fetched {
             Ok(_) => Ok(()),

@@ -14,8 +14,8 @@ use store::JournalCheck;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::context::CLUSTER_LOG_TARGET;
 use crate::error::NodeError;
+use crate::log_targets::CLUSTER_LOG_TARGET;
 use crate::replication::Replication;
 use crate::replication::snapshots::{self, Results};
 use crate::spawn;

@@ -5,7 +5,7 @@ use api::ending::EndingInfo;
 use proto::{AttemptId, Ending, Input};
 use tracing::Span;
 
-use crate::context::JOBS_LOG_TARGET;
+use crate::log_targets::JOBS_LOG_TARGET;
 
 /// All lines of work in this span name the job and the attempt.
 pub(crate) fn span(AttemptId { job, epoch, number }: AttemptId) -> Span {
