@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::evidence::{Likeness, SURVIVED_MS, is_counted};
-use super::{HEAD_START, ProjectResults, Suspicion};
+use super::evidence::{COMPARISONS, Comparison, Likeness, SURVIVED_MS, is_counted};
+use super::{AttemptResult, HEAD_START, ProjectResults, Suspicion};
 use crate::capacity::Reservation;
 use crate::id::{GroupId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
@@ -47,12 +47,12 @@ impl View {
         let likeness = Likeness::of(group, spec);
         let is_tried = now.at < suspicion.tried_at + HEAD_START;
         let has_room = |other| self.lacks(other, &spec.requirement, &self.nodes[&other].used()).is_empty();
-        let similar = project.nodes[&node].in_a_row().filter(|it| it.likeness.repeats(likeness));
-        let has_failed = |other| {
-            project.nodes.get(&other).is_some_and(|it| it.failures.iter().any(|it| it.likeness.repeats(likeness)))
+        let is_better = |other, is_like: Comparison| {
+            let is_similar = |it: &AttemptResult| is_like(it.likeness, likeness);
+            project.nodes[&node].in_a_row().filter(|it| is_similar(it)).count() >= suspicion.failures_needed()
+                && !project.nodes.get(&other).is_some_and(|it| it.failures.iter().any(is_similar))
         };
-        similar.count() >= suspicion.failures_needed()
-            && others.any(|other| !has_failed(other) && (is_tried || has_room(other)))
+        others.any(|other| COMPARISONS.into_iter().any(|it| is_better(other, it)) && (is_tried || has_room(other)))
     }
 
     /// Whether this node refuses a job. It knows of its failures before the coordinators do. When it is tried again, it

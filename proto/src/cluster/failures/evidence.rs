@@ -20,6 +20,10 @@ const RECENT_MS: u64 = 600_000;
 pub(super) const SURVIVED_MS: u64 = 60_000;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+pub(super) type Comparison = fn(Likeness, Likeness) -> bool;
+/// Each is a reason to try another node. The wider one alone would hold a script's old mistakes against all nodes.
+pub(super) const COMPARISONS: [Comparison; 2] = [Likeness::resembles, Likeness::repeats];
+
 /// What a job runs, as hashes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Likeness {
@@ -56,7 +60,7 @@ impl Likeness {
 
     /// Also true for the same command with other files, because `fnode run` sends what the failed run has written. That
     /// is a reason to try another node, but no proof.
-    pub(super) fn repeats(self, other: Self) -> bool {
+    fn repeats(self, other: Self) -> bool {
         self.arguments == other.arguments || self.resembles(other)
     }
 }

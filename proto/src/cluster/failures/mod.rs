@@ -122,11 +122,12 @@ impl ProjectResults {
         }
         self.failed_at = now.at;
         let before = results.suspicion;
-        let similar = results.in_a_row().filter(|it| it.likeness.repeats(result.likeness)).count();
+        let similar = evidence::COMPARISONS
+            .map(|is_like| results.in_a_row().filter(|it| is_like(it.likeness, result.likeness)).count());
         let is_suspected = match before {
-            Some(before) if before.is_current(now.at) => !before.is_proven && similar == FAILURES_MIN,
+            Some(before) if before.is_current(now.at) => !before.is_proven && similar.contains(&FAILURES_MIN),
             Some(before) if before.is_proven => true,
-            _ => similar >= FAILURES_MIN,
+            _ => similar.iter().any(|&count| count >= FAILURES_MIN),
         };
         if is_suspected {
             let length = before.filter(|it| it.is_proven).map_or(ASIDE_MIN, |it| ASIDE_MAX.min(it.length * 2));
