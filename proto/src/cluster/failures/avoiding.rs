@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::evidence::{COMPARISONS, Comparison, Likeness, SURVIVED_MS, is_counted};
+use super::evidence::{COMPARISONS, IsAlike, Likeness, SURVIVED_MS, is_counted};
 use super::{AttemptResult, HEAD_START, ProjectResults, Suspicion};
 use crate::capacity::Reservation;
 use crate::id::{GroupId, NodeId};
@@ -47,7 +47,7 @@ impl View {
         let likeness = Likeness::of(group, spec);
         let is_tried = now.at < suspicion.tried_at + HEAD_START;
         let has_room = |other| self.lacks(other, &spec.requirement, &self.nodes[&other].used()).is_empty();
-        let is_better = |other, is_like: Comparison| {
+        let is_better = |other, is_like: IsAlike| {
             let is_similar = |it: &AttemptResult| is_like(it.likeness, likeness);
             project.nodes[&node].in_a_row().filter(|it| is_similar(it)).count() >= suspicion.failures_needed()
                 && !project.nodes.get(&other).is_some_and(|it| it.failures.iter().any(is_similar))

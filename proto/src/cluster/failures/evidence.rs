@@ -20,9 +20,9 @@ const RECENT_MS: u64 = 600_000;
 pub(super) const SURVIVED_MS: u64 = 60_000;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) type Comparison = fn(Likeness, Likeness) -> bool;
+pub(super) type IsAlike = fn(Likeness, Likeness) -> bool;
 /// Each is a reason to try another node. The wider one alone would hold a script's old mistakes against all nodes.
-pub(super) const COMPARISONS: [Comparison; 2] = [Likeness::resembles, Likeness::repeats];
+pub(super) const COMPARISONS: [IsAlike; 2] = [Likeness::resembles, Likeness::repeats];
 
 /// What a job runs, as hashes.
 #[derive(Clone, Copy, Debug)]
