@@ -33,3 +33,22 @@ class Names(OutageCase):
         label = bob.json("dataset", "show", "data")["version"]["label"]
         self.assertRegex(label, r"v1-\w{4}")
         self.assertEqual(bob.json("workspace", "show", "notes")["request"]["inputs"][0]["reference"], f"data@{label}")
+
+    def test_a_copy_that_is_still_running_on_its_return_takes_no_alias(self):
+        self.start(lost_after="5s")
+        script = """until [ -e "$1/go-$FNODE_NODE" ]; do sleep 0.2; done; echo $FNODE_NODE > w
+            python3 -c 'from foundations import models; models.set_alias(models.add("net", "w"), "best")'
+            [ $FNODE_NODE != b ] || { touch "$1/added"; sleep 999; }"""
+        for node in "ac":
+            self.lab.run(node, "pause")
+            (self.lab.shared / f"go-{node}").touch()
+        self.submit("fit", script=script)
+        until(lambda: self.job("fit")["state"] == "running")
+        self.lab.run("a", "resume")
+        with self.unplugged("b"):
+            self.lab.run("a", "wait", "fit")
+            (self.lab.shared / "go-b").touch()
+            until((self.lab.shared / "added").exists)
+        until(lambda: "does not count" in self.lab.run("a", "model", "show", "net"))
+        self.lab.run("a", "model", "get", "net@best", "--to", self.lab.shared / "got")
+        self.assertEqual((self.lab.shared / "got/w").read_text(), "a\n")

@@ -1,19 +1,20 @@
 //! A job that has run on both sides of a partition may have added a version on each. The name and its aliases then mean
 //! the version of the copy that counts. Labels and hashes keep their meaning.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::History;
 use crate::id::{JobId, NodeId};
 use crate::job::JobState;
 use crate::record::JobRecord;
 
-/// The node of the attempt that counts, if `worker` had a rival copy of the job.
-fn winner_over(record: &JobRecord, worker: NodeId) -> Option<NodeId> {
-    let (counted, _) = record.counted().filter(|(key, _)| key.worker != worker)?;
+/// The node of the attempt that counts, if `worker` had a rival copy of the job. Its last version is of `added_unix_ms`.
+fn winner_over(record: &JobRecord, worker: NodeId, added_unix_ms: u64) -> Option<NodeId> {
+    let (counted, winner) = record.counted().filter(|(key, _)| key.worker != worker)?;
     let (key, attempt) = record.rounds().rfind(|(key, _)| key.worker == worker)?;
     let has_completed = attempt.finished.as_ref().is_some_and(|end| end.ending.state() == JobState::Completed);
-    (attempt.is_superseded() || (record.outcome.is_some() && (has_completed || *key > counted)))
+    let ran_beside = attempt.lost.is_some() && winner.started_unix_ms.is_some_and(|start| start < added_unix_ms);
+    (attempt.is_superseded() || (record.outcome.is_some() && (has_completed || ran_beside || *key > counted)))
         .then_some(counted.worker)
 }
 
@@ -23,13 +24,16 @@ impl History {
     /// # Errors
     /// Those of `record`.
     pub fn with_copies<E>(mut self, record: impl Fn(JobId) -> Result<Option<JobRecord>, E>) -> Result<Self, E> {
-        let mut workers = BTreeMap::<JobId, BTreeSet<NodeId>>::new();
-        for (job, worker) in self.versions.iter().filter_map(|it| it.job.parse().ok().zip(it.worker)) {
-            workers.entry(job).or_default().insert(worker);
+        let mut workers = BTreeMap::<JobId, BTreeMap<NodeId, u64>>::new();
+        for version in &self.versions {
+            if let Some((job, worker)) = version.job.parse().ok().zip(version.worker) {
+                workers.entry(job).or_default().insert(worker, version.added_unix_ms);
+            }
         }
         for (job, workers) in workers.into_iter().filter(|(_, workers)| workers.len() > 1) {
             let record = record(job)?.unwrap_or_default();
-            for (loser, winner) in workers.into_iter().filter_map(|it| Some((it, winner_over(&record, it)?))) {
+            for (loser, winner) in workers.into_iter().filter_map(|(it, at)| Some((it, winner_over(&record, it, at)?)))
+            {
                 self.supersede(&job.to_string(), loser, winner);
             }
         }

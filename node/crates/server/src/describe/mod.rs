@@ -339,7 +339,8 @@ fn add_outcome(line: &mut JobLine, spec: &proto::GroupSpec, group: &GroupRecord,
         if let Some(rival) = job.rival_success() {
             let attempt = attempt_id(&rival);
             line.warning = format!(
-                "attempt {attempt} has completed too, with other outputs, which later jobs may have read; run those again"
+                "attempt {attempt} has completed too, with other outputs, which later jobs may have read; run those again, \
+                 and check the aliases that the job sets"
             );
         }
         line.reused_from = proto::reuse::origin(job).map(|(origin, _)| origin.to_string());
