@@ -106,6 +106,19 @@ class Endings(unittest.TestCase):
         self.lab.run("a", "wait", "shards")
         self.assertEqual(list(self.get("job", "get", "shards").values()), ["row\n"])
 
+    def test_a_checkpoint_after_a_fresh_start_brings_no_older_files_back(self):
+        save = 'echo 1 > "$FNODE_CHECKPOINT_DIR/step"; touch "$FNODE_CHECKPOINT_DIR/.fnode-complete"'
+        script = '[ ! -e "$FNODE_CHECKPOINT_DIR/step" ] || exit 0; mkdir out; echo row > out/$FNODE_ATTEMPT'
+        for name in "reboot", "crash":
+            self.begin(name, f'{script}; [ ! -e "$0" ] || {{ {save}; }}')
+            self.lab.stop("a")
+            self.end_runner()
+            until(lambda name=name: self.job(name).get("checkpoint"))
+            self.lab.stop("a")
+            (self.end_runner if name == "reboot" else self.cut)()
+            self.lab.run("a", "wait", name)
+            self.assertEqual(list(self.get("job", "get", name).values()).count("row\n"), 1)
+
     def test_a_shutdown_that_reaches_the_job_first_does_not_complete_it(self):
         for state, attempts in ("running", 1), ("stopping", 2):
             self.state.write_text(state)

@@ -1,14 +1,20 @@
-//! The result of a job whose last attempt has begun from the submitted files. That attempt never saw the outputs of
+//! The result of a later attempt that has begun from the submitted files. That attempt never saw the outputs of
 //! the earlier ones, so it could not remove them.
 
 use crate::blob::Manifest;
 use crate::job::Ending;
 
-/// Those outputs of an `earlier` attempt that join the `own` ones of an attempt that has completed. An interruption
+/// Those outputs of an `earlier` attempt that join the `own` ones of the later one. An interruption
 /// leaves no trace. After a failure, a directory that both have written is that of the later one.
 #[must_use]
 pub fn inherited_outputs(earlier: &Ending, left: &Manifest, own: &Manifest) -> Manifest {
-    let mut files = if matches!(earlier, Ending::Stopped | Ending::Lost(_)) { Vec::new() } else { left.files.clone() };
+    if matches!(earlier, Ending::Stopped | Ending::Lost(_)) { Manifest::default() } else { outputs_beside(left, own) }
+}
+
+/// The files of `left` outside the directories of `own`.
+#[must_use]
+pub fn outputs_beside(left: &Manifest, own: &Manifest) -> Manifest {
+    let mut files = left.files.clone();
     files.retain(|file| {
         let top = file.path.split('/').next().unwrap_or_default();
         own.get(top).is_none() && own.below(top).is_empty()

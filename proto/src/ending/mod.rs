@@ -12,7 +12,7 @@ use std::time::Duration;
 
 pub use crash::{UNSYNCED_DIR, set_apart, surviving_end};
 pub use facts::{ContainerEnd, EndFact, EndRequest, Observations, StopCause, StoredEnd};
-pub use fresh_start::inherited_outputs;
+pub use fresh_start::{inherited_outputs, outputs_beside};
 
 use crate::checkpoint::saves::ProcessEnd;
 use crate::injected_bug::{InjectedBug, is_injected};

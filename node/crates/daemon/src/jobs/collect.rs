@@ -275,7 +275,7 @@ fn store_files(
     let restored = earlier::restored(jobs, run).outputs;
     let of_all_ranks =
         lock(&jobs.storing.of(run.attempt).saving).parts.add_beside(jobs, made.manifest.clone(), &restored);
-    let left = if has_completed { &earlier::for_success(jobs, run, left, &of_all_ranks) } else { left };
+    let left = if result.started_unix_ms > 0 { &earlier::inherited(jobs, run, left, &of_all_ranks) } else { left };
     let (mut manifest, incomplete) = save.add_to(jobs, run, merged(left, &of_all_ranks), is_last);
     make_links_relative(&mut manifest, &layout::work_dir(&jobs.context.home, run), "");
     let manifest = edge::with_modes(jobs, run, manifest, &made)?;

@@ -157,20 +157,26 @@ pub(crate) async fn for_result(jobs: &Jobs, run: &Run) -> CarriedFiles {
     CarriedFiles { artifacts: left.artifacts.then(&artifacts), ..left }
 }
 
-/// The part of what earlier attempts have `left` that joins the `own` outputs of one that has completed. Blocks.
-pub(crate) fn for_success(jobs: &Jobs, run: &Run, left: &Manifest, own: &Manifest) -> Manifest {
-    let has_continued = || attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE).exists();
-    let earlier = if left.files.is_empty() || has_continued() { None } else { find(jobs, run) };
+/// The part of what earlier attempts have `left` that joins the `own` outputs of one that has run. Blocks.
+pub(crate) fn inherited(jobs: &Jobs, run: &Run, left: &Manifest, own: &Manifest) -> Manifest {
+    let has_continued = attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE).exists();
+    let earlier = if left.files.is_empty() { None } else { find(jobs, run) };
+    let earlier = earlier.filter(|it| !has_continued || it.is_outdated);
     let Some(end) = earlier.and_then(|it| it.record.attempts[&it.key].finished.clone()) else { return left.clone() };
-    let kept = proto::ending::inherited_outputs(&end.ending, left, own);
+    let kept = if has_continued {
+        // A lost attempt lies between the two. It may have begun anew, or removed files.
+        proto::ending::outputs_beside(left, &restored(jobs, run).outputs)
+    } else {
+        proto::ending::inherited_outputs(&end.ending, left, own)
+    };
     let AttemptId { job, epoch, number } = end.attempt;
-    if let Some(file) = kept.files.first() {
-        let text = format!("warning: the result also has files of an attempt that has failed, such as {}", file.path);
+    if let Some(file) = kept.files.iter().find(|file| own.get(&file.path).is_none()) {
+        let text = format!("warning: the result also has files of an earlier attempt, such as {}", file.path);
         note_in_log(jobs, run, &text);
     }
     if left.files.iter().any(|file| own.get(&file.path).or(kept.get(&file.path)).is_none()) {
         let get = format!("fnode job get {job} --attempt {epoch}.{number}");
-        note_in_log(jobs, run, &format!("this attempt has begun anew; {get} has the files of the one before"));
+        note_in_log(jobs, run, &format!("some files of an earlier attempt do not count; {get} has them"));
     }
     kept
 }
