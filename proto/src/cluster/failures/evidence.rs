@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{AttemptResult, FORGOTTEN_AFTER, NodeFailures, PROJECTS_MAX, ProjectResults};
 use crate::event::AttemptFinished;
-use crate::id::{GroupId, JobId, NodeId};
+use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{Ending, GroupSpec, JobState, StartFailure, is_node_specific};
 use crate::record::JobRecord;
 use crate::role::JobRole;
@@ -62,6 +62,14 @@ impl Likeness {
     /// is a reason to try another node, but no proof.
     fn repeats(self, other: Self) -> bool {
         self.arguments == other.arguments || self.resembles(other)
+    }
+}
+
+impl AttemptResult {
+    /// The jobs of an array or a sweep share a specification, but each has its own index or parameters.
+    pub(super) fn has_arguments_of(&self, other: &Self) -> bool {
+        let are_single = [self, other].iter().all(|it| it.attempt.job.member == Member::Only);
+        self.attempt.job == other.attempt.job || (are_single && self.likeness.arguments == other.likeness.arguments)
     }
 }
 

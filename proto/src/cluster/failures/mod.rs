@@ -1,7 +1,7 @@
 //! Finds the nodes that fail jobs which succeed elsewhere. Such a node is always free, so it would get every job.
 //!
 //! Each node counts for itself, by project, from the endings in its log. A node with three failures in a row is a
-//! *suspect*, and similar jobs try the other nodes first. If they succeed there, it is *set aside* for the project.
+//! *suspect*, and similar jobs try the other nodes first. If the same arguments succeed there, it is *set aside*.
 //! `evidence.rs` reads the records, and `avoiding.rs` says which jobs a node then gets.
 
 mod avoiding;
@@ -154,9 +154,11 @@ impl ProjectResults {
         self.nodes.get(&node).is_some_and(|it| it.has_failed(likeness))
     }
 
-    fn succeeds_elsewhere(&self, likeness: Likeness) -> bool {
-        let successes = self.nodes.values().filter(|it| !it.has_failed(likeness)).flat_map(|it| &it.successes);
-        successes.filter(|it| it.likeness.resembles(likeness)).nth(SUCCESSES_MIN - 1).is_some()
+    /// Similar jobs alone prove nothing, because a script can fail for only some of its arguments.
+    fn succeeds_elsewhere(&self, failure: &AttemptResult) -> bool {
+        let others = self.nodes.values().filter(|it| !it.has_failed(failure.likeness));
+        let mut similar = others.flat_map(|it| &it.successes).filter(|it| it.likeness.resembles(failure.likeness));
+        (similar.clone().count() >= SUCCESSES_MIN && similar.any(|it| it.has_arguments_of(failure)))
             || is_injected(InjectedBug::BlameAnyNode)
     }
 
@@ -164,7 +166,7 @@ impl ProjectResults {
     fn judge(&mut self) {
         let broken = self.nodes.iter().filter(|(_, results)| {
             let Some(suspicion) = results.suspicion.filter(|it| !it.is_proven) else { return false };
-            results.in_a_row().take(suspicion.failures_needed()).all(|it| self.succeeds_elsewhere(it.likeness))
+            results.in_a_row().take(suspicion.failures_needed()).all(|it| self.succeeds_elsewhere(it))
         });
         for node in broken.map(|(&node, _)| node).collect::<Vec<_>>() {
             self.nodes.get_mut(&node).into_iter().flat_map(|it| &mut it.suspicion).for_each(|it| it.is_proven = true);

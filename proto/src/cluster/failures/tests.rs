@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::event::AttemptFinished;
-use crate::id::GroupId;
+use crate::id::{GroupId, Member};
 use crate::job::{Ending, GroupSpec};
 use crate::record::AttemptRecord;
 use crate::test_support::{ME, TWO, at, edit_group, learned, record, spec, submitted, view};
@@ -132,4 +132,32 @@ fn the_same_command_with_other_files_tries_another_node_until_that_fails_too() {
     assert!(view.avoids(at(9_000), ME, (group(9), &edited), |_| true));
     end(&mut view, 9_000, TWO, "a", 1);
     assert!(!view.avoids(at(9_000), ME, (group(9), &edited), |_| true));
+}
+
+#[test]
+fn a_script_that_fails_for_some_arguments_sets_no_node_aside_until_they_succeed_elsewhere() {
+    let mut view = view(&[TWO]);
+    for (ms, argument) in [(1, "a"), (2, "b"), (3, "c")] {
+        end(&mut view, ms, ME, argument, 1);
+    }
+    for (ms, argument) in (4..).zip(["d", "e", "f", "a", "b", "c"]) {
+        assert_eq!(view.failures.set_aside().count(), 0, "before {argument}");
+        assert!(avoids(&view, ms, argument), "similar jobs still try the other node first");
+        end(&mut view, ms, TWO, argument, 0);
+    }
+    assert_eq!(view.failures.set_aside().count(), 1);
+}
+
+#[test]
+fn an_array_that_fails_for_some_indices_sets_no_node_aside_until_they_succeed_elsewhere() {
+    let mut view = view(&[TWO]);
+    for (indices, number, node, code, aside) in [(1..4, 1, ME, 1, 0), (4..8, 1, TWO, 0, 0), (1..4, 2, TWO, 0, 1)] {
+        for index in indices {
+            let job = JobId { group: group(1), member: Member::Index(index) };
+            let attempt = AttemptId { job, epoch: 1, number };
+            let end = AttemptFinished::bare(attempt, Ending::Exited { code }, at(1).unix_ms, at(2).unix_ms);
+            view.failures.on_ended(at(2), node, &end, &script("a"));
+        }
+        assert_eq!(view.failures.set_aside().count(), aside);
+    }
 }
