@@ -165,6 +165,10 @@ pub struct History {
     last_number: u64,
     /// The labels of the versions from copies of a job that do not count, with those that stand for them.
     superseded: BTreeMap<String, String>,
+    /// The aliases that were set for a superseded version, with its label.
+    moved_aliases: BTreeMap<String, String>,
+    /// The labels of the versions from copies that do not count, if the copy that counts has added none.
+    unreplaced: BTreeSet<String>,
 }
 
 impl History {

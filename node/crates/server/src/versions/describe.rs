@@ -54,7 +54,7 @@ pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &
         format!("{lost} is from a copy of its job that does not count, so the metrics and aliases are those of {kept}")
     });
     AssetInfo {
-        conflict: Vec::from_iter(renamed.chain(superseded)).join("; "),
+        conflict: Vec::from_iter(renamed.chain(superseded).chain(history.copy_warnings())).join("; "),
         kind: kind.into(),
         name,
         project: asset.project,
