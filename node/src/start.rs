@@ -152,7 +152,7 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
             "the daemon stopped because of a bug; please report the messages above and the output of fnode version";
         return Err(CliError::Start(what.to_owned()));
     }
-    handle.departure().map_or(Ok(Exit::Done), |(why, is_whole)| super::temporary::ending(&home, why, is_whole))
+    handle.departure().map_or(Ok(Exit::Done), |(_, is_whole)| super::temporary::ending(&home, is_whole))
 }
 
 /// Waits for SIGTERM or Ctrl-C. After that, another signal ends the process at once. A temporary node ignores further

@@ -12,7 +12,6 @@ use cli::output::{Printer, say};
 use cli::settings::{Setting, SettingOrigin, Variables};
 use daemon::Home;
 use daemon::temporary::TemporaryConfig;
-use proto::temporary::Departure;
 
 use crate::settings::{Settings, host_name};
 
@@ -73,16 +72,15 @@ fn remove_home(dir: &Path) {
 }
 
 /// The result of a node that has left.
-pub(super) fn ending(home: &Home, why: Departure, has_handed_over: bool) -> Result<Exit, CliError> {
-    match (why, has_handed_over) {
-        (Departure::OlderMember, _) => Err(CliError::Start(format!("this node has left, because {why}"))),
-        (_, true) => Ok(Exit::Done),
-        (_, false) => Err(CliError::Start(format!(
-            "this node has left before it could hand everything over, and its jobs run again; to send the rest, run: \
-             fnode start --temporary --home {}",
-            home.dir().display()
-        ))),
+pub(super) fn ending(home: &Home, has_handed_over: bool) -> Result<Exit, CliError> {
+    if has_handed_over {
+        return Ok(Exit::Done);
     }
+    Err(CliError::Start(format!(
+        "this node has left before it could hand everything over, and its jobs run again; to send the rest, run: \
+             fnode start --temporary --home {}",
+        home.dir().display()
+    )))
 }
 
 pub(crate) fn config(args: &TemporaryArgs) -> Option<TemporaryConfig> {

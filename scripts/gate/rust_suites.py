@@ -85,7 +85,7 @@ def tests_with_nodes() -> Iterator[Step]:
     folder, main_paths, features = "cluster-tests/tests/cluster/", "|".join(MAIN_PATHS), "|".join(FEATURES)
     more: dict[str, Any] = {"cpus": CPUS, "inputs": (*inputs.PROGRAM, folder)}
     yield tests("Rust, lost nodes, copies and the cache", DEFAULT, folder, main_paths, **more)
-    yield tests("Rust, upgrades from the first release", PACKAGING, folder, "^upgrade::", needs=["earlier releases"], **more)
+    yield tests("Rust, upgrades from 0.3.0", PACKAGING, folder, "^upgrade::", needs=["earlier releases"], **more)
     more.update(wants=("install moto",))
     yield tests("Rust, clusters", GATE, folder, features, **more)
     yield tests("Rust, clusters, other cases", THOROUGH, folder, skip=f"{main_paths}|{features}|^upgrade::|{SLOW}", **more)

@@ -368,8 +368,6 @@ def environment_tests() -> Iterator[Step]:
         yield tool(name, tier=THOROUGH)
     needs = ["install poetry", "install build-wheels"]
     yield with_nodes("environments, tools", [*UNITTEST, "test_tools"], needs, tier=THOROUGH, **more)
-    released = [*UNITTEST, "test_tools", "-k", "a_released_node"]
-    yield with_nodes("environments on a node of 0.2.0", released, [*needs, "earlier releases"], tier=PACKAGING, **more)
 
 
 def cache_tests() -> Iterator[Step]:

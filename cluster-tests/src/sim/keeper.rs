@@ -122,13 +122,13 @@ impl World {
             let at = *self.index.get(&node)?;
             let answers = at == host || (self.network.is_open(host, at) && self.hosts[at].daemon.is_some());
             let away_ms = last.away_since_ms.get(&node).map_or(0, |since_ms| self.now_us / 1_000 - since_ms);
+            let capacity = &self.hosts[at].capacity;
             Some(Disk {
                 node,
                 away_ms: (!answers).then_some(away_ms),
-                has_keeper: !self.hosts[at].capacity.is_temporary(),
                 is_drained: seen.record.is_drained(),
                 is_failing: false,
-                room: keeping::room(self.hosts[at].capacity.disk_free.0, 0, None),
+                room: if capacity.is_temporary() { 0 } else { keeping::room(capacity.disk_free.0, 0, None) },
                 retention_ms: None,
                 clock_ahead_ms: answers.then(|| clock(at).cast_signed() - clock(host).cast_signed()),
             })

@@ -10,11 +10,13 @@ use super::invariants::Violation;
 use super::plan::Plan;
 use super::world::{SimEvent, World};
 
-/// The version of the release without sweeps.
-pub(crate) const FIRST_RELEASE: &str = "0.1.0";
+/// The oldest release that is not refused.
+pub(crate) const OLDEST_RELEASE: &str = "0.3.0";
+/// A feature which that release lacks. The sweeps of these plans need it.
+pub(crate) const NEWER_FEATURE: Feature = Feature::StartOptions;
 
 impl Plan {
-    /// The plan of `seed` with sweeps, and with hosts of three releases.
+    /// The plan of `seed` with sweeps, and with hosts of two releases.
     #[must_use]
     pub fn upgrades(seed: u64) -> Self {
         Self { upgrades: true, calm: false, ..Self::sweeps(seed) }
@@ -26,15 +28,17 @@ impl Host {
         match index % 3 {
             _ if plan.contention || plan.long_work => self.install_current_release(),
             _ if !plan.upgrades => {}
-            1 if index < plan.hosts => self.software = FIRST_RELEASE,
-            2 if index < plan.hosts => self.software = "0.2.0",
+            1 if index < plan.hosts => {
+                self.software = OLDEST_RELEASE;
+                self.capacity.labels.extend(Feature::labels().take(Feature::Engines as usize + 1));
+            }
             _ => self.install_current_release(),
         }
         self
     }
 
     fn install_current_release(&mut self) {
-        self.software = "0.3.0";
+        self.software = "0.5.0";
         self.capacity.labels.extend(Feature::labels());
     }
 }

@@ -108,9 +108,10 @@ impl World {
         let now = self.hosts[host].now(self.now_us);
         let group = GroupId::v7(now.unix_ms, self.rng.random());
         let mut spec = if self.plan.churn { churn_spec(self.submissions.len()) } else { self.any_spec(host) };
-        if self.plan.sweeps && self.hosts[host].software != super::upgrades::FIRST_RELEASE && self.rng.random_bool(0.8)
+        if self.plan.sweeps && self.hosts[host].software != super::upgrades::OLDEST_RELEASE && self.rng.random_bool(0.8)
         {
             super::sweeps::make_sweep(&mut spec, &mut self.rng);
+            super::upgrades::NEWER_FEATURE.require(&mut spec.requirement, self.plan.upgrades);
         }
         if self.plan.contention {
             super::contention::add_options(&mut spec, &mut self.rng);

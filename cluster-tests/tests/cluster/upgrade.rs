@@ -41,41 +41,22 @@ fn a_job_runs_on_while_the_program_of_its_node_is_replaced() {
 }
 
 #[test]
-fn a_node_that_cannot_show_the_files_of_a_running_job_is_named() {
-    let Some(older) = older() else { return };
-    let mut lab = Lab::empty();
-    lab.add(&older);
-    lab.add(&Launch::default());
-    lab.wait_for_members(&[0, 1]);
-    let job = lab.submit_id(1, &["--node", lab.name(0)], "sleep 600");
-    lab.wait_state(1, &job, SOON, &["running"]);
-    let listed = lab.fnode(1, &["job", "files", &job]);
-    // The older program may know the request already.
-    let line = format!("fnode: node {} is too old to show the files of running jobs; upgrade", lab.name(0));
-    assert!(listed.stderr.starts_with(&line) || listed.stderr.ends_with("the job still runs\n"), "{}", listed.stderr);
-
-    lab.shutdown(0);
-    lab.upgrade(0);
-    lab.restart(0);
-    wait_for("the files are listed", READY_MAX, || (lab.fnode(1, &["job", "files", &job]).code == 0).then_some(()));
-}
-
-#[test]
 fn an_older_node_passes_on_a_job_with_new_options_and_runs_it_after_its_upgrade() {
     let Some(older) = older() else { return };
     let mut lab = Lab::empty();
     lab.add(&older);
     lab.add(&Launch::default());
     lab.wait_for_members(&[0, 1]);
-    let job = lab.submit_id(1, &["--node", lab.name(0), "--checkpoint", "outputs"], "ls");
+    let job = lab.submit_id(1, &["--node", lab.name(0), "--lost-after", "10m"], "echo ran");
     let plain = lab.submit_id(1, &["--node", lab.name(0)], "true");
     lab.wait_ended(0, &plain, SOON);
+    lab.wait_state(0, &job, SOON, &["queued"]);
 
     lab.shutdown(0);
     lab.upgrade(0);
     lab.restart(0);
     lab.wait_ended(0, &job, READY_MAX);
-    assert!(lab.logs(0, &job).starts_with("outputs\n"), "only a node that knows the option makes the directory");
+    assert_eq!(lab.logs(0, &job), "ran\n");
 }
 
 #[test]

@@ -10,8 +10,6 @@ import unittest
 
 from projects import TARGET, TOOLS, ProjectCase
 
-import tiers
-
 SETUPTOOLS = '[build-system]\nrequires = ["setuptools"]\nbuild-backend = "setuptools.build_meta"\n'
 DEMO = '[project]\nname = "demo"\nversion = "0.1"\n'
 OWN = 'V = "from the project"\n'
@@ -107,20 +105,6 @@ class PipAndUv(ToolCase):
         self.write({"setup.py": "from setuptools import setup\nimport no_torch\nsetup()"})
         for node in self.lab.nodes:
             self.assertRegex(self.python("", "--node", node), "could not be built: .*No module named 'no_torch'")
-
-    @tiers.packaging
-    @unittest.skipUnless((TARGET / "older/01e73e6/fnode").exists(), "scripts/build-older builds it")
-    def test_a_released_node_gets_only_the_jobs_that_it_builds_right(self):
-        self.start("new", "uv")
-        self.lab.programs["old"] = TARGET / "older/01e73e6/fnode"
-        self.start("old", "uv", UV_DEFAULT_INDEX=f"{self.url}/main/")
-        self.write({"pyproject.toml": DEMO + 'dependencies = ["tinya"]\n' + SETUPTOOLS.replace("setuptools", "none")})
-        of_release = ["submit", "--node", "new", "--wait", "--", "python", "-c", "import tinya"]
-        self.lab.run("old", *of_release, cwd=self.project)
-        job = self.lab.json("new", "submit", "--node", "old", "--", "true", cwd=self.project)["id"]
-        self.assertIn("for the Python environment of this project", self.fnode("job", "explain", job))
-        self.replace({"requirements.txt": "tinya\n"})
-        self.assertIn("got 1.0 from main", self.value("tinya", "--node", "old"))
 
 
 class Poetry(ToolCase):

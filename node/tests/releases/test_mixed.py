@@ -7,18 +7,6 @@ import unittest
 from history import PIPELINE, SWEEP
 from nodes import FIFTH, FIRST, FOURTH, ROOT, SECOND, THIRD, Nodes, current_program, until
 
-CONDITION = """
-steps:
-  check:
-    command: [python3, -c, "import foundations; foundations.log_metric('accuracy', 0.5)"]
-    nodes: [new]
-  publish:
-    command: [touch, MARK]
-    inputs: [check]
-    if: check.accuracy >= 0.9
-    cpus: 2
-"""
-
 
 class MixedCluster(unittest.TestCase):
     def setUp(self):
@@ -93,9 +81,7 @@ class MixedCluster(unittest.TestCase):
         gate.touch()
         for node in names:
             job = self.nodes.reached(node, running, "completed")
-            # Nodes of the first release start a job again after its daemon was restarted, also without an upgrade.
-            if release != FIRST:
-                self.assertEqual(len(job["attempts"]), 1, job["attempts"])
+            self.assertEqual(len(job["attempts"]), 1, job["attempts"])
             last = job["attempts"][-1]["id"]
             self.assertEqual(self.nodes.run(node, "logs", running, "--attempt", last), "start\nend\n")
             self.nodes.reached(node, queued, "completed")
@@ -115,76 +101,57 @@ class NewestRelease(MixedCluster):
 
 
 class EarlierReleases(MixedCluster):
-    def test_a_step_with_a_condition_waits_for_the_upgrade_of_the_only_node_with_room(self):
-        self.start("new", None, "--cpus", "1")
-        self.start("veteran", FIRST)
-        mark = self.nodes.shared / "published"
-        self.nodes.write("pipeline.yaml", CONDITION.replace("MARK", str(mark)))
-        self.nodes.run("new", "pipeline", "run", "pipeline.yaml", "--name", "guarded")
-        until(lambda: self.steps("new", "guarded")["check"]["state"] == "completed", "the first step ends")
-        # This job is behind the step in the queue, so the node has had its chance to take the step.
-        self.nodes.submit("new", "true", "--cpus", "2", "--wait")
-        self.assertFalse(mark.exists(), "the step has run although its condition is false")
-        explanation = self.nodes.run("new", "job", "explain", "guarded.publish")
-        self.assertRegex(explanation, "veteran.*upgrade|upgrade.*veteran")
-
-        self.upgrade("veteran")
-        self.assertEqual(self.ended("new", "pipeline", "guarded")["counts"], {"completed": 1, "skipped": 1})
-        self.assertFalse(mark.exists())
-
-    def test_an_older_node_gets_the_outputs_of_a_reused_job(self):
-        self.start("new", None)
-        self.start("old", "7bb5898")
-        submit = ["submit", "--cache", "--no-bundle", "--project=p", "--wait", "--", "sh", "-c", "echo made >out"]
-        first, second = (self.nodes.json("new", *submit) for _ in range(2))
-        self.assertEqual((first["node"]["name"], second["reused_from"]), ("new", first["id"]))
-        self.nodes.run("new", "job", "delete", first["id"], "--yes")
-        self.nodes.run("new", "gc")
-        self.nodes.run("old", "job", "get", second["id"], "--to", self.nodes.base / "got")
-        self.assertEqual((self.nodes.base / "got/out").read_text(), "made\n")
+    def check_refusal_of(self, release):
+        gate = self.nodes.shared / "gate"
+        self.start("new", release)
+        self.start("old", release)
+        job = self.nodes.submit("old", f"until [ -e {gate} ]; do sleep 0.05; done; echo end", "--node", "old")
+        self.nodes.reached("new", job, "running")
+        self.nodes.run("new", "shutdown")
+        del self.nodes.programs["new"]
+        self.nodes.restart("new")
+        until(lambda: "it refuses old (fnode 0." in self.nodes.run("new", "status"), "status names the old node")
+        self.assertEqual(sorted(self.nodes.alive("new")), ["new"])
         self.upgrade("old")
-        self.assertEqual(self.nodes.json("old", "job", "show", second["id"])["reused_from"], first["id"])
+        until(lambda: "it refuses" not in self.nodes.run("new", "status"), "status forgets the refusal")
+        logs = "".join(log.read_text() for log in self.nodes.home("new").rglob("daemon.log"))
+        self.assertEqual(logs.count("refused node old"), 1, logs)
+        gate.touch()
+        self.assertEqual(len(self.nodes.reached("new", job, "completed")["attempts"]), 1)
+        self.assertEqual(self.nodes.run("new", "logs", job), "end\n")
 
-    def test_jobs_of_an_older_node_or_runner_cannot_be_entered(self):
+    def test_the_first_release_is_refused_and_keeps_its_job_through_the_upgrade(self):
+        self.check_refusal_of(FIRST)
+
+    def test_the_second_release_is_refused_and_keeps_its_job_through_the_upgrade(self):
+        self.check_refusal_of(SECOND)
+
+    def test_the_third_release_is_refused_and_keeps_its_job_through_the_upgrade(self):
+        self.check_refusal_of(THIRD)
+
+    def test_a_join_to_an_outdated_node_fails_with_the_steps(self):
+        self.start("old", THIRD)
+        with self.assertRaisesRegex(Exception, r"runs fnode 0\.2\.1.*fnode shutdown"):
+            self.start("new", None)
+
+    def test_an_outdated_node_that_joins_is_told_to_upgrade(self):
         self.start("new", None)
+        with self.assertRaisesRegex(Exception, "upgrade this node"):
+            self.start("old", THIRD)
+
+    def test_jobs_of_an_older_runner_cannot_be_entered(self):
         self.start("old", SECOND)
-        job = self.nodes.json("new", "submit", "--no-bundle", "--project", "p", "--node", "old", "--", "sleep", "1000")
-        until(lambda: self.nodes.json("new", "job", "show", job["id"])["state"] == "running", "the job runs")
-        with self.assertRaisesRegex(Exception, "older release.*upgrade old"):
-            self.nodes.run("new", "exec", job["id"], "true")
+        job = self.nodes.submit("old", "sleep 1000")
+        self.nodes.reached("old", job, "running")
         self.upgrade("old")
         with self.assertRaisesRegex(Exception, "runner of an older release"):
-            self.nodes.run("new", "exec", job["id"], "true")
-
-    def test_the_second_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
-        self.check_pipelines_and_sweeps_with(SECOND)
-
-    def test_the_third_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
-        self.check_pipelines_and_sweeps_with(THIRD)
+            self.nodes.run("old", "exec", job, "true")
 
     def test_the_fourth_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
         self.check_pipelines_and_sweeps_with(FOURTH)
 
-    def test_files_travel_to_and_from_the_first_release(self):
-        self.check_files_travel_with(FIRST)
-
-    def test_files_travel_to_and_from_the_second_release(self):
-        self.check_files_travel_with(SECOND)
-
-    def test_files_travel_to_and_from_the_third_release(self):
-        self.check_files_travel_with(THIRD)
-
     def test_files_travel_to_and_from_the_fourth_release(self):
         self.check_files_travel_with(FOURTH)
-
-    def test_a_job_completes_although_a_cluster_of_the_first_release_is_upgraded(self):
-        self.check_upgrade_from(FIRST)
-
-    def test_a_job_runs_on_while_a_cluster_of_the_second_release_is_upgraded(self):
-        self.check_upgrade_from(SECOND)
-
-    def test_a_job_runs_on_while_a_cluster_of_the_third_release_is_upgraded(self):
-        self.check_upgrade_from(THIRD)
 
     def test_a_job_runs_on_while_a_cluster_of_the_fourth_release_is_upgraded(self):
         self.check_upgrade_from(FOURTH)

@@ -8,17 +8,10 @@ use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::view::{NodeView, View};
 
-/// The version of the release that has no feature.
-const FIRST_RELEASE: &str = "0.1.0";
-
 impl NodeView {
     /// Whether the software of the node has this feature.
     #[must_use]
     pub fn has(&self, feature: Feature) -> bool {
-        self.announces(feature) || (feature <= Feature::Pipelines && self.software() != Some(FIRST_RELEASE))
-    }
-
-    fn announces(&self, feature: Feature) -> bool {
         self.capacity.labels.contains_key(feature.texts().0)
     }
 
@@ -36,22 +29,14 @@ impl View {
         let is_missing = |key: &&str| {
             key.starts_with(LABEL_PREFIX) && seen.advert.is_some() && !seen.capacity.labels.contains_key(*key)
         };
-        let of_job = Feature::of_job(spec).find(|&feature| !seen.has(feature)).map(|feature| feature.texts().0);
-        of_job.or_else(|| spec.requirement.labels.keys().map(String::as_str).find(is_missing))
+        spec.requirement.labels.keys().map(String::as_str).find(is_missing)
     }
 
-    /// Makes a new job require the labels of its features, so that also an older coordinator keeps it from older nodes.
-    /// The second release has these features without their labels. Its nodes still get such jobs while no member lacks
-    /// the feature.
+    /// Makes a new job require the labels of its features. Its entry can reach a refused node through one of 0.4.0.
     pub(crate) fn require_features(&self, spec: &mut GroupSpec) {
-        Feature::ALL
-            .iter()
-            .filter(|&&it| it <= Feature::Pipelines)
-            .for_each(|it| it.require(&mut spec.requirement, false));
-        for feature in Feature::of_job(spec).filter(|_| !is_injected(InjectedBug::IgnoreFeatures)) {
-            let nodes = || self.nodes.values();
-            let is_needed = nodes().any(|seen| !seen.has(feature)) || nodes().all(|seen| seen.announces(feature));
-            feature.require(&mut spec.requirement, is_needed);
+        let Some(own) = self.nodes.get(&self.me) else { return };
+        for feature in Feature::of_job(spec).filter(|&feature| own.has(feature)) {
+            feature.require(&mut spec.requirement, true);
         }
     }
 }
@@ -86,23 +71,19 @@ mod tests {
     use crate::role::JobRole;
 
     #[test]
-    fn a_step_requires_its_label_unless_that_would_only_exclude_the_second_release() {
+    fn a_step_requires_its_label() {
         use crate::message::Advert;
         use crate::test_support::{ME, TWO, group, spec};
         let mut step = spec(1);
         step.role = JobRole::Step { pipeline: group(1), name: "publish".to_owned(), plan: None };
         let current = Capacity { labels: Feature::labels().collect(), ..Capacity::default() };
-        for (software, capacity, is_required, may_run) in [
-            (FIRST_RELEASE, Capacity::default(), true, false),
-            ("0.2.0", Capacity::default(), false, true),
-            ("0.3.0", current.clone(), true, true),
-        ] {
+        for (capacity, may_run) in [(Capacity::default(), false), (current.clone(), true)] {
             let mut view = View::new(ME);
             view.on_advert(ME, Advert { capacity: current.clone(), ..Advert::default() });
-            view.on_advert(TWO, Advert { software: software.to_owned(), capacity, ..Advert::default() });
+            view.on_advert(TWO, Advert { capacity, ..Advert::default() });
             view.require_features(&mut step);
-            assert_eq!(!step.requirement.labels.is_empty(), is_required, "{software}");
-            assert_eq!(view.missing_feature(TWO, &step).is_none(), may_run, "{software}");
+            assert!(Feature::Pipelines.is_required(&step.requirement));
+            assert_eq!(view.missing_feature(TWO, &step).is_none(), may_run);
         }
     }
 }

@@ -4,7 +4,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::ranking::rank_for;
 use crate::view::{NodeView, Presence, View};
@@ -47,24 +46,21 @@ impl Nodes<'_> {
         let is_up = |node| self.presence(node) == Presence::Up;
         let is_able = |&(&node, seen): &(&NodeId, &NodeView)| match duty {
             Duty::Group(view, group) => view.can_coordinate(node, group),
-            Duty::Service => is_up(node) && seen.has(Feature::Services) && !seen.is_temporary(),
-            Duty::Schedule => is_up(node) && seen.has(Feature::Schedules) && !seen.is_temporary(),
+            Duty::Service | Duty::Schedule => is_up(node) && !seen.is_temporary(),
             Duty::Counter | Duty::Tracker => node == self.me || seen.connected,
             Duty::Journal { .. } => is_up(node),
             Duty::Lease { silent } => node == self.me || (is_up(node) && !silent.contains(&node)),
         };
         let mut able: Vec<_> = self.all.iter().filter(is_able).collect();
         // Temporary nodes come last, so they serve their own jobs only while they reach no permanent node.
-        let all_agree = able.iter().all(|(_, seen)| seen.advert.is_none() || seen.has(Feature::PermanentDuties));
         able.sort_by_cached_key(|&(&node, seen)| {
             let is_full = seen.is_disk_full();
             let comes_later = match duty {
-                Duty::Schedule => is_full,
-                Duty::Service => all_agree && is_full,
+                Duty::Service | Duty::Schedule => is_full,
                 Duty::Journal { last_writer } => last_writer != Some(node),
                 _ => false,
             };
-            (all_agree && seen.is_temporary(), comes_later, Reverse(rank_for(key, node)))
+            (seen.is_temporary(), comes_later, Reverse(rank_for(key, node)))
         });
         able.into_iter().map(|(&node, _)| node).collect()
     }
@@ -84,43 +80,41 @@ mod tests {
     use crate::test_support::{ME, TWO};
 
     #[test]
-    fn a_full_node_controls_services_only_beside_an_older_release() {
-        for is_upgraded in [false, true] {
-            let mut view = View::new(ME);
-            for (node, free) in [(ME, 0), (TWO, 1 << 40)] {
-                let labels = Feature::labels().filter(|(key, _)| is_upgraded || !key.ends_with("duties")).collect();
-                let capacity = Capacity { labels, disk_free: crate::size::ByteSize(free), ..Capacity::default() };
-                view.on_advert(node, Advert { version: (1, 1), capacity, ..Advert::default() });
-                let seen = view.nodes.get_mut(&node).unwrap();
-                (seen.connected, seen.liveness) = (true, Some(Liveness::Alive));
-            }
-            let nodes = Nodes { me: ME, all: &view.nodes };
-            assert_eq!((0..32).all(|byte| nodes.responsible(&[byte; 16], Duty::Service) == Some(TWO)), is_upgraded);
+    fn a_full_node_controls_no_services() {
+        let mut view = View::new(ME);
+        for (node, free) in [(ME, 0), (TWO, 1 << 40)] {
+            let capacity = Capacity { disk_free: crate::size::ByteSize(free), ..Capacity::default() };
+            view.on_advert(node, Advert { version: (1, 1), capacity, ..Advert::default() });
+            let seen = view.nodes.get_mut(&node).unwrap();
+            (seen.connected, seen.liveness) = (true, Some(Liveness::Alive));
         }
+        let nodes = Nodes { me: ME, all: &view.nodes };
+        assert!((0..32).all(|byte| nodes.responsible(&[byte; 16], Duty::Service) == Some(TWO)));
     }
 
     #[test]
-    fn a_temporary_node_has_duties_only_beside_an_older_release() {
+    fn a_temporary_node_has_no_duties_beside_a_permanent_one() {
         let silent = BTreeSet::new();
-        for is_upgraded in [false, true] {
-            let mut view = View::new(ME);
-            for (node, incarnation) in [(ME, 1), (TWO, crate::entry::FIRST_INCARNATION)] {
-                let labels = Feature::labels().filter(|(key, _)| is_upgraded || node == ME || !key.ends_with("duties"));
-                let capacity = Capacity { labels: labels.collect(), ..Capacity::default() };
-                view.on_advert(node, Advert { version: (incarnation, 1), capacity, ..Advert::default() });
-                let seen = view.nodes.get_mut(&node).unwrap();
-                (seen.connected, seen.liveness) = (true, Some(Liveness::Alive));
+        let mut view = View::new(ME);
+        for (node, incarnation) in [(ME, 1), (TWO, crate::entry::FIRST_INCARNATION)] {
+            view.on_advert(node, Advert { version: (incarnation, 1), ..Advert::default() });
+            let seen = view.nodes.get_mut(&node).unwrap();
+            (seen.connected, seen.liveness) = (true, Some(Liveness::Alive));
+        }
+        for (me, key) in (0..32).flat_map(|byte| [ME, TWO].map(|me| (me, [byte; 16]))) {
+            let chosen = |duty| Nodes { me, all: &view.nodes }.responsible(&key, duty).unwrap();
+            let released =
+                std::cmp::max_by_key(ME, TWO, |node| *blake3::hash(&[&key[..], &node.0].concat()).as_bytes());
+            assert_eq!(
+                std::cmp::max_by_key(ME, TWO, |&node| rank_for(&key, node)),
+                released,
+                "all releases rank alike"
+            );
+            for duty in [Duty::Counter, Duty::Journal { last_writer: None }, Duty::Lease { silent: &silent }] {
+                assert_eq!(chosen(duty), ME, "{duty:?}");
             }
-            for (me, key) in (0..32).flat_map(|byte| [ME, TWO].map(|me| (me, [byte; 16]))) {
-                let chosen = |duty| Nodes { me, all: &view.nodes }.responsible(&key, duty).unwrap();
-                let released =
-                    std::cmp::max_by_key(ME, TWO, |node| *blake3::hash(&[&key[..], &node.0].concat()).as_bytes());
-                for duty in [Duty::Counter, Duty::Journal { last_writer: None }, Duty::Lease { silent: &silent }] {
-                    assert_eq!(chosen(duty), if is_upgraded { ME } else { released }, "{duty:?}");
-                }
-                assert_eq!(chosen(Duty::Journal { last_writer: Some(TWO) }), if is_upgraded { ME } else { TWO });
-                assert_eq!([Duty::Service, Duty::Schedule, Duty::Group(&view, GroupId(key))].map(chosen), [ME; 3]);
-            }
+            assert_eq!(chosen(Duty::Journal { last_writer: Some(TWO) }), ME);
+            assert_eq!([Duty::Service, Duty::Schedule, Duty::Group(&view, GroupId(key))].map(chosen), [ME; 3]);
         }
     }
 }

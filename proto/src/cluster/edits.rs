@@ -1,12 +1,10 @@
 //! What users change about a job after its submission: a hold, the priority, the timeout and the limit of an array.
 //!
 //! An edit is a tag with a key that users cannot write, so all releases store and merge it. The last writer wins.
-//! Only nodes with [`Feature::JobEdits`] coordinate a group that has one.
 
 use std::sync::Arc;
 
 use crate::event::{Event, Mark};
-use crate::feature::Feature;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::record::{GroupRecord, JobRecord, Marks, Stamp};
@@ -167,12 +165,6 @@ impl View {
         let live = self.groups.get(&job.group).filter(|_| !is_injected(InjectedBug::IgnoreHold));
         live.is_some_and(|live| live.record.is_on_hold(live.jobs.get(&job.member)))
     }
-
-    /// Whether `node` is known to ignore an edit of `group`.
-    pub(crate) fn ignores_edits(&self, node: NodeId, group: GroupId) -> bool {
-        self.groups.get(&group).is_some_and(|live| live.record.marks.is_edited())
-            && self.nodes.get(&node).is_some_and(|seen| seen.advert.is_some() && !seen.has(Feature::JobEdits))
-    }
 }
 
 #[cfg(test)]
@@ -216,21 +208,5 @@ mod tests {
             edit(&mut view, JobId::only(group(7)), JobEdit::ArrayLimit(jobs), time);
             assert_eq!(view.groups[&group(7)].record.array_limit(), expected);
         }
-    }
-
-    #[test]
-    fn a_node_of_an_earlier_release_does_not_coordinate_an_edited_group() {
-        let mut view = view(&[TWO]);
-        let current = crate::Capacity { labels: Feature::labels().collect(), ..capacity(4_000) };
-        assert!(view.on_advert(ME, advert(2, &current, Accepting::Yes)));
-        for (number, job) in [(7, JobId::only(group(7))), (8, member(8, 1))] {
-            submitted(&mut view, group(number), array(2), 1, TWO);
-            assert!(view.can_coordinate(TWO, group(number)));
-            edit(&mut view, job, JobEdit::Hold(true), 1);
-            assert!(!view.can_coordinate(TWO, group(number)));
-            assert_eq!(view.next_coordinator(group(number)), Some(ME));
-        }
-        edit(&mut view, JobId::only(group(7)), JobEdit::Hold(false), 2);
-        assert!(view.can_coordinate(TWO, group(7)));
     }
 }

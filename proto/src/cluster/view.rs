@@ -8,7 +8,6 @@ use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::duty::{Duty, Nodes};
 use crate::entry::Position;
 use crate::failures::NodeFailures;
-use crate::feature::Feature;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{GroupSpec, JobState};
 use crate::log::VersionVector;
@@ -163,12 +162,6 @@ impl View {
         self.presence(node) == Presence::Up
     }
 
-    /// Whether `node` can report the jobs of all groups in one message.
-    #[must_use]
-    pub fn supports_recounts(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_none_or(|seen| seen.has(Feature::LargeClusters))
-    }
-
     /// All other nodes that are available.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_up = |&(&node, seen): &(&NodeId, &NodeView)| node != self.me && seen.presence() == Presence::Up;
@@ -179,9 +172,7 @@ impl View {
     pub(crate) fn can_coordinate(&self, node: NodeId, group: GroupId) -> bool {
         let is_stopped = || self.groups.get(&group).is_some_and(|live| live.record.stop.is_some());
         let has_features = || self.spec(group).is_none_or(|spec| self.missing_feature(node, spec).is_none());
-        self.is_up(node)
-            && !self.is_temporary(node)
-            && ((has_features() && !self.ignores_edits(node, group)) || is_stopped())
+        self.is_up(node) && !self.is_temporary(node) && (has_features() || is_stopped())
     }
 
     /// The next coordinator of `group` if the current one is lost: the node with the highest rank that can coordinate it.
@@ -403,13 +394,6 @@ impl NodeView {
         self.advert.as_ref().map(|advert| advert.used.clone()).unwrap_or_default()
     }
 
-    /// Software version according to its last advert or else to the log.
-    #[must_use]
-    pub fn software(&self) -> Option<&str> {
-        let from_advert = self.advert.as_ref().map(|advert| advert.software.as_str());
-        from_advert.or_else(|| self.record.joined.as_ref().map(|(_, _, software)| software.as_str()))
-    }
-
     /// Version of its last advert.
     #[must_use]
     pub fn version(&self) -> (u64, u64) {
@@ -599,11 +583,9 @@ mod tests {
     #[test]
     fn a_drained_node_accepts_no_new_jobs() {
         let mut seen = NodeView::default();
-        assert_eq!((seen.accepting(), seen.software(), seen.version()), (Accepting::Starting, None, (0, 0)));
+        assert_eq!((seen.accepting(), seen.version()), (Accepting::Starting, (0, 0)));
         let stamp = Stamp { hlc: crate::Hlc::default(), position: test_support::position(TWO), event: 0 };
-        seen.record.joined = Some((stamp, "lab-7".to_owned(), "0.2.0".to_owned()));
-        assert_eq!(seen.software(), Some("0.2.0"));
-        let advert = |accepting| Advert { software: "0.3.0".to_owned(), accepting, ..Advert::default() };
+        let advert = |accepting| Advert { accepting, ..Advert::default() };
         for (drained, said, expected) in [
             (false, Accepting::Yes, Accepting::Yes),
             (true, Accepting::Yes, Accepting::Draining),
@@ -611,7 +593,7 @@ mod tests {
         ] {
             seen.advert = Some(advert(said));
             seen.record.drained = Some((stamp, drained));
-            assert_eq!((seen.accepting(), seen.software()), (expected, Some("0.3.0")));
+            assert_eq!(seen.accepting(), expected);
         }
     }
 

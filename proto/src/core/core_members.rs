@@ -9,7 +9,6 @@ use crate::advert_message::AdvertMessage;
 use crate::cluster::doubts::{DoubtMessage, Hearing, LOOK_EVERY, LifeSign};
 use crate::congestion::Congestion;
 use crate::core_io::{Effect, News, Now};
-use crate::feature::Feature;
 use crate::id::NodeId;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::membership::{self, Liveness};
@@ -224,9 +223,7 @@ impl Core {
             out.effects.push(Effect::Listen { node, within });
             let witnesses = if hearing >= Hearing::AskOthers { self.witnesses() } else { Vec::new() };
             for to in witnesses.into_iter().chain((hearing >= Hearing::Knock).then_some(node)) {
-                // An earlier release gets a message that it can read, and that changes nothing.
-                let reads_frames = self.view.nodes[&to].has(Feature::SeveralNodes);
-                out.send(to, if reads_frames { DoubtMessage::Ask(node).into() } else { Message::Cancel(Vec::new()) });
+                out.send(to, DoubtMessage::Ask(node).into());
             }
             if liveness == Liveness::Down {
                 self.on_given_up(now, node, out);

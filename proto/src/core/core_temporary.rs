@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::Core;
 use crate::core_io::{Effect, News, Now};
 use crate::event::AttemptFinished;
-use crate::feature::Feature;
 use crate::id::NodeId;
 use crate::job::Ending;
 use crate::message::Accepting;
@@ -126,11 +125,9 @@ impl Core {
             return;
         }
         self.worker.set_time_left(self.temporary.lifetime.time_left(now.at));
-        let is_older = |seen: &NodeView| seen.advert.is_some() && !seen.has(Feature::Temporary);
         let situation = Situation {
             grace: self.worker.longest_grace(),
             sees_cluster: self.view.permanent_peers().next().is_some(),
-            sees_older_member: self.view.peers().any(|node| is_older(&self.view.nodes[&node])),
         };
         if let Some(why) = self.temporary.lifetime.on_tick(now.at, situation) {
             // Without the cluster, nothing can be handed over. The jobs still save.

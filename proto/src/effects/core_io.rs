@@ -378,8 +378,6 @@ pub enum Departure {
     End,
     Idle,
     Lost,
-    /// An older member would count its disk as a copy.
-    OlderMember,
 }
 
 impl fmt::Display for Departure {
@@ -390,7 +388,6 @@ impl fmt::Display for Departure {
             Self::End => "its time is over",
             Self::Idle => "it has no jobs",
             Self::Lost => "it cannot reach a permanent node",
-            Self::OlderMember => "a member runs an fnode that knows no temporary nodes; upgrade all members first",
         })
     }
 }

@@ -22,8 +22,6 @@ pub struct Disk {
     pub node: NodeId,
     /// For how long it has not answered. `None` if it answers.
     pub away_ms: Option<u64>,
-    /// Nodes of earlier releases have copies, but make no repairs and promise nothing.
-    pub has_keeper: bool,
     pub is_drained: bool,
     /// Its last repairs have failed, so other nodes come first.
     pub is_failing: bool,

@@ -44,8 +44,6 @@ pub enum Obstacle {
     NoRoom,
     /// All nodes that could keep it have it.
     TooFewNodes,
-    /// The nodes that lack it run an earlier release.
-    NeedsUpgrade,
     NoSource,
 }
 
@@ -130,7 +128,7 @@ impl Disks {
     }
 
     fn can_take(&self, disk: usize, item: &Item) -> bool {
-        self.all[disk].has_keeper && (self.all[disk].room > item.bytes || is_injected(InjectedBug::IgnoreRoom))
+        self.all[disk].room > item.bytes || is_injected(InjectedBug::IgnoreRoom)
     }
 
     fn replacements(&self, item: &Item, held: &[Holding], copies: usize) -> (Vec<usize>, Option<Obstacle>) {
@@ -144,13 +142,9 @@ impl Disks {
         if !chosen.is_empty() {
             return (chosen, None);
         }
-        let obstacle = match candidates.iter().map(|&at| self.all[at].has_keeper).max() {
-            None => Obstacle::TooFewNodes,
-            Some(false) => Obstacle::NeedsUpgrade,
-            Some(true) => Obstacle::NoRoom,
-        };
+        let obstacle = if candidates.is_empty() { Obstacle::TooFewNodes } else { Obstacle::NoRoom };
         // A node may have most of the files already, from an earlier version. Only it can tell.
-        candidates.retain(|&at| self.all[at].has_keeper && self.all[at].room > 0 && item.root.form == Form::Manifest);
+        candidates.retain(|&at| self.all[at].room > 0 && item.root.form == Form::Manifest);
         (candidates, Some(obstacle))
     }
 
@@ -158,7 +152,7 @@ impl Disks {
     fn rescuers(&self, item: &Item, held: &[Holding]) -> Vec<usize> {
         let best = held.iter().copied().max().unwrap_or_default();
         let mut order = self.candidates(item, held);
-        order.retain(|&at| self.all[at].has_keeper && (held[at] == best || self.can_take(at, item)));
+        order.retain(|&at| held[at] == best || self.can_take(at, item));
         // The nodes with the most files may have no room for the others.
         let with_room = order.iter().position(|&at| self.can_take(at, item));
         let count = with_room.map_or(order.len(), |at| self.copies.max(at + 1));
@@ -178,12 +172,10 @@ impl Disks {
         let backs_down = |at: usize| {
             held[at] == Holding::Leaving && order.iter().take_while(|&&other| other != me).any(|&other| other == at)
         };
-        let others = (0..held.len()).filter(|&at| at != me && self.all[at].has_keeper && self.retains(at, item.need));
+        let others = (0..held.len()).filter(|&at| at != me && self.retains(at, item.need));
         let missing =
             self.wanted(item).saturating_sub(others.filter(|&at| self.stays(at, held) || backs_down(at)).count());
-        // The copy on a node of an earlier release ends the repairs, but allows no removal.
-        let ends_early = (0..held.len()).any(|at| self.stays(at, held) && !self.all[at].has_keeper);
-        if missing > 0 && (ends_early || !held.iter().any(|it| it.is_complete())) {
+        if missing > 0 && !held.iter().any(|it| it.is_complete()) {
             return None;
         }
         let is_able = |&at: &usize| at != me && self.can_take(at, item) && !self.all[at].is_drained;
@@ -196,7 +188,7 @@ impl Disks {
     pub fn may_remove(&self, me: usize, item: &Item, held: &[Holding]) -> bool {
         let counts =
             |at: usize| self.stays(at, held) || (is_injected(InjectedBug::CountLeaving) && held[at].is_complete());
-        let others = (0..held.len()).filter(|&at| at != me && self.all[at].has_keeper && counts(at));
+        let others = (0..held.len()).filter(|&at| at != me && counts(at));
         !item.need.is_in_use && others.count() >= self.wanted(item)
     }
 }

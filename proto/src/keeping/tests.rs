@@ -27,7 +27,6 @@ fn disks(count: u8, edit: impl FnOnce(&mut [Disk])) -> Disks {
     let disk = |number| Disk {
         node: NodeId([number; 32]),
         away_ms: None,
-        has_keeper: true,
         is_drained: false,
         is_failing: false,
         room: 1_000,
@@ -159,11 +158,10 @@ fn the_best_able_node_makes_a_missing_copy() {
     assert_eq!(repair(&healthy(3), &held), (vec![0], None));
     assert_eq!(repair(&healthy(3), &[Nothing, Part(1), Whole]), (vec![1], None));
     assert_eq!(repair(&Disks { copies: 3, ..healthy(3) }, &held), (vec![0, 1], None));
-    let handicaps: [fn(&mut [Disk]); 6] = [
+    let handicaps: [fn(&mut [Disk]); 5] = [
         |all| all[0].room = 100,
         |all| all[0].is_drained = true,
         |all| all[0].is_failing = true,
-        |all| all[0].has_keeper = false,
         |all| all[0].retention_ms = Some(DAY),
         |all| all[0].away_ms = Some(PATIENCE),
     ];
@@ -177,7 +175,6 @@ fn a_repair_that_waits_says_why() {
     let held = [Nothing, Whole];
     assert_eq!(repair(&healthy(1), &[Whole]), (vec![], Some(Obstacle::TooFewNodes)));
     assert_eq!(repair(&healthy(2), &[Nothing; 2]), (vec![], Some(Obstacle::NoSource)));
-    assert_eq!(repair(&disks(2, |all| all[0].has_keeper = false), &held), (vec![], Some(Obstacle::NeedsUpgrade)));
     assert_eq!(repair(&disks(2, |all| all[0].room = 0), &held), (vec![], Some(Obstacle::NoRoom)));
     assert_eq!(repair(&disks(2, |all| all[0].room = 1), &held), (vec![0], Some(Obstacle::NoRoom)));
 }
@@ -210,8 +207,6 @@ fn a_copy_moves_only_if_others_can_replace_it() {
     assert_eq!(moves(healthy(3), [Whole, Whole, Nothing]), Some(1));
     assert_eq!(moves(disks(3, |all| all[2].room = 0), [Whole, Whole, Nothing]), None);
     assert_eq!(moves(healthy(3), [Part(1), Nothing, Nothing]), None);
-    let mixed = disks(4, |all| all[1].has_keeper = false);
-    assert_eq!(mixed.moves_needed(0, &item(OLD), &[Whole, Whole, Whole, Nothing]), None);
     let secret = Item { root: Root { form: Form::Secret, ..item(OLD).root }, ..item(OLD) };
     assert_eq!([secret, item(Need::IN_USE)].map(|it| healthy(3).moves_needed(0, &it, &[Whole; 3])), [None; 2]);
 }
@@ -225,10 +220,8 @@ fn of_two_leaving_nodes_one_backs_down_before_the_other_removes() {
 }
 
 #[test]
-fn copies_on_drained_and_older_nodes_allow_no_removal() {
-    for disks in [disks(3, |all| all[1].is_drained = true), disks(3, |all| all[1].has_keeper = false)] {
-        assert!(!disks.may_remove(0, &item(OLD), &[Leaving, Whole, Whole]));
-    }
+fn copies_on_drained_nodes_allow_no_removal() {
+    assert!(!disks(3, |all| all[1].is_drained = true).may_remove(0, &item(OLD), &[Leaving, Whole, Whole]));
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! What a node can do that nodes of an earlier release cannot. A node announces each feature as a label, and a job
 //! requires the labels of the features that it needs. All releases enforce labels, so no older node runs such a job.
-//!
-//! The first two releases announce nothing. [`crate::view::NodeView::has`] knows their features.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +43,6 @@ features! {
     Services: "services", "services",
     Schedules: "schedules", "schedules",
     Workspaces: "workspaces", "workspaces",
-    /// The last feature that the second release has.
     Pipelines: "pipelines", "pipelines",
     /// Bundles that do not pass [`crate::Manifest::check_portable`].
     AnyNames: "any-names", "the links or the file names of this job",
@@ -80,8 +77,7 @@ features! {
     Temporary: "temporary-nodes", "--outside, --interruptible and --pool",
     /// It follows the rules of [`crate::keeping`], and answers their questions.
     Keeper: "keeper", "repairs of files",
-    /// It gives no [`crate::duty::Duty`] to a temporary node, and no service to a node with a full disk, once all
-    /// available nodes have this feature.
+    /// It gives no [`crate::duty::Duty`] to a temporary node, and no service to a node with a full disk.
     PermanentDuties: "permanent-duties", "the choice of responsible nodes",
     /// The options in [`crate::job_options::JobOptions`] that name earlier jobs.
     EarlierJobs: "earlier-jobs", "the inputs or the checkpoints of this job",
@@ -95,6 +91,7 @@ features! {
     /// A job that requires one of these two reserves all CPUs, or all memory, of its node.
     AllCpus: "all-cpus", "#SBATCH --exclusive",
     AllMemory: "all-memory", "#SBATCH --mem=0",
+    /// The last feature of 0.3.0. Every peer has those up to here, but stored jobs and older peers ask for the labels.
     Engines: "language-engines", "adapters, GGUF files, --openai-model and --openai-key",
     /// It follows the rules of [`crate::patience`], and answers [`crate::copy_message::CopyMessage`].
     Outages: "outages", "--lost-after",

@@ -147,12 +147,6 @@ impl MendMessage {
     pub fn of(frame: &Frame) -> Option<Self> {
         ((frame.kind, frame.version) == (KIND, VERSION)).then(|| decode_body(&frame.body).ok())?
     }
-
-    /// Whether this peer can answer a request now.
-    #[must_use]
-    pub fn is_answered_by(peer: &NodeView) -> bool {
-        peer.connected && !matches!(peer.software(), None | Some("0.1.0" | "0.2.0" | "0.2.1"))
-    }
 }
 
 #[cfg(test)]
@@ -216,12 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_blobs_are_requested_from_connected_peers_that_know_the_message() {
-        for (connected, software, expected) in [(true, "0.3.0", true), (false, "0.3.0", false), (true, "0.2.1", false)]
-        {
-            let advert = Some(crate::message::Advert { software: software.to_owned(), ..Default::default() });
-            assert_eq!(MendMessage::is_answered_by(&NodeView { connected, advert, ..NodeView::default() }), expected);
-        }
+    fn only_a_known_version_of_the_message_is_read() {
         let Message::Framed(frame) = MendMessage::Want(Vec::new()).into() else { unreachable!() };
         assert!(matches!(MendMessage::of(&frame), Some(MendMessage::Want(_))));
         assert!(MendMessage::of(&Frame { version: 2, ..frame }).is_none());

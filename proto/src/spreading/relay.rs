@@ -9,10 +9,9 @@
 
 use std::ops::RangeInclusive;
 
-use crate::feature::Feature;
 use crate::id::NodeId;
 use crate::membership::Liveness;
-use crate::view::{NodeView, View};
+use crate::view::View;
 
 /// Hexadecimal digits of a node id.
 const DIGITS: usize = 64;
@@ -44,12 +43,7 @@ fn relay(view: &View, place: usize, digit: u8) -> Option<NodeId> {
     let before = view.nodes.range(first..favourite);
     let mut connected = behind.chain(before).filter(|(_, seen)| seen.connected).take(LOOKED_AT_MAX).peekable();
     let any = connected.peek().map(|&(&node, _)| node);
-    connected.find(|(_, seen)| forwards_entries(seen)).map(|(&node, _)| node).or(any)
-}
-
-/// Whether a node forwards entries to others. It must be alive, and its software must know this rule.
-fn forwards_entries(seen: &NodeView) -> bool {
-    seen.liveness == Some(Liveness::Alive) && seen.has(Feature::LargeClusters)
+    connected.find(|(_, seen)| seen.liveness == Some(Liveness::Alive)).map(|(&node, _)| node).or(any)
 }
 
 fn digit(node: NodeId, place: usize) -> u8 {
@@ -83,6 +77,7 @@ mod tests {
 
     use super::*;
     use crate::message::Advert;
+    use crate::view::NodeView;
 
     /// The view of `me` with all `nodes` alive and connected.
     fn view(me: NodeId, nodes: &[NodeId]) -> View {
@@ -140,14 +135,12 @@ mod tests {
         let usual = relays(&view, None);
         let begins_alike = |other: &&NodeId| digit(**other, 0) == digit(usual[0], 0);
         assert!(nodes.iter().filter(begins_alike).count() > 2, "the test needs more nodes with this digit");
-        let old = Advert { software: "0.1.0".to_owned(), ..Advert::default() };
         for change in [
-            |seen: &mut NodeView, _: &Advert| seen.liveness = Some(Liveness::Suspect),
-            |seen: &mut NodeView, old: &Advert| seen.advert = Some(old.clone()),
-            |seen: &mut NodeView, _: &Advert| seen.connected = false,
+            |seen: &mut NodeView| seen.liveness = Some(Liveness::Suspect),
+            |seen: &mut NodeView| seen.connected = false,
         ] {
             let before = view.nodes[&usual[0]].clone();
-            change(view.nodes.get_mut(&usual[0]).expect("a peer"), &old);
+            change(view.nodes.get_mut(&usual[0]).expect("a peer"));
             let relays = relays(&view, None);
             assert!(!relays.contains(&usual[0]) && relays.len() == usual.len());
             view.nodes.insert(usual[0], before);

@@ -22,7 +22,6 @@ pub(crate) struct Situation {
     /// The longest grace period of its jobs. `None` if it has none.
     pub(crate) grace: Option<Duration>,
     pub(crate) sees_cluster: bool,
-    pub(crate) sees_older_member: bool,
 }
 
 #[derive(Debug, Default)]
@@ -67,7 +66,6 @@ impl Lifetime {
         // The time for the handover includes the usual grace period.
         let grace = situation.grace.unwrap_or_default().saturating_sub(crate::job_options::GRACE_DEFAULT);
         let reasons = [
-            (situation.sees_older_member, Departure::OlderMember),
             (self.end.is_some_and(|(last, _)| last <= now + grace), Departure::End),
             (alone_for >= LOST_AFTER, Departure::Lost),
             (self.idle_exit.is_some_and(|idle_exit| idle_for >= idle_exit), Departure::Idle),
@@ -90,7 +88,6 @@ mod tests {
             (busy(Duration::from_secs(10)), (4 * 3_600 - 300, Departure::End)),
             (busy(minutes(10)), (4 * 3_600 - 890, Departure::End)),
             (Situation { sees_cluster: false, ..busy(minutes(1)) }, (1_800, Departure::Lost)),
-            (Situation { sees_older_member: true, ..idle }, (0, Departure::OlderMember)),
         ] {
             let mut lifetime = Lifetime::default();
             lifetime.limit(Timestamp(0), Lifespan { left: Some(minutes(240)), idle_exit: Some(minutes(5)) });

@@ -96,7 +96,7 @@ fn the_time_for_jobs_leaves_room_for_the_handover() {
     assert_eq!([1_000, 301_000].map(|ms| lifetime.time_left(Timestamp(ms)).unwrap().as_secs()), [870, 598]);
     assert_eq!([809, 810].map(|ran| lifetime.is_whole(seconds(ran))), [false, true]);
     assert_eq!([None, Some(seconds(5))].map(|within| lifetime.deadline(Timestamp(1), within).0), [1_000_000, 5_001]);
-    let situation = Situation { grace: Some(seconds(60)), sees_cluster: true, sees_older_member: false };
+    let situation = Situation { grace: Some(seconds(60)), sees_cluster: true };
     assert_eq!([849_999, 850_000].map(|ms| lifetime.on_tick(Timestamp(ms), situation)), [None, Some(Departure::End)]);
 }
 

@@ -83,7 +83,6 @@ impl Lab {
         let disk = |it: &LabMachine| Disk {
             node: NodeId([it.number; 32]),
             away_ms: it.down_since_ms.map(|since_ms| self.now_ms - since_ms),
-            has_keeper: true,
             is_drained: it.is_drained,
             is_failing: it.keeper.is_failing,
             room: it.room(),

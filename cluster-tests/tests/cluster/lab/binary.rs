@@ -23,7 +23,7 @@ pub(crate) fn fnode() -> &'static Path {
 
 /// Returns the older binary from `scripts/build-older`. If it is missing, prints the reason and returns `None`.
 pub(crate) fn older() -> Option<PathBuf> {
-    let fallback = || fnode().with_file_name("../older/f45136d/fnode");
+    let fallback = || fnode().with_file_name("../older/0f0d214/fnode");
     let program = std::env::var_os("FNODE_TEST_OLDER").map_or_else(fallback, PathBuf::from);
     if program.exists() {
         return Some(program);

@@ -305,3 +305,5 @@ pub struct LimitRequest {
 pub const UNREACHABLE_FACT: &str = "cannot reach for files";
 /// The fact of a node that says why its disk has no room for jobs.
 pub const DISK_FACT: &str = "disk problem";
+/// The fact of a node that names the nodes which it refuses because of their release, with the steps to upgrade them.
+pub const OUTDATED_FACT: &str = "outdated peers";

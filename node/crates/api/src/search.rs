@@ -176,7 +176,7 @@ pub struct Curve {
     pub seconds: Vec<f64>,
     /// `null` for values that are not finite numbers.
     pub values: Vec<Option<f64>>,
-    /// Only present on request. Absent while the job runs on a node of release 0.2.0 or earlier.
+    /// Only present on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub means: Option<CurveMeans>,
     /// When each attempt after the first began, on the scale of `seconds`.

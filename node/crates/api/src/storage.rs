@@ -115,7 +115,7 @@ pub struct ItemAtRisk {
 pub struct NodeStorage {
     pub name: String,
     pub id: String,
-    /// False if it is away or runs a release before 0.3.0. Its figures are 0 then.
+    /// False if it is away. Its figures are 0 then.
     pub has_reported: bool,
     pub is_away: bool,
     pub is_drained: bool,

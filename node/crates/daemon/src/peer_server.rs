@@ -59,7 +59,6 @@ pub(crate) async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net
                         tracing::debug!(peer = %from.short(), %error, "a blob transfer ended early");
                     }
                 }
-                net::BulkProtocol::Import => drop(node.context.blob_link.serve_import(stream).await),
                 net::BulkProtocol::Chain => drop(node.context.blob_link.serve_chain(from, stream).await),
                 net::BulkProtocol::Seeds => drop(node.context.blob_link.serve_seeds(stream).await),
                 net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,

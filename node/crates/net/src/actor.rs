@@ -24,17 +24,16 @@ use tokio::time::{MissedTickBehavior, Sleep, sleep_until};
 use super::addrs;
 use super::book::Book;
 use super::bulk::BulkCommand;
-use super::control::{Control, ControlEvent};
+use super::control::{Control, ControlEvent, UnusableReason};
 use super::detours::{Detours, LOOK_EVERY};
 use super::dial_back::DIAL_BACK;
 use super::direct::DIRECT;
 use super::events::EventSender;
 use super::gate::Gate;
 use super::handle::{DialError, NetCommand, NetEvent, NetShared};
-use super::hello::{ADDRS_MAX, Hello};
+use super::hello::{ADDRS_MAX, Hello, HelloError};
 use super::identity::{node_id_of, peer_id_of};
-use super::relay::{RELAY, Relaying, relay_of};
-use super::sockets::ONE_PORT;
+use super::relay::{Relaying, relay_of};
 use super::transport::{Obstacle, obstacle};
 
 /// Maximum number of dials with a waiting caller. They are requested by users.
@@ -298,7 +297,12 @@ impl ControlActor {
                 self.close_outbox_unless_needed(node);
             }
             ControlEvent::Unusable { node, reason } => {
-                tracing::warn!(peer = %node.short(), %reason, "cannot work with this peer");
+                if let UnusableReason::Hello(HelloError::Outdated(version)) = &reason {
+                    // An error means that nobody listens yet. The refusal is repeated with each dial.
+                    let _ = self.shared.outdated.send((node, version.clone()));
+                } else {
+                    tracing::warn!(peer = %node.short(), %reason, "cannot work with this peer");
+                }
                 let concerned: Vec<ConnectionId> =
                     self.dials.iter().filter(|(_, dial)| dial.node == Some(node)).map(|(&id, _)| id).collect();
                 for id in concerned {
@@ -311,23 +315,19 @@ impl ControlActor {
 
     fn on_up(&mut self, node: NodeId, hello: Hello, remote: &Multiaddr, dialled_here: bool) {
         let listens: Vec<Multiaddr> = readable(&hello.listen_addrs, node);
-        let bulk: Vec<Multiaddr> = readable(&hello.bulk_addrs, node);
         let addr = if dialled_here { addrs::split_for(remote, node) } else { way_back(remote, &listens) };
         let via = relay_of(remote);
-        let does_relay = !listens.is_empty() && hello.protocols.iter().any(|name| name == RELAY);
+        let does_relay = !listens.is_empty();
         self.detours.on_up(node, via, does_relay, Instant::now());
         tracing::info!(peer = %node.short(), version = hello.version, relay = via.map(|relay| relay.short()), addr = addr.as_ref().map(tracing::field::display), "connected to a peer");
         self.book.learn(node, listens.clone(), Instant::now());
         self.book.on_up(node, addr.clone());
         self.wake.stale = true;
         // The address of the control connection comes first. This helps if the peer does not know its own address.
-        let has_one_port = hello.protocols.iter().any(|name| name == ONE_PORT);
-        let (first, others) = if has_one_port { (addr, listens) } else { (at_ip_of(remote, &bulk), bulk) };
-        let addrs: Vec<_> = first.into_iter().chain(others).collect();
+        let addrs: Vec<_> = addr.into_iter().chain(listens).collect();
         let is_direct = via.is_none() && hello.protocols.iter().any(|name| name == DIRECT);
         self.shared.direct.learn(node, if is_direct { addrs.clone() } else { Vec::new() });
-        let dials_back = hello.protocols.iter().any(|name| name == DIAL_BACK);
-        self.notify_bulk(BulkCommand::Learn { node, addrs, has_one_port, dials_back, via });
+        self.notify_bulk(BulkCommand::Learn { node, addrs, via });
         let waiting: Vec<ConnectionId> =
             self.dials.iter().filter(|(_, dial)| dial.node == Some(node)).map(|(&id, _)| id).collect();
         waiting.into_iter().for_each(|id| self.answer_dial(id, |_| Ok(node)));
@@ -427,9 +427,7 @@ impl ControlActor {
     }
 
     fn refresh_hello(&mut self) {
-        let text = |addrs: &[Multiaddr]| addrs.iter().take(ADDRS_MAX).map(ToString::to_string).collect();
-        self.hello.listen_addrs = text(&self.shared.public_addrs());
-        self.hello.bulk_addrs = text(&self.shared.bulk_addrs.read().unwrap_or_else(PoisonError::into_inner));
+        self.hello.listen_addrs = self.shared.public_addrs().iter().take(ADDRS_MAX).map(ToString::to_string).collect();
         let cluster: ClusterId = self.hello.cluster;
         self.swarm.behaviour_mut().control.set_hello(cluster, codec::encode(&self.hello).into());
     }

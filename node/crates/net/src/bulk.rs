@@ -8,8 +8,8 @@
 //! The remote node confirms each stream with one byte before it is used. Connections are created on demand and closed
 //! when they are idle. The actor exits on `shutdown` or when all command senders are dropped. Open streams then fail.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, PoisonError};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,6 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
 
 use super::actor::dial_opts;
-use super::addrs;
 use super::bulk_handler::{ACCEPTED, BUSY, BulkHandler, OpenStream};
 use super::control::NotANode;
 use super::dial_back::{DIAL_BACK, DueAction, LOOK_EVERY, PendingConnections};
@@ -37,7 +36,6 @@ use super::gate::Gate;
 use super::handle::NetShared;
 use super::identity::{node_id_of, peer_id_of};
 use super::relay::{self, Relaying, Reservations};
-use super::sockets::OnePortPeers;
 
 /// Time after which a bulk connection without streams is closed. The next blob of a stage is usually requested earlier.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -65,8 +63,6 @@ pub enum BulkProtocol {
     Copies,
     /// Terminals, commands and ports in running jobs.
     Session,
-    /// A request to fetch large files for the other nodes of a site.
-    Import,
     /// Reports of a node that fetches files, and the sources that it should use.
     Chain,
     /// Requests that give the fetch of a large file a head start.
@@ -138,10 +134,6 @@ pub(super) enum BulkCommand {
     Learn {
         node: NodeId,
         addrs: Vec<Multiaddr>,
-        /// Whether they are also its addresses for control connections.
-        has_one_port: bool,
-        /// Whether its hello contains [`DIAL_BACK`].
-        dials_back: bool,
         /// The relay of the control connection. Bulk connections then go through the same node.
         via: Option<NodeId>,
     },
@@ -165,14 +157,11 @@ pub(super) struct BulkActor {
     pub(super) shared: Arc<NetShared>,
     pub(super) commands: mpsc::Receiver<BulkCommand>,
     pub(super) addrs: HashMap<NodeId, Vec<Multiaddr>>,
-    pub(super) one_port: OnePortPeers,
     pub(super) failed_dials: mpsc::Sender<(NodeId, Multiaddr)>,
     /// Requests that wait for a connection.
     pub(super) waiting: PendingConnections<OpenStream>,
-    /// The peers with a control connection, and whether each of them knows [`DIAL_BACK`].
-    pub(super) dials_back: HashMap<NodeId, bool>,
-    /// Whether this node accepts no connections.
-    pub(super) is_dial_only: bool,
+    /// The peers with a control connection.
+    pub(super) connected: HashSet<NodeId>,
     /// The peers without a direct connection, each with its relay.
     pub(super) relayed: HashMap<NodeId, NodeId>,
     pub(super) reservations: Reservations,
@@ -199,37 +188,35 @@ impl BulkActor {
         let mut look = tokio::time::interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let is_waiting =
-                !self.waiting.is_empty() || self.cut_off_peers().chain(self.missing_relays()).next().is_some();
+            let is_waiting = !self.waiting.is_empty() || self.missing_relays().next().is_some();
             tokio::select! {
-                           biased; // local commands come first, so that other nodes cannot delay them
-                           command = self.commands.recv() => match command {
-                               Some(BulkCommand::Open { to, protocol, reply }) => self.on_open(to, OpenStream { protocol, reply }),
-                               Some(BulkCommand::Learn { node, addrs, has_one_port, dials_back, via }) => {
-            self.relayed.remove(&node);
-            self.relayed.extend(via.map(|relay| (node, relay)));
-                                   self.one_port.set(peer_id_of(node), has_one_port);
-                                   self.addrs.insert(node, addrs);
-                                   self.dials_back.insert(node, dials_back);
-                               }
-                               Some(BulkCommand::Down(node)) => {
-            self.relayed.remove(&node);
-                                   self.dials_back.remove(&node);
-                                   self.run_due();
-                               }
-                               Some(BulkCommand::DialBack(node)) => self.dial_back(node),
-                               Some(BulkCommand::Forget(node)) => self.on_forget(node),
-                               Some(BulkCommand::Shutdown { done }) => return Some(done),
-                               None => return None,
-                           },
-                           _ = look.tick(), if is_waiting => self.on_look(),
-                           event = self.swarm.select_next_some() => self.on_swarm_event(event),
-                       }
+                biased; // local commands come first, so that other nodes cannot delay them
+                command = self.commands.recv() => match command {
+                    Some(BulkCommand::Open { to, protocol, reply }) => self.on_open(to, OpenStream { protocol, reply }),
+                    Some(BulkCommand::Learn { node, addrs, via }) => {
+                        self.relayed.remove(&node);
+                        self.relayed.extend(via.map(|relay| (node, relay)));
+                        self.addrs.insert(node, addrs);
+                        self.connected.insert(node);
+                    }
+                    Some(BulkCommand::Down(node)) => {
+                        self.relayed.remove(&node);
+                        self.connected.remove(&node);
+                        self.run_due();
+                    }
+                    Some(BulkCommand::DialBack(node)) => self.dial_back(node),
+                    Some(BulkCommand::Forget(node)) => self.on_forget(node),
+                    Some(BulkCommand::Shutdown { done }) => return Some(done),
+                    None => return None,
+                },
+                _ = look.tick(), if is_waiting => self.on_look(),
+                event = self.swarm.select_next_some() => self.on_swarm_event(event),
+            }
         }
     }
 
     fn on_look(&mut self) {
-        let mut wanted: Vec<NodeId> = self.cut_off_peers().collect();
+        let mut wanted: Vec<NodeId> = Vec::new();
         for relay in self.missing_relays().collect::<Vec<_>>() {
             if self.swarm.is_connected(&peer_id_of(relay)) {
                 self.reservations.reserve(&mut self.swarm, relay);
@@ -277,8 +264,7 @@ impl BulkActor {
     }
 
     fn run_due(&mut self) {
-        let dials_back = &self.dials_back;
-        for action in self.waiting.take_due(Instant::now(), |node| dials_back.get(&node) == Some(&true)) {
+        for action in self.waiting.take_due(Instant::now(), |node| self.connected.contains(&node)) {
             match action {
                 DueAction::Ask(node) => self.ask_to_dial(node),
                 DueAction::GiveUp(node, requests) => {
@@ -301,18 +287,11 @@ impl BulkActor {
         }
     }
 
-    /// The releases up to 0.2.0 cannot ask for a connection. A node that accepts none keeps one open for each of them.
-    fn cut_off_peers(&self) -> impl Iterator<Item = NodeId> {
-        let released = self.dials_back.iter().filter(|&(_, &dials_back)| self.is_dial_only && !dials_back);
-        released.map(|(&node, _)| node).filter(|&node| !self.swarm.is_connected(&peer_id_of(node)))
-    }
-
     fn on_forget(&mut self, node: NodeId) {
         self.shared.direct.forget(|peer| peer == node);
         self.addrs.remove(&node);
         self.relayed.remove(&node);
-        self.dials_back.remove(&node);
-        self.one_port.set(peer_id_of(node), false);
+        self.connected.remove(&node);
         // An error means that there is no connection.
         let _ = self.swarm.disconnect_peer_id(peer_id_of(node));
         for open in self.waiting.take(node) {
@@ -339,14 +318,8 @@ impl BulkActor {
             SwarmEvent::IncomingConnectionError { send_back_addr, error, .. } => {
                 tracing::debug!(remote = %send_back_addr, %error, "rejected an incoming bulk connection");
             }
-            SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => {
-                let addrs = addrs::advertised_addrs(self.swarm.listeners());
-                *self.shared.bulk_addrs.write().unwrap_or_else(PoisonError::into_inner) = addrs;
-            }
-            SwarmEvent::ListenerClosed { listener_id, .. }
-                if self.reservations.on_closed(&mut self.swarm, listener_id) => {}
-            SwarmEvent::ListenerClosed { addresses, reason, .. } => {
-                tracing::error!(?addresses, ?reason, "no longer listening for bulk connections");
+            SwarmEvent::ListenerClosed { listener_id, .. } => {
+                self.reservations.on_closed(&mut self.swarm, listener_id);
             }
             other => tracing::trace!(?other, "bulk swarm"),
         }

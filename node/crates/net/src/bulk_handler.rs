@@ -51,17 +51,8 @@ pub(super) struct OpenStream {
 pub(super) struct ProtocolOffer(Vec<BulkProtocol>);
 
 impl BulkProtocol {
-    const ALL: [Self; 9] = [
-        Self::Blobs,
-        Self::Tail,
-        Self::Tunnel,
-        Self::Ask,
-        Self::Copies,
-        Self::Session,
-        Self::Import,
-        Self::Chain,
-        Self::Seeds,
-    ];
+    const ALL: [Self; 8] =
+        [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies, Self::Session, Self::Chain, Self::Seeds];
 
     /// The protocol name and version on the wire.
     #[must_use]
@@ -73,7 +64,6 @@ impl BulkProtocol {
             Self::Ask => "/fnode/ask/1",
             Self::Copies => "/fnode/copies/1",
             Self::Session => "/fnode/session/1",
-            Self::Import => "/fnode/import/1",
             Self::Chain => "/fnode/chain/1",
             Self::Seeds => "/fnode/seeds/1",
         }

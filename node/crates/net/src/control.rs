@@ -56,7 +56,7 @@ pub(super) enum ControlEvent {
         node: NodeId,
         bytes: Bytes,
     },
-    /// The connection was closed because of an invalid or missing message.
+    /// The connection ends because of an invalid or missing message.
     Unusable {
         node: NodeId,
         reason: UnusableReason,
@@ -93,9 +93,9 @@ impl Control {
         self.peers.get(&node).is_some_and(|peer| peer.links.is_up())
     }
 
-    fn handler(&self, id: ConnectionId, peer: PeerId) -> Result<ControlHandler, ConnectionDenied> {
+    fn handler(&self, id: ConnectionId, peer: PeerId, dialled_here: bool) -> Result<ControlHandler, ConnectionDenied> {
         let node = node_id_of(&peer).ok_or_else(|| ConnectionDenied::new(NotANode(peer)))?;
-        Ok(ControlHandler::new(id, &self.hello, self.outboxes.open(node)))
+        Ok(ControlHandler::new(id, self.cluster, &self.hello, dialled_here, self.outboxes.open(node)))
     }
 
     fn leads(&self, node: NodeId) -> bool {
@@ -207,7 +207,7 @@ impl NetworkBehaviour for Control {
         _: &Multiaddr,
         _: &Multiaddr,
     ) -> Result<ControlHandler, ConnectionDenied> {
-        self.handler(id, peer)
+        self.handler(id, peer, false)
     }
 
     fn handle_established_outbound_connection(
@@ -218,7 +218,7 @@ impl NetworkBehaviour for Control {
         _: Endpoint,
         _: PortUse,
     ) -> Result<ControlHandler, ConnectionDenied> {
-        self.handler(id, peer)
+        self.handler(id, peer, true)
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
@@ -235,6 +235,7 @@ impl NetworkBehaviour for Control {
         };
         match event {
             FromHandler::Hello(bytes) => self.on_hello(node, id, &bytes),
+            FromHandler::Refused(error) => self.emit(ControlEvent::Unusable { node, reason: error.into() }),
             FromHandler::Mark => self.on_selected(node, id),
             // Frames of a connection that is no longer selected are dropped, because they are not in order with the
             // others.

@@ -19,9 +19,11 @@ use libp2p::swarm::handler::{ConnectionEvent, FullyNegotiatedInbound, FullyNegot
 use libp2p::swarm::{
     ConnectionHandler, ConnectionHandlerEvent, ConnectionId, Stream, StreamUpgradeError, SubstreamProtocol,
 };
+use proto::ClusterId;
 use tokio::time::Sleep;
 
 use super::frame_buffers::{FrameReader, FrameWriter};
+use super::hello::{Hello, HelloError};
 use super::outbox::Outbox;
 
 /// The protocol name of the control plane. A change of the framing or of the hello exchange needs a new number.
@@ -40,6 +42,18 @@ pub(super) struct ControlHandler {
     /// The timeout for the hello. `None` after the hello has arrived.
     hello_deadline: Option<Pin<Box<Sleep>>>,
     state: HandlerState,
+    greeting: GreetingState,
+}
+
+/// The dialling side sends its hello first, so that an outdated node never takes a connection for accepted.
+enum GreetingState {
+    Waiting {
+        cluster: ClusterId,
+        hello: Vec<u8>,
+    },
+    Sent,
+    /// Nothing more is read. The peer closes the connection when it has the reply, or the deadline of the hello does.
+    Refused,
 }
 
 enum OutboundState {
@@ -78,6 +92,8 @@ pub(super) enum ToHandler {
 /// Events for the behaviour.
 pub(super) enum FromHandler {
     Hello(Bytes),
+    /// The hello of a peer that has dialled is not acceptable.
+    Refused(HelloError),
     /// The peer has selected this connection.
     Mark,
     Frame(Bytes),
@@ -85,9 +101,20 @@ pub(super) enum FromHandler {
 }
 
 impl ControlHandler {
-    pub(super) fn new(id: ConnectionId, hello: &[u8], outbox: Arc<Outbox>) -> Self {
+    pub(super) fn new(
+        id: ConnectionId,
+        cluster: ClusterId,
+        hello: &[u8],
+        dialled_here: bool,
+        outbox: Arc<Outbox>,
+    ) -> Self {
         let mut writer = FrameWriter::default();
-        writer.push(hello);
+        let greeting = if dialled_here {
+            writer.push(hello);
+            GreetingState::Sent
+        } else {
+            GreetingState::Waiting { cluster, hello: hello.to_vec() }
+        };
         Self {
             id,
             outbox,
@@ -97,7 +124,26 @@ impl ControlHandler {
             reader: FrameReader::default(),
             hello_deadline: Some(Box::pin(tokio::time::sleep(HELLO_TIMEOUT))),
             state: HandlerState::Running,
+            greeting,
         }
+    }
+
+    fn on_hello(&mut self, frame: Bytes) -> FromHandler {
+        if let GreetingState::Waiting { cluster, mut hello } =
+            std::mem::replace(&mut self.greeting, GreetingState::Sent)
+        {
+            let theirs = Hello::read(&frame, cluster);
+            if matches!(theirs, Err(HelloError::Outdated(_))) {
+                Hello::make_refusal(&mut hello);
+            }
+            self.writer.push(&hello);
+            if let Err(error) = theirs {
+                self.greeting = GreetingState::Refused;
+                return FromHandler::Refused(error);
+            }
+        }
+        self.hello_deadline = None;
+        FromHandler::Hello(frame)
     }
 
     fn poll_output(&mut self, cx: &mut Context<'_>) -> Result<(), LinkError> {
@@ -118,14 +164,16 @@ impl ControlHandler {
     }
 
     fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<Result<FromHandler, LinkError>> {
-        if let Some(stream) = &mut self.input {
+        if let Some(stream) = &mut self.input
+            && !matches!(self.greeting, GreetingState::Refused)
+        {
             match self.reader.poll_next(stream, cx) {
                 Poll::Pending => {}
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(LinkError::Broken(error))),
                 Poll::Ready(Ok(None)) => return Poll::Ready(Err(LinkError::Ended)),
                 Poll::Ready(Ok(Some(frame))) => {
-                    let event = if self.hello_deadline.take().is_some() {
-                        FromHandler::Hello(frame)
+                    let event = if self.hello_deadline.is_some() {
+                        self.on_hello(frame)
                     } else if frame.is_empty() {
                         FromHandler::Mark
                     } else {

@@ -68,7 +68,7 @@ impl<T> PendingConnections<T> {
         self.0.remove(&node).map(|pending| pending.requests).unwrap_or_default()
     }
 
-    /// `can_ask` says whether a peer dials back and has a control connection.
+    /// `can_ask` says whether a peer has a control connection.
     pub(super) fn take_due(&mut self, now: Instant, can_ask: impl Fn(NodeId) -> bool) -> Vec<DueAction<T>> {
         let mut due = Vec::new();
         self.0.retain(|&node, pending| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libp2p::Multiaddr;
 use proto::{ClusterId, NodeId};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::addrs;
 use super::advertise::AdvertisedAddr;
@@ -39,7 +39,7 @@ pub(super) struct NetShared {
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) listen_addrs: RwLock<Vec<Multiaddr>>,
     pub(super) advertise: Vec<AdvertisedAddr>,
-    pub(super) bulk_addrs: RwLock<Vec<Multiaddr>>,
+    pub(super) outdated: broadcast::Sender<(NodeId, String)>,
 }
 
 impl NetShared {
@@ -174,7 +174,7 @@ pub enum DialError {
         "the node at {0} closed the connection after the handshake; this node may have been removed from its cluster"
     )]
     NotAdmitted(Multiaddr),
-    /// The hello of the other node is invalid, or belongs to another cluster.
+    /// The hello of the other node is invalid, or is from another cluster or an outdated release.
     #[error("cannot work with the node at {addr}: {reason}")]
     Unusable {
         /// The requested address.
@@ -242,10 +242,10 @@ impl NetHandle {
         self.shared.public_addrs()
     }
 
-    /// The addresses at which the releases up to 0.2.0 open bulk connections to this node.
+    /// Reports each node that is refused from now on because of its release, with its version.
     #[must_use]
-    pub fn bulk_addrs(&self) -> Vec<Multiaddr> {
-        self.shared.bulk_addrs.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn outdated_peers(&self) -> broadcast::Receiver<(NodeId, String)> {
+        self.shared.outdated.subscribe()
     }
 
     /// Connects to the node at `addr`, which may end with `/p2p/…`. Returns as soon as frames can be exchanged, or

@@ -46,7 +46,7 @@ pub use events::NetEvents;
 pub use frame_buffers::FRAME_MAX;
 pub use gate::GateRules;
 pub use handle::{DialError, NetClosed, NetCommand, NetError, NetEvent, NetHandle};
-pub use hello::Hello;
+pub use hello::{Hello, UPGRADE_STEPS};
 pub use identity::{IdentityError, NetIdentity, load_or_create_identity, node_id_of, peer_id_of};
 pub use libp2p::Multiaddr;
 pub use outbox::{OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, SendError};

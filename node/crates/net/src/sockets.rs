@@ -1,15 +1,12 @@
 //! The TCP sockets of both planes: DNS names, and one port for both. Used by the transport.
 //!
 //! The control plane owns the port. A peer that wants the bulk plane sends [`BULK_PREFIX`] first, and its socket is
-//! passed to the other thread. The releases up to 0.2.0 know no prefix. They use a second port, which the bulk plane
-//! opens for them.
+//! passed to the other thread.
 
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,7 +14,7 @@ use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, T
 use libp2p::futures::future::{BoxFuture, ready, select_ok};
 use libp2p::futures::{AsyncWriteExt as _, FutureExt as _};
 use libp2p::tcp::tokio::TcpStream;
-use libp2p::{Multiaddr, PeerId, tcp};
+use libp2p::{Multiaddr, tcp};
 use rustix::net::sockopt;
 use tokio::io::{AsyncReadExt as _, ReadBuf};
 use tokio::sync::mpsc;
@@ -25,7 +22,8 @@ use tokio::sync::mpsc;
 use super::addrs;
 use super::handshakes::Handshakes;
 
-/// In the hello of a node: its addresses for control connections also accept bulk connections.
+/// In the hello of a node: its addresses for control connections also accept bulk connections. The releases 0.3.0 and
+/// 0.4.0 look for it.
 pub(super) const ONE_PORT: &str = "/fnode/one-port/1";
 /// The first byte of a bulk connection to the common port. The greeting of libp2p begins with its length, 19.
 pub(super) const BULK_PREFIX: u8 = b'B';
@@ -42,10 +40,6 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 type PendingSocket = BoxFuture<'static, io::Result<TcpStream>>;
 
-/// The peers whose hello contains [`ONE_PORT`].
-#[derive(Clone, Default)]
-pub(super) struct OnePortPeers(Arc<Mutex<BTreeSet<PeerId>>>);
-
 /// The lowest layer of the transport of one plane.
 pub(super) struct Sockets {
     tcp: tcp::tokio::Transport,
@@ -55,30 +49,15 @@ pub(super) struct Sockets {
 
 enum Plane {
     Control { bulk: mpsc::Sender<std::net::TcpStream> },
-    Bulk { passed: mpsc::Receiver<std::net::TcpStream>, peers: OnePortPeers },
-}
-
-impl OnePortPeers {
-    pub(super) fn set(&self, peer: PeerId, has_one_port: bool) {
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if has_one_port {
-            peers.insert(peer);
-        } else {
-            peers.remove(&peer);
-        }
-    }
-
-    fn contains(&self, peer: &PeerId) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(peer)
-    }
+    Bulk { passed: mpsc::Receiver<std::net::TcpStream> },
 }
 
 impl Sockets {
     /// Returns the sockets of the control plane and of the bulk plane.
-    pub(super) fn of_both_planes(peers: OnePortPeers) -> (Self, Self) {
+    pub(super) fn of_both_planes() -> (Self, Self) {
         let (bulk, passed) = mpsc::channel(PASSED_MAX);
         let of = |plane| Self { tcp: tcp_transport(), plane, handshakes: Handshakes::default() };
-        (of(Plane::Control { bulk }), of(Plane::Bulk { passed, peers }))
+        (of(Plane::Control { bulk }), of(Plane::Bulk { passed }))
     }
 }
 
@@ -97,13 +76,10 @@ impl Transport for Sockets {
     }
 
     fn dial(&mut self, addr: Multiaddr, opts: DialOpts) -> Result<PendingSocket, TransportError<io::Error>> {
-        let Some((place, peer)) = addrs::split(&addr) else {
+        let Some((place, _)) = addrs::split(&addr) else {
             return Err(TransportError::MultiaddrNotSupported(addr));
         };
-        let needs_prefix = match &self.plane {
-            Plane::Bulk { peers, .. } => peer.is_some_and(|peer| peers.contains(&peer)),
-            Plane::Control { .. } => false,
-        };
+        let needs_prefix = matches!(self.plane, Plane::Bulk { .. });
         let dial = async move {
             let mut stream = connect(&place, opts).await?;
             if needs_prefix {
@@ -115,7 +91,7 @@ impl Transport for Sockets {
     }
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<PendingSocket, io::Error>> {
-        if let Plane::Bulk { passed, .. } = &mut self.plane {
+        if let Plane::Bulk { passed } = &mut self.plane {
             while let Poll::Ready(Some(socket)) = passed.poll_recv(cx) {
                 // An error means that the peer has closed the connection.
                 if let Ok(incoming) = adopt(socket) {

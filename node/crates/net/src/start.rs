@@ -1,8 +1,8 @@
 //! Starts the network: opens the ports, starts both actors on their own threads, and connects them.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Swarm, connection_limits, mdns, swarm};
 use proto::{ClusterId, NodeId};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::actor::{Behaviour, ControlActor, Wake};
 use super::addrs;
@@ -32,14 +32,14 @@ use super::hosts::PeerHosts;
 use super::identity::{NetIdentity, peer_id_of};
 use super::outbox::Outboxes;
 use super::relay::{self, RELAY, Relaying, Reservations};
-use super::sockets::{ONE_PORT, OnePortPeers, Sockets};
+use super::sockets::{ONE_PORT, Sockets};
 use super::transport;
 
 /// Maximum number of commands that wait for an actor. The actors handle commands before everything else.
 const COMMANDS_MAX: usize = 1_024;
 /// Maximum number of incoming bulk streams that wait for the application. Further ones get the response `busy`.
 const INBOUND_BULK_MAX: usize = 256;
-/// Maximum number of failed bulk dials that wait for the application. Further ones are not reported.
+/// Maximum number of failed bulk dials, and of refused peers, that wait for the application.
 const FAILED_DIALS_MAX: usize = 256;
 /// Maximum number of connections per swarm. It is ten times the largest supported full mesh (about 100 nodes).
 const CONNECTIONS_MAX: u32 = 1_024;
@@ -108,42 +108,32 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         outboxes: Arc::new(Outboxes::default()),
         listen_addrs: Vec::new().into(),
         advertise: config.advertise.clone(),
-        bulk_addrs: Vec::new().into(),
+        outdated: broadcast::Sender::new(FAILED_DIALS_MAX),
     });
     let (bulk_commands, bulk_orders) = mpsc::channel(COMMANDS_MAX);
     let (failures, failed_dials) = mpsc::channel(FAILED_DIALS_MAX);
-    let one_port = OnePortPeers::default();
-    let (control_sockets, bulk_sockets) = Sockets::of_both_planes(one_port.clone());
-    // The releases up to 0.2.0 need a second port. They learn it from the hello, so any port will do.
-    let any_port = |socket: SocketAddr| addrs::multiaddr_of((socket.ip(), 0).into());
-    let second_ports: Vec<Multiaddr> = config.listen.iter().filter_map(addrs::socket_of).map(any_port).collect();
-    let bulk_parts = (bulk_gate, shared.clone(), second_ports);
+    let (control_sockets, bulk_sockets) = Sockets::of_both_planes();
+    let bulk_parts = (bulk_gate, shared.clone());
     let threads = thread::available_parallelism().map_or(1, usize::from).min(BULK_THREADS_MAX);
     spawn("fnode-bulk", threads, move |ready| async move {
-        let (gate, shared, listen) = bulk_parts;
+        let (gate, shared) = bulk_parts;
         let streams = |relaying| BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound), relaying };
-        let mut swarm = build_swarm(bulk_sockets, &gate, &shared, streams, IDLE_MAX, Some(shared.direct.clone()));
-        let listening = listen_on(&mut swarm, &listen).await;
-        *shared.bulk_addrs.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
-            addrs::advertised_addrs(swarm.listeners());
-        let go_on = listening.is_ok();
+        let swarm = build_swarm(bulk_sockets, &gate, &shared, streams, IDLE_MAX, Some(shared.direct.clone()));
         // If the caller has dropped the future, the channels close, and the actor exits.
-        let _ = ready.send(listening.map(drop));
+        let _ = ready.send(Ok(()));
         let actor = BulkActor {
             swarm,
             gate,
             shared,
             commands: bulk_orders,
             addrs: HashMap::new(),
-            one_port,
             failed_dials: failures,
             waiting: PendingConnections::new(),
-            dials_back: HashMap::new(),
-            is_dial_only: listen.is_empty(),
+            connected: HashSet::new(),
             relayed: HashMap::new(),
             reservations: Reservations::default(),
         };
-        if go_on { actor.run().await } else { None }
+        actor.run().await
     })
     .await?;
     let (commands, orders) = mpsc::channel(COMMANDS_MAX);

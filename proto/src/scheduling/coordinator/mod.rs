@@ -188,7 +188,7 @@ impl Coordinator {
             state.revoked = earlier.revoked;
         }
         if !fresh {
-            state.recount = Some(self.begin_recount(now, group, claim.epoch, view, out));
+            state.recount = Some(self.begin_recount(now, view, out));
             out.effects.push(Effect::News(News::TookOver(group)));
             self.replies_due_until = now.at + UNSURE_FOR;
         }

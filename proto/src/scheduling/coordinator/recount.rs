@@ -35,24 +35,14 @@ pub(super) struct Recount {
 }
 
 impl Coordinator {
-    /// Starts a recount for `group`. All groups that are taken over in the same step share one recount.
-    pub(super) fn begin_recount(
-        &mut self,
-        now: Now,
-        group: GroupId,
-        epoch: u32,
-        view: &View,
-        out: &mut Out,
-    ) -> RecountId {
+    /// Starts a recount. All groups that are taken over in the same step share one recount.
+    pub(super) fn begin_recount(&mut self, now: Now, view: &View, out: &mut Out) -> RecountId {
         let nodes = || view.peers().chain([view.me]);
         let id = now.at.0;
         self.recounts.entry(id).or_insert_with(|| {
-            nodes().filter(|&node| view.supports_recounts(node)).for_each(|node| out.send(node, Message::Recount(id)));
+            nodes().for_each(|node| out.send(node, Message::Recount(id)));
             Recount { missing: nodes().collect() }
         });
-        for node in nodes().filter(|&node| !view.supports_recounts(node)) {
-            out.send(node, Message::TakeOver { group, epoch });
-        }
         id
     }
 
@@ -71,7 +61,7 @@ impl Coordinator {
             let assignment = state.jobs.assignment_mut(member).expect("the caller checked that it exists");
             (assignment.asked_at, assignment.tries) = (now.at, assignment.tries + 1);
         }
-        if view.supports_recounts(worker) && !is_injected(InjectedBug::RepeatOffers) {
+        if !is_injected(InjectedBug::RepeatOffers) {
             self.unanswered.insert(worker);
         } else {
             self.offer_again(now, group, worker, members, view, out);
@@ -205,13 +195,7 @@ impl Coordinator {
         }
         for (&id, recount) in &mut self.recounts {
             recount.missing.insert(node);
-            if view.supports_recounts(node) {
-                out.send(node, Message::Recount(id));
-            }
-        }
-        let is_counted = |group: &&GroupId| self.groups[*group].recount.is_some() && !view.supports_recounts(node);
-        for &group in self.active.iter().filter(is_counted) {
-            out.send(node, Message::TakeOver { group, epoch: self.groups[&group].claim.epoch });
+            out.send(node, Message::Recount(id));
         }
         for group in self.active.iter().copied().collect::<Vec<_>>() {
             self.index(group, view);

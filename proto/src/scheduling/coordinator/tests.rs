@@ -292,7 +292,6 @@ fn a_new_coordinator_does_not_offer_jobs_that_a_worker_has() {
 #[test]
 fn groups_that_are_taken_over_together_share_one_recount() {
     let mut view = paused(&[TWO, THREE]);
-    view.nodes.get_mut(&THREE).expect("a peer").advert.as_mut().expect("heard").software = "0.1.0".to_owned();
     let mut coordinator = Coordinator::default();
     let mut sends = Vec::new();
     for number in 1..=100 {
@@ -300,7 +299,7 @@ fn groups_that_are_taken_over_together_share_one_recount() {
         sends.extend(did(|out| coordinator.on_group(at(0), group(number), false, &view, out)).sends);
     }
     let to = |node| sends.iter().filter(|(to, _)| *to == node).count();
-    assert_eq!((to(ME), to(TWO), to(THREE)), (1, 1, 100), "version 0.1 is asked for each group");
+    assert_eq!((to(ME), to(TWO), to(THREE)), (1, 1, 1));
     let result = did(|out| coordinator.on_recounted(at(5), TWO, 0, &[attempt(40, 1, 1)], &view, out));
     assert_eq!(result, Did::NOTHING);
     coordinator.check_invariants();

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::core_io::Now;
-use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::job::GroupSpec;
 use crate::message::{Demand, Message};
@@ -248,8 +247,7 @@ impl Pull {
             let lacks = view.lacks(view.me, requirement, &planned);
             let job = (demand.user.as_str(), requirement, demand.submitted_unix_ms);
             if let Some(limit_s) = worker.time_limit_for(now, job, held, view) {
-                let knows_limits = view.nodes.get(&coordinator).is_some_and(|seen| seen.has(Feature::SeveralNodes));
-                if limit_s > 1 && knows_limits && lacks.is_empty() && !worker.is_blocked_by_claims(requirement) {
+                if limit_s > 1 && lacks.is_empty() && !worker.is_blocked_by_claims(requirement) {
                     self.asked = Some(Asked::new(now, coordinator, group, false, view));
                     return out.send(coordinator, RoundMessage::PullWithin(group, limit_s - 1).into());
                 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::core_io::Effect;
 use crate::event::Event;
+use crate::feature::Feature;
 use crate::id::{AttemptId, Member};
 use crate::job::Ending;
 use crate::message::{Accepting, Offer};
@@ -450,8 +451,7 @@ fn only_a_job_that_does_not_fit_claims_the_room_of_a_preemptible_one() {
 fn a_worker_that_keeps_room_asks_only_for_a_job_that_ends_before_it_is_needed() {
     let limited = Did::sent([(TWO, RoundMessage::PullWithin(group(7), 58).into())]);
     for (starts_in_s, expected) in [(60, limited), (2, Did::NOTHING)] {
-        let mut view = view(&[TWO]);
-        view.nodes.get_mut(&TWO).unwrap().capacity.labels.extend(Feature::labels());
+        let view = view(&[TWO]);
         let mut worker = open(&view);
         let job = crate::test_support::job(1);
         let claim = crate::round_message::RoomClaim {

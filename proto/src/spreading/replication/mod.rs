@@ -11,7 +11,6 @@ use rand::rngs::StdRng;
 
 use crate::core_io::{Effect, Now, Reply, RequestId};
 use crate::entry::{LogId, Position, VerifiedEntry};
-use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::BundleRef;
@@ -196,15 +195,13 @@ impl Replication {
             return is_same;
         }
         if !self.send_open_digests(from, view, out) {
-            self.send_digests(from, view, out);
+            self.send_digests(from, out);
         }
         false
     }
 
-    fn send_digests(&self, from: NodeId, view: &View, out: &mut Out) {
-        let is_older = view.nodes.get(&from).is_some_and(|seen| !seen.has(Feature::LargeClusters));
-        match self.durable.part_digests().filter(|_| !is_older && !injected_bug::is_injected(InjectedBug::WholeVector))
-        {
+    fn send_digests(&self, from: NodeId, out: &mut Out) {
+        match self.durable.part_digests().filter(|_| !injected_bug::is_injected(InjectedBug::WholeVector)) {
             Some(digests) => out.send(from, Message::VectorDigests(digests)),
             None => self.send_vector(from, out),
         }

@@ -5,7 +5,6 @@ use super::Replication;
 use crate::blob::ContentId;
 use crate::core_io::Now;
 use crate::entry::LogId;
-use crate::feature::Feature;
 use crate::id::NodeId;
 use crate::log::VersionVector;
 use crate::message::VECTOR_MAX;
@@ -25,7 +24,7 @@ impl Replication {
 
     /// Returns false if the usual comparison is needed.
     pub(super) fn send_open_digests(&self, to: NodeId, view: &View, out: &mut Out) -> bool {
-        if view.retired.is_empty() || !view.nodes.get(&to).is_some_and(|seen| seen.has(Feature::Temporary)) {
+        if view.retired.is_empty() {
             return false;
         }
         let (retired, open) = self.split(view);
@@ -37,7 +36,7 @@ impl Replication {
     pub(crate) fn on_open_digests(&self, from: NodeId, theirs: (ContentId, &[PartDigest]), view: &View, out: &mut Out) {
         let (retired, open) = self.split(view);
         if retired != theirs.0 || open.0.len() > VECTOR_MAX {
-            return self.send_digests(from, view, out);
+            return self.send_digests(from, out);
         }
         for (first, last) in open.differing(theirs.1) {
             out.send(from, TemporaryMessage::Part { first, last, vector: open.within(first, last) }.into());
@@ -71,7 +70,6 @@ mod tests {
     /// The bytes with which two nodes find that one has an entry more, after `count` nodes have come and gone.
     fn bytes_after(count: u32) -> usize {
         let mut view = view(&[TWO]);
-        view.nodes.values_mut().for_each(|seen| seen.capacity.labels.extend(Feature::labels()));
         view.retired = (0..count).map(|number| NodeId(ContentId::of(&number.to_le_bytes()).0)).collect();
         let retired = view.retired.iter().map(|&author| (LogId { author, incarnation: FIRST_INCARNATION }, 9));
         let with_own = |seq| retired.clone().chain([(LogId { author: ME, incarnation: 1 }, seq)]).collect();

@@ -448,11 +448,6 @@ fn only_the_different_parts_of_long_vectors_are_sent() {
     let result = did(|out| behind.on_vector_part(at(0), from, (*first, *last, vector), &none(), out));
     let wanted = EntryRange { log: log(7), first: 6, last: 6 };
     assert_eq!(result, Did::sent([(from, Message::Want(vec![wanted]))]));
-    // Version 0.1 does not support digests of parts.
-    let old = Advert { software: "0.1.0".to_owned(), ..Advert::default() };
-    view.nodes.get_mut(&from).expect("a peer").advert = Some(old);
-    let result = did(|out| assert!(!behind.on_digest(at(200), from, digest, &view, out)));
-    assert_eq!(result, Did::sent([(from, Message::Vector(behind.durable().clone()))]));
 }
 
 #[test]

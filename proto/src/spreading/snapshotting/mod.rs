@@ -11,7 +11,6 @@ use std::time::Duration;
 use crate::blob::ContentId;
 use crate::core_io::{Effect, News, Now};
 use crate::entry::Identity;
-use crate::feature::Feature;
 use crate::id::NodeId;
 use crate::log::{EntryRange, VersionVector};
 use crate::message::Message;
@@ -76,8 +75,6 @@ pub(crate) struct Snapshotting {
 struct Attempt {
     /// The other node. `None` if the cluster has only one member.
     with: Option<NodeId>,
-    /// Whether that node keeps deleted jobs in its snapshots, so that the two may differ.
-    keeps_deleted: bool,
     until: Timestamp,
     made: Option<SnapshotName>,
     /// The other node's snapshot and its signature.
@@ -122,11 +119,9 @@ impl Snapshotting {
         self.attempt.is_none() && self.fetching.is_none() && self.again_at <= now.at && since() >= self.rules.every
     }
 
-    fn begin(&mut self, now: Now, with: Option<NodeId>, view: &View, out: &mut Out) {
-        let seen = with.and_then(|peer| view.nodes.get(&peer));
-        let keeps_deleted = seen.is_some_and(|seen| seen.advert.is_some() && !seen.has(Feature::Erasure));
+    fn begin(&mut self, now: Now, with: Option<NodeId>, out: &mut Out) {
         let until = now.at + ATTEMPT_MAX;
-        self.attempt = Some(Attempt { with, keeps_deleted, until, made: None, theirs: None, is_installing: false });
+        self.attempt = Some(Attempt { with, until, made: None, theirs: None, is_installing: false });
         out.effects.push(Effect::Snapshot(SnapshotOrder::Make));
     }
 
@@ -134,7 +129,7 @@ impl Snapshotting {
     pub(crate) fn on_equal(&mut self, now: Now, peer: NodeId, durable: &VersionVector, view: &View, out: &mut Out) {
         if self.may_begin(now, durable) && !view.is_temporary(peer) && !view.is_temporary(view.me) {
             send(peer, SnapshotMessage::Proposal { vector: durable.digest(), format: FORMAT }, out);
-            self.begin(now, Some(peer), view, out);
+            self.begin(now, Some(peer), out);
         }
     }
 
@@ -152,7 +147,7 @@ impl Snapshotting {
                 .all(|&node| (node == view.me) != (view.is_temporary(node) || view.removed.contains(&node)))
         };
         if is_alone() && self.may_begin(now, durable) {
-            self.begin(now, None, view, out);
+            self.begin(now, None, out);
         }
         if !self.held.is_empty() && self.compact_at <= now.at {
             self.compact_at = now.at + self.rules.horizon.clamp(COMPACT_EVERY_MIN, COMPACT_EVERY);
@@ -179,7 +174,7 @@ impl Snapshotting {
             SnapshotMessage::Proposal { vector, format } => {
                 let is_free = !view.is_temporary(view.me) && self.attempt.is_none() && self.fetching.is_none();
                 if is_free && format == FORMAT && vector == durable.digest() {
-                    self.begin(now, Some(from), view, out);
+                    self.begin(now, Some(from), out);
                 } else if self.attempt.as_ref().is_none_or(|attempt| attempt.with != Some(from)) {
                     send(from, SnapshotMessage::refusal(), out);
                 }
@@ -215,10 +210,6 @@ impl Snapshotting {
             let Some((theirs, signature)) = attempt.theirs.take() else { return };
             let ours = name.brief();
             if theirs.vector == ours.vector && theirs.format == ours.format && theirs.id != ours.id {
-                if attempt.keeps_deleted {
-                    (self.attempt, self.again_at) = (None, now.at + ATTEMPT_MAX);
-                    return;
-                }
                 out.effects.push(Effect::News(News::Diverged(peer)));
             }
             if theirs != ours || !name.is_signed_by(peer, &signature) {

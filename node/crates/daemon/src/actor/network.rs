@@ -26,7 +26,7 @@ impl LoopActor {
                 }
                 let book = Message::Addrs(self.peers.address_book());
                 self.context.send(node, &book);
-                self.context.send(node, &self.admission.greeting(self.core.view(), node));
+                self.context.send(node, &self.admission.greeting());
                 self.membership.on_admitted();
                 self.state.inputs.push(Input::Connected(node));
             }

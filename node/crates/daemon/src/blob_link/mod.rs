@@ -28,7 +28,7 @@ use crate::spawn;
 use blobs::{
     BlobStore, FetchError, FetchProgress, OpenStream, ProviderFailure, ServeError, UnpackError, Wanted, fetch,
 };
-use net::{BulkError, BulkProtocol, BulkStream, NetHandle};
+use net::{BulkProtocol, BulkStream, NetHandle};
 use store::Store;
 
 /// Maximum number of times that damaged files of a bundle are fetched again before the attempt fails.
@@ -82,11 +82,7 @@ impl OpenStream for Opener<'_> {
         {
             return Ok(traffic.pace(stream, role));
         }
-        let stream = match net.open_bulk(to, protocol).await {
-            // A node of an earlier release sends all blobs alike.
-            Err(BulkError::UnsupportedProtocol) => net.open_bulk(to, BulkProtocol::Blobs).await,
-            opened => opened,
-        };
+        let stream = net.open_bulk(to, protocol).await;
         Ok(traffic.pace(stream.map_err(io::Error::other)?, role))
     }
 

@@ -2,15 +2,12 @@
 //! has its own chain of receivers, and the first of them asks the nodes of the site before all others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 
 use proto::duty::{Duty, Nodes};
 use proto::view::NodeView;
 use proto::{ContentId, NodeId};
 
 use super::BlobLink;
-use crate::peer_messages::{read_message, write_message};
-use net::BulkStream;
 
 /// The other connected nodes with the same site as this one. The nodes without a site belong together, too.
 #[derive(Default)]
@@ -44,13 +41,5 @@ impl BlobLink {
         let (is_named, mut seen) = (own.is_some(), view.nodes);
         seen.retain(|node, _| *node == view.me || nodes.contains(node));
         Site { is_named, nodes, relayed, seen }
-    }
-
-    /// Fetches files into the site for a node of an earlier release, and says whether they have arrived.
-    pub(crate) async fn serve_import(&self, mut stream: BulkStream) -> io::Result<()> {
-        let (files, is_background): (Vec<(ContentId, u64)>, bool) = read_message(&mut stream).await?;
-        let providers = self.event_loop.providers().await.unwrap_or_default();
-        let link = if is_background { self.in_background() } else { self.clone() };
-        write_message(&mut stream, &link.fetch(&files, &providers).await.is_ok()).await
     }
 }

@@ -64,7 +64,7 @@ impl Drop for ChainPlace<'_> {
 }
 
 impl<'a> TrackerClient<'a> {
-    /// Reports to the first node of `site` that answers. Nodes of earlier releases refuse the stream.
+    /// Reports to the first node of `site` that answers.
     pub(super) async fn advise(&mut self, link: &'a BlobLink, site: &Site, key: ContentId, report: Report) -> Advice {
         let me = link.net.local();
         if self.key != Some(key) {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use blobs::{Freed, YOUNG};
 use futures::future::join_all;
 use proto::erasure::Erasable;
-use proto::feature::Feature;
 use proto::keeping::{Form, Need, Root, of_group, of_job};
 use proto::view::NodeView;
 use proto::{AttemptId, ContentId, JobId, Member, NodeId};
@@ -55,9 +54,7 @@ pub async fn erase_everywhere(cleanup: &Arc<Cleanup>) -> Result<Erased, NodeErro
     let view = context.event_loop.view().await?;
     let others = view.nodes.iter().filter(|&(&node, seen)| node != view.me && !seen.record.removed);
     let asked = others.map(|(&node, seen)| async move {
-        let result = if matches!(seen.software(), Some("0.1.0" | "0.2.0")) {
-            Err("erases after its upgrade".to_owned())
-        } else if !seen.connected {
+        let result = if !seen.connected {
             Err("cannot be reached, and erases when it returns".to_owned())
         } else {
             match ask_within(context, node, &PeerRequest::Erase, WAIT_MAX + Duration::from_secs(5)).await {
@@ -106,15 +103,10 @@ async fn erase(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, NodeError> {
     Ok(freed)
 }
 
-fn is_first_release(seen: &NodeView) -> bool {
-    !seen.record.removed && !seen.has(Feature::LargeClusters)
-}
-
-/// Returns whether this node has what the connected nodes have written. Release 0.1.0 cannot be asked for that.
+/// Returns whether this node has what the connected nodes have written.
 async fn learn_deletions(cleanup: &Cleanup) -> Result<bool, NodeError> {
-    let view = cleanup.context.event_loop.view().await?;
     let deadline = Instant::now() + CATCH_UP_MAX;
-    while !cleanup.jobs.versions.catch_up().await? && !view.nodes.values().any(is_first_release) {
+    while !cleanup.jobs.versions.catch_up().await? {
         if Instant::now() >= deadline {
             return Ok(false);
         }
@@ -132,11 +124,6 @@ async fn erase_known(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, NodeError>
     // Without this file, only `fnode gc` finds the files that are left.
     let _ = std::fs::File::create(context.home.collection_due());
     let freed = remove_files(cleanup, subjects).await?;
-    let view = context.event_loop.view().await?;
-    if let Some((&node, seen)) = view.nodes.iter().find(|(_, seen)| is_first_release(seen)) {
-        let name = name_of(node, seen);
-        return Err(NodeError::Invalid(format!("{name} runs 0.1.0 and needs the whole log; upgrade or remove it")));
-    }
     let snapshots = || context.store.snapshots().into_iter().map(|(signed, _)| signed.name.id);
     let (earlier, (reply, result)): (Vec<ContentId>, _) = (snapshots().collect(), oneshot::channel());
     let command = LoopCommand::Erase(Box::new(cleanup.signer.clone()), reply);

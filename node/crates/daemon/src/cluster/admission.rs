@@ -147,11 +147,8 @@ impl Admission {
     }
 
     /// The message with the current secret, for a member that has just connected.
-    pub(crate) fn greeting(&self, view: &View, to: NodeId) -> Message {
-        if view.supports_recounts(to) {
-            return Message::SecretChanged(Box::new(self.cluster.keyring.latest().clone()));
-        }
-        Message::Secret(self.secret().clone())
+    pub(crate) fn greeting(&self) -> Message {
+        Message::SecretChanged(Box::new(self.cluster.keyring.latest().clone()))
     }
 
     /// Called regularly. Returns an event that must be written to the log, if there is one.
@@ -242,7 +239,7 @@ impl Admission {
         let members = &self.cluster.keyring.latest().members;
         for node in connected(view).filter(|node| members.contains(node) && Some(*node) != from) {
             if node != self.context.me {
-                self.context.send(node, &self.greeting(view, node));
+                self.context.send(node, &self.greeting());
             }
         }
     }

@@ -6,6 +6,7 @@ pub(crate) mod exclusion;
 pub(crate) mod lineage;
 mod members;
 pub(crate) mod net_orders;
+pub(crate) mod outdated;
 pub(crate) mod peers;
 pub(crate) mod reach;
 

@@ -67,7 +67,7 @@ async fn live_name(context: &Context, node: NodeId) -> Option<String> {
     Some(seen.advert.as_ref().map_or_else(|| node.short(), |advert| advert.name.clone()))
 }
 
-fn describe(names: &[String]) -> Option<String> {
+pub(super) fn describe(names: &[String]) -> Option<String> {
     match names.len() {
         0 => None,
         1..=NAMED_MAX => Some(names.join(", ")),

@@ -91,7 +91,7 @@ impl FileKeeper {
 
     async fn is_intact_on_any(&self, id: ContentId, nodes: &[NodeId]) -> bool {
         for &node in nodes {
-            if self.replication.holdings((node, true), &[Root::blob(id)], true).await == Some(vec![Holding::Whole]) {
+            if self.replication.holdings(node, &[Root::blob(id)], true).await == Some(vec![Holding::Whole]) {
                 return true;
             }
         }

@@ -13,8 +13,6 @@ use super::pass::Located;
 use super::survey::{LISTED_MAX, item_at_risk, repair_state};
 use super::{FileKeeper, Sight};
 use crate::error::NodeError;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
-use crate::replication::secret_copies::named_secrets;
 use crate::spawn::lock;
 
 /// Time for which a handover waits for a node that restarts, in milliseconds.
@@ -66,7 +64,7 @@ impl FileKeeper {
             list.extend((list.len() < LISTED_MAX).then(|| item_at_risk(&self.context, &it, repair, Some(leaving))));
         })
         .await?;
-        for item in self.not_copied(&members, leaving).await {
+        for item in damaged_only_on(&members, leaving) {
             state.last_copies.add(item.bytes);
             state.no_copy.add(item.bytes);
             state.at_risk.push(item);
@@ -85,37 +83,20 @@ impl FileKeeper {
         }
         Ok(state)
     }
+}
 
-    /// What only this member has, and no keeper copies: its damaged files, and the secrets of an earlier release.
-    async fn not_copied(&self, members: &Members, leaving: usize) -> Vec<ItemAtRisk> {
-        let item = |what, project, bytes, state| ItemAtRisk {
-            what,
-            job: String::new(),
-            project,
-            user: String::new(),
-            bytes,
-            held_by: Vec::new(),
-            state,
-        };
-        let is_only_one = |file: &&DamagedFile| {
-            members.statuses.iter().flat_map(|it| &it.storage.damaged).filter(|it| it.id == file.id).count() == 1
-        };
-        let damaged = members.statuses[leaving].storage.damaged.iter().filter(is_only_one);
-        let mut all: Vec<_> = damaged
-            .map(|it| item(format!("the damaged {}", it.what), it.project.clone(), it.bytes, RepairState::NoSource))
-            .collect();
-        let entry = &members.roster[leaving];
-        if entry.is_connected
-            && !entry.has_keeper
-            && let Some(PeerResponse::SecretNames(mut names)) =
-                ask(&self.context, entry.node, &PeerRequest::SecretNames).await
-        {
-            let named = named_secrets(&self.context.store).unwrap_or_default();
-            names.retain(|name| named.iter().all(|it| it.name != *name));
-            all.extend(
-                names.iter().map(|name| item(format!("secret {name}"), String::new(), 0, RepairState::NeedsUpgrade)),
-            );
-        }
-        all
-    }
+/// The damaged files that only this member has. No keeper copies them.
+fn damaged_only_on(members: &Members, leaving: usize) -> impl Iterator<Item = ItemAtRisk> {
+    let is_only_one = |file: &&DamagedFile| {
+        members.statuses.iter().flat_map(|it| &it.storage.damaged).filter(|it| it.id == file.id).count() == 1
+    };
+    members.statuses[leaving].storage.damaged.iter().filter(is_only_one).map(|file| ItemAtRisk {
+        what: format!("the damaged {}", file.what),
+        job: String::new(),
+        project: file.project.clone(),
+        user: String::new(),
+        bytes: file.bytes,
+        held_by: Vec::new(),
+        state: RepairState::NoSource,
+    })
 }

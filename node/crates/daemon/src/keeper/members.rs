@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use api::storage::NodeStorage;
 use futures::future::join_all;
-use proto::feature::Feature;
 use proto::keeping::{COPIES, Disk, Disks};
 use proto::version::from_text;
 use proto::view::{NodeView, Presence};
@@ -36,7 +35,6 @@ pub(crate) struct RosterEntry {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) is_connected: bool,
-    pub(crate) has_keeper: bool,
     is_drained: bool,
     is_full: bool,
     /// Whether this node sees two machines with its identity.
@@ -86,7 +84,6 @@ impl Members {
             self.disks.all.push(Disk {
                 node,
                 away_ms: None,
-                has_keeper: true,
                 is_drained: true,
                 is_failing: false,
                 room: 0,
@@ -110,7 +107,6 @@ impl FileKeeper {
                 node,
                 name: name.cloned().unwrap_or_else(|| node.short()),
                 is_connected: is_me || (seen.connected && seen.advert.is_some() && seen.presence() == Presence::Up),
-                has_keeper: is_me || seen.has(Feature::Keeper),
                 is_drained: seen.record.is_drained(),
                 is_full: seen.capacity.is_disk_full(),
                 is_cloned: cloned.contains(&node),
@@ -128,10 +124,10 @@ impl FileKeeper {
         let (mut all, mut statuses, mut copies, now) = (Vec::new(), Vec::new(), COPIES, unix_ms());
         let away_since = &mut lock(&self.state).away_since;
         for (entry, answer) in roster.iter().zip(answers) {
-            let RosterEntry { node, has_keeper, is_drained, .. } = *entry;
+            let RosterEntry { node, is_drained, .. } = *entry;
             let rules = if node == self.context.me { self.own_rules() } else { self.stored_rules(node)? };
             copies = copies.max(rules.copies.unwrap_or(COPIES));
-            let answers = answer.as_ref().map_or(entry.is_connected && !has_keeper, |(it, _)| !it.is_disk_missing);
+            let answers = answer.as_ref().is_some_and(|(it, _)| !it.is_disk_missing);
             if answers {
                 away_since.remove(&node);
             }
@@ -139,7 +135,7 @@ impl FileKeeper {
             let (status, clock_ahead_ms) = answer.unzip();
             let mut status: DiskStatus = status.unwrap_or_default();
             let (room, is_failing, retention_ms) = (status.room, status.is_failing, rules.retention_ms);
-            all.push(Disk { node, away_ms, has_keeper, is_drained, is_failing, room, retention_ms, clock_ahead_ms });
+            all.push(Disk { node, away_ms, is_drained, is_failing, room, retention_ms, clock_ahead_ms });
             status.storage = NodeStorage {
                 name: entry.name.clone(),
                 id: node.to_string(),
@@ -170,7 +166,7 @@ impl FileKeeper {
         if entry.node == self.context.me {
             return Some((self.status().await.ok()?, 0));
         }
-        let asked = Some(Instant::now()).filter(|_| entry.is_connected && entry.has_keeper)?;
+        let asked = Some(Instant::now()).filter(|_| entry.is_connected)?;
         let KeeperResponse::Json(text) =
             ask_keeper(&self.context, entry.node, KeeperRequest::Status, STATUS_MAX).await?
         else {

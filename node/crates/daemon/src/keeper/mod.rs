@@ -156,7 +156,7 @@ impl FileKeeper {
         others.retain(|it| it.node != self.context.me);
         let asked = others.into_iter().map(|it| {
             let answer = ask_keeper(&self.context, it.node, request(), limit);
-            async move { (it.name, if it.is_connected && it.has_keeper { answer.await } else { None }) }
+            async move { (it.name, if it.is_connected { answer.await } else { None }) }
         });
         Ok(join_all(asked).await)
     }

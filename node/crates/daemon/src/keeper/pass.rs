@@ -82,7 +82,7 @@ impl FileKeeper {
             }
             let asked = disks.all.iter().zip(&questions).map(|(disk, about)| async move {
                 let roots: Vec<_> = about.iter().filter(|_| disk.away_ms.is_none()).map(|&at| items[at].root).collect();
-                self.replication.holdings((disk.node, disk.has_keeper), &roots, verify).await
+                self.replication.holdings(disk.node, &roots, verify).await
             });
             for (disk, answers) in join_all(asked).await.into_iter().enumerate() {
                 match answers {

@@ -110,7 +110,7 @@ impl FileKeeper {
             repair.sources.iter().for_each(|&node| questions.entry(node).or_default().push(repair.named.item.root));
         }
         for (node, roots) in questions {
-            self.replication.holdings((node, true), &roots, true).await;
+            self.replication.holdings(node, &roots, true).await;
         }
         !again.is_empty()
     }

@@ -188,7 +188,6 @@ pub(super) fn repair_state(assessment: &Assessment, located: &Located<'_>) -> Op
         Some(Obstacle::NoRoom) => RepairState::NoRoom,
         Some(Obstacle::TooFewNodes) if (0..held.len()).any(refuses) => RepairState::RetentionOver,
         Some(Obstacle::TooFewNodes) => RepairState::TooFewNodes,
-        Some(Obstacle::NeedsUpgrade) => RepairState::NeedsUpgrade,
         Some(Obstacle::NoSource) => RepairState::NoSource,
         None if assessment.fetchers.is_empty() => return None,
         None if assessment.fetchers.iter().all(|&at| members.disks.all[at].is_failing) => RepairState::Failing,

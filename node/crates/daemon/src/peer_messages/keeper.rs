@@ -1,4 +1,4 @@
-//! What the keepers of nodes ask each other. Only nodes with `Feature::Keeper` get these requests.
+//! What the keepers of nodes ask each other.
 
 use proto::keeping::{Holding, Root};
 use proto::{ContentId, JobId};

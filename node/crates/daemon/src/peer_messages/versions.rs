@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum VersionRequest {
-    /// Which of these manifests the node has with all files. Only releases before 0.3.0 ask this.
+    /// No longer sent or answered. It keeps the numbers of the other variants.
     Holds(Vec<ContentId>),
     /// Make a copy. The request is repeated until the copy is complete.
     Hold {

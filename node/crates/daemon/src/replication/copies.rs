@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use proto::event::INLINE_MAX;
-use proto::feature::Feature;
 use proto::keeping::{self, COPIES, Form, Item, ItemKind, Need};
 use proto::output_replication::JobArtifacts;
 use proto::record::rank;
@@ -52,9 +51,7 @@ impl Replication {
             return Ok(());
         }
         let mut view = self.context.event_loop.view().await?;
-        view.nodes.retain(|&node, seen| {
-            node != view.me && node != artifacts.worker && seen.connected && seen.has(Feature::Keeper)
-        });
+        view.nodes.retain(|&node, seen| node != view.me && node != artifacts.worker && seen.connected);
         view.nodes.retain(|_, seen| !seen.is_temporary() && !seen.record.is_drained());
         let mut others: Vec<NodeId> = view.nodes.into_keys().collect();
         others.sort_by_cached_key(|&node| Reverse(rank(artifacts.job.group, node)));

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use blobs::BlobUsage;
 use futures::future::join_all;
-use proto::feature::Feature;
 use proto::keeping::{Form, Holding, Root};
 use proto::{ByteSize, ContentId, NodeId};
 
@@ -16,12 +15,10 @@ use crate::error::{NodeError, blocking};
 use crate::files_disk;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_messages::payloads::HeldRequest;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_keeper};
+use crate::peer_requests::ask_keeper;
 
 /// Maximum number of items in one request.
 pub(crate) const ASKED_MAX: usize = 4_096;
-/// The same for [`PeerRequest::Having`].
-const HAVING_MAX: usize = 1_000;
 /// After this time, a node sends the answers that it has.
 const ANSWER_AFTER: Duration = Duration::from_secs(5);
 /// Maximum time for an answer. One item can have millions of files, or terabytes to hash.
@@ -126,45 +123,20 @@ impl Replication {
     }
 
     /// What a node, which may be this one, has of each item. `None` if it does not answer.
-    pub(crate) async fn holdings(
-        self: &Arc<Self>,
-        (node, has_keeper): (NodeId, bool),
-        roots: &[Root],
-        verify: bool,
-    ) -> Option<Vec<Holding>> {
+    pub(crate) async fn holdings(self: &Arc<Self>, node: NodeId, roots: &[Root], verify: bool) -> Option<Vec<Holding>> {
         let mut held = Vec::with_capacity(roots.len());
         while held.len() < roots.len() {
             let roots: Vec<Root> = roots[held.len()..].iter().copied().take(ASKED_MAX).collect();
             let more = if node == self.context.me {
                 self.answer(roots, verify).await?
-            } else if has_keeper {
+            } else {
                 let limit = if verify { VERIFYING_MAX } else { LOOKING_MAX };
                 match ask_keeper(&self.context, node, KeeperRequest::Holdings { roots, verify }, limit).await? {
                     KeeperResponse::Holdings(more) => more,
                     _ => return None,
                 }
-            } else {
-                self.holdings_of_older(node, &roots).await?
             };
             held.extend(Some(more).filter(|more| !more.is_empty())?);
-        }
-        Some(held)
-    }
-
-    /// Asks a node of a release before 0.3.0 about the first items.
-    async fn holdings_of_older(&self, node: NodeId, roots: &[Root]) -> Option<Vec<Holding>> {
-        let request = PeerRequest::Having(roots.iter().take(HAVING_MAX).map(|root| root.id).collect());
-        let PeerResponse::Having(having) = ask(&self.context, node, &request).await? else { return None };
-        let mut held = Vec::new();
-        for (root, has_root) in roots.iter().zip(having) {
-            let request = PeerRequest::Held(HeldRequest { log: None, bundles: vec![root.id] });
-            held.push(match root.form {
-                _ if !has_root => Holding::Nothing,
-                Form::Manifest if !matches!(ask(&self.context, node, &request).await?, PeerResponse::Held(true)) => {
-                    Holding::Part(0)
-                }
-                _ => Holding::Whole,
-            });
         }
         Some(held)
     }
@@ -177,10 +149,10 @@ impl Replication {
     ) -> Result<Vec<(NodeId, Vec<Holding>)>, NodeError> {
         let view = self.context.event_loop.view().await?;
         let others = view.nodes.iter().filter(|&(&node, seen)| node != view.me && seen.connected);
-        let others = others.map(|(&node, seen)| (node, seen.has(Feature::Keeper), limit));
-        let nodes: Vec<_> = std::iter::once((view.me, true, LOOKING_MAX)).chain(others).collect();
-        let asked = nodes.into_iter().map(|(node, has_keeper, limit)| async move {
-            Some((node, tokio::time::timeout(limit, self.holdings((node, has_keeper), roots, false)).await.ok()??))
+        let others = others.map(|(&node, _)| (node, limit));
+        let nodes: Vec<_> = std::iter::once((view.me, LOOKING_MAX)).chain(others).collect();
+        let asked = nodes.into_iter().map(|(node, limit)| async move {
+            Some((node, tokio::time::timeout(limit, self.holdings(node, roots, false)).await.ok()??))
         });
         Ok(join_all(asked).await.into_iter().flatten().collect())
     }
@@ -208,17 +180,17 @@ impl Replication {
         members.into_iter().chain([self.context.me]).all(lacks)
     }
 
-    /// Answers [`PeerRequest::Held`]. The files of a temporary node do not count.
+    /// Answers a node up to 0.4.0 that lacks the advert of this one. The files of a temporary node do not count.
     pub(crate) async fn confirm_all(self: &Arc<Self>, request: HeldRequest) -> bool {
         let roots: Vec<Root> =
             request.bundles.into_iter().map(Root::manifest).chain(request.log.map(Root::blob)).collect();
         !self.context.is_temporary && !self.confirm(roots.into_iter()).await.contains(&false)
     }
 
-    /// Answers a node of an earlier release. It may remove its own copy because of this, so a leaving one does not count.
+    /// Whether this node has each item whole. A copy that it wants to remove does not count.
     pub(crate) async fn confirm(self: &Arc<Self>, roots: impl Iterator<Item = Root>) -> Vec<bool> {
         let roots: Vec<Root> = roots.collect();
-        let held = self.holdings((self.context.me, true), &roots, false).await.unwrap_or_default();
+        let held = self.holdings(self.context.me, &roots, false).await.unwrap_or_default();
         (0..roots.len()).map(|at| held.get(at) == Some(&Holding::Whole)).collect()
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use proto::entry::Identity;
 use proto::event::INLINE_MAX;
-use proto::feature::Feature;
 use proto::mending::{BLOBS_MAX, JournalDamage, MendMessage};
 use proto::{ContentId, NodeId};
 use store::JournalCheck;
@@ -119,20 +118,11 @@ impl Mender {
         if !damage.read(|damage| damage.is_surveyed) {
             context.store.survey(Vec::new()).await?;
         }
-        let peers = view.nodes.iter().filter(|(_, seen)| MendMessage::is_answered_by(seen)).map(|(&node, _)| node);
+        let peers = view.nodes.iter().filter(|(_, seen)| seen.connected).map(|(&node, _)| node);
         self.fetch_blobs(peers.chain([context.me]).collect()).await?;
         self.fetch_bases().await?;
         if !damage.read(|damage| damage.is_rewrite_due) {
             return Ok(());
-        }
-        if view
-            .nodes
-            .values()
-            .any(|seen| !seen.record.removed && seen.software().is_some() && !seen.has(Feature::LargeClusters))
-        {
-            return Err(NodeError::Invalid(
-                "a node runs 0.1.0 and needs the whole log; upgrade or remove it".to_owned(),
-            ));
         }
         tracing::info!(target: CLUSTER_LOG_TARGET, "the journal is written again to mend it");
         let (reply, result) = oneshot::channel();

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::NodeId;
-use proto::keeping::Root;
 
 use super::{Polled, Versions};
 use crate::blob_link::chunks;
@@ -32,9 +31,6 @@ impl Versions {
                     Polled::Running(progress) => Some(VersionResponse::Copying(progress)),
                 })
             }
-            VersionRequest::Holds(manifests) => Ok(Some(VersionResponse::Holds(
-                self.replication.confirm(manifests.into_iter().map(Root::manifest)).await,
-            ))),
             request => blocking(move || Ok(chunks::answer(&this.context.blobs.for_copies(), &request))).await,
         };
         response.ok().flatten().unwrap_or(VersionResponse::Failed)

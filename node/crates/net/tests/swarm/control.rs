@@ -34,7 +34,22 @@ async fn the_hello_has_version_protocols_and_addresses() {
         ["/fnode/log/1", "/fnode/one-port/1", "/fnode/dial-back/1", "/fnode/relay/1", "/fnode/direct/1"]
     );
     assert_eq!(hello.listen_addrs, [two.addr().to_string()]);
-    assert_eq!(hello.bulk_addrs, [two.handle().bulk_addrs()[0].to_string()]);
+    assert!(hello.bulk_addrs.is_empty());
+}
+
+#[tokio::test]
+async fn an_outdated_node_is_refused_and_the_dialling_side_learns_what_to_do() {
+    let mut new = peer().await;
+    let old = started(net::NetConfig { version: "0.2.1".to_owned(), ..config(&NetIdentity::generate()) }).await;
+    let mut refused = new.handle().outdated_peers();
+    for (from, to, remedy) in [(&old, &new, "upgrade this node"), (&new, &old, net::UPGRADE_STEPS)] {
+        let error = from.handle().dial(to.addr()).await.unwrap_err().to_string();
+        assert!(error.ends_with(remedy), "{error}");
+        assert_eq!(refused.recv().await.unwrap(), (old.id(), "0.2.1".to_owned()));
+    }
+    while let Some(event) = new.net.events.try_recv() {
+        assert!(matches!(event, NetEvent::Listening(_)), "{event:?}");
+    }
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ use libp2p::identity::{Keypair, ed25519};
 use libp2p::swarm::{SwarmEvent, dummy};
 use libp2p::{Swarm, SwarmBuilder, noise, tcp};
 use net::{BulkError, BulkProtocol, DialError, GateRules, Multiaddr, NetCommand, NetEvent, NetIdentity, peer_id_of};
+use tokio::io::AsyncWriteExt as _;
 
 /// Creates a foreign libp2p node. With `prologue`, it imitates the handshake of `fnode`.
 fn stranger(keys: Keypair, prologue: Option<Vec<u8>>) -> Swarm<dummy::Behaviour> {
@@ -48,6 +49,21 @@ async fn gets_in(mut swarm: Swarm<dummy::Behaviour>, addr: Multiaddr) -> bool {
     .unwrap()
 }
 
+/// An address that forwards to the bulk plane of `node`, because a stranger does not send the prefix itself.
+async fn bulk_plane_of(node: &Peer) -> Multiaddr {
+    let target = net::socket_of(&node.addr()).unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = net::multiaddr_of(listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut from, _)) = listener.accept().await {
+            let mut to = tokio::net::TcpStream::connect(target).await.unwrap();
+            to.write_all(b"B").await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+        }
+    });
+    addr
+}
+
 /// Checks that `node` still accepts a member and had no connection before.
 async fn saw_nobody(node: &mut Peer) {
     let friend = peer().await;
@@ -60,7 +76,7 @@ async fn saw_nobody(node: &mut Peer) {
 async fn a_strangers_node_does_not_get_past_the_handshake() {
     let mut node = peer().await;
     let member = NetIdentity::generate();
-    let bulk = node.handle().bulk_addrs()[0].clone();
+    let bulk = bulk_plane_of(&node).await;
     for addr in [node.addr(), bulk] {
         assert!(!gets_in(stranger(Keypair::generate_ed25519(), None), addr.clone()).await, "stock noise");
         assert!(!gets_in(stranger(keys_of(&member), None), addr.clone()).await, "a member's identity");

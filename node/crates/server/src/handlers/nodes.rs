@@ -97,8 +97,8 @@ fn with_drained_gpus(
     request: &DrainRequest,
 ) -> Result<BTreeMap<String, String>, ErrorBody> {
     let capacity = &seen.capacity;
-    if seen.advert.is_none() || !seen.has(Feature::GpuChoice) {
-        let hint = "start or upgrade fnode there, or drain the whole node";
+    if seen.advert.is_none() {
+        let hint = "start fnode there, or drain the whole node";
         return Err(ErrorBody::bad_input(format!("{name} cannot drain single GPUs"), hint));
     }
     let mut labels = seen.record.labels.clone().map(|(_, labels)| labels).unwrap_or_default();

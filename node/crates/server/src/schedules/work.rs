@@ -71,17 +71,6 @@ impl Work {
             }
             _ => return Err(ErrorBody::bad_input("a schedule cannot run both a job and a pipeline", "give one").into()),
         };
-        // Any permanent node may fire the schedule.
-        let names_hub = work
-            .request
-            .jobs()
-            .into_iter()
-            .flat_map(|job| &job.inputs)
-            .any(|input| input.reference.starts_with(api::version::hub::SCHEME));
-        if names_hub && node.view().await?.nodes.values().any(|seen| seen.connected && !seen.has(Feature::Hub)) {
-            let (message, hint) = ("a schedule with hf:// needs this release on all nodes", "upgrade the others");
-            return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
-        }
         work.request.jobs_mut().into_iter().try_for_each(|job| LabelForm::Stored.apply(node, job))?;
         work.spec.near.clear();
         // Other nodes will submit it, but it comes from this one.

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net::{BulkProtocol, BulkStream};
-use proto::feature::Feature;
 use proto::record::JobRecord;
 use proto::{AttemptId, JobId, JobState, NodeId};
 use tokio::io::{AsyncReadExt as _, DuplexStream};
@@ -43,9 +42,6 @@ pub struct LiveAttempt {
 pub enum LiveFileError {
     #[error("the node of the job has answered: {0:?}")]
     Problem(LiveFileProblem),
-    /// The node with this name does not know the request.
-    #[error("node {0} is too old to show the files of running jobs")]
-    OldWorker(String),
     #[error(transparent)]
     Node(#[from] NodeError),
 }
@@ -189,13 +185,8 @@ async fn request(
 
 /// The error for a worker that has not answered.
 async fn out_of_reach(jobs: &Jobs, live: LiveAttempt) -> LiveFileError {
-    let explain = async {
-        let (node, is_connected) = jobs.context.event_loop.name_of(live.worker).await?;
-        let view = jobs.context.event_loop.view().await?;
-        if is_connected && view.nodes.get(&live.worker).is_none_or(|seen| !seen.has(Feature::LiveFiles)) {
-            return Ok(LiveFileError::OldWorker(node));
-        }
-        Err(NodeError::OutOfReach { what: format!("the directory of job {}", live.attempt.job), node })
-    };
-    explain.await.unwrap_or_else(LiveFileError::Node)
+    LiveFileError::Node(match jobs.context.event_loop.name_of(live.worker).await {
+        Ok((node, _)) => NodeError::OutOfReach { what: format!("the directory of job {}", live.attempt.job), node },
+        Err(error) => error,
+    })
 }

@@ -90,7 +90,8 @@ pub(crate) async fn agree(jobs: &Arc<Jobs>, run: &Run, is_fixed: bool) -> Result
     if run.attempt.node_rank() > 0 {
         return Ok(None);
     }
-    let others = join_all((1..run.spec.round().len()).map(|rank| until(move || offer_of(jobs, run, rank)))).await;
+    let offer_of = |rank| until(move || ask::<SharingOffer>(jobs, run, rank, RankQuestion::Sharing));
+    let others = join_all((1..run.spec.round().len()).map(offer_of)).await;
     let offers: Vec<SharingOffer> = offer(jobs, run.attempt).into_iter().chain(others).collect();
     let method = choose_method(&offers);
     if let Some(unused) = in_lab(jobs, run.attempt).filter(|_| method != Ok(SharingMethod::Lab)) {
@@ -111,15 +112,6 @@ pub(crate) async fn agree(jobs: &Arc<Jobs>, run: &Run, is_fixed: bool) -> Result
             Ok(None)
         }
     }
-}
-
-async fn offer_of(jobs: &Jobs, run: &Run, rank: usize) -> Option<SharingOffer> {
-    let (node, event_loop) = (run.spec.round()[rank], &jobs.context.event_loop);
-    if event_loop.view().await.ok()?.nodes.get(&node).filter(|it| it.advert.is_some())?.has(Feature::SharedDirectory) {
-        return ask(jobs, run, rank, RankQuestion::Sharing).await;
-    }
-    let obstacle = Some("its fnode is too old; upgrade it".to_owned());
-    Some(SharingOffer { node: event_loop.name_of(node).await.ok()?.0, sees_lab: false, obstacle })
 }
 
 fn note(home: &Home, attempt: AttemptId, dir: &Path) -> io::Result<()> {

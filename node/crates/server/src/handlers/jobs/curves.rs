@@ -74,7 +74,7 @@ async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Res
         let means = match request.means {
             false => None,
             true if page.points.len() as u64 == page.count => Some(page.clone()),
-            // A node of an earlier release does not answer this, and its peaks are still worth showing.
+            // If the node does not answer this, its peaks are still worth showing.
             true => node.jobs().reduced_range(ranked, key, range, Reduction::Means).await.unwrap_or_default(),
         };
         let (CurveMeans { count, steps, seconds, values }, means) = (columns(page), means.map(columns));

@@ -290,9 +290,6 @@ fn explain(error: LiveFileError, job: JobId, path: &str) -> ApiError {
         LiveFileError::Problem(LiveFileProblem::Unreadable(why)) => {
             (ErrorCode::Forbidden, format!("cannot read {path:?} of job {job}: {why}"), "let the job make it readable")
         }
-        old @ LiveFileError::OldWorker(_) => {
-            (ErrorCode::Conflict, old.to_string(), "upgrade fnode on that node, or wait for the end of the job")
-        }
     };
     ErrorBody::new(code, message, hint).into()
 }

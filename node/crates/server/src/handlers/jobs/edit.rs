@@ -8,14 +8,13 @@ use api::submit::EditRequest;
 use daemon::NodeHandle;
 use daemon::jobs::clients::client_runs;
 use proto::edits::JobEdit;
-use proto::feature::Feature;
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupSpec, JobId, JobRole, JobState, Member};
 
 use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson};
 use crate::lookup::parts::later_rounds;
-use crate::lookup::{has_ended, job_id, job_records, no_job, view};
+use crate::lookup::{has_ended, job_id, job_records, no_job};
 
 /// The job that a request changes.
 struct EditedJob<'a> {
@@ -47,12 +46,7 @@ pub(crate) async fn edit(
     for round in [id].into_iter().chain(later) {
         node.write_all(edits.iter().flat_map(|edit| edit.events(round)).collect()).await?;
     }
-    let mut text = format!("job {id} {}", edits.iter().map(|&edit| job.describe(edit)).collect::<Vec<_>>().join(", "));
-    let (view, names) = view(&node).await?;
-    let is_older = |node: &proto::NodeId| view.nodes.get(node).is_some_and(|seen| !seen.has(Feature::JobEdits));
-    if let Some(older) = job.workers(&view).into_iter().find(is_older).filter(|_| request.timeout_s.is_some()) {
-        text += &format!("; what runs on {} keeps its timeout, because that node needs an upgrade", names.name(older));
-    }
+    let text = format!("job {id} {}", edits.iter().map(|&edit| job.describe(edit)).collect::<Vec<_>>().join(", "));
     let action = match edits.as_slice() {
         [JobEdit::Hold(true)] => "hold",
         [JobEdit::Hold(false)] => "release",
@@ -64,14 +58,6 @@ pub(crate) async fn edit(
 impl EditedJob<'_> {
     fn refuse(&self, what: &str, hint: impl Into<String>) -> Result<(), ErrorBody> {
         Err(ErrorBody::new(ErrorCode::Conflict, format!("job {} {what}", self.id), hint.into()))
-    }
-
-    /// The nodes on which it may be running.
-    fn workers(&self, view: &daemon::ViewSnapshot) -> Vec<proto::NodeId> {
-        if self.spec.contains(self.id.member) || self.group.tally.running == 0 {
-            return self.record.iter().flat_map(|record| record.running()).map(|key| key.worker).collect();
-        }
-        view.nodes.iter().filter(|(_, seen)| seen.used().cpu_milli > 0).map(|(&node, _)| node).collect()
     }
 
     fn check_kind(&self) -> Result<(), ErrorBody> {

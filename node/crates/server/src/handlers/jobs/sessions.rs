@@ -16,7 +16,6 @@ use daemon::sessions::SessionError;
 use exec::session::{SessionOrder, SessionTarget, TerminalOrder};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use proto::feature::Feature;
 use proto::record::JobRecord;
 use proto::workspace::WorkspaceOrigin;
 use proto::{GroupSpec, JobId, Member, NodeId};
@@ -127,12 +126,8 @@ async fn find_worker(
         },
         _ => return refuse(ErrorCode::Conflict, "has not started", &explain),
     };
-    let (view, names) = view(node).await?;
-    let (name, pause) = (names.name(worker), names.pause(worker, spec));
-    if view.nodes.get(&worker).is_some_and(|seen| seen.advert.is_some() && !seen.has(Feature::Sessions)) {
-        let what = format!("runs on {name}, whose older release of fnode cannot enter jobs");
-        return refuse(ErrorCode::Conflict, &what, &format!("upgrade {name}"));
-    }
+    let (_, names) = view(node).await?;
+    let pause = names.pause(worker, spec);
     if !pause.is_empty() {
         return refuse(ErrorCode::Unreachable, &format!("is frozen ({pause})"), "try again when it continues");
     }
