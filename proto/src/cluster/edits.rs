@@ -170,8 +170,7 @@ impl View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::Accepting;
-    use crate::test_support::{ME, TWO, advert, array, capacity, edit, group, member, submitted, view};
+    use crate::test_support::{ME, array, edit, group, member, submitted, view};
 
     #[test]
     fn the_later_edit_of_an_array_or_of_its_job_wins() {

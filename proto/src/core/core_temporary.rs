@@ -14,7 +14,6 @@ use crate::temporary::handover::Handover;
 use crate::temporary::lifetime::{Lifetime, Situation};
 use crate::temporary::{Departure, Files, RETIRE_AFTER, SIGNAL_SPREAD, TemporaryInput, TemporaryMessage};
 use crate::time::Timestamp;
-use crate::view::NodeView;
 
 /// Interval at which retirements are written or taken back.
 const RETIRE_EVERY: Duration = Duration::from_secs(10);

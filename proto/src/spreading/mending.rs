@@ -13,7 +13,6 @@ use crate::id::NodeId;
 use crate::log::VersionVector;
 use crate::message::{MESSAGE_MAX, Message};
 use crate::snapshot::{SignedSnapshot, SnapshotLog};
-use crate::view::NodeView;
 
 const KIND: u16 = 3;
 const VERSION: u8 = 1;

@@ -76,7 +76,6 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::message::Advert;
     use crate::view::NodeView;
 
     /// The view of `me` with all `nodes` alive and connected.

@@ -9,7 +9,7 @@ use proto::ranking::placement_key;
 
 use crate::context::Context;
 use crate::error::NodeError;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 
 /// A number must only be remembered until its use has reached all nodes through the log.
 const REMEMBERED_MAX: usize = 1_024;
@@ -34,8 +34,7 @@ impl Counters {
         let counter = placement_key(name).0;
         let manager = context.event_loop.view().await?.responsible(&counter, Duty::Counter);
         if manager != context.me
-            && let Some(PeerResponse::Number(number)) =
-                ask(context, manager, &PeerRequest::NextNumber { counter, at_least }).await
+            && let Ok(number) = PeerCall::next_number(counter, at_least).send(context, manager).await
         {
             return Ok(number);
         }

@@ -7,8 +7,10 @@
 //! `peer_server.rs` answers them. The values in them are defined in `peer_messages`.
 
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use proto::keeping::{Holding, Root};
 use proto::lease::LeaseResponse;
 use proto::log::VersionVector;
 use proto::track::Tracked;
@@ -16,6 +18,7 @@ use proto::{AttemptId, CacheKey, ContentId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
+use crate::error::NodeError;
 use crate::log_targets::JOBS_LOG_TARGET;
 use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_messages::files::FilesRequest;
@@ -27,7 +30,7 @@ use crate::peer_messages::payloads::{
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
 use metrics::{Names, Page, PointRange, PointSelection};
-use net::BulkProtocol;
+use net::{BulkProtocol, BulkStream};
 
 /// Maximum time to wait for a response.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -111,7 +114,7 @@ pub(crate) enum PeerRequest {
     Files(FilesRequest),
     /// The jobs whose files the receiving node cannot store.
     StorageNotices,
-    /// Like `SeriesRange`, but for the means of sections. Earlier releases close the stream.
+    /// Like `SeriesRange`, but for the means of sections.
     SeriesMeans {
         attempt: AttemptId,
         metric: String,
@@ -179,54 +182,151 @@ pub(crate) enum PeerResponse {
     Placement(Option<(AttemptId, NodeId)>),
 }
 
-/// Sends a request to `node`. `None` if it does not respond in time. The cause is logged.
-pub(crate) async fn ask(context: &Context, node: NodeId, question: &PeerRequest) -> Option<PeerResponse> {
-    ask_within(context, node, question, ANSWER_MAX).await
+/// A request whose response has the type `R`.
+pub(crate) struct PeerCall<R> {
+    request: PeerRequest,
+    read: fn(PeerResponse) -> Option<R>,
+    limit: Duration,
 }
 
-/// `None` also if the request has failed there, or if the node runs a release before 0.3.0.
-pub(crate) async fn ask_keeper(
-    context: &Context,
-    node: NodeId,
-    request: KeeperRequest,
-    limit: Duration,
-) -> Option<KeeperResponse> {
-    match ask_within(context, node, &PeerRequest::Keeper(request), limit).await? {
-        PeerResponse::Keeper(response) => Some(response),
-        _ => None,
+/// Each row is a constructor of [`PeerCall`]: its signature, the request, the response, and the value in that.
+macro_rules! calls {
+    ($($name:ident($($arg:ident: $of:ty),*) -> $type:ty = $request:expr, $response:pat => $value:expr;)*) => {$(
+        impl PeerCall<$type> {
+            pub(crate) fn $name($($arg: $of),*) -> Self {
+                use {PeerRequest as Q, PeerResponse as R};
+                let read = |response| if let $response = response { Some($value) } else { None };
+                Self { request: $request, read, limit: ANSWER_MAX }
+            }
+        }
+    )*};
+}
+
+calls! {
+    secrets(names: Vec<String>) -> BTreeMap<String, String> = Q::Secrets(names), R::Secrets(it) => it;
+    secret_names() -> Vec<String> = Q::SecretNames, R::SecretNames(it) => it;
+    series(attempt: AttemptId, metric: String, cut: PointSelection) -> Option<Page> =
+        Q::Series { attempt, metric, cut }, R::Series(it) => it;
+    series_range(attempt: AttemptId, metric: String, range: PointRange) -> Option<Page> =
+        Q::SeriesRange { attempt, metric, range }, R::Series(it) => it;
+    series_means(attempt: AttemptId, metric: String, range: PointRange) -> Option<Page> =
+        Q::SeriesMeans { attempt, metric, range }, R::Series(it) => it;
+    series_names(attempt: AttemptId, after: String) -> Names =
+        Q::SeriesNames { attempt, after }, R::SeriesNames(it) => it;
+    tracked(attempt: AttemptId) -> Option<Box<Tracked>> = Q::Tracked(attempt), R::Tracked(it) => it;
+    tracked_now(attempt: AttemptId, files: bool) -> Option<Box<Tracked>> =
+        Q::TrackedNow { attempt, files }, R::Tracked(it) => it;
+    receive(attempt: AttemptId, addition: Addition) -> Receipt = Q::Receive { attempt, addition }, R::Received(it) => it;
+    lease(key: CacheKey, number: u64, patience_ms: Option<u64>, wait_ms: u64) -> LeaseResponse =
+        Q::Lease { key, number, patience_ms, wait_ms }, R::Lease(it) => it;
+    renew(renewals: Vec<Renewal>) -> () = Q::Renew(renewals), R::Noted => ();
+    release(key: CacheKey, number: u64, stored: bool) -> () = Q::Release { key, number, stored }, R::Noted => ();
+    cache_hits() -> Vec<HitRow> = Q::CacheHits, R::CacheHits(it) => it;
+    having(blobs: Vec<ContentId>) -> Vec<bool> = Q::Having(blobs), R::Having(it) => it;
+    archived(job: JobId) -> Archived = Q::Archived(job), R::Archived(it) => it;
+    removed() -> () = Q::Removed, R::Removed => ();
+    copies_pending() -> u64 = Q::CopiesPending, R::CopiesPending(it) => it;
+    written() -> VersionVector = Q::Written, R::Written(it) => it;
+    next_number(counter: [u8; 16], at_least: u64) -> u64 = Q::NextNumber { counter, at_least }, R::Number(it) => it;
+    append_to_journal(append: JournalAppend) -> AppendOutcome = Q::AppendToJournal(append), R::Appended(it) => it;
+    journal_length(name: String) -> usize = Q::JournalLength(name), R::JournalLength(it) => it;
+    version(request: VersionRequest) -> VersionResponse = Q::Version(request), R::Version(it) => it;
+    environment(question: EnvironmentQuestion) -> EnvironmentAnswer = Q::Environment(question), R::Environment(it) => it;
+    storage_notices() -> Vec<(JobId, StorageNotices)> = Q::StorageNotices, R::StorageNotices(it) => it;
+    erase() -> Result<bool, String> = Q::Erase, R::Erased(it) => it;
+    preparing() -> Vec<JobId> = Q::Preparing, R::Preparing(it) => it;
+    fetching() -> Vec<(JobId, api::job::JobFetch)> = Q::Fetching, R::Fetching(it) => it;
+    unfit() -> proto::explain::UnfitNodes = Q::Unfit, R::Unfit(it) => it;
+    placement(job: JobId) -> Option<(AttemptId, NodeId)> = Q::Placement(job), R::Placement(it) => it;
+    disk_status() -> String = Q::Keeper(KeeperRequest::Status), R::Keeper(KeeperResponse::Json(it)) => it;
+    frees(query: String) -> String = Q::Keeper(KeeperRequest::Frees(query)), R::Keeper(KeeperResponse::Json(it)) => it;
+    wake_keeper() -> () = Q::Keeper(KeeperRequest::Wake), R::Keeper(KeeperResponse::Done) => ();
+    check_files() -> () = Q::Keeper(KeeperRequest::Check), R::Keeper(KeeperResponse::Done) => ();
+    take_files(job: JobId) -> () = Q::Keeper(KeeperRequest::Take(job)), R::Keeper(KeeperResponse::Done) => ();
+    holdings(roots: Vec<Root>, verify: bool) -> Vec<Holding> =
+        Q::Keeper(KeeperRequest::Holdings { roots, verify }), R::Keeper(KeeperResponse::Holdings(it)) => it;
+    secret_copy(id: ContentId) -> Vec<u8> =
+        Q::Keeper(KeeperRequest::Secret(id)), R::Keeper(KeeperResponse::Bytes(it)) => it;
+    damaged_bytes(id: ContentId, offset: u64) -> Vec<u8> =
+        Q::Keeper(KeeperRequest::Damaged { id, offset }), R::Keeper(KeeperResponse::Bytes(it)) => it;
+}
+
+impl<R> PeerCall<R> {
+    /// Replaces the time limit of [`ANSWER_MAX`].
+    pub(crate) fn within(self, limit: Duration) -> Self {
+        Self { limit, ..self }
+    }
+
+    /// An error is logged, so a caller that can do without the response may drop it.
+    pub(crate) async fn send(self, context: &Context, node: NodeId) -> Result<R, PeerError> {
+        let response = Box::pin(self.request.response(context, node));
+        let read = async { (self.read)(response.await?).ok_or(PeerError::WrongResponse) };
+        self.request.finish(node, self.limit, read).await
     }
 }
 
-/// Like [`ask`], but with another time limit.
-pub(crate) async fn ask_within(
-    context: &Context,
-    node: NodeId,
-    question: &PeerRequest,
-    limit: Duration,
-) -> Option<PeerResponse> {
-    let asked = async {
-        let mut stream = context.net.open_bulk(node, BulkProtocol::Ask).await?;
-        write_message(&mut stream, question).await?;
-        Ok(read_message(&mut stream).await?)
-    };
-    let answer = tokio::time::timeout(limit, asked).await.unwrap_or(Err(PeerError::Timeout(limit)));
-    let log = |error: &PeerError| {
-        tracing::info!(target: JOBS_LOG_TARGET, peer = %node.short(), request = %question.kind(), %error, "a request has failed");
-    };
-    answer.inspect_err(log).ok()
+/// Why a peer has given no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    #[error(transparent)]
+    Unreachable(#[from] net::BulkError),
+    /// The peer is overloaded, shuts down, does not know the request, or cannot fulfil it.
+    #[error("the node closed the stream without a response")]
+    Refused,
+    #[error("no response within {0:?}")]
+    TimedOut(Duration),
+    #[error("the response cannot be decoded: {0}")]
+    Undecodable(io::Error),
+    #[error("the response belongs to another kind of request")]
+    WrongResponse,
+    #[error("the stream has failed: {0}")]
+    Stream(io::Error),
 }
 
-#[derive(Debug, thiserror::Error)]
-enum PeerError {
-    #[error("cannot open a stream: {0}")]
-    Unreachable(#[from] net::BulkError),
-    #[error("no response within {0:?}")]
-    Timeout(Duration),
-    #[error("no valid response: {0}")]
-    Stream(#[from] std::io::Error),
+impl PeerError {
+    fn of_reading(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::UnexpectedEof => Self::Refused,
+            ErrorKind::InvalidData => Self::Undecodable(error),
+            _ => Self::Stream(error),
+        }
+    }
+
+    /// The error for a user who needs `what` from `node`.
+    pub(crate) fn about(self, what: &str, node: &str) -> NodeError {
+        NodeError::Unavailable(format!("{what} is on node {node}, which cannot be reached: {self}; see fnode status"))
+    }
 }
 
 impl PeerRequest {
+    /// Sends a request whose replies the caller reads itself. An error is logged.
+    pub(crate) async fn open(&self, context: &Context, node: NodeId, limit: Duration) -> Result<BulkStream, PeerError> {
+        self.finish(node, limit, self.write(context, node)).await
+    }
+
+    async fn write(&self, context: &Context, node: NodeId) -> Result<BulkStream, PeerError> {
+        let mut stream = context.net.open_bulk(node, BulkProtocol::Ask).await?;
+        write_message(&mut stream, self).await.map_err(PeerError::Stream)?;
+        Ok(stream)
+    }
+
+    async fn response(&self, context: &Context, node: NodeId) -> Result<PeerResponse, PeerError> {
+        read_message(&mut self.write(context, node).await?).await.map_err(PeerError::of_reading)
+    }
+
+    /// Limits the time of an exchange, and logs its failure.
+    async fn finish<T>(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        exchange: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
+        let result = tokio::time::timeout(limit, exchange).await.unwrap_or(Err(PeerError::TimedOut(limit)));
+        result.inspect_err(|error| {
+            tracing::info!(target: JOBS_LOG_TARGET, peer = %node.short(), request = %self.kind(), %error, "a request has failed");
+        })
+    }
+
     /// The name of the variant, without its values.
     fn kind(&self) -> String {
         format!("{self:?}").chars().take_while(char::is_ascii_alphabetic).collect()
@@ -244,6 +344,19 @@ mod tests {
         let mut bytes = Vec::new();
         futures::executor::block_on(write_message(&mut bytes, word)).expect("writing to a Vec never fails");
         bytes
+    }
+
+    #[tokio::test]
+    async fn a_failed_request_has_its_cause() {
+        let read = async |mut bytes: &[u8]| read_message(&mut bytes).await.map_err(PeerError::of_reading);
+        let call = PeerCall::copies_pending();
+        for (response, value) in [(PeerResponse::CopiesPending(7), Some(7)), (PeerResponse::Number(7), None)] {
+            assert_eq!((call.read)(read(&written(&response)).await.unwrap()), value);
+        }
+        assert!(matches!(read(&[]).await, Err(PeerError::Refused)));
+        assert!(matches!(read(&written(&200_u8)).await, Err(PeerError::Undecodable(_))));
+        let silent = call.request.finish::<()>(NodeId([1; 32]), Duration::ZERO, std::future::pending());
+        assert!(matches!(silent.await, Err(PeerError::TimedOut(_))));
     }
 
     #[test]

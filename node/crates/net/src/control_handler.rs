@@ -266,6 +266,7 @@ impl ConnectionHandler for ControlHandler {
 impl fmt::Debug for FromHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Refused(error) => write!(f, "Refused({error})"),
             Self::Hello(_) => f.write_str("Hello"),
             Self::Mark => f.write_str("Mark"),
             Self::Frame(frame) => write!(f, "Frame({} bytes)", frame.len()),

@@ -10,7 +10,7 @@ use proto::{ContentId, JobId, Manifest, codec};
 use super::jobs::{Area, LOG_FILE, job_dir, place_of};
 use super::{Archived, Archives};
 use crate::error::{NodeError, blocking};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 use blobs::FetchProgress;
 use objects::{Place, StorageError, Why};
 
@@ -79,12 +79,11 @@ impl Archives {
         let Some((_, worker)) = record.outcome.as_ref().and_then(|outcome| outcome.attempt) else {
             return Ok(Archived::No);
         };
-        if worker != self.context.me && self.context.event_loop.providers().await?.contains(&worker) {
-            let question = PeerRequest::Archived(job);
-            let asked = ask(&self.context, worker, &question);
-            if let Ok(Some(PeerResponse::Archived(archived))) = tokio::time::timeout(STATUS_MAX * 2, asked).await {
-                return Ok(archived);
-            }
+        if worker != self.context.me
+            && self.context.event_loop.providers().await?.contains(&worker)
+            && let Ok(archived) = PeerCall::archived(job).within(STATUS_MAX * 2).send(&self.context, worker).await
+        {
+            return Ok(archived);
         }
         Ok(archived_here(self, self.archive_of(job)?, job).await)
     }

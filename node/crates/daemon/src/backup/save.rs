@@ -24,7 +24,7 @@ use crate::bundle::read_manifest;
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::inventory::{Inventory, STORAGE_NOTES, is_inline_blob};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 use crate::replication::secret_copies::named_secrets;
 use crate::secrets::Secrets;
 
@@ -346,12 +346,13 @@ impl BackupRun<'_> {
     /// Fails unless each node has no copy or a damaged one. A failed transfer must not look like a missing file.
     async fn check_gone(&self, id: ContentId, damaged: &[NodeId]) -> Result<(), NodeError> {
         for &node in self.providers.iter().filter(|node| !damaged.contains(node)) {
-            let answer = ask(self.context, node, &PeerRequest::Having(vec![id])).await;
-            if !matches!(answer, Some(PeerResponse::Having(has)) if has == [false]) {
+            let answer = PeerCall::having(vec![id]).send(self.context, node).await;
+            if !matches!(answer.as_deref(), Ok([false])) {
+                let cause = answer.err().map(|error| format!(": {error}")).unwrap_or_default();
                 let remedy = "see fnode status, and whether this node's disk has room for the largest file";
                 let (file, node) = (id.short(), node.short());
                 return Err(NodeError::Invalid(format!(
-                    "no backup was made: node {node} did not send {file}; {remedy}"
+                    "no backup was made: node {node} did not send {file}{cause}; {remedy}"
                 )));
             }
         }
@@ -363,21 +364,20 @@ impl BackupRun<'_> {
         let own = Secrets::new(self.context.home.secrets());
         let mut all = own.known(&own.list());
         for &node in &self.providers {
-            let Some(PeerResponse::SecretNames(names)) = ask(self.context, node, &PeerRequest::SecretNames).await
-            else {
-                if skip_missing {
-                    continue;
+            let names = match PeerCall::secret_names().send(self.context, node).await {
+                Ok(names) => names,
+                Err(_) if skip_missing => continue,
+                Err(error) => {
+                    let why = format!("node {} does not list its secrets: {error}", node.short());
+                    return Err(NodeError::Invalid(format!(
+                        "no backup was made: {why}; try again, or use --skip-missing"
+                    )));
                 }
-                let why = format!("node {} does not list its secrets; upgrade it, or use --skip-missing", node.short());
-                return Err(NodeError::Invalid(format!("no backup was made: {why}")));
             };
             for name in names {
                 if !all.contains_key(&name) {
-                    let answer = ask(self.context, node, &PeerRequest::Secrets(vec![name.clone()])).await;
-                    let Some(PeerResponse::Secrets(values)) = answer else {
-                        return Err(NodeError::Unreachable(format!("the secret {name}")));
-                    };
-                    all.extend(values);
+                    let values = PeerCall::secrets(vec![name.clone()]).send(self.context, node).await;
+                    all.extend(values.map_err(|error| error.about(&format!("the secret {name}"), &node.short()))?);
                 }
             }
         }

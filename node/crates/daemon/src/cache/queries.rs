@@ -15,7 +15,7 @@ use crate::cache::hits::HitRow;
 use crate::cache::{self, Cache, KnownResult, blocking, for_each};
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 
 /// The first bytes of a cached result. The length of its header and the header follow.
 const MAGIC: &[u8; 4] = b"FNV1";
@@ -164,17 +164,14 @@ impl Cache {
         let mut asking = JoinSet::new();
         for other in self.context.event_loop.providers().await? {
             let context = self.context.clone();
-            asking.spawn(async move {
-                let answer = tokio::time::timeout(ASK_MAX, ask(&context, other, &PeerRequest::CacheHits)).await;
-                (other, answer)
-            });
+            asking.spawn(async move { (other, PeerCall::cache_hits().within(ASK_MAX).send(&context, other).await) });
         }
         let mut rows = self.blocking(|cache| Ok(cache.hits.rows())).await?;
         let mut silent = Vec::new();
         for (other, answer) in asking.join_all().await {
             match answer {
-                Ok(Some(PeerResponse::CacheHits(theirs))) => rows.extend(theirs),
-                _ => silent.push(other),
+                Ok(theirs) => rows.extend(theirs),
+                Err(_) => silent.push(other),
             }
         }
         Ok((rows, silent))

@@ -18,7 +18,7 @@ use crate::cache::trust::CacheClient;
 use crate::cache::{blocking, bring, changed};
 use crate::error::NodeError;
 use crate::peer_messages::payloads::Renewal;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 use crate::spawn;
 
 /// Maximum time that the managing node delays its response while another program computes.
@@ -196,11 +196,7 @@ async fn lease(
         return Some(ask_here(cache, Process { node: keeper, number }, key, patience, wait).await);
     }
     let millis = |length: Duration| u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-    let question = PeerRequest::Lease { key, number, patience_ms: patience.map(millis), wait_ms: millis(wait) };
-    match ask(&cache.context, keeper, &question).await {
-        Some(PeerResponse::Lease(answer)) => Some(answer),
-        _ => None,
-    }
+    PeerCall::lease(key, number, patience.map(millis), millis(wait)).send(&cache.context, keeper).await.ok()
 }
 
 /// The nodes that manage these keys, chosen from the nodes that are up and not in `silent`.
@@ -255,7 +251,7 @@ pub(crate) async fn release_lease(cache: &Cache, number: u64, key: CacheKey, sto
             release_here(cache, Process { node: keeper, number }, key, stored);
         } else {
             // If this message is lost, the lease expires because nobody renews it.
-            let _ = ask(&cache.context, keeper, &PeerRequest::Release { key, number, stored }).await;
+            let _ = PeerCall::release(key, number, stored).send(&cache.context, keeper).await;
         }
     }
 }
@@ -308,7 +304,7 @@ async fn renew(cache: &Arc<Cache>) -> Result<(), NodeError> {
         }
         let cache = cache.clone();
         // Each message is sent in its own task, so that a node that does not respond does not delay the others.
-        spawn::task(async move { ask(&cache.context, keeper, &PeerRequest::Renew(renewals)).await });
+        spawn::task(async move { PeerCall::renew(renewals).send(&cache.context, keeper).await });
     }
     Ok(())
 }

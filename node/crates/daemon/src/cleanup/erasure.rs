@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Cleanup, References, forget_checkpoints, remove_unnamed};
 use crate::error::{NodeError, blocking};
 use crate::event_loop::LoopCommand;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::peer_requests::{PeerCall, PeerError};
 use crate::spawn;
 
 /// Interval between two looks. A deletion needs two of them, because the second finds the files that were in use.
@@ -57,9 +57,10 @@ pub async fn erase_everywhere(cleanup: &Arc<Cleanup>) -> Result<Erased, NodeErro
         let result = if !seen.connected {
             Err("cannot be reached, and erases when it returns".to_owned())
         } else {
-            match ask_within(context, node, &PeerRequest::Erase, WAIT_MAX + Duration::from_secs(5)).await {
-                Some(PeerResponse::Erased(result)) => result,
-                _ => Err(GOES_ON.to_owned()),
+            match PeerCall::erase().within(WAIT_MAX + Duration::from_secs(5)).send(context, node).await {
+                Ok(result) => result,
+                Err(PeerError::TimedOut(_)) => Err(GOES_ON.to_owned()),
+                Err(error) => Err(format!("cannot be reached ({error}), and erases by itself")),
             }
         };
         (name_of(node, seen), result)

@@ -12,7 +12,8 @@ use super::Cleanup;
 use super::references::References;
 use crate::error::{NodeError, blocking};
 use crate::inventory::{Inventory, NamedItem};
-use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
+use crate::peer_messages::keeper::KeeperResponse;
+use crate::peer_requests::PeerCall;
 
 const ANSWER_MAX: Duration = Duration::from_secs(80);
 
@@ -22,16 +23,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(80);
 /// [`NodeError`].
 pub async fn estimate(cleanup: &Arc<Cleanup>, query: DeletionQuery) -> Result<DeletionEstimate, NodeError> {
     let (text, mut all) = (to_text(&query), DeletionEstimate::default());
-    let (here, there) = tokio::join!(
-        frees_here(cleanup, query),
-        cleanup.keeper.ask_all(|| KeeperRequest::Frees(text.clone()), ANSWER_MAX)
-    );
+    let (here, there) =
+        tokio::join!(frees_here(cleanup, query), cleanup.keeper.ask_all(|| PeerCall::frees(text.clone()), ANSWER_MAX));
     all.nodes.push(SpaceUse { name: cleanup.context.name.clone(), bytes: here? });
     for (name, answer) in there? {
         match answer {
-            Some(KeeperResponse::Json(text)) if let Some(bytes) = from_text(&text) => {
-                all.nodes.push(SpaceUse { name, bytes })
-            }
+            Some(text) if let Some(bytes) = from_text(&text) => all.nodes.push(SpaceUse { name, bytes }),
             _ => all.unanswered.push(name),
         }
     }
@@ -39,7 +36,7 @@ pub async fn estimate(cleanup: &Arc<Cleanup>, query: DeletionQuery) -> Result<De
     Ok(DeletionEstimate { bytes: all.nodes.iter().map(|it| it.bytes).sum(), ..all })
 }
 
-/// Answers [`KeeperRequest::Frees`].
+/// Answers [`PeerCall::frees`].
 pub(crate) async fn respond(cleanup: &Arc<Cleanup>, query: &str) -> Option<KeeperResponse> {
     Some(KeeperResponse::Json(frees_here(cleanup, from_text(query)?).await.ok()?.to_string()))
 }

@@ -8,7 +8,7 @@ use proto::ticket::Ticket;
 use crate::cluster::exclusion::Membership;
 use crate::error::NodeError;
 use crate::event_loop::LoopCommand;
-use crate::peer_requests::{PeerRequest, ask};
+use crate::peer_requests::PeerCall;
 
 /// Maximum time to wait until a removed member has been informed.
 const REMOVED_MAX: Duration = Duration::from_secs(1);
@@ -40,8 +40,7 @@ impl Membership {
     pub async fn remove_member(&self, node: NodeId, keep_jobs: bool) -> Result<(), NodeError> {
         // This is the last message that the member gets. If it is offline, the next node that it connects to informs
         // it.
-        let informed = ask(&self.context, node, &PeerRequest::Removed);
-        let _ = tokio::time::timeout(REMOVED_MAX, informed).await;
+        let _ = PeerCall::removed().within(REMOVED_MAX).send(&self.context, node).await;
         Ok(self.context.event_loop.ask(|reply| LoopCommand::RemoveMember { node, keep_jobs, reply }).await??)
     }
 }

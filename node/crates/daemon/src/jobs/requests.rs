@@ -7,11 +7,12 @@ use api::job::JobFetch;
 use proto::explain::{Explanation, UnfitNodes};
 use proto::{Capacity, GroupId, GroupSpec, JobId, NodeId};
 
+use crate::blob_link::progress::WaitingJobs;
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::event_loop::{LoopCommand, ViewSnapshot};
 use crate::jobs::Jobs;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::peer_requests::PeerCall;
 use crate::spawn;
 use exec::inventory::Caps;
 
@@ -88,12 +89,12 @@ impl Jobs {
         };
         let waiting = &self.context.blob_link.waiting;
         if waiting.take_turn_to_ask(coordinator) {
-            self.ask_workers(&[coordinator], || PeerRequest::Unfit).await;
+            self.ask_workers(&[coordinator], PeerCall::unfit, WaitingJobs::note_unfit).await;
         }
         waiting.add_unfit(coordinator, job, explanation);
     }
 
-    /// Answers [`PeerRequest::Unfit`].
+    /// Answers [`PeerCall::unfit`].
     pub(crate) async fn unfit(&self) -> Result<UnfitNodes, NodeError> {
         self.context.event_loop.ask(|reply| LoopCommand::Unfit(UNFIT_GROUPS_MAX, reply)).await
     }
@@ -101,7 +102,7 @@ impl Jobs {
     /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
     pub async fn add_preparing(&self, view: &mut ViewSnapshot) {
         let (busy, began) = (busy_peers(view), Instant::now());
-        self.ask_workers(&busy, || PeerRequest::Preparing).await;
+        self.ask_workers(&busy, PeerCall::preparing, WaitingJobs::note_preparing).await;
         let has_started =
             |job: JobId| self.context.job(job).ok().flatten().is_some_and(|it| it.state() != proto::JobState::Queued);
         for node in busy {
@@ -112,16 +113,18 @@ impl Jobs {
     }
 
     /// Notes the answers of `workers`. The question waits behind their data, so a late answer serves the next request.
-    async fn ask_workers(&self, workers: &[NodeId], question: fn() -> PeerRequest) {
+    async fn ask_workers<R: Send + 'static>(
+        &self,
+        workers: &[NodeId],
+        call: fn() -> PeerCall<R>,
+        note: fn(&WaitingJobs, NodeId, R),
+    ) {
         let mut requests = Vec::new();
         for &node in workers {
-            let (context, question) = (self.context.clone(), question());
+            let context = self.context.clone();
             requests.push(spawn::task(async move {
-                match ask_within(&context, node, &question, LATE_ANSWER_MAX).await {
-                    Some(PeerResponse::Preparing(jobs)) => context.blob_link.waiting.note_preparing(node, jobs),
-                    Some(PeerResponse::Fetching(list)) => context.blob_link.waiting.note(node, list),
-                    Some(PeerResponse::Unfit(nodes)) => context.blob_link.waiting.note_unfit(node, nodes),
-                    _ => {}
+                if let Ok(response) = call().within(LATE_ANSWER_MAX).send(&context, node).await {
+                    note(&context.blob_link.waiting, node, response);
                 }
             }));
         }
@@ -131,7 +134,7 @@ impl Jobs {
     /// What jobs fetch. For a job on several nodes, it is the transfer with the most bytes left.
     pub async fn fetching(&self, view: &ViewSnapshot) -> BTreeMap<JobId, JobFetch> {
         let busy = busy_peers(view);
-        self.ask_workers(&busy, || PeerRequest::Fetching).await;
+        self.ask_workers(&busy, PeerCall::fetching, WaitingJobs::note).await;
         let mut all = self.context.blob_link.waiting.all(&busy);
         all.sort_by_key(|(_, fetch)| fetch.bytes_total.saturating_sub(fetch.bytes_done));
         all.into_iter().collect()

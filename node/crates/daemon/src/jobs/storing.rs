@@ -12,7 +12,7 @@ use crate::jobs::Jobs;
 use crate::jobs::checkpoints::Saving;
 use crate::jobs::tracks::imports::Imports;
 use crate::peer_messages::payloads::StorageNotices;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::peer_requests::PeerCall;
 use crate::spawn::lock;
 
 /// Maximum time to wait for the notices of another node.
@@ -92,9 +92,6 @@ impl Jobs {
         if worker == self.context.me {
             return self.storing.notices();
         }
-        match ask_within(&self.context, worker, &PeerRequest::StorageNotices, ANSWER_MAX).await {
-            Some(PeerResponse::StorageNotices(notices)) => notices,
-            _ => Vec::new(),
-        }
+        PeerCall::storage_notices().within(ANSWER_MAX).send(&self.context, worker).await.unwrap_or_default()
     }
 }

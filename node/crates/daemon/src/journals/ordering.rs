@@ -14,7 +14,7 @@ use super::{JOURNAL_NAMES, Journals, OpenJournal, batch_name, level};
 use crate::error::{NodeError, blocking};
 use crate::event_loop::ViewSnapshot;
 use crate::peer_messages::payloads::{AppendOutcome, JournalAppend};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+use crate::peer_requests::PeerCall;
 use crate::spawn;
 
 const JOURNALS_MAX: usize = 1_000;
@@ -53,10 +53,8 @@ impl Journals {
             let outcome = if orderer == self.context.me {
                 order(self, append.clone()).await
             } else {
-                match ask(&self.context, orderer, &PeerRequest::AppendToJournal(append.clone())).await {
-                    Some(PeerResponse::Appended(outcome)) => outcome,
-                    _ => AppendOutcome::TryAgain,
-                }
+                let call = PeerCall::append_to_journal(append.clone());
+                call.send(&self.context, orderer).await.unwrap_or(AppendOutcome::TryAgain)
             };
             match outcome {
                 // With entries, the next round checks that they are on the branch that wins.
@@ -155,13 +153,9 @@ async fn catch_up(journals: &Journals, journal: &OpenJournal, view: &ViewSnapsho
     if peers(view).any(|peer| view.nodes.get(&peer).is_some_and(|seen| seen.silent_since_start)) {
         return Ok(false);
     }
-    let question = PeerRequest::JournalLength(journal.name.clone());
-    let asked: Vec<_> = peers(view).map(|peer| ask_within(&journals.context, peer, &question, PEER_WAIT_MAX)).collect();
-    let lengths = futures::future::join_all(asked).await.into_iter().filter_map(|answer| match answer {
-        Some(PeerResponse::JournalLength(length)) => Some(length),
-        _ => None,
-    });
-    let longest = lengths.max().unwrap_or(0);
+    let call = || PeerCall::journal_length(journal.name.clone()).within(PEER_WAIT_MAX);
+    let asked: Vec<_> = peers(view).map(|peer| call().send(&journals.context, peer)).collect();
+    let longest = futures::future::join_all(asked).await.into_iter().flatten().max().unwrap_or(0);
     wait_for(journals, journal, longest).await
 }
 

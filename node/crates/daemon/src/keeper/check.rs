@@ -17,7 +17,7 @@ use super::FileKeeper;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::files_disk;
-use crate::peer_messages::keeper::KeeperRequest;
+use crate::peer_requests::PeerCall;
 use crate::spawn::lock;
 use local::home::Home;
 use local::private_files::write_private;
@@ -103,7 +103,7 @@ impl FileKeeper {
     /// [`NodeError::Closing`].
     pub async fn check_everywhere(&self) -> Result<Vec<String>, NodeError> {
         self.checker.request();
-        let answers = self.ask_all(|| KeeperRequest::Check, LOOK_EVERY).await?;
+        let answers = self.ask_all(PeerCall::check_files, LOOK_EVERY).await?;
         Ok(answers.into_iter().filter(|(_, answer)| answer.is_none()).map(|(name, _)| name).collect())
     }
 

@@ -16,8 +16,7 @@ use super::FileKeeper;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::inventory::Inventory;
-use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
-use crate::peer_requests::ask_keeper;
+use crate::peer_requests::PeerCall;
 use crate::spawn::lock;
 
 /// Maximum number of damaged files that a node reports, and maximum length of their descriptions in characters.
@@ -147,10 +146,7 @@ impl FileKeeper {
         if node == self.context.me {
             return self.damaged_bytes(id, offset).await;
         }
-        match ask_keeper(&self.context, node, KeeperRequest::Damaged { id, offset }, ANSWER_MAX).await? {
-            KeeperResponse::Bytes(bytes) => Some(bytes),
-            _ => None,
-        }
+        PeerCall::damaged_bytes(id, offset).within(ANSWER_MAX).send(&self.context, node).await.ok()
     }
 
     /// The bytes of a damaged file, from any node that has set it aside.

@@ -17,8 +17,7 @@ use super::FileKeeper;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::files_disk;
-use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
-use crate::peer_requests::ask_keeper;
+use crate::peer_requests::PeerCall;
 use crate::recent_ends::millis;
 use crate::spawn::lock;
 
@@ -49,7 +48,7 @@ struct NodeRules {
     retention_ms: Option<u64>,
 }
 
-/// The answer to [`KeeperRequest::Status`].
+/// The answer to [`PeerCall::disk_status`].
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct DiskStatus {
@@ -167,11 +166,7 @@ impl FileKeeper {
             return Some((self.status().await.ok()?, 0));
         }
         let asked = Some(Instant::now()).filter(|_| entry.is_connected)?;
-        let KeeperResponse::Json(text) =
-            ask_keeper(&self.context, entry.node, KeeperRequest::Status, STATUS_MAX).await?
-        else {
-            return None;
-        };
+        let text = PeerCall::disk_status().within(STATUS_MAX).send(&self.context, entry.node).await.ok()?;
         let status: DiskStatus = from_text(&text)?;
         let ahead_ms = status.unix_ms.wrapping_sub(unix_ms()).wrapping_add(millis(asked.elapsed() / 2)).cast_signed();
         Some((status, ahead_ms))

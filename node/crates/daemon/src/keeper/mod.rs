@@ -31,7 +31,7 @@ use crate::changes::Change;
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
-use crate::peer_requests::ask_keeper;
+use crate::peer_requests::PeerCall;
 use crate::replication::Replication;
 use crate::spawn;
 use crate::spawn::lock;
@@ -142,21 +142,21 @@ impl FileKeeper {
         spawn::task(async move {
             this.publish().await;
             this.woken.notify_one();
-            this.ask_all(|| KeeperRequest::Wake, LOOK_EVERY).await
+            this.ask_all(PeerCall::wake_keeper, LOOK_EVERY).await
         });
     }
 
     /// The name and the answer of each other permanent node.
-    pub(crate) async fn ask_all(
+    pub(crate) async fn ask_all<R>(
         &self,
-        request: impl Fn() -> KeeperRequest,
+        call: impl Fn() -> PeerCall<R>,
         limit: Duration,
-    ) -> Result<Vec<(String, Option<KeeperResponse>)>, NodeError> {
+    ) -> Result<Vec<(String, Option<R>)>, NodeError> {
         let mut others = self.roster().await?;
         others.retain(|it| it.node != self.context.me);
         let asked = others.into_iter().map(|it| {
-            let answer = ask_keeper(&self.context, it.node, request(), limit);
-            async move { (it.name, if it.is_connected { answer.await } else { None }) }
+            let answer = call().within(limit).send(&self.context, it.node);
+            async move { (it.name, if it.is_connected { answer.await.ok() } else { None }) }
         });
         Ok(join_all(asked).await)
     }

@@ -1,4 +1,4 @@
-//! What nodes ask each other about the files of versions. `versions/peers.rs` sends and answers these requests.
+//! What nodes ask each other about the files of versions. `versions/peers.rs` answers these requests.
 //! Those about the content of a blob serve all large files (`blob_link/chunks.rs`).
 
 use proto::ContentId;

@@ -9,7 +9,7 @@ use proto::NodeId;
 use proto::log::VersionVector;
 
 use crate::error::NodeError;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 use crate::replication::Replication;
 
 /// Maximum time to wait for the response of another node.
@@ -29,17 +29,15 @@ impl Replication {
         let view = self.context.event_loop.view().await?;
         let others = view.nodes.iter().filter(|&(&node, seen)| node != view.me && seen.connected);
         let others: Vec<NodeId> = others.map(|(&node, _)| node).collect();
-        let asked = futures::stream::iter(others).map(|node| async move {
-            let answer = tokio::time::timeout(ANSWER_MAX, ask(&self.context, node, &PeerRequest::Written)).await;
-            (node, answer.ok().flatten())
-        });
-        let answers: Vec<(NodeId, Option<PeerResponse>)> = asked.buffer_unordered(ASKED_AT_ONCE).collect().await;
+        let asked = futures::stream::iter(others)
+            .map(|node| async move { (node, PeerCall::written().within(ANSWER_MAX).send(&self.context, node).await) });
+        let answers: Vec<_> = asked.buffer_unordered(ASKED_AT_ONCE).collect().await;
         let mut behind = Vec::new();
         let mut wanted = VersionVector::default();
         for (node, answer) in answers {
             match answer {
-                Some(PeerResponse::Written(written)) => wanted.0.extend(written.0),
-                _ => behind.push(node),
+                Ok(written) => wanted.0.extend(written.0),
+                Err(_) => behind.push(node),
             }
         }
         let mut written = self.written.subscribe();

@@ -17,8 +17,7 @@ use super::holdings::PROMPT;
 use crate::blob_link::BlobLink;
 use crate::bundle::contents;
 use crate::error::{NodeError, blocking};
-use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_keeper, ask_within};
+use crate::peer_requests::PeerCall;
 use crate::small_outputs::RecentOutputs;
 
 /// Maximum time to wait for a node that makes a copy in place of this one.
@@ -31,8 +30,7 @@ impl Replication {
     /// [`NodeError`].
     pub async fn copies_pending(&self) -> Result<u64, NodeError> {
         let asked = self.context.event_loop.providers().await?.into_iter().map(|node| async move {
-            let answer = ask_within(&self.context, node, &PeerRequest::CopiesPending, PROMPT).await;
-            if let Some(PeerResponse::CopiesPending(count)) = answer { count } else { 0 }
+            PeerCall::copies_pending().within(PROMPT).send(&self.context, node).await.unwrap_or(0)
         });
         Ok(join_all(asked).await.into_iter().fold(self.pending.load(Ordering::Relaxed), u64::saturating_add))
     }
@@ -56,9 +54,7 @@ impl Replication {
         let mut others: Vec<NodeId> = view.nodes.into_keys().collect();
         others.sort_by_cached_key(|&node| Reverse(rank(artifacts.job.group, node)));
         for node in others {
-            if let Some(KeeperResponse::Done) =
-                ask_keeper(&self.context, node, KeeperRequest::Take(artifacts.job), TAKING_MAX).await
-            {
+            if PeerCall::take_files(artifacts.job).within(TAKING_MAX).send(&self.context, node).await.is_ok() {
                 return Ok(());
             }
         }
@@ -74,7 +70,7 @@ impl Replication {
             .then(|| self.context.blobs.put_promised(&contents).ok())?
     }
 
-    /// Answers [`KeeperRequest::Take`].
+    /// Answers [`PeerCall::take_files`].
     pub(crate) async fn take(self: &Arc<Self>, job: JobId) -> Result<bool, NodeError> {
         self.catch_up().await?;
         let record = self.context.job(job)?.unwrap_or_default();

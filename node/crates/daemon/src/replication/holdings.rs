@@ -13,9 +13,8 @@ use super::Replication;
 use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
 use crate::files_disk;
-use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_messages::payloads::HeldRequest;
-use crate::peer_requests::ask_keeper;
+use crate::peer_requests::PeerCall;
 
 /// Maximum number of items in one request.
 pub(crate) const ASKED_MAX: usize = 4_096;
@@ -105,7 +104,7 @@ impl Replication {
         if was_leaving || self.own().leaving.contains(&root) { Holding::Leaving } else { Holding::Whole }
     }
 
-    /// Answers [`KeeperRequest::Holdings`]. `None` if the disk cannot tell.
+    /// Answers [`PeerCall::holdings`]. `None` if the disk cannot tell.
     pub(crate) async fn answer(self: &Arc<Self>, roots: Vec<Root>, verify: bool) -> Option<Vec<Holding>> {
         let this = self.clone();
         let look = move || {
@@ -131,10 +130,7 @@ impl Replication {
                 self.answer(roots, verify).await?
             } else {
                 let limit = if verify { VERIFYING_MAX } else { LOOKING_MAX };
-                match ask_keeper(&self.context, node, KeeperRequest::Holdings { roots, verify }, limit).await? {
-                    KeeperResponse::Holdings(more) => more,
-                    _ => return None,
-                }
+                PeerCall::holdings(roots, verify).within(limit).send(&self.context, node).await.ok()?
             };
             held.extend(Some(more).filter(|more| !more.is_empty())?);
         }

@@ -11,8 +11,7 @@ use proto::{Collection, ContentId, NodeId};
 
 use super::Replication;
 use crate::error::{NodeError, blocking};
-use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
-use crate::peer_requests::ask_keeper;
+use crate::peer_requests::PeerCall;
 use crate::secrets::{SecretError, Secrets};
 
 /// The name of a document is `NODE/NAME`, and its text is the id.
@@ -124,9 +123,7 @@ impl Replication {
             return Some(value);
         }
         for &node in providers {
-            if let Some(KeeperResponse::Bytes(value)) =
-                ask_keeper(&self.context, node, KeeperRequest::Secret(id), ANSWER_MAX).await
-            {
+            if let Ok(value) = PeerCall::secret_copy(id).within(ANSWER_MAX).send(&self.context, node).await {
                 return Some(value);
             }
         }

@@ -1,7 +1,7 @@
 //! Makes the second copy of a new version while its user waits. It chooses the node as the keeper would.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::keeping::Root;
 use proto::version::ranked;
@@ -10,6 +10,7 @@ use proto::{ContentId, NodeId};
 use super::{Polled, Versions};
 use crate::error::NodeError;
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
+use crate::peer_requests::{PeerCall, PeerError};
 
 const HOLD_MAX: Duration = Duration::from_secs(5);
 
@@ -34,14 +35,12 @@ impl Versions {
         // More attempts would take longer than a client waits.
         for _ in 0..8 {
             let Some(node) = nodes.pop_front() else { break };
-            let asked = Instant::now();
-            match self.ask(node, VersionRequest::Hold { series: series.to_owned(), manifest }, HOLD_MAX).await {
-                Some(VersionResponse::Held) => return Ok(Polled::Done(Some(node))),
-                Some(VersionResponse::Copying(progress)) => return Ok(Polled::Running(progress)),
+            let call = PeerCall::version(VersionRequest::Hold { series: series.to_owned(), manifest });
+            match call.within(HOLD_MAX).send(&self.context, node).await {
+                Ok(VersionResponse::Held) => return Ok(Polled::Done(Some(node))),
+                Ok(VersionResponse::Copying(progress)) => return Ok(Polled::Running(progress)),
                 // A node that copies under load may answer late.
-                None if asked.elapsed() >= HOLD_MAX && self.candidates(series).await?.contains(&node) => {
-                    nodes.push_back(node)
-                }
+                Err(PeerError::TimedOut(_)) if self.candidates(series).await?.contains(&node) => nodes.push_back(node),
                 _ => {}
             }
         }

@@ -1,27 +1,17 @@
-//! Sends and answers the requests about the files of versions. Their types are in `peer_messages/versions.rs`.
+//! Answers the requests about the files of versions. Their types are in `peer_messages/versions.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
-
-use proto::NodeId;
 
 use super::{Polled, Versions};
 use crate::blob_link::chunks;
 use crate::error::blocking;
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 
 /// Maximum time for which a node delays its response to [`VersionRequest::Hold`].
 const HOLD_WAIT: Duration = Duration::from_secs(1);
 
 impl Versions {
-    pub(super) async fn ask(&self, node: NodeId, request: VersionRequest, limit: Duration) -> Option<VersionResponse> {
-        match ask_within(&self.context, node, &PeerRequest::Version(request), limit).await? {
-            PeerResponse::Version(response) => Some(response),
-            _ => None,
-        }
-    }
-
     pub(crate) async fn respond(self: &Arc<Self>, request: VersionRequest) -> VersionResponse {
         let this = self.clone();
         let response = match request {

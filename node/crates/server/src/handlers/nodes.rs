@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use daemon::NodeHandle;
 use proto::event::Event;
-use proto::feature::{Feature, user_labels};
+use proto::feature::user_labels;
 use proto::gpus::drained_label;
 use proto::view::NodeView;
 

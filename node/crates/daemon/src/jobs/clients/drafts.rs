@@ -24,7 +24,7 @@ use crate::jobs::Jobs;
 use crate::jobs::clients::{client_runs, receive};
 use crate::jobs::tracks::tracking;
 use crate::jobs::tracks::tracking::{REVISION_BASE, SERIES_FILE, revision};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 use crate::spawn::lock;
 use local::home::ARTIFACTS_DIR;
 
@@ -172,9 +172,8 @@ pub(crate) async fn likely_attempt(jobs: &Jobs, job: JobId, record: &JobRecord) 
 /// Whether the data points of a job must be read from a draft, on this node or on another one.
 pub(crate) async fn has_points(jobs: &Jobs, job: JobId, record: &JobRecord) -> bool {
     let Some(key) = likely_attempt(jobs, job, record).await else { return false };
-    let request = PeerRequest::Tracked(key.id(job));
     key.worker == jobs.context.me
-        || matches!(ask(&jobs.context, key.worker, &request).await, Some(PeerResponse::Tracked(Some(_))))
+        || matches!(PeerCall::tracked(key.id(job)).send(&jobs.context, key.worker).await, Ok(Some(_)))
 }
 
 /// Fetches what a draft starts from: the manifest and the data points.

@@ -23,7 +23,7 @@ use crate::jobs::attempt::layout;
 use crate::jobs::clients::{client_runs, drafts};
 pub use crate::peer_messages::payloads::Addition;
 use crate::peer_messages::payloads::Receipt;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::peer_requests::PeerCall;
 use crate::spawn;
 
 /// Size of the lines in one message. One more line may exceed it.
@@ -54,7 +54,7 @@ impl Jobs {
     /// When this returns, the addition survives a crash of the daemon.
     ///
     /// # Errors
-    /// [`NodeError::Invalid`] if the job cannot take it, and [`NodeError::OutOfReach`] if its host does not respond.
+    /// [`NodeError::Invalid`] if the job cannot take it, and another error if its host does not respond.
     pub async fn add_to_job(self: &Arc<Self>, job: JobId, addition: Addition) -> Result<(), NodeError> {
         let mut first_error = None;
         loop {
@@ -87,21 +87,15 @@ async fn forward(jobs: &Jobs, host: NodeId, attempt: AttemptId, addition: Additi
     let (name, is_connected) = jobs.context.event_loop.name_of(host).await?;
     if is_connected {
         let changes_state = !matches!(addition, Addition::Lines(_));
-        let request = PeerRequest::Receive { attempt, addition };
-        if let Some(PeerResponse::Received(receipt)) = ask_within(&jobs.context, host, &request, FORWARD_TIMEOUT).await
-        {
-            if let Receipt::Stored(Some(tracked)) = &receipt {
-                jobs.tracks.note_latest(
-                    attempt,
-                    Tracked::clone(tracked),
-                    Some(crate::jobs::tracks::tracking::LATEST_KEPT),
-                );
-            }
-            if changes_state {
-                jobs.replication.catch_up().await?;
-            }
-            return Ok(receipt);
+        let receipt = PeerCall::receive(attempt, addition).within(FORWARD_TIMEOUT).send(&jobs.context, host).await;
+        let receipt = receipt.map_err(|error| error.about(&format!("job {}", attempt.job), &name))?;
+        if let Receipt::Stored(Some(tracked)) = &receipt {
+            jobs.tracks.note_latest(attempt, Tracked::clone(tracked), Some(crate::jobs::tracks::tracking::LATEST_KEPT));
         }
+        if changes_state {
+            jobs.replication.catch_up().await?;
+        }
+        return Ok(receipt);
     } else if attempt.epoch == client_runs::EPOCH {
         tokio::time::sleep(TAKEOVER_DELAY).await;
         if jobs.context.event_loop.name_of(host).await?.1 {

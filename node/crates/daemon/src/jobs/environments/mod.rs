@@ -32,7 +32,7 @@ pub use crate::peer_messages::environments::StoredEnvironment;
 use crate::peer_messages::environments::{
     BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK, WISHES_MARK,
 };
-use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::peer_requests::PeerCall;
 pub(crate) use serve::respond;
 
 /// With the value `0`, a node neither gives environments to others nor takes theirs.
@@ -124,10 +124,7 @@ async fn ask(
     if node == jobs.context.me {
         return Some(serve::describe(jobs, question).await);
     }
-    match ask_within(&jobs.context, node, &PeerRequest::Environment(question), limit).await? {
-        PeerResponse::Environment(answer) => Some(answer),
-        _ => None,
-    }
+    PeerCall::environment(question).within(limit).send(&jobs.context, node).await.ok()
 }
 
 /// Builds the Python environment of the job. `None` if the job must use the node's own Python.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::{BulkProtocol, BulkStream};
+use net::BulkStream;
 use proto::record::JobRecord;
 use proto::{AttemptId, JobId, JobState, NodeId};
 use tokio::io::{AsyncReadExt as _, DuplexStream};
@@ -22,7 +22,7 @@ use crate::jobs::Jobs;
 use crate::jobs::clients::client_runs;
 pub use crate::peer_messages::files::{FileSelection, LiveEntry, LiveFileProblem, LiveKind};
 use crate::peer_messages::files::{FilesReply, FilesRequest};
-use crate::peer_messages::{read_message, write_message};
+use crate::peer_messages::read_message;
 use crate::peer_requests::PeerRequest;
 use crate::spawn;
 use serve::CHUNK_BYTES;
@@ -171,12 +171,13 @@ async fn request(
         spawn::task(async move { serve::respond(&jobs, request, &mut far).await });
         Either::Left(near)
     } else {
-        let send = async {
-            let mut stream = jobs.context.net.open_bulk(live.worker, BulkProtocol::Ask).await.ok()?;
-            write_message(&mut stream, &PeerRequest::Files(request)).await.ok().map(|()| stream)
-        };
-        let Ok(Some(stream)) = timeout(SILENCE_MAX, send).await else { return Err(out_of_reach(jobs, live).await) };
-        Either::Right(stream)
+        match PeerRequest::Files(request).open(&jobs.context, live.worker, SILENCE_MAX).await {
+            Ok(stream) => Either::Right(stream),
+            Err(error) => {
+                let (node, _) = jobs.context.event_loop.name_of(live.worker).await?;
+                return Err(error.about(&format!("the directory of job {}", live.attempt.job), &node).into());
+            }
+        }
     };
     let mut replies = Replies { jobs: jobs.clone(), live, stream };
     let reply = replies.next().await?;

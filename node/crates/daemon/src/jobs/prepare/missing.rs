@@ -6,7 +6,7 @@ use proto::job::StartFailure;
 use proto::version::Input;
 
 use crate::jobs::Jobs;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 
 /// `what` names the files of `manifest` for the user.
 pub(super) async fn files(jobs: &Jobs, manifest: ContentId, what: &str) -> StartFailure {
@@ -33,9 +33,9 @@ pub(super) async fn secret(jobs: &Jobs, name: &str) -> StartFailure {
     {
         return waiting;
     }
-    let request = PeerRequest::Secrets(vec![name.to_owned()]);
     for node in others {
-        if !matches!(ask(&jobs.context, node, &request).await, Some(PeerResponse::Secrets(found)) if found.is_empty()) {
+        if !PeerCall::secrets(vec![name.to_owned()]).send(&jobs.context, node).await.is_ok_and(|found| found.is_empty())
+        {
             return waiting;
         }
     }

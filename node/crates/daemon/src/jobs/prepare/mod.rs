@@ -37,7 +37,7 @@ use crate::jobs::attempt::{hub, layout, trials};
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
 use crate::jobs::rounds::{meeting, sharing};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 use crate::spawn;
 use crate::workspaces::Hosted;
 use directories::AttemptDir;
@@ -283,7 +283,7 @@ async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, Sta
         if missing.is_empty() {
             break;
         }
-        if let Some(PeerResponse::Secrets(received)) = ask(&jobs.context, node, &PeerRequest::Secrets(missing)).await {
+        if let Ok(received) = PeerCall::secrets(missing).send(&jobs.context, node).await {
             // Ignore secrets that were not requested: they must not become variables of the job.
             values.extend(received.into_iter().filter(|(name, _)| wanted.contains(name)));
         }

@@ -20,7 +20,7 @@ use crate::jobs::attempt::layout;
 use crate::jobs::attempt::layout::log_path;
 use crate::jobs::results::log_times;
 use crate::peer_messages::{LOG_CHUNK_MAX, read_message, write_message};
-use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::peer_requests::PeerCall;
 use crate::spawn;
 use net::BulkProtocol;
 
@@ -109,7 +109,7 @@ impl Jobs {
         let Some(known) = self.explain(job).await? else { return Ok(None) };
         let asks = may_ask && known.attempt.is_none() && known.coordinator_up;
         if let Some(node) = known.coordinator.filter(|&node| asks && node != self.context.me)
-            && let Some(PeerResponse::Placement(found)) = ask(&self.context, node, &PeerRequest::Placement(job)).await
+            && let Ok(found) = PeerCall::placement(job).send(&self.context, node).await
         {
             return Ok(found);
         }

@@ -15,7 +15,7 @@ use crate::jobs::Jobs;
 use crate::jobs::clients::{client_runs, drafts};
 use crate::jobs::tracks::tracking;
 use crate::jobs::tracks::tracking::SERIES_FILE;
-use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+use crate::peer_requests::{PeerCall, PeerError};
 use crate::spawn;
 use crate::spawn::lock;
 use metrics::{Names, Page, PointRange, PointSelection, Reduction, Series, SeriesError, TrackReader};
@@ -70,11 +70,7 @@ impl Jobs {
             let read = move || jobs.local_page(attempt, &metric, cut);
             return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
         }
-        let question = PeerRequest::Series { attempt, metric: metric.to_owned(), cut };
-        match ask(&self.context, worker, &question).await {
-            Some(PeerResponse::Series(page)) => Ok(page),
-            _ => Err(silent(job, worker)),
-        }
+        PeerCall::series(attempt, metric.to_owned(), cut).send(&self.context, worker).await.map_err(silent(job, worker))
     }
 
     /// Like [`Self::series`], for a range of steps or times.
@@ -112,13 +108,10 @@ impl Jobs {
             }
             Some(PointsLocation::Live(attempt, worker)) => {
                 let question = match reduction {
-                    Reduction::Peaks => PeerRequest::SeriesRange { attempt, metric, range },
-                    Reduction::Means => PeerRequest::SeriesMeans { attempt, metric, range },
+                    Reduction::Peaks => PeerCall::series_range(attempt, metric, range),
+                    Reduction::Means => PeerCall::series_means(attempt, metric, range),
                 };
-                match ask(&self.context, worker, &question).await {
-                    Some(PeerResponse::Series(page)) => Ok(page),
-                    _ => Err(silent(job, worker)),
-                }
+                question.send(&self.context, worker).await.map_err(silent(job, worker))
             }
         }
     }
@@ -150,10 +143,7 @@ pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, N
         let read = move || jobs.local_names(attempt, &after);
         return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
     }
-    match ask(&jobs.context, worker, &PeerRequest::SeriesNames { attempt, after }).await {
-        Some(PeerResponse::SeriesNames(names)) => Ok(names),
-        _ => Err(silent(job, worker)),
-    }
+    PeerCall::series_names(attempt, after).send(&jobs.context, worker).await.map_err(silent(job, worker))
 }
 
 /// Data points of several metrics of a job. Metrics that the job does not have are missing in the result.
@@ -196,8 +186,8 @@ pub(crate) async fn live_range(
     spawn::blocking(move || jobs.local_range(attempt, &metric, range, reduction)).await.unwrap_or_default()
 }
 
-fn silent(job: JobId, worker: NodeId) -> NodeError {
-    NodeError::Unreachable(format!("points of {job}, which runs on node {}", worker.short()))
+fn silent(job: JobId, worker: NodeId) -> impl FnOnce(PeerError) -> NodeError {
+    move |error| NodeError::Unreachable(format!("points of {job}, which runs on node {} ({error})", worker.short()))
 }
 
 /// `None` if the job has no metrics.
@@ -228,9 +218,7 @@ async fn source(jobs: &Jobs, job: JobId, rank: usize) -> Result<Option<PointsLoc
 pub async fn with_latest(jobs: &Jobs, job: JobId, mut record: JobRecord) -> JobRecord {
     let remote = record.running().next_back().copied().filter(|key| key.worker != jobs.context.me);
     let Some(key) = remote else { return record };
-    let question = PeerRequest::Tracked(key.id(job));
-    let answer = tokio::time::timeout(LATEST_MAX, ask(&jobs.context, key.worker, &question)).await;
-    if let Ok(Some(PeerResponse::Tracked(Some(latest)))) = answer
+    if let Ok(Some(latest)) = PeerCall::tracked(key.id(job)).within(LATEST_MAX).send(&jobs.context, key.worker).await
         && let Some(attempt) = record.attempts.get_mut(&key)
     {
         attempt.tracked = Some(latest);
@@ -261,10 +249,8 @@ pub async fn with_current(
         let read = spawn::blocking(read).await.map_err(|_| NodeError::Closing)?;
         read.map(|latest| Box::new(Tracked::clone(&latest)))
     } else {
-        match ask_within(&jobs.context, key.worker, &PeerRequest::TrackedNow { attempt, files }, CURRENT_MAX).await {
-            Some(PeerResponse::Tracked(current)) => current,
-            _ => return Err(silent(job, key.worker)),
-        }
+        let call = PeerCall::tracked_now(attempt, files).within(CURRENT_MAX);
+        call.send(&jobs.context, key.worker).await.map_err(silent(job, key.worker))?
     };
     if let Some(attempt) = record.attempts.get_mut(&key)
         && current.is_some()
