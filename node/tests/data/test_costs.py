@@ -11,8 +11,12 @@ import unittest
 
 from labs import DataCase
 from lab import files_with, until
+import ordinary_job
 
 OUTPUT = "ls; echo result $FNODE_ARRAY_INDEX > out$FNODE_ARRAY_INDEX"
+# The limits for each ordinary job of an array: calls of the daemon that name its data directory, and the syncs among them.
+CALLS_PER_JOB = 2_000
+SYNCS_PER_JOB = 15
 
 
 class Costs(DataCase):
@@ -57,12 +61,18 @@ class Costs(DataCase):
         self.assertTrue(0 < calls["fsync"] + calls["fdatasync"] < 50 + 10, calls)
 
     @unittest.skipUnless(shutil.which("strace"), "it needs strace")
-    def test_a_job_with_an_output_needs_few_calls(self):
+    def test_an_ordinary_job_needs_few_calls_and_syncs(self):
         self.start("a")
-        self.run_job(OUTPUT, "--array", "1-10")
-        with self.calls("a", "/data/(?:jobs|blobs|sdk)") as calls:
-            self.run_job(OUTPUT, "--array", "1-400")
-        self.assertLess(sum(calls.values()), 400 * 100, calls)
+        ordinary_job.write_project(self.project)
+        self.run_job(ordinary_job.script(), "--array", "1-20")
+        jobs = 100
+        with self.calls("a", "/nodes/a/data") as calls:
+            self.run_job(ordinary_job.script(), "--array", f"1-{jobs}")
+        total = sum(calls.values()) / jobs
+        syncs = (calls["fsync"] + calls["fdatasync"] + calls["syncfs"]) / jobs
+        print(f"each job needs {total:.0f} calls and {syncs:.1f} syncs")
+        self.assertLess(total, CALLS_PER_JOB, calls)
+        self.assertTrue(0 < syncs < SYNCS_PER_JOB, calls)
 
     @unittest.skipUnless(shutil.which("strace"), "it needs strace")
     def test_an_edit_reaches_the_second_node_in_the_one_round_trip_of_its_submission(self):
