@@ -4,17 +4,18 @@ import pathlib
 import re
 import statistics
 import time
-from typing import Any
+from collections.abc import Iterator
 
-from lab import Lab, until
+from figures import Figure
+from harness import Bench
+from lab import Failed, Lab, until
 from lab_namespaces import obstacle
 
 
-def measure(bench: Any) -> None:
+def measure(bench: Bench) -> Iterator[Figure]:
     if reason := obstacle(network=True):
-        print(f"  hundred: skipped, {reason}")
-        return
-    nodes, jobs = (9, 300) if bench.quick else (100, 10_000)
+        raise Failed(reason)
+    nodes, jobs = (3, 30) if bench.quick else (100, 10_000)
     lab = Lab(bench.program, network=True)
     try:
         _start(lab, nodes)
@@ -28,12 +29,11 @@ def measure(bench: Any) -> None:
         memory = [_memory_mb(lab.api(node)["pid"]) for node in lab.nodes]
     finally:
         lab.close()
-    lost, what = jobs - len(set(ran)), f"{nodes} nodes, {nodes // 3} behind firewalls"
-    bench.report.add(f"{what}: jobs lost of {jobs:,}", lost, "", "0", lost == 0)
-    repeated = len(ran) - len(set(ran))
-    bench.report.add(f"{what}: second runs", repeated, "", "0", repeated == 0)
-    bench.report.add(f"{what}: jobs a second", f"{jobs / seconds:.0f}", "/s")
-    bench.report.add(f"{what}: memory of a daemon", f"{statistics.median(memory):.0f}", "MB", note=f"at most {max(memory):.0f} MB")
+    if not len(ran) == len(set(ran)) == jobs:
+        raise Failed(f"{jobs - len(set(ran))} jobs were lost, and {len(ran) - len(set(ran))} ran again")
+    what = f"{jobs:,} empty jobs on {nodes} nodes, of which {nodes // 3} are temporary and behind firewalls"
+    yield Figure(what, f"{jobs / seconds:.0f} jobs/s, none lost or run twice")
+    yield Figure("memory of one of these daemons afterwards", f"{statistics.median(memory):.0f} MB, at most {max(memory):.0f} MB")
 
 
 def _start(lab: Lab, count: int) -> None:

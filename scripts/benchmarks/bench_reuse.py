@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import runpy
-import statistics
 import subprocess
+import time
+from collections.abc import Iterator
 from typing import Any
 
-import bench_reused_pipeline
-from lab import ROOT, Lab
+from figures import Figure, compare
+from harness import TARGET, Bench
+from lab import ROOT, Failed, Lab
 
-TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 PYTHON = TARGET / "training" / "bin" / "python"
 # The images have the usual size of those in ImageNet.
 IMAGES = """
@@ -21,9 +21,6 @@ from PIL import Image
 
 def pillow(root):
     return [numpy.asarray(Image.open(path)).max() for path in sorted(root.glob("*/*.jpg"))]
-
-def opencv(root):
-    return [cv2.imread(str(path)).max() for path in sorted(root.glob("*/*.jpg"))]
 
 if sys.argv[1] == "make":
     noise = numpy.random.default_rng(0).integers(256, size=(94, 125, 3), dtype="u1")
@@ -39,40 +36,34 @@ else:
 """
 
 
-def measure(bench: Any) -> None:
+def measure(bench: Bench) -> Iterator[Figure]:
     subprocess.run([ROOT / "scripts/test-tools", "readers"], check=True)
     colleagues = runpy.run_path(str(ROOT / "node/tests/cache/colleagues.py"))
-    for figure in (steps, pipeline, first_call):
+    for figure in (first_call, steps):
         lab = Lab(bench.program)
         lab.environment["PYTHONPATH"] = str(TARGET / "readers" / "site-packages")
         try:
-            figure(bench, lab, colleagues)
+            yield from figure(bench, lab, colleagues)
         finally:
             lab.close()
 
 
-def steps(bench: Any, lab: Lab, colleagues: dict[str, Any]) -> None:
+def steps(bench: Bench, lab: Lab, colleagues: dict[str, Any]) -> Iterator[Figure]:
     verdicts = colleagues["try_lab_steps"](lab, PYTHON)
     wrong, computed = ([name for name in verdicts if verdicts[name] == it] for it in ("wrong", "computed"))
-    shared = len(verdicts) - len(wrong) - len(computed)
-    bench.report.add("typical steps with a wrong value or file", len(wrong), "", "0", not wrong, " ".join(wrong))
-    note = " ".join(f"not {name}" for name in computed)
-    bench.report.add("typical steps that a colleague gets", shared, f"of {len(verdicts)}", "≥ 32", shared >= 32, note)
+    if wrong:
+        raise Failed(f"these steps have got a wrong value or file from the cache: {', '.join(wrong)}")
+    shared = f"{len(verdicts) - len(computed)} of {len(verdicts)}, and no stale hit"
+    yield Figure("typical steps of a lab that a colleague gets from the cache", shared)
 
 
-def pipeline(bench: Any, lab: Lab, _: dict[str, Any]) -> None:
-    bench_reused_pipeline.measure(bench, lab)
-
-
-def first_call(bench: Any, lab: Lab, colleagues: dict[str, Any]) -> None:
-    ada, count = colleagues["Person"](lab, "ada"), 1000 if bench.quick else 10_000
+def first_call(bench: Bench, lab: Lab, colleagues: dict[str, Any]) -> Iterator[Figure]:
+    ada, count = colleagues["Person"](lab, "ada"), bench.size(2_000, 20)
     ada.write("images.py", IMAGES)
     ada.run("images.py", "make", count, python=PYTHON)
-    for reader in ("pillow", "opencv"):
-        rounds = [
-            [float(ada.run("images.py", reader, n, python=PYTHON, FNODE_CACHE=mode).stdout) for mode in ("on", "off")]
-            for n in range(3)
-        ]
-        cached, plain = map(statistics.median, zip(*rounds))
-        what, ratio = f"a first call on {count:,} images with {reader} / no cache", cached / plain
-        bench.report.add(what, f"{ratio:.2f}", "×", "≤ 1.2", ratio <= 1.2, f"{cached:.1f} s and {plain:.1f} s")
+
+    def load(cache: str) -> float:
+        return float(ada.run("images.py", "pillow", time.time_ns(), python=PYTHON, FNODE_CACHE=cache).stdout)
+
+    cached, plain = bench.medians(lambda: load("on"), lambda: load("off"))
+    yield compare(f"the first call of a cached function that reads {count:,} images", cached, "without the cache", plain)

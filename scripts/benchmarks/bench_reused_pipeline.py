@@ -1,22 +1,24 @@
-"""Rows of `scripts/bench reuse`: a colleague's unchanged pipeline beside `dvc repro --pull`, and a large input."""
+"""The benchmark `pipeline`: a colleague's unchanged pipeline, beside DVC.
+
+Each round has a new colleague. The first run finds the local cache empty, and the second one finds it filled.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import filecmp
 import functools
 import json
-import os
 import shutil
-import statistics
-import subprocess
 import time
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Iterator
+from pathlib import Path
 
-from lab import ROOT, Colleague, Failed, Lab, until
+from figures import Figure, compare
+from harness import Bench, installed_python, run, with_version
+from lab import Colleague, Failed, Lab, until
 
-DVC = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "dvc" / "bin" / "dvc"
-STEPS, ROUNDS = range(5), range(3)
+STEPS = range(5)
 STEP = """
 import random, sys
 name, mebibytes, *inputs = sys.argv[1:]
@@ -28,87 +30,94 @@ print("computed", name)
 """
 
 
-def timed(call: Callable[..., Any], *words: object, **more: Any) -> tuple[float, Any]:
-    began = time.perf_counter()
-    result = call(*words, **more)
-    return time.perf_counter() - began, result
-
-
-def measure(bench: Any, lab: Lab) -> None:
-    subprocess.run([ROOT / "scripts/test-tools", "dvc"], check=True)
-    size = 8 if bench.quick else 205
-    lab.start("a")
-    ada, bob = lab.colleague("ada", "a"), lab.colleague("bob", "b")
-    theirs = with_dvc(lab, ada, bob, size)
-    ours = with_fnode(lab, ada, bob, size)
-    what, ratio = f"dvc repro --pull / a colleague's pipeline with {5 * size} MiB in the checkout", theirs / ours
-    bench.report.add(what, f"{ratio:.1f}", "×", "≥ 3", ratio >= 3, f"{theirs:.2f} s and {ours:.2f} s")
-    large_input(bench, ada)
-
-
-def large_input(bench: Any, ada: Colleague) -> None:
-    count, job = 2_000 if bench.quick else 10_000, ["submit", "--no-bundle", "--node", "a", "--follow"]
-    make = f"mkdir d; head -c {count * 214_749} /dev/urandom | split -b 214749 - d/"
-    ada.run(*job, "--name", "make", "--writes", "d", "--", "sh", "-c", make)
-    until(lambda: has_two_copies(ada, "make"), "the second copy", seconds=600)
-    more = [timed(ada.run, *job, "--input", ".=make", "--", "true")[0] - timed(ada.run, *job, "--", "true")[0] for _ in range(6)]
-    kind, usual = ada.run(*job, "--input", ".=make", "--", "stat", "-fc%T", "d").split()[-1], statistics.median(more[1:])
-    note = f"{more[0]:.2f} s at its first use; it is on {kind}"
-    bench.report.add(f"further time of a job with an input of {count} files", f"{usual:.2f}", "s", "≤ 0.5", usual <= 0.5, note)
-
-
-def with_dvc(lab: Lab, ada: Colleague, bob: Colleague, size: int) -> float:
-    def dvc(who: Colleague, *words: str) -> str:
-        variables = {"DVC_NO_ANALYTICS": "1", "HOME": str(who.home), "DVC_SITE_CACHE_DIR": str(who.home / "site"), "PYTHONPATH": None}
-        done = lab.execute([str(DVC), *words], variables, cwd=who.home / "dvc")
-        if done.returncode != 0:
-            raise Failed(f"dvc {words[0]}: {done.stderr}")
-        return done.stdout
-
-    stages = {}
+def steps(mib: int) -> Iterator[tuple[str, str, list[str]]]:
+    """The output, the command and the inputs of each step."""
     for at in STEPS:
         inputs = [f"out{at - 1}"] if at else []
-        stages[f"s{at}"] = {"cmd": " ".join([f"python3 step.py out{at} {size}", *inputs]), "deps": ["step.py", *inputs], "outs": [f"out{at}"]}
-    ada.write("dvc/step.py", STEP)
-    ada.write("dvc/dvc.yaml", json.dumps({"stages": stages}))
-    for words in ("init --no-scm", "config core.check_update false", f"remote add -d lab {lab.base}/remote", "repro", "push --run-cache"):
-        dvc(ada, *words.split())
-    checkout = shutil.copytree(ada.home / "dvc", lab.base / "checkout", ignore=shutil.ignore_patterns("out?", "cache", "tmp"))
-    shutil.rmtree(ada.home / "dvc")
-    times = []
-    for _ in ROUNDS:
-        shutil.copytree(checkout, bob.home / "dvc")
-        seconds, output = timed(dvc, bob, "repro", "--pull")
-        if "computed" in output:
-            raise Failed(f"dvc has run a step:\n{output}")
-        times.append(seconds)
-        (bob.home / "dvc/out4").replace(bob.home / "expected")
-        shutil.rmtree(bob.home / "dvc")
-    shutil.rmtree(lab.base / "remote")
-    return statistics.median(times)
+        yield f"out{at}", " ".join([f"python3 step.py out{at} {mib}", *inputs]), ["step.py", *inputs]
 
 
-def with_fnode(lab: Lab, ada: Colleague, bob: Colleague, size: int) -> float:
-    lab.start("b")
-    lab.meet()
-    steps, times = {}, []
-    for at in STEPS:
-        inputs = [f"out{at - 1}"] if at else []
-        command = " ".join([f"python3 step.py out{at} {size}", *inputs])
-        steps[f"s{at}"] = {"command": command, "files": ["step.py", *inputs], "writes": f"out{at}"}
-    for who in (ada, *(bob for _ in ROUNDS)):
+def check_and_remove_outputs(checkout: Path, expected: Path) -> None:
+    for name in (f"out{at}" for at in STEPS):
+        if not filecmp.cmp(checkout / name, expected / name, shallow=False):
+            raise Failed(f"{checkout / name} differs from the computed output")
+        (checkout / name).unlink()
+
+
+class Dvc:
+    def __init__(self, lab: Lab, python: Path, mib: int) -> None:
+        self.lab = lab
+        self.program = python.with_name("dvc")
+        self.who = lab.colleague("ada", "a")
+        self.original = self.who.write("dvc/step.py", STEP).parent
+        stages = {f"make-{name}": {"cmd": command, "deps": files, "outs": [name]} for name, command, files in steps(mib)}
+        self.who.write("dvc/dvc.yaml", json.dumps({"stages": stages}))
+        for words in ("init --no-scm", "config core.check_update false", f"remote add -d lab {lab.base}/remote", "repro", "push"):
+            self.call(*words.split())
+
+    def call(self, *words: str) -> None:
+        own = {"DVC_NO_ANALYTICS": "1", "HOME": str(self.who.home), "DVC_SITE_CACHE_DIR": str(self.who.home / "site")}
+        run(self.program, *words, cwd=self.who.home / "dvc", env={**self.lab.environment, **own})
+
+    def first(self) -> float:
+        self.who = self.lab.colleague(f"bob{time.time_ns()}", "a")
+        shutil.copytree(self.original, self.who.home / "dvc", ignore=shutil.ignore_patterns("out?", "cache", "tmp"))
+        return self.again("pull")
+
+    def again(self, verb: str = "checkout") -> float:
+        began = time.perf_counter()
+        self.call(verb)
+        took = time.perf_counter() - began
+        check_and_remove_outputs(self.who.home / "dvc", self.original)
+        return took
+
+
+class Fnode:
+    def __init__(self, lab: Lab, mib: int, expected: Path) -> None:
+        self.lab = lab
+        self.expected = expected
+        self.steps = {f"make-{name}": {"command": command, "files": files, "writes": name} for name, command, files in steps(mib)}
+        lab.start("a")
+        self.who = self.new_colleague()
+        for step in self.who.json("pipeline", "run", "p/pipeline.yaml", "--wait")["steps"]:
+            until(functools.partial(has_two_copies, self.who, step["job"]["id"]), "second copies")
+
+    def new_colleague(self) -> Colleague:
+        name = f"colleague{len(self.lab.nodes)}"
+        self.lab.start(name)
+        self.lab.meet()
+        who = self.lab.colleague(name, name)
         who.write("p/step.py", STEP)
-        who.write("p/pipeline.yaml", json.dumps({"cache": True, "steps": steps}))
-        seconds, pipeline = timed(who.json, "pipeline", "run", "p/pipeline.yaml", "--wait")
-        for job in (step["job"] for step in pipeline["steps"]):
-            until(functools.partial(has_two_copies, ada, job["id"]), "second copies")
-            if who is bob and "reused_from" not in job:
-                raise Failed("a step has run again")
-        if not filecmp.cmp(who.home / "p/out4", bob.home / "expected", shallow=False):
-            raise Failed("the output differs from that of dvc")
-        times.append(seconds)
-        shutil.rmtree(who.home / "p")
-    return statistics.median(times[1:])
+        who.write("p/pipeline.yaml", json.dumps({"cache": True, "steps": self.steps}))
+        until(lambda: len(who.json("jobs")["jobs"]) == len(self.lab.json("a", "jobs")["jobs"]), "the new node knows the jobs")
+        return who
+
+    def first(self) -> float:
+        self.who = self.new_colleague()
+        if any(self.lab.home(self.lab.nodes[-1]).glob("blobs/outboard/*")):
+            raise Failed("the new node already has an output")
+        return self.again()
+
+    def again(self) -> float:
+        began = time.perf_counter()
+        pipeline = self.who.json("pipeline", "run", "p/pipeline.yaml", "--wait")
+        took = time.perf_counter() - began
+        if any("reused_from" not in step["job"] for step in pipeline["steps"]):
+            raise Failed("a step has run again")
+        check_and_remove_outputs(self.who.home / "p", self.expected)
+        return took
+
+
+def measure(bench: Bench) -> Iterator[Figure]:
+    python = installed_python("dvc")
+    mib = bench.size(100, 4)
+    with contextlib.closing(Lab(bench.program)) as lab:
+        dvc = Dvc(lab, python, mib)
+        fnode = Fnode(lab, mib, dvc.original)
+        first, again, pull, checkout = bench.medians(fnode.first, fnode.again, dvc.first, dvc.again)
+    peer = with_version(python, "DVC")
+    yield compare(f"get the {len(STEPS) * mib} MiB of a pipeline that a colleague has run", first, peer, pull)
+    yield compare("the same when the local cache already has them", again, peer, checkout)
 
 
 def has_two_copies(who: Colleague, job: str) -> bool:

@@ -1,47 +1,54 @@
-"""The figure `run` of scripts/bench: `fnode run` on another node after an edit, beside rsync, ssh and rsync back."""
+"""The benchmark `run`: a repeated `fnode run` on another node, beside rsync, ssh and rsync back."""
 
 from __future__ import annotations
 
-import os
 import shlex
-import statistics
-import subprocess
-import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
-from lab import Failed
+import ordinary_job
+from figures import Figure, compare, duration
+from harness import Bench, require, run, seconds
+from lab import Failed, Lab
 from ssh_server import ssh_command
 
-FILES, FILE_BYTES = 5000, 4000
-JOB = "cp edited.txt written.txt"
+PEER = "`rsync` and `ssh`"
 
 
-def measure(bench: Any) -> None:
-    with bench.lab(2, below=None) as lab, ssh_command(lab.base) as ssh:
-        project, remote = lab.base / "project", lab.base / "remote"
-        for number in range(FILES):
-            path = project / f"package{number % 100}" / f"module{number}.py"
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(os.urandom(FILE_BYTES // 2).hex())
-        rsync, there = ["rsync", "-a", "--delete", "-e", shlex.join(ssh)], f"127.0.0.1:{remote}/"
-        by_hand = [[*rsync, "./", there], [*ssh, "127.0.0.1", f"cd {remote} && {JOB}"], [*rsync, there, "./"]]
-        ways = [lab.command("n0", "run", "--node", "n1", "--", *JOB.split())], by_hand
-        rounds = [[seconds(way, project, lab.environment) for way in ways] for _ in range(1 + bench.rounds(15))]
-    # The first round sends everything.
-    ours, theirs = (statistics.median(times) for times in zip(*rounds[1:]))
-    what, note = "fnode run on another node, 5,000 files, one edited", f"rsync and ssh {theirs:.2f} s, {ours / theirs:.2f} ×"
-    bench.report.add(what, f"{ours:.2f}", "s", "≤ 0.5 × rsync and ssh", ours <= theirs / 2, note)
+def repeated(bench: Bench, lab: Lab, project: Path, *commands: list[str]) -> float:
+    """The sides do not take turns here, so that each run meets what the previous one has left to do."""
+    models: set[bytes] = set()
+
+    def edit_and_run() -> float:
+        with (project / "src0/0.txt").open("a") as file:
+            file.write("edit\n")
+        took = sum(seconds(run, *command, cwd=project, env=lab.environment) for command in commands)
+        model = (project / "results/model.bin").read_bytes()
+        if model in models:
+            raise Failed(f"{commands[0][0]} has not brought the new model back")
+        models.add(model)
+        return took
+
+    return bench.medians(edit_and_run, rounds=11, warm_ups=2)[0]
 
 
-def seconds(commands: list[list[str]], project: Path, variables: dict[str, str]) -> float:
-    # rsync would miss an edit of equal size within one second.
-    with (project / "edited.txt").open("a") as file:
-        file.write("edit\n")
-    began = time.perf_counter()
-    for command in commands:
-        subprocess.run(command, cwd=project, env=variables, stdin=subprocess.DEVNULL, capture_output=True, check=True)
-    took = time.perf_counter() - began
-    if (project / "written.txt").read_text() != (project / "edited.txt").read_text():
-        raise Failed(f"the result of {commands[0][0]} has not come back")
-    return took
+def measure(bench: Bench) -> Iterator[Figure]:
+    require("rsync")
+    many = bench.size(5_000, 200)
+    tasks = {ordinary_job.FILES: "a repeated `fnode run` of an ordinary job on another node", many: f"the same with {many:,} files"}
+    with bench.lab(2) as lab, ssh_command(lab.base) as ssh:
+        fnode = lab.command("n0", "run", "--node=n1", "--", "sh", "-c")
+        # Without nanoseconds, rsync misses a model of equal size that was written in the same second.
+        rsync = ["rsync", "-aW", "--modify-window=-1", "-e", shlex.join(ssh)]
+        for files, task in tasks.items():
+            project = ordinary_job.write_project(lab.base / f"ours-{files}", files)
+            ours = repeated(bench, lab, project, [*fnode, ordinary_job.script()])
+            project = ordinary_job.write_project(lab.base / f"theirs-{files}", files)
+            remote = lab.base / f"remote-{files}"
+            send = [*rsync, "./", f"127.0.0.1:{remote}/"]
+            work = [*ssh, "127.0.0.1", f"cd {shlex.quote(str(remote))} || exit; {ordinary_job.script()}"]
+            fetch = [*rsync, f"127.0.0.1:{remote}/results", "./"]
+            yield compare(task, ours, PEER, repeated(bench, lab, project, send, work, fetch))
+        project = ordinary_job.write_project(lab.base / "unchanged")
+        (took,) = bench.medians(lambda: seconds(run, *fnode, "echo done", cwd=project, env=lab.environment), rounds=11, warm_ups=2)
+        yield Figure("a repeated `fnode run` of `echo`, without an edit or an output", duration(took))

@@ -3,10 +3,11 @@
 import concurrent.futures
 import http.client
 import json
-import pathlib
 import statistics
 import time
 
+from figures import Figure, duration
+from harness import daemon_memory, seconds
 from lab import Failed, until
 
 CLIENTS = 8
@@ -16,40 +17,32 @@ WAITING_JOB = {"project": "queue", "command": ["true"], "memory_bytes": 4 << 40}
 
 def queue(bench):
     """Submits single jobs until 100,000 of them wait on two nodes. The last tenth is measured."""
-    count, add = 10_000 if bench.quick else 100_000, bench.report.add
-    with bench.lab(2, None) as lab:
+    count = bench.size(100_000, 160)
+    with bench.lab(2) as lab:
         submit_many(lab, count * 9 // 10)
         began = time.monotonic()
         answers_ms = submit_many(lab, count // 10)
         rate, median = len(answers_ms) / (time.monotonic() - began), statistics.median(answers_ms)
-        name = f"{count:,} jobs wait"
-        add(f"{name}: submissions", f"{rate:.0f}", "1/s", "≥ 300", rate >= 300)
-        add(f"{name}: answer, p50", f"{median:.1f}", "ms", "≤ 50", median <= 50, f"longest {max(answers_ms):.0f} ms")
-        add(f"{name}: fnode status", f"{command_s(lab, 'n1', 'status') * 1000:.0f}", "ms")
-        job_s = command_s(lab, "n0", "submit", "--no-bundle", "--wait", "--", "true")
-        add(f"{name}: a job that fits, until its end", f"{job_s * 1000:.0f}", "ms")
-        add(f"{name}: memory of a daemon", f"{memory_mib(lab, 'VmRSS'):.0f}", "MiB")
+        yield Figure(f"submissions while {count:,} single jobs wait on two nodes", f"{rate:.0f}/s, answered in {median:.0f} ms")
+        yield Figure("memory of a daemon with these jobs", daemon_memory(lab, "VmRSS"))
 
 
 def million(bench):
     """Stops an array of a million waiting jobs on two nodes. Then starts a node that has all their records."""
-    count, add = 100_000 if bench.quick else 1_000_000, bench.report.add
-    with bench.lab(2, None) as lab:
+    count = bench.size(1_000_000, 1_000)
+    with bench.lab(2) as lab:
         job = lab.json("n0", "submit", "--no-bundle", "--array", f"1-{count}", "--memory", "4TiB", "--", "true")["id"]
         lab.run("n0", "stop", job, timeout=900)
         until(lambda: not any(lab.json(node, "status")["queued"] for node in lab.nodes), "all jobs have ended", 900)
-        peak, after = memory_mib(lab, "VmHWM"), memory_mib(lab, "VmRSS")
-        add(f"array of {count:,} jobs: peak memory", f"{peak:.0f}", "MiB", "≤ 300", peak <= 300, f"{after:.0f} afterwards")
-        for what in ("after a shutdown", "once more", "after a power cut"):
-            if what == "after a power cut":
+        yield Figure(f"peak memory of a daemon while an array of {count:,} jobs is stopped", daemon_memory(lab))
+        starts = ("start of a node with these records, after a shutdown", "a second start", "a third start, after `kill -9`")
+        for what in starts:
+            if what == starts[-1]:
                 lab.kill("n1")
             else:
                 lab.run("n1", "shutdown", "--jobs")
             until(lambda: not lab.processes("n1"), "the node has ended", 60)
-            began = time.perf_counter()
-            lab.restart("n1")
-            took = time.perf_counter() - began
-            add(f"start with {count:,} records, {what}", f"{took:.2f}", "s", "≤ 1", took <= 1)
+            yield Figure(what, duration(seconds(lab.restart, "n1")))
 
 
 def submit_many(lab, count):
@@ -72,16 +65,3 @@ def submit_many(lab, count):
 
     with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
         return [took for times in pool.map(client, range(CLIENTS)) for took in times]
-
-
-def command_s(lab, node, *argv):
-    began = time.monotonic()
-    lab.run(node, *argv)
-    return time.monotonic() - began
-
-
-def memory_mib(lab, field):
-    """The largest value of a field of /proc/PID/status among the daemons."""
-    pids = [lab.json(node, "status")["node"]["pid"] for node in lab.nodes]
-    texts = [pathlib.Path(f"/proc/{pid}/status").read_text() for pid in pids]
-    return max(int(text.split(f"{field}:")[1].split()[0]) for text in texts) / 1024

@@ -1,7 +1,7 @@
 """`scripts/bench spread`: a job on every node needs the same dataset at once, over links of equal speed.
 
 The time runs from the submissions to the end of the last job. Two nodes have the dataset before, as after any
-`fnode dataset add`. The links are slow and the files are in memory, because all nodes share one machine.
+`fnode dataset add`. The links are slow, because all nodes share one machine.
 BitTorrent is Debian's python3-libtorrent on the same links, with two seeds. It needs root.
 """
 
@@ -10,15 +10,16 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
-import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from typing import Any, NamedTuple
 
+from figures import Figure, compare
+from harness import Bench, run
 from lab import Failed, Lab, until
 from lab_namespaces import Network, obstacle
 
+MBIT = 100
 DEBIAN_PYTHON = "/usr/bin/python3"
 MAKE_TORRENT = """
 import libtorrent as lt
@@ -49,50 +50,20 @@ sys.stdin.read()
 """
 
 
-class Case(NamedTuple):
-    name: str
-    goal: float = 2
-    nodes: int = 16
-    files: int = 1
-    mbit: float = 40
-    size: int = 64 << 20
-    has_faults: bool = False
+def fnode_s(lab: Lab) -> float:
+    def submit(node: str) -> None:
+        lab.run("n0", "submit", "--no-env", "--node", node, "--dataset", "data", "--wait", "--", "true", cwd=lab.shared)
 
-    @property
-    def link_s(self) -> float:
-        """A frame of 1,514 bytes carries 1,448."""
-        return self.size * 8 * 1514 / 1448 / (self.mbit * 1e6)
-
-
-CASES = [
-    Case("one large file to 16 nodes", goal=1.5),
-    Case("10,000 small files to 16 nodes", files=10_000, mbit=20, size=100_000_000),
-    Case("one large file to 32 nodes", nodes=32, mbit=15, size=32 << 20),
-    Case("to 16 nodes, one killed and one at a tenth of the speed", has_faults=True),
-]
-
-
-def fnode_s(lab: Lab, network: Network, case: Case) -> float:
-    def submit(node: str, *more: str) -> None:
-        lab.run("n0", "submit", "--no-env", "--node", node, "--dataset", "data", *more, "--", "true", cwd=lab.shared)
-
-    before = {node: network.received_bytes(node) for node in lab.nodes}
-    lab.run("n0", "dataset", "add", "data", lab.base / "data")
-    receivers = [node for node in lab.nodes[1:] if network.received_bytes(node) - before[node] < case.size / 2]
-    faulty = receivers[3:5] if case.has_faults else []
-    for node in lab.nodes:
-        network.limit(node, case.mbit / 10 if node in faulty[:1] else case.mbit)
-    if faulty:
-        threading.Timer(case.link_s / 3, lab.kill, faulty[1:]).start()
+    os.sync()
     began = time.monotonic()
-    with ThreadPoolExecutor(case.nodes) as pool:
-        list(pool.map(lambda node: submit(node) if node in faulty else submit(node, "--wait"), lab.nodes))
+    with ThreadPoolExecutor(len(lab.nodes)) as pool:
+        list(pool.map(submit, lab.nodes))
     return time.monotonic() - began
 
 
-def bittorrent_s(lab: Lab, network: Network) -> float | None:
-    if not os.path.exists(DEBIAN_PYTHON) or lab.execute([DEBIAN_PYTHON, "-c", MAKE_TORRENT], cwd=lab.base).returncode:
-        return None
+def bittorrent_s(lab: Lab, network: Network) -> float:
+    run(DEBIAN_PYTHON, "-c", MAKE_TORRENT, cwd=lab.base)
+    os.sync()
     addresses = [network.address(node) for node in lab.nodes]
     with contextlib.ExitStack() as stack:
         for at, node in enumerate(lab.nodes):
@@ -105,34 +76,22 @@ def bittorrent_s(lab: Lab, network: Network) -> float | None:
         return time.monotonic() - began
 
 
-def peak_mib(lab: Lab, node: str) -> int:
-    return int(Path(f"/proc/{lab.api(node)['pid']}/status").read_text().partition("VmHWM:")[2].split()[0]) >> 10
-
-
-def measure_case(bench: Any, case: Case, compares: bool) -> None:
-    add = bench.report.add
-    with contextlib.closing(Lab(bench.program, Path("/dev/shm"), isolated=False, network=True)) as lab:
+def measure(bench: Bench) -> Iterator[Figure]:
+    if why := obstacle(network=True):
+        raise Failed(why)
+    peer = run(DEBIAN_PYTHON, "-c", "import libtorrent; print('libtorrent', libtorrent.__version__)").strip()
+    nodes = bench.size(16, 3)
+    mib = bench.size(64, 4)
+    with contextlib.closing(Lab(bench.program, isolated=False, network=True)) as lab:
         assert lab.network
-        for number in range(case.nodes):
+        for number in range(nodes):
             lab.start(f"n{number}")
         lab.meet()
         (lab.shared / "train.py").touch()
         (lab.base / "data").mkdir()
-        for number in range(case.files):
-            (lab.base / "data" / f"{number}.bin").write_bytes(os.urandom(case.size // case.files))
-        seconds = fnode_s(lab, lab.network, case)
-        note = f"{seconds:.1f} s; one link of {case.mbit} Mbit/s needs {case.link_s:.1f} s"
-        add(case.name, f"{seconds / case.link_s:.2f}", "x", f"≤ {case.goal}", seconds <= case.goal * case.link_s, note)
-        peak = max(peak_mib(lab, node) for node in lab.running())
-        add("  peak memory of a daemon", peak, "MiB", "≤ 150", peak <= 150)
-        if compares and (peer := bittorrent_s(lab, lab.network)):
-            add("  BitTorrent (libtorrent)", f"{peer / case.link_s:.2f}", "x", "behind fnode", seconds < peer, f"{peer:.1f} s")
-        elif compares:
-            add("  BitTorrent", "-", "", note="install Debian's python3-libtorrent to compare")
-
-
-def measure(bench: Any) -> None:
-    if why := obstacle(network=True):
-        raise Failed(why)
-    for case in CASES[:1] if bench.quick else CASES:
-        measure_case(bench, case, compares=case is CASES[0])
+        (lab.base / "data/data.bin").write_bytes(os.urandom(mib << 20))
+        lab.run("n0", "dataset", "add", "data", lab.base / "data")
+        for node in lab.nodes:
+            lab.network.limit(node, MBIT)
+        task = f"a dataset of {mib} MiB to {nodes} nodes at once, over links of {MBIT} Mbit/s"
+        yield compare(task, fnode_s(lab), peer, bittorrent_s(lab, lab.network))

@@ -12,7 +12,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from lab import ROOT, Failed
+from lab import ROOT, Failed, until
 
 TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "sshd" / "bin"
 NOBODY = 65534
@@ -20,7 +20,7 @@ NOBODY = 65534
 
 @contextlib.contextmanager
 def ssh_command(below: Path) -> Iterator[list[str]]:
-    """The client with its options. Each connection over TCP on loopback is handed to `sshd -i`."""
+    """The client with its options. All its calls share one open connection over loopback to `sshd -i`."""
     subprocess.run([ROOT / "scripts/test-tools", "sshd"], check=False)
     sshd, key = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin:{TOOLS}"), below / "key"
     if not sshd:
@@ -41,11 +41,15 @@ def ssh_command(below: Path) -> Iterator[list[str]]:
             subprocess.run(server, stdin=self.request.fileno(), stdout=self.request.fileno(), check=False)
 
     options = ["-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null", "-oBatchMode=yes"]
-    # Newer clients delay each key on purpose.
-    options += ["-oIgnoreUnknown=ObscureKeystrokeTiming", "-oObscureKeystrokeTiming=no"]
+    options += [f"-oControlPath={below}/ssh"]
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as listener:
         threading.Thread(target=listener.serve_forever).start()
+        client = ["ssh", "-F", "/dev/null", "-i", str(key), *options, f"-p{listener.server_address[1]}"]
+        master = subprocess.Popen([*client, "-MNq", "127.0.0.1"], stdin=subprocess.DEVNULL)
         try:
-            yield ["ssh", "-F", "/dev/null", "-i", str(key), *options, f"-p{listener.server_address[1]}"]
+            until((below / "ssh").exists, "the connection of ssh", 30)
+            yield client
         finally:
+            master.terminate()
+            master.wait()
             listener.shutdown()

@@ -1,0 +1,70 @@
+"""The results of scripts/bench as Markdown tables, and their places in docs/performance.md and README.md."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from lab import ROOT, Failed
+
+PAGE = ROOT / "docs/performance.md"
+README = ROOT / "README.md"
+# The README shows the first row of each of these benchmarks, whoever is faster in it.
+HEADLINES = ("jobs", "run", "sweeps", "files", "pipeline", "serving")
+COLUMNS = ("task", "`fnode`", "peer", "speed of `fnode`")
+
+
+class Figure(NamedTuple):
+    task: str
+    ours: str
+    peer: str = ""
+    speed: str = ""
+
+
+def number(value: float) -> str:
+    """Two significant digits, or three from 100 on. The noise of a measurement is larger than that."""
+    return f"{float(f'{value:.3g}'):,.0f}" if abs(value) >= 9.95 else f"{value:#.2g}"
+
+
+def duration(seconds: float) -> str:
+    return f"{number(seconds)} s" if seconds >= 1 else f"{number(seconds * 1000)} ms"
+
+
+def speed(ratio: float) -> str:
+    verdict = "slower" if ratio < 0.95 else "faster" if ratio > 1.05 else "about equal"
+    return f"{number(ratio)} ×, {verdict}"
+
+
+def compare(task: str, our_seconds: float, peer: str, their_seconds: float) -> Figure:
+    return Figure(task, duration(our_seconds), f"{peer}: {duration(their_seconds)}", speed(their_seconds / our_seconds))
+
+
+def row(cells: Sequence[str]) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+def table(rows: Sequence[Figure]) -> str:
+    width = 4 if any(figure.peer for figure in rows) else 2
+    return "\n".join(row(cells[:width]) for cells in (COLUMNS, ("---",) * width, *rows))
+
+
+def find_block(path: Path, name: str) -> re.Match[str]:
+    found = re.search(rf"<!-- bench: {name} -->\n(.*?)<!-- end -->", path.read_text("utf-8"), re.DOTALL)
+    if not found:
+        raise Failed(f"{path} has no place for the table; add the lines <!-- bench: {name} --> and <!-- end -->")
+    return found
+
+
+def replace_block(path: Path, name: str, text: str) -> None:
+    found = find_block(path, name)
+    path.write_text(f"{found.string[: found.start(1)]}\n{text}\n\n{found.string[found.end(1) :]}", "utf-8")
+
+
+def publish(name: str, text: str, commit: str) -> None:
+    """Replaces one table of the page. The README gets its rows from the page, so the two always agree."""
+    replace_block(PAGE, name, f"{text}\n\nMeasured at commit `{commit}`. Command: `scripts/bench {name}`.")
+    tables = [find_block(PAGE, headline)[1].strip().splitlines() for headline in HEADLINES]
+    rows = [Figure(*lines[2][2:-2].split(" | ")) for lines in tables if len(lines) > 2]
+    replace_block(README, "headlines", table(rows))
