@@ -38,7 +38,7 @@ SCRIPTS = {
 # Only the checks of all files read these.
 ONLY_LINTED = """
     ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md docs/design/ node/sdk/COMPATIBILITY.md node/sdk/benches/ node/examples/
-    cluster-tests/benches/ scripts/bench scripts/benchmarks/ scripts/fix .cargo/mutants.toml .ci/run
+    scripts/bench scripts/benchmarks/ scripts/fix .cargo/mutants.toml .ci/run
     .gitignore
 """
 NO_TESTS = "!*/test_*.py !*/with_*.py"

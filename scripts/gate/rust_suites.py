@@ -64,7 +64,7 @@ def checks() -> Iterator[Step]:
     more: dict[str, Any] = {"after": BUILDS, "timeout_s": BUILD_TIMEOUT_S, "inputs": SOURCES}
     lints = [sys.executable, "-B", ROOT / "scripts/gate/rust_lints.py"]
     yield Step("lints of Rust", [*lints, "--tests"], QUICK, **more)
-    yield Step("lints of Rust's examples", [*lints, "--examples", "--bench=*"], GATE, **more)
+    yield Step("lints of Rust's examples", [*lints, "--examples"], GATE, **more)
     more.update(after=(*BUILDS, "lints of Rust", "lints of Rust's examples"))
     flags = {"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}
     links = cargo("doc", "--no-deps", "--document-private-items", "--quiet")

@@ -516,7 +516,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *machine_tests(),
         *comparisons_by_hand(),
         *logger_tests(),
-        *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores", "costs", "daemon_log"]),
+        *modules_of("node/tests/data", "data", ["storage", "erase", "journal", "backup", "restore", "stores", "costs", "daemon_log", "shared_work"]),
         *environment_tests(),
         *pool_tests(),
         *cache_tests(),

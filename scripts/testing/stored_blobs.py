@@ -19,7 +19,7 @@ def stored_blobs(home: Path) -> dict[str, StoredBlob]:
     for path in sorted(home.glob("blobs/blobs/*/*")):
         try:
             if path.suffix == ".pack":
-                for record in re.finditer(rb"fnp1(..\0\0)(.{32})", path.read_bytes(), re.DOTALL):
+                for record in re.finditer(rb"fnp1(...\0)(.{32})", path.read_bytes(), re.DOTALL):
                     found[record[2].hex()] = StoredBlob(path, record.end(), int.from_bytes(record[1], "little"))
             elif not path.suffix:
                 found[path.name] = StoredBlob(path, 0, path.stat().st_size)

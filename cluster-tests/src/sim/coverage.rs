@@ -55,8 +55,6 @@ pub const MUST_REACH: &[&str] = &[
     "snapshot made by two",
     "snapshot that could not be had",
     "stop of a running attempt",
-    "successor released by the core",
-    "successor started by the runner",
     "take-over",
     "take-over answered with attempts",
 ];

@@ -193,7 +193,6 @@ impl Loaded {
                 self.schedule(2, at, Input::Stored { ticket, changed });
             }
             Effect::Run(run) => self.start_job(at, run.attempt),
-            Effect::Release(attempt) => self.start_job(at, attempt),
             Effect::WakeAt(time) => {
                 self.nodes[at].wake = time.0;
                 self.schedule(time.0.saturating_sub(self.now_ms).max(1), at, Input::Tick);

@@ -156,7 +156,7 @@ impl Costs {
         *sum += length;
         for effect in effects {
             match effect {
-                Effect::Run(_) | Effect::RunAfter { .. } => self.placed += 1,
+                Effect::Run(_) => self.placed += 1,
                 Effect::Send { message, .. } => {
                     let (count, bytes) = self.messages.entry(kind(message)).or_default();
                     *count += 1;

@@ -31,7 +31,6 @@ mod schedules;
 mod services;
 mod shell;
 mod snapshots;
-mod successors;
 mod sweeps;
 mod temporary;
 mod trace;

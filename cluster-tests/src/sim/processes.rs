@@ -128,7 +128,6 @@ impl World {
     pub(crate) fn halt(&mut self, host: usize, attempt: AttemptId) {
         self.trace(|| format!("{host} -> halts {attempt}"));
         self.coverage.count("halt");
-        self.halt_successor(host, attempt);
         let after = self.rng.random_range(100..400_000);
         if let Some(process) = self.hosts[host].runner.processes.get_mut(&attempt) {
             if matches!(process.phase, Phase::Running { .. }) {
@@ -184,7 +183,8 @@ impl World {
             self.checks.rounds.on_completed(&run);
         }
         self.checks.sweeps.on_process_ended(&finished);
-        self.report_end(host, finished)
+        let has_daemon = self.hosts[host].daemon.as_ref().is_some_and(|daemon| daemon.adopted);
+        if has_daemon { self.report_exit(host, finished) } else { Ok(()) }
     }
 
     /// The runner reports its attempts to a new daemon.

@@ -10,9 +10,6 @@ use proto::{AttemptId, capacity::Reservation};
 #[derive(Debug, Default)]
 pub(crate) struct Runner {
     pub(crate) processes: BTreeMap<AttemptId, Process>,
-    /// Attempts that were passed in advance and have not started, each with the process that the runner waits for.
-    /// Without one, only the core can release the attempt.
-    pub(crate) successors: BTreeMap<AttemptId, (Run, Option<AttemptId>)>,
     serial: u64,
 }
 
@@ -77,9 +74,8 @@ impl Runner {
         (adopted, ended)
     }
 
-    /// Removes the attempts that a dead daemon was preparing, and its successors.
+    /// Removes the attempts that a dead daemon was preparing.
     pub(crate) fn forget_preparing(&mut self) {
-        self.successors.clear();
         self.processes.retain(|_, process| !matches!(process.phase, Phase::Preparing));
     }
 

@@ -51,9 +51,6 @@ impl World {
                 self.send(host, to, Message::Entries { entries, more });
             }
             Effect::Run(run) => self.on_run(host, *run)?,
-            Effect::RunAfter { run, after } => self.add_successor(host, *run, after),
-            Effect::Release(attempt) => self.release_successor(host, attempt)?,
-            Effect::Withdraw(attempt) => self.halt_successor(host, attempt),
             Effect::Halt(attempt) => self.halt(host, attempt),
             Effect::Preempt { attempt, for_job } => self.preempt(host, attempt, for_job)?,
             Effect::StartRank(attempt) => self.start_rank(host, attempt),
@@ -62,7 +59,7 @@ impl World {
             Effect::Fetch { position, bundle, from } => self.fetch(host, position, bundle, self.index[&from]),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {
                 self.coverage.count("second copy ordered");
-                let length_us = self.copy_us(bundles_of(&artifacts));
+                let length_us = self.copy_us(artifacts.iter().flat_map(bundles_of));
                 self.after(length_us, SimEvent::Copied { host, life, artifacts, providers, skip_if_replicated });
             }
             Effect::Take { from, files } => self.take(host, from, files),
@@ -309,14 +306,14 @@ impl World {
         &mut self,
         host: usize,
         life: u64,
-        artifacts: Box<JobArtifacts>,
+        artifacts: Vec<JobArtifacts>,
         providers: &[NodeId],
         skip_if_replicated: bool,
     ) -> Result<(), Violation> {
         if self.hosts[host].life != life || self.hosts[host].daemon.is_none() {
             return Ok(());
         }
-        let manifests: Vec<ContentId> = bundles_of(&artifacts).map(|bundle| bundle.manifest).collect();
+        let manifests: Vec<ContentId> = artifacts.iter().flat_map(bundles_of).map(|bundle| bundle.manifest).collect();
         let providers: Vec<usize> = providers.iter().map(|node| self.index[node]).collect();
         let reach = |at: &&usize| self.network.is_open(host, **at) && self.hosts[**at].daemon.is_some();
         let has_all = |at: &&usize| manifests.iter().all(|manifest| self.hosts[**at].disk.bundles.contains(manifest));

@@ -67,7 +67,7 @@ pub(crate) enum SimEvent {
     Notice { host: usize, peer: usize, epoch: u64 },
     Synced { host: usize, life: u64 },
     Fetched { host: usize, life: u64, position: Position, bundle: BundleRef, from: usize },
-    Copied { host: usize, life: u64, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool },
+    Copied { host: usize, life: u64, artifacts: Vec<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool },
     Pass { host: usize },
     CatchUp { host: usize },
     Repaired { host: usize, life: u64, manifest: ContentId },

@@ -81,7 +81,7 @@ fn blob_lengths(lab: &Lab, node: usize) -> Vec<usize> {
 fn logs_and_outputs_outlive_the_node_that_ran_the_job() {
     let mut lab = Lab::start(3);
     let bundle = lab.bundle(&[("readme", b"here")]);
-    let script = "seq 1 40000; seq 1 50000 > made.txt";
+    let script = "seq 1 140000; seq 1 150000 > made.txt";
     let response = lab.json(0, &["submit", "--project", "lab", "--node", "n1", &bundle, "--", "sh", "-c", script]);
     let job = text(&response, "id");
     let short = lab.submit_id(0, &["--node", "n1"], "echo short");
@@ -90,7 +90,7 @@ fn logs_and_outputs_outlive_the_node_that_ran_the_job() {
     lab.wait_ended(2, &short, SOON);
     let lines = |last: u32| (1..=last).map(|line| format!("{line}\n")).collect::<String>();
     // A small log is stored in the record. Larger files are identified by their length.
-    let lengths = [lines(40_000).len(), lines(50_000).len()];
+    let lengths = [lines(140_000).len(), lines(150_000).len()];
     wait_for("a second node has logs and output", SOON, || {
         let held = [0, 2].map(|node| blob_lengths(&lab, node)).concat();
         lengths.iter().all(|length| held.contains(length)).then_some(())
@@ -99,10 +99,10 @@ fn logs_and_outputs_outlive_the_node_that_ran_the_job() {
     lab.delete_home(1);
     for reader in [0, 2] {
         assert_eq!(lab.logs(reader, &short), "short\n");
-        assert!(lab.logs(reader, job) == lines(40_000), "n{reader} has the whole log");
+        assert!(lab.logs(reader, job) == lines(140_000), "n{reader} has the whole log");
         let to = lab.path(&format!("fetched{reader}"));
         lab.fnode(reader, &["job", "get", job, "--to", to.to_str().unwrap()]).ok();
-        assert!(std::fs::read_to_string(to.join("made.txt")).unwrap() == lines(50_000), "n{reader} has the output");
+        assert!(std::fs::read_to_string(to.join("made.txt")).unwrap() == lines(150_000), "n{reader} has the output");
     }
 }
 

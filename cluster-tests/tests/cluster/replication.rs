@@ -90,7 +90,7 @@ fn the_only_node_of_a_cluster_waits_for_nobody() {
 
 /// A job on `node` that leaves outputs and a log too large for the journal.
 fn submit_with_outputs(lab: &Lab, from: usize, node: &str) -> String {
-    let script = "yes 0123456789abcdef | head -n 4000; head -c 300000 /dev/zero > model; echo $FNODE_JOB_ID > who";
+    let script = "yes 0123456789abcdef | head -n 4000; head -c 600000 /dev/zero > model; echo $FNODE_JOB_ID > who";
     lab.submit_id(from, &["--node", node], script)
 }
 
@@ -133,7 +133,7 @@ fn lost_copies_of_outputs_are_replaced() {
     let to = lab.path("results");
     lab.fnode(last, &["job", "get", &job, "--to", to.to_str().expect("UTF-8")]).ok();
     assert_eq!(std::fs::read_to_string(to.join("who")).expect("kept").trim(), job);
-    assert_eq!(std::fs::read(to.join("model")).expect("kept").len(), 300_000);
+    assert_eq!(std::fs::read(to.join("model")).expect("kept").len(), 600_000);
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn job_with_a_damaged_model(lab: &Lab) -> (String, [std::path::PathBuf; 2]) {
     let job = submit_with_outputs(lab, 0, "n0");
     lab.wait_ended(0, &job, SOON);
     wait_for_holders(lab, 0, &job, &["n0", "n1"]);
-    let model = proto::ContentId::of(&[0; 300_000]).to_string();
+    let model = proto::ContentId::of(&[0; 600_000]).to_string();
     let copies = [0, 1].map(|node| lab.home(node).join("blobs/blobs").join(&model[..2]).join(&model));
     let mut bytes = std::fs::read(&copies[0]).expect("the model is here");
     bytes[200_000] = 1;
@@ -206,8 +206,8 @@ fn a_file_that_a_disk_has_damaged_is_fetched_again() {
     let (job, [here, _]) = job_with_a_damaged_model(&lab);
     let to = lab.path("mended");
     lab.fnode(0, &["job", "get", &job, "--to", to.to_str().expect("UTF-8")]).ok();
-    assert_eq!(std::fs::read(to.join("model")).expect("kept"), [0; 300_000]);
-    assert_eq!(std::fs::read(here).expect("whole again"), [0; 300_000]);
+    assert_eq!(std::fs::read(to.join("model")).expect("kept"), [0; 600_000]);
+    assert_eq!(std::fs::read(here).expect("whole again"), [0; 600_000]);
 }
 
 #[test]

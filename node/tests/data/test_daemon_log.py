@@ -48,8 +48,8 @@ class DaemonLog(unittest.TestCase):
         self.lab.meet()
         self.lab.stop("a")
         words = "submit", "--no-bundle", "--project", "p", "--name", "model", "--wait"
-        self.lab.run("b", *words, "--", "sh", "-c", "head -c 99999 /dev/urandom > model")
-        (blob,) = (it for it in (self.lab.home("b") / "blobs/blobs").glob("??/*") if it.stat().st_size == 99999)
+        self.lab.run("b", *words, "--", "sh", "-c", "head -c 999999 /dev/urandom > model")
+        (blob,) = (it for it in (self.lab.home("b") / "blobs/blobs").glob("??/*") if it.stat().st_size == 999999)
         blob.unlink()
         self.lab.restart("a")
         until(lambda: "completed" in self.lab.run("a", "jobs", "--project", "p"))

@@ -50,7 +50,8 @@ class StorageCase(DataCase):
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
 
     def holders(self, size):
-        return [node for node in self.lab.nodes if node not in self.lab.down and self.stored(node, size)]
+        running = (node for node in self.lab.nodes if node not in self.lab.down)
+        return [node for node in running if any(it.size == size for it in stored_blobs(self.lab.home(node)).values())]
 
     def flip(self, path, at=20):
         """Changes a bit as a disk does, without a new time."""
@@ -229,13 +230,13 @@ class Space(StorageCase):
 
     def test_an_expired_job_that_is_kept_again_gets_its_copies_back_and_its_loss_counts(self):
         self.start("a", "b")
-        job = self.train(100_001)
+        job = self.train(600_001)
         self.safe()
-        self.assertEqual((self.gc("a", "--max-size", "1B")["expired_jobs"], self.holders(100_001)), (1, ["b"]))
+        self.assertEqual((self.gc("a", "--max-size", "1B")["expired_jobs"], self.holders(600_001)), (1, ["b"]))
         self.ok("job", "keep", job)
         self.safe()
         for node in "ab":
-            os.remove(*self.stored(node, 100_001))
+            os.remove(*self.stored(node, 600_001))
         self.assertEqual(self.risks(), ["no_copy"])
 
     def test_a_look_at_the_storage_during_a_clean_up_brings_no_copy_back(self):
@@ -346,11 +347,11 @@ class Damage(StorageCase):
     def test_nothing_is_removed_while_a_manifest_is_damaged_or_missing(self):
         for harm in (lambda pack: self.flip(pack, pack.read_bytes().index(b"model.bin")), os.remove):
             self.start("a")
-            self.train(100_001)
+            self.train(600_001)
             harm(*[path for path in self.blobs("a") if b"model.bin" in path.read_bytes()])
             self.age("a")
             self.assertIn("the clean-up is paused", self.refused("gc"))
-            self.assertEqual(self.holders(100_001), ["a"])
+            self.assertEqual(self.holders(600_001), ["a"])
 
     def test_the_monthly_check_goes_on_where_a_restart_has_stopped_it(self):
         self.start("a")

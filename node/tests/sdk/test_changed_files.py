@@ -182,7 +182,7 @@ class Directories(unittest.TestCase):
         self.ada.write("p/0/0", "edited")
         (self.ada.home / "p/1/1").unlink()
         (self.ada.home / "p/2/2").chmod(0o755)
-        next(self.lab.home("a").glob("jobs/spare-*/files/3/3")).write_text("4")
+        next(self.lab.home("a").glob("jobs/spare-*/*/3/3")).write_text("4")
         seen, also_made = self.run_job("""python3 -c 'import os; os.setxattr("7", "user.mark", b"1")' || true""")
         self.assertEqual((also_made, self.run_job()[0]), (made, seen))
         self.run_job("chattr +A 7 || true")

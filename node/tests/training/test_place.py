@@ -129,7 +129,6 @@ class Times(NodesCase):
         for turn in range(12):
             texts[chance.choice(paths)] = chance.choice("012")
             for path, text in texts.items():
-                # Small bundles are unpacked in another way.
                 self.write(path, text * (300_000 if (path, text) == ("large", "1") else 1))
                 os.utime(self.project / path, (1e9, 1e9))
             if turn == 6:

@@ -208,7 +208,7 @@ impl Core {
                 self.worker.on_record(now, job, record, &self.view, out);
                 self.checkpoints.note_displaced(job, record, &self.view);
                 self.checkpoints.on_record(job, record, self.view.me, out);
-                self.replicate_artifacts(now, job, record, out);
+                self.replicate_artifacts(now, job, record);
                 self.coordinator.on_trial_job(job, record);
             }
             self.view.on_record(&RecordKey::Job(job), record);
@@ -247,7 +247,7 @@ impl Core {
 
     /// Makes sure that a second node copies the files of a finished job, or the newest checkpoint of a running one.
     /// `record` must not be in the view yet.
-    fn replicate_artifacts(&mut self, now: Now, job: JobId, record: &JobRecord, out: &mut Out) {
+    fn replicate_artifacts(&mut self, now: Now, job: JobId, record: &JobRecord) {
         if self.view.has_outcome(job) || !is_recent(now, record) || crate::reuse::origin(record).is_some() {
             return;
         }
@@ -259,7 +259,6 @@ impl Core {
         if let Some(artifacts) = artifacts {
             let is_fresh = is_fresh(now, self.started_at.unwrap_or(now.at), record);
             self.output_replication.want(now, artifacts, is_fresh, &self.view);
-            self.output_replication.begin(now, &self.view, out);
         }
     }
 

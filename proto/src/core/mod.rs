@@ -354,7 +354,11 @@ impl Core {
         }
         self.view.slowdown = self.congestion.slowdown(now.at);
         let mut out = Out::default();
+        let has_records = matches!(input, Input::Stored { .. });
         self.on_input(now, input, &mut out);
+        if has_records {
+            self.output_replication.begin(now, &self.view, &mut out);
+        }
         let ticked = self.members_changed || self.tick_at <= now.at;
         if ticked {
             let passed = now.at - std::mem::replace(&mut self.ticked_at, now.at);

@@ -95,7 +95,7 @@ pub enum Input {
     },
     /// An [`Effect::Keep`] has ended.
     Kept {
-        artifacts: Box<JobArtifacts>,
+        artifacts: Vec<JobArtifacts>,
         /// True if the copy is on disk or not needed. False if it could not be made now.
         complete: bool,
     },
@@ -199,13 +199,6 @@ pub enum Effect {
     /// Run an attempt: fetch its files, prepare the environment and start the process. Then report [`Input::Started`]
     /// and later [`Input::Ended`].
     Run(Box<Run>),
-    /// Run an attempt as soon as the process of `after` has ended, if that is possible without the core. Otherwise keep
-    /// it until [`Effect::Release`].
-    RunAfter { run: Box<Run>, after: AttemptId },
-    /// An attempt of [`Effect::RunAfter`] has its resources now. Run it, unless it has started already.
-    Release(AttemptId),
-    /// Report an attempt of [`Effect::RunAfter`] as stopped, unless it has started already.
-    Withdraw(AttemptId),
     /// Stop an attempt, even if it is still being prepared. [`Input::Ended`] is still reported.
     Halt(AttemptId),
     /// Like [`Effect::Halt`], because another job needs the resources of this preemptible attempt.
@@ -230,9 +223,9 @@ pub enum Effect {
         /// The node that has the bundle.
         from: NodeId,
     },
-    /// Copy the files of a job to this node's disk, then report [`Input::Kept`].
+    /// Copy the files of some jobs of one worker to this node's disk, then report [`Input::Kept`].
     Keep {
-        artifacts: Box<JobArtifacts>,
+        artifacts: Vec<JobArtifacts>,
         /// Nodes that may have the files, the most likely one first.
         providers: Vec<NodeId>,
         /// If true, no copy is needed when two of `providers` already have all files.

@@ -21,6 +21,9 @@ pub const SKIP_REASON: FieldTag<String> = FieldTag(1, PhantomData);
 pub const STOP_REASON: FieldTag<(crate::AttemptId, String)> = FieldTag(27, PhantomData);
 /// An attempt that was interrupted although nobody had stopped its job, and why, for people.
 pub const INTERRUPTION_CAUSE: FieldTag<(crate::AttemptId, String)> = FieldTag(48, PhantomData);
+/// An attempt, and the milliseconds that its node took for its files, for its environment, and to store its results.
+pub const PHASE_TIMES: FieldTag<(crate::AttemptId, [u64; 3])> = FieldTag(49, PhantomData);
+
 /// The attempt of rank 0 of a round that has not completed, and which rank was the cause, for people.
 pub const ROUND_CAUSE: FieldTag<(crate::AttemptId, String)> = FieldTag(28, PhantomData);
 /// A rule has removed copies of the files of the job, at this time in milliseconds since 1970.

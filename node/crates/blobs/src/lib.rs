@@ -26,7 +26,6 @@ pub use directories::ignore_files::is_ignored;
 pub use directories::manifests::{DATA_FILES_MAX, is_small_enough};
 pub use directories::outputs::{Collecting, Outputs, SkipReason, Skipped};
 pub use directories::scan::PackProgress;
-pub use directories::small::SmallBundle;
 pub use directories::survey::{DirSurvey, survey, survey_data};
 pub use directories::times::{Checkout, time_of_content};
 pub use directories::walk::{LEFT_OUT, VENV_MARK, seen_by_git};
@@ -83,8 +82,24 @@ impl BlobStore {
     /// The same store, for blobs that are discarded one by one.
     #[must_use]
     pub fn without_packs(mut self) -> Self {
-        self.files.uses_packs = false;
+        self.files.packed_max = None;
         self
+    }
+
+    /// The same store, for the files of a job that are small in sum. They go into packs, so many jobs share a sync.
+    #[must_use]
+    pub fn for_small_results(&self) -> Self {
+        let mut store = self.clone();
+        store.files.packed_max = self.packed_max.map(|_| proto::output_replication::SMALL_RESULT_BYTES);
+        store
+    }
+
+    /// The same store, whose [`BlobFiles::sync`] leaves the packs to [`BlobFiles::sync_promised`].
+    #[must_use]
+    pub fn promising(&self) -> Self {
+        let mut store = self.clone();
+        store.files.is_promising = true;
+        store
     }
 }
 

@@ -88,3 +88,8 @@ pub(crate) fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> 
         _ => None,
     })
 }
+
+/// Lets the results of many jobs share one sync, which comes before that of the entries that name them.
+pub(crate) fn sync_with_journal(store: &store::Store, blobs: BlobStore) {
+    store.before_each_write(move || blobs.sync_promised());
+}

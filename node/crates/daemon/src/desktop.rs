@@ -17,7 +17,7 @@ use proto::{AttemptId, GroupSpec, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::jobs::attempt::layout;
-use crate::jobs::{Jobs, accounts};
+use crate::jobs::{Jobs, LocalAttempt, accounts};
 use crate::recent_ends::millis;
 use crate::task_report::TaskReport;
 
@@ -164,19 +164,19 @@ impl Watcher {
     }
 
     /// An attempt that is stopped without a request of a user leaves its job queued, and is not counted as a retry.
-    fn move_jobs(&mut self, now: Timestamp, runs: &[Arc<Run>], running: &[(AttemptId, &GroupSpec)]) {
+    fn move_jobs(&mut self, now: Timestamp, runs: &[LocalAttempt], running: &[(AttemptId, &GroupSpec)]) {
         let Ok(mut view) = self.runtime.block_on(self.jobs.context.event_loop.view()) else { return };
         view.nodes.remove(&view.me);
         let moves = self.desktop.moves(now, running, &view.nodes);
         self.stop(runs, &moves);
     }
 
-    fn stop(&self, runs: &[Arc<Run>], moves: &[AttemptId]) {
+    fn stop(&self, runs: &[LocalAttempt], moves: &[AttemptId]) {
         for run in runs.iter().filter(|run| moves.contains(&run.attempt)) {
             if run.spec.capture {
                 let text =
                     format!("the owner of {} needs it, so the job moves to another node", self.jobs.context.name);
-                layout::note_in_log(&self.jobs, run, &text);
+                layout::note_in_log(run, &text);
             }
             self.jobs.stop_processes(&self.runner, run, StopCause::Owner);
         }

@@ -304,7 +304,7 @@ impl PeerRequest {
         self.finish(node, limit, self.write(context, node)).await
     }
 
-    async fn write(&self, context: &Context, node: NodeId) -> Result<BulkStream, PeerError> {
+    pub(crate) async fn write(&self, context: &Context, node: NodeId) -> Result<BulkStream, PeerError> {
         let mut stream = context.net.open_bulk(node, BulkProtocol::Ask).await?;
         write_message(&mut stream, self).await.map_err(PeerError::Stream)?;
         Ok(stream)
@@ -315,7 +315,7 @@ impl PeerRequest {
     }
 
     /// Limits the time of an exchange, and logs its failure.
-    async fn finish<T>(
+    pub(crate) async fn finish<T>(
         &self,
         node: NodeId,
         limit: Duration,

@@ -4,7 +4,6 @@
 //! answers with one frame. After that, both nodes only pass bytes on.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use exec::session::{SHELL_SOCKET, SessionFrame, SessionOrder, SessionTarget};
@@ -18,6 +17,7 @@ use tokio::time::timeout;
 use tokio_util::either::Either;
 
 use crate::handle::NodeHandle;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::processes::{ProcessOrigin, SocketPeer};
 use crate::jobs::rounds::sharing;
 use crate::peer_messages::{read_message, write_message};
@@ -96,7 +96,7 @@ impl NodeHandle {
     }
 
     /// Whether something else than the scope of its signals keeps a job away from the processes of other users.
-    async fn is_apart(&self, run: Arc<Run>) -> bool {
+    async fn is_apart(&self, run: LocalAttempt) -> bool {
         let jobs = self.jobs.clone();
         spawn::blocking(move || proto::image::has_image(&run.spec) || jobs.has_account_of(&run)).await.unwrap_or(false)
     }

@@ -4,6 +4,7 @@
 //! result are boxed, so that all calls share one copy. This makes both crates compile much faster.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -26,6 +27,34 @@ pub fn task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -
 /// Like [`tokio::task::spawn_blocking`].
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> TaskHandle<T> {
     TaskHandle(boxed_blocking(Box::new(move || any_result(work()))), PhantomData)
+}
+
+thread_local! {
+    /// Whether this thread polls a [`blocking_task`].
+    static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Starts a task that may block between its waits. Many short steps on the disk then need no switch between threads.
+/// It occupies a thread only until it waits.
+pub(crate) fn blocking_task(work: BoxFuture<'static, ()>) {
+    let runtime = tokio::runtime::Handle::current();
+    let schedule = move |task: async_task::Runnable| {
+        runtime.spawn_blocking(move || {
+            MAY_BLOCK.set(true);
+            task.run();
+            MAY_BLOCK.set(false);
+        });
+    };
+    let (task, handle) = async_task::spawn(work, schedule);
+    handle.detach();
+    task.schedule();
+}
+
+/// Like [`blocking`], but a [`blocking_task`] does the work itself.
+pub(crate) async fn where_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    if MAY_BLOCK.get() { Ok(work()) } else { blocking(work).await }
 }
 
 fn any_result<T: Send + 'static>(result: T) -> AnyResult {

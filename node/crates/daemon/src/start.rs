@@ -225,7 +225,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let until = config.temporary.as_ref().and_then(|temporary| temporary.until_unix_ms);
     machine.set_facts([(crate::temporary::UNTIL_FACT, until.map(|until| until.to_string()))]);
     let blobs = BlobStore::open(&config.home.blobs())?;
-    crate::small_outputs::sync_with_journal(&store, blobs.clone());
+    crate::bundle::sync_with_journal(&store, blobs.clone());
     let (news, _) = broadcast::channel(NEWS_MAX);
     let mut notices = recovered.notices.clone();
     let exclusion = config.home.removed().exists().then_some(Exclusion::Removed);

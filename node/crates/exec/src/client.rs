@@ -28,8 +28,7 @@ use super::link::RunnerLink;
 pub use super::link::{RunnerError, RunnerLaunch};
 use super::protocol::{
     AttemptStatus, BATCH_MAX, EnterOrder, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner,
-    VERSION_WITH_PAUSES, VERSION_WITH_RIGHTS, VERSION_WITH_SESSIONS, VERSION_WITH_SUCCESSORS, VERSION_WITH_TIMEOUTS,
-    Welcome, put_frame,
+    VERSION_WITH_PAUSES, VERSION_WITH_RIGHTS, VERSION_WITH_SESSIONS, VERSION_WITH_TIMEOUTS, Welcome, put_frame,
 };
 
 /// Maximum number of unsent bytes. The runner always reads, so the limit is only reached if its process is suspended.
@@ -156,12 +155,6 @@ impl RunnerHandle {
         lock(&self.outgoing).version >= VERSION_WITH_PAUSES
     }
 
-    /// Whether orders may wait for other attempts. Runners of earlier versions cannot release such orders.
-    #[must_use]
-    pub fn takes_successors(&self) -> bool {
-        lock(&self.outgoing).version >= VERSION_WITH_SUCCESSORS
-    }
-
     /// Pauses exactly `attempts`, for at most `lease`. All others continue.
     ///
     /// # Errors
@@ -198,16 +191,6 @@ impl RunnerHandle {
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         let mut outgoing = lock(&self.outgoing);
         outgoing.queue(&ToRunner::Stop { attempt, grace_ms })?;
-        outgoing.flush()
-    }
-
-    /// Stops an attempt if it still waits for its predecessor. Requires [`Self::takes_successors`].
-    ///
-    /// # Errors
-    /// [`RunnerError::Gone`], [`RunnerError::Full`].
-    pub fn withdraw(&self, attempt: AttemptId) -> Result<(), RunnerError> {
-        let mut outgoing = lock(&self.outgoing);
-        outgoing.queue(&ToRunner::Withdraw(attempt))?;
         outgoing.flush()
     }
 

@@ -7,29 +7,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
-
-/// The stat of a file, or of a link itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FileStat {
-    inode: u64,
-    size: u64,
-    mode: u32,
-    /// Change time in seconds and nanoseconds since 1970.
-    changed: (i64, i64),
-}
-
-impl From<&fs::Metadata> for FileStat {
-    fn from(meta: &fs::Metadata) -> Self {
-        Self { inode: meta.ino(), size: meta.len(), mode: meta.mode(), changed: (meta.ctime(), meta.ctime_nsec()) }
-    }
-}
+use job_files::Stamp;
 
 /// All files and links below a directory by their relative path.
-pub type FileStats = BTreeMap<String, FileStat>;
+pub type FileStats = BTreeMap<String, Stamp>;
 
 /// Reads the stats of all files below `root`. Does not follow links.
 pub fn look(root: &Path) -> io::Result<FileStats> {
@@ -44,7 +27,7 @@ pub fn look(root: &Path) -> io::Result<FileStats> {
                 pending.push(format!("{path}/"));
                 continue;
             }
-            files.insert(path, FileStat::from(&meta));
+            files.insert(path, Stamp::of(&meta));
         }
     }
     Ok(files)

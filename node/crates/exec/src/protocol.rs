@@ -30,8 +30,6 @@ pub const VERSION_MAX: u16 = 5;
 pub const VERSION_WITH_RIGHTS: u16 = 2;
 /// First version in which the runner can pause jobs ([`ToRunner::Pause`]).
 pub const VERSION_WITH_PAUSES: u16 = 3;
-/// First version in which an order that waits ([`StartOrder::after`]) can be released and withdrawn.
-pub const VERSION_WITH_SUCCESSORS: u16 = 4;
 /// First version in which the timeout of a running attempt can be changed ([`ToRunner::SetTimeout`]).
 pub const VERSION_WITH_TIMEOUTS: u16 = 5;
 /// First version in which the runner can start a further process in an attempt ([`ToRunner::Enter`]).
@@ -137,8 +135,7 @@ pub enum ToRunner {
         /// They continue after this time, unless the order is repeated.
         lease_ms: u64,
     },
-    /// Like [`ToRunner::Stop`] if the attempt still waits for another one. Otherwise nothing happens. Available since
-    /// version 4.
+    /// Ignored. It keeps the numbers of the later variants.
     Withdraw(AttemptId),
     /// Replaces [`StartOrder::timeout_s`] of an attempt whose process runs. Available since version 5.
     SetTimeout { attempt: AttemptId, timeout_s: u64 },
@@ -231,12 +228,8 @@ pub struct StartOrder {
     pub timeout_s: u64,
     /// Time between SIGTERM and SIGKILL at a timeout or shutdown, in milliseconds.
     pub grace_ms: u64,
-    /// Directory that is removed with its contents after all processes of the attempt have exited.
+    /// Unused, like `after`. Runners of 0.3.0 and 0.4.0 expect both fields.
     pub cleanup_dir: Option<PathBuf>,
-    /// Starts the attempt only after this other attempt has ended, with any result. The new attempt then uses its
-    /// reservation immediately, without a round trip to the daemon. Starts at once if this is `None`, or if the other
-    /// attempt has ended or is unknown. A second order with `None` ends the wait. An order that still waits
-    /// when the connection ends is dropped.
     pub after: Option<AttemptId>,
 }
 

@@ -6,6 +6,7 @@
 mod durable;
 mod remote;
 mod remove;
+mod stamp;
 mod writers;
 
 pub mod sockets;
@@ -22,8 +23,9 @@ use rustix::io::Errno;
 
 pub use durable::{sync_paths, sync_tree};
 pub use remote::{caches_attributes, refresh_attributes};
-pub use remove::remove_tree;
-pub use writers::{is_appended, is_in_use, is_open_for_writing};
+pub use remove::{remove_or_log, remove_tree};
+pub use stamp::{Stamp, now_ns};
+pub use writers::{OpenPaths, is_appended, is_open_for_writing};
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;
@@ -54,8 +56,10 @@ pub fn open(path: &Path, flags: OFlags, mode: u32) -> io::Result<File> {
     // Most paths contain no link at all, and then one system call is enough. Old kernels do not have it.
     if below.components().all(|part| matches!(part, Component::Normal(_))) {
         let mode = if flags.contains(OFlags::CREATE) { Mode::from_raw_mode(mode) } else { Mode::empty() };
-        if let Ok(file) = openat2(CWD, path, flags | SAFE | OFlags::NONBLOCK, mode, ResolveFlags::NO_SYMLINKS) {
-            return regular(file.into());
+        match openat2(CWD, path, flags | SAFE | OFlags::NONBLOCK, mode, ResolveFlags::NO_SYMLINKS) {
+            Ok(file) => return regular(file.into()),
+            Err(Errno::NOENT) => return Err(Errno::NOENT.into()),
+            Err(_) => {}
         }
     }
     regular(open_below(
@@ -79,7 +83,8 @@ pub fn append_to(path: &Path, mode: u32) -> io::Result<File> {
 /// # Errors
 /// The same as for [`open`].
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+    // An empty buffer would grow in many small reads.
+    let mut bytes = Vec::with_capacity(8 << 10);
     io::Read::read_to_end(&mut io::Read::take(open(path, OFlags::RDONLY, 0)?, READ_MAX), &mut bytes)?;
     Ok(bytes)
 }
@@ -307,7 +312,7 @@ impl JobDirectory {
     pub fn names(&self, path: &Path) -> io::Result<Vec<OsString>> {
         let directory = open_below(&self.directory, path, OFlags::RDONLY | OFlags::DIRECTORY, 0)?;
         let mut names = Vec::new();
-        for entry in Dir::read_from(self.check(directory)?)? {
+        for entry in Dir::new(self.check(directory)?)? {
             let entry = entry?;
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
             if name != "." && name != ".." {

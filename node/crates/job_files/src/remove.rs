@@ -32,6 +32,15 @@ pub fn remove_tree(path: impl AsRef<Path>) -> io::Result<()> {
     Ok(unlinkat(CWD, &path, AtFlags::REMOVEDIR)?)
 }
 
+/// Like [`remove_tree`], for files that only take room if they stay. `path` need not exist.
+pub fn remove_or_log(path: &Path) {
+    if let Err(error) = remove_tree(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot remove files that are no longer needed");
+    }
+}
+
 /// Returns whether a directory was moved to `top`.
 fn remove_entries(top: &OwnedFd, directory: &OwnedFd, depth: u32) -> io::Result<bool> {
     let mut has_moved = false;
@@ -43,6 +52,7 @@ fn remove_entries(top: &OwnedFd, directory: &OwnedFd, depth: u32) -> io::Result<
         }
         match unlinkat(directory, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => continue,
+            Err(Errno::ISDIR) if unlinkat(directory, name, AtFlags::REMOVEDIR).is_ok() => continue,
             Err(Errno::ISDIR) => {}
             Err(error) => return Err(error.into()),
         }

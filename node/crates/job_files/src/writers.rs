@@ -29,22 +29,36 @@ pub fn is_open_for_writing(file: &File) -> Option<bool> {
     }
 }
 
-/// Whether another visible process works in `dir`, or has something in it open. It may see `dir` below another path.
-#[must_use]
-pub fn is_in_use(dir: &Path) -> bool {
-    let identity = |meta: io::Result<fs::Metadata>| meta.ok().map(|meta| (meta.dev(), meta.ino()));
-    let leads_inside = |link: PathBuf| {
+/// The working directories and open files of the other visible processes. Each is a link in `/proc` with its target.
+pub struct OpenPaths(Vec<(PathBuf, PathBuf)>);
+
+impl OpenPaths {
+    /// Reads those that lead through a directory called `name`. This takes milliseconds.
+    #[must_use]
+    pub fn below(name: &str) -> Self {
+        let own = std::process::id();
+        let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+        let is_other = |it: &fs::DirEntry| it.file_name().to_string_lossy().parse().is_ok_and(|id: u32| id != own);
+        let links =
+            |it: fs::DirEntry| list(it.path().join("fd")).map(|open| open.path()).chain([it.path().join("cwd")]);
         // Following every link could wait for a server that is down.
-        let target = fs::read_link(&link).unwrap_or_default();
-        let tops = target.ancestors().filter(|top| top.file_name() == dir.file_name());
-        let mut own = tops.filter_map(|top| identity(dir.join(target.strip_prefix(top).ok()?).symlink_metadata()));
-        own.any(|own| identity(link.metadata()) == Some(own))
-    };
-    let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
-    let is_other =
-        |it: &fs::DirEntry| it.file_name().to_string_lossy().parse().is_ok_and(|id: u32| id != std::process::id());
-    let links = |it: fs::DirEntry| list(it.path().join("fd")).map(|open| open.path()).chain([it.path().join("cwd")]);
-    list("/proc".into()).filter(is_other).flat_map(links).any(leads_inside)
+        let read = |link: PathBuf| {
+            let target = fs::read_link(&link).ok()?;
+            target.iter().any(|part| part == name).then_some((link, target))
+        };
+        Self(list("/proc".into()).filter(is_other).flat_map(links).filter_map(read).collect())
+    }
+
+    /// Whether one of them is in `dir`. Its process may see `dir` below another path.
+    #[must_use]
+    pub fn lead_into(&self, dir: &Path) -> bool {
+        let identity = |meta: io::Result<fs::Metadata>| meta.ok().map(|meta| (meta.dev(), meta.ino()));
+        self.0.iter().any(|(link, target)| {
+            let tops = target.ancestors().filter(|top| top.file_name() == dir.file_name());
+            let mut own = tops.filter_map(|top| identity(dir.join(target.strip_prefix(top).ok()?).symlink_metadata()));
+            own.any(|own| identity(link.metadata()) == Some(own))
+        })
+    }
 }
 
 /// Whether a process has the file open for appending. This reads the descriptors of all visible processes.

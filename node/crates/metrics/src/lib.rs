@@ -23,9 +23,9 @@ mod uploads;
 
 pub use history::continue_track;
 pub use line::{Logger, PROGRESS_METRIC, PointOrigin, TrackLine, parse};
-pub use logs::{ImportReason, LogImporter, LogPlaces, may_be_log};
+pub use logs::{ImportReason, LogImporter, LogPlaces};
 pub use means::Reduction;
-pub use reader::{Sealed, TagChange, TrackReader, last_exit, summarize};
+pub use reader::{Sealed, TagChange, TrackReader, last_exit};
 pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};
 pub use uploads::Uploads;
 

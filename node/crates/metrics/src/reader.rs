@@ -23,8 +23,6 @@ const TURN_MAX: usize = 8 << 20;
 pub(super) const FILE_MAX: u64 = 8 << 30;
 /// Maximum number of passes that the last line of a file and the last choice of names cause.
 const PASSES_MAX: usize = 4;
-/// Maximum size of a file for [`summarize`], in bytes. Reading it takes less than a millisecond.
-const SMALL_MAX: u64 = 32 << 10;
 
 /// A tag that the job has set or removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,34 +49,12 @@ pub fn last_exit(track: &Path) -> io::Result<Option<i32>> {
     }))
 }
 
-/// The whole content of a small track file, if it fits into the log. `None` if there are artifacts or curves, which
-/// need files, or if the file cannot be read.
-#[must_use]
-pub fn summarize(track: &Path) -> Option<(Summary, Vec<TagChange>)> {
-    // An empty buffer would grow in many small reads.
-    let mut bytes = Vec::with_capacity(4 << 10);
-    job_files::open(track, OFlags::RDONLY, 0).ok()?.take(SMALL_MAX + 1).read_to_end(&mut bytes).ok()?;
-    if bytes.len() as u64 > SMALL_MAX {
-        return None;
-    }
-    // The last line may have no end.
-    bytes.push(b'\n');
-    let mut reader = TrackReader { stores_points: false, ..TrackReader::new(track, Path::new("")) };
-    reader.feed(&bytes).ok()?;
-    reader.curves.finish();
-    let summary = reader.bounded_summary();
-    (!reader.artifacts_changed && !reader.must_read_again() && Series::is_complete_in(&summary))
-        .then_some((summary, reader.tags))
-}
-
 /// Reads a track file.
 #[derive(Debug)]
 pub struct TrackReader {
     track: PathBuf,
     series_path: PathBuf,
     series: Option<Series>,
-    /// False if only the summary is needed.
-    stores_points: bool,
     offset: u64,
     /// The start of a line whose end has not arrived yet.
     rest: Vec<u8>,
@@ -116,7 +92,6 @@ impl TrackReader {
             track: track.to_owned(),
             series_path: series.to_owned(),
             series: None,
-            stores_points: true,
             offset: 0,
             rest: Vec::new(),
             is_skipping: false,
@@ -318,7 +293,7 @@ impl TrackReader {
     fn on_metric(&mut self, key: String, value: Scalar, step: Option<i64>, at_unix_ms: u64) -> io::Result<()> {
         let known = self.summary.metrics.get_mut(&key);
         let step = step.unwrap_or_else(|| known.as_ref().map_or(0, |known| known.step.saturating_add(1)));
-        if self.stores_points && self.series.is_none() {
+        if self.series.is_none() {
             self.series = Some(Series::create(&self.series_path)?);
         }
         if let Some(series) = &mut self.series
@@ -479,19 +454,14 @@ mod tests {
         let track = dir.path().join("track");
         let single = "[\"t\",\"best\",\"yes\"]\n[\"m\",\"note\",\"text\",null,1]\n[\"m\",\"loss\",2,7,1]";
         std::fs::write(&track, single).unwrap();
-        let (summary, tags) = summarize(&track).unwrap();
         let sealed = TrackReader::new(&track, &dir.path().join("series")).seal().unwrap();
-        assert_eq!((&summary, &tags), (&sealed.summary, &sealed.tags));
+        let summary = sealed.summary;
+        assert!(Series::is_complete_in(&summary));
         let from_file = Series::open(File::open(sealed.series.unwrap()).unwrap()).unwrap();
         for name in ["loss", "note"] {
             // As text, because the number of a text value is NaN.
             let page = |series: &Series| format!("{:?}", series.page(name, 0, 10).unwrap().unwrap());
             assert_eq!(page(&Series::of_summary(&summary).unwrap()), page(&from_file));
-        }
-        let too_long = "\n".repeat(SMALL_MAX as usize);
-        for more in ["[\"m\",\"loss\",1,8,2]", "[\"a\",\"v\",\"v.bin\",null]", &too_long] {
-            std::fs::write(&track, format!("{single}\n{more}")).unwrap();
-            assert_eq!(summarize(&track), None);
         }
     }
 

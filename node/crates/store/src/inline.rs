@@ -69,9 +69,14 @@ pub(crate) fn note_base(batch: &mut Batch, content: ContentId, place: InlineAt) 
 }
 
 /// Loads the blob `content`. Returns `None` if no stored entry or base contains it.
-pub(crate) fn find(table: &dyn Table, medium: &dyn Medium, content: ContentId) -> Result<Option<Vec<u8>>, StoreError> {
+fn find(
+    table: &dyn Table,
+    medium: &dyn Medium,
+    content: ContentId,
+    last: &mut EntryBlobs,
+) -> Result<Option<Vec<u8>>, StoreError> {
     let found = match place(table, content)? {
-        Some(InlineAt::Entry { number, seq }) => in_entry(table, medium, number, seq, content),
+        Some(InlineAt::Entry { number, seq }) => in_entry(table, medium, number, seq, content, last),
         Some(InlineAt::Base { number, offset, len }) => in_base(medium, number, (offset, len), content),
         None => Ok(None),
     };
@@ -94,11 +99,26 @@ fn in_entry(
     number: u32,
     seq: u64,
     content: ContentId,
+    last: &mut EntryBlobs,
 ) -> Result<Option<Vec<u8>>, StoreError> {
+    if let Some(bytes) = last.get(&content) {
+        return Ok(Some(bytes.clone()));
+    }
     let Some(signed) = query::read_numbered(table, medium, number, (seq, seq), 1)?.pop() else { return Ok(None) };
     let entry = signed.trust().map_err(|error| TableError::Corrupt(format!("an entry does not decode: {error}")))?;
-    let mut blobs = entry.events().iter().flat_map(Event::inline);
-    Ok(blobs.find(|bytes| ContentId::of(bytes) == content).cloned())
+    *last = entry.events().iter().flat_map(Event::inline).map(|bytes| (ContentId::of(bytes), bytes.clone())).collect();
+    Ok(last.get(&content).cloned())
+}
+
+/// The blobs of the entry that was read last.
+type EntryBlobs = std::collections::BTreeMap<ContentId, Vec<u8>>;
+
+impl crate::Store {
+    /// Like [`Self::inline`], for many blobs in a row. Those of one entry share its decoding.
+    pub fn inline_reader(&self) -> impl Fn(ContentId) -> Result<Option<Vec<u8>>, StoreError> {
+        let last = std::cell::RefCell::default();
+        move |content| self.read_journal(|table, medium| find(table, medium, content, &mut last.borrow_mut()))
+    }
 }
 
 fn in_base(
@@ -185,8 +205,8 @@ impl Needed {
     ) -> Result<BTreeMap<ContentId, Absence>, StoreError> {
         let mut absent = BTreeMap::new();
         let mut load = |content, without_place| {
-            let found =
-                find(table, medium, content).or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })?;
+            let found = find(table, medium, content, &mut EntryBlobs::new())
+                .or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })?;
             if found.is_none() {
                 absent.insert(content, place(table, content)?.map_or(without_place, |_| Absence::Lost));
             }

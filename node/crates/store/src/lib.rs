@@ -126,7 +126,7 @@ struct StoreShared {
     failed: AtomicBool,
     /// The content of the index is corrupt, so the writer must rebuild it. Opening it again is not enough.
     corrupt: AtomicBool,
-    before_write: std::sync::OnceLock<Box<dyn Fn() + Send + Sync>>,
+    before_write: std::sync::OnceLock<Box<dyn Fn() -> std::io::Result<()> + Send + Sync>>,
 }
 
 /// The number of this node's current incarnation.
@@ -525,7 +525,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`] if the entry is no longer readable. Otherwise the same as for all queries.
     pub fn inline(&self, content: ContentId) -> Result<Option<Vec<u8>>, StoreError> {
-        self.read_journal(|table, medium| inline::find(table, medium, content))
+        self.inline_reader()(content)
     }
 
     fn query<T>(&self, ask: impl FnOnce(&dyn Table) -> Result<T, TableError>) -> Result<T, StoreError> {

@@ -281,7 +281,7 @@ impl Writer {
         if free_bytes < RESERVE_BYTES.saturating_add(records.len() as u64) {
             return Err(full(free_bytes));
         }
-        self.shared.before_write.get().inspect(|work| work());
+        self.shared.before_write.get().map_or(Ok(()), |work| work()).map_err(failed)?;
         self.journal.append(records).map_err(failed)
     }
 
@@ -370,7 +370,7 @@ pub(crate) type Changed = Vec<(RecordKey, Record)>;
 
 impl crate::Store {
     /// Sets what the writer does before it appends entries, such as a sync of the files that they name.
-    pub fn before_each_write(&self, work: impl Fn() + Send + Sync + 'static) {
+    pub fn before_each_write(&self, work: impl Fn() -> std::io::Result<()> + Send + Sync + 'static) {
         self.shared.before_write.get_or_init(|| Box::new(work));
     }
 }

@@ -308,17 +308,6 @@ async fn orders_and_stops_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn the_cleanup_directory_is_removed_after_the_job() {
-    let mut fixture = Fixture::new();
-    let mut daemon = fixture.connect().await;
-    let mut order = fixture.sh(1, "mkdir -p work/a/b && echo x > work/a/b/c");
-    order.cleanup_dir = Some(fixture.path("work"));
-    daemon.start([order]);
-    assert_eq!(daemon.ended(fixture.attempt(1)).await.ending, Ending::Exited { code: 0 });
-    until("the directory is removed", || !fixture.path("work").exists()).await;
-}
-
-#[tokio::test]
 async fn a_thousand_jobs_end_once_each() {
     let mut fixture = Fixture::new();
     let mut daemon = fixture.connect().await;
@@ -330,59 +319,4 @@ async fn a_thousand_jobs_end_once_each() {
     let all: Vec<_> = (0..1000).map(|number| fixture.attempt(number)).collect();
     daemon.handle.forget(&all).expect("sent");
     assert_eq!(daemon.list().await, []);
-}
-
-#[tokio::test]
-async fn a_successor_can_be_released_or_withdrawn_and_ends_with_its_daemon() {
-    let mut fixture = Fixture::new();
-    let mut daemon = fixture.connect().await;
-    let successor = |number| {
-        let mut order = fixture.sh(number, &format!("echo {number} >> order"));
-        order.after = Some(fixture.attempt(1));
-        order
-    };
-    let (released, again) = (fixture.sh(2, "echo 2 >> order"), fixture.sh(2, "echo 2 >> order"));
-    let first = fixture.sh(1, "while [ ! -e go ]; do sleep 0.01; done");
-    daemon.start([first, successor(2), successor(3), successor(3), successor(4), released, again]);
-    assert_eq!(daemon.ended(fixture.attempt(2)).await.ending, Ending::Exited { code: 0 });
-    daemon.handle.withdraw(fixture.attempt(1)).expect("sent");
-    daemon.handle.withdraw(fixture.attempt(4)).expect("sent");
-    assert_eq!(daemon.ended(fixture.attempt(4)).await.ending, Ending::Stopped);
-    assert!(daemon.list().await.contains(&AttemptStatus::Waiting(fixture.attempt(3))));
-    drop(daemon);
-    let mut daemon = fixture.connect().await;
-    fs::write(fixture.path("go"), "").expect("written");
-    assert_eq!(daemon.ended(fixture.attempt(1)).await.ending, Ending::Exited { code: 0 }, "it had started");
-    let known: Vec<_> = daemon.list().await.iter().map(AttemptStatus::attempt).collect();
-    assert_eq!(known, [1, 2, 4].map(|number| fixture.attempt(number)));
-    assert_eq!(fs::read_to_string(fixture.path("order")).expect("the file exists"), "2\n");
-}
-
-#[tokio::test]
-async fn a_successor_starts_when_its_predecessor_has_ended() {
-    let mut fixture = Fixture::new();
-    let mut daemon = fixture.connect().await;
-    let after = |number, before, script: &str| {
-        let mut order = fixture.sh(number, script);
-        order.after = Some(fixture.attempt(before));
-        order
-    };
-    let first = fixture.sh(1, "while [ ! -e go ]; do sleep 0.01; done; echo 1 >> order; exit 9");
-    let mut missing = after(2, 1, "");
-    missing.command = vec!["no-such-program".to_owned()];
-    let orders =
-        [first, missing, after(3, 2, "echo 3 >> order"), after(4, 3, "echo 4 >> order"), after(5, 99, "exit 0")];
-    daemon.start(orders);
-    assert_eq!(daemon.ended(fixture.attempt(5)).await.ending, Ending::Exited { code: 0 }, "99 is unknown");
-    daemon.handle.stop(fixture.attempt(4), Duration::ZERO).expect("sent");
-    let stopped = daemon.ended(fixture.attempt(4)).await;
-    assert_eq!((stopped.ending, stopped.started_unix_ms), (Ending::Stopped, 0));
-    let waiting = daemon.list().await.into_iter().filter(|status| matches!(status, AttemptStatus::Waiting(_)));
-    assert_eq!(waiting.map(|status| status.attempt()).collect::<Vec<_>>(), [fixture.attempt(2), fixture.attempt(3)]);
-    fs::write(fixture.path("go"), "").expect("written");
-    let first = daemon.ended(fixture.attempt(1)).await;
-    assert!(matches!(daemon.ended(fixture.attempt(2)).await.ending, Ending::NotStarted(_)));
-    let third = daemon.ended(fixture.attempt(3)).await;
-    assert!(third.started_unix_ms >= first.ended_unix_ms);
-    assert_eq!(fs::read_to_string(fixture.path("order")).expect("the file exists"), "1\n3\n");
 }

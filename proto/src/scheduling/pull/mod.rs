@@ -176,11 +176,6 @@ impl Pull {
         (abreast * ahead_ms / pace_ms).min(REQUEST_AHEAD_MAX)
     }
 
-    /// The average duration of the last jobs of `group`, if any has ended here.
-    pub(crate) fn pace(&self, group: GroupId) -> Option<Duration> {
-        self.paces.get(&group).copied()
-    }
-
     /// Accepts no jobs of `group` in advance until the next one has ended.
     pub(crate) fn forget_pace(&mut self, group: GroupId) {
         self.paces.remove(&group);

@@ -46,7 +46,6 @@ impl Worker {
 
     /// Gives back the jobs that were accepted in advance and are no longer admitted. They would wait behind paused ones.
     pub(crate) fn return_foreign(&mut self, now: Now, out: &mut Out) {
-        self.withdraw_successors(out, |worker, _, slot| !worker.admits(slot));
         let is_foreign = |slot: &Slot| !self.admits(slot);
         let waiting = self.waiting.order.iter().chain(&self.preemption.claims).copied();
         let foreign: Vec<AttemptId> = waiting.filter(|id| self.slots.get(id).is_some_and(is_foreign)).collect();
@@ -63,7 +62,6 @@ impl Worker {
     /// Gives back the jobs that have waited here for [`WAIT_MAX`].
     pub(super) fn return_overdue(&mut self, now: Now, out: &mut Out) {
         let is_overdue = |slot: &Slot| slot.accepted_at + WAIT_MAX <= now.at;
-        self.withdraw_successors(out, |_, _, slot| is_overdue(slot));
         let overdue = self.waiting.order.iter().copied().take_while(|attempt| is_overdue(&self.slots[attempt]));
         self.return_waiting(now, overdue.collect(), out);
     }
@@ -75,7 +73,6 @@ impl Worker {
 
     /// Gives back the chosen jobs among those that were accepted in advance.
     pub(super) fn return_where(&mut self, now: Now, out: &mut Out, is_chosen: impl Fn(AttemptId, &Slot) -> bool) {
-        self.withdraw_successors(out, |_, attempt, slot| is_chosen(attempt, slot));
         let waiting = self
             .waiting
             .order
@@ -98,7 +95,7 @@ impl Worker {
             match self.fences.get(&group).filter(|claim| claim.epoch == epoch) {
                 Some(claim) => {
                     refused.entry((claim.coordinator, group, epoch)).or_default().push((member, number));
-                    self.release(now, attempt, out);
+                    self.release(attempt);
                 }
                 // A reply can name only attempts of the current epoch.
                 None => drop(self.halt(now, attempt, out)),
@@ -206,7 +203,7 @@ impl Worker {
         let record = view.groups.get(&attempt.job.group).and_then(|live| live.jobs.get(&attempt.job.member));
         let is_logged = record.is_some_and(|record| record.attempts.contains_key(&key));
         let coordinator = self.fences.get(&attempt.job.group).map(|claim| claim.coordinator);
-        self.release(now, attempt, out);
+        self.release(attempt);
         match (coordinator, unmet_requirement(&ending)) {
             (Some(coordinator), Some(why)) if !is_logged && !halted && attempt.node_rank() == 0 => {
                 let named = vec![(attempt.job.member, attempt.number)];

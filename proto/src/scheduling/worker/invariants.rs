@@ -17,10 +17,9 @@ impl Worker {
                     sum.add(reservation);
                 }
                 Phase::Waiting => waiting.add(attempt, &slot.spec.requirement),
-                Phase::Successor { .. } | Phase::Claiming => {}
+                Phase::Claiming => {}
             }
         }
-        self.check_successors();
         assert_eq!(sum, self.used, "the total must match the reservations of all attempts");
         assert_eq!(gpus, sum.gpus.len(), "I3: a GPU is reserved twice");
         assert_eq!(waiting.by_group, self.waiting.by_group, "the number of waiting attempts per group must be correct");

@@ -47,7 +47,6 @@ mod offers;
 mod preemption;
 mod ranks;
 mod stops;
-mod successors;
 
 /// The state of the worker.
 #[derive(Debug)]
@@ -64,7 +63,6 @@ pub(crate) struct Worker {
     work: BTreeMap<AttemptId, copies::AttemptWork>,
     waiting: AcceptedAttempts,
     announced: BTreeSet<AttemptId>,
-    successors: successors::Successors,
     preemption: preemption::Preemption,
     /// The claims of jobs on several nodes, in the order in which they are served.
     kept: Vec<kept_room::KeptRoom>,
@@ -119,8 +117,6 @@ enum Phase {
     Claiming,
     /// The start is written to the log before the process is started; see [`is_suspicious`].
     Announced { reservation: Reservation, until: Timestamp, seq: Option<u64> },
-    /// Passed to the daemon in advance. It gets the reservation of `after`, and may start before the core learns that.
-    Successor { after: AttemptId, halted: bool, is_withdrawn: bool },
     /// Passed to the daemon, which prepares and runs it.
     Running { reservation: Reservation, since: Timestamp, halted: bool },
 }
@@ -138,7 +134,6 @@ impl Worker {
             work: BTreeMap::new(),
             waiting: AcceptedAttempts::default(),
             announced: BTreeSet::new(),
-            successors: successors::Successors::default(),
             preemption: preemption::Preemption::default(),
             kept: Vec::new(),
             ranks: BTreeMap::new(),
@@ -216,9 +211,7 @@ impl Worker {
 
     /// All accepted attempts, and whether each was passed to the daemon.
     pub(crate) fn holding(&self) -> impl Iterator<Item = (AttemptId, bool)> + '_ {
-        self.slots
-            .iter()
-            .map(|(&attempt, slot)| (attempt, matches!(slot.phase, Phase::Running { .. } | Phase::Successor { .. })))
+        self.slots.iter().map(|(&attempt, slot)| (attempt, matches!(slot.phase, Phase::Running { .. })))
     }
 
     /// Whether there is enough disk space for the files of a job.
@@ -259,7 +252,6 @@ impl Worker {
         }
         self.tend_ranks(now, view, out);
         self.start_claims(now, view, out);
-        self.release_successors(now, out);
         let mut at = 0;
         let mut stuck: Option<GroupId> = None;
         while at < self.waiting.order.len().min(OVERTAKE_MAX) {
@@ -280,7 +272,6 @@ impl Worker {
             self.begin(now, attempt, reservation, view, out);
         }
         self.run_announced(now, view, out);
-        self.add_successors(now, view, out);
         self.tend_kept(now, view, out);
     }
 
@@ -299,7 +290,6 @@ impl Worker {
     fn start(&mut self, now: Now, attempt: AttemptId, reservation: Reservation, view: &View, out: &mut Out) {
         let slot = self.slots.get_mut(&attempt).expect("only accepted attempts are started");
         slot.phase = Phase::Running { reservation: reservation.clone(), since: now.at, halted: false };
-        self.successors.on_running(attempt);
         out.effects.push(Effect::Run(self.run_of(attempt, reservation, view)));
     }
 
@@ -357,15 +347,11 @@ impl Worker {
         let group = finished.attempt.job.group;
         let was_stopped_unstarted = finished.ending == Ending::Stopped && finished.started_unix_ms == 0;
         let is_first_failure = finished.ending.state() == crate::job::JobState::Failed && !self.pull.has_pace(group);
-        match self.release(now, finished.attempt, out) {
+        match self.release(finished.attempt) {
             // This says nothing about the duration of the group's jobs.
-            Some(Slot { phase: Phase::Running { .. } | Phase::Successor { .. }, .. }) if was_stopped_unstarted => {}
+            Some(Slot { phase: Phase::Running { .. }, .. }) if was_stopped_unstarted => {}
             Some(Slot { phase: Phase::Running { since, .. }, spec, .. }) => {
                 self.pull.record_duration(group, &spec, now.at - since);
-            }
-            Some(Slot { phase: Phase::Successor { .. }, spec, .. }) if finished.started_unix_ms > 0 => {
-                let took_ms = finished.ended_unix_ms.saturating_sub(finished.started_unix_ms);
-                self.pull.record_duration(group, &spec, Duration::from_millis(took_ms));
             }
             Some(_) => self.waiting.order.retain(|waiting| *waiting != finished.attempt),
             None => {}
@@ -395,8 +381,8 @@ impl Worker {
         }
     }
 
-    /// Releases the resources of an attempt, or passes them to its successor. The caller must update `waiting.order`.
-    fn release(&mut self, now: Now, attempt: AttemptId, out: &mut Out) -> Option<Slot> {
+    /// Releases the resources of an attempt. The caller must update `waiting.order`.
+    fn release(&mut self, attempt: AttemptId) -> Option<Slot> {
         self.unreported.remove(&attempt);
         self.work.remove(&attempt);
         let slot = self.slots.remove(&attempt)?;
@@ -405,9 +391,7 @@ impl Worker {
         match &slot.phase {
             Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } => {
                 self.used.remove(reservation);
-                self.pass_on(now, attempt, reservation, out);
             }
-            Phase::Successor { after, .. } => self.successors.remove(*after),
             Phase::Waiting => self.waiting.subtract(attempt, &slot.spec.requirement),
             Phase::Claiming => {}
         }
@@ -496,14 +480,14 @@ impl Worker {
     /// Stops an attempt. Returns true if it was not running yet; then it is removed at once.
     fn halt(&mut self, now: Now, attempt: AttemptId, out: &mut Out) -> bool {
         match &mut self.slots.get_mut(&attempt).expect("only accepted attempts are stopped").phase {
-            Phase::Running { halted, .. } | Phase::Successor { halted, .. } => {
+            Phase::Running { halted, .. } => {
                 if !std::mem::replace(halted, true) && !injected_bug::is_injected(InjectedBug::IgnoreStop) {
                     out.effects.push(Effect::Halt(attempt));
                 }
                 false
             }
             Phase::Waiting | Phase::Claiming | Phase::Announced { .. } => {
-                self.release(now, attempt, out);
+                self.release(attempt);
                 self.report(Box::new(ended(attempt, Ending::Stopped, now)), Vec::new(), out);
                 true
             }

@@ -439,7 +439,7 @@ fn only_the_different_parts_of_long_vectors_are_sent() {
     let vector = VersionVector((1..=200).map(|number| (log(number), 5)).collect());
     let (mut ahead, mut behind) = (Replication::new(vector.clone()), Replication::new(vector));
     ahead.durable.raise(Position { log: log(7), seq: 6 });
-    let (mut view, from) = (large_view(), identity(2).node());
+    let (view, from) = (large_view(), identity(2).node());
     let digest = ahead.durable.digest();
     let result = did(|out| assert!(!behind.on_digest(at(0), from, digest, &view, out)));
     let [(_, Message::VectorDigests(digests))] = result.sends.as_slice() else { panic!("{result:?}") };

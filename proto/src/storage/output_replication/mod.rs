@@ -19,6 +19,10 @@ use crate::view::View;
 
 /// Maximum number of copies at the same time. Enough to use the network, but few enough to keep the disk responsive.
 const UNDER_WAY_MAX: usize = 4;
+/// The files of a job up to this size cost less than a transfer and a sync of their own, so they share both with others.
+pub const SMALL_RESULT_BYTES: u64 = 512 << 10;
+/// Maximum number of jobs in one such copy.
+const BATCH_MAX: usize = 64;
 /// Time until a failed copy is tried again. It doubles with each failure.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 /// After this number of tries, a copy is left to the keeper.
@@ -76,6 +80,12 @@ impl JobArtifacts {
     pub fn roots(&self) -> Vec<Root> {
         let bundles = self.outputs.iter().chain(&self.tracked).map(|bundle| Root::manifest(bundle.manifest));
         bundles.chain(self.log.as_ref().map(|log| Root::blob(log.content))).collect()
+    }
+
+    #[must_use]
+    pub fn is_small(&self) -> bool {
+        let bundles = self.outputs.iter().chain(&self.tracked).map(|bundle| bundle.total_bytes);
+        bundles.chain(self.log.iter().map(|log| log.size)).fold(0, u64::saturating_add) <= SMALL_RESULT_BYTES
     }
 
     /// One bundle of a job that `worker` has made.
@@ -155,10 +165,11 @@ impl OutputReplication {
     }
 
     /// Handles the end of a copy, and starts the next one.
-    pub(crate) fn on_kept(&mut self, now: Now, artifacts: &JobArtifacts, complete: bool, view: &View, out: &mut Out) {
+    pub(crate) fn on_kept(&mut self, now: Now, batch: &[JobArtifacts], complete: bool, view: &View, out: &mut Out) {
         self.under_way = self.under_way.saturating_sub(1);
-        let key = artifacts.job;
-        if let Some(copy) = self.wanted.get_mut(&key).filter(|copy| copy.artifacts == *artifacts) {
+        for artifacts in batch {
+            let key = artifacts.job;
+            let Some(copy) = self.wanted.get_mut(&key).filter(|copy| copy.artifacts == *artifacts) else { continue };
             copy.under_way = false;
             copy.next = now.at + RETRY_MIN * (1 << copy.tries);
             copy.tries = copy.tries.saturating_add(1);
@@ -174,21 +185,24 @@ impl OutputReplication {
         self.wanted.len()
     }
 
-    /// Starts copies that are due.
+    /// Starts copies that are due. After a failure, each job is tried alone, so that one bad file holds up no others.
     pub(crate) fn begin(&mut self, now: Now, view: &View, out: &mut Out) {
-        for copy in self.wanted.values_mut().filter(|copy| !copy.under_way && copy.next <= now.at) {
-            if self.under_way >= UNDER_WAY_MAX {
-                break;
-            }
-            let providers = providers(&copy.artifacts, view);
-            self.under_way += 1;
-            copy.under_way = true;
-            let skip_if_replicated = !std::mem::take(&mut copy.is_fresh);
-            out.effects.push(Effect::Keep {
-                artifacts: Box::new(copy.artifacts.clone()),
-                providers,
-                skip_if_replicated,
+        let may_share = |copy: &Copy| copy.is_fresh && copy.artifacts.is_small();
+        while self.under_way < UNDER_WAY_MAX {
+            let mut due = self.wanted.values_mut().filter(|copy| !copy.under_way && copy.next <= now.at);
+            let Some(first) = due.next() else { return };
+            let worker = first.artifacts.worker;
+            let providers = providers(&first.artifacts, view);
+            let skip_if_replicated = !first.is_fresh;
+            let len = if may_share(first) { BATCH_MAX } else { 1 };
+            let others = due.filter(|copy| may_share(copy) && copy.artifacts.worker == worker);
+            let batch = std::iter::once(first).chain(others).take(len).map(|copy| {
+                copy.under_way = true;
+                copy.is_fresh = false;
+                copy.artifacts.clone()
             });
+            out.effects.push(Effect::Keep { artifacts: batch.collect(), providers, skip_if_replicated });
+            self.under_way += 1;
         }
     }
 }

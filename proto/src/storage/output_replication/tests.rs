@@ -78,7 +78,7 @@ fn tick(replication: &mut OutputReplication, now: Now, view: &View) -> Vec<Effec
 }
 
 fn kept(artifacts: &JobArtifacts, providers: &[NodeId], skip_if_replicated: bool) -> Effect {
-    Effect::Keep { artifacts: Box::new(artifacts.clone()), providers: providers.to_vec(), skip_if_replicated }
+    Effect::Keep { artifacts: vec![artifacts.clone()], providers: providers.to_vec(), skip_if_replicated }
 }
 
 /// Reports that a copy has ended.
@@ -90,7 +90,7 @@ fn finish(
     view: &View,
 ) -> Vec<Effect> {
     let mut out = Out::default();
-    replication.on_kept(now, artifacts, complete, view, &mut out);
+    replication.on_kept(now, std::slice::from_ref(artifacts), complete, view, &mut out);
     out.effects
 }
 
@@ -223,4 +223,29 @@ fn a_newer_checkpoint_is_copied_in_place_of_the_older_one() {
     assert_eq!(replication.pending(), 1, "the newer one is not there yet");
     assert_eq!(finish(&mut replication, at(4), &newer, true, &view), []);
     assert_eq!(replication.pending(), 0);
+}
+
+#[test]
+fn small_results_of_one_worker_share_a_copy_until_it_fails() {
+    let worker = node(2);
+    let view = view(node(1), &[node(1), worker]);
+    let mut replication = OutputReplication::default();
+    let [first, large, last] =
+        [(1, 1), (2, SMALL_RESULT_BYTES + 1), (3, SMALL_RESULT_BYTES)].map(|(number, total_bytes)| {
+            JobArtifacts::outputs_of(
+                job(number),
+                worker,
+                BundleRef { manifest: ContentId([7; 32]), total_bytes, files: 1 },
+            )
+        });
+    let of_other = JobArtifacts { job: job(4), worker: node(3), ..first.clone() };
+    for artifacts in [&first, &large, &last, &of_other] {
+        replication.want(at(0), artifacts.clone(), true, &view);
+    }
+    let batch = vec![first.clone(), last.clone()];
+    let shared = Effect::Keep { artifacts: batch.clone(), providers: vec![worker], skip_if_replicated: false };
+    let expected = [shared, kept(&large, &[worker], false), kept(&of_other, &[worker], false)];
+    assert_eq!(tick(&mut replication, at(0), &view), expected);
+    replication.on_kept(at(0), &batch, false, &view, &mut Out::default());
+    assert_eq!(tick(&mut replication, at(1_000), &view), [kept(&first, &[worker], true), kept(&last, &[worker], true)]);
 }

@@ -42,6 +42,25 @@ pub struct AttemptInfo {
     /// The other nodes of a job on several nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ranks: Vec<crate::submit::RankInfo>,
+    /// Where its time went. Absent until the attempt has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub times: Option<AttemptTimes>,
+}
+
+/// The phases of an attempt in milliseconds. Those of its node are known only for the last attempt, and in an array
+/// only if they reach 100 ms together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AttemptTimes {
+    /// From the submission, or from the end of the attempt before, until a node began to prepare it.
+    pub queue_ms: u64,
+    /// Fetching and unpacking its directory, inputs and checkpoint.
+    pub files_ms: Option<u64>,
+    /// Its Python environment, container image and secrets.
+    pub environment_ms: Option<u64>,
+    /// From the start of its command to its end.
+    pub process_ms: u64,
+    /// Hashing and storing its results.
+    pub storing_ms: Option<u64>,
 }
 
 /// A saved checkpoint directory.

@@ -7,7 +7,7 @@ mod log;
 pub mod names;
 pub mod session;
 
-pub use attempt::{AttemptInfo, CheckpointInfo};
+pub use attempt::{AttemptInfo, AttemptTimes, CheckpointInfo};
 pub use command_params::command_params;
 pub use fetching::JobFetch;
 pub use log::{LogEvent, LogQuery};

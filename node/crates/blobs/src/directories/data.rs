@@ -16,7 +16,7 @@ use crate::directories::scan::{DirScan, PackProgress};
 use crate::directories::stat_cache::StatCache;
 use crate::directories::walk::{WalkedEntry, kind_of};
 use crate::error::{BlobError, PackError};
-use crate::store::stamp::{Stamp, now_ns};
+use job_files::{Stamp, now_ns};
 
 /// The files of a user.
 pub(super) struct Listing {

@@ -17,9 +17,9 @@ use rustix::fs::OFlags;
 use crate::BlobStore;
 use crate::error::{BlobError, UnpackError, at};
 use crate::store::MODE_DURABLE;
-use crate::store::stamp::{Stamp, now_ns};
 use crate::store::verified::hash_of;
 use crate::threads::{in_parallel, lock};
+use job_files::{Stamp, now_ns};
 
 /// File times advance with the kernel's clock tick, which takes up to 10 ms.
 const TICK: Duration = Duration::from_millis(20);
@@ -106,8 +106,11 @@ impl BlobStore {
         Ok(())
     }
 
-    /// A blob in a pack gets an intact file, which all linked directories share.
-    fn give_own_file(&self, id: ContentId) -> Result<(), BlobError> {
+    /// A blob in a pack gets an intact file, which linked directories and programs that map it share.
+    ///
+    /// # Errors
+    /// [`BlobError`].
+    pub fn give_own_file(&self, id: ContentId) -> Result<(), BlobError> {
         let path = self.blob_path(id);
         let Some(size) = self.inner.packs.size(id).filter(|&size| !has_content(&path, id, size)) else { return Ok(()) };
         let (bytes, mut temp) = (self.read_small(id, size)?, self.temp_file()?);

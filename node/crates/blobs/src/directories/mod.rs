@@ -9,7 +9,6 @@ pub(crate) mod links;
 pub(crate) mod manifests;
 pub(crate) mod outputs;
 pub(crate) mod scan;
-pub(crate) mod small;
 pub(crate) mod stat_cache;
 pub(crate) mod survey;
 pub(crate) mod times;
@@ -23,7 +22,6 @@ use std::sync::Mutex;
 #[derive(Default)]
 pub(crate) struct DirectoryState {
     manifest: decoded::LastManifest,
-    small: small::SmallBundles,
     linked: linked::LinkedDirectories,
     times: Mutex<times::GivenTimes>,
     spare: Mutex<unpack::spare::SpareFiles>,

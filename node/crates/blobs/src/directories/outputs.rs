@@ -21,8 +21,8 @@ use crate::directories::scan::DirScan;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::walk::{WalkedEntry, WalkedKind, walk_job};
 use crate::error::{BlobError, PackError, at};
-use crate::store::stamp::now_ns;
 use job_files::JobDirectory;
+use job_files::now_ns;
 
 /// Maximum number of listed files that were not collected. Further ones are only counted.
 const SKIPPED_MAX: usize = 1_000;
@@ -140,6 +140,11 @@ impl BlobStore {
             }
         }
         manifest.files.retain(|file| !file.path.is_empty());
+        if how.has_ended {
+            self.forget_seconds(
+                manifest.files.iter().map(|it| it.path.as_str()).filter(|it| original.get(it).is_some()),
+            );
+        }
         if how.original.is_none() && !how.has_ended {
             // Without the cache, the next call only reads all files again.
             let _ = scan.cache.save(self, &real);
@@ -159,14 +164,20 @@ impl BlobStore {
             // Copying only some of the files would fill the disk for nothing.
             drop(self.inner.space.reserve(self.dir(), need)?);
         }
+        let is_small = how.has_ended && need <= proto::output_replication::SMALL_RESULT_BYTES;
+        let blobs = if is_small { &self.for_small_results() } else { self };
         // The error says whether it is lasting.
         let store = |entry: &WalkedEntry| {
             let path = os_path(&entry.path);
-            if how.has_ended {
-                let _ = how.dir.allow_reading(&path);
-            }
-            let file = how.dir.read(&path).map_err(|error| (is_lasting(&error), at("read", &path)(error)))?;
-            self.store_opened(file, &path, how.has_ended).map(|(id, stamp)| (stamp, id)).map_err(|error| (false, error))
+            let unlock = |error| {
+                if how.has_ended && how.dir.allow_reading(&path).is_ok() { how.dir.read(&path) } else { Err(error) }
+            };
+            let file =
+                how.dir.read(&path).or_else(unlock).map_err(|error| (is_lasting(&error), at("read", &path)(error)))?;
+            blobs
+                .store_opened(file, &path, how.has_ended)
+                .map(|(id, stamp)| (stamp, id))
+                .map_err(|error| (false, error))
         };
         let mut unreadable = BTreeSet::new();
         let skip = |index, failure: (bool, BlobError)| failure.0.then(|| unreadable.extend([index])).ok_or(failure);
@@ -235,7 +246,7 @@ fn is_unchanged(entry: &WalkedEntry, original: &Manifest, cache: &StatCache) -> 
 /// Whether the job has written a file of its bundle. It is then an output, also if its content is the same.
 fn is_written(entry: &WalkedEntry, cache: &StatCache) -> bool {
     let WalkedKind::File { stamp, .. } = &entry.kind else { return false };
-    cache.stamp(&entry.path).map_or(!stamp.has_unpacked_time(), |unpacked| !unpacked.has_same_bytes(stamp))
+    cache.stamp(&entry.path).map_or(!super::times::has_unpacked_time(stamp), |unpacked| !unpacked.has_same_bytes(stamp))
 }
 
 /// Returns the path of a file that cannot be collected, and the reason. Errors that affect the whole directory are

@@ -6,8 +6,8 @@ use proto::{ContentId, Manifest};
 use crate::directories::manifests::{set_content, skeleton};
 use crate::directories::stat_cache::StatCache;
 use crate::directories::walk::{WalkedEntry, WalkedKind};
-use crate::store::stamp::Stamp;
 use crate::threads::in_parallel;
+use job_files::Stamp;
 
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 const FILES_PER_THREAD: usize = 16;

@@ -14,7 +14,7 @@ use proto::ContentId;
 
 use crate::BlobStore;
 use crate::error::{BlobError, at};
-use crate::store::stamp::Stamp;
+use job_files::Stamp;
 
 /// The first byte of a cache file. Another layout needs another number, and files with an old one are ignored.
 const VERSION: u8 = 1;
@@ -84,7 +84,7 @@ impl StatCache {
         let mut temp = store.temp_file()?;
         temp.file.write_all(&self.encode()).map_err(at("write", &temp.path))?;
         let path = cache_path(store, dir);
-        fs::rename(&temp.path, &path).map_err(at("name", &path))
+        fs::rename(&temp.path, &path).map(|()| temp.path.clear()).map_err(at("name", &path))
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -119,9 +119,9 @@ fn decode(bytes: &[u8]) -> Option<BTreeMap<String, (Stamp, ContentId)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::stamp::now_ns;
     use fixtures::attack::attack;
     use fixtures::golden::{Sample, check};
+    use job_files::now_ns;
 
     const SECOND: i64 = 1_000_000_000;
 

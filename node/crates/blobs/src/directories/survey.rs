@@ -16,8 +16,8 @@ use crate::directories::stat_cache::StatCache;
 use crate::directories::walk::{WalkedEntry, WalkedKind, walk_repositories};
 use crate::error::{BlobError, PackError, at};
 use crate::store::ingest::{open_listed, read_unchanged};
-use crate::store::stamp::{Stamp, now_ns};
 use crate::store::tree::WHOLE_MAX;
+use job_files::{Stamp, now_ns};
 
 /// The result of [`survey`].
 #[derive(Debug)]

@@ -17,8 +17,8 @@ use proto::{ContentId, GroupId, Manifest};
 
 use crate::BlobStore;
 use crate::directories::manifests::FILES_MAX;
-use crate::store::stamp::{Stamp, now_ns};
 use crate::threads::lock;
+use job_files::{Stamp, now_ns};
 
 const SECOND_NS: i64 = 1_000_000_000;
 /// The times of unpacked files are multiples of this. That tells them from files which the job has written.
@@ -99,11 +99,19 @@ fn in_order(mut times: Vec<i64>, order: &[Vec<String>], manifest: &Manifest) -> 
 
 impl BlobStore {
     /// The time for each entry of a job's bundle. Waits for the next second if a path has changed twice in this one.
-    #[must_use]
-    pub fn times_in(&self, checkout: &Checkout, manifest: &Manifest) -> Vec<SystemTime> {
+    fn times_in(&self, checkout: &Checkout, manifest: &Manifest) -> Vec<SystemTime> {
         let order = self.submitted_order(manifest).unwrap_or_default();
         let times = self.with_times(|given, now| in_order(given.choose(checkout, manifest, now), &order, manifest));
         times.into_iter().map(|ns| time(ns - ns % STEP_NS)).collect()
+    }
+
+    /// Lets the next version of these paths start without a wait. A job has overwritten them, so it has given them a
+    /// second version itself, at a time that nobody has chosen.
+    pub(super) fn forget_seconds<'a>(&self, paths: impl Iterator<Item = &'a str>) {
+        let mut given = lock(&self.directories.times);
+        for path in paths {
+            given.known.remove(&digest(&[path.as_bytes()]));
+        }
     }
 
     fn submitted_order(&self, manifest: &Manifest) -> Option<Vec<Vec<String>>> {
@@ -256,9 +264,43 @@ impl GivenTimes {
     }
 }
 
-impl Stamp {
-    /// Whether the modification time was set by unpacking. A write sets both times, and rarely to a round number.
-    pub(super) fn has_unpacked_time(&self) -> bool {
-        self.mtime_ns % STEP_NS == 0 && self.mtime_ns != self.ctime_ns
+/// Whether the modification time was set by unpacking. A write sets both times, and rarely to a round number.
+pub(super) fn has_unpacked_time(stamp: &Stamp) -> bool {
+    stamp.mtime_ns % STEP_NS == 0 && stamp.mtime_ns != stamp.ctime_ns
+}
+
+#[cfg(test)]
+mod tests {
+    use job_files::JobDirectory;
+
+    use super::*;
+    use crate::Collecting;
+
+    #[test]
+    fn only_a_file_that_the_last_job_has_left_alone_needs_another_second() {
+        let base = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(&base.path().join("store")).unwrap();
+        let version = |path: &str, byte: u8| {
+            let kind = FileKind::File { content: store.put_bytes(&[byte]).unwrap(), size: 1, executable: false };
+            proto::ManifestFile { path: path.to_owned(), kind }
+        };
+        let submission = fixtures::samples::group();
+        let checkout =
+            Checkout { user: String::new(), project: String::new(), submission, owner: None, inputs: Vec::new() };
+        let first = Manifest { files: vec![version("data", 1), version("model", 1)], removed: Vec::new() };
+        let path = &base.path().join("work");
+        store.unpack_dated(&first, path, Some(&checkout)).unwrap();
+        let now = Stamp::at(&path.join("data")).unwrap().mtime_ns + 1;
+        fs::write(path.join("model"), [2]).unwrap();
+        let dir = &JobDirectory::open(path).unwrap();
+        store
+            .collect(Collecting { dir, path, original: Some(&first), is_ignored: &|_| false, has_ended: true })
+            .unwrap();
+        let next = |path| {
+            let files = Manifest { files: vec![version(path, 2)], removed: Vec::new() };
+            lock(&store.directories.times).choose(&checkout, &files, now)[0]
+        };
+        assert_eq!(next("model"), now);
+        assert_eq!(next("data") / SECOND_NS, now / SECOND_NS + 1);
     }
 }

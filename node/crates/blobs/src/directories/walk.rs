@@ -18,9 +18,9 @@ use proto::directory::{FETCHED_MARK, INPUTS_FILE, MODES_FILE, ORDER_FILE};
 use crate::directories::ignore_files::{self, IGNORE_FILE};
 use crate::directories::linked::is_linked_directory;
 use crate::error::PackError;
-use crate::store::stamp::Stamp;
 use crate::threads::in_parallel;
 use job_files::JobDirectory;
+use job_files::Stamp;
 
 /// Names of directories that are excluded by default, because other tools create them again. A pattern with `!` in the
 /// root's `.fnodeignore` includes them.

@@ -18,7 +18,7 @@ use crate::directories::scan::DirScan;
 use crate::directories::stat_cache::StatCache;
 use crate::directories::walk::{WalkedEntry, WalkedKind, walk_all_of_job};
 use crate::error::{BlobError, PackError};
-use crate::store::stamp::now_ns;
+use job_files::now_ns;
 
 /// A manifest cannot have a link that leaves its directory. Such a link is stored as a file with this suffix.
 const LINK_SUFFIX: &str = ".fnode-link";

@@ -13,9 +13,9 @@ use rustix::process::{getegid, geteuid};
 use crate::error::{BlobError, at};
 use crate::store::BlobFiles;
 use crate::store::ingest::READS_MAX;
-use crate::store::stamp::Stamp;
 use crate::store::tree::{self, WHOLE_MAX};
 use crate::store::verified::hash_from_start;
+use job_files::Stamp;
 
 /// Mode of an adopted blob that is not durable yet. The node reads a file in the directory of another user's job only if
 /// it belongs to that user, or if everybody may read it.
@@ -54,9 +54,11 @@ impl BlobFiles {
             if id.is_none() && size > WHOLE_MAX {
                 id = self.take_in_large(&mut file, size, path)?;
             } else if id.is_none() {
-                let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
-                (&file).take(size).read_to_end(&mut bytes).map_err(at("read", path))?;
-                id = (bytes.len() as u64 == size).then(|| self.put_bytes(&bytes)).transpose()?;
+                let mut bytes = vec![0; size as usize];
+                id = match file.read_exact(&mut bytes) {
+                    Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => None,
+                    read => Some(read.map_err(at("read", path)).and_then(|()| self.put_bytes(&bytes))?),
+                };
             }
             if let Some(id) = id {
                 return Ok((id, Stamp::of(&meta)));

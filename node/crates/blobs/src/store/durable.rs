@@ -11,10 +11,10 @@ use std::sync::{MutexGuard, PoisonError};
 use proto::ContentId;
 
 use crate::error::{BlobError, at};
-use crate::store::stamp::Stamp;
 use crate::store::tree::WHOLE_MAX;
 use crate::store::{BlobFiles, MODE_DURABLE};
 use crate::threads::{in_parallel, in_threads};
+use job_files::Stamp;
 
 /// Maximum number of syncs at the same time. They wait for the disk, and not for a processor.
 const SYNCS_MAX: usize = 32;
@@ -39,7 +39,10 @@ impl BlobFiles {
         })?;
         fresh.sort_unstable();
         fresh.dedup();
-        self.sync_each(&fresh.iter().map(|&(id, _)| id).collect::<Vec<_>>(), !packed.is_empty())?;
+        if self.is_promising && !packed.is_empty() {
+            self.inner.packs.promise();
+        }
+        self.sync_each(&fresh.iter().map(|&(id, _)| id).collect::<Vec<_>>(), !packed.is_empty() && !self.is_promising)?;
         // The sync of another caller may have failed.
         packed.into_iter().find(|id| !is_packed(id)).map_or(Ok(()), |id| Err(BlobError::Missing(id)))?;
         let mark = |&(id, size): &(ContentId, u64)| {

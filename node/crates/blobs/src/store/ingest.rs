@@ -10,10 +10,10 @@ use rustix::fs::OFlags;
 
 use crate::error::{BlobError, at};
 use crate::store::BlobFiles;
-use crate::store::stamp::Stamp;
 use crate::store::tree::{self, WHOLE_MAX};
 use crate::store::writeback::WriteBehind;
 use crate::threads::{in_parallel, lock};
+use job_files::Stamp;
 
 /// Minimum number of uploaded blobs for each thread that creates their files.
 const FILES_PER_THREAD: usize = 32;

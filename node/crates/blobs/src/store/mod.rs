@@ -27,7 +27,6 @@ pub(crate) mod reserved;
 pub(crate) mod saves;
 pub(crate) mod seal;
 pub(crate) mod space;
-pub(crate) mod stamp;
 pub(crate) mod tree;
 pub(crate) mod verified;
 pub(crate) mod whole;
@@ -50,10 +49,10 @@ use crate::store::packs::{PACKED_MAX, Packs};
 use crate::store::reserved::Fetches;
 use crate::store::seal::seal;
 use crate::store::space::{FreeSpace, Space, statvfs_free};
-use crate::store::stamp::Stamp;
 use crate::store::tree::WHOLE_MAX;
 use crate::store::verified::{VerifiedBlobs, hash_from_start, hash_of};
 use crate::store::whole::CompleteBundles;
+use job_files::Stamp;
 
 /// Mode of a blob that is not durable yet.
 const MODE_FRESH: u32 = 0o400;
@@ -70,15 +69,16 @@ pub struct BlobFiles {
     pub(crate) inner: Arc<BlobFilesInner>,
     /// See [`crate::BlobStore::for_copies`].
     pub(crate) is_for_copies: bool,
-    pub(crate) uses_packs: bool,
+    /// New blobs up to this size go into packs.
+    pub(crate) packed_max: Option<u64>,
+    /// See [`crate::BlobStore::promising`].
+    pub(crate) is_promising: bool,
 }
 
 pub(crate) struct BlobFilesInner {
     dir: PathBuf,
     pub(crate) space: Space,
     pub(crate) packs: Packs,
-    /// Whether [`BlobFiles::sync_promised`] has work.
-    pub(crate) has_promised: std::sync::atomic::AtomicBool,
     /// Locked for reading while a blob is renewed, and for writing while one is removed. This prevents the removal of a
     /// blob that was just found, based on its old access time.
     pub(crate) gate: RwLock<()>,
@@ -116,7 +116,6 @@ impl BlobFiles {
         };
         let inner = BlobFilesInner {
             packs: Packs::open(&dir.join("blobs/packs"), keep_damaged).map_err(at("read", dir))?,
-            has_promised: false.into(),
             dir: dir.to_owned(),
             space: Space::new(free_space),
             gate: RwLock::new(()),
@@ -131,7 +130,8 @@ impl BlobFiles {
             durable_prefixes: Mutex::default(),
             names: AtomicU64::new(0),
         };
-        let store = Self { inner: Arc::new(inner), is_for_copies: false, uses_packs: true };
+        let store =
+            Self { inner: Arc::new(inner), is_for_copies: false, packed_max: Some(PACKED_MAX), is_promising: false };
         store.lay_out()?;
         store.recover()?;
         Ok(store)
@@ -276,7 +276,7 @@ impl BlobFiles {
     }
 
     pub(crate) fn goes_into_pack(&self, bytes: &[u8]) -> bool {
-        self.uses_packs && bytes.len() as u64 <= PACKED_MAX
+        self.packed_max.is_some_and(|max| bytes.len() as u64 <= max)
     }
 
     /// Writes a blob as a file of its own.
@@ -414,7 +414,7 @@ impl BlobFiles {
             }
             Err(error) => Err(at("name", &path)(error)),
             Ok(()) => {
-                if let Some(stamp) = Stamp::at(&path).filter(|it| it.shows_next_write(crate::store::stamp::now_ns())) {
+                if let Some(stamp) = Stamp::at(&path).filter(|it| it.shows_next_write(job_files::now_ns())) {
                     self.inner.verified.note(id, stamp);
                 }
                 Ok(())

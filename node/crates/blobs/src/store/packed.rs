@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 use proto::ContentId;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -18,20 +17,18 @@ pub(crate) fn write_damaged(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 impl BlobFiles {
-    /// Stores blobs of a few kilobytes, and never waits for the disk. [`Self::sync_promised`] makes them durable.
+    /// Completes the syncs of [`crate::BlobStore::promising`].
     ///
     /// # Errors
-    /// [`BlobError::DiskFull`] or [`BlobError::Io`].
-    pub fn put_promised(&self, contents: &[Vec<u8>]) -> Result<(), BlobError> {
-        let mut blobs: Vec<_> = contents.iter().map(|bytes| (ContentId::of(bytes), bytes.as_slice())).collect();
-        blobs.retain(|&(id, _)| !self.inner.packs.size(id).is_some_and(|size| self.renew(id, size)));
-        self.append_packed(&blobs).map(|_| self.inner.has_promised.store(true, Ordering::SeqCst))
+    /// A promised blob may be lost. All later calls fail, too.
+    pub fn sync_promised(&self) -> io::Result<()> {
+        self.inner.packs.sync_promised()
     }
 
-    /// # Errors
-    /// [`BlobError::Io`].
-    pub fn sync_promised(&self) -> Result<(), BlobError> {
-        if self.inner.has_promised.swap(false, Ordering::SeqCst) { self.sync_packs() } else { Ok(()) }
+    /// Whether [`Self::sync_promised`] fails for good.
+    #[must_use]
+    pub fn has_broken_promise(&self) -> bool {
+        self.inner.packs.has_broken_promise()
     }
 
     /// Returns whether a sync is due.

@@ -12,7 +12,7 @@ use proto::ContentId;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
 
 use crate::store::BlobFiles;
-use crate::store::stamp::now_ns;
+use job_files::now_ns;
 
 const SECOND_NS: i64 = 1_000_000_000;
 

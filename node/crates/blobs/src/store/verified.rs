@@ -18,8 +18,8 @@ use proto::ContentId;
 
 use crate::error::{BlobError, at};
 use crate::store::BlobFiles;
-use crate::store::stamp::{Stamp, now_ns};
 use crate::threads::lock;
+use job_files::{Stamp, now_ns};
 
 /// Maximum number of remembered blobs. They need about 8 MB of memory. With more blobs, some are verified again.
 const BLOBS_MAX: usize = 65_536;
@@ -30,7 +30,7 @@ pub(crate) struct VerifiedBlobs(Mutex<BTreeMap<ContentId, Stamp>>);
 
 /// The stat of a blob's file, which was taken before the content is read.
 #[derive(Clone, Copy)]
-pub(crate) struct FileStat {
+pub(crate) struct TimedStamp {
     stamp: Stamp,
     taken_ns: i64,
 }
@@ -71,14 +71,14 @@ impl BlobFiles {
     }
 
     /// Takes the stat of a blob's open file before it is read.
-    pub(crate) fn look_at(&self, id: ContentId, blob: &File) -> Result<FileStat, BlobError> {
+    pub(crate) fn look_at(&self, id: ContentId, blob: &File) -> Result<TimedStamp, BlobError> {
         let taken_ns = now_ns();
         let meta = blob.metadata().map_err(at("read", &self.blob_path(id)))?;
-        Ok(FileStat { stamp: Stamp::of(&meta), taken_ns })
+        Ok(TimedStamp { stamp: Stamp::of(&meta), taken_ns })
     }
 
     /// Whether the blob was verified and its file has not changed since.
-    pub(crate) fn is_verified(&self, id: ContentId, seen: &FileStat) -> bool {
+    pub(crate) fn is_verified(&self, id: ContentId, seen: &TimedStamp) -> bool {
         lock(&self.inner.verified.0).get(&id) == Some(&seen.stamp)
     }
 
@@ -93,7 +93,13 @@ impl BlobFiles {
     ///
     /// # Errors
     /// [`BlobError::Corrupt`]. The blob was set aside in this case.
-    pub(crate) fn judge(&self, id: ContentId, found: ContentId, blob: &File, seen: &FileStat) -> Result<(), BlobError> {
+    pub(crate) fn judge(
+        &self,
+        id: ContentId,
+        found: ContentId,
+        blob: &File,
+        seen: &TimedStamp,
+    ) -> Result<(), BlobError> {
         if found != id {
             self.set_aside(id)?;
             return Err(BlobError::Corrupt(id));

@@ -301,6 +301,7 @@ fn job_text(job: &JobDetails) -> String {
         ("submitted", date(line.submitted_unix_ms)),
         ("started", line.started_unix_ms.map(date).unwrap_or_default()),
         ("ended", line.ended_unix_ms.map(date).unwrap_or_default()),
+        ("time", times_text(job).unwrap_or_default()),
         ("needs", needs(job)),
         ("labels", pairs(&job.labels)),
         ("nodes", job.nodes.iter().cloned().collect::<Vec<_>>().join("\n")),
@@ -404,6 +405,19 @@ fn marks_text(job: &JobDetails) -> String {
         (job.stop_requested, "asked to stop"),
     ];
     marks.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect::<Vec<_>>().join(", ")
+}
+
+/// The phases of the attempt that counts.
+fn times_text(job: &JobDetails) -> Option<String> {
+    let times = job.attempts.iter().find(|attempt| attempt.counts)?.times?;
+    let phases = [
+        ("queue", Some(times.queue_ms)),
+        ("files", times.files_ms),
+        ("environment", times.environment_ms),
+        ("process", Some(times.process_ms)),
+        ("storing", times.storing_ms),
+    ];
+    Some(Vec::from_iter(phases.into_iter().filter_map(|(name, ms)| Some(format!("{name} {}", length(ms?))))).join(", "))
 }
 
 fn needs(job: &JobDetails) -> String {

@@ -71,6 +71,9 @@ impl LoopActor {
                 if self.state.closing.is_none() && crate::files_disk::is_read_only(self.context.home.dir()) {
                     tracing::error!("the disk has become read-only, so this node shuts down; repair the file system");
                     self.begin_shutdown(false, tokio::sync::oneshot::channel().0);
+                } else if self.state.closing.is_none() && self.context.blobs.has_broken_promise() {
+                    tracing::error!("a sync has failed, so this node shuts down; check the disk, and start it again");
+                    self.begin_shutdown(false, tokio::sync::oneshot::channel().0);
                 }
             }
         }

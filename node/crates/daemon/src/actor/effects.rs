@@ -26,27 +26,13 @@ impl LoopActor {
             Effect::Send { to, message } => self.context.send(to, &message),
             Effect::Listen { node, within } => self.listen(node, within),
             Effect::Store { ticket, entries } => {
-                self.state.small_outputs.note(&entries, self.context.me);
                 self.state.commits.push(ticket, entries);
                 self.commit_waiting();
             }
             Effect::SendEntries { to, ranges } => self.send_entries(to, ranges),
             Effect::Run(run) => {
-                let mut reports = Vec::new();
                 self.note_bundle(run.spec.bundle);
-                self.attempts.run(run.into(), &mut reports);
-                self.on_reports(reports);
-            }
-            Effect::RunAfter { run, after } => self.attempts.run_after(run.into(), after),
-            Effect::Release(attempt) => {
-                let mut reports = Vec::new();
-                self.attempts.release(attempt, &mut reports);
-                self.on_reports(reports);
-            }
-            Effect::Withdraw(attempt) => {
-                let mut reports = Vec::new();
-                self.attempts.withdraw(attempt, &mut reports);
-                self.on_reports(reports);
+                self.attempts.run(*run);
             }
             Effect::Halt(attempt) => {
                 let mut reports = Vec::new();
@@ -107,15 +93,12 @@ impl LoopActor {
         });
     }
 
-    fn keep(&mut self, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
-        if !skip_if_replicated && self.replication.copy_small(&artifacts, &self.state.small_outputs).is_some() {
-            return self.state.inputs.push(Input::Kept { artifacts, complete: true });
-        }
+    fn keep(&self, artifacts: Vec<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
         let (replication, reports) = (self.replication.clone(), self.reports.0.clone());
         spawn::task(async move {
             let kept = replication.keep(&artifacts, &providers, skip_if_replicated).await;
             if let Err(error) = &kept {
-                tracing::debug!(job = %artifacts.job, %error, "the second copy could not be made yet");
+                tracing::debug!(job = %artifacts[0].job, jobs = artifacts.len(), %error, "the second copy could not be made yet");
             }
             let _ = reports.send(TaskReport::Input(Input::Kept { artifacts, complete: kept.is_ok() }));
         });

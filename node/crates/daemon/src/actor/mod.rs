@@ -38,7 +38,8 @@ use crate::cluster::peers::Peers;
 use crate::context::{Context, unix_ms};
 use crate::event_loop::CommandInbox;
 use crate::jobs::Jobs;
-use crate::jobs::lifecycle::{AttemptUpdate, LocalAttempts};
+use crate::jobs::life::AttemptUpdate;
+use crate::jobs::lifecycle::LocalAttempts;
 use crate::machine::Machine;
 use crate::replication::Replication;
 use crate::spawn::sleep_until;
@@ -97,7 +98,6 @@ pub(crate) struct LoopState {
     data_wanted: BTreeSet<String>,
     data_paths_changed: bool,
     commits: CommitQueue,
-    small_outputs: crate::small_outputs::RecentOutputs,
 }
 
 impl LoopState {
@@ -140,8 +140,7 @@ impl LoopActor {
                 break;
             }
             let wake = self.state.wake.map(|at| self.started + Duration::from_millis(at.0));
-            let wake = wake.into_iter().chain(self.attempts.check_package_for_successors().map(Instant::from_std));
-            let wake = wake.chain(self.state.closing.as_ref().map(|closing| closing.deadline)).min();
+            let wake = wake.into_iter().chain(self.state.closing.as_ref().map(|closing| closing.deadline)).min();
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(command) => self.on_command(command),

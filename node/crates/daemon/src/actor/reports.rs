@@ -5,8 +5,8 @@ use proto::event::{Event, Mark};
 use proto::snapshot::SnapshotInput;
 
 use super::LoopActor;
-use crate::jobs::lifecycle::AttemptUpdate;
-use crate::jobs::prepare::directories::take_unneeded_dirs;
+use crate::jobs::life::AttemptUpdate;
+use crate::jobs::running::leftovers::take_unneeded_dirs;
 use crate::spawn;
 use crate::task_report::{TaskReport, TrackUpdate};
 use exec::client::RunnerEvent;

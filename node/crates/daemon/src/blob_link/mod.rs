@@ -181,7 +181,7 @@ impl BlobLink {
         }
     }
 
-    async fn fetch_wanted(&self, wanted: Vec<Wanted>, providers: &[NodeId]) -> Result<(), NodeError> {
+    pub(crate) async fn fetch_wanted(&self, wanted: Vec<Wanted>, providers: &[NodeId]) -> Result<(), NodeError> {
         self.fetch_with_progress(wanted, providers, |_| {}).await
     }
 
@@ -227,11 +227,11 @@ impl BlobLink {
             let may_have = blobs.may_have(wanted.len());
             wanted.retain(|it| !may_have(it.id) || blobs.has(it.id).is_none());
             if wanted.len() <= journal_max {
-                wanted.retain(|it| !from_journal(&blobs, &store, it));
+                copy_from_journal(&blobs, &store, &mut wanted);
             }
             wanted
         };
-        spawn::blocking(look).await.map_err(|_| NodeError::Closing)
+        spawn::where_blocking(look).await.map_err(|_| NodeError::Closing)
     }
 
     /// Registers a fetch of `wanted`. If somebody waits for it, copies of the same blobs no longer give way.
@@ -251,7 +251,8 @@ impl BlobLink {
     pub(crate) async fn fetch_manifest(&self, id: ContentId, providers: &[NodeId]) -> Result<Manifest, NodeError> {
         self.fetch_wanted(vec![Wanted { id, size: None }], providers).await?;
         let blobs = self.blobs.clone();
-        let read = spawn::blocking(move || read_manifest(&blobs, id).inspect(|files| blobs.note_names(files))).await;
+        let read =
+            spawn::where_blocking(move || read_manifest(&blobs, id).inspect(|files| blobs.note_names(files))).await;
         read.map_err(|_| NodeError::Closing)?
     }
 
@@ -312,7 +313,7 @@ impl BlobLink {
                 }
                 unpacked
             };
-            match spawn::blocking(unpack).await.map_err(|_| NodeError::Closing)? {
+            match spawn::where_blocking(unpack).await.map_err(|_| NodeError::Closing)? {
                 Err(error) if error.is_repairable() => {
                     repairs += 1;
                     if repairs > REPAIRS_MAX {
@@ -328,11 +329,11 @@ impl BlobLink {
     }
 }
 
-/// Copies a small blob from a log entry into the blob store. Returns whether there was one.
-fn from_journal(blobs: &BlobStore, store: &Store, wanted: &Wanted) -> bool {
-    if wanted.size.is_some_and(|size| size > INLINE_MAX as u64) {
-        return false;
-    }
-    let found = store.inline(wanted.id).ok().flatten();
-    found.is_some_and(|bytes| blobs.put_bytes(&bytes).is_ok())
+/// Copies the small blobs that log entries have into the blob store, and removes them from `wanted`.
+fn copy_from_journal(blobs: &BlobStore, store: &Store, wanted: &mut Vec<Wanted>) {
+    let read = store.inline_reader();
+    wanted.retain(|it| {
+        let is_small = it.size.is_none_or(|size| size <= INLINE_MAX as u64);
+        !(is_small && read(it.id).ok().flatten().is_some_and(|bytes| blobs.put_bytes(&bytes).is_ok()))
+    });
 }

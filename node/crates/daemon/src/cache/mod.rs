@@ -282,6 +282,12 @@ async fn fetch(cache: &Cache, key: CacheKey, maker: NodeId, entry: &CacheEntry) 
 
 /// The metadata of the blob that contains a result. `None` if the blob is not on this machine.
 fn seen(cache: &Cache, entry: &CacheEntry) -> Option<Seen> {
+    // The small result of a job may have brought the same bytes into a pack.
+    if entry.bytes > RECORD_INLINE_MAX
+        && let Err(error) = cache.context.blobs.give_own_file(entry.content)
+    {
+        tracing::warn!(%error, "cannot unpack a cached result");
+    }
     Seen::of(&cache.context.blobs.path_of(entry.content))
 }
 

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use blobs::{BlobStore, Freed, NotedCheckpoint};
 use proto::checkpoint::kept;
-use proto::core_io::Run;
 use proto::record::{JobRecord, JobWork};
 use proto::{ContentId, JobId, JobState};
 
@@ -15,6 +14,7 @@ use super::{Cleanup, PAUSE_FACTOR, References};
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
+use crate::jobs::LocalAttempt;
 
 /// Interval between two looks while this node has checkpoints of unfinished jobs.
 const EVERY: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ struct EarlierLooks {
 
 /// The newest checkpoint of each job, if its record may still follow. Rank 0 may need long to fetch the part of a
 /// higher rank, and the survivor of an outage records its checkpoint again.
-fn unrecorded(noted: &[NotedCheckpoint], running: &[Arc<Run>]) -> Vec<ContentId> {
+fn unrecorded(noted: &[NotedCheckpoint], running: &[LocalAttempt]) -> Vec<ContentId> {
     let runs = |one: &NotedCheckpoint| running.iter().any(|run| run.attempt.job == one.job);
     let is_newest = |one: &NotedCheckpoint| noted.iter().all(|other| other.job != one.job || other.age >= one.age);
     noted

@@ -76,7 +76,7 @@ impl JobSizes {
                 _ => continue,
             };
             if self.stopped.insert(run.attempt) {
-                note_in_log(&cleanup.jobs, run, &format!("stopping the job: {reason}"));
+                note_in_log(run, &format!("stopping the job: {reason}"));
                 let (job, fields) = (run.attempt.job, TaggedFields::of(&STOP_REASON, &(run.attempt, reason)));
                 events.extend([Event::JobFields { job, fields }, Event::StopRequested { job }]);
             }

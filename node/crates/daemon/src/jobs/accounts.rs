@@ -93,7 +93,7 @@ impl Accounts {
     }
 
     /// Whether [`Self::of`] can return without a lookup.
-    pub(crate) fn is_known(&self, name: &str) -> bool {
+    fn is_known(&self, name: &str) -> bool {
         !self.are_used() || lock(&self.known).get(name).is_some_and(|(since, _)| since.elapsed() < KNOWN_MAX)
     }
 

@@ -1,4 +1,4 @@
-//! Jobs on this node, from the order of the core to the record of their end. Start reading at `lifecycle/`.
+//! Jobs on this node, from the order of the core to the record of their end. Start reading at `life.rs`.
 //!
 //! It leads an attempt through three phases: `prepare/` makes its directory, environment and variables, `running/`
 //! watches it, and `collect.rs` stores what it leaves, after `observe.rs` has gathered the facts about its end. No phase
@@ -15,6 +15,7 @@ pub mod clients;
 pub(crate) mod collect;
 pub mod containers;
 pub mod environments;
+pub(crate) mod life;
 pub(crate) mod lifecycle;
 pub mod live_files;
 mod observe;
@@ -65,9 +66,9 @@ pub struct Jobs {
     environments: Environments,
     transfers: environments::Transfers,
     secrets: Secrets,
-    accounts: Accounts,
+    accounts: Arc<Accounts>,
     pub(crate) processes: JobProcesses,
-    tracks: Tracks,
+    tracks: Arc<Tracks>,
     /// What clients have sent, and what is not published yet.
     pub(crate) drafts: clients::drafts::Drafts,
     pub(crate) storing: storing::AllStoring,
@@ -77,6 +78,45 @@ pub struct Jobs {
     short_paths: prepare::short_paths::ShortPaths,
     /// The home of the node's user. `None` if jobs cannot write to it.
     own_home: Option<PathBuf>,
+}
+
+/// One attempt on this node: the order of the core, its own state, and the stores with which its steps work. Only
+/// steps that use what all jobs share, such as environments and GPUs, also get [`Jobs`]. Clones are cheap.
+#[derive(Clone)]
+pub(crate) struct LocalAttempt {
+    run: Arc<Run>,
+    state: Arc<storing::Storing>,
+    pub(crate) context: Arc<Context>,
+    replication: Arc<Replication>,
+    tracks: Arc<Tracks>,
+    accounts: Arc<Accounts>,
+}
+
+impl std::ops::Deref for LocalAttempt {
+    type Target = Run;
+
+    fn deref(&self) -> &Run {
+        &self.run
+    }
+}
+
+impl LocalAttempt {
+    /// The account under which it runs. `None` if that is the node's own. Blocks.
+    fn user(&self) -> Option<accounts::User> {
+        self.accounts.of(&self.spec.user)
+    }
+
+    /// The same attempt with a changed specification.
+    fn with_spec(&self, change: impl FnOnce(&mut proto::GroupSpec)) -> Self {
+        let mut changed = self.clone();
+        change(&mut Arc::make_mut(&mut changed.run).spec);
+        changed
+    }
+
+    /// Runs a step that may fetch `what`, and shows its progress to users.
+    fn fetching<F: Future>(&self, what: &str, step: F) -> impl Future<Output = F::Output> + use<F> {
+        self.context.blob_link.waiting.watch(self.attempt.job, what, None, step)
+    }
 }
 
 /// Programs and packages that jobs can use.
@@ -117,13 +157,30 @@ impl Jobs {
             machine,
             environments,
             transfers: Default::default(),
-            accounts,
+            accounts: Arc::new(accounts),
             processes: JobProcesses::default(),
-            tracks: Tracks::default(),
+            tracks: Arc::default(),
             drafts: Default::default(),
             storing: Default::default(),
             runtime_infos: RuntimeInfos::default(),
             programs,
+        }
+    }
+
+    /// Gives the attempt a new state, also if it was offered to this node before.
+    fn begin_attempt(&self, run: Run) -> LocalAttempt {
+        self.storing.forget(run.attempt);
+        self.attempt(run)
+    }
+
+    fn attempt(&self, run: Run) -> LocalAttempt {
+        LocalAttempt {
+            state: self.storing.of(run.attempt),
+            run: Arc::new(run),
+            context: self.context.clone(),
+            replication: self.replication.clone(),
+            tracks: self.tracks.clone(),
+            accounts: self.accounts.clone(),
         }
     }
 
@@ -137,7 +194,7 @@ impl Jobs {
     }
 
     /// The attempts whose processes run now.
-    pub(crate) fn running(&self) -> Vec<Arc<Run>> {
+    pub(crate) fn running(&self) -> Vec<LocalAttempt> {
         self.processes.all()
     }
 

@@ -8,7 +8,6 @@ use exec::end_facts;
 use exec::protocol::Ended;
 use proto::Ending;
 use proto::checkpoint::saves::ProcessEnd;
-use proto::core_io::Run;
 use proto::ending::{
     ContainerEnd, EndFact, EndRequest, EndingCause, Observations, SIGTERM, StopCause, conclude, may_blame_gpu,
 };
@@ -17,36 +16,34 @@ use proto::fields::{INTERRUPTION_CAUSE, TaggedFields};
 use proto::job::Usage;
 use tokio::sync::oneshot;
 
-use crate::error::blocking;
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log, track_path};
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::results::{edge, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::{leftovers, shared_memory};
 use crate::jobs::tracks::imports;
-use crate::jobs::{Jobs, rounds};
+use crate::jobs::{Jobs, LocalAttempt, rounds};
 use crate::spawn::{self, lock};
 use crate::temporary::leaving_since;
 
 /// Everything but what the files of the attempt show. `None` if the node shuts down.
 pub(super) async fn processes(
     jobs: &Arc<Jobs>,
-    run: &Arc<Run>,
+    run: &LocalAttempt,
     ended: &Ended,
     round_end: Option<oneshot::Receiver<RoundEnd>>,
 ) -> Option<Observations> {
     // The signal of an engine may have reached the job or the runner first.
-    if jobs.context.is_temporary && !matches!(ended.ending, Ending::Exited { code: 0 } | Ending::Stopped) {
+    if run.context.is_temporary && !matches!(ended.ending, Ending::Exited { code: 0 } | Ending::Stopped) {
         tokio::time::sleep(proto::temporary::SIGNAL_SPREAD).await;
     }
     let mut seen = Observations::new(ended.ending.clone(), ended.usage, ended.started_unix_ms, ended.ended_unix_ms);
-    let storing = jobs.storing.of(run.attempt);
+    let storing = run.state.clone();
     seen.is_watched = storing.started.get().is_some();
     seen.facts.clone_from(&lock(&storing.end_facts));
     // A runner stores nothing about a process that has exited by itself.
     if !matches!(ended.ending, Ending::Exited { .. }) || run.spec.external_process.is_some() || round_end.is_some() {
-        let shared = (jobs.clone(), run.clone());
-        seen = spawn::blocking(move || with_stored_facts(&shared.0, &shared.1, seen)).await.ok()?;
+        seen = with_stored_facts(jobs, run, seen);
     }
     let has_vanished = conclude(&run.spec, &seen).files == ProcessEnd::Vanished;
     if has_vanished {
@@ -57,7 +54,7 @@ pub(super) async fn processes(
         seen.usage = report.as_ref().map_or(seen.usage, |report| report.usage);
         seen.container = Some(report.map_or(ContainerEnd::Unreported, |report| ContainerEnd::Reported(report.ending)));
     }
-    check_gpus(jobs, run, &mut seen).await;
+    check_gpus(jobs, run, &mut seen);
     if let Some(round_end) = round_end {
         rounds::ending::observe(jobs, run, &mut seen, round_end).await?;
     }
@@ -66,8 +63,8 @@ pub(super) async fn processes(
 }
 
 /// Blocks.
-fn with_stored_facts(jobs: &Jobs, run: &Run, mut seen: Observations) -> Observations {
-    let home = &jobs.context.home;
+fn with_stored_facts(jobs: &Jobs, run: &LocalAttempt, mut seen: Observations) -> Observations {
+    let home = &run.context.home;
     let request = |cause, unix_ms| EndFact::Requested(EndRequest { cause, signal: Some(SIGTERM), unix_ms });
     seen.facts.extend(end_facts::read(&attempt_dir(home, run.attempt)));
     seen.facts.extend(leaving_since(home).map(|since| request(StopCause::Shutdown, since)));
@@ -85,13 +82,11 @@ fn with_stored_facts(jobs: &Jobs, run: &Run, mut seen: Observations) -> Observat
     seen
 }
 
-async fn repair_log(jobs: &Arc<Jobs>, run: &Run) {
+async fn repair_log(jobs: &Arc<Jobs>, run: &LocalAttempt) {
     let attempt = run.attempt;
     let repair = async {
-        let saved = jobs.log_in_checkpoint(attempt, &jobs.context.job(attempt.job)?.unwrap_or_default()).await;
-        let jobs = jobs.clone();
-        let invalid = |error: std::io::Error| crate::error::NodeError::Invalid(error.to_string());
-        blocking(move || leftovers::repair_log(&jobs, attempt, saved).map_err(invalid)).await
+        let saved = jobs.log_in_checkpoint(attempt, &run.context.job(attempt.job)?.unwrap_or_default()).await;
+        leftovers::repair_log(jobs, attempt, saved).map_err(|error| crate::error::NodeError::Invalid(error.to_string()))
     };
     if let Err(error) = repair.await {
         tracing::warn!(%attempt, %error, "cannot repair the log of an attempt after a crash");
@@ -99,24 +94,19 @@ async fn repair_log(jobs: &Arc<Jobs>, run: &Run) {
 }
 
 /// Reads the GPUs of an attempt before the next job gets them.
-async fn check_gpus(jobs: &Jobs, run: &Run, seen: &mut Observations) {
+fn check_gpus(jobs: &Jobs, run: &LocalAttempt, seen: &mut Observations) {
     if run.reservation.gpus.is_empty() {
         return;
     }
-    let machine = jobs.machine.clone();
-    let own = run.reservation.clone();
-    let has_failed = may_blame_gpu(&conclude(&run.spec, seen).of_processes);
-    let check = move || {
-        if has_failed {
-            machine.try_cuda(&own.cards());
-        }
-        machine.check_gpus(&own.gpus).fault(&own.cards())
-    };
-    let Ok(Some(fault)) = spawn::blocking(check).await else { return };
+    let own = &run.reservation;
+    if may_blame_gpu(&conclude(&run.spec, seen).of_processes) {
+        jobs.machine.try_cuda(&own.cards());
+    }
+    let Some(fault) = jobs.machine.check_gpus(&own.gpus).fault(&own.cards()) else { return };
     seen.has_gpu_failed = true;
     let is_excused = conclude(&run.spec, seen).cause == Some(EndingCause::GpuFailure);
     let consequence = if is_excused { "; the job runs again, and this uses no retry" } else { "" };
-    note_in_log(jobs, run, &format!("{fault}{consequence}"));
+    note_in_log(run, &format!("{fault}{consequence}"));
 }
 
 /// The end of an attempt, before its files are stored.
@@ -130,7 +120,7 @@ pub(super) struct ObservedEnd {
 ///
 /// # Errors
 /// The disk is full. A later call can succeed.
-pub(super) fn files(jobs: &Jobs, run: &Run, mut seen: Observations) -> Result<ObservedEnd, PackError> {
+pub(super) fn files(jobs: &Jobs, run: &LocalAttempt, mut seen: Observations) -> Result<ObservedEnd, PackError> {
     let so_far = conclude(&run.spec, &seen);
     let started_unix_ms = seen.started_unix_ms;
     let result = AttemptFinished {
@@ -139,18 +129,18 @@ pub(super) fn files(jobs: &Jobs, run: &Run, mut seen: Observations) -> Result<Ob
         ..AttemptFinished::bare(run.attempt, so_far.of_processes, started_unix_ms, seen.ended_unix_ms)
     };
     if so_far.files != ProcessEnd::Vanished {
-        imports::at_end(jobs, run, started_unix_ms, &result.ending)?;
+        imports::at_end(run, started_unix_ms, &result.ending)?;
     }
-    edge::warn_of_files_on_machine(jobs, run, started_unix_ms);
+    edge::warn_of_files_on_machine(run, started_unix_ms);
     if started_unix_ms > 0 {
-        edge::keep_files_beside(jobs, run);
+        edge::keep_files_beside(run);
     }
-    let last_save = ending::examine(jobs, run, &result, so_far.files);
+    let last_save = ending::examine(run, &result, so_far.files);
     traceback::note(jobs, run.attempt, &result.ending);
     traceback::note_remedy(jobs, run, &result.ending);
-    shared_memory::note_leftovers(jobs, run, &result);
+    shared_memory::note_leftovers(run, &result);
     seen.has_older_checkpoint = matches!(last_save, LastSave::Suspect(fallback) if fallback.is_older);
-    seen.missing_path = edge::missing_declared_path(jobs, run);
+    seen.missing_path = edge::missing_declared_path(run);
     let concluded = conclude(&run.spec, &seen);
     // The log has got the other causes when they arose.
     if let Some(
@@ -159,10 +149,10 @@ pub(super) fn files(jobs: &Jobs, run: &Run, mut seen: Observations) -> Result<Ob
         | EndingCause::Request(StopCause::TimeoutWarning)),
     ) = &concluded.cause
     {
-        note_in_log(jobs, run, &cause.to_string());
+        note_in_log(run, &cause.to_string());
     }
-    if jobs.archives.ignores_named_place(run, jobs.has_account_of(run)) {
-        note_in_log(jobs, run, "--archive was ignored: only the node's own user can name a directory; use a bucket");
+    if jobs.archives.ignores_named_place(run, run.user().is_some()) {
+        note_in_log(run, "--archive was ignored: only the node's own user can name a directory; use a bucket");
     }
     Ok(ObservedEnd {
         result: AttemptFinished { ending: concluded.ending, ..result },
@@ -172,7 +162,7 @@ pub(super) fn files(jobs: &Jobs, run: &Run, mut seen: Observations) -> Result<Ob
 }
 
 /// Records why an attempt was interrupted, where its ending alone would mislead. It does not wait for the disk.
-pub(super) fn record_cause(jobs: &Jobs, run: &Run, cause: Option<EndingCause>) {
+pub(super) fn record_cause(run: &LocalAttempt, cause: Option<EndingCause>) {
     use EndingCause::{BadCheckpoint, GpuFailure, Replaced, Request};
     use StopCause::{Owner, Preemption, Shutdown};
     let attempt = run.attempt;
@@ -181,7 +171,7 @@ pub(super) fn record_cause(jobs: &Jobs, run: &Run, cause: Option<EndingCause>) {
     else {
         return;
     };
-    let context = jobs.context.clone();
+    let context = run.context.clone();
     let fields = TaggedFields::of(&INTERRUPTION_CAUSE, &(attempt, cause.to_string()));
     spawn::task(async move {
         if let Err(error) = context.event_loop.write(Event::JobFields { job: attempt.job, fields }).await {

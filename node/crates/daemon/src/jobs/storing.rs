@@ -54,6 +54,10 @@ impl AllStoring {
         })
     }
 
+    pub(super) fn forget(&self, attempt: AttemptId) {
+        lock(&self.0).remove(&attempt);
+    }
+
     fn all(&self) -> Vec<(AttemptId, Arc<Storing>)> {
         lock(&self.0).iter().filter_map(|(&attempt, storing)| Some((attempt, storing.upgrade()?))).collect()
     }

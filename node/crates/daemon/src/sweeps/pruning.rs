@@ -7,14 +7,13 @@ use std::sync::Arc;
 use exec::client::RunnerHandle;
 use futures::future::join_all;
 use metrics::PointSelection;
-use proto::core_io::Run;
 use proto::ending::StopCause;
 use proto::sweep::{Goal, Objective, Report};
 use proto::track::{MetricSummary, Scalar};
 use proto::{AttemptId, JobRole};
 
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::note_in_log;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 use crate::sweeps::reports::compared;
 use crate::sweeps::{ReportDecision, Sweeps, TrialReport};
@@ -52,7 +51,7 @@ pub(crate) async fn watch(sweeps: Arc<Sweeps>, runner: RunnerHandle) {
 async fn advance(
     sweeps: &Sweeps,
     runner: &RunnerHandle,
-    run: &Arc<Run>,
+    run: &LocalAttempt,
     objective: &Objective,
     mut stage: PruningStage,
 ) -> PruningStage {
@@ -72,11 +71,7 @@ async fn advance(
                 return stage;
             }
             let verb = if decision == ReportDecision::Stop { "stops" } else { "pauses" };
-            note_in_log(
-                &sweeps.jobs,
-                run,
-                &format!("the sweep {verb} this trial for value {step} of {}", objective.metric),
-            );
+            note_in_log(run, &format!("the sweep {verb} this trial for value {step} of {}", objective.metric));
             sweeps.jobs.stop_processes(runner, run, StopCause::Daemon);
             return PruningStage::Nothing;
         }
@@ -92,7 +87,7 @@ async fn advance(
 
 /// The report for the first `step` values of the objective. `None` if there are fewer, or if the trial reports by
 /// itself. Blocks.
-fn report_at(jobs: &Jobs, run: &Run, objective: &Objective, step: u64) -> Option<Report> {
+fn report_at(jobs: &Jobs, run: &LocalAttempt, objective: &Objective, step: u64) -> Option<Report> {
     let first = PointSelection { after: 0, points: u32::try_from(step).ok()?, every: true };
     jobs.tracks().while_running(run.attempt, |reader| {
         let objective = &objective.resolve(reader.summary());

@@ -1,11 +1,9 @@
 //! Answers a trial that asks whether it may go on. At a milestone, its result is written to the log, and the answer is
 //! the next plan of the coordinator.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use proto::JobId;
-use proto::core_io::Run;
 use proto::ending::StopCause;
 use proto::event::Event;
 use proto::statistic::{MetricView, Statistic};
@@ -15,6 +13,7 @@ use proto::track::MetricSummary;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::NodeError;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::trials;
 use crate::spawn;
 use crate::sweeps::Sweeps;
@@ -76,7 +75,7 @@ impl Sweeps {
         Ok(decision)
     }
 
-    pub(super) async fn decide(&self, run: &Run, report: TrialReport) -> Result<ReportDecision, NodeError> {
+    pub(super) async fn decide(&self, run: &LocalAttempt, report: TrialReport) -> Result<ReportDecision, NodeError> {
         let job = run.attempt.job;
         let decision = match self.wait_for_order(run, report).await? {
             Some(TrialOrder::Run { until }) => ReportDecision::Continue(until),
@@ -100,7 +99,7 @@ impl Sweeps {
         Ok(decision)
     }
 
-    async fn running_trial(&self, job: JobId) -> Result<Arc<Run>, NodeError> {
+    async fn running_trial(&self, job: JobId) -> Result<LocalAttempt, NodeError> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             match self.jobs.running().into_iter().filter(|run| run.attempt.job == job).max_by_key(|run| run.attempt) {
@@ -121,7 +120,7 @@ impl Sweeps {
     }
 
     /// Reports each milestone that the trial has passed. `None` if the coordinator does not answer in time.
-    async fn wait_for_order(&self, run: &Run, report: TrialReport) -> Result<Option<TrialOrder>, NodeError> {
+    async fn wait_for_order(&self, run: &LocalAttempt, report: TrialReport) -> Result<Option<TrialOrder>, NodeError> {
         let (job, offered) = (run.attempt.job, TrialPlan::of(&run.spec));
         let mut changes = self.context.changes.trials.subscribe();
         let deadline = Instant::now() + PLAN_TIMEOUT;

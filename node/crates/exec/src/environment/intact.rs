@@ -11,12 +11,15 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::file_stats::{self, FileStat, FileStats};
+use crate::file_stats::{self, FileStats};
+use job_files::Stamp;
 
 /// A file as it was installed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Installed {
-    stat: FileStat,
+    /// Releases up to 0.4.0 have another field in its place, so their files are hashed once more.
+    #[serde(default, rename = "stamp")]
+    stat: Stamp,
     /// The BLAKE3 hash of the content in hexadecimal. For a link, the hash of its target.
     blake3: String,
 }
@@ -28,7 +31,7 @@ pub(super) struct InstalledFiles(BTreeMap<String, Installed>);
 impl InstalledFiles {
     /// Reads all files below `venv`.
     pub(super) fn read(venv: &Path) -> io::Result<Self> {
-        let installed = |(path, stat): (String, FileStat)| {
+        let installed = |(path, stat): (String, Stamp)| {
             let blake3 = hash(&venv.join(&path))?;
             Ok((path, Installed { stat, blake3 }))
         };
@@ -62,11 +65,12 @@ impl InstalledFiles {
 }
 
 /// A hash of paths and stats.
-pub(super) fn fingerprint<'a>(files: impl Iterator<Item = (&'a String, &'a FileStat)>) -> blake3::Hash {
+pub(super) fn fingerprint<'a>(files: impl Iterator<Item = (&'a String, &'a Stamp)>) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     for (path, stat) in files {
         // Paths never contain the byte 0, so it is a safe separator.
-        hasher.update(path.as_bytes()).update(&[0]).update(format!("{stat:?}").as_bytes());
+        let numbers = [stat.inode, stat.size, stat.ctime_ns.cast_unsigned()].map(u64::to_le_bytes);
+        hasher.update(path.as_bytes()).update(&[0]).update(numbers.as_flattened());
     }
     hasher.finalize()
 }

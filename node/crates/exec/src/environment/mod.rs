@@ -30,6 +30,7 @@ mod recipe;
 mod requirements;
 mod settings;
 mod store;
+mod table;
 mod travel;
 mod tree;
 mod versions;
@@ -44,7 +45,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use proto::ByteSize;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::AbortHandle;
 
 use self::build::Build;
 use self::follow::follow;
@@ -60,6 +60,7 @@ pub use self::origin::{EnvironmentNeeds, Glibc, Origin, platform};
 pub use self::project::{Declared, ReadFile, check_extra, declared_in, is_conda_file, needs_project};
 pub use self::settings::find_conda;
 pub use self::store::Listed;
+use self::table::{BuildEntry, BuildState, BuildTable, Interest};
 pub use self::travel::{Fetched, Fetching, IndexState, Peers, Sharing, Unpack, say};
 pub use self::versions::{DESCRIPTION_FILE, allows_python};
 pub use self::wishes::{BuildWishes, is_build_variable, versions_in};
@@ -165,44 +166,6 @@ struct EnvironmentsInner {
     travel: travel::Travel,
 }
 
-/// The current builds and used environments. The lock is held only for short times.
-#[derive(Debug, Default)]
-struct BuildTable {
-    entries: BTreeMap<String, BuildEntry>,
-    /// Environments that are in use.
-    used: BTreeMap<String, Weak<Environment>>,
-    /// Failures of the last hour because of the packages themselves, by key.
-    failures: BTreeMap<String, (Instant, EnvironmentError)>,
-    next_number: u64,
-}
-
-#[derive(Debug)]
-struct BuildEntry {
-    number: u64,
-    state: BuildState,
-    /// Locked by the build of this key. An aborted build keeps the lock until its last blocking step has ended. The
-    /// next build in the same directory waits for it.
-    place: Arc<tokio::sync::Mutex<()>>,
-}
-
-#[derive(Debug)]
-enum BuildState {
-    Building { outcome: watch::Receiver<Option<BuildResult>>, interest: Weak<Interest> },
-    Failed { at: Instant, error: EnvironmentError },
-}
-
-/// Shared by all jobs that wait for a build. When the last one drops it, the build is aborted.
-#[derive(Debug)]
-struct Interest {
-    build: AbortHandle,
-}
-
-impl Drop for Interest {
-    fn drop(&mut self) {
-        self.build.abort();
-    }
-}
-
 impl Environments {
     /// Opens the environments in `dir`, and creates the directory if necessary. Removes incomplete environments of an
     /// earlier daemon. `fnode` is the path of the program that runs the builds. Blocks.
@@ -270,6 +233,13 @@ impl Environments {
         let result = follow(outcome, &log_file, log).await;
         drop(interest);
         result.map(Some)
+    }
+
+    /// The environment `id`, which [`Self::ensure`] has just returned. Its files are checked again unless jobs cannot
+    /// change them. Blocks.
+    #[must_use]
+    pub fn recall(&self, id: &str, is_read_only: bool) -> Option<Arc<Environment>> {
+        if is_read_only { self.inner.hold(id) } else { self.inner.ready(id) }
     }
 
     /// Returns the interpreter for this version, for example `3.11`. If `version` is empty, returns the default
@@ -428,7 +398,7 @@ impl EnvironmentsInner {
         }))
     }
 
-    /// Returns the complete environment of this key and marks it as in use. The lock prevents its removal in between.
+    /// Returns the complete environment of this key, if its files are intact.
     fn ready(&self, key: &str) -> Option<Arc<Environment>> {
         self.store.complete(key)?;
         if !self.store.is_intact(key) {
@@ -437,6 +407,11 @@ impl EnvironmentsInner {
             self.trim_caches(0);
             return None;
         }
+        self.hold(key)
+    }
+
+    /// Marks a complete environment as in use. The lock prevents its removal in between.
+    fn hold(&self, key: &str) -> Option<Arc<Environment>> {
         let mut table = self.table();
         let environment = Arc::new(self.store.get(key)?);
         // If the environment is already in use, the same value is shared, so that its users are counted together.
@@ -545,38 +520,6 @@ impl EnvironmentsInner {
                 let _ = job_files::remove_tree(cache.path());
             }
         }
-    }
-}
-
-impl BuildTable {
-    fn is_held(&mut self, key: &str) -> bool {
-        let building = self.entries.get(key).is_some_and(|entry| matches!(entry.state, BuildState::Building { .. }));
-        building || self.used.get(key).is_some_and(|held| held.strong_count() > 0)
-    }
-
-    /// Returns the reason why the packages of this key could not be installed, if this was less than `kept` ago.
-    fn failure(&self, key: &str, now: Instant, kept: Duration) -> Option<EnvironmentError> {
-        let (at, error) = self.failures.get(key)?;
-        (now.duration_since(*at) < kept).then(|| error.clone())
-    }
-
-    /// Remembers failures that the packages caused. A full disk or a missing Python is not such a failure.
-    fn note_outcome(&mut self, key: &str, result: &BuildResult, now: Instant) {
-        self.failures.retain(|_, (at, _)| now.duration_since(*at) < OPTIONAL_FAILURE_KEPT);
-        match result {
-            Err(error @ (EnvironmentError::Build { .. } | EnvironmentError::TooLong { .. })) => {
-                self.failures.insert(key.to_owned(), (now, error.clone()));
-            }
-            _ => drop(self.failures.remove(key)),
-        }
-    }
-
-    /// Removes old failures, and aborted builds that have completely stopped.
-    fn forget(&mut self, now: Instant) {
-        self.entries.retain(|_, entry| match &entry.state {
-            BuildState::Failed { at, .. } => now.duration_since(*at) < FAILURE_KEPT,
-            BuildState::Building { interest, .. } => interest.strong_count() > 0 || Arc::strong_count(&entry.place) > 1,
-        });
     }
 }
 

@@ -2,7 +2,6 @@
 //! resulting [`Ending`]. `attempts.rs` holds all attempts and sends the signals.
 
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proto::ending::{EndRequest, SIGKILL, SIGTERM, StopCause, runner_ending};
@@ -53,7 +52,6 @@ pub(super) struct Attempt {
     pub(super) oom_count: u64,
     /// The processor time that earlier jobs have used in its main process (see `reuse.rs`).
     pub(super) earlier_cpu_ms: u64,
-    pub(super) cleanup_dir: Option<PathBuf>,
     /// Whether the main process supervises a container. It passes SIGTERM on, and needs time to remove the container.
     pub(super) is_supervisor: bool,
     /// See [`crate::protocol::PAUSES_ITSELF`].
@@ -106,7 +104,6 @@ impl Attempt {
             tag,
             oom_count,
             earlier_cpu_ms: 0,
-            cleanup_dir: order.cleanup_dir.clone(),
             is_supervisor: false,
             pauses_itself: order.env.contains_key(crate::protocol::PAUSES_ITSELF),
             order: None,
@@ -241,7 +238,6 @@ mod tests {
             tag: None,
             oom_count: 7,
             earlier_cpu_ms: 0,
-            cleanup_dir: None,
             pauses_itself: false,
             order: None,
             is_supervisor: false,

@@ -19,7 +19,6 @@ use rustix::process::{Pid, Signal, test_kill_process, test_kill_process_group};
 
 use super::attempt::{Attempt, Phase};
 use super::cgroup::{Cgroup, Cgroups};
-use super::cleaner::Cleaner;
 use super::job_logs::JobLogs;
 use super::log::{note, unix_ms};
 use super::memory::{OomCount, Watchdog};
@@ -43,7 +42,7 @@ mod sessions;
 
 /// Maximum number of attempts that run at the same time. More processes would only slow each other down.
 const LIVE_MAX: usize = 4096;
-/// Maximum number of orders that wait for another attempt: one for each attempt that can run.
+/// Maximum number of orders that wait for the server of a warm start: one for each attempt that can run.
 const WAITING_MAX: usize = LIVE_MAX;
 /// Maximum number of stored endings. If the daemon does not confirm them, it cannot start more attempts.
 const ENDED_MAX: usize = 200_000;
@@ -52,7 +51,6 @@ const ENDED_MAX: usize = 200_000;
 pub(super) struct AttemptTable {
     spawner: Spawner,
     cgroups: Option<Cgroups>,
-    cleaner: Cleaner,
     pub(super) logs: JobLogs,
     waiting: WaitingOrders,
     warm: WarmStarts,
@@ -91,7 +89,6 @@ impl AttemptTable {
         Self {
             spawner,
             cgroups,
-            cleaner: Cleaner::default(),
             logs: JobLogs::new(),
             waiting: WaitingOrders::default(),
             warm: WarmStarts::default(),
@@ -163,8 +160,7 @@ impl AttemptTable {
             .min()
     }
 
-    /// Starts an attempt, or queues it until its predecessor has ended. If the attempt is already known, repeats its
-    /// last event.
+    /// Starts an attempt. If it is already known, repeats its last event.
     pub(super) fn start(&mut self, order: JobOrder, now: Instant) {
         let id = order.start.attempt;
         if let Some(attempt) = self.live.get(&id) {
@@ -173,17 +169,8 @@ impl AttemptTable {
         } else if let Some(ended) = self.ended.get(&id) {
             self.is_urgent = true;
             self.events.push(Event::Ended(ended.clone()));
-        } else if self.waiting.contains(id) {
-            if order.start.after.is_none() {
-                self.waiting.release(id);
-            }
-        } else {
-            let is_pending = |after: &AttemptId| self.live.contains_key(after) || self.waiting.contains(*after);
-            match order.start.after.filter(is_pending) {
-                Some(after) if self.waiting.len() < WAITING_MAX => self.waiting.add(order, after),
-                Some(_) => self.refuse(id, system("too many attempts are waiting in the runner")),
-                None => self.start_now(order, now),
-            }
+        } else if !self.waiting.contains(id) {
+            self.start_now(order, now);
         }
     }
 
@@ -194,31 +181,11 @@ impl AttemptTable {
             self.events.push(Event::Ended(ended.clone()));
         } else if self.live.contains_key(&id) {
             self.begin_stop(id, StopCause::Daemon, grace, now);
-        } else if let Some(order) = self.waiting.remove(id) {
-            self.clean_unstarted(order);
+        } else if self.waiting.remove(id) {
             self.report(never_started(id, Ending::Stopped));
         } else {
             self.is_urgent = true;
             self.events.push(Event::Unknown(id));
-        }
-    }
-
-    /// Stops an attempt if it still waits for its predecessor.
-    pub(super) fn withdraw(&mut self, id: AttemptId, now: Instant) {
-        if self.waiting.is_successor(id) {
-            self.stop(id, Duration::ZERO, now);
-        }
-    }
-
-    /// Drops the orders that wait for another attempt, without an event. When their daemon is gone, the coordinator
-    /// gives their jobs to other nodes.
-    pub(super) fn cancel_successors(&mut self) {
-        self.waiting.take_successors().into_iter().for_each(|order| self.clean_unstarted(order));
-    }
-
-    fn clean_unstarted(&mut self, order: JobOrder) {
-        if let Some(directory) = order.start.cleanup_dir {
-            self.cleaner.remove(directory);
         }
     }
 
@@ -342,7 +309,7 @@ impl AttemptTable {
         self.on_time(now);
     }
 
-    /// Starts the attempts whose predecessor has ended, or whose server is ready.
+    /// Starts the attempts whose server is ready.
     fn start_ready(&mut self, now: Instant) {
         while let Some(order) = self.waiting.next_ready(|key| self.warm.is_pending(key)) {
             self.start_now(order, now);
@@ -531,7 +498,6 @@ impl AttemptTable {
     fn report(&mut self, ended: Ended) {
         self.is_urgent = true;
         self.logs.close(ended.attempt);
-        self.waiting.on_ended(ended.attempt);
         self.events.push(Event::Ended(ended.clone()));
         // An attempt that was rejected because of this limit is reported, but not stored.
         if self.ended.len() < ENDED_MAX + LIVE_MAX {

@@ -110,16 +110,13 @@ impl AttemptTable {
         self.draining.remove(&id);
         self.reuse.busy.remove(&id);
         let ended = attempt.ended(|| self.oom_count.now(now));
-        if let Some(request) = attempt.request.filter(|_| attempt.cleanup_dir.is_none()) {
+        if let Some(request) = attempt.request {
             let exit = attempt.exit_of_main(|| self.oom_count.now(now));
             self.exits
                 .store(id, &[EndFact::Requested(request), EndFact::Exited(exit), end_facts::of_end(&ended, false)]);
         }
         if let (Some(group), Some(cgroups)) = (attempt.cgroup.take(), &mut self.cgroups) {
             cgroups.give_back(group);
-        }
-        if let Some(directory) = attempt.cleanup_dir {
-            self.cleaner.remove(directory);
         }
         self.report(ended);
     }

@@ -10,7 +10,6 @@
 mod attempt;
 mod attempts;
 mod cgroup;
-mod cleaner;
 mod confine;
 mod confined;
 mod connection;

@@ -227,7 +227,6 @@ impl RunnerServer {
         note(format_args!("daemon {} is connected", welcomed.unwrap_or_default()));
         // Remaining messages of the old connection are ignored, because the new daemon requests the complete list.
         self.connection = Some(connection);
-        self.attempts.cancel_successors();
         self.events.clear();
         self.events_due = None;
         self.daemon.on_connected(Instant::now());
@@ -259,7 +258,7 @@ impl RunnerServer {
             ToRunner::Pause { attempts, lease_ms } => {
                 self.attempts.pause(&attempts, Duration::from_millis(lease_ms), now);
             }
-            ToRunner::Withdraw(attempt) => self.attempts.withdraw(attempt, now),
+            ToRunner::Withdraw(_) => {}
             ToRunner::SetTimeout { attempt, timeout_s } => {
                 self.attempts.set_timeout(attempt, Duration::from_secs(timeout_s));
             }
@@ -281,7 +280,6 @@ impl RunnerServer {
                 self.ends_when_idle = true;
             }
             ToRunner::Goodbye => {
-                self.attempts.cancel_successors();
                 self.daemon.on_goodbye();
             }
         }
@@ -338,7 +336,6 @@ impl RunnerServer {
     fn disconnect(&mut self, error: &ConnectionError, now: Instant) {
         note(format_args!("the connection to the daemon ended: {error}"));
         self.connection = None;
-        self.attempts.cancel_successors();
         self.daemon.on_disconnected(now);
     }
 

@@ -15,15 +15,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytecode::Compiler;
-use exec::file_stats::{self, FileStat, FileStats};
+use exec::file_stats::{self, FileStats};
 
 /// They run at the start of Python in jobs. They are not installed, because the first would replace a user's own.
 const STARTUP_MODULES: [&str; 2] = ["sitecustomize.py", "_fnode_packages.py"];
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
-/// A job that starts after this time begins the next check in a thread. While many jobs start, none waits for a check.
-const CHECKED_AHEAD_AFTER: Duration = Duration::from_millis(80);
 /// Number of Python jobs after which the package is compiled. That takes about a second, which is about as long as
 /// these jobs have spent on compiling parts of it.
 const COMPILED_AFTER_JOBS: u64 = 5;
@@ -43,8 +41,6 @@ pub struct Unpacked {
 struct LastCheck {
     at: Instant,
     files: FileStats,
-    /// Whether a thread has begun the next check.
-    has_next: bool,
 }
 
 impl Unpacked {
@@ -54,7 +50,7 @@ impl Unpacked {
     /// The I/O error.
     pub fn open(package: EmbeddedFiles, dir: &Path) -> io::Result<Self> {
         let place = unpack(&package, dir)?;
-        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)?, has_next: false };
+        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)? };
         Ok(Self {
             package,
             dir: dir.to_owned(),
@@ -64,19 +60,14 @@ impl Unpacked {
         })
     }
 
-    /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first.
-    pub fn path(self: &Arc<Self>) -> &Path {
+    /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first. Blocks.
+    pub fn path(&self) -> &Path {
         let mut last = lock(&self.last_check);
-        let age = last.at.elapsed();
-        if age >= CHECKED_FOR {
+        if last.at.elapsed() >= CHECKED_FOR {
             if let Err(error) = self.check(&mut last.files) {
                 tracing::warn!(%error, "cannot check the Python package foundations; jobs may import changed files");
             }
-            (last.at, last.has_next) = (Instant::now(), false);
-        } else if age >= CHECKED_AHEAD_AFTER && !std::mem::replace(&mut last.has_next, true) {
-            let package = self.clone();
-            // Without the thread, a later job does the check.
-            let _ = std::thread::Builder::new().name("sdk-check".to_owned()).spawn(move || package.check_ahead());
+            last.at = Instant::now();
         }
         &self.place
     }
@@ -85,22 +76,6 @@ impl Unpacked {
     #[must_use]
     pub fn protected_path(&self) -> &Path {
         &self.place
-    }
-
-    /// Checks the package like [`Self::path`], and returns the time at which that check expires.
-    pub fn checked_until(self: &Arc<Self>) -> Instant {
-        self.path();
-        lock(&self.last_check).at + CHECKED_FOR
-    }
-
-    /// Renews the last check if no file has changed. Otherwise that check expires, and a job restores the files. Blocks.
-    fn check_ahead(&self) {
-        let began = Instant::now();
-        let found = file_stats::look(&self.place);
-        let mut last = lock(&self.last_check);
-        if found.is_ok_and(|found| found == last.files) {
-            (last.at, last.has_next) = (last.at.max(began), false);
-        }
     }
 
     /// Counts a job that is about to start. After a few Python jobs, the package is compiled in a thread.
@@ -128,7 +103,7 @@ impl Unpacked {
             let mut last = lock(&self.last_check);
             // The directory may exist already. Other errors also make the write fail.
             let _ = path.parent().map(fs::create_dir);
-            let stat = FileStat::from(&write_read_only(&path, &compiled)?.metadata()?);
+            let stat = job_files::Stamp::of(&write_read_only(&path, &compiled)?.metadata()?);
             last.files.insert(name, stat);
         }
         Ok(())
@@ -259,16 +234,6 @@ mod tests {
     }
 
     #[test]
-    fn a_check_ahead_renews_the_last_one() {
-        let dir = tempfile::tempdir().unwrap();
-        let package = Unpacked::open(assets::python_package(), dir.path()).unwrap();
-        let before = Instant::now();
-        lock(&package.last_check).at = before.checked_sub(CHECKED_FOR).unwrap();
-        package.check_ahead();
-        assert!(lock(&package.last_check).at >= before);
-    }
-
-    #[test]
     fn changes_by_a_job_do_not_affect_later_jobs() {
         let dir = tempfile::tempdir().unwrap();
         let mut package = Arc::new(Unpacked::open(assets::python_package(), dir.path()).unwrap());
@@ -287,11 +252,8 @@ mod tests {
                 // Pretend that the last job started a while ago.
                 let earlier = Instant::now().checked_sub(CHECKED_FOR).unwrap();
                 lock(&package.last_check).at = earlier;
-                package.check_ahead();
             }
-            let before = Instant::now();
-            let (until, place) = (package.checked_until(), &package.place);
-            assert!(is_restarted || until >= before + CHECKED_FOR);
+            let place = package.path();
             assert_eq!(fs::read(&init).unwrap(), whole);
             assert!(!compiled.exists() && place.join("foundations_orbit/__init__.py").exists());
         }

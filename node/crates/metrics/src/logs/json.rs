@@ -66,7 +66,7 @@ pub(super) fn is_candidate(name: &str, ending: &str) -> bool {
 }
 
 /// A quick test for a small file.
-pub(super) fn may_have_metrics(name: &str, content: &[u8]) -> bool {
+fn may_have_metrics(name: &str, content: &[u8]) -> bool {
     mentions(name, "metric") || is_metric(&String::from_utf8_lossy(content))
 }
 

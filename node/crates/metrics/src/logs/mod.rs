@@ -28,7 +28,6 @@ use serde_json::Value;
 use crate::line::LINE_MAX;
 use crate::reader::FILE_MAX;
 use batch::LineBatch;
-pub use search::may_be_log;
 use search::{LogFile, LogFormat, LogVersion};
 
 /// The pause between two searches is this many times as long as the last one.

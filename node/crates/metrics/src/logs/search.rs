@@ -114,16 +114,6 @@ pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern]) -> Vec<LogFile>
     files
 }
 
-/// Whether a file that the user has not named may give values. A table needs a header and a row.
-#[must_use]
-pub fn may_be_log(name: &str, content: &[u8]) -> bool {
-    format_of(name).is_some_and(|format| match format {
-        LogFormat::Table => content.trim_ascii_end().iter().any(|byte| b"\r\n".contains(byte)),
-        LogFormat::Json => json::may_have_metrics(name, content),
-        _ => true,
-    })
-}
-
 fn format_of(name: &str) -> Option<LogFormat> {
     let ending = name.rsplit_once('.').map_or("", |(_, ending)| ending);
     if name.contains("tfevents") {

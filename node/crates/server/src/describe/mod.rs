@@ -5,6 +5,7 @@ pub(crate) mod cached_run;
 mod endings;
 pub(crate) mod estimate;
 pub(crate) mod owner;
+mod times;
 
 use std::collections::BTreeMap;
 
@@ -478,6 +479,7 @@ fn attempts(group: &GroupRecord, job: &JobRecord, names: &Names) -> Vec<AttemptI
             counts: counts == Some(*key),
             cpu_ms: finished.map_or(0, |finished| finished.usage.cpu_ms),
             memory_max_bytes: finished.map_or(0, |finished| finished.usage.memory_max_bytes),
+            times: finished.and_then(|finished| times::of_attempt(group, job, finished)),
             runtime_info: None,
             log_bytes: finished.and_then(|finished| finished.log.as_ref()).map(|log| log.size),
             ranks: job.other_ranks(*key).map(|(key, attempt)| rank(key, attempt, names)).collect(),

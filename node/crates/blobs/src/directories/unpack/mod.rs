@@ -21,17 +21,17 @@ use crate::directories::times::Checkout;
 use crate::error::{UnpackError, at};
 use crate::store::ingest::{Copying, ahead};
 use crate::store::packs::runs::{PackedRuns, RUN_BLOBS};
-use crate::store::stamp::Stamp;
 use crate::store::tree::WHOLE_MAX;
 use crate::store::verified::{hash_from_start, hash_of};
 use crate::threads::in_parallel;
+use job_files::Stamp;
 
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 const FILES_PER_THREAD: usize = 64;
 
 /// The times of unpacked files: `times`, and then a whole second in the past. Any later write changes the time,
 /// also if it writes the same content. [`BlobStore::collect_outputs`] therefore does not need to read unchanged files.
-pub(super) fn or_past(times: &[SystemTime]) -> impl Iterator<Item = SystemTime> {
+fn or_past(times: &[SystemTime]) -> impl Iterator<Item = SystemTime> {
     let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     times
         .iter()
@@ -70,7 +70,6 @@ impl BlobStore {
         let mut aside = name.to_owned();
         aside.push(format!(".partial-{}-{}", std::process::id(), rand::random::<u32>()));
         let aside = Aside(parent.join(aside));
-        fs::create_dir(&aside.0).map_err(at("create", &aside.0))?;
         let cache = self.write_tree(manifest, &aside.0, checkout)?;
         // The system only allows this rename to replace an empty directory.
         fs::rename(&aside.0, dest).map_err(|source| match source.kind() {
@@ -80,10 +79,11 @@ impl BlobStore {
             _ => at("create", dest)(source).into(),
         })?;
         // The cache is optional. Without it, collecting the outputs of the job must read more files.
-        if let Err(error) = fs::canonicalize(dest).map_err(at("find", dest)).and_then(|dest| cache.save(self, &dest)) {
-            tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle");
-        } else if let Some(checkout) = checkout {
-            self.lend(dest, manifest, checkout);
+        let real = fs::canonicalize(dest).map_err(at("find", dest));
+        match (real.and_then(|real| cache.save(self, &real).map(|()| real)), checkout) {
+            (Err(error), _) => tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle"),
+            (Ok(real), Some(checkout)) => self.lend(dest, &real, manifest, checkout),
+            (Ok(_), None) => {}
         }
         Ok(())
     }
@@ -112,8 +112,9 @@ impl BlobStore {
     ) -> Result<StatCache, UnpackError> {
         let (files, mut stamps) = (&manifest.files, vec![None; manifest.files.len()]);
         let times = checkout.map(|checkout| self.times_with_inputs(checkout, manifest)).unwrap_or_default();
-        for (at, stamp) in checkout.and_then(|it| self.take_spare(manifest, &times, it, root)).unwrap_or_default() {
-            stamps[at] = Some(stamp);
+        match checkout.and_then(|it| self.take_spare(manifest, &times, it, root)) {
+            Some(right) => right.into_iter().for_each(|(at, stamp)| stamps[at] = Some(stamp)),
+            None => fs::create_dir(root).map_err(at("create", root))?,
         }
         let missing: Vec<_> = (0..files.len()).zip(or_past(&times)).filter(|&(at, _)| stamps[at].is_none()).collect();
         let entries = || missing.iter().map(|&(at, _)| &files[at]);
@@ -122,7 +123,7 @@ impl BlobStore {
             .inner
             .space
             .reserve(root.parent().unwrap_or(root), entries().map(crate::directories::manifests::size_of).sum())?;
-        make_directories(manifest, root)?;
+        make_directories(entries(), root)?;
         let writer =
             Writer { store: self, root, owner: checkout.and_then(|it| it.owner), can_share: AtomicBool::new(true) };
         let write = |group: &&[(usize, SystemTime)]| -> Result<Vec<_>, UnpackError> {
@@ -228,9 +229,9 @@ impl Drop for Aside {
     }
 }
 
-pub(super) fn make_directories(manifest: &Manifest, root: &Path) -> Result<(), UnpackError> {
+fn make_directories<'a>(files: impl Iterator<Item = &'a ManifestFile>, root: &Path) -> Result<(), UnpackError> {
     let mut made = BTreeSet::new();
-    for file in &manifest.files {
+    for file in files {
         let directory = match &file.kind {
             FileKind::EmptyDirectory => Some(file.path.as_str()),
             _ => file.path.rsplit_once('/').map(|(directory, _)| directory),
@@ -247,7 +248,7 @@ fn mode(is_executable: bool) -> u32 {
     if is_executable { 0o755 } else { 0o644 }
 }
 
-pub(super) fn create_file(
+fn create_file(
     path: &Path,
     is_executable: bool,
     dated: SystemTime,

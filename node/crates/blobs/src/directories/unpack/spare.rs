@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use proto::blob::{FileKind, path_text};
@@ -18,86 +19,119 @@ use rustix::fs::OFlags;
 use crate::BlobStore;
 use crate::directories::stat_cache::{StatCache, cache_path};
 use crate::directories::times::Checkout;
-use crate::store::stamp::Stamp;
 use crate::threads::{in_parallel, lock};
+use job_files::Stamp;
 
-/// A directory with fewer files and fewer bytes is made again in a few milliseconds.
+/// Fewer files and fewer bytes are made again in less time than the search for processes that still use them takes.
 const FILES_MIN: usize = 256;
 const BYTES_MIN: u64 = 16 << 20;
+/// Further directories stay only as long as the short jobs of an array need them.
 const SPARE_MAX: usize = 16;
+const SURPLUS_KEPT: Duration = Duration::from_secs(5);
 const UNUSED_MAX: Duration = Duration::from_secs(1_800);
 /// ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. On tmpfs, a write to a mapped file may change none of its times.
 const SHOWS_WRITES: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
 /// The flags that the file system itself sets as a directory grows: index, extents and inline data.
 const LAYOUT_FLAGS: u32 = 0x1000 | 0x8_0000 | 0x1000_0000;
-/// The entries of a spare directory: the files, their stat cache, and a directory as a new one is made.
-const FILES: &str = "files";
-const STAMPS: &str = "stamps";
-const MODEL: &str = "model";
 
 #[derive(Default)]
 pub(crate) struct SpareFiles {
-    /// The directories of jobs that are worth keeping.
-    lent: BTreeMap<PathBuf, Checkout>,
+    /// The directories of jobs.
+    lent: BTreeMap<PathBuf, UnpackedFiles>,
     /// From oldest to newest.
     idle: Vec<SpareDirectory>,
+    root: Weak<SpareRoot>,
 }
 
-/// It is removed when this value is dropped.
-struct SpareDirectory {
-    dir: PathBuf,
-    of: Checkout,
+/// What a job has got.
+#[derive(Clone)]
+struct UnpackedFiles {
+    checkout: Checkout,
+    stat_cache: PathBuf,
+    files: usize,
     bytes: u64,
+}
+
+struct SpareDirectory {
+    dir: RemovedOnDrop,
+    of: UnpackedFiles,
+    stat_cache: RemovedOnDrop,
     since: Instant,
+    root: Arc<SpareRoot>,
 }
 
-impl Drop for SpareDirectory {
+/// The parent of all spare directories, which only the node can enter.
+struct SpareRoot {
+    dir: RemovedOnDrop,
+    /// The properties of a new directory in it.
+    model: fs::Metadata,
+    attributes: (Option<usize>, Option<u32>),
+}
+
+struct RemovedOnDrop(PathBuf);
+
+impl Drop for RemovedOnDrop {
     fn drop(&mut self) {
-        let _ = job_files::remove_tree(&self.dir);
+        job_files::remove_or_log(&self.0);
     }
-}
-
-fn is_worth_keeping(manifest: &Manifest) -> bool {
-    manifest.files.len() >= FILES_MIN || manifest.total_bytes() >= BYTES_MIN
 }
 
 impl BlobStore {
-    pub(super) fn lend(&self, dir: &Path, manifest: &Manifest, checkout: &Checkout) {
-        if is_worth_keeping(manifest)
-            && rustix::fs::statfs(dir).is_ok_and(|it| SHOWS_WRITES.contains(&(it.f_type as u32)))
-            && dir.metadata().is_ok_and(|meta| meta.ctime_nsec() != 0)
-        {
-            lock(&self.directories.spare).lent.insert(dir.to_owned(), checkout.clone());
-        }
+    /// `real` is the canonical path of `dir`.
+    pub(super) fn lend(&self, dir: &Path, real: &Path, manifest: &Manifest, checkout: &Checkout) {
+        let stat_cache = cache_path(self, real);
+        let files = manifest.files.len();
+        lock(&self.directories.spare).lent.insert(
+            dir.to_owned(),
+            UnpackedFiles { checkout: checkout.clone(), stat_cache, files, bytes: manifest.total_bytes() },
+        );
     }
 
-    /// Moves the unchanged files of `work` into a new directory in `parent`, if they are worth it. Its job must have ended.
-    pub fn keep_spare(&self, work: &Path, parent: &Path) {
-        let Some(of) = lock(&self.directories.spare).lent.get(work).cloned() else { return };
-        let keep = || {
-            if job_files::is_in_use(work) {
-                return Err(io::Error::other("a process has outlived it"));
+    /// Moves the unchanged files of ended jobs into a directory in `parent`, if they are worth it. Each of `dirs` has
+    /// the files of one job in its entry `name`.
+    pub fn keep_spare(&self, dirs: &[&PathBuf], name: &str, parent: &Path) {
+        let find = |work: PathBuf| lock(&self.directories.spare).lent.get(&work).cloned().map(|of| (work, of));
+        let ended = Vec::from_iter(dirs.iter().filter_map(|dir| find(dir.join(name))));
+        let is_worth_it = ended.iter().map(|(_, of)| of.files).sum::<usize>() >= FILES_MIN
+            || ended.iter().map(|(_, of)| of.bytes).sum::<u64>() >= BYTES_MIN;
+        let open = (is_worth_it && shows_writes(parent)).then(|| job_files::OpenPaths::below(name));
+        for (work, of) in ended {
+            let stat_cache = RemovedOnDrop(of.stat_cache.clone());
+            let is_free = open.as_ref().is_some_and(|open| !open.lead_into(&work));
+            let kept = is_free.then(|| self.set_spare_aside(&work, of, stat_cache, parent)).transpose().unwrap_or_else(
+                |error| {
+                    tracing::debug!(%error, "cannot keep the files of a job for the next");
+                    None
+                },
+            );
+            let mut all = lock(&self.directories.spare);
+            // An erasure may have come in between.
+            if all.lent.remove(&work).is_some() {
+                all.idle.extend(kept);
             }
-            let dir = parent.join(format!("spare-{:016x}", rand::random::<u64>()));
-            fs::DirBuilder::new().mode(job_files::OWN).create(&dir)?;
-            let mut spare = SpareDirectory { dir, of, bytes: 0, since: Instant::now() };
-            fs::copy(cache_path(self, &fs::canonicalize(work)?), spare.dir.join(STAMPS))?;
-            fs::create_dir(spare.dir.join(MODEL))?;
-            fs::rename(work, spare.dir.join(FILES))?;
-            let known = StatCache::load_file(&spare.dir.join(STAMPS));
-            let size = |path: &str, meta: &fs::Metadata| known.get(path, &Stamp::of(meta)).map(|_| meta.blocks() * 512);
-            spare.bytes = spare.prune(|dir| known.has_below(dir), size)?.into_iter().sum();
-            io::Result::Ok(spare)
-        };
-        let kept = keep().inspect_err(|error| tracing::debug!(%error, "cannot keep the files of a job for the next"));
-        let mut all = lock(&self.directories.spare);
-        // An erasure may have come in between.
-        if all.lent.remove(work).is_some() {
-            all.idle.extend(kept);
         }
     }
 
-    /// Replaces the empty directory `dest` by a spare one. Returns the stamp of each entry that is right already.
+    fn set_spare_aside(
+        &self,
+        work: &Path,
+        of: UnpackedFiles,
+        stat_cache: RemovedOnDrop,
+        parent: &Path,
+    ) -> io::Result<SpareDirectory> {
+        let root = lock(&self.directories.spare).root.upgrade();
+        let root = root.map_or_else(|| SpareRoot::create(parent).map(Arc::new), Ok)?;
+        lock(&self.directories.spare).root = Arc::downgrade(&root);
+        let dir = RemovedOnDrop(root.dir.0.join(format!("{:016x}", rand::random::<u64>())));
+        fs::rename(work, &dir.0)?;
+        let mut spare = SpareDirectory { dir, of, stat_cache, since: Instant::now(), root };
+        let known = StatCache::load_file(&spare.stat_cache.0);
+        let size = |path: &str, meta: &fs::Metadata| known.get(path, &Stamp::of(meta)).map(|_| meta.blocks() * 512);
+        spare.of.bytes = spare.prune(|dir| known.has_below(dir), size)?.into_iter().sum();
+        Ok(spare)
+    }
+
+    /// Moves a spare directory to `dest`. Returns the stamp of each entry that is right already.
     pub(super) fn take_spare(
         &self,
         manifest: &Manifest,
@@ -107,12 +141,15 @@ impl BlobStore {
     ) -> Option<Vec<(usize, Stamp)>> {
         let mut all = lock(&self.directories.spare);
         let fits = |it: &SpareDirectory| {
-            (&it.of.user, &it.of.project, it.of.owner) == (&checkout.user, &checkout.project, checkout.owner)
+            let last = &it.of.checkout;
+            (&last.user, &last.project, last.owner) == (&checkout.user, &checkout.project, checkout.owner)
+                && it.of.files <= 4 * manifest.files.len()
         };
-        let at = all.idle.iter().rposition(fits).filter(|_| is_worth_keeping(manifest))?;
+        let of_array = all.idle.iter().rposition(|it| it.of.checkout.submission == checkout.submission && fits(it));
+        let at = of_array.or_else(|| all.idle.iter().rposition(fits)).filter(|_| !manifest.files.is_empty())?;
         let spare = all.idle.remove(at);
         drop(all);
-        let known = StatCache::load_file(&spare.dir.join(STAMPS));
+        let known = StatCache::load_file(&spare.stat_cache.0);
         let is_known = |path: &str, id: ContentId| known.stamp(path).is_some_and(|it| known.get(path, it) == Some(id));
         let mut samples = manifest.files.iter().step_by(manifest.files.len().div_ceil(FILES_MIN));
         if !samples.any(|it| matches!(it.kind, FileKind::File { content, .. } if is_known(&it.path, content))) {
@@ -128,7 +165,7 @@ impl BlobStore {
             (is_as_new && meta.nlink() == 1 && known.get(path, &stamp) == Some(content)).then_some((at, stamp))
         };
         let right = spare.prune(|dir| !manifest.below(dir).is_empty(), check).ok()?;
-        fs::rename(spare.dir.join(FILES), dest).ok().map(|()| right)
+        fs::rename(&spare.dir.0, dest).ok().map(|()| right)
     }
 
     /// Whether [`Self::limit_spare`] has anything to look at.
@@ -141,11 +178,12 @@ impl BlobStore {
     /// Removes the spare directories that are old, and the oldest ones beyond `bytes_max`.
     pub fn limit_spare(&self, bytes_max: u64) {
         let mut all = lock(&self.directories.spare);
-        let (mut count, mut bytes) = (all.idle.len(), all.idle.iter().map(|it| it.bytes).sum::<u64>());
+        let (mut count, mut bytes) = (all.idle.len(), all.idle.iter().map(|it| it.of.bytes).sum::<u64>());
         let must_go = |it: &mut SpareDirectory| {
-            let goes = count > SPARE_MAX || bytes > bytes_max || it.since.elapsed() > UNUSED_MAX;
+            let goes =
+                bytes > bytes_max || it.since.elapsed() > if count > SPARE_MAX { SURPLUS_KEPT } else { UNUSED_MAX };
             if goes {
-                (count, bytes) = (count - 1, bytes - it.bytes);
+                (count, bytes) = (count - 1, bytes - it.of.bytes);
             }
             goes
         };
@@ -169,9 +207,8 @@ impl SpareDirectory {
         is_needed: impl Fn(&str) -> bool + Sync,
         check: impl Fn(&str, &fs::Metadata) -> Option<T> + Sync,
     ) -> io::Result<Vec<T>> {
-        let model = File::open(self.dir.join(MODEL))?;
         let visit = |(dir, prefix): &(PathBuf, String)| {
-            renew_directory(dir, &model)?;
+            self.root.renew(dir)?;
             let (mut below, mut kept) = (Vec::new(), Vec::new());
             for entry in fs::read_dir(dir)? {
                 let entry = entry?;
@@ -186,7 +223,7 @@ impl SpareDirectory {
             }
             io::Result::Ok((below, kept))
         };
-        let (mut level, mut all) = (vec![(self.dir.join(FILES), String::new())], Vec::new());
+        let (mut level, mut all) = (vec![(self.dir.0.clone(), String::new())], Vec::new());
         while !level.is_empty() {
             in_parallel(&std::mem::take(&mut level), 8, visit, |_, visited| {
                 visited.map(|(below, kept)| {
@@ -199,14 +236,35 @@ impl SpareDirectory {
     }
 }
 
-/// Makes `dir` like the new directory `model`. It then belongs to the node, so no user can replace an entry by a link.
-fn renew_directory(dir: &Path, model: &File) -> io::Result<()> {
-    let flags = (OFlags::DIRECTORY | OFlags::NOFOLLOW).bits().cast_signed();
-    let (dir, new) = (File::options().read(true).custom_flags(flags).open(dir)?, model.metadata()?);
-    fchown(&dir, Some(new.uid()), Some(new.gid()))?;
-    dir.set_permissions(new.permissions())?;
-    dir.set_modified(SystemTime::now())?;
-    let flags = |file: &File| rustix::fs::ioctl_getflags(file).ok().map(|flags| flags.bits() & !LAYOUT_FLAGS);
-    let attributes = |file: &File| (rustix::fs::flistxattr_query(file).ok(), flags(file));
-    if attributes(&dir) == attributes(model) { Ok(()) } else { Err(io::Error::other("a job has set attributes")) }
+impl SpareRoot {
+    fn create(parent: &Path) -> io::Result<Self> {
+        let dir = RemovedOnDrop(parent.join(format!("spare-{:016x}", rand::random::<u64>())));
+        fs::DirBuilder::new().mode(job_files::OWN).create(&dir.0)?;
+        let model = dir.0.join("model");
+        let model = fs::create_dir(&model).and_then(|()| File::open(&model))?;
+        Ok(Self { dir, attributes: attributes(&model), model: model.metadata()? })
+    }
+
+    /// Makes `dir` like a new directory. It then belongs to the node, so no user can replace an entry by a link.
+    fn renew(&self, dir: &Path) -> io::Result<()> {
+        let flags = (OFlags::DIRECTORY | OFlags::NOFOLLOW).bits().cast_signed();
+        let dir = File::options().read(true).custom_flags(flags).open(dir)?;
+        let rights = |meta: &fs::Metadata| (meta.uid(), meta.gid(), meta.mode());
+        if rights(&dir.metadata()?) != rights(&self.model) {
+            fchown(&dir, Some(self.model.uid()), Some(self.model.gid()))?;
+            dir.set_permissions(self.model.permissions())?;
+        }
+        dir.set_modified(SystemTime::now())?;
+        if attributes(&dir) == self.attributes { Ok(()) } else { Err(io::Error::other("a job has set attributes")) }
+    }
+}
+
+fn attributes(dir: &File) -> (Option<usize>, Option<u32>) {
+    let flags = rustix::fs::ioctl_getflags(dir).ok().map(|flags| flags.bits() & !LAYOUT_FLAGS);
+    (rustix::fs::flistxattr_query(dir).ok(), flags)
+}
+
+fn shows_writes(dir: &Path) -> bool {
+    rustix::fs::statfs(dir).is_ok_and(|it| SHOWS_WRITES.contains(&(it.f_type as u32)))
+        && dir.metadata().is_ok_and(|meta| meta.ctime_nsec() != 0)
 }

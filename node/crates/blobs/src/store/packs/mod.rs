@@ -13,7 +13,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use proto::ContentId;
@@ -21,7 +22,7 @@ use proto::ContentId;
 use crate::threads::lock;
 use format::{PackRecord, decode_index, encode_index, scan};
 
-/// Larger blobs are files of their own.
+/// Larger blobs are files of their own, which linked directories share. Only those of small results are packed, too.
 pub(crate) const PACKED_MAX: u64 = 16 << 10;
 /// A pack of this size takes no more blobs. The removal of one blob rewrites about this much.
 const FULL: u32 = 8 << 20;
@@ -39,6 +40,8 @@ pub(crate) struct Packs {
     state: Mutex<PackState>,
     syncing: Mutex<()>,
     rewriting: Mutex<()>,
+    /// Whether [`Self::sync_promised`] has work.
+    is_awaited: AtomicBool,
 }
 
 #[derive(Default)]
@@ -57,6 +60,10 @@ struct PackState {
     /// The blobs that the disk has not returned, by their packs.
     unreadable: BTreeMap<u32, Vec<PackRecord>>,
     last_number: u32,
+    /// Whether a blob that is not durable yet was promised to be.
+    has_promised: bool,
+    /// Set for good when a sync has failed meanwhile.
+    has_broken_promise: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -102,7 +109,7 @@ impl Packs {
     /// Reads the packs in `dir`. `on_damaged` gets what a crash or the disk has left of a blob.
     pub(crate) fn open(dir: &Path, mut on_damaged: impl FnMut(ContentId, &[u8])) -> io::Result<Self> {
         let (state, syncing, rewriting) = Default::default();
-        let packs = Self { dir: dir.to_owned(), state, syncing, rewriting };
+        let packs = Self { dir: dir.to_owned(), state, syncing, rewriting, is_awaited: false.into() };
         let names = if dir.try_exists()? { fs::read_dir(dir)?.collect::<io::Result<_>>()? } else { Vec::new() };
         let numbers = names.iter().filter_map(|entry| entry.path().file_stem()?.to_str()?.parse().ok());
         for number in numbers.collect::<BTreeSet<u32>>() {
@@ -304,7 +311,31 @@ impl Packs {
 
     /// Makes all blobs durable. Callers that wait share the next sync. The blobs of a failed one are no longer here.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        let _turn = lock(&self.syncing);
+        self.sync_in(&lock(&self.syncing))
+    }
+
+    pub(crate) fn promise(&self) {
+        lock(&self.state).has_promised = true;
+        self.is_awaited.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn sync_promised(&self) -> io::Result<()> {
+        // Another caller may have begun the sync, so its end is awaited in any case.
+        if self.is_awaited.swap(false, Ordering::SeqCst) {
+            let turn = lock(&self.syncing);
+            if lock(&self.state).has_promised {
+                self.sync_in(&turn)?;
+            }
+        }
+        if self.has_broken_promise() { Err(io::Error::other("the disk has lost results of jobs")) } else { Ok(()) }
+    }
+
+    pub(crate) fn has_broken_promise(&self) -> bool {
+        lock(&self.state).has_broken_promise
+    }
+
+    fn sync_in(&self, _turn: &MutexGuard<'_, ()>) -> io::Result<()> {
+        let had_promised = std::mem::take(&mut lock(&self.state).has_promised);
         let open = Vec::from_iter(
             lock(&self.state).open.iter().map(|(&number, it)| (number, it.file.clone(), it.synced..it.records.len())),
         );
@@ -313,6 +344,7 @@ impl Packs {
             let (synced, mut state) = (if new.is_empty() { Ok(()) } else { sync() }, lock(&self.state));
             let Some(pack) = state.open.remove(&number) else { continue };
             if synced.is_err() {
+                state.has_broken_promise |= had_promised || state.has_promised;
                 pack.records[new.start..].iter().for_each(|record| state.remove_from(number, record.id));
                 return synced;
             } else if state.growing == Some(number) || pack.records.len() > new.end {

@@ -13,8 +13,8 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::format::PackRecord;
 use super::{PackPlace, Packs};
 use crate::store::packed::write_damaged;
-use crate::store::stamp::now_ns;
 use crate::threads::lock;
+use job_files::now_ns;
 
 impl Packs {
     /// Reads a blob once more before it counts as damaged. If that fails, the next rewrite sets its pack aside.

@@ -7,20 +7,19 @@ use std::time::Duration;
 use std::{fs, io};
 
 use api::version::hub::{HubCopy, MAIN};
-use proto::core_io::Run;
 use proto::feature::Feature;
 use proto::job::StartFailure;
 
 use super::layout::attempt_dir;
 use crate::error::{NodeError, system};
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::versions::Polled;
 
 const CACHE_VARIABLE: &str = "FNODE_HUB_CACHE";
 const USUAL_VARIABLE: &str = "FNODE_USUAL_HUB_CACHE";
 
 /// Makes the cache from inputs that are already on this node. Returns the variable that names it.
-pub(crate) async fn make_cache(jobs: &Jobs, run: &Run) -> Result<Option<(String, String)>, StartFailure> {
+pub(crate) async fn make_cache(jobs: &Jobs, run: &LocalAttempt) -> Result<Option<(String, String)>, StartFailure> {
     if !Feature::Hub.is_required(&run.spec.requirement) {
         return Ok(None);
     }
@@ -28,17 +27,17 @@ pub(crate) async fn make_cache(jobs: &Jobs, run: &Run) -> Result<Option<(String,
     if models.is_empty() {
         return Err(StartFailure::System("the record of its model from the Hub is gone; submit a new job".to_owned()));
     }
-    let cache = attempt_dir(&jobs.context.home, run.attempt).join("tmp/.hub");
+    let cache = attempt_dir(&run.context.home, run.attempt).join("tmp/.hub");
     fill(&cache, models).map_err(|error| system(&error))?;
     Ok(Some((CACHE_VARIABLE.to_owned(), cache.display().to_string())))
 }
 
-async fn models(jobs: &Jobs, run: &Run) -> Result<Vec<(HubCopy, PathBuf)>, NodeError> {
+async fn models(jobs: &Jobs, run: &LocalAttempt) -> Result<Vec<(HubCopy, PathBuf)>, NodeError> {
     let (mut inputs, mut models) = (proto::version::inputs(&run.spec), Vec::new());
     inputs.retain(|input| input.kind == proto::version::AssetKind::Model);
     // The job can arrive before the documents that another node has written about its models.
     if inputs.iter().any(|input| jobs.versions.hub_origins(input).is_ok_and(|all| all.is_empty())) {
-        jobs.replication.catch_up().await?;
+        run.replication.catch_up().await?;
     }
     // Of two revisions, the plain name means the one without a path of its own.
     inputs.sort_by_key(|input| !input.path.starts_with("models/"));

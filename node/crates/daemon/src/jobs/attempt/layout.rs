@@ -11,11 +11,11 @@ use proto::codec::Enveloped;
 use proto::core_io::Run;
 use proto::entry::Position;
 use proto::record::{AttemptKey, Record, RecordKey, Submitted};
-use proto::{AttemptId, GroupSpec, JobRole, Member, codec};
+use proto::{AttemptId, GroupSpec, Member, codec};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, LocalAttempt};
 use local::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR, Home};
 
 /// The parameters file of Foundations, which existing projects read.
@@ -46,6 +46,14 @@ impl Enveloped for Note {
 /// The directory of an attempt. [`proto::directory::is_of_node`] must know all entries that the node makes in it.
 pub(crate) fn attempt_dir(home: &Home, attempt: AttemptId) -> PathBuf {
     home.jobs().join(attempt.file_name())
+}
+
+/// Removes the directory of an attempt that has not started. Blocks.
+pub(crate) fn discard(run: &LocalAttempt) {
+    let dir = attempt_dir(&run.context.home, run.attempt);
+    // Work that the preparation has begun may still write there.
+    let aside = dir.with_file_name(format!("discarded-{:016x}", rand::random::<u64>()));
+    job_files::remove_or_log(if std::fs::rename(&dir, &aside).is_ok() { &aside } else { &dir });
 }
 
 pub(crate) fn sharing_link(home: &Home, attempt: AttemptId) -> PathBuf {
@@ -80,8 +88,7 @@ pub(crate) fn has_wrapper(spec: &GroupSpec) -> bool {
 
 /// The directory with the files of the job.
 pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
-    let dir = files_dir(home, run);
-    if is_bare(&run.spec) { dir } else { dir.join("work") }
+    files_dir(home, run).join("work")
 }
 
 /// The checkpoint directory of an attempt that runs.
@@ -106,44 +113,6 @@ pub(crate) fn left_checkpoint_dir(jobs: &Path, job: proto::JobId) -> PathBuf {
     }
 }
 
-/// Whether nothing must be fetched, built or looked up for the job.
-pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
-    spec.bundle.is_none() && spec.params_json.is_empty() && is_plain(spec)
-}
-
-/// Whether nothing except the bundle must be fetched, built or looked up for the job.
-pub(crate) fn is_plain(spec: &GroupSpec) -> bool {
-    let needs_role = match &spec.role {
-        JobRole::Plain | JobRole::Trial(_) | JobRole::Replica { .. } => false,
-        JobRole::Step { plan, .. } => plan.is_some(),
-        // A round that has not become a trial has a definition that cannot be read.
-        JobRole::Sweep { .. } | JobRole::Workspace(_) => true,
-    };
-    !needs_role
-        && spec.environment.is_none()
-        && spec.options.checkpoint.is_none()
-        && spec.options.resume.is_none()
-        && spec.options.cache.is_none()
-        && !proto::feature::Feature::EarlierJobs.is_required(&spec.requirement)
-        && spec.options.writes.is_none()
-        && spec.options.optional_steps.is_none()
-        && spec.options.nodes.is_none()
-        && spec.options.unknown.is_empty()
-        && spec.unreadable.is_empty()
-        && spec.secrets.is_empty()
-        && spec.image.is_none()
-        && spec.inputs.is_none()
-        && spec.requirement.data.is_empty()
-        && spec.requirement.python.is_empty()
-        && spec.requirement.gpus == 0
-}
-
-/// Whether the job is simple and leaves neither a log nor outputs. Such a job gets only one empty directory, because
-/// that can be created and removed quickly.
-pub(crate) fn is_bare(spec: &GroupSpec) -> bool {
-    is_simple(spec) && !spec.capture && !spec.keep_outputs && spec.options.warning.is_none()
-}
-
 /// Where an attempt has the manifest with which it began, if that is not its bundle.
 pub(crate) fn start_files_path(home: &Home, attempt: AttemptId) -> PathBuf {
     attempt_dir(home, attempt).join(".fnode-start")
@@ -165,13 +134,13 @@ pub(crate) fn noted_files(path: &Path) -> Option<proto::Manifest> {
     codec::decode::<proto::Manifest>(&bytes).ok().filter(|files| files.check().is_ok())
 }
 
-pub(crate) fn signed_note(jobs: &Jobs, run: &Run) -> Vec<u8> {
+pub(crate) fn signed_note(jobs: &Jobs, run: &LocalAttempt) -> Vec<u8> {
     let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
     jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note))
 }
 
-/// Finds out what an attempt of an earlier daemon runs. This is in its note. Bare attempts have no note, so the
-/// submission is used. The same holds if the note was changed. `None` if neither exists.
+/// Finds out what an attempt of an earlier daemon runs. This is in its note. If that is missing or was changed,
+/// the submission is used. `None` if neither exists.
 pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
     let path = attempt_dir(&jobs.context.home, attempt).join(NOTE_FILE);
     let signed = job_files::read(&path).unwrap_or_default();
@@ -224,8 +193,8 @@ pub fn artifacts_dir(home: &Home, attempt: AttemptId) -> PathBuf {
 }
 
 /// Writes a line into the job's log, because users look there first.
-pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
-    let path = log_path(&jobs.context.home, run.attempt);
+pub(crate) fn note_in_log(run: &LocalAttempt, text: &str) {
+    let path = log_path(&run.context.home, run.attempt);
     if let Ok(mut file) = job_files::append_to(&path, LOG_MODE) {
         let mut last = [b'\n'];
         let _ = job_files::open(&path, OFlags::RDONLY, 0)
@@ -235,9 +204,9 @@ pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
 }
 
 /// Names the files that have no content or belong to another user in the job's log.
-pub(crate) fn note_skipped(jobs: &Jobs, run: &Run, what: &str, outputs: &Outputs) {
+pub(crate) fn note_skipped(run: &LocalAttempt, what: &str, outputs: &Outputs) {
     for skipped in &outputs.skipped {
-        note_in_log(jobs, run, &format!("{what}: {} ({})", skipped.path, skipped.reason));
+        note_in_log(run, &format!("{what}: {} ({})", skipped.path, skipped.reason));
     }
 }
 

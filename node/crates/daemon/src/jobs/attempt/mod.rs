@@ -6,6 +6,7 @@ pub(crate) mod frameworks;
 pub(crate) mod homes;
 pub(crate) mod hub;
 pub(crate) mod layout;
+pub(crate) mod phases;
 pub mod processes;
 pub(crate) mod ranks;
 pub(crate) mod trials;

@@ -22,7 +22,7 @@ use rustix::io::Errno;
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
 
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 use exec::process::{marker_of, read_row};
 use exec::protocol::{ProcessId, REUSE_VARIABLE};
@@ -116,18 +116,18 @@ fn peer_handle(socket: RawFd) -> Result<OwnedFd, Errno> {
 }
 
 /// The main processes of all jobs that run on this node.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct JobProcesses {
     known: Mutex<KnownProcesses>,
     /// Notified when a job is added.
     added: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct KnownProcesses {
     runner: Option<ProcessId>,
     has_fixed_path: Option<bool>,
-    main: BTreeMap<ProcessId, Arc<Run>>,
+    main: BTreeMap<ProcessId, LocalAttempt>,
 }
 
 impl JobProcesses {
@@ -148,7 +148,7 @@ impl JobProcesses {
         exec::runner::JobView::open(&home.run(), lock(&self.known).runner?, is_for_others)
     }
 
-    pub(crate) fn add(&self, main: ProcessId, run: Arc<Run>) {
+    pub(crate) fn add(&self, main: ProcessId, run: LocalAttempt) {
         lock(&self.known).main.insert(main, run);
         self.added.notify_waiters();
     }
@@ -157,7 +157,7 @@ impl JobProcesses {
         lock(&self.known).main.retain(|_, run| run.attempt != attempt);
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Run>> {
+    pub(crate) fn all(&self) -> Vec<LocalAttempt> {
         lock(&self.known).main.values().cloned().collect()
     }
 
@@ -185,13 +185,13 @@ impl JobProcesses {
     }
 
     /// The job of a process for which [`Self::is_from_job`] returns true.
-    fn job_of(&self, peer: &SocketPeer, home: &Path) -> Option<Arc<Run>> {
+    fn job_of(&self, peer: &SocketPeer, home: &Path) -> Option<LocalAttempt> {
         let pid = peer.pid?;
         if exec::container::is_inside(pid) {
             // The parent of a container is a process of its engine.
             let above: BTreeSet<ProcessId> = ancestors(pid).collect();
             let is_around = |first| above.contains(&first) || exec::container::contains(first, pid);
-            let is_above = |run: &Arc<Run>| {
+            let is_above = |run: &LocalAttempt| {
                 proto::image::has_image(&run.spec)
                     && exec::container::first_process(home, run.attempt).is_some_and(is_around)
             };
@@ -238,7 +238,7 @@ impl Jobs {
 
 impl JobProcesses {
     /// Calls `find` whenever the runner reports a job, until it succeeds or the time is over.
-    pub(crate) async fn wait_for(&self, find: impl Fn() -> Option<Arc<Run>>) -> ProcessOrigin {
+    pub(crate) async fn wait_for(&self, find: impl Fn() -> Option<LocalAttempt>) -> ProcessOrigin {
         let found = async {
             loop {
                 let mut added = std::pin::pin!(self.added.notified());

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use exec::process::{ProcessRow, ProcessTable};
-use net::BulkProtocol;
 use proto::core_io::Run;
 use proto::event::AttemptFinished;
 use proto::record::AttemptKey;
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt as _;
 
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::peer_messages::payloads::RankQuestion;
-use crate::peer_messages::write_message;
-use crate::peer_requests::PeerRequest;
+use crate::peer_requests::{PeerError, PeerRequest};
 
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
@@ -45,39 +43,39 @@ pub(crate) fn is_first(run: &Run) -> bool {
 }
 
 /// Asks the node of another rank in the round of `run`. `None` if it has no answer. The answer is JSON, and ends with
-/// the stream.
-pub(crate) async fn ask<T: DeserializeOwned>(jobs: &Jobs, run: &Run, rank: usize, question: RankQuestion) -> Option<T> {
+/// the stream. An error is logged.
+pub(crate) async fn ask<T: DeserializeOwned>(run: &LocalAttempt, rank: usize, question: RankQuestion) -> Option<T> {
+    let node = *run.spec.round().get(rank)?;
+    let request = PeerRequest::Rank { attempt: run.attempt.of_rank(rank), question };
     let asked = async {
-        let node = *run.spec.round().get(rank)?;
-        let mut stream = jobs.context.net.open_bulk(node, BulkProtocol::Ask).await.ok()?;
-        write_message(&mut stream, &PeerRequest::Rank { attempt: run.attempt.of_rank(rank), question }).await.ok()?;
+        let stream = request.write(&run.context, node).await?;
         let mut answer = Vec::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.ok()?;
-        serde_json::from_slice(&answer).ok()
+        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.map_err(PeerError::Stream)?;
+        let decoded = (!answer.is_empty()).then(|| serde_json::from_slice(&answer));
+        decoded.transpose().map_err(|error| PeerError::Undecodable(error.into()))
     };
     let limit = if question == RankQuestion::StorePart { STORING_MAX } else { ANSWER_MAX };
-    let is_connected = || run.spec.round().get(rank).is_some_and(|&node| jobs.context.net.remote_addr(node).is_some());
     let gone = async {
-        while is_connected() {
+        while run.context.net.remote_addr(node).is_some() {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
     tokio::select! {
-        answer = tokio::time::timeout(limit, asked) => answer.ok().flatten(),
+        answer = request.finish(node, limit, asked) => answer.ok().flatten(),
         () = gone => None,
     }
 }
 
 /// The end of another rank, if the log has it.
-pub(crate) fn finished(jobs: &Jobs, run: &Run, rank: usize) -> Option<AttemptFinished> {
+pub(crate) fn finished(run: &LocalAttempt, rank: usize) -> Option<AttemptFinished> {
     let key = AttemptKey::of(run.attempt.of_rank(rank), *run.spec.round().get(rank)?);
-    Some(*jobs.context.job(run.attempt.job).ok()??.attempts.remove(&key)?.finished?)
+    Some(*run.context.job(run.attempt.job).ok()??.attempts.remove(&key)?.finished?)
 }
 
 /// The processes of the rank on this node. Blocks.
-pub(crate) fn processes(jobs: &Jobs, run: &Run) -> Vec<ProcessRow> {
-    let home = jobs.context.home.dir();
+pub(crate) fn processes(run: &LocalAttempt) -> Vec<ProcessRow> {
+    let home = run.context.home.dir();
     let inside = proto::image::has_image(&run.spec).then(|| exec::container::first_process(home, run.attempt));
-    let first = inside.unwrap_or_else(|| jobs.storing.of(run.attempt).started.get().map(|started| started.process));
+    let first = inside.unwrap_or_else(|| run.state.started.get().map(|started| started.process));
     ProcessTable::read().unwrap_or_default().below(&first.iter().map(|first| first.pid).collect())
 }

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{PARAMS_FILE, note_in_log, track_path};
+use crate::jobs::{Jobs, LocalAttempt};
 use exec::protocol::LOG_MODE;
 use local::home::Home;
 
@@ -27,7 +27,7 @@ pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
 }
 
 /// Warns if a trial that has run before has no checkpoint. Its attempt must be prepared.
-pub(crate) fn warn_if_from_zero(jobs: &Jobs, run: &Run) {
+pub(crate) fn warn_if_from_zero(run: &LocalAttempt) {
     let AttemptId { job, epoch, number } = run.attempt;
     let is_first = epoch <= 1 && number <= 1 && run.spec.options.continues.is_none();
     let has_checkpoint = run.checkpoint.as_ref().is_some_and(|offered| !offered.bundles.is_empty());
@@ -40,15 +40,15 @@ pub(crate) fn warn_if_from_zero(jobs: &Jobs, run: &Run) {
         return;
     }
     let has_run = |it: &AttemptRecord| it.started_unix_ms.is_some() || it.tracked.is_some();
-    let earlier = jobs.context.continued(&run.spec, job.member).unwrap_or_default();
-    let records: Vec<_> = earlier.into_iter().chain([job]).filter_map(|job| jobs.context.job(job).ok()?).collect();
+    let earlier = run.context.continued(&run.spec, job.member).unwrap_or_default();
+    let records: Vec<_> = earlier.into_iter().chain([job]).filter_map(|job| run.context.job(job).ok()?).collect();
     // The offer of a promoted trial can arrive before its records.
     let is_promoted = TrialPlan::of(&run.spec).is_some_and(|plan| plan.revision > 1);
     if (is_promoted || records.iter().any(|it| it.attempts.values().any(has_run)))
         && records.iter().all(|it| it.checkpoints.is_empty())
     {
-        note_in_log(jobs, run, &format!("warning: this trial starts again from zero; {FROM_ZERO_HINT}"));
-        let _ = append(&jobs.context.home, run.attempt, &json!(["t", FROM_ZERO_TAG, "true"]));
+        note_in_log(run, &format!("warning: this trial starts again from zero; {FROM_ZERO_HINT}"));
+        let _ = append(&run.context.home, run.attempt, &json!(["t", FROM_ZERO_TAG, "true"]));
     }
 }
 

@@ -1,17 +1,15 @@
 //! Tells users early if their checkpoints do not help: the job saves at another path, or ignores what was restored.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use job_files::JobDirectory;
 use proto::blob::path_text;
 use proto::checkpoint::paths::looks_like_save;
-use proto::core_io::Run;
 use proto::event::Event;
 use proto::fields::{JOB_WARNING, TaggedFields};
 
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{note_in_log, work_dir};
 use crate::spawn;
 
@@ -21,24 +19,24 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(3), Duration::from_min
 const UNSAVED_MAX: Duration = Duration::from_mins(10);
 
 /// Runs beside an attempt, until there is nothing more to say.
-pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>) {
-    let (storing, mut pause) = (jobs.storing.of(run.attempt), PAUSES.0);
+pub(crate) async fn watch(run: LocalAttempt) {
+    let (storing, mut pause) = (run.state.clone(), PAUSES.0);
     let is_restored = storing.restored_unix_ms.get().is_some();
     while run.attempt.node_rank() == 0 && (is_restored || run.spec.options.checkpoint.is_some()) {
         tokio::time::sleep(pause).await;
         pause = PAUSES.1.min(pause * 2);
-        let shared = (jobs.clone(), run.clone());
+        let shared = run.clone();
         if is_restored {
-            check_restart(&jobs, &run).await;
-        } else if !matches!(spawn::blocking(move || check_path(&shared.0, &shared.1)).await, Ok(None)) {
+            check_restart(&run).await;
+        } else if !matches!(spawn::blocking(move || check_path(&shared)).await, Ok(None)) {
             return;
         }
     }
 }
 
 /// Says once, in the log and in the record, that the steps of a restored attempt have begun again.
-pub(crate) async fn check_restart(jobs: &Arc<Jobs>, run: &Run) {
-    let (storing, shared, attempt) = (jobs.storing.of(run.attempt), jobs.clone(), run.attempt);
+pub(crate) async fn check_restart(run: &LocalAttempt) {
+    let (storing, shared, attempt) = (&run.state, run.clone(), run.attempt);
     if storing.restored_unix_ms.get().is_some()
         && let Ok(Some(step)) =
             spawn::blocking(move || shared.tracks.while_running(attempt, metrics::TrackReader::restart)?).await
@@ -48,9 +46,9 @@ pub(crate) async fn check_restart(jobs: &Arc<Jobs>, run: &Run) {
             "attempt {}.{} got a checkpoint, but began again at step {step}; if the program needs arguments to continue, give them with --resume-args",
             attempt.epoch, attempt.number
         );
-        note_in_log(jobs, run, &format!("warning: {text}"));
+        note_in_log(run, &format!("warning: {text}"));
         // The log has the text in any case.
-        let _ = jobs
+        let _ = run
             .context
             .event_loop
             .write(Event::JobFields { job: attempt.job, fields: TaggedFields::of(&JOB_WARNING, &text) })
@@ -59,11 +57,10 @@ pub(crate) async fn check_restart(jobs: &Arc<Jobs>, run: &Run) {
 }
 
 /// Warns if the job saves only at other paths than those of `--checkpoint`. `None` while it has saved nothing. Blocks.
-fn check_path(jobs: &Jobs, run: &Run) -> Option<()> {
-    let began = UNIX_EPOCH
-        + Duration::from_millis(jobs.storing.of(run.attempt).started.get()?.started_unix_ms.saturating_sub(10));
+fn check_path(run: &LocalAttempt) -> Option<()> {
+    let began = UNIX_EPOCH + Duration::from_millis(run.state.started.get()?.started_unix_ms.saturating_sub(10));
     let (dir, is_late) =
-        (JobDirectory::open(&work_dir(&jobs.context.home, run)).ok()?, began + UNSAVED_MAX < SystemTime::now());
+        (JobDirectory::open(&work_dir(&run.context.home, run)).ok()?, began + UNSAVED_MAX < SystemTime::now());
     let (mut pending, mut other) = (vec![PathBuf::new()], None);
     while let Some(below) = pending.pop() {
         for (name, meta) in
@@ -87,7 +84,6 @@ fn check_path(jobs: &Jobs, run: &Run) -> Option<()> {
     let ((.., other), paths) = (other?, run.spec.options.given_paths().join(" or "));
     let remedy = "if that is its save, submit the job with that path, or with --checkpoint .";
     note_in_log(
-        jobs,
         run,
         &format!("so far nothing is in {paths}, which --checkpoint names, but the job has written {other}; {remedy}"),
     );

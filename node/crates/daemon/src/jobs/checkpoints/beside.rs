@@ -12,14 +12,13 @@ use proto::checkpoint::files::inside;
 use proto::checkpoint::logs::FileContent;
 use proto::checkpoint::parts::PartListing;
 use proto::checkpoint::saves::FileVersion;
-use proto::core_io::Run;
 use proto::track::Tracked;
 
 use super::listing::{examine, has_git_credentials, version, walk};
 use super::store::make_links_relative;
 use super::submitted;
 use crate::bundle::read_manifest;
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{PARAMS_FILE, attempt_dir, note_in_log, work_dir};
 use local::home::ARTIFACTS_DIR;
 
@@ -42,14 +41,14 @@ pub(super) struct OtherOutputs {
 impl OtherOutputs {
     /// Stores the outputs that fit beside a save of `saved_bytes`, or none without that size. Also lists what the job
     /// has removed of its submitted and its `restored` files. Blocks.
-    pub(super) fn store(&mut self, jobs: &Jobs, run: &Run, restored: &Manifest, saved_bytes: Option<u64>) -> Manifest {
-        let path = work_dir(&jobs.context.home, run);
-        let (Ok(dir), submitted) = (JobDirectory::open(&path), submitted(jobs, run)) else { return restored.clone() };
+    pub(super) fn store(&mut self, run: &LocalAttempt, restored: &Manifest, saved_bytes: Option<u64>) -> Manifest {
+        let path = work_dir(&run.context.home, run);
+        let (Ok(dir), submitted) = (JobDirectory::open(&path), submitted(run)) else { return restored.clone() };
         let (before, mut outputs) = (self.stored.take().unwrap_or_else(|| restored.clone()), Manifest::default());
         if let Some(saved_bytes) = saved_bytes.filter(|_| run.spec.keep_outputs) {
-            self.list(jobs, run, &dir, (&submitted, restored), saved_bytes);
-            outputs = self.collect(jobs, run, &dir, &before).unwrap_or_else(|error| {
-                self.warn(jobs, run, &format!("the newest other outputs ({error})"));
+            self.list(run, &dir, (&submitted, restored), saved_bytes);
+            outputs = self.collect(run, &dir, &before).unwrap_or_else(|error| {
+                self.warn(run, &format!("the newest other outputs ({error})"));
                 before
             });
         }
@@ -64,10 +63,10 @@ impl OtherOutputs {
         self.stored.insert(outputs).clone()
     }
 
-    fn warn(&mut self, jobs: &Jobs, run: &Run, what: &str) {
+    fn warn(&mut self, run: &LocalAttempt, what: &str) {
         if !std::mem::replace(&mut self.has_warned, true) {
             let remedy = "name what must survive a lost node with --checkpoint";
-            note_in_log(jobs, run, &format!("checkpoints do not have {what}; {remedy}"));
+            note_in_log(run, &format!("checkpoints do not have {what}; {remedy}"));
         }
     }
 
@@ -79,13 +78,12 @@ impl OtherOutputs {
 
     fn list(
         &mut self,
-        jobs: &Jobs,
-        run: &Run,
+        run: &LocalAttempt,
         dir: &JobDirectory,
         (submitted, restored): (&Manifest, &Manifest),
         saved_bytes: u64,
     ) {
-        let started_unix_ms = jobs.storing.of(run.attempt).started.get().map_or(0, |it| it.started_unix_ms);
+        let started_unix_ms = run.state.started.get().map_or(0, |it| it.started_unix_ms);
         let is_submitted = |path: &str, file: &FileVersion| {
             let has_size = submitted
                 .get(path)
@@ -99,7 +97,7 @@ impl OtherOutputs {
             let (mut files, _) = walk(dir, |path| !run.spec.options.is_saved(path) && path != PARAMS_FILE);
             files.retain(|path, file| !is_submitted(path, file) && !has_git_credentials(dir, path));
             if let Some(name) = keep_fitting(&mut files, saved_bytes).first() {
-                self.warn(jobs, run, &format!("{name}, because the other outputs are too large or too many"));
+                self.warn(run, &format!("{name}, because the other outputs are too large or too many"));
             }
             self.listing = examine(dir, files, &self.listing);
             let PartListing { files, open, at_unix_ns, .. } = &self.listing;
@@ -115,7 +113,7 @@ impl OtherOutputs {
     }
 
     /// A file that is being written stays as it was `before`.
-    fn collect(&self, jobs: &Jobs, run: &Run, dir: &JobDirectory, before: &Manifest) -> Result<Manifest, PackError> {
+    fn collect(&self, run: &LocalAttempt, dir: &JobDirectory, before: &Manifest) -> Result<Manifest, PackError> {
         let files = &self.listing.files;
         let is_half = |path: &str| {
             let now = dir.metadata(&os_path(path)).ok().map(|meta| version(&meta));
@@ -126,9 +124,9 @@ impl OtherOutputs {
             false => run.spec.options.leads_to_saves(path) || dir.below(&os_path(path)).is_err(),
         };
         // The hashes are remembered under this path, apart from those of the submitted files.
-        let path = attempt_dir(&jobs.context.home, run.attempt).join("outputs");
+        let path = attempt_dir(&run.context.home, run.attempt).join("outputs");
         let how = Collecting { dir, path: &path, original: None, is_ignored: &is_ignored, has_ended: false };
-        let (mut now, mut before) = (jobs.context.blobs.collect(how)?.manifest, before.clone());
+        let (mut now, mut before) = (run.context.blobs.collect(how)?.manifest, before.clone());
         // An empty directory must not make one that is left out look as if it were there.
         now.files
             .retain(|file| if file.kind == FileKind::EmptyDirectory { !self.has_warned } else { !is_half(&file.path) });
@@ -138,7 +136,7 @@ impl OtherOutputs {
 }
 
 /// The artifacts of an attempt. Their manifest must be on this node. Blocks.
-pub(super) fn artifacts(jobs: &Jobs, tracked: &Tracked) -> Artifacts {
-    let files = tracked.files.and_then(|files| read_manifest(&jobs.context.blobs, files.manifest).ok());
+pub(super) fn artifacts(run: &LocalAttempt, tracked: &Tracked) -> Artifacts {
+    let files = tracked.files.and_then(|files| read_manifest(&run.context.blobs, files.manifest).ok());
     Artifacts { files: inside(&files.unwrap_or_default(), ARTIFACTS_DIR), names: tracked.summary.artifacts.clone() }
 }

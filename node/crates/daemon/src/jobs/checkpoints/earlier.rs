@@ -8,7 +8,6 @@ use exec::protocol::LOG_MODE;
 use proto::checkpoint::carried::{Artifacts, CarriedFiles, has_only_points};
 use proto::checkpoint::files::{saved_files, without_saves};
 use proto::checkpoint::known;
-use proto::core_io::Run;
 use proto::event::AttemptFinished;
 use proto::job::LostReason;
 use proto::record::{AttemptKey, JobRecord};
@@ -21,7 +20,7 @@ use super::beside::artifacts;
 use super::keep_present;
 use crate::bundle::{self, read_manifest};
 use crate::error::NodeError;
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
 use crate::jobs::tracks::imports::CARRIED_FILE;
 use crate::jobs::tracks::tracking::{SERIES_FILE, store_bundle};
@@ -36,12 +35,16 @@ struct EarlierAttempt {
     is_outdated: bool,
 }
 
-fn find(jobs: &Jobs, run: &Run) -> Option<EarlierAttempt> {
+fn find(run: &LocalAttempt) -> Option<EarlierAttempt> {
     let AttemptId { job: own, epoch, number } = run.attempt;
-    let continued = jobs.context.continued(&run.spec, own.member).unwrap_or_default();
+    let options = &run.spec.options;
+    if (epoch, number) == (1, 1) && options.resume.is_none() && options.continues.is_none() {
+        return None;
+    }
+    let continued = run.context.continued(&run.spec, own.member).unwrap_or_default();
     let mut is_outdated = false;
     for job in [own].into_iter().chain(run.spec.options.resume.as_ref().map(|it| it.job)).chain(continued) {
-        let record = jobs.context.job(job).ok().flatten().unwrap_or_default();
+        let record = run.context.job(job).ok().flatten().unwrap_or_default();
         let is_earlier = |key: &AttemptKey| job != own || (key.epoch, key.number) < (epoch, round_number(number));
         let has_result = |it: &AttemptFinished| !it.has_vanished() && (it.started_unix_ms > 0 || it.outputs.is_some());
         let found = record.valid_rounds().filter(|(key, _)| is_earlier(key)).rfind(|(key, attempt)| {
@@ -57,66 +60,58 @@ fn find(jobs: &Jobs, run: &Run) -> Option<EarlierAttempt> {
     None
 }
 
-/// Whether the result of `run` may get files of another attempt.
-pub(crate) fn exists(jobs: &Jobs, run: &Run) -> bool {
-    let options = &run.spec.options;
-    let is_first =
-        (run.attempt.epoch, run.attempt.number) == (1, 1) && options.resume.is_none() && options.continues.is_none();
-    !is_first && find(jobs, run).is_some()
-}
-
 impl EarlierAttempt {
     /// Fetches its artifacts, and the outputs that are wanted.
-    async fn fetch(&self, jobs: &Jobs, is_wanted: impl Fn(&str) -> bool) -> Result<CarriedFiles, NodeError> {
+    async fn fetch(&self, run: &LocalAttempt, is_wanted: impl Fn(&str) -> bool) -> Result<CarriedFiles, NodeError> {
         let (attempt, mut left) = (&self.record.attempts[&self.key], CarriedFiles::default());
-        let submitted = jobs.context.group(self.job.group)?.and_then(|group| group.submitted);
+        let submitted = run.context.group(self.job.group)?.and_then(|group| group.submitted);
         let is_trial =
             submitted.as_ref().is_none_or(|it| matches!(it.spec.role, JobRole::Sweep { .. } | JobRole::Trial(_)));
         if let Some((outputs, submitted)) = attempt.finished.as_ref().and_then(|it| it.outputs).zip(submitted) {
             let saved = match known(&submitted.spec, &self.record).first().filter(|_| self.record.outcome.is_some()) {
-                Some(last) => jobs.replication.fetch_manifest(last.bundle.manifest).await.unwrap_or_default(),
+                Some(last) => run.replication.fetch_manifest(last.bundle.manifest).await.unwrap_or_default(),
                 None => Manifest::default(),
             };
-            let outputs = jobs.replication.fetch_manifest(outputs.manifest).await?;
+            let outputs = run.replication.fetch_manifest(outputs.manifest).await?;
             left.outputs = without_saves(&submitted.spec, &outputs, &saved_files(&saved));
             left.outputs.files.retain(|file| is_wanted(&file.path));
         }
         if let Some(tracked) = &attempt.tracked
             && let Some(files) = tracked.files
         {
-            match jobs.replication.fetch_manifest(files.manifest).await {
-                Ok(_) => left.artifacts = artifacts(jobs, tracked),
+            match run.replication.fetch_manifest(files.manifest).await {
+                Ok(_) => left.artifacts = artifacts(run, tracked),
                 Err(_) if has_only_points(&tracked.summary, files.files, is_trial) => {}
                 Err(error) => return Err(error),
             }
         }
-        jobs.replication.fetch_blobs(&Vec::from_iter(left.entries().contents()), |_| {}).await?;
+        run.replication.fetch_blobs(&Vec::from_iter(left.entries().contents()), |_| {}).await?;
         Ok(left)
     }
 
-    fn note_missing(&self, jobs: &Jobs, run: &Run, error: &NodeError) {
+    fn note_missing(&self, run: &LocalAttempt, error: &NodeError) {
         let Self { job, key: AttemptKey { epoch, number, .. }, .. } = self;
         let get = format!("fnode job get {job} --attempt {epoch}.{number}");
-        note_in_log(jobs, run, &format!("warning: files of an earlier attempt may be missing ({error}); try {get}"));
+        note_in_log(run, &format!("warning: files of an earlier attempt may be missing ({error}); try {get}"));
     }
 }
 
 /// What an attempt gets beside the saves in `checkpoint`.
-pub(super) async fn for_restore(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -> CarriedFiles {
+pub(super) async fn for_restore(run: &LocalAttempt, checkpoint: &Manifest) -> CarriedFiles {
     let is_previous =
         |it: EarlierAttempt| it.job == run.attempt.job && it.key.number + 1 == round_number(run.attempt.number);
-    if !find(jobs, run).is_some_and(is_previous) {
+    if !find(run).is_some_and(is_previous) {
         // The offer of a job can arrive before the end of its last attempt.
-        let _ = jobs.replication.catch_up().await;
+        let _ = run.replication.catch_up().await;
     }
     let mut carried = CarriedFiles::of(checkpoint);
-    if let Some(earlier) = find(jobs, run).filter(|it| !it.is_outdated) {
-        match earlier.fetch(jobs, |_| true).await {
+    if let Some(earlier) = find(run).filter(|it| !it.is_outdated) {
+        match earlier.fetch(run, |_| true).await {
             Ok(left) => (carried.outputs.files, carried.artifacts) = (left.outputs.files, left.artifacts),
-            Err(error) => earlier.note_missing(jobs, run, &error),
+            Err(error) => earlier.note_missing(run, &error),
         }
     } else if run.spec.capture {
-        note_in_log(jobs, run, "the last attempt has left no result, so all files are those of its checkpoint");
+        note_in_log(run, "the last attempt has left no result, so all files are those of its checkpoint");
     }
     // What was written in an input belongs to that version, and a job that continues another may have a new one.
     let inputs = Vec::from_iter(proto::pipeline::input_paths(&run.spec).filter(|_| run.spec.options.resume.is_some()));
@@ -126,69 +121,67 @@ pub(super) async fn for_restore(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -
     carried
 }
 
-pub(super) fn note_restored(jobs: &Jobs, run: &Run, carried: &CarriedFiles) -> std::io::Result<()> {
-    let path = attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE);
+pub(super) fn note_restored(run: &LocalAttempt, carried: &CarriedFiles) -> std::io::Result<()> {
+    let path = attempt_dir(&run.context.home, run.attempt).join(CARRIED_FILE);
     job_files::append_to(&path, LOG_MODE)?.write_all(&codec::encode(&carried.entries()))
 }
 
 /// What the attempt has got at its start. Blocks.
-pub(crate) fn restored(jobs: &Jobs, run: &Run) -> CarriedFiles {
-    let bytes = std::fs::read(attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE)).unwrap_or_default();
+pub(crate) fn restored(run: &LocalAttempt) -> CarriedFiles {
+    let bytes = std::fs::read(attempt_dir(&run.context.home, run.attempt).join(CARRIED_FILE)).unwrap_or_default();
     CarriedFiles::of(&codec::decode::<Manifest>(&bytes).ok().filter(|it| it.check().is_ok()).unwrap_or_default())
 }
 
 /// What the result of an ended attempt gets, unless it has replaced it. Restored outputs are left out, because the job
 /// may have removed them.
-pub(crate) async fn for_result(jobs: &Jobs, run: &Run) -> CarriedFiles {
+pub(crate) async fn for_result(run: &LocalAttempt) -> CarriedFiles {
     if run.attempt.node_rank() > 0 || !super::has_checkpoints(run) {
         return CarriedFiles::default();
     }
-    let (CarriedFiles { outputs, artifacts }, mut left) = (restored(jobs, run), CarriedFiles::default());
+    let (CarriedFiles { outputs, artifacts }, mut left) = (restored(run), CarriedFiles::default());
     let is_wanted = |path: &str| {
         let was_there =
             outputs.get(path).is_some() || outputs.removed.binary_search_by(|it| it.as_str().cmp(path)).is_ok();
         let is_declared = run.spec.options.writes.iter().flatten().any(|it| proto::version::is_within(path, it));
         run.spec.keep_outputs && !was_there && !is_declared && !run.spec.options.leads_to_saves(path)
     };
-    if let Some(earlier) = find(jobs, run) {
-        left =
-            earlier.fetch(jobs, is_wanted).await.inspect_err(|it| earlier.note_missing(jobs, run, it)).unwrap_or(left);
+    if let Some(earlier) = find(run) {
+        left = earlier.fetch(run, is_wanted).await.inspect_err(|it| earlier.note_missing(run, it)).unwrap_or(left);
     }
     CarriedFiles { artifacts: left.artifacts.then(&artifacts), ..left }
 }
 
 /// The part of what earlier attempts have `left` that joins the `own` outputs of one that has run. Blocks.
-pub(crate) fn inherited(jobs: &Jobs, run: &Run, left: &Manifest, own: &Manifest) -> Manifest {
-    let has_continued = attempt_dir(&jobs.context.home, run.attempt).join(CARRIED_FILE).exists();
-    let earlier = if left.files.is_empty() { None } else { find(jobs, run) };
+pub(crate) fn inherited(run: &LocalAttempt, left: &Manifest, own: &Manifest) -> Manifest {
+    let has_continued = attempt_dir(&run.context.home, run.attempt).join(CARRIED_FILE).exists();
+    let earlier = if left.files.is_empty() { None } else { find(run) };
     let earlier = earlier.filter(|it| !has_continued || it.is_outdated);
     let Some(end) = earlier.and_then(|it| it.record.attempts[&it.key].finished.clone()) else { return left.clone() };
     let kept = if has_continued {
         // A lost attempt lies between the two. It may have begun anew, or removed files.
-        proto::ending::outputs_beside(left, &restored(jobs, run).outputs)
+        proto::ending::outputs_beside(left, &restored(run).outputs)
     } else {
         proto::ending::inherited_outputs(&end.ending, left, own)
     };
     let AttemptId { job, epoch, number } = end.attempt;
     if let Some(file) = kept.files.iter().find(|file| own.get(&file.path).is_none()) {
         let text = format!("warning: the result also has files of an earlier attempt, such as {}", file.path);
-        note_in_log(jobs, run, &text);
+        note_in_log(run, &text);
     }
     if left.files.iter().any(|file| own.get(&file.path).or(kept.get(&file.path)).is_none()) {
         let get = format!("fnode job get {job} --attempt {epoch}.{number}");
-        note_in_log(jobs, run, &format!("some files of an earlier attempt do not count; {get} has them"));
+        note_in_log(run, &format!("some files of an earlier attempt do not count; {get} has them"));
     }
     kept
 }
 
 /// Adds `earlier` artifacts to the last report of an attempt. Blocks.
 pub(crate) fn add_artifacts(
-    jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     mut earlier: Artifacts,
     update: &mut Option<TrackUpdate>,
 ) -> Result<(), PackError> {
-    keep_present(jobs, &mut earlier.files);
+    keep_present(run, &mut earlier.files);
     if earlier.files.files.is_empty() {
         return Ok(());
     }
@@ -196,9 +189,9 @@ pub(crate) fn add_artifacts(
     let tracked =
         update.tracked.get_or_insert_with(|| Tracked { revision: 1, summary: Summary::default(), files: None });
     let own =
-        tracked.files.and_then(|files| read_manifest(&jobs.context.blobs, files.manifest).ok()).unwrap_or_default();
-    let all = earlier.then(&artifacts(jobs, tracked));
-    tracked.files = store_bundle(&jobs.context.blobs, all.files.files, bundle::file(&own, SERIES_FILE))?;
+        tracked.files.and_then(|files| read_manifest(&run.context.blobs, files.manifest).ok()).unwrap_or_default();
+    let all = earlier.then(&artifacts(run, tracked));
+    tracked.files = store_bundle(&run.context.blobs, all.files.files, bundle::file(&own, SERIES_FILE))?;
     tracked.summary = Summary { artifacts: all.names, ..tracked.summary.clone() }.bounded();
     Ok(())
 }

@@ -14,7 +14,7 @@ use proto::{Ending, Manifest};
 use super::store::{collect, make_links_relative, newest, record};
 use super::{has_checkpoints, open};
 use crate::bundle::read_manifest;
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log};
 use crate::spawn::lock;
 
@@ -53,20 +53,20 @@ pub(crate) fn has_run(run: &Run, finished: &AttemptFinished) -> bool {
 }
 
 /// Looks at the directory for the last time. Blocks.
-pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished, end: ProcessEnd) -> LastSave {
+pub(crate) fn examine(run: &LocalAttempt, finished: &AttemptFinished, end: ProcessEnd) -> LastSave {
     if !has_checkpoints(run) || !has_run(run, finished) || run.attempt.node_rank() > 0 {
         return LastSave::None;
     }
-    let (opened, storing) = (open(&jobs.context.home, run).ok(), jobs.storing.of(run.attempt));
+    let (opened, storing) = (open(&run.context.home, run).ok(), &run.state);
     let saving = &mut *lock(&storing.saving);
     if let ProcessEnd::Unwatched { .. } = end
-        && let Ok(Some(job)) = jobs.context.job(run.attempt.job)
-        && let Some(last) = newest(jobs, run, saving, &job)
+        && let Ok(Some(job)) = run.context.job(run.attempt.job)
+        && let Some(last) = newest(run, saving, &job)
     {
         saving.watch.compare_with(&saved_files(&last));
     }
     let is_interrupted = matches!(end, ProcessEnd::Interrupted(_) | ProcessEnd::Unwatched { .. });
-    let joined = opened.as_ref().and_then(|(dir, _)| saving.parts.list_at_end(jobs, run, dir, saving.watch.logs()));
+    let joined = opened.as_ref().and_then(|(dir, _)| saving.parts.list_at_end(run, dir, saving.watch.logs()));
     let paths = run.spec.options.given_paths().join(" or ");
     if !paths.is_empty()
         && end != ProcessEnd::Vanished
@@ -74,7 +74,6 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished, end: P
         && joined.is_none_or(|it| it.all.files.is_empty())
     {
         note_in_log(
-            jobs,
             run,
             &format!("the job has saved nothing in {paths}, which --checkpoint names; --checkpoint . takes all files"),
         );
@@ -91,7 +90,7 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished, end: P
         && (!has_parts || (is_marked_or_whole && joined.is_of_one_save(ended_unix_ns, saving.watch.logs())));
     let is_cut_off = matches!(end, ProcessEnd::Interrupted(_)) && !is_trial(&run.spec);
     if is_complete && is_cut_off && saving.watch.is_first_save_recent(finished.ended_unix_ms) {
-        note_in_log(jobs, run, "the only save is from the last seconds; it is the checkpoint, but may lack files");
+        note_in_log(run, "the only save is from the last seconds; it is the checkpoint, but may lack files");
     }
     let ran_ms = finished.ended_unix_ms.saturating_sub(finished.started_unix_ms);
     // The scheduler of a sweep knows from which step a trial continues.
@@ -107,17 +106,17 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished, end: P
 ///
 /// # Errors
 /// The disk is full. A later call can succeed.
-pub(crate) fn store_last(jobs: &Jobs, run: &Run, last: LastSave, has_completed: bool) -> Result<StoredSave, PackError> {
-    let opened = open(&jobs.context.home, run).ok().filter(|_| last != LastSave::None);
+pub(crate) fn store_last(run: &LocalAttempt, last: LastSave, has_completed: bool) -> Result<StoredSave, PackError> {
+    let opened = open(&run.context.home, run).ok().filter(|_| last != LastSave::None);
     let Some((dir, is_aside)) = opened else { return Ok(StoredSave::default()) };
-    let (blobs, storing) = (&jobs.context.blobs, jobs.storing.of(run.attempt));
+    let (blobs, storing) = (&run.context.blobs, &run.state);
     let mut saving = lock(&storing.saving);
-    let files = saving.parts.add_at_end(jobs, &collect(jobs, run, &dir, None, is_aside, true)?);
-    let job = jobs.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
-    let before = newest(jobs, run, &saving, &job).filter(|_| !has_completed).unwrap_or_default();
+    let files = saving.parts.add_at_end(run, &collect(run, &dir, None, is_aside, true)?);
+    let job = run.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
+    let before = newest(run, &saving, &job).filter(|_| !has_completed).unwrap_or_default();
     if last == LastSave::Complete && !files.files.is_empty() && !has_lost_save(&before, &files, saving.watch.logs()) {
         if has_completed || is_trial(&run.spec) || saving.watch.has_news() {
-            record(jobs, run, &mut saving, &files, !has_completed)?;
+            record(run, &mut saving, &files, !has_completed)?;
         }
         // The core ignores a checkpoint that the attempt has recorded before.
         let checkpoint = saving.last.filter(|last| !saving.restored_from.contains(last));
@@ -135,21 +134,15 @@ pub(crate) fn store_last(jobs: &Jobs, run: &Run, last: LastSave, has_completed: 
 impl StoredSave {
     /// Adds the files to the outputs. Only the last attempt of a job has the checkpoint there, because outputs are
     /// never freed while a job runs. Also returns the directory with the files of an incomplete save, if there are any.
-    pub(crate) fn add_to(
-        &self,
-        jobs: &Jobs,
-        run: &Run,
-        outputs: Manifest,
-        is_last: bool,
-    ) -> (Manifest, Option<String>) {
+    pub(crate) fn add_to(&self, run: &LocalAttempt, outputs: Manifest, is_last: bool) -> (Manifest, Option<String>) {
         let (path, mut outputs) = (output_path(&run.spec, &outputs), outputs);
         if is_last && !self.complete.files.is_empty() {
             outputs = placed(&outputs, &path, &self.complete);
             if run.spec.options.checkpoint_paths.is_none() {
-                make_links_relative(&mut outputs, &checkpoint_dir(&jobs.context.home, run), &path);
+                make_links_relative(&mut outputs, &checkpoint_dir(&run.context.home, run), &path);
             }
         }
-        outputs = lock(&jobs.storing.of(run.attempt).saving).parts.add_displaced(jobs, run, outputs, &path, is_last);
+        outputs = lock(&run.state.saving).parts.add_displaced(run, outputs, &path, is_last);
         if self.incomplete.files.is_empty() {
             return (outputs, None);
         }

@@ -14,9 +14,8 @@ use proto::checkpoint::logs::{FileContent, FileWriting};
 use proto::checkpoint::moves::Directories;
 use proto::checkpoint::parts::PartListing;
 use proto::checkpoint::saves::{DirectoryListing, FileVersion};
-use proto::core_io::Run;
 
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::attempt_dir;
 use crate::spawn::lock;
 
@@ -29,13 +28,13 @@ const SAMPLE_BYTES: u64 = 8_192;
 pub(super) const RESTORED: &str = "restored";
 pub(super) const GIVEN: &str = "given";
 
-pub(super) fn remember(jobs: &Jobs, run: &Run, name: &str, files: &DirectoryListing) -> io::Result<()> {
-    let path = attempt_dir(&jobs.context.home, run.attempt).join(name);
+pub(super) fn remember(run: &LocalAttempt, name: &str, files: &DirectoryListing) -> io::Result<()> {
+    let path = attempt_dir(&run.context.home, run.attempt).join(name);
     job_files::append_to(&path, LOG_MODE)?.write_all(&serde_json::to_vec(files)?)
 }
 
-pub(super) fn recall(jobs: &Jobs, run: &Run, name: &str) -> DirectoryListing {
-    let text = std::fs::read(attempt_dir(&jobs.context.home, run.attempt).join(name));
+pub(super) fn recall(run: &LocalAttempt, name: &str) -> DirectoryListing {
+    let text = std::fs::read(attempt_dir(&run.context.home, run.attempt).join(name));
     serde_json::from_slice(&text.unwrap_or_default()).unwrap_or_default()
 }
 
@@ -44,8 +43,8 @@ pub(super) fn unix_ns(time: SystemTime) -> i64 {
 }
 
 pub(super) fn version(meta: &Metadata) -> FileVersion {
-    let changed_unix_ns = meta.ctime().saturating_mul(1_000_000_000).saturating_add(meta.ctime_nsec());
-    FileVersion { size: meta.len(), inode: meta.ino(), changed_unix_ns }
+    let job_files::Stamp { size, inode, ctime_ns, .. } = job_files::Stamp::of(meta);
+    FileVersion { size, inode, changed_unix_ns: ctime_ns }
 }
 
 /// The files, links and directories below `dir` that are `wanted`. What cannot be read or is never stored is left out.
@@ -73,20 +72,20 @@ pub(super) fn walk(dir: &JobDirectory, is_wanted: impl Fn(&str) -> bool) -> (Dir
 }
 
 /// The entries of the checkpoint directory `dir` that belong to the saves of the job.
-pub(super) fn saves(jobs: &Jobs, run: &Run, dir: &JobDirectory) -> (DirectoryListing, Directories) {
+pub(super) fn saves(run: &LocalAttempt, dir: &JobDirectory) -> (DirectoryListing, Directories) {
     let options = &run.spec.options;
     if options.checkpoint_paths.is_none() {
         return walk(dir, |_| true);
     }
-    let ((mut files, directories), given) = (walk(dir, |path| options.leads_to_saves(path)), recall(jobs, run, GIVEN));
+    let ((mut files, directories), given) = (walk(dir, |path| options.leads_to_saves(path)), recall(run, GIVEN));
     files.retain(|path, file| options.is_saved(path) && given.get(path) != Some(file));
     (files, directories)
 }
 
 /// Like [`saves`], with the ways in which they are written.
-pub(super) fn list(jobs: &Jobs, run: &Run, dir: &JobDirectory) -> (PartListing, Directories) {
-    let storing = jobs.storing.of(run.attempt);
-    let (mut last, (files, directories)) = (lock(&storing.last_part), saves(jobs, run, dir));
+pub(super) fn list(run: &LocalAttempt, dir: &JobDirectory) -> (PartListing, Directories) {
+    let storing = &run.state;
+    let (mut last, (files, directories)) = (lock(&storing.last_part), saves(run, dir));
     *last = examine(dir, files, &last);
     (last.clone(), directories)
 }

@@ -23,8 +23,8 @@ use proto::core_io::Run;
 use proto::record::Checkpoint;
 use proto::workspace::WorkspaceOrigin;
 
-use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_bare, is_mounted, shared_dir, start_files, work_dir};
+use crate::jobs::LocalAttempt;
+use crate::jobs::attempt::layout::{checkpoint_dir, ended_dir, is_mounted, shared_dir, start_files, work_dir};
 use local::home::Home;
 
 /// What this daemon knows about the checkpoints of one attempt.
@@ -55,9 +55,9 @@ impl Default for Saving {
     }
 }
 
-/// False also for a workspace, whose directory is saved in another way.
+/// False for a workspace, whose directory is saved in another way.
 fn has_checkpoints(run: &Run) -> bool {
-    !is_bare(&run.spec) && WorkspaceOrigin::of(&run.spec).is_none()
+    WorkspaceOrigin::of(&run.spec).is_none()
 }
 
 /// Moves the checkpoint directory into the directory of an attempt that has ended. Its files become blobs, so the next
@@ -85,24 +85,24 @@ pub(crate) fn open(home: &Home, run: &Run) -> io::Result<(JobDirectory, bool)> {
 }
 
 /// Whether the saves of the attempt are spread over the directories of several ranks.
-fn has_parts(jobs: &Jobs, run: &Run) -> bool {
-    run.spec.round().len() > 1 && shared_dir(&jobs.context.home, run).is_none()
+fn has_parts(run: &LocalAttempt) -> bool {
+    run.spec.round().len() > 1 && shared_dir(&run.context.home, run).is_none()
 }
 
 /// False for a rank that works in the directory of rank 0.
-pub(super) fn has_own_files(jobs: &Jobs, run: &Run) -> bool {
-    run.attempt.node_rank() == 0 || has_parts(jobs, run)
+pub(super) fn has_own_files(run: &LocalAttempt) -> bool {
+    run.attempt.node_rank() == 0 || has_parts(run)
 }
 
 /// The files with which the job was submitted, and its inputs. Blocks.
-fn submitted(jobs: &Jobs, run: &Run) -> Manifest {
-    let bundle = || crate::bundle::read_manifest(&jobs.context.blobs, run.spec.bundle?.manifest).ok();
-    start_files(&jobs.context.home, run.attempt).or_else(bundle).unwrap_or_default()
+fn submitted(run: &LocalAttempt) -> Manifest {
+    let bundle = || crate::bundle::read_manifest(&run.context.blobs, run.spec.bundle?.manifest).ok();
+    start_files(&run.context.home, run.attempt).or_else(bundle).unwrap_or_default()
 }
 
 /// Leaves out the files that are not on this node. Blocks.
-fn keep_present(jobs: &Jobs, all: &mut Manifest) {
+fn keep_present(run: &LocalAttempt, all: &mut Manifest) {
     all.files.retain(
-        |file| !matches!(file.kind, FileKind::File { content, .. } if jobs.context.blobs.has(content).is_none()),
+        |file| !matches!(file.kind, FileKind::File { content, .. } if run.context.blobs.has(content).is_none()),
     );
 }

@@ -3,7 +3,6 @@
 
 use std::io::{BufReader, BufWriter, ErrorKind, Write as _};
 use std::path::Path;
-use std::sync::Arc;
 
 use exec::protocol::LOG_MODE;
 use proto::blob::{FileKind, os_path};
@@ -12,7 +11,6 @@ use proto::checkpoint::files::{LOGS, OUTPUT_TIMES, TIMES, TRACK, read_note, save
 use proto::checkpoint::moves::ancestors;
 use proto::checkpoint::saves::SaveWatch;
 use proto::checkpoint::{INHERITED, known};
-use proto::core_io::Run;
 use proto::job::StartFailure;
 use proto::record::Checkpoint;
 use proto::{ByteSize, Manifest, NodeId, codec};
@@ -23,7 +21,7 @@ use crate::bundle;
 use crate::bundle::unpack_failure;
 use crate::error::NodeError;
 use crate::error::system;
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{checkpoint_dir, note_in_log, track_path, work_dir};
 use crate::jobs::attempt::trials;
 use crate::spawn;
@@ -41,24 +39,23 @@ const STAGING: &str = ".fnode-restoring";
 /// The disk is full or cannot be written, or the nodes with the checkpoints are away. The job waits for them, because
 /// starting again would replace its work.
 pub(crate) async fn restore(
-    jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     of_first: Option<Checkpoint>,
 ) -> Result<Option<Checkpoint>, StartFailure> {
-    make_directory(jobs, run)?;
+    make_directory(run)?;
     let is_higher_rank = run.attempt.node_rank() > 0;
     let offered = run.checkpoint.iter().flat_map(|offered| &offered.bundles);
     let savers: Vec<NodeId> = offered.map(|(saver, _)| *saver).collect();
-    let candidates = if is_higher_rank { Vec::from_iter(of_first) } else { candidates(jobs, run) };
-    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run) && has_own_files(jobs, run)) else {
+    let candidates = if is_higher_rank { Vec::from_iter(of_first) } else { candidates(run) };
+    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run) && has_own_files(run)) else {
         return Ok(None);
     };
-    let connected = jobs.context.event_loop.providers().await.unwrap_or_default();
+    let connected = run.context.event_loop.providers().await.unwrap_or_default();
     let mut providers = run.checkpoint.as_ref().map(|offered| offered.providers.clone()).unwrap_or_default();
     providers.extend(connected.iter().filter(|node| !providers.contains(node)).collect::<Vec<_>>());
     providers.splice(..0, run.spec.round().first().copied().filter(|_| is_higher_rank));
     for checkpoint in &candidates {
-        let manifest = match unpack(jobs, run, checkpoint, &providers).await {
+        let manifest = match unpack(run, checkpoint, &providers).await {
             Ok(unpacked) => unpacked?,
             // An older checkpoint must not be chosen only because this disk has no room for the newest.
             Err(NodeError::Blob(error)) if error.is_disk_full() => return Err(StartFailure::DiskFull),
@@ -69,32 +66,30 @@ pub(crate) async fn restore(
         };
         // The other outputs of a better trial are not those of this one.
         let own = if savers == [INHERITED] { &Manifest::default() } else { &manifest };
-        restore_outputs(jobs, run, own, &providers).await?;
-        lock(&jobs.storing.of(run.attempt).saving).unpacked = manifest.clone();
+        restore_outputs(run, own, &providers).await?;
+        lock(&run.state.saving).unpacked = manifest.clone();
         if is_higher_rank {
-            apply_times(jobs, run, &manifest).map_err(|error| system(&error))?;
+            apply_times(run, &manifest).map_err(|error| system(&error))?;
         }
         if savers == [INHERITED] || is_higher_rank {
             return Ok(Some(*checkpoint));
         }
-        let (jobs, run, checkpoint) = (jobs.clone(), run.clone(), *checkpoint);
-        let tried_first = if checkpoint == *newest { candidates.clone() } else { Vec::new() };
-        let work = move || continue_history(&jobs, &run, (checkpoint, &manifest), tried_first);
-        let continued = spawn::blocking(work).await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-        return continued.map(|()| Some(checkpoint)).map_err(|error| system(&error));
+        let tried_first = if checkpoint == newest { candidates.clone() } else { Vec::new() };
+        let continued = continue_history(run, (*checkpoint, &manifest), tried_first);
+        return continued.map(|()| Some(*checkpoint)).map_err(|error| system(&error));
     }
     // The only checkpoint of a job may have had no second copy yet when its node was lost.
     let is_gone = matches!((&savers[..], &candidates[..]), ([saver], [_]) if !connected.contains(saver));
     if !is_gone || is_higher_rank {
         return Err(StartFailure::BundleMissing(newest.bundle.manifest));
     }
-    note_in_log(jobs, run, "no reachable node has the last checkpoint; this attempt starts without it");
+    note_in_log(run, "no reachable node has the last checkpoint; this attempt starts without it");
     Ok(None)
 }
 
 /// The checkpoints to try, the first choice first. The offer of a job can arrive before the records about them.
-fn candidates(jobs: &Jobs, run: &Run) -> Vec<Checkpoint> {
-    let record = jobs.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
+fn candidates(run: &LocalAttempt) -> Vec<Checkpoint> {
+    let record = run.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
     let recorded = known(&run.spec, &record);
     let Some(offered) = run.checkpoint.as_ref().filter(|offered| !offered.bundles.is_empty()) else { return recorded };
     let mut all: Vec<Checkpoint> = offered.bundles.iter().map(|(_, checkpoint)| *checkpoint).collect();
@@ -106,10 +101,10 @@ fn candidates(jobs: &Jobs, run: &Run) -> Vec<Checkpoint> {
 }
 
 /// Makes the directories that the job has named with `--checkpoint`. A link of the bundle could lead anywhere.
-fn make_directory(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
+fn make_directory(run: &LocalAttempt) -> Result<(), StartFailure> {
     let paths = run.spec.options.saved_paths();
     for path in paths.flat_map(|(path, is_directory)| ancestors(path).chain(is_directory.then_some(path))) {
-        let dir = work_dir(&jobs.context.home, run).join(os_path(path));
+        let dir = work_dir(&run.context.home, run).join(os_path(path));
         match dir.symlink_metadata() {
             Ok(found) if found.is_dir() => {}
             Ok(_) => {
@@ -124,20 +119,19 @@ fn make_directory(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
 
 /// Replaces the directory. The outer error means that the checkpoint cannot be fetched.
 async fn unpack(
-    jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     checkpoint: &Checkpoint,
     providers: &[NodeId],
 ) -> Result<Result<Manifest, StartFailure>, NodeError> {
-    let (context, dir) = (jobs.context.clone(), checkpoint_dir(&jobs.context.home, run));
+    let (context, dir) = (run.context.clone(), checkpoint_dir(&run.context.home, run));
     let manifest = context.blob_link.fetch_manifest(checkpoint.bundle.manifest, providers).await?;
-    jobs.context.blobs.note_checkpoint(run.attempt.job, checkpoint.bundle.manifest);
+    run.context.blobs.note_checkpoint(run.attempt.job, checkpoint.bundle.manifest);
     if context.blobs.free_bytes()? < checkpoint.bundle.total_bytes {
         return Ok(Err(StartFailure::DiskFull));
     }
     context.blob_link.fetch_bundle(checkpoint.bundle.manifest, providers).await?;
     if run.spec.options.checkpoint_paths.is_some() {
-        return Ok(add_to_work(jobs, run, without_history(&manifest), providers).await?.map(|()| manifest));
+        return Ok(add_to_work(run, without_history(&manifest), providers).await?.map(|()| manifest));
     }
     let files = context.blobs.put_bytes(&codec::encode(&without_history(&manifest)))?;
     let emptied = dir.clone();
@@ -150,13 +144,8 @@ async fn unpack(
 }
 
 /// Restores what the job had written beside the saves in `checkpoint`.
-async fn restore_outputs(
-    jobs: &Jobs,
-    run: &Run,
-    checkpoint: &Manifest,
-    providers: &[NodeId],
-) -> Result<(), StartFailure> {
-    let (carried, options) = (earlier::for_restore(jobs, run, checkpoint).await, &run.spec.options);
+async fn restore_outputs(run: &LocalAttempt, checkpoint: &Manifest, providers: &[NodeId]) -> Result<(), StartFailure> {
+    let (carried, options) = (earlier::for_restore(run, checkpoint).await, &run.spec.options);
     let mut outputs = carried.outputs.clone();
     outputs.removed.retain(|it| match options.is_saved(it) {
         true => options.checkpoint_paths.is_some() && checkpoint.get(it).is_none(),
@@ -164,25 +153,24 @@ async fn restore_outputs(
     });
     if outputs != Manifest::default() {
         let missing = StartFailure::BundleMissing(outputs.id());
-        add_to_work(jobs, run, outputs, providers).await.map_err(|_| missing)??;
-        let (work, stored) = (work_dir(&jobs.context.home, run), CarriedFiles::of(checkpoint).outputs);
-        read_times(jobs, checkpoint, OUTPUT_TIMES)
+        add_to_work(run, outputs, providers).await.map_err(|_| missing)??;
+        let (work, stored) = (work_dir(&run.context.home, run), CarriedFiles::of(checkpoint).outputs);
+        read_times(run, checkpoint, OUTPUT_TIMES)
             .and_then(|times| times::apply(&work, &stored, &carried.outputs, &times))
             .map_err(|error| system(&error))?;
     }
-    earlier::note_restored(jobs, run, &carried).map_err(|error| system(&error))?;
-    make_directory(jobs, run)
+    earlier::note_restored(run, &carried).map_err(|error| system(&error))?;
+    make_directory(run)
 }
 
 /// Applies `changes` to the directory of the job. The outer error means that the files cannot be fetched.
 async fn add_to_work(
-    jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     changes: Manifest,
     providers: &[NodeId],
 ) -> Result<Result<(), StartFailure>, NodeError> {
-    let (work, id) = (work_dir(&jobs.context.home, run), jobs.context.blobs.put_bytes(&codec::encode(&changes))?);
-    if let Err(error) = jobs.context.blob_link.unpack_bundle(id, providers, &work.join(STAGING)).await? {
+    let (work, id) = (work_dir(&run.context.home, run), run.context.blobs.put_bytes(&codec::encode(&changes))?);
+    if let Err(error) = run.context.blob_link.unpack_bundle(id, providers, &work.join(STAGING)).await? {
         return Ok(Err(unpack_failure(error)));
     }
     let moved = spawn::blocking(move || move_staged(&work, &changes)).await.map_err(|_| NodeError::Closing)?;
@@ -223,27 +211,26 @@ fn remove(dir: &Path) -> Result<(), StartFailure> {
     }
 }
 
-fn apply_times(jobs: &Jobs, run: &Run, checkpoint: &Manifest) -> std::io::Result<()> {
+fn apply_times(run: &LocalAttempt, checkpoint: &Manifest) -> std::io::Result<()> {
     let saved = without_history(checkpoint);
-    times::apply(&checkpoint_dir(&jobs.context.home, run), &saved, &saved, &read_times(jobs, checkpoint, TIMES)?)
+    times::apply(&checkpoint_dir(&run.context.home, run), &saved, &saved, &read_times(run, checkpoint, TIMES)?)
 }
 
-fn read_times(jobs: &Jobs, checkpoint: &Manifest, path: &str) -> std::io::Result<Vec<u8>> {
+fn read_times(run: &LocalAttempt, checkpoint: &Manifest, path: &str) -> std::io::Result<Vec<u8>> {
     let Some((content, size)) = bundle::file(checkpoint, path) else { return Ok(Vec::new()) };
-    jobs.context.blobs.read_small(content, size).map_err(std::io::Error::other)
+    run.context.blobs.read_small(content, size).map_err(std::io::Error::other)
 }
 
 /// Starts the track file with the metrics in the checkpoint, and remembers what was restored. Blocks.
 fn continue_history(
-    jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     (checkpoint, manifest): (Checkpoint, &Manifest),
     tried_first: Vec<Checkpoint>,
 ) -> std::io::Result<()> {
-    apply_times(jobs, run, manifest)?;
+    apply_times(run, manifest)?;
     if let Some((track, _)) = bundle::file(manifest, TRACK) {
-        let earlier = BufReader::new(jobs.context.blobs.open_blob(track).map_err(std::io::Error::other)?);
-        let mut track = BufWriter::new(job_files::append_to(&track_path(&jobs.context.home, run.attempt), LOG_MODE)?);
+        let earlier = BufReader::new(run.context.blobs.open_blob(track).map_err(std::io::Error::other)?);
+        let mut track = BufWriter::new(job_files::append_to(&track_path(&run.context.home, run.attempt), LOG_MODE)?);
         metrics::continue_track(earlier, checkpoint.saved_unix_ms, &mut track)?;
         track.flush()?;
     }
@@ -253,9 +240,9 @@ fn continue_history(
         let origin = resumed.map(|resume| format!(" of job {}", resume.job)).unwrap_or_default();
         let which = if tried_first.is_empty() { "; no reachable node has the one after it" } else { "" };
         let size = ByteSize(saved_files(manifest).total_bytes());
-        note_in_log(jobs, run, &format!("continuing from a checkpoint{origin} with {size}{which}"));
+        note_in_log(run, &format!("continuing from a checkpoint{origin} with {size}{which}"));
     }
-    let storing = jobs.storing.of(run.attempt);
+    let storing = &run.state;
     let mut saving = lock(&storing.saving);
     (saving.last, saving.restored_from) = (Some(checkpoint), tried_first);
     storing.restored_unix_ms.get_or_init(|| checkpoint.saved_unix_ms);
@@ -264,22 +251,26 @@ fn continue_history(
 
 /// Takes the restored files as the state from which changes count. Call it when nothing but the job will change them
 /// any more. Blocks.
-pub(crate) fn begin_watch(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
-    let storing = jobs.storing.of(run.attempt);
+pub(crate) fn begin_watch(run: &LocalAttempt) -> Result<(), StartFailure> {
+    let storing = &run.state;
     let mut saving = lock(&storing.saving);
-    let (unpacked, opened) = (std::mem::take(&mut saving.unpacked), open(&jobs.context.home, run));
-    let Some((dir, _)) = opened.ok().filter(|_| has_own_files(jobs, run)) else { return Ok(()) };
+    if saving.last.is_none() && run.spec.options.checkpoint_paths.is_none() && !has_parts(run) {
+        saving.unpacked = Manifest::default();
+        return Ok(());
+    }
+    let (unpacked, opened) = (std::mem::take(&mut saving.unpacked), open(&run.context.home, run));
+    let Some((dir, _)) = opened.ok().filter(|_| has_own_files(run)) else { return Ok(()) };
     if run.spec.options.checkpoint_paths.is_some() {
-        let (mut given, _) = listing::saves(jobs, run, &dir);
+        let (mut given, _) = listing::saves(run, &dir);
         given.retain(|path, _| unpacked.get(path).is_none());
-        listing::remember(jobs, run, GIVEN, &given).map_err(|error| system(&error))?;
+        listing::remember(run, GIVEN, &given).map_err(|error| system(&error))?;
     }
     if saving.last.is_some() {
-        saving.watch = SaveWatch::restored(listing::list(jobs, run, &dir).0, read_note(&unpacked, LOGS));
+        saving.watch = SaveWatch::restored(listing::list(run, &dir).0, read_note(&unpacked, LOGS));
         saving.began = std::time::Instant::now();
     }
-    if has_parts(jobs, run) {
-        listing::remember(jobs, run, RESTORED, &listing::saves(jobs, run, &dir).0).map_err(|error| system(&error))?;
+    if has_parts(run) {
+        listing::remember(run, RESTORED, &listing::saves(run, &dir).0).map_err(|error| system(&error))?;
     }
     Ok(())
 }

@@ -12,7 +12,6 @@ use proto::checkpoint::files::{self, COMPLETE_MARKER, FREED, LOGS, OUTPUT_TIMES,
 use proto::checkpoint::known;
 use proto::checkpoint::parts::JoinedListing;
 use proto::checkpoint::saves::DirectoryListing;
-use proto::core_io::Run;
 use proto::job::BundleRef;
 use proto::record::{AttemptKey, Checkpoint, JobRecord};
 use proto::{AttemptId, Manifest, ManifestFile, codec};
@@ -22,11 +21,11 @@ use super::{Saving, beside, earlier, has_checkpoints, has_parts, keep_present, o
 use crate::bundle::read_manifest;
 use crate::bundle::store_manifest;
 use crate::context::unix_ms;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{
     attempt_dir, checkpoint_dir, log_path, note_in_log, note_skipped, track_path, work_dir,
 };
 use crate::jobs::tracks::{imports, tracking};
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 use crate::spawn::lock;
 
@@ -43,13 +42,13 @@ const COPY_BYTES_PER_S: u64 = 5 << 20;
 /// Stores checkpoints until the task is aborted.
 pub(crate) async fn keep_storing(
     jobs: Arc<Jobs>,
-    run: Arc<Run>,
+    run: LocalAttempt,
     on_saved: impl Fn(Checkpoint) + Clone + Send + 'static,
 ) {
-    if run.attempt.node_rank() > 0 && has_parts(&jobs, &run) {
-        return parts::keep_freeing(jobs, run).await;
+    if run.attempt.node_rank() > 0 && has_parts(&run) {
+        return parts::keep_freeing(run).await;
     }
-    let (storing, mut pause) = (jobs.storing.of(run.attempt), LOOK_EVERY);
+    let (storing, mut pause) = (run.state.clone(), LOOK_EVERY);
     let mut uncopied: Option<(BundleRef, Instant)> = None;
     let mut failure: Option<String> = None;
     while has_checkpoints(&run) && run.attempt.node_rank() == 0 {
@@ -62,14 +61,14 @@ pub(crate) async fn keep_storing(
             // The record names two checkpoints. If saves were stored faster than they are copied, no other node would
             // have either of them.
             if let Some((bundle, since)) = uncopied
-                && is_being_copied(&jobs, bundle, since).await
+                && is_being_copied(&run, bundle, since).await
             {
                 continue;
             }
-            let (jobs, run, storing, on_saved) = (jobs.clone(), run.clone(), storing.clone(), on_saved.clone());
+            let (run, storing, on_saved) = (run.clone(), storing.clone(), on_saved.clone());
             let work = move || {
                 let mut saving = lock(&storing.saving);
-                let stored = store(&jobs, &run, &mut saving, &dir)?;
+                let stored = store(&run, &mut saving, &dir)?;
                 // This is sent under the lock, so it arrives before the end of the attempt.
                 stored.into_iter().for_each(on_saved);
                 Ok::<_, String>(stored)
@@ -82,38 +81,38 @@ pub(crate) async fn keep_storing(
         let problem = failure.clone().or(obstacle).unwrap_or_default();
         let before = std::mem::replace(&mut lock(&storing.notices).checkpoint, problem.clone());
         if before.is_empty() && !problem.is_empty() {
-            note_in_log(&jobs, &run, &format!("no checkpoint is stored of the last save: {problem}"));
+            note_in_log(&run, &format!("no checkpoint is stored of the last save: {problem}"));
         }
     }
 }
 
 /// Whether no other node has a checkpoint that was stored at `since`, and one may still get it.
-pub(crate) async fn is_being_copied(jobs: &Jobs, bundle: BundleRef, since: Instant) -> bool {
+pub(crate) async fn is_being_copied(run: &LocalAttempt, bundle: BundleRef, since: Instant) -> bool {
     let is_in_time = since.elapsed() < COPY_PATIENCE + Duration::from_secs(bundle.total_bytes / COPY_BYTES_PER_S);
     is_in_time
-        && jobs.context.event_loop.providers().await.is_ok_and(|others| !others.is_empty())
-        && jobs
+        && run.context.event_loop.providers().await.is_ok_and(|others| !others.is_empty())
+        && run
             .replication
             .holders(&[proto::keeping::Root::manifest(bundle.manifest)])
             .await
-            .is_ok_and(|holders| holders.iter().all(|&it| it == jobs.context.me))
+            .is_ok_and(|holders| holders.iter().all(|&it| it == run.context.me))
 }
 
 /// Returns the directory if it should be stored now, and else why it has not been stored for long. Blocks.
-fn look(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving) -> (Option<JobDirectory>, Option<String>) {
+fn look(jobs: &Arc<Jobs>, run: &LocalAttempt, saving: &mut Saving) -> (Option<JobDirectory>, Option<String>) {
     if jobs.yields_to_owner(run) {
         // A job may be paused in the middle of a save. That time is no rest.
         saving.began = (saving.began + LOOK_EVERY).min(Instant::now());
         return (None, None);
     }
-    let Ok((dir, _)) = open(&jobs.context.home, run) else {
-        let is_link = checkpoint_dir(&jobs.context.home, run).is_symlink();
+    let Ok((dir, _)) = open(&run.context.home, run) else {
+        let is_link = checkpoint_dir(&run.context.home, run).is_symlink();
         return (
             None,
             is_link.then(|| "the checkpoint directory is a link; give its target to --checkpoint".to_owned()),
         );
     };
-    let Some(joined) = saving.parts.list(jobs, run, &dir, saving.watch.logs()) else {
+    let Some(joined) = saving.parts.list(run, &dir, saving.watch.logs()) else {
         // The writes of a rank to a mount wait while its node is out of reach.
         saving.began = (saving.began + LOOK_EVERY).min(Instant::now());
         return (None, None);
@@ -125,28 +124,25 @@ fn look(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving) -> (Option<JobDirector
 }
 
 /// Stores the save of the last listing. `None` if it has changed meanwhile, or if the last checkpoint has it. Blocks.
-fn store(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving, dir: &JobDirectory) -> Result<Option<Checkpoint>, String> {
+fn store(run: &LocalAttempt, saving: &mut Saving, dir: &JobDirectory) -> Result<Option<Checkpoint>, String> {
     let is_unchanged = |saving: &mut Saving| {
-        saving
-            .parts
-            .list(jobs, run, dir, saving.watch.logs())
-            .is_some_and(|now| saving.watch.is_same_save(&now.all.files))
+        saving.parts.list(run, dir, saving.watch.logs()).is_some_and(|now| saving.watch.is_same_save(&now.all.files))
     };
     if !is_unchanged(saving) {
         return Ok(None);
     }
-    let files = collect(jobs, run, dir, None, false, saving.last.is_none()).map_err(|error| error.to_string())?;
-    let others = parts::RankParts::store(jobs, run)?;
+    let files = collect(run, dir, None, false, saving.last.is_none()).map_err(|error| error.to_string())?;
+    let others = parts::RankParts::store(run)?;
     if !is_unchanged(saving) {
-        let mixed = jobs.context.blobs.put_bytes(&codec::encode(&files)).map_err(|error| error.to_string())?;
-        jobs.context.blobs.note_checkpoint(run.attempt.job, mixed);
+        let mixed = run.context.blobs.put_bytes(&codec::encode(&files)).map_err(|error| error.to_string())?;
+        run.context.blobs.note_checkpoint(run.attempt.job, mixed);
         return Ok(None);
     }
-    let files = saving.parts.fetch(jobs, run, files, others)?;
-    let stored = record(jobs, run, saving, &files, true).map_err(|error| error.to_string())?;
+    let files = saving.parts.fetch(run, files, others)?;
+    let stored = record(run, saving, &files, true).map_err(|error| error.to_string())?;
     saving.watch.on_stored(saving.began.elapsed());
-    if saving.watch.uses_markers() && has_parts(jobs, run) {
-        parts::confirm(jobs, run, (1..run.spec.round().len()).collect());
+    if saving.watch.uses_markers() && has_parts(run) {
+        parts::confirm(run, (1..run.spec.round().len()).collect());
     }
     // This fails if the job uses no marker.
     let _ = dir.rename(COMPLETE_MARKER, STORED_MARKER);
@@ -155,16 +151,15 @@ fn store(jobs: &Arc<Jobs>, run: &Run, saving: &mut Saving, dir: &JobDirectory) -
 
 /// Stores the saves in the directory, or `only` these. With `explains`, the log names what cannot be stored. Blocks.
 pub(super) fn collect(
-    jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     dir: &JobDirectory,
     only: Option<&DirectoryListing>,
     has_ended: bool,
     explains: bool,
 ) -> Result<Manifest, PackError> {
-    let path = checkpoint_dir(&jobs.context.home, run);
+    let path = checkpoint_dir(&run.context.home, run);
     let options = &run.spec.options;
-    let chosen = options.checkpoint_paths.as_ref().map(|_| (listing::saves(jobs, run, dir), submitted(jobs, run)));
+    let chosen = options.checkpoint_paths.as_ref().map(|_| (listing::saves(run, dir), submitted(run)));
     let is_ignored = |path: &str| {
         let is_chosen = chosen.as_ref().is_none_or(|((files, directories), submitted)| {
             let is_new = || submitted.get(path).is_none() && options.saved_paths().all(|(made, _)| made != path);
@@ -173,11 +168,11 @@ pub(super) fn collect(
         !is_chosen || only.is_some_and(|only| !only.contains_key(path)) || has_git_credentials(dir, path)
     };
     // The hashes of chosen files are remembered apart from those of the submitted ones.
-    let key = if chosen.is_some() { attempt_dir(&jobs.context.home, run.attempt).join("saves") } else { path.clone() };
+    let key = if chosen.is_some() { attempt_dir(&run.context.home, run.attempt).join("saves") } else { path.clone() };
     let how = Collecting { dir, path: &key, original: None, is_ignored: &is_ignored, has_ended };
-    let outputs = jobs.context.blobs.collect(how)?;
+    let outputs = run.context.blobs.collect(how)?;
     if explains {
-        note_skipped(jobs, run, "not in the checkpoint", &outputs);
+        note_skipped(run, "not in the checkpoint", &outputs);
     }
     let mut files = files::without_history(&outputs.manifest);
     make_links_relative(&mut files, &path, "");
@@ -188,6 +183,9 @@ pub(super) fn collect(
 
 /// A program may have resolved the links in the path of its directory. The directory itself may have been moved.
 pub(crate) fn make_links_relative(files: &mut Manifest, root: &std::path::Path, inside: &str) {
+    if !files.files.iter().any(|file| matches!(file.kind, proto::blob::FileKind::Link(_))) {
+        return;
+    }
     files.make_links_relative(root, inside);
     if let Some(fixed) = exec::place::fixed(root) {
         files.make_links_relative(&fixed, inside);
@@ -198,32 +196,32 @@ pub(crate) fn make_links_relative(files: &mut Manifest, root: &std::path::Path, 
 }
 
 /// The checkpoint from which the job would continue now. Blocks.
-pub(super) fn newest(jobs: &Jobs, run: &Run, saving: &Saving, record: &JobRecord) -> Option<Manifest> {
+pub(super) fn newest(run: &LocalAttempt, saving: &Saving, record: &JobRecord) -> Option<Manifest> {
     let checkpoint = saving.last.or_else(|| known(&run.spec, record).first().copied())?;
-    read_manifest(&jobs.context.blobs, checkpoint.bundle.manifest).ok()
+    read_manifest(&run.context.blobs, checkpoint.bundle.manifest).ok()
 }
 
 /// The other outputs of all ranks, and the artifacts, for a checkpoint with `saved_bytes`. Blocks.
-fn carried(jobs: &Jobs, run: &Run, saving: &mut Saving, saved_bytes: Option<u64>) -> CarriedFiles {
-    let restored = earlier::restored(jobs, run);
-    let outputs = saving.beside.store(jobs, run, &restored.outputs, saved_bytes);
-    let own = tracking::current(jobs, run.attempt, true).map(|tracked| beside::artifacts(jobs, &tracked));
+fn carried(run: &LocalAttempt, saving: &mut Saving, saved_bytes: Option<u64>) -> CarriedFiles {
+    let restored = earlier::restored(run);
+    let outputs = saving.beside.store(run, &restored.outputs, saved_bytes);
+    let own =
+        tracking::current(&run.context, &run.tracks, run.attempt, true).map(|tracked| beside::artifacts(run, &tracked));
     let artifacts = restored.artifacts.then(&own.unwrap_or_default());
-    CarriedFiles { outputs: saving.parts.add_beside(jobs, outputs, &restored.outputs), artifacts }
+    CarriedFiles { outputs: saving.parts.add_beside(run, outputs, &restored.outputs), artifacts }
 }
 
 /// Makes a durable checkpoint of `saved` and of the metrics and logs so far. If the job `goes_on`, it also has the other
 /// outputs. `None` if it would have nothing new. Blocks.
 pub(super) fn record(
-    jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     saving: &mut Saving,
     saved: &Manifest,
     goes_on: bool,
 ) -> Result<Option<Checkpoint>, PackError> {
-    let (context, job) = (&jobs.context, run.attempt.job);
+    let (context, job) = (&run.context, run.attempt.job);
     let record = context.job(job).ok().flatten().unwrap_or_default();
-    let (before, shown) = (newest(jobs, run, saving, &record).unwrap_or_default(), files::saved_files(saved));
+    let (before, shown) = (newest(run, saving, &record).unwrap_or_default(), files::saved_files(saved));
     // A job may remove its save before it writes the next one.
     let has_lost_save = files::has_lost_save(&before, saved, saving.watch.logs());
     if shown.files.is_empty() || has_lost_save || files::without_history(&before) == *saved {
@@ -235,13 +233,13 @@ pub(super) fn record(
     };
     let lost = files::logs(&before).filter(|(of, _)| of.job == job && *of != run.attempt && !has_log(*of));
     let times = open(&context.home, run).map(|(dir, _)| times::read(&dir, saved, &saving.parts.joined));
-    let mut history = carried(jobs, run, saving, goes_on.then(|| shown.total_bytes())).entries();
+    let mut history = carried(run, saving, goes_on.then(|| shown.total_bytes())).entries();
     history.files.extend(lost.map(|(_, file)| file.clone()));
-    keep_present(jobs, &mut history);
+    keep_present(run, &mut history);
     let output_times = JobDirectory::open(&work_dir(&context.home, run))
         .map(|dir| times::read(&dir, &CarriedFiles::of(&history).outputs, &JoinedListing::default()));
     history.files.extend([files::note(LOGS, saving.watch.logs()), files::note(FREED, &saving.parts.joined.freed)]);
-    imports::before_checkpoint(jobs, run);
+    imports::before_checkpoint(run);
     let own = [
         (TRACK.to_owned(), track_path(&context.home, run.attempt)),
         (files::log_path(run.attempt), log_path(&context.home, run.attempt)),
@@ -257,7 +255,7 @@ pub(super) fn record(
         history.files.push(ManifestFile { path: path.to_owned(), kind });
     }
     let manifest = store_manifest(&context.blobs, &files::merged(saved, &history))?.manifest;
-    jobs.context.blobs.note_checkpoint(job, manifest);
+    run.context.blobs.note_checkpoint(job, manifest);
     let files = u32::try_from(shown.files.len()).unwrap_or(u32::MAX);
     let bundle = BundleRef { manifest, total_bytes: shown.total_bytes(), files };
     saving.last = Some(Checkpoint { bundle, saved_unix_ms: saving.watch.saved_unix_ms().unwrap_or_else(unix_ms) });

@@ -59,7 +59,11 @@ pub fn is_client_run(record: &JobRecord) -> bool {
 pub fn can_be_run(spec: &GroupSpec) -> bool {
     // A workspace outlives the runs that are started in it.
     spec.parent.is_none()
-        && !crate::jobs::attempt::layout::is_bare(spec)
+        && (spec.capture
+            || spec.keep_outputs
+            || spec.bundle.is_some()
+            || spec.image.is_some()
+            || !spec.params_json.is_empty())
         && !matches!(spec.role, proto::JobRole::Workspace(_))
 }
 

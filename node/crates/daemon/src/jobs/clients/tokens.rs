@@ -115,7 +115,7 @@ impl Jobs {
     /// Whether a job runs under `uid`, which is not the account of the node. This looks at no process.
     pub async fn has_job_under(self: &Arc<Self>, uid: u32) -> bool {
         let (jobs, running) = (self.clone(), self.running());
-        let is_under = move |run: &Arc<crate::jobs::Run>| {
+        let is_under = move |run: &crate::jobs::LocalAttempt| {
             jobs.accounts.of(&run.spec.user).is_some_and(|user| user.account.uid == uid)
         };
         spawn::blocking(move || running.iter().any(is_under)).await.unwrap_or(false)

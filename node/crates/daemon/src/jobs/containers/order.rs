@@ -13,9 +13,9 @@ use proto::version::from_text;
 use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::error::system;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, work_dir};
 use crate::jobs::attempt::{homes, hub, layout};
+use crate::jobs::{Jobs, LocalAttempt};
 use exec::container::{ContainerPlan, Engine, LocalImage, Mount};
 use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};
 
@@ -33,14 +33,18 @@ echo "fnode: $0 could not be installed; the job goes on with the packages of its
 type Ports = Option<(u16, u16)>;
 
 /// Returns `order` unchanged if the job has no image.
-pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) -> Result<JobOrder, StartFailure> {
+pub(in crate::jobs) async fn wrap(
+    jobs: &Arc<Jobs>,
+    run: &LocalAttempt,
+    order: JobOrder,
+) -> Result<JobOrder, StartFailure> {
     if !proto::image::has_image(&run.spec) {
         return Ok(order);
     }
     let image = proto::image::of(&run.spec).ok_or_else(|| StartFailure::System("the image is invalid".to_owned()))?;
     let (engine, local) = jobs.load_image(&image).await?;
     let user = user(&engine, order.rights.account.clone());
-    let kept_home = homes::kept(&jobs.context.home, &run.spec.user, jobs.accounts.of(&run.spec.user).as_ref());
+    let kept_home = homes::kept(&run.context.home, &run.spec.user, run.user().as_ref());
     let mut env = variables(jobs, run, &order, &local, &user, kept_home.as_deref());
     let (gpus, cdi_gpus) = give_gpus(&engine, run, &mut env)?;
     let mut start = StartOrder { env, ..order.start.clone() };
@@ -58,14 +62,14 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
     }
     let plan = ContainerPlan {
         engine,
-        home: jobs.context.home.dir().to_owned(),
+        home: run.context.home.dir().to_owned(),
         attempt: run.attempt,
-        name: format!("fnode-{}-{}", jobs.context.me.short(), run.attempt.file_name()),
+        name: format!("fnode-{}-{}", run.context.me.short(), run.attempt.file_name()),
         image: local.id,
         no_entrypoint: image.no_entrypoint || (is_own_program && proxy.is_none()),
         user,
         directory: (!keeps_directory).then(|| start.cwd.clone()),
-        mounts: with_shared(jobs, run, mounts(jobs, run, kept_home).map_err(|error| system(&error))?),
+        mounts: with_shared(run, mounts(jobs, run, kept_home).map_err(|error| system(&error))?),
         cpu_milli: start.cpu_milli,
         memory_bytes: start.memory_limit_bytes,
         gpus,
@@ -127,7 +131,7 @@ fn user(engine: &Engine, account: Option<Account>) -> Account {
 
 fn variables(
     jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     order: &JobOrder,
     image: &LocalImage,
     user: &Account,
@@ -190,8 +194,8 @@ fn serve(image: &Image, order: &JobOrder, start: &mut StartOrder) -> std::io::Re
 }
 
 /// What an ordinary job sees of the data directory, but not the directories of other jobs.
-fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result<Vec<Mount>> {
-    let home = &jobs.context.home;
+fn mounts(jobs: &Jobs, run: &LocalAttempt, kept_home: Option<PathBuf>) -> std::io::Result<Vec<Mount>> {
+    let home = &run.context.home;
     let (dir, work) = (attempt_dir(home, run.attempt), work_dir(home, run));
     let (track, artifacts) = (layout::track_path(home, run.attempt), layout::artifacts_dir(home, run.attempt));
     job_files::append_to(&track, LOG_MODE)?;
@@ -222,9 +226,9 @@ fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result
 }
 
 /// Takes the directories that the ranks share from the file system of the lab.
-fn with_shared(jobs: &Jobs, run: &Run, mut mounts: Vec<Mount>) -> Vec<Mount> {
-    let Some(lab) = layout::shared_dir(&jobs.context.home, run) else { return mounts };
-    let (own, root) = (attempt_dir(&jobs.context.home, run.attempt), Path::new(exec::place::ROOT));
+fn with_shared(run: &LocalAttempt, mut mounts: Vec<Mount>) -> Vec<Mount> {
+    let Some(lab) = layout::shared_dir(&run.context.home, run) else { return mounts };
+    let (own, root) = (attempt_dir(&run.context.home, run.attempt), Path::new(exec::place::ROOT));
     for name in exec::share::DIRECTORIES.into_iter().filter(|name| lab.join(name).exists()) {
         mounts.retain(|mount| mount.target != root.join(name));
         mounts.iter_mut().filter(|mount| mount.source == own.join(name)).for_each(|it| it.source = lab.join(name));

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use exec::environment::{Environment, packages, versions_in};
 use futures::future::join_all;
 use proto::capacity::{Reservation, UnmetRequirement};
-use proto::core_io::Run;
 use proto::event::Event;
 use proto::fields::{INSTALLED, TaggedFields};
 use proto::job::EnvironmentRule;
@@ -18,7 +17,7 @@ use proto::record::JobRecord;
 use proto::{ContentId, GroupSpec, NodeId};
 
 use crate::error::{NodeError, blocking};
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 
 /// The start of a key that means the node's own Python, and no built environment.
@@ -105,7 +104,7 @@ fn is_pinned(jobs: &Jobs, spec: &GroupSpec, installed: &[String]) -> bool {
 }
 
 /// Records what an attempt is about to run with. Without this record, its result is not reused.
-pub(crate) async fn record(jobs: &Arc<Jobs>, run: &Run, built: Option<Arc<Environment>>) {
+pub(crate) async fn record(jobs: &Arc<Jobs>, run: &LocalAttempt, built: Option<Arc<Environment>>) {
     if run.spec.options.cache.is_none() || run.attempt.node_rank() > 0 {
         return;
     }
@@ -125,7 +124,7 @@ pub(crate) async fn record(jobs: &Arc<Jobs>, run: &Run, built: Option<Arc<Enviro
         Ok(TaggedFields::of(&INSTALLED, &(attempt, digests)))
     };
     if let Ok(fields) = blocking(look).await {
-        let _ = jobs.context.event_loop.write(Event::JobFields { job: attempt.job, fields }).await;
+        let _ = run.context.event_loop.write(Event::JobFields { job: attempt.job, fields }).await;
     }
 }
 

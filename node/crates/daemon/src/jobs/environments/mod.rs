@@ -4,6 +4,7 @@
 
 mod fetch;
 pub(crate) mod installed;
+pub(super) mod recent;
 mod rerun;
 mod serve;
 pub(super) mod uv;
@@ -19,7 +20,6 @@ use exec::environment::{
     allows_python, is_build_variable, say,
 };
 use futures::future::join_all;
-use proto::core_io::Run;
 use proto::feature::Feature;
 use proto::job::{EnvironmentRule, EnvironmentSpec, StartFailure};
 use proto::{ContentId, NodeId};
@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 
 use crate::error::system;
 use crate::error::{NodeError, blocking};
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, LocalAttempt};
 pub use crate::peer_messages::environments::StoredEnvironment;
 use crate::peer_messages::environments::{
     BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK, WISHES_MARK,
@@ -52,6 +52,7 @@ pub(crate) struct Transfers {
     /// The manifest of each packed environment, by its key and the time of its build. Locked while one is packed.
     packed: tokio::sync::Mutex<BTreeMap<(String, u64), ContentId>>,
     latest: Mutex<Option<Instant>>,
+    recent: recent::RecentEnvironments,
     /// What the interpreters of this node have said about themselves, and when.
     pythons: Mutex<BTreeMap<std::path::PathBuf, (Instant, String)>>,
 }
@@ -128,9 +129,9 @@ async fn ask(
 }
 
 /// Builds the Python environment of the job. `None` if the job must use the node's own Python.
-pub(super) async fn build(
+async fn build(
     jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     wanted: &EnvironmentSpec,
     work: &Path,
 ) -> Result<Option<Arc<Environment>>, StartFailure> {
@@ -151,7 +152,7 @@ pub(super) async fn build(
         wishes: BuildWishes { extras, variables, pins: Vec::new() },
         ..request(jobs, user, &wanted.path, bytes, work)
     };
-    let log = crate::jobs::attempt::layout::log_path(&jobs.context.home, run.attempt);
+    let log = crate::jobs::attempt::layout::log_path(&run.context.home, run.attempt);
     let failure_kept = if rule == EnvironmentRule::Lenient { OPTIONAL_FAILURE_KEPT } else { Duration::ZERO };
     match ensure_as_first_run(jobs, run, request, (&log, failure_kept)).await {
         Ok(built) => Ok(built),
@@ -175,7 +176,7 @@ pub(super) async fn build(
     }
 }
 
-async fn forbid_reuse(jobs: &Jobs, run: &Run) {
+async fn forbid_reuse(jobs: &Jobs, run: &LocalAttempt) {
     let _ = jobs.forbid_reuse(run.attempt.job, "had other packages than its files ask for".to_owned()).await;
 }
 
@@ -184,12 +185,12 @@ type Ensured = Result<Option<Arc<Environment>>, EnvironmentError>;
 /// A rerun tries the usual environment first, because some node mostly has it still.
 async fn ensure_as_first_run(
     jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     mut request: EnvironmentRequest,
     (log, failure_kept): (&Path, Duration),
 ) -> Ensured {
     let mut built = ensure(jobs, run, &request, (log, failure_kept)).await;
-    let Some(first) = rerun::FirstRun::of(jobs, run) else { return built };
+    let Some(first) = rerun::FirstRun::of(run) else { return built };
     if !built.as_ref().is_ok_and(|built| built.as_ref().is_none_or(|built| first.agrees_with(built))) {
         say(log, "looking for the versions that the first run had");
         request.wishes.pins = first.pins();
@@ -206,7 +207,7 @@ async fn ensure_as_first_run(
 
 async fn ensure(
     jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     request: &EnvironmentRequest,
     (log, failure_kept): (&Path, Duration),
 ) -> Ensured {

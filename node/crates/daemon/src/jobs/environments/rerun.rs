@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::runtime_info::RuntimeInfo;
 use api::submit::Choices;
 use exec::environment::{Environment, packages, versions_in};
-use proto::core_io::Run;
 
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::note_in_log;
 
 pub(super) struct FirstRun {
@@ -17,11 +16,11 @@ pub(super) struct FirstRun {
 
 impl FirstRun {
     /// `None` if the job is no rerun, or the record is gone.
-    pub(super) fn of(jobs: &Jobs, run: &Run) -> Option<Self> {
+    pub(super) fn of(run: &LocalAttempt) -> Option<Self> {
         let content = Choices::of(&run.spec.env).first_run?.parse().ok();
-        let bytes = content.and_then(|content| jobs.context.store.inline(content).ok()?);
+        let bytes = content.and_then(|content| run.context.store.inline(content).ok()?);
         let Some(info) = bytes.and_then(|bytes| serde_json::from_slice::<RuntimeInfo>(&bytes).ok()) else {
-            note_in_log(jobs, run, "warning: the packages of the first run are not on record, so these may differ");
+            note_in_log(run, "warning: the packages of the first run are not on record, so these may differ");
             return None;
         };
         Some(Self { versions: versions_in(&info.packages), python: info.python })

@@ -6,15 +6,13 @@ use std::path::Path;
 use std::{fs, io};
 
 use exec::environment::Environment;
-use proto::core_io::Run;
 
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::attempt_dir;
 
 /// `env` has the variables of the environment, and `work` the files of the job.
 pub(in crate::jobs) fn add_variables(
-    jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     (built, work): (&Environment, &Path),
     env: &mut BTreeMap<String, String>,
 ) -> io::Result<()> {
@@ -23,11 +21,14 @@ pub(in crate::jobs) fn add_variables(
     let Some(file) = wanted.map(|wanted| work.join(proto::blob::os_path(&wanted.path))) else { return Ok(()) };
     let project =
         file.ancestors().take_while(|dir| dir.starts_with(work)).find(|dir| dir.join("pyproject.toml").exists());
+    let Some(project) = project else { return Ok(()) };
     let path = env.get("PATH").cloned().unwrap_or_default();
     let uv = exec::inventory::command::on_path(path.as_ref(), "uv");
     let is_used = uv.is_some() || file.ends_with("uv.lock") || run.spec.command.join(" ").contains("uv run");
-    let Some(project) = project.filter(|_| is_used) else { return Ok(()) };
-    let bin = attempt_dir(&jobs.context.home, run.attempt).join("bin");
+    if !is_used {
+        return Ok(());
+    }
+    let bin = attempt_dir(&run.context.home, run.attempt).join("bin");
     fs::create_dir_all(&bin)?;
     fs::write(bin.join("uv"), include_str!("uv.sh"))?;
     fs::set_permissions(bin.join("uv"), fs::Permissions::from_mode(0o755))?;

@@ -11,7 +11,7 @@ use crate::spawn;
 impl LocalAttempts {
     /// Has no effect before the process runs. The core repeats the order then.
     pub(crate) fn set_timeout(&self, attempt: AttemptId, timeout_s: u64) {
-        let Some(live) = self.table.get(&attempt).filter(|live| live.storing.started.get().is_some()) else { return };
+        let Some(live) = self.table.get(&attempt).filter(|live| live.run.state.started.get().is_some()) else { return };
         let result = self.runner.set_timeout(attempt, timeout_s);
         if matches!(result, Err(RunnerError::TooOld)) && timeout_s != live.run.spec.timeout_s {
             self.note(attempt, "this attempt keeps its timeout, because an earlier fnode supervises it".to_owned());
@@ -26,8 +26,8 @@ impl LocalAttempts {
     /// Writes a line into the log of an attempt.
     pub(crate) fn note(&self, attempt: AttemptId, text: String) {
         if let Some(live) = self.table.get(&attempt).filter(|live| live.run.spec.capture) {
-            let (jobs, run) = (self.jobs.clone(), live.run.clone());
-            spawn::blocking(move || note_in_log(&jobs, &run, &text));
+            let run = live.run.clone();
+            spawn::blocking(move || note_in_log(&run, &text));
         }
     }
 }

@@ -1,33 +1,29 @@
-//! Runs the attempts of this node: prepares them, hands them to the runner, and collects their files when they end. The
-//! core decides what to run and what an end means; this file only does the work.
+//! The table of attempts that the event loop keeps. It passes messages between the core, the runner and the task of each
+//! attempt (`life.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use proto::core_io::{Adopted, Run};
+use proto::core_io::Adopted;
 use proto::ending::{SIGTERM, StopCause};
-use proto::event::AttemptFinished;
-use proto::job::{Ending, LostReason, StartFailure, Usage};
+use proto::job::{Ending, LostReason, Usage};
 use proto::record::Checkpoint;
 use proto::verdict::is_node_specific;
 use proto::{AttemptId, Input, Member};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tracing::Instrument as _;
 
 use crate::context::unix_ms;
-use crate::jobs::attempt::{activity, layout, trials};
-use crate::jobs::collect::{Collected, finished};
-use crate::jobs::prepare;
-use crate::jobs::prepare::Prepared;
-use crate::jobs::prepare::directories::{AttemptDir, SpareDirs};
+use crate::jobs::attempt::{activity, layout};
+use crate::jobs::collect::Collected;
+use crate::jobs::life::{self, AttemptEnd, AttemptUpdate};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::watch;
-use crate::jobs::storing::Storing;
 use crate::jobs::tracks::usage::Meter;
-use crate::jobs::{Jobs, collect};
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 use crate::task_report::TaskReport;
 use exec::client::RunnerHandle;
@@ -36,7 +32,6 @@ use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VAR
 mod changes;
 mod ranks;
 mod remains;
-mod successors;
 
 /// The jobs of an array get their watch task only after this time, because many of them end earlier. The event loop
 /// wakes up at least twice per second, so the task starts before its first check is due.
@@ -47,14 +42,12 @@ pub(crate) struct LocalAttempts {
     jobs: Arc<Jobs>,
     runner: RunnerHandle,
     table: BTreeMap<AttemptId, Live>,
-    /// Successors that are prepared only when the core releases them. They are not in `table`.
-    deferred: BTreeMap<AttemptId, Arc<Run>>,
     orders: Vec<JobOrder>,
     /// Attempts that have ended, until their end is durable in the log.
-    ended: Vec<(AttemptId, Remains)>,
+    ended: Vec<AttemptId>,
     /// Attempts that wait for [`WATCH_AFTER`], with the time of their start, oldest first.
     unwatched: VecDeque<(Instant, AttemptId)>,
-    spare_dirs: SpareDirs,
+    remains: remains::Remains,
     /// The attempts of rank 0 whose processes have ended, and that wait for the other ranks.
     round_ends: BTreeMap<AttemptId, tokio::sync::oneshot::Sender<RoundEnd>>,
     /// Whether the node shuts down with its jobs. Then no further attempt starts.
@@ -64,25 +57,11 @@ pub(crate) struct LocalAttempts {
 
 /// An attempt that is being prepared, runs, or whose files are being collected.
 struct Live {
-    run: Arc<Run>,
+    run: LocalAttempt,
     stage: AttemptStage,
-    /// The attempt's directory, if a later job may be able to reuse it.
-    dir: Option<AttemptDir>,
     /// The task that watches the log and the checkpoints while the process runs.
     watch: Option<AbortHandle>,
-    /// The attempt after which the runner will start this one. `None` when it has started or was released.
-    after: Option<AttemptId>,
-    storing: Arc<Storing>,
-}
-
-/// The state of the directory of an attempt that has ended.
-enum Remains {
-    /// The directory has already been removed.
-    Nothing,
-    /// The job has at most added a few small files.
-    Untouched(AttemptDir),
-    /// The directory contains files and must be removed.
-    Files,
+    end: Option<oneshot::Sender<AttemptEnd>>,
 }
 
 impl Drop for Live {
@@ -92,6 +71,12 @@ impl Drop for Live {
 }
 
 impl Live {
+    fn tell(&mut self, end: AttemptEnd) {
+        if self.end.take().is_some_and(|task| task.send(end).is_err()) {
+            tracing::error!(attempt = %self.run.attempt, "the task of an attempt has ended early; please report this bug");
+        }
+    }
+
     fn end_watch(&mut self) {
         if let Some(watch) = self.watch.take() {
             watch.abort();
@@ -100,7 +85,7 @@ impl Live {
 }
 
 enum AttemptStage {
-    Preparing(AbortHandle),
+    Preparing,
     /// A rank waits until the others are prepared too.
     Prepared(Box<JobOrder>),
     /// The runner has received the order.
@@ -108,30 +93,11 @@ enum AttemptStage {
     Collecting,
 }
 
-/// Results of tasks that ran beside the event loop.
-pub(crate) enum AttemptUpdate {
-    /// The preparation has succeeded or failed.
-    Prepared(AttemptId, Result<Box<Prepared>, StartFailure>),
-    /// A checkpoint has been stored.
-    Saved(AttemptId, Checkpoint),
-    /// The files of an ended attempt have been stored.
-    Collected(Collected),
-}
-
 /// Reports the end of an attempt. Its last metrics come first: whoever sees the end also sees all results.
 fn report_end(collected: Collected, reports: &mut Vec<TaskReport>) {
     let Collected { finished, inline, update } = collected;
     reports.extend(update.map(TaskReport::Tracked));
     reports.push(TaskReport::Input(Input::Ended { finished, inline }));
-}
-
-impl Jobs {
-    /// Starts to read the metrics and parameters of an attempt. Bare attempts cannot write any.
-    fn track(&self, run: &Run) {
-        if !layout::is_bare(&run.spec) {
-            self.tracks.begin(&self.context.home, run.attempt);
-        }
-    }
 }
 
 impl LocalAttempts {
@@ -142,11 +108,10 @@ impl LocalAttempts {
             jobs,
             runner,
             table: BTreeMap::new(),
-            deferred: BTreeMap::new(),
             orders: Vec::new(),
             ended: Default::default(),
             unwatched: VecDeque::new(),
-            spare_dirs: SpareDirs::default(),
+            remains: remains::Remains::default(),
             round_ends: BTreeMap::new(),
             is_interrupted: false,
             done,
@@ -164,76 +129,34 @@ impl LocalAttempts {
     }
 
     /// Starts an attempt, as the core has ordered.
-    pub(crate) fn run(&mut self, run: Arc<Run>, reports: &mut Vec<TaskReport>) {
-        if self.is_interrupted {
-            return;
+    pub(crate) fn run(&mut self, run: proto::core_io::Run) {
+        if !self.is_interrupted {
+            self.begin(self.jobs.begin_attempt(run), AttemptStage::Preparing);
         }
-        let (attempt, storing) = (run.attempt, self.jobs.storing.of(run.attempt));
-        let (stage, dir) = match self.prepare_now(&run) {
-            Some(Ok(prepared)) => {
-                trials::warn_if_from_zero(&self.jobs, &run);
-                self.orders.push(prepared.order);
-                (AttemptStage::Ordered, prepared.dir)
-            }
-            Some(Err(failure)) => {
-                if is_node_specific(&failure) {
-                    reports.push(TaskReport::Input(Input::Unprepared { attempt, why: Box::new(failure) }));
-                } else {
-                    report_end(never_started(attempt, Ending::NotStarted(failure)).into(), reports);
-                }
-                return;
-            }
-            None => (AttemptStage::Preparing(self.prepare_in_task(run.clone())), None),
-        };
-        self.jobs.track(&run);
-        self.table.insert(attempt, Live { run, stage, dir, watch: None, after: None, storing });
     }
 
-    /// Prepares an attempt without waiting for anything. `None` if the preparation may take long.
-    fn prepare_now(&mut self, run: &Run) -> Option<Result<Prepared, StartFailure>> {
-        if let Err(failure) = prepare::check_disk(&self.jobs) {
-            return Some(Err(failure));
-        }
-        if prepare::may_continue(run) || !self.jobs.accounts.is_known(&run.spec.user) {
-            return None;
-        }
-        let jobs = &self.jobs;
-        let spare = self.spare_dirs.take(&jobs.context.home, run);
-        if let Some(prepared) = spare.and_then(|dir| prepare::prepare_in(jobs, run, dir)) {
-            return Some(Ok(prepared));
-        }
-        layout::is_simple(&run.spec).then(|| prepare::prepare_simple(jobs, run))
-    }
-
-    /// Prepares an attempt in a separate task.
-    fn prepare_in_task(&self, run: Arc<Run>) -> AbortHandle {
-        let (jobs, done) = (self.jobs.clone(), self.done.clone());
+    fn begin(&mut self, run: LocalAttempt, stage: AttemptStage) {
+        let (sender, end) = oneshot::channel();
+        let is_adopted = !stage.is_preparing();
+        self.jobs.tracks.begin(&self.jobs.context.home, run.attempt);
+        self.table.insert(run.attempt, Live { run: run.clone(), stage, watch: None, end: Some(sender) });
         let span = activity::span(run.attempt);
-        let work = async move {
-            let from_memory =
-                if prepare::needs_only_files(&run) { prepare::from_memory(&jobs, &run).await } else { None };
-            let prepared = match from_memory {
-                Some(prepared) => prepared,
-                None => prepare::prepare(&jobs, &run).await.map(Prepared::from),
-            };
-            let prepared = prepared.inspect(|_| trials::warn_if_from_zero(&jobs, &run));
-            let _ = done.send(AttemptUpdate::Prepared(run.attempt, prepared.map(Box::new)));
+        let jobs = self.jobs.clone();
+        let updates = self.done.clone();
+        let life = async move {
+            tokio::select! {
+                biased;
+                () = updates.closed() => {}
+                _ = life::live(&jobs, &run, is_adopted, end, &updates) => {}
+            }
         };
-        spawn::task(work.instrument(span)).abort_handle()
+        spawn::blocking_task(Box::pin(life.instrument(span)));
     }
 
     /// Stops an attempt, as the core has ordered.
     pub(crate) fn halt(&mut self, attempt: AttemptId, reports: &mut Vec<TaskReport>) {
-        if self.deferred.remove(&attempt).is_some() {
-            self.discard(attempt);
-            return report_end(never_started(attempt, Ending::Stopped).into(), reports);
-        }
         match self.table.get(&attempt).map(|live| (&live.stage, live.run.clone())) {
-            Some((AttemptStage::Preparing(task), _)) => {
-                task.abort();
-                self.end_unstarted(attempt, reports);
-            }
-            Some((AttemptStage::Prepared(_), _)) => self.end_unstarted(attempt, reports),
+            Some((AttemptStage::Preparing | AttemptStage::Prepared(_), _)) => self.end_unstarted(attempt, reports),
             Some((AttemptStage::Ordered, run)) => {
                 // The order to start may be from the same turn. It must reach the runner before the order to stop.
                 self.flush();
@@ -260,9 +183,6 @@ impl LocalAttempts {
         let mut unstarted = Vec::new();
         for (&attempt, live) in &self.table {
             self.jobs.note_end_request(attempt, StopCause::Shutdown, Some(SIGTERM));
-            if let AttemptStage::Preparing(task) = &live.stage {
-                task.abort();
-            }
             unstarted.extend(live.stage.is_preparing().then_some(attempt));
         }
         unstarted.into_iter().for_each(|attempt| self.discard(attempt));
@@ -276,7 +196,7 @@ impl LocalAttempts {
 
     /// Whether files of an ended attempt are being stored, and do not wait for room.
     pub(crate) fn is_storing(&self) -> bool {
-        let is_stuck = |live: &Live| !spawn::lock(&live.storing.notices).outputs.is_empty();
+        let is_stuck = |live: &Live| !spawn::lock(&live.run.state.notices).outputs.is_empty();
         self.table.values().any(|live| matches!(live.stage, AttemptStage::Collecting) && !is_stuck(live))
     }
 
@@ -287,17 +207,10 @@ impl LocalAttempts {
 
     /// Removes an attempt that did not start, with all its files.
     fn discard(&mut self, attempt: AttemptId) {
-        self.table.remove(&attempt);
         self.jobs.tracks.end(attempt);
-        let dir = layout::attempt_dir(&self.jobs.context.home, attempt);
-        // The same attempt may be offered again before the removal is done, so its path must be free at once.
-        let aside = dir.with_file_name(format!("discarded-{:016x}", rand::random::<u64>()));
-        let dir = match std::fs::rename(&dir, &aside) {
-            Ok(()) => aside,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
-            Err(_) => dir,
-        };
-        spawn::blocking(move || job_files::remove_tree(dir));
+        if let Some(mut live) = self.table.remove(&attempt) {
+            live.tell(AttemptEnd::Cancelled);
+        }
     }
 
     /// Processes the result of a task.
@@ -307,28 +220,22 @@ impl LocalAttempts {
                 let Some(live) = self.table.get_mut(&attempt).filter(|live| live.stage.is_preparing()) else { return };
                 match prepared {
                     Ok(prepared) if !live.run.spec.round().is_empty() => {
-                        live.stage = AttemptStage::Prepared(Box::new(prepared.order));
+                        live.stage = AttemptStage::Prepared(prepared);
                         reports.push(TaskReport::Input(Input::RankPrepared(attempt)));
                     }
                     Ok(prepared) => {
                         live.stage = AttemptStage::Ordered;
-                        live.dir = prepared.dir;
-                        self.orders.push(prepared.order);
+                        self.orders.push(*prepared);
                     }
                     Err(failure) if is_node_specific(&failure) => {
-                        self.discard(attempt);
+                        // Its task has removed the directory, so the same attempt can be offered again at once.
+                        self.table.remove(&attempt);
+                        self.jobs.tracks.end(attempt);
                         reports.push(TaskReport::Input(Input::Unprepared { attempt, why: Box::new(failure) }));
                     }
                     Err(failure) => {
                         // The log shows the progress of the preparation. It is stored like that of any attempt.
-                        let ended = Ended {
-                            attempt,
-                            ending: Ending::NotStarted(failure),
-                            usage: Usage::default(),
-                            started_unix_ms: 0,
-                            ended_unix_ms: unix_ms(),
-                        };
-                        self.on_ended(ended, reports);
+                        self.on_ended(never_started(attempt, Ending::NotStarted(failure)), reports);
                     }
                 }
             }
@@ -337,10 +244,11 @@ impl LocalAttempts {
                     reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
                 }
             }
-            AttemptUpdate::Collected(collected) => {
+            AttemptUpdate::Collected(collected, times) => {
                 let attempt = collected.finished.attempt;
                 self.table.remove(&attempt);
-                self.ended.push((attempt, Remains::Files));
+                self.ended.push(attempt);
+                reports.extend(times.and_then(|it| it.event(attempt)).map(|it| TaskReport::Input(Input::Tracked(it))));
                 report_end(collected, reports);
             }
         }
@@ -351,7 +259,6 @@ impl LocalAttempts {
         for report in progress {
             match report {
                 Event::Started(started) => {
-                    self.end_wait(started.attempt);
                     self.measure(&started, true);
                     match started.attempt.job.member {
                         Member::Only => self.watch(started.attempt, Instant::now()),
@@ -375,7 +282,7 @@ impl LocalAttempts {
     fn measure(&self, started: &Started, is_new: bool) {
         let Some(live) = self.table.get(&started.attempt) else { return };
         self.jobs.processes.add(started.process, live.run.clone());
-        let _ = live.storing.started.set(*started);
+        let _ = live.run.state.started.set(*started);
         let external = live.run.spec.external_process.as_ref();
         let process = external
             .map_or(started.process, |external| ProcessId { pid: external.pid, start_time: external.start_time });
@@ -397,7 +304,7 @@ impl LocalAttempts {
     /// Starts to watch the log and the checkpoints of an attempt, if its process still runs.
     fn watch(&mut self, attempt: AttemptId, began: Instant) {
         let Some(live) = self.table.get_mut(&attempt) else { return };
-        if live.watch.is_none() && matches!(live.stage, AttemptStage::Ordered) && !layout::is_bare(&live.run.spec) {
+        if live.watch.is_none() && matches!(live.stage, AttemptStage::Ordered) {
             let (done, attempt) = (self.done.clone(), live.run.attempt);
             let on_saved = move |checkpoint| drop(done.send(AttemptUpdate::Saved(attempt, checkpoint)));
             let task = watch::watch(self.jobs.clone(), live.run.clone(), began, on_saved, self.runner.clone());
@@ -409,46 +316,16 @@ impl LocalAttempts {
         self.jobs.processes.remove(ended.attempt);
         let Some(live) = self.table.get_mut(&ended.attempt) else {
             // The runner has reported this end before, and the directory was removed then.
-            self.ended.push((ended.attempt, Remains::Nothing));
+            self.ended.push(ended.attempt);
             return;
         };
         if matches!(live.stage, AttemptStage::Collecting) {
             return;
         }
-        if layout::is_bare(&live.run.spec) {
-            let runtime_info = self.jobs.runtime_infos.plain(&self.jobs, &live.run, None);
-            self.table.remove(&ended.attempt);
-            self.ended.push((ended.attempt, Remains::Nothing));
-            let mut collected = Collected::from(finished(ended));
-            collected.runtime_info(runtime_info);
-            report_end(collected, reports);
-            return;
-        }
         live.end_watch();
-        let dir = live.dir.take().filter(|_| ended.ending == Ending::Exited { code: 0 });
-        if let Some(mut dir) = dir
-            && let Some(new) = dir.only_new_files()
-            && let Some(collected) = collect::collect_at_once(&self.jobs, &live.run, &ended, new)
-        {
-            self.table.remove(&ended.attempt);
-            self.ended.push((ended.attempt, Remains::Untouched(dir)));
-            report_end(collected, reports);
-            return;
-        }
         live.stage = AttemptStage::Collecting;
-        let (jobs, run, done) = (self.jobs.clone(), live.run.clone(), self.done.clone());
-        let round_end = self.report_exit(&run, &ended, reports);
-        // The attempts of a job have the same checkpoint directory, and the last one of them uses it.
-        if !self.table.keys().any(|other| other.job == ended.attempt.job && *other > ended.attempt) {
-            crate::jobs::checkpoints::put_aside(&jobs.context.home, &run);
-        }
-        spawn::task(async move {
-            let on_saved = |checkpoint| done.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok();
-            let collecting = collect::collect(&jobs, &run, ended, round_end, on_saved);
-            if let Some(collected) = collecting.instrument(activity::span(run.attempt)).await {
-                let _ = done.send(AttemptUpdate::Collected(collected));
-            }
-        });
+        let round_end = ranks::report_exit(&mut self.round_ends, &live.run, &ended, reports);
+        live.tell(AttemptEnd::Ended { ended, round_end });
     }
 
     /// Continues with the attempts that the runner holds when the daemon starts, and with those that have left files.
@@ -470,13 +347,13 @@ impl LocalAttempts {
             };
             if layout::is_recorded(&self.jobs, attempt) {
                 // The log already contains the end of the attempt, but the runner was not informed before the restart.
-                self.ended.push((attempt, Remains::Files));
+                self.ended.push(attempt);
                 continue;
             }
             let Some(run) = layout::recall(&self.jobs, attempt) else {
                 // Without its specification, the attempt is useless. The coordinator starts another one.
                 tracing::warn!(%attempt, "the runner holds an unknown attempt; its files are removed");
-                self.ended.push((attempt, Remains::Files));
+                self.ended.push(attempt);
                 continue;
             };
             adopted.push(Adopted {
@@ -485,11 +362,10 @@ impl LocalAttempts {
                 reservation: run.reservation.clone(),
                 started_unix_ms,
             });
-            self.jobs.track(&run);
-            let (run, stage, storing) = (Arc::new(run), AttemptStage::Ordered, self.jobs.storing.of(attempt));
+            let run = self.jobs.begin_attempt(run);
             let dir = layout::attempt_dir(&self.jobs.context.home, attempt);
-            *spawn::lock(&storing.end_facts) = exec::end_facts::read_adopted(&dir);
-            self.table.insert(attempt, Live { run, stage, dir: None, watch: None, after: None, storing });
+            *spawn::lock(&run.state.end_facts) = exec::end_facts::read_adopted(&dir);
+            self.begin(run, AttemptStage::Ordered);
             if let Some(started) = runs {
                 self.measure(&started, false);
             }
@@ -519,14 +395,7 @@ impl LocalAttempts {
             if self.orders.iter().any(|order| order.start.attempt == attempt) {
                 continue;
             }
-            let ended = Ended {
-                attempt,
-                ending: Ending::Lost(LostReason::RunnerDown),
-                usage: Usage::default(),
-                started_unix_ms: 0,
-                ended_unix_ms: unix_ms(),
-            };
-            self.on_ended(ended, reports);
+            self.on_ended(never_started(attempt, Ending::Lost(LostReason::RunnerDown)), reports);
         }
     }
 
@@ -537,12 +406,14 @@ impl LocalAttempts {
 
     /// Sends the orders of this turn to the runner.
     pub(crate) fn flush(&mut self) {
-        if !self.orders.is_empty() {
-            let _ = self.runner.start(std::mem::take(&mut self.orders));
+        if !self.orders.is_empty()
+            && let Err(error) = self.runner.start(std::mem::take(&mut self.orders))
+        {
+            tracing::warn!(%error, "cannot pass attempts to the runner");
         }
     }
 }
 
-fn never_started(attempt: AttemptId, ending: Ending) -> AttemptFinished {
-    finished(Ended { attempt, ending, usage: Usage::default(), started_unix_ms: 0, ended_unix_ms: unix_ms() })
+fn never_started(attempt: AttemptId, ending: Ending) -> Ended {
+    Ended { attempt, ending, usage: Usage::default(), started_unix_ms: 0, ended_unix_ms: unix_ms() }
 }

@@ -1,47 +1,50 @@
 //! Removes what attempts have left, when their ends are durable.
 
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
 use proto::AttemptId;
 
 use crate::jobs::attempt::layout;
-use crate::jobs::lifecycle::{LocalAttempts, Remains};
-use crate::jobs::prepare::directories::AttemptDir;
+use crate::jobs::lifecycle::LocalAttempts;
 use crate::spawn;
 
 /// The files that wait for another job may take the room of a node divided by this.
 const SPARE_PART: u64 = 10;
 
+/// The directories of short jobs gather for this time, and then share one thread and one search for open files.
+const GATHER_FOR: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(super) struct Remains {
+    dirs: Vec<PathBuf>,
+    removed_at: Option<Instant>,
+}
+
 impl LocalAttempts {
     /// Lets the runner forget the ended attempts whose end is durable in the log, and removes their files. Call this
     /// only when the core has received all reports.
     pub(crate) fn forget_recorded(&mut self, is_recorded: impl Fn(AttemptId) -> bool) {
-        let recorded: Vec<_> = self.ended.extract_if(.., |(attempt, _)| is_recorded(*attempt)).collect();
-        if recorded.is_empty() {
-            return;
+        let recorded = Vec::from_iter(self.ended.extract_if(.., |attempt| is_recorded(*attempt)));
+        if !recorded.is_empty()
+            && let Err(error) = self.runner.forget(&recorded)
+        {
+            tracing::debug!(%error, "the runner will report some ends again");
         }
-        let ids: Vec<AttemptId> = recorded.iter().map(|(attempt, _)| *attempt).collect();
-        let _ = self.runner.forget(&ids);
         // The files are needed up to this point: after a crash they would have been collected again.
-        let (mut changed, mut unneeded) = (Vec::new(), Vec::new());
-        for (attempt, remains) in recorded {
-            match remains {
-                Remains::Nothing => {}
-                Remains::Untouched(dir) => unneeded.extend(self.spare_dirs.keep(dir)),
-                Remains::Files => changed.push(layout::attempt_dir(&self.jobs.context.home, attempt)),
-            }
-        }
-        if changed.is_empty() && unneeded.is_empty() {
+        let Remains { dirs, removed_at } = &mut self.remains;
+        dirs.extend(recorded.into_iter().map(|attempt| layout::attempt_dir(&self.jobs.context.home, attempt)));
+        if dirs.is_empty() || (!self.table.is_empty() && removed_at.is_some_and(|at| at.elapsed() < GATHER_FOR)) {
             return;
         }
+        *removed_at = Some(Instant::now());
+        let dirs = std::mem::take(dirs);
         let context = self.jobs.context.clone();
         spawn::blocking(move || {
-            for dir in changed {
-                // A mount would move with its directory.
-                if !dir.join(layout::MOUNTS_DIR).exists() {
-                    context.blobs.keep_spare(&dir.join("work"), &context.home.jobs());
-                }
-                let _ = job_files::remove_tree(dir);
-            }
-            unneeded.iter().for_each(AttemptDir::remove);
+            // A mount would move with its directory.
+            let movable = Vec::from_iter(dirs.iter().filter(|dir| !dir.join(layout::MOUNTS_DIR).exists()));
+            context.blobs.keep_spare(&movable, "work", &context.home.jobs());
+            dirs.iter().for_each(|dir| job_files::remove_or_log(dir));
         });
     }
 
@@ -54,10 +57,6 @@ impl LocalAttempts {
                 let free = rustix::fs::statvfs(jobs.context.home.jobs()).map_or(0, |it| it.f_bavail * it.f_frsize);
                 jobs.context.blobs.limit_spare(jobs.replication.room().unwrap_or(0).min(free) / SPARE_PART);
             });
-        }
-        let unused = self.spare_dirs.take_unused();
-        if !unused.is_empty() {
-            spawn::blocking(move || unused.iter().for_each(AttemptDir::remove));
         }
     }
 }

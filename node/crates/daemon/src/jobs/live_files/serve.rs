@@ -5,7 +5,7 @@
 
 use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -186,8 +186,7 @@ impl Snapshot {
     }
 
     fn is_untouched(&self) -> io::Result<bool> {
-        let stamp = |meta: &Metadata| (meta.len(), meta.ctime(), meta.ctime_nsec());
-        Ok(self.is_settled && stamp(&self.file.metadata()?) == stamp(&self.opened))
+        Ok(self.is_settled && job_files::Stamp::of(&self.file.metadata()?) == job_files::Stamp::of(&self.opened))
     }
 }
 

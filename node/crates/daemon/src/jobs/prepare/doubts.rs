@@ -1,7 +1,6 @@
 //! Warns a job whose inputs may be incomplete, or are not what its program will read.
 
 use proto::JobId;
-use proto::core_io::Run;
 use proto::event::Event;
 use proto::fields::{JOB_WARNING, TaggedFields};
 use proto::pipeline::StepInput;
@@ -11,27 +10,27 @@ use proto::version::Pattern;
 use super::start_files::read;
 use super::steps::{Source, outputs};
 use crate::bundle::read_manifest;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::note_in_log;
+use crate::jobs::{Jobs, LocalAttempt};
 
 const REMEDY: &str = "to pass files on at their own paths, declare them with `writes`";
 
 /// The log gets each warning, and the record the last.
-pub(super) async fn warn(jobs: &Jobs, run: &Run, sources: &[(JobId, StepInput, Source)]) {
+pub(super) async fn warn(jobs: &Jobs, run: &LocalAttempt, sources: &[(JobId, StepInput, Source)]) {
     for (job, input, source) in sources {
         let Some(text) = doubt(jobs, run, *job, input, source).await else { continue };
-        note(jobs, run, text).await;
+        note(run, text).await;
     }
 }
 
-pub(super) async fn note(jobs: &Jobs, run: &Run, text: String) {
-    note_in_log(jobs, run, &format!("warning: {text}"));
+pub(super) async fn note(run: &LocalAttempt, text: String) {
+    note_in_log(run, &format!("warning: {text}"));
     let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&JOB_WARNING, &text) };
     // The log has the text in any case.
-    let _ = jobs.context.event_loop.write(event).await;
+    let _ = run.context.event_loop.write(event).await;
 }
 
-async fn doubt(jobs: &Jobs, run: &Run, job: JobId, input: &StepInput, source: &Source) -> Option<String> {
+async fn doubt(jobs: &Jobs, run: &LocalAttempt, job: JobId, input: &StepInput, source: &Source) -> Option<String> {
     let StepInput { step, path, pattern: wanted } = input;
     if !source.has_completed() {
         return Some(format!("{path} has the files of work that has not completed"));
@@ -39,7 +38,7 @@ async fn doubt(jobs: &Jobs, run: &Run, job: JobId, input: &StepInput, source: &S
     let pattern = Pattern::parse(wanted).ok().filter(|_| !input.is_in_place())?;
     // It is not worth a wait for another node.
     let bundle = |spec: &proto::GroupSpec| {
-        spec.bundle.and_then(|it| read_manifest(&jobs.context.blobs, it.manifest).ok()).unwrap_or_default()
+        spec.bundle.and_then(|it| read_manifest(&run.context.blobs, it.manifest).ok()).unwrap_or_default()
     };
     let (own, theirs) = (bundle(&run.spec), bundle(&jobs.group(job.group).ok()??.submitted?.spec));
     for (_, record) in &source.jobs {

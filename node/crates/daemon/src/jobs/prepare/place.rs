@@ -2,11 +2,10 @@
 
 use exec::place::{REAL_VARIABLE, ROOT};
 use exec::protocol::{StartOrder, WARM_VARIABLE};
-use proto::core_io::Run;
 use proto::{GroupSpec, JobRole};
 
-use crate::jobs::Jobs;
-use crate::jobs::attempt::layout::{attempt_dir, is_bare, note_in_log};
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
+use crate::jobs::{Jobs, LocalAttempt};
 use local::home::{ARTIFACTS_DIR, CHECKPOINTS_DIR};
 
 /// Tells a server for warm starts that its jobs need mount namespaces.
@@ -15,7 +14,7 @@ const WARM_ROOT_VARIABLE: &str = "FNODE_WARM_ROOT";
 /// The other jobs keep nothing in their directory, or work in another one.
 fn wants_fixed(spec: &GroupSpec) -> bool {
     let is_server = matches!(spec.role, JobRole::Replica { .. } | JobRole::Workspace(_));
-    !is_bare(spec) && !is_server && spec.external_process.is_none()
+    !is_server && spec.external_process.is_none()
 }
 
 pub(crate) fn is_fixed(jobs: &Jobs, spec: &GroupSpec) -> bool {
@@ -29,8 +28,8 @@ pub(crate) fn publish(jobs: &Jobs) {
 }
 
 /// Replaces the real paths in an order.
-pub(super) fn apply(jobs: &Jobs, run: &Run, order: &mut StartOrder) {
-    let dir = attempt_dir(&jobs.context.home, run.attempt).display().to_string();
+pub(super) fn apply(jobs: &Jobs, run: &LocalAttempt, order: &mut StartOrder) {
+    let dir = attempt_dir(&run.context.home, run.attempt).display().to_string();
     if is_fixed(jobs, &run.spec) {
         let real = memchr::memmem::Finder::new(&dir);
         for text in order.env.values_mut().chain(&mut order.command) {
@@ -52,13 +51,13 @@ pub(super) fn apply(jobs: &Jobs, run: &Run, order: &mut StartOrder) {
 }
 
 /// Call this for a job that has checkpoints or several ranks.
-pub(super) fn warn_unless_fixed(jobs: &Jobs, run: &Run) {
+pub(super) fn warn_unless_fixed(jobs: &Jobs, run: &LocalAttempt) {
     if run.spec.capture && wants_fixed(&run.spec) && !is_fixed(jobs, &run.spec) {
         let text = format!(
             "warning: node {} cannot give this job a mount namespace, so its directory has another path in each attempt \
              and on each rank, and a saved path of the best checkpoint leads nowhere; run fnode doctor there",
-            jobs.context.name
+            run.context.name
         );
-        note_in_log(jobs, run, &text);
+        note_in_log(run, &text);
     }
 }

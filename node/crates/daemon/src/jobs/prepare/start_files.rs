@@ -11,7 +11,6 @@ use std::sync::Arc;
 use exec::protocol::LOG_MODE;
 use proto::blob::{FileKind, os_path};
 use proto::checkpoint::files::{inside, merged, placed, prefixed};
-use proto::core_io::Run;
 use proto::directory::{MODES_FILE, beside};
 use proto::job::StartFailure;
 use proto::pipeline::paths::without_writes;
@@ -21,19 +20,19 @@ use proto::{ByteSize, ContentId, JobRole, Manifest, ManifestFile, codec};
 
 use super::shared_inputs::{SharedInputs, open};
 use super::steps::{EarlierOutputs, outputs};
-use super::{doubts, missing, unpack_bundle};
+use super::{doubts, missing};
 use crate::bundle::{self, unpack_failure};
-use crate::error::system;
-use crate::jobs::Jobs;
+use crate::error::{NodeError, system};
 use crate::jobs::attempt::layout::{BESIDE_FILE, attempt_dir, note_in_log, start_files_path, work_dir};
 use crate::jobs::rounds::sharing;
+use crate::jobs::{Jobs, LocalAttempt};
 
 /// The log explains a copy of this many bytes.
 const SLOW_COPY: u64 = 1 << 30;
 
 struct StartFiles<'a> {
     jobs: &'a Arc<Jobs>,
-    run: &'a Run,
+    run: &'a LocalAttempt,
     /// With all files of the inputs.
     all: Manifest,
     /// The same for the directory above.
@@ -47,7 +46,7 @@ struct StartFiles<'a> {
 /// Fills the directory of a job. The result has the inputs that are still to be mounted or linked.
 pub(super) async fn unpack(
     jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     earlier: &EarlierOutputs,
 ) -> Result<SharedInputs, StartFailure> {
     let (bundle, versions) = (run.spec.bundle.map(|it| it.manifest), proto::version::inputs(&run.spec));
@@ -79,7 +78,7 @@ pub(super) async fn unpack(
     if let Some((link, to)) = broken {
         let text =
             format!("the link {link} leads to {to}, which this job does not get; add that to its inputs or its files");
-        doubts::note(jobs, run, text).await;
+        doubts::note(run, text).await;
     }
     start.write().await
 }
@@ -159,7 +158,7 @@ impl StartFiles<'_> {
             let path = format!("./{dir}");
             let overlaps = |(other, _): &(String, _)| is_within(&path, other) || is_within(other, &path);
             if !self.shared.mounts.iter().any(overlaps)
-                && self.shared.choose(self.jobs, self.run, &inside(files, dir)).await == Placing::Mount
+                && self.shared.choose(self.jobs, self.run, &inside(files, dir)) == Placing::Mount
             {
                 self.shared.mounts.push((path, open(self.jobs, self.run, input).await?.join(os_path(dir))));
             }
@@ -179,7 +178,7 @@ impl StartFiles<'_> {
         // A directory that is saved whole must not contain the files, and each rank must read its own node's.
         let is_saved = is_workspace || (options.checkpoint_paths.is_none() && options.is_saved(path));
         let placing =
-            if is_saved || sharing::is_expected(jobs, run) { Placing::Link } else { self.choose(path, &files).await };
+            if is_saved || sharing::is_expected(jobs, run) { Placing::Link } else { self.choose(path, &files) };
         self.linked.push((path.clone(), lower.clone()));
         match placing {
             Placing::Copy => {}
@@ -193,14 +192,13 @@ impl StartFiles<'_> {
     }
 
     /// Tells the user if the choice has a price.
-    async fn choose(&mut self, path: &str, files: &Manifest) -> Placing {
+    fn choose(&mut self, path: &str, files: &Manifest) -> Placing {
         let (jobs, run, all) = (self.jobs, self.run, prefixed(files, path));
         // A mount would show what must be absent, and hide it from a save.
         if self.written().iter().any(|it| is_within(it, path) && (all.get(it).is_some() || !all.below(it).is_empty())) {
             return Placing::Copy;
         }
-        let (placing, node, size) =
-            (self.shared.choose(jobs, run, files).await, &jobs.context.name, files.total_bytes());
+        let (placing, node, size) = (self.shared.choose(jobs, run, files), &jobs.context.name, files.total_bytes());
         let remedy = format!("{node} cannot mount it; run fnode doctor there");
         let text = match placing {
             Placing::Copy if size >= SLOW_COPY => {
@@ -214,7 +212,7 @@ impl StartFiles<'_> {
             ),
             _ => return placing,
         };
-        note_in_log(jobs, run, &text);
+        note_in_log(run, &text);
         placing
     }
 
@@ -223,11 +221,7 @@ impl StartFiles<'_> {
         let work = work_dir(&jobs.context.home, run);
         // A job without a bundle has an empty directory already.
         let _ = std::fs::remove_dir(&work);
-        jobs.context
-            .blob_link
-            .waiting
-            .watch(run.attempt.job, "its directory", None, unpack_bundle(jobs, run, files, &work, self.linked.clone()))
-            .await
+        run.fetching("its directory", unpack_bundle(jobs, run, files, &work, self.linked.clone())).await
     }
 
     /// Unpacks all that the job does not share with the store.
@@ -278,6 +272,39 @@ pub(super) async fn read(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest,
     let Some(id) = id else { return Ok(Manifest::default()) };
     match jobs.replication.fetch_manifest(id).await {
         Ok(files) => Ok(files),
+        Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),
+    }
+}
+
+fn checkout(run: &LocalAttempt) -> blobs::Checkout {
+    let submission =
+        if let proto::JobRole::Trial(trial) = &run.spec.role { trial.sweep } else { run.attempt.job.group };
+    let owner = run.user().map(|user| (user.account.uid, user.account.gid));
+    blobs::Checkout {
+        user: run.spec.user.clone(),
+        project: run.spec.project.clone(),
+        submission,
+        owner,
+        inputs: Vec::new(),
+    }
+}
+
+/// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
+async fn unpack_bundle(
+    jobs: &Arc<Jobs>,
+    run: &LocalAttempt,
+    id: proto::ContentId,
+    work: &Path,
+    inputs: Vec<(String, PathBuf)>,
+) -> Result<(), StartFailure> {
+    match run
+        .context
+        .blob_link
+        .unpack_dated(id, &run.providers, work, Some(blobs::Checkout { inputs, ..checkout(run) }))
+        .await
+    {
+        Ok(unpacked) => unpacked.map_err(unpack_failure),
+        Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
         Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use proto::core_io::Run;
 use proto::event::Event;
 use proto::fields::{SKIP_REASON, TaggedFields};
 use proto::job::StartFailure;
@@ -18,8 +17,8 @@ use proto::version::Input;
 use proto::{ContentId, JobId, JobState, Manifest, Member, codec};
 
 use crate::error::{NodeError, blocking};
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::records::StoredSweeps;
 
 /// Maximum time to wait for the records of earlier steps. The offer of a job can arrive before them.
@@ -56,7 +55,7 @@ impl Source {
 }
 
 /// Fails if the job is a step that must be skipped.
-pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<EarlierOutputs, StartFailure> {
+pub(super) async fn begin(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<EarlierOutputs, StartFailure> {
     let (plan, mut earlier) = (Plan::of(&run.spec), EarlierOutputs::default());
     wait_for(jobs, plan.jobs().map(JobId::only).collect(), plan.follows_all).await?;
     wait_for(jobs, run.spec.options.job_inputs.iter().flatten().map(|(job, _)| *job).collect(), true).await?;
@@ -81,21 +80,19 @@ pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<EarlierOutputs,
 }
 
 /// Adds the checkpoints of the job that `run` continues.
-pub(super) async fn continuing(jobs: &Jobs, run: &Run) -> Result<Run, StartFailure> {
-    let mut run = run.clone();
+pub(super) async fn continuing(jobs: &Jobs, run: &LocalAttempt) -> Result<LocalAttempt, StartFailure> {
     wait_for(jobs, run.spec.options.continues.iter().flatten().copied().map(JobId::only).collect(), true).await?;
-    for job in jobs.context.continued(&run.spec, run.attempt.job.member).map_err(|_| NOT_YET)? {
+    for job in run.context.continued(&run.spec, run.attempt.job.member).map_err(|_| NOT_YET)? {
         let record = jobs.job(job).map_err(|_| NOT_YET)?.unwrap_or_default();
         let checkpoints: Vec<_> = proto::checkpoint::kept(&record).copied().collect();
         for checkpoint in &checkpoints {
-            if !jobs.replication.is_lost(checkpoint.bundle.manifest).await {
-                run.spec.options.resume = Some(Resume { job, checkpoints });
-                return Ok(run);
+            if !run.replication.is_lost(checkpoint.bundle.manifest).await {
+                return Ok(run.with_spec(|spec| spec.options.resume = Some(Resume { job, checkpoints })));
             }
-            layout::note_in_log(jobs, &run, &format!("a checkpoint of job {job} was removed, so it is not used"));
+            layout::note_in_log(run, &format!("a checkpoint of job {job} was removed, so it is not used"));
         }
     }
-    Ok(run)
+    Ok(run.clone())
 }
 
 pub(crate) fn has_ended(jobs: &Jobs, job: JobId) -> bool {
@@ -122,7 +119,7 @@ async fn wait_for(jobs: &Jobs, earlier: Vec<JobId>, must_end: bool) -> Result<()
 }
 
 /// Dependencies cannot tell a skipped step from a failed one, so the worker does.
-async fn check_optional_steps(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
+async fn check_optional_steps(jobs: &Jobs, run: &LocalAttempt) -> Result<(), StartFailure> {
     for &step in run.spec.options.optional_steps.iter().flatten() {
         wait_for(jobs, vec![step], true).await?;
         let group = jobs.group(step.group).ok().flatten().ok_or(NOT_YET)?;
@@ -139,7 +136,7 @@ async fn check_optional_steps(jobs: &Jobs, run: &Run) -> Result<(), StartFailure
 }
 
 /// Tests the condition of a step.
-async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFailure> {
+async fn check(jobs: &Arc<Jobs>, run: &LocalAttempt, plan: &Plan) -> Result<(), StartFailure> {
     let Some((group, text)) = plan.condition.clone() else { return Ok(()) };
     let Ok(Condition::Metric { step, metric, comparison }) = Condition::parse(&text) else {
         return Err(StartFailure::System(format!("this node cannot read the condition {text}")));
@@ -157,9 +154,9 @@ async fn check(jobs: &Arc<Jobs>, run: &Run, plan: &Plan) -> Result<(), StartFail
         return Ok(());
     }
     let reason = format!("it needs {text}, but the metric is {value} (its {} value)", found.statistic.name());
-    layout::note_in_log(jobs, run, &format!("the step is skipped: {reason}"));
+    layout::note_in_log(run, &format!("the step is skipped: {reason}"));
     let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&SKIP_REASON, &reason) };
-    jobs.context.event_loop.write(event).await.map_err(|_| NOT_YET)?;
+    run.context.event_loop.write(event).await.map_err(|_| NOT_YET)?;
     Err(StartFailure::Dependency(JobId::only(group)))
 }
 

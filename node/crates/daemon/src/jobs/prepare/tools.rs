@@ -12,7 +12,7 @@ use rustix::fs::{Access, access};
 
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
-use crate::jobs::attempt::layout::{MOUNTS_DIR, is_bare};
+use crate::jobs::attempt::layout::MOUNTS_DIR;
 use local::home::Home;
 
 /// Batch scripts often set the variables that end with `_BIND`, which would replace ours.
@@ -22,7 +22,7 @@ const MOUNT_VARIABLES: [&str; 2] = ["APPTAINER_MOUNT", "SINGULARITY_MOUNT"];
 pub(super) fn add_variables(jobs: &Jobs, spec: &GroupSpec, user: Option<&User>, env: &mut BTreeMap<String, String>) {
     static OWN_USER: LazyLock<u32> = LazyLock::new(|| rustix::process::geteuid().as_raw());
     static HAS_TMP: LazyLock<bool> = LazyLock::new(|| access("/tmp", Access::WRITE_OK).is_ok());
-    if is_bare(spec) || proto::image::has_image(spec) {
+    if proto::image::has_image(spec) {
         return;
     }
     // A container of Apptainer gets the variables of the job, so it needs the directories that they name.

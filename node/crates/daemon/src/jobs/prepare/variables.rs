@@ -3,32 +3,31 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use proto::core_io::Run;
 use proto::gpus::USABLE_GPU;
 use proto::job::StartFailure;
 use proto::sweep::command::{PARAMS_FILE, PARAMS_VARIABLE};
 use proto::{GroupSpec, Member};
 
-use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
-use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, is_bare};
+use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir};
 use crate::jobs::attempt::{frameworks, homes, hub, layout};
+use crate::jobs::{Jobs, LocalAttempt};
 
 /// All environment variables of the job, which runs in the directory `work`. Later values replace earlier ones.
 pub(crate) fn variables(
     jobs: &Jobs,
-    run: &Run,
+    run: &LocalAttempt,
     user: Option<&User>,
     work: &Path,
     extra: BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let (spec, home, job) = (&run.spec, &jobs.context.home, run.attempt.job);
+    let (spec, home, job) = (&run.spec, &run.context.home, run.attempt.job);
     let short = if super::place::is_fixed(jobs, spec) { None } else { jobs.short_paths.make(run.attempt) };
     let dir = short.unwrap_or_else(|| attempt_dir(home, run.attempt));
-    let (is_bare, job_id) = (is_bare(spec), job.to_string());
+    let job_id = job.to_string();
     let mut env = jobs.programs.variables.clone();
     let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);
-    let tmp = text(if is_bare { dir } else { dir.join("tmp") });
+    let tmp = text(dir.join("tmp"));
     let of_account = user.map_or(&jobs.own_home, |user| &user.home).clone();
     set("HOME", of_account.or_else(|| homes::kept(home, &spec.user, user)).map_or_else(|| tmp.clone(), text));
     if let Some(user) = user {
@@ -48,7 +47,7 @@ pub(crate) fn variables(
     set("FOUNDATIONS_JOB_ID", job_id);
     set("FOUNDATIONS_PROJECT_NAME", spec.project.clone());
     set("FOUNDATIONS_USER", spec.user.clone());
-    set("FNODE_NODE", jobs.context.name.clone());
+    set("FNODE_NODE", run.context.name.clone());
     set("FNODE_JOB_CPUS", (spec.requirement.cpu_milli.div_ceil(1_000)).to_string());
     if let Member::Index(index) = job.member {
         set("FNODE_ARRAY_INDEX", index.to_string());
@@ -59,12 +58,10 @@ pub(crate) fn variables(
     {
         set(exec::protocol::UMASK_VARIABLE, format!("{umask:03o}"));
     }
-    if !is_bare {
-        set("FNODE_JOB_DIR", text(work));
-        set("FNODE_CHECKPOINT_DIR", text(checkpoint_dir(home, run)));
-        set("FNODE_TRACK", text(layout::track_path(home, run.attempt)));
-        set("FNODE_ARTIFACTS_DIR", text(layout::artifacts_dir(home, run.attempt)));
-    }
+    set("FNODE_JOB_DIR", text(work));
+    set("FNODE_CHECKPOINT_DIR", text(checkpoint_dir(home, run)));
+    set("FNODE_TRACK", text(layout::track_path(home, run.attempt)));
+    set("FNODE_ARTIFACTS_DIR", text(layout::artifacts_dir(home, run.attempt)));
     if !spec.params_json.is_empty() {
         set(PARAMS_VARIABLE, text(work.join(PARAMS_FILE)));
     }
@@ -86,10 +83,10 @@ pub(crate) fn variables(
     env
 }
 
-fn add_for_python(jobs: &Jobs, run: &Run, work: &Path, env: &mut BTreeMap<String, String>) {
-    let (spec, home) = (&run.spec, &jobs.context.home);
+fn add_for_python(jobs: &Jobs, run: &LocalAttempt, work: &Path, env: &mut BTreeMap<String, String>) {
+    let (spec, home) = (&run.spec, &run.context.home);
     // `sitecustomize.py` lets pip install there. Containers and workspaces have their own packages anyway.
-    if !is_bare(spec) && spec.image.is_none() && !matches!(spec.role, proto::JobRole::Workspace(_)) {
+    if spec.image.is_none() && !matches!(spec.role, proto::JobRole::Workspace(_)) {
         let own = attempt_dir(home, run.attempt).join("tmp/.packages").display().to_string();
         env.entry("PATH".to_owned()).or_default().push_str(&format!(":{own}/bin"));
         env.extend([("FNODE_OWN_PACKAGES".to_owned(), own), ("FNODE_PATH".to_owned(), env["PATH"].clone())]);
@@ -97,7 +94,7 @@ fn add_for_python(jobs: &Jobs, run: &Run, work: &Path, env: &mut BTreeMap<String
     let given = with_that_of_node(jobs, env.remove("PYTHONPATH").unwrap_or_default());
     let sdk =
         jobs.programs.sdk.as_ref().map(|sdk| {
-            if jobs.processes.has_fixed_path(&jobs.context.home) { sdk.protected_path() } else { sdk.path() }
+            if jobs.processes.has_fixed_path(&run.context.home) { sdk.protected_path() } else { sdk.path() }
         });
     super::warm::add_variables(spec, sdk, env);
     env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), sdk.display().to_string())));
@@ -106,14 +103,13 @@ fn add_for_python(jobs: &Jobs, run: &Run, work: &Path, env: &mut BTreeMap<String
 }
 
 /// The variables that select the reserved GPUs. The cards are read again, because one may have failed or been taken
-/// since the last reading. The job then goes back to its coordinator.
-pub(super) async fn of_gpus(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+/// since the last reading. The job then goes back to its coordinator. Blocks.
+pub(crate) fn of_gpus(jobs: &Jobs, run: &LocalAttempt) -> Result<BTreeMap<String, String>, StartFailure> {
     if run.reservation.gpus.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let (machine, own) = (jobs.machine.clone(), run.reservation.clone());
-    let variables = crate::spawn::blocking(move || machine.check_gpus(&own.gpus).variables(&own.cards())).await;
-    let mut variables = variables.ok().flatten().ok_or_else(|| StartFailure::DataMissing(USABLE_GPU.to_owned()))?;
+    let variables = jobs.machine.check_gpus(&run.reservation.gpus).variables(&run.reservation.cards());
+    let mut variables = variables.ok_or_else(|| StartFailure::DataMissing(USABLE_GPU.to_owned()))?;
     if let Some(share) = run.spec.requirement.gpu_share() {
         let (cards, all) = (run.reservation.cards(), jobs.machine.capacity().gpus);
         let card_bytes = all.iter().filter(|gpu| cards.contains(&gpu.uuid)).map(|gpu| gpu.memory.0).max();

@@ -11,11 +11,10 @@ use exec::place::{REAL_VARIABLE, ROOT};
 use job_files::JobDirectory;
 use local::home::ARTIFACTS_DIR;
 use proto::blob::{FileKind, os_path};
-use proto::core_io::Run;
 use proto::directory::{MODES_FILE, is_of_node};
 use proto::{Manifest, ManifestFile};
 
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::{BESIDE_FILE, MOUNTS_DIR, attempt_dir, note_in_log, noted_files, work_dir};
 
 /// The directory among the outputs that gets the files.
@@ -23,8 +22,8 @@ const BESIDE: &str = "fnode-beside";
 const NAMED_MAX: usize = 5;
 
 /// Moves what an ended job has written to `..` into its directory, and says so. Blocks.
-pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
-    let (parent, work) = (attempt_dir(&jobs.context.home, run.attempt), work_dir(&jobs.context.home, run));
+pub(crate) fn keep_files_beside(run: &LocalAttempt) {
+    let (parent, work) = (attempt_dir(&run.context.home, run.attempt), work_dir(&run.context.home, run));
     let Some(opened) = JobDirectory::open(&parent).ok().filter(|_| run.spec.external_process.is_none()) else { return };
     for file in noted_files(&parent.join(BESIDE_FILE)).unwrap_or_default().files {
         let path = os_path(&file.path);
@@ -46,7 +45,7 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
     let mut names = opened.names(Path::new("")).unwrap_or_default();
     let entries = |dir: &str| opened.names(Path::new(dir)).unwrap_or_default();
     let has_named_no_artifact =
-        || jobs.tracks.while_running(run.attempt, |it| it.summary().artifacts.is_empty()) == Some(true);
+        || run.tracks.while_running(run.attempt, |it| it.summary().artifacts.is_empty()) == Some(true);
     // A script may have chosen one of the node's names for a directory of its own.
     names.retain(|name| match &*name.to_string_lossy() {
         ARTIFACTS_DIR => {
@@ -69,14 +68,13 @@ pub(crate) fn keep_files_beside(jobs: &Jobs, run: &Run) {
     let fate = if is_kept { format!("its outputs have that in {place}/") } else { "that is not kept".to_owned() };
     let remedy = "to keep such paths, submit the directory above, as in: fnode run .. -- COMMAND";
     note_in_log(
-        jobs,
         run,
         &format!("warning: the job has written {} beside its directory, and {fate}; {remedy}", shown.join(", ")),
     );
 }
 
 /// Docker's daemon does not see the mounts of a job. It creates the fixed path on the machine if it is asked to mount it.
-pub(crate) fn warn_of_files_on_machine(jobs: &Jobs, run: &Run, started_unix_ms: u64) {
+pub(crate) fn warn_of_files_on_machine(run: &LocalAttempt, started_unix_ms: u64) {
     let (work, started) = (Path::new(ROOT).join("work"), i64::try_from(started_unix_ms / 1_000).unwrap_or(i64::MAX));
     // A node that runs inside a job has its own directory there.
     if started == 0 || !work.is_dir() || std::env::var_os(REAL_VARIABLE).is_some() {
@@ -88,19 +86,19 @@ pub(crate) fn warn_of_files_on_machine(jobs: &Jobs, run: &Run, started_unix_ms: 
             "warning: something has written to {ROOT}/work of the machine, which is not this job's directory; \
              if the job starts containers, mount $FNODE_ATTEMPT_DIR/work in place of $PWD"
         );
-        note_in_log(jobs, run, &text);
+        note_in_log(run, &text);
     }
 }
 
 /// Adds [`MODES_FILE`] to `outputs` if a new file of the user would get other permissions than these have. Blocks.
-pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outputs) -> Result<Manifest, BlobError> {
+pub(crate) fn with_modes(run: &LocalAttempt, outputs: Manifest, made: &Outputs) -> Result<Manifest, BlobError> {
     let choices = Choices::of(&run.spec.env);
     if !choices.is_run && run.spec.options.writes.is_none() {
         return Ok(outputs);
     }
-    let (touched, work) = (BTreeSet::from_iter(&made.touched), work_dir(&jobs.context.home, run));
+    let (touched, work) = (BTreeSet::from_iter(&made.touched), work_dir(&run.context.home, run));
     // A copy of a mounted file inherits the mode that it has in the store.
-    let inherited = attempt_dir(&jobs.context.home, run.attempt).join(MOUNTS_DIR).exists().then_some(0o444);
+    let inherited = attempt_dir(&run.context.home, run.attempt).join(MOUNTS_DIR).exists().then_some(0o444);
     let is_unusual = |&(path, mode): &(&String, &u32)| {
         let usual = if mode & 0o100 == 0 { 0o666 } else { 0o777 } & !choices.umask.unwrap_or(USUAL_UMASK);
         let is_declared = run.spec.options.writes.iter().flatten().any(|it| proto::version::is_within(path, it));
@@ -115,7 +113,7 @@ pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outpu
     }
     let text = proto::version::to_text(&modes);
     let kind = FileKind::File {
-        content: jobs.context.blobs.put_bytes(text.as_bytes())?,
+        content: run.context.blobs.put_bytes(text.as_bytes())?,
         size: text.len() as u64,
         executable: false,
     };
@@ -124,8 +122,8 @@ pub(crate) fn with_modes(jobs: &Jobs, run: &Run, outputs: Manifest, made: &Outpu
 }
 
 /// One of its `writes` that a job has not written. Blocks.
-pub(crate) fn missing_declared_path(jobs: &Jobs, run: &Run) -> Option<String> {
-    let work = work_dir(&jobs.context.home, run);
+pub(crate) fn missing_declared_path(run: &LocalAttempt) -> Option<String> {
+    let work = work_dir(&run.context.home, run);
     let mut paths = run.spec.options.writes.iter().flatten().filter(|_| run.attempt.node_rank() == 0);
     paths.find(|path| work.join(path).symlink_metadata().is_err()).cloned()
 }

@@ -314,7 +314,7 @@ impl Jobs {
         if let Some(draft) = self.drafts.get(attempt).filter(|_| files) {
             lock(&draft).store_artifacts(self);
         }
-        tracking::current(self, attempt, files)
+        tracking::current(&self.context, &self.tracks, attempt, files)
     }
 
     fn with_reader<T>(&self, attempt: AttemptId, read: impl FnOnce(&TrackReader) -> T) -> Option<T> {

@@ -7,14 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use api::runtime_info::{LeasedGpu, RuntimeInfo};
-use proto::core_io::Run;
 use proto::event::INLINE_MAX;
 use proto::track::Summary;
 use proto::{AttemptId, ContentId};
 use serde_json::value::RawValue;
 
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::attempt_dir;
+use crate::jobs::{Jobs, LocalAttempt};
 use exec::environment::{Environment, packages};
 use exec::inventory::machine::memory_total;
 use local::home::Home;
@@ -103,7 +102,7 @@ fn path(home: &Home, attempt: AttemptId) -> PathBuf {
 
 /// Writes the runtime information of an attempt that is about to start, so that it survives a restart of the daemon.
 /// Blocks.
-pub(crate) fn note(jobs: &Jobs, run: &Run, environment: Option<&Environment>) {
+pub(crate) fn note(jobs: &Jobs, run: &LocalAttempt, environment: Option<&Environment>) {
     let requested = &run.spec.requirement.python;
     if environment.is_none() && run.reservation.gpus.is_empty() && requested.is_empty() {
         return;
@@ -122,7 +121,7 @@ pub(crate) fn note(jobs: &Jobs, run: &Run, environment: Option<&Environment>) {
         with.packages = packages::packages(&environment.root);
         with.python = packages::python_version(&environment.root);
     }
-    if let Err(error) = std::fs::write(path(&jobs.context.home, run.attempt), encode(with)) {
+    if let Err(error) = std::fs::write(path(&run.context.home, run.attempt), encode(with)) {
         tracing::warn!(attempt = %run.attempt, %error, "cannot write the runtime information of an attempt");
     }
 }
@@ -141,20 +140,9 @@ impl RuntimeInfos {
         &self.plain.get_or_init(collect)[usize::from(is_for_others)]
     }
 
-    /// Whether [`Self::warm`] has finished.
-    pub(crate) fn has_plain(&self) -> bool {
-        self.plain.get().is_some()
-    }
-
-    /// The information for an attempt that has nothing special. `None` if it has not been collected yet.
-    pub(crate) fn plain(&self, jobs: &Jobs, run: &Run, trial: Option<&mut Summary>) -> Option<StoredInfo> {
-        let is_for_others = jobs.accounts.is_other(&run.spec.user);
-        self.has_plain().then(|| self.stored_info(jobs, self.plain_bytes(jobs, is_for_others), trial))
-    }
-
     /// The information for an attempt that has ended. Blocks.
-    pub(crate) fn of(&self, jobs: &Jobs, run: &Run, trial: Option<&mut Summary>) -> StoredInfo {
-        match job_files::read(&path(&jobs.context.home, run.attempt)) {
+    pub(crate) fn of(&self, jobs: &Jobs, run: &LocalAttempt, trial: Option<&mut Summary>) -> StoredInfo {
+        match job_files::read(&path(&run.context.home, run.attempt)) {
             // The job may be able to change this file, so invalid contents are ignored.
             Ok(own) if own.len() <= INLINE_MAX && serde_json::from_slice::<RuntimeInfo>(&own).is_ok() => {
                 self.stored_info(jobs, &own, trial)

@@ -36,31 +36,29 @@ pub(crate) fn note(jobs: &Jobs, attempt: AttemptId, ending: &Ending) {
 }
 
 /// Names the option that helps if a job has failed for lack of something that it has by hand. Blocks.
-pub(crate) fn note_remedy(jobs: &Jobs, run: &proto::core_io::Run, ending: &Ending) {
+pub(crate) fn note_remedy(jobs: &Jobs, run: &crate::jobs::LocalAttempt, ending: &Ending) {
     let Some(Ok(log)) = matches!(ending, Ending::Exited { code: 1.. }).then(|| tail(jobs, run.attempt)) else { return };
     let log = log.to_lowercase();
     let has = |signs: &[&str]| {
         log.lines().rev().take(LINES_AFTER_MAX).any(|line| signs.iter().any(|sign| line.contains(sign)))
     };
-    let lacks_git = run.spec.checkout.is_some() && !layout::work_dir(&jobs.context.home, run).join(".git").is_dir();
+    let lacks_git = run.spec.checkout.is_some() && !layout::work_dir(&run.context.home, run).join(".git").is_dir();
     if lacks_git && has(&["git repo", "gitrepository", "command '['git'", "command 'git "]) {
-        layout::note_in_log(jobs, run, "the job has no .git; submit the top of a clone with --git");
+        layout::note_in_log(run, "the job has no .git; submit the top of a clone with --git");
     } else if let Some(remedy) = exec::namespaces::remedy_for_job(&has) {
-        layout::note_in_log(jobs, run, remedy);
-    } else if layout::attempt_dir(&jobs.context.home, run.attempt).join(layout::MOUNTS_DIR).exists()
+        layout::note_in_log(run, remedy);
+    } else if layout::attempt_dir(&run.context.home, run.attempt).join(layout::MOUNTS_DIR).exists()
         && has(&["permission denied", "cross-device link", "resource busy", "readonly database"])
     {
         layout::note_in_log(
-            jobs,
             run,
             "a large input is a mount with read-only files; to rewrite, move or hard-link them, make a copy first: cp -r --no-preserve=mode",
         );
     } else if has(&["read-only file system"]) && has(&["/environments/"]) {
-        layout::note_in_log(jobs, run, "jobs share this environment; python -m pip install adds a package for one job");
+        layout::note_in_log(run, "jobs share this environment; python -m pip install adds a package for one job");
     } else if log.lines().rev().take(LINES_AFTER_MAX).any(|line| line.contains("no such file") && line.contains("../"))
     {
         layout::note_in_log(
-            jobs,
             run,
             "the job has nothing beside its directory; send the one above with: fnode run .. -- COMMAND",
         );

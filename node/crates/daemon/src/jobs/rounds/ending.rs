@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::ending::EndingInfo;
-use proto::core_io::Run;
 use proto::ending::{Observations, StopCause, conclude};
 use proto::event::{AttemptFinished, Event};
 use proto::fields::{ROUND_CAUSE, TaggedFields};
@@ -17,9 +16,9 @@ use tokio::sync::oneshot;
 
 use super::watch::warn_if_alone;
 use crate::error::NodeError;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{is_mounted, log_len, log_path, note_in_log, shared_dir};
 use crate::jobs::attempt::ranks::finished;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn::lock;
 
 /// The part of a log in which its exception is searched, in bytes, and the lines that rank 0 repeats in its own.
@@ -36,12 +35,12 @@ pub(crate) type RoundEnd = (bool, Vec<Ending>);
 /// shuts down.
 pub(crate) async fn observe(
     jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     seen: &mut Observations,
     end: oneshot::Receiver<RoundEnd>,
 ) -> Option<()> {
     let (is_cancelled, others) = end.await.ok()?;
-    if shared_dir(&jobs.context.home, run).is_some() && !is_mounted(&jobs.context.home, run) {
+    if shared_dir(&run.context.home, run).is_some() && !is_mounted(&run.context.home, run) {
         // The other ranks have written there until now, and may have been killed at the end of their grace period.
         seen.ended_unix_ms = crate::context::unix_ms();
     }
@@ -49,40 +48,40 @@ pub(crate) async fn observe(
     let must_be_whole = endings.iter().all(|ending| ending.state() == JobState::Completed);
     let mut outputs = Vec::new();
     for (rank, ending) in endings.iter_mut().enumerate().skip(1) {
-        let fetched = fetch_outputs(jobs, run, rank, must_be_whole).await;
+        let fetched = fetch_outputs(run, rank, must_be_whole).await;
         if fetched.is_none() && must_be_whole {
             *ending = Ending::Lost(LostReason::NodeDown);
         }
         outputs.push(fetched);
     }
-    lock(&jobs.storing.of(run.attempt).saving).parts.outputs = outputs;
+    lock(&run.state.saving).parts.outputs = outputs;
     let ranks = deciding_ranks(&endings);
     let (rank, tail) = first_failure(jobs, run, &ranks, &endings).await;
     seen.round = Some(round_ending(&endings[rank]));
     let ending = conclude(&run.spec, seen).of_processes;
     if ending.state() == JobState::Completed {
         if !seen.has(StopCause::SweepPause) && !seen.has(StopCause::SweepStop) {
-            warn_if_alone(jobs, run);
+            warn_if_alone(run);
         }
     } else if run.spec.round().len() > 1 && (rank > 0 || ending != Ending::Stopped) {
-        let hang = lock(&jobs.storing.of(run.attempt).rank.activity).hang.clone();
-        explain(jobs, run, (rank, &endings[rank]), &tail, hang.filter(|_| rank == 0)).await;
+        let hang = lock(&run.state.rank.activity).hang.clone();
+        explain(run, (rank, &endings[rank]), &tail, hang.filter(|_| rank == 0)).await;
     }
     Some(())
 }
 
 /// The outputs of another rank, which are then on this node. `None` if it has not ended, has crashed, or has taken them away.
-async fn fetch_outputs(jobs: &Jobs, run: &Run, rank: usize, is_patient: bool) -> Option<Manifest> {
-    let end = finished(jobs, run, rank).filter(|end| !end.has_vanished())?;
+async fn fetch_outputs(run: &LocalAttempt, rank: usize, is_patient: bool) -> Option<Manifest> {
+    let end = finished(run, rank).filter(|end| !end.has_vanished())?;
     let Some(outputs) = end.outputs else { return Some(Manifest::default()) };
-    let (worker, mut since, storing) = (run.spec.round()[rank], Instant::now(), jobs.storing.of(run.attempt));
+    let (worker, mut since, storing) = (run.spec.round()[rank], Instant::now(), run.state.clone());
     loop {
-        match jobs.context.blob_link.fetch_bundle(outputs.manifest, &[worker]).await {
+        match run.context.blob_link.fetch_bundle(outputs.manifest, &[worker]).await {
             Ok(files) => return Some(files),
             Err(NodeError::Blob(error)) if is_patient && error.is_disk_full() => {
                 let text = format!("it lacks the files of rank {rank}, which wait on their node: {error}");
                 if std::mem::replace(&mut lock(&storing.notices).outputs, text.clone()).is_empty() {
-                    note_in_log(jobs, run, &format!("the job has ended, but {text}"));
+                    note_in_log(run, &format!("the job has ended, but {text}"));
                 }
                 since = Instant::now();
             }
@@ -94,15 +93,15 @@ async fn fetch_outputs(jobs: &Jobs, run: &Run, rank: usize, is_patient: bool) ->
     }
     // Its node then keeps them.
     let lost = Event::AttemptLost { attempt: run.attempt.of_rank(rank), worker, reason: LostReason::NodeDown };
-    let _ = jobs.context.event_loop.write(lost).await;
+    let _ = run.context.event_loop.write(lost).await;
     None
 }
 
 /// Of the `ranks` that have failed, the earliest whose error is not about another rank, with the end of its log.
-async fn first_failure(jobs: &Arc<Jobs>, run: &Run, ranks: &[usize], endings: &[Ending]) -> (usize, String) {
+async fn first_failure(jobs: &Arc<Jobs>, run: &LocalAttempt, ranks: &[usize], endings: &[Ending]) -> (usize, String) {
     let mut failures = Vec::new();
     for &rank in ranks.iter().filter(|&&rank| !matches!(endings[rank], Ending::Exited { code: 0 } | Ending::Stopped)) {
-        let end = finished(jobs, run, rank);
+        let end = finished(run, rank);
         let tail = log_tail(jobs, run, rank, end.as_ref()).await;
         let follows = last_exception(&tail).is_some_and(|(_, follows)| follows);
         failures.push(((follows, end.map_or(0, |end| end.ended_unix_ms)), rank, tail));
@@ -110,12 +109,12 @@ async fn first_failure(jobs: &Arc<Jobs>, run: &Run, ranks: &[usize], endings: &[
     failures.into_iter().min().map_or((ranks[0], String::new()), |(_, rank, tail)| (rank, tail))
 }
 
-async fn log_tail(jobs: &Arc<Jobs>, run: &Run, rank: usize, end: Option<&AttemptFinished>) -> String {
-    let own = || (rank == 0).then(|| log_len(&log_path(&jobs.context.home, run.attempt)));
+async fn log_tail(jobs: &Arc<Jobs>, run: &LocalAttempt, rank: usize, end: Option<&AttemptFinished>) -> String {
+    let own = || (rank == 0).then(|| log_len(&log_path(&run.context.home, run.attempt)));
     let Some(size) = own().or(end.and_then(|end| Some(end.log.as_ref()?.size))) else { return String::new() };
     let offset = size.saturating_sub(TAIL_BYTES);
     let bytes = if rank == 0 {
-        crate::jobs::results::logs::read_file(&log_path(&jobs.context.home, run.attempt), offset, TAIL_BYTES as usize)
+        crate::jobs::results::logs::read_file(&log_path(&run.context.home, run.attempt), offset, TAIL_BYTES as usize)
     } else {
         let key = AttemptKey::of(run.attempt.of_rank(rank), run.spec.round()[rank]);
         let chunk = jobs.log_chunk(run.attempt.job, Some(key), offset, TAIL_BYTES as usize, Duration::ZERO).await;
@@ -125,8 +124,8 @@ async fn log_tail(jobs: &Arc<Jobs>, run: &Run, rank: usize, end: Option<&Attempt
 }
 
 /// Writes the cause into the log of rank 0, which users read first, and into the record of the job.
-async fn explain(jobs: &Jobs, run: &Run, (rank, ending): (usize, &Ending), tail: &str, hang: Option<String>) {
-    let node = jobs.context.event_loop.name_of(run.spec.round()[rank]).await.map(|(name, _)| name).unwrap_or_default();
+async fn explain(run: &LocalAttempt, (rank, ending): (usize, &Ending), tail: &str, hang: Option<String>) {
+    let node = run.context.event_loop.name_of(run.spec.round()[rank]).await.map(|(name, _)| name).unwrap_or_default();
     let hang = hang
         .or_else(|| Some(tail.lines().rev().find_map(|line| line.strip_prefix("fnode: the job hangs: "))?.to_owned()));
     let error = last_exception(tail).map(|(line, _)| format!(": {line}")).unwrap_or_default();
@@ -142,11 +141,11 @@ async fn explain(jobs: &Jobs, run: &Run, (rank, ending): (usize, &Ending), tail:
         let last = last_exception(tail).and_then(|(error, _)| lines.iter().rposition(|line| *line == error));
         let shown = &lines[..last.map_or(lines.len(), |at| at + 1)];
         let shown = shown[shown.len().saturating_sub(TAIL_LINES)..].join("\n");
-        note_in_log(jobs, run, &format!("from the log of rank {rank} (fnode logs --rank {rank}):\n{shown}"));
+        note_in_log(run, &format!("from the log of rank {rank} (fnode logs --rank {rank}):\n{shown}"));
     }
-    note_in_log(jobs, run, &format!("all ranks have ended because of {cause}"));
+    note_in_log(run, &format!("all ranks have ended because of {cause}"));
     if round_ending(ending) != Ending::Stopped {
         let fields = TaggedFields::of(&ROUND_CAUSE, &(run.attempt, cause));
-        let _ = jobs.context.event_loop.write(Event::JobFields { job: run.attempt.job, fields }).await;
+        let _ = run.context.event_loop.write(Event::JobFields { job: run.attempt.job, fields }).await;
     }
 }

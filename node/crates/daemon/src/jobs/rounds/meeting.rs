@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use exec::protocol::LOG_MODE;
-use proto::core_io::Run;
 use proto::job::StartFailure;
 use proto::record::Checkpoint;
 use proto::round::ComputeEngine;
@@ -17,12 +16,12 @@ use proto::{AttemptId, GroupSpec, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::system;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::frameworks;
 use crate::jobs::attempt::layout::attempt_dir;
 use crate::jobs::attempt::ranks::{ask, until};
 use crate::jobs::checkpoints::restore::RESTORED_VARIABLE;
 use crate::jobs::checkpoints::restore::restore;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::peer_messages::payloads::RankQuestion;
 
 /// Nodes that use a relay try a direct connection every 30 s.
@@ -88,7 +87,7 @@ async fn direct_addresses(jobs: &Jobs, node: NodeId) -> Result<(IpAddr, IpAddr),
 /// Restores the checkpoint of an attempt, and returns its variables as a rank. They are empty for other attempts.
 pub(crate) async fn restore_and_meet(
     jobs: &Arc<Jobs>,
-    run: &Run,
+    run: &LocalAttempt,
     sharing: Option<SharingMethod>,
 ) -> Result<BTreeMap<String, String>, StartFailure> {
     let (nodes, rank) = (run.spec.round(), run.attempt.node_rank());
@@ -98,17 +97,17 @@ pub(crate) async fn restore_and_meet(
     };
     let restored = |_| (RESTORED_VARIABLE.to_owned(), "1".to_owned());
     let meeting = if rank > 0 {
-        let meeting = until(|| ask::<Meeting>(jobs, run, 0, RankQuestion::Meeting)).await;
+        let meeting = until(|| ask::<Meeting>(run, 0, RankQuestion::Meeting)).await;
         meeting.sharing.map(|method| super::sharing::begin(jobs, run, method)).transpose()?;
-        restore(jobs, run, meeting.checkpoint).await?;
+        restore(run, meeting.checkpoint).await?;
         meeting
     } else {
-        let checkpoint = restore(jobs, run, None).await?;
+        let checkpoint = restore(run, None).await?;
         if nodes.is_empty() {
             return Ok(BTreeMap::from_iter(checkpoint.map(restored)));
         }
         let chosen = Meeting { sharing, ..choose(&run.spec, checkpoint)? };
-        jobs.storing.of(run.attempt).rank.meeting.get_or_init(|| chosen).clone()
+        run.state.rank.meeting.get_or_init(|| chosen).clone()
     };
     let mut env = of_round(&run.spec, rank, (if rank == 0 { own } else { theirs }, meeting.port));
     env.extend(meeting.checkpoint.map(restored));
@@ -129,7 +128,7 @@ pub(crate) async fn restore_and_meet(
         !(name.ends_with("_IFNAME") || name.starts_with("OMP_")) || !jobs.programs.variables.contains_key(name)
     });
     if !meeting.key.is_empty() {
-        let path = attempt_dir(&jobs.context.home, run.attempt).join("tmp").join("engine.pem");
+        let path = attempt_dir(&run.context.home, run.attempt).join("tmp").join("engine.pem");
         let written = job_files::append_to(&path, LOG_MODE).and_then(|mut file| file.write_all(meeting.key.as_bytes()));
         written.map_err(|error| system(&error))?;
         env.insert("FNODE_ENGINE_KEY".to_owned(), path.display().to_string());

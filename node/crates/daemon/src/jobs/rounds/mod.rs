@@ -41,11 +41,11 @@ pub(crate) async fn respond(
         let json = match question {
             RankQuestion::Meeting => serde_json::to_vec(&meeting::of_first(&jobs, attempt)?),
             RankQuestion::Sharing => serde_json::to_vec(&sharing::offer(&jobs, attempt)?),
-            RankQuestion::OpenFiles => serde_json::to_vec(&writers::of_rank(&jobs, &*running()?)),
+            RankQuestion::OpenFiles => serde_json::to_vec(&writers::of_rank(&running()?)),
             RankQuestion::StillFor => serde_json::to_vec(&watch::still_for(&jobs, attempt).as_secs()),
-            RankQuestion::ListPart => serde_json::to_vec(&parts::list_own(&jobs, &*running()?)?),
-            RankQuestion::StorePart => serde_json::to_vec(&parts::store_own(&jobs, &*running()?)),
-            RankQuestion::PartStored => serde_json::to_vec(&parts::rename_marker(&jobs, &*running()?)),
+            RankQuestion::ListPart => serde_json::to_vec(&parts::list_own(&running()?)?),
+            RankQuestion::StorePart => serde_json::to_vec(&parts::store_own(&running()?)),
+            RankQuestion::PartStored => serde_json::to_vec(&parts::rename_marker(&running()?)),
         };
         json.ok()
     };

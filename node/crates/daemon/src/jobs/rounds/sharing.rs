@@ -23,10 +23,10 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional_wi
 use tokio::net::UnixStream;
 
 use crate::error::system;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{INPUTS_LINK, attempt_dir, is_mounted, note_in_log, shared_dir, sharing_link};
 use crate::jobs::attempt::processes::{ProcessOrigin, SocketPeer};
 use crate::jobs::attempt::ranks::{ask, until};
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::peer_messages::payloads::RankQuestion;
 use crate::peer_messages::write_message;
 use crate::spawn;
@@ -49,8 +49,8 @@ pub(super) fn offer(jobs: &Jobs, attempt: AttemptId) -> Option<SharingOffer> {
 }
 
 /// Blocks.
-fn examine(jobs: &Jobs, run: &Run, is_fixed: bool) -> SharingOffer {
-    let (spec, account) = (&run.spec, jobs.accounts.of(&run.spec.user).map(|user| user.account));
+fn examine(jobs: &Jobs, run: &LocalAttempt, is_fixed: bool) -> SharingOffer {
+    let (spec, account) = (&run.spec, run.user().map(|user| user.account));
     let is_step = matches!(spec.role, JobRole::Step { .. }) || Feature::EarlierJobs.is_required(&spec.requirement);
     let finds_inputs = is_fixed || (spec.inputs.is_none() && !is_step);
     let obstacle = if !finds_inputs {
@@ -65,40 +65,39 @@ fn examine(jobs: &Jobs, run: &Run, is_fixed: bool) -> SharingOffer {
         let _ = job_files::remove_tree(&dir);
         let mode = if account.is_some() { 0o711 } else { job_files::OWN };
         let made =
-            note(&jobs.context.home, run.attempt, &dir).and_then(|()| fs::DirBuilder::new().mode(mode).create(&dir));
+            note(&run.context.home, run.attempt, &dir).and_then(|()| fs::DirBuilder::new().mode(mode).create(&dir));
         if let Err(error) = made {
-            note_in_log(
-                jobs,
-                run,
-                &format!("cannot create {}: {error}; check the setting shared_directory", dir.display()),
-            );
+            note_in_log(run, &format!("cannot create {}: {error}; check the setting shared_directory", dir.display()));
         }
     }
-    SharingOffer { node: jobs.context.name.clone(), sees_lab: finds_inputs, obstacle }
+    SharingOffer { node: run.context.name.clone(), sees_lab: finds_inputs, obstacle }
 }
 
 /// The first step of each rank. Rank 0 returns how the round shares its directory, and has then called [`begin`].
-pub(crate) async fn agree(jobs: &Arc<Jobs>, run: &Run, is_fixed: bool) -> Result<Option<SharingMethod>, StartFailure> {
+pub(crate) async fn agree(
+    jobs: &Arc<Jobs>,
+    run: &LocalAttempt,
+    is_fixed: bool,
+) -> Result<Option<SharingMethod>, StartFailure> {
     if !wants_sharing(&run.spec) {
         return Ok(None);
     }
-    fs::create_dir_all(attempt_dir(&jobs.context.home, run.attempt)).map_err(|error| system(&error))?;
+    fs::create_dir_all(attempt_dir(&run.context.home, run.attempt)).map_err(|error| system(&error))?;
     let shared = (jobs.clone(), run.clone());
     let own =
         spawn::blocking(move || examine(&shared.0, &shared.1, is_fixed)).await.map_err(|it| system(&it.into()))?;
-    jobs.storing.of(run.attempt).rank.offer.get_or_init(|| own);
+    run.state.rank.offer.get_or_init(|| own);
     if run.attempt.node_rank() > 0 {
         return Ok(None);
     }
-    let offer_of = |rank| until(move || ask::<SharingOffer>(jobs, run, rank, RankQuestion::Sharing));
+    let offer_of = |rank| until(move || ask::<SharingOffer>(run, rank, RankQuestion::Sharing));
     let others = join_all((1..run.spec.round().len()).map(offer_of)).await;
     let offers: Vec<SharingOffer> = offer(jobs, run.attempt).into_iter().chain(others).collect();
     let method = choose_method(&offers);
     if let Some(unused) = in_lab(jobs, run.attempt).filter(|_| method != Ok(SharingMethod::Lab)) {
-        let _ = (fs::remove_dir(&unused), fs::remove_file(sharing_link(&jobs.context.home, run.attempt)));
+        let _ = (fs::remove_dir(&unused), fs::remove_file(sharing_link(&run.context.home, run.attempt)));
         if let Some(blind) = offers.iter().find(|it| !it.sees_lab && it.obstacle.as_deref() != Some(NO_NAMESPACE)) {
             note_in_log(
-                jobs,
                 run,
                 &format!("the setting shared_directory is not used, because {} does not see it", blind.node),
             );
@@ -108,7 +107,7 @@ pub(crate) async fn agree(jobs: &Arc<Jobs>, run: &Run, is_fixed: bool) -> Result
         Ok(method) => begin(jobs, run, method).map(|()| Some(method)),
         Err(why) if run.spec.options.shared_directory.is_some() => Err(StartFailure::System(why)),
         Err(why) => {
-            note_in_log(jobs, run, &format!("warning: each node has its own copy of the directory, because {why}"));
+            note_in_log(run, &format!("warning: each node has its own copy of the directory, because {why}"));
             Ok(None)
         }
     }
@@ -121,17 +120,17 @@ fn note(home: &Home, attempt: AttemptId, dir: &Path) -> io::Result<()> {
 }
 
 /// Notes where the shared directory is, and makes the places at which it is mounted.
-pub(super) fn begin(jobs: &Jobs, run: &Run, method: SharingMethod) -> Result<(), StartFailure> {
-    let own = attempt_dir(&jobs.context.home, run.attempt);
+pub(super) fn begin(jobs: &Jobs, run: &LocalAttempt, method: SharingMethod) -> Result<(), StartFailure> {
+    let own = attempt_dir(&run.context.home, run.attempt);
     let lab = in_lab(jobs, run.attempt).filter(|_| method == SharingMethod::Lab);
     let make = || {
         let dir = lab.as_ref().unwrap_or(&own);
-        note(&jobs.context.home, run.attempt, dir)?;
+        note(&run.context.home, run.attempt, dir)?;
         if lab.is_some() {
             DIRECTORIES.iter().try_for_each(|name| fs::create_dir_all(own.join(name)))?;
         }
         fs::create_dir_all(dir.join(MARKS))?;
-        let user = jobs.accounts.of(&run.spec.user).filter(|_| run.attempt.node_rank() == 0);
+        let user = run.user().filter(|_| run.attempt.node_rank() == 0);
         user.map_or(Ok(()), |user| crate::jobs::accounts::give(&dir.join(MARKS), &user.account))
     };
     make().map_err(|error| system(&error))
@@ -139,11 +138,11 @@ pub(super) fn begin(jobs: &Jobs, run: &Run, method: SharingMethod) -> Result<(),
 
 /// Whether a rank must prepare its inputs for a shared directory. A higher rank learns the method only when its files
 /// are ready, so it goes by what it has offered.
-pub(crate) fn is_expected(jobs: &Jobs, run: &Run) -> bool {
+pub(crate) fn is_expected(jobs: &Jobs, run: &LocalAttempt) -> bool {
     if run.attempt.node_rank() == 0 {
-        return shared_dir(&jobs.context.home, run).is_some();
+        return shared_dir(&run.context.home, run).is_some();
     }
-    let Some(mut offer) = jobs.storing.of(run.attempt).rank.offer.get().cloned() else { return false };
+    let Some(mut offer) = run.state.rank.offer.get().cloned() else { return false };
     // Rank 0 may not have made the directory yet.
     offer.sees_lab &= in_lab(jobs, run.attempt).is_some();
     choose_method(&[offer]).is_ok()
@@ -159,8 +158,8 @@ pub(crate) fn keep_local(home: &Home, run: &Run, link: &Path) -> io::Result<()> 
 }
 
 /// Lets the process of a finished `order` see the shared directory.
-pub(crate) fn apply(jobs: &Jobs, run: &Run, order: &mut StartOrder) {
-    let home = &jobs.context.home;
+pub(crate) fn apply(jobs: &Jobs, run: &LocalAttempt, order: &mut StartOrder) {
+    let home = &run.context.home;
     let Some(shared) = shared_dir(home, run) else { return };
     let (own, is_fixed) = (attempt_dir(home, run.attempt), order.cwd.starts_with(ROOT));
     let (from, to) = if is_fixed { (shared.as_path(), Path::new(ROOT)) } else { (own.as_path(), shared.as_path()) };
@@ -205,8 +204,8 @@ async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, from: Attem
 }
 
 /// Keeps a session between a higher rank and rank 0 open, until the task is aborted.
-pub(crate) async fn keep_connected(jobs: Arc<Jobs>, run: Arc<Run>) {
-    while run.attempt.node_rank() > 0 && is_mounted(&jobs.context.home, &run) {
+pub(crate) async fn keep_connected(jobs: Arc<Jobs>, run: LocalAttempt) {
+    while run.attempt.node_rank() > 0 && is_mounted(&run.context.home, &run) {
         if let Err(error) = pass_on(&jobs, &run).await {
             tracing::trace!(attempt = %run.attempt, %error, "the shared directory has no connection");
         }
@@ -214,8 +213,8 @@ pub(crate) async fn keep_connected(jobs: Arc<Jobs>, run: Arc<Run>) {
     }
 }
 
-async fn pass_on(jobs: &Arc<Jobs>, run: &Run) -> io::Result<()> {
-    let stream = jobs.context.net.open_bulk(run.spec.round()[0], BulkProtocol::Session).await;
+async fn pass_on(jobs: &Arc<Jobs>, run: &LocalAttempt) -> io::Result<()> {
+    let stream = run.context.net.open_bulk(run.spec.round()[0], BulkProtocol::Session).await;
     let (mut stream, inside) = (stream.map_err(io::Error::other)?, connect(jobs, run.attempt, run.attempt.of_rank(0)));
     write_message(&mut stream, &run.attempt.job).await?;
     match introduce(stream, run.attempt, String::new()).await {

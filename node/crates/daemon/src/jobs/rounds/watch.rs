@@ -8,14 +8,13 @@ use exec::client::RunnerHandle;
 use exec::process::TICKS_PER_SECOND;
 use futures::future::join_all;
 use proto::AttemptId;
-use proto::core_io::Run;
 use proto::edits::warning_event;
 use proto::ending::StopCause;
 use proto::round::HANG_DEFAULT;
 
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{log_len, log_path, note_in_log};
 use crate::jobs::attempt::ranks::{ask, processes};
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::peer_messages::payloads::RankQuestion;
 use crate::spawn;
 use crate::spawn::lock;
@@ -53,45 +52,45 @@ pub(super) fn still_for(jobs: &Jobs, attempt: AttemptId) -> Duration {
 }
 
 /// Runs until the task is aborted, or until it has stopped the rank.
-pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, runner: RunnerHandle) {
+pub(crate) async fn watch(jobs: Arc<Jobs>, run: LocalAttempt, runner: RunnerHandle) {
     let (limit, began) = (run.spec.options.hang_s.map_or(HANG_DEFAULT, Duration::from_secs), Instant::now());
     while run.spec.round().len() > 1 {
         tokio::time::sleep(LOOK_EVERY).await;
         let shared = (jobs.clone(), run.clone());
-        let Ok(frozen_for) = spawn::blocking(move || look(&shared.0, &shared.1)).await else { return };
-        if began.elapsed() > MEETING_MAX && warn_if_alone(&jobs, &run) {
-            let _ = jobs.context.event_loop.write(warning_event(run.attempt, Some(ALONE))).await;
+        let Ok(frozen_for) = spawn::blocking(move || look(&shared.1)).await else { return };
+        if began.elapsed() > MEETING_MAX && warn_if_alone(&run) {
+            let _ = run.context.event_loop.write(warning_event(run.attempt, Some(ALONE))).await;
         }
         let (cause, reason) = if limit.is_zero() {
             continue;
         } else if frozen_for >= limit.min(FROZEN_MAX) {
             (StopCause::Frozen, format!("a process was suspended for {} s", frozen_for.as_secs()))
-        } else if still_for(&jobs, run.attempt) >= limit && are_others_still(&jobs, &run, limit).await {
+        } else if still_for(&jobs, run.attempt) >= limit && are_others_still(&run, limit).await {
             let time = humantime::format_duration(limit);
             (StopCause::Hang, format!("no rank has computed or written for {time}; --hang-timeout changes this limit"))
         } else {
             continue;
         };
-        note_in_log(&jobs, &run, &format!("the job hangs: {reason}"));
-        lock(&jobs.storing.of(run.attempt).rank.activity).hang = Some(reason);
+        note_in_log(&run, &format!("the job hangs: {reason}"));
+        lock(&run.state.rank.activity).hang = Some(reason);
         return jobs.stop_processes(&runner, &run, cause);
     }
 }
 
 /// Only the lowest rank that still has a process decides this.
-async fn are_others_still(jobs: &Jobs, run: &Run, limit: Duration) -> bool {
+async fn are_others_still(run: &LocalAttempt, limit: Duration) -> bool {
     let own = run.attempt.node_rank();
     let is_still = async |rank| {
-        let seconds = ask::<u64>(jobs, run, rank, RankQuestion::StillFor).await;
+        let seconds = ask::<u64>(run, rank, RankQuestion::StillFor).await;
         seconds.is_some_and(|seconds| seconds >= if rank < own { u64::MAX } else { limit.as_secs() })
     };
     join_all((0..run.spec.round().len()).filter(|&rank| rank != own).map(is_still)).await.into_iter().all(|it| it)
 }
 
 /// Reads the processes of the rank. Returns for how long one of them has been suspended. Blocks.
-fn look(jobs: &Jobs, run: &Run) -> Duration {
-    let (storing, home, now) = (jobs.storing.of(run.attempt), &jobs.context.home, Instant::now());
-    let processes = processes(jobs, run);
+fn look(run: &LocalAttempt) -> Duration {
+    let (storing, home, now) = (&run.state, &run.context.home, Instant::now());
+    let processes = processes(run);
     let read = |file: &'static str| {
         processes
             .iter()
@@ -126,13 +125,13 @@ fn is_port_used(port: u16) -> bool {
 }
 
 /// Warns once in the log of rank 0 if it trains, but no other rank has come. Returns whether it has warned.
-pub(super) fn warn_if_alone(jobs: &Jobs, run: &Run) -> bool {
-    let storing = jobs.storing.of(run.attempt);
+pub(super) fn warn_if_alone(run: &LocalAttempt) -> bool {
+    let storing = &run.state;
     let mut activity = lock(&storing.rank.activity);
     let is_open = activity.uses_framework && !std::mem::replace(&mut activity.is_meeting_settled, true);
     let is_alone = is_open && storing.rank.meeting.get().is_some_and(|meeting| !is_port_used(meeting.port));
     if is_alone {
-        note_in_log(jobs, run, &format!("warning: {ALONE}"));
+        note_in_log(run, &format!("warning: {ALONE}"));
     }
     is_alone
 }

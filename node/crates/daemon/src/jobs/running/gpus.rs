@@ -9,7 +9,6 @@ use exec::client::RunnerHandle;
 use exec::inventory::gpu::GpuUsage;
 use exec::protocol::LOG_MODE;
 use proto::capacity::Reservation;
-use proto::core_io::Run;
 use proto::edits::warning_event;
 use proto::ending::{EndRequest, SIGTERM, StopCause};
 use proto::event::Event;
@@ -19,8 +18,8 @@ use proto::job_options::GRACE_DEFAULT;
 use proto::owner::{ACTIVE_FACT, pauses};
 use proto::{AttemptId, ByteSize, JobRole, Timestamp};
 
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{attempt_dir, note_in_log};
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::recent_ends::millis;
 use crate::spawn;
 
@@ -48,7 +47,7 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, runner: RunnerHandle, rules: IdleGpuR
                 events.extend(enforce_share(&shared, &runner, run, &usage));
                 let news =
                     watches.entry(run.attempt).or_default().on_sample(now, rules, &percents(&shared, run, &usage));
-                events.extend(news.into_iter().flat_map(|news| on_idle_news(&shared, run, rules, news)));
+                events.extend(news.into_iter().flat_map(|news| on_idle_news(run, rules, news)));
             }
             (watches, events)
         };
@@ -67,8 +66,8 @@ async fn write(jobs: &Jobs, events: Vec<Event>) {
 }
 
 /// Stops `run` if its own processes hold more of a card than its share. Returns the event that says why. Blocks.
-fn enforce_share(jobs: &Jobs, runner: &RunnerHandle, run: &Run, usage: &[GpuUsage]) -> Option<Event> {
-    let (share, cards, home) = (run.spec.requirement.gpu_share()?, run.reservation.cards(), &jobs.context.home);
+fn enforce_share(jobs: &Jobs, runner: &RunnerHandle, run: &LocalAttempt, usage: &[GpuUsage]) -> Option<Event> {
+    let (share, cards, home) = (run.spec.requirement.gpu_share()?, run.reservation.cards(), &run.context.home);
     let is_own = |pid: u32| jobs.processes.attempt_of(pid, home.dir()) == Some(run.attempt);
     let held = |gpu: &GpuUsage| gpu.holders.iter().filter(|(pid, _)| is_own(*pid)).map(|(_, bytes)| bytes).sum::<u64>();
     let held = ByteSize(usage.iter().filter(|gpu| cards.contains(&gpu.uuid)).map(held).max()?);
@@ -82,12 +81,12 @@ fn enforce_share(jobs: &Jobs, runner: &RunnerHandle, run: &Run, usage: &[GpuUsag
     jobs.store_end_request(run.attempt, StopCause::GpuShare, Some(SIGTERM)).ok()?;
     // Its neighbours need the memory, so it gets no long grace period. After an error, the next look tries again.
     let _ = runner.stop(run.attempt, run.spec.options.grace().min(GRACE_DEFAULT));
-    is_news.then(|| explain_stop(jobs, run, format!("it held {held} of a GPU, more than its --gpu-share of {share}")))
+    is_news.then(|| explain_stop(run, format!("it held {held} of a GPU, more than its --gpu-share of {share}")))
 }
 
 /// Warns the jobs on a shared card once if nobody can be stopped for its excess. In a container, some drivers report
 /// the process ids of the host, or no sizes. Blocks.
-fn warn_of_unknown_holder(jobs: &Jobs, runs: &[Arc<Run>], gpu: &GpuUsage) -> Vec<Event> {
+fn warn_of_unknown_holder(jobs: &Jobs, runs: &[LocalAttempt], gpu: &GpuUsage) -> Vec<Event> {
     let (home, mut all) = (&jobs.context.home, Reservation::default());
     let sharing = Vec::from_iter(runs.iter().filter(|run| run.reservation.promised(&gpu.uuid) > 0));
     for run in &sharing {
@@ -103,15 +102,15 @@ fn warn_of_unknown_holder(jobs: &Jobs, runs: &[Arc<Run>], gpu: &GpuUsage) -> Vec
         "{used} of its GPU were in use, but the shares are {promised}; they cannot be enforced, because the driver \
          names no job as the holder; see nvidia-smi on the host"
     );
-    let once = |run: &Arc<Run>| {
+    let once = |run: &LocalAttempt| {
         let mark = Some(attempt_dir(home, run.attempt).join(UNENFORCED_FILE)).filter(|mark| !mark.exists())?;
-        job_files::append_to(&mark, LOG_MODE).ok().map(|_| warn(jobs, run, &text))
+        job_files::append_to(&mark, LOG_MODE).ok().map(|_| warn(run, &text))
     };
     sharing.into_iter().filter_map(once).collect()
 }
 
 /// The utilization of each card of `run`. Its cards count as busy if it waits for people, or is paused for the owner.
-fn percents(jobs: &Jobs, run: &Run, usage: &[GpuUsage]) -> Vec<(String, Option<u32>)> {
+fn percents(jobs: &Jobs, run: &LocalAttempt, usage: &[GpuUsage]) -> Vec<(String, Option<u32>)> {
     let is_paused = jobs.machine.capacity().facts.get(ACTIVE_FACT).is_some_and(|owners| pauses(owners, &run.spec));
     let may_idle = is_paused || matches!(run.spec.role, JobRole::Replica { .. } | JobRole::Workspace(_));
     let with_percent = |card: String| {
@@ -124,7 +123,7 @@ fn percents(jobs: &Jobs, run: &Run, usage: &[GpuUsage]) -> Vec<(String, Option<u
 }
 
 /// Tells users about it, and returns the events for the log. Blocks.
-fn on_idle_news(jobs: &Jobs, run: &Run, rules: IdleGpuRules, news: IdleGpuNews) -> Vec<Event> {
+fn on_idle_news(run: &LocalAttempt, rules: IdleGpuRules, news: IdleGpuNews) -> Vec<Event> {
     let length = |time: Option<Duration>| match time.unwrap_or_default().as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
         seconds => format!("{} min", seconds / 60),
@@ -142,22 +141,22 @@ fn on_idle_news(jobs: &Jobs, run: &Run, rules: IdleGpuRules, news: IdleGpuNews) 
             let stop = rules
                 .stop_after
                 .map(|time| format!("; a job is stopped when all have been idle for {}", length(Some(time))));
-            vec![warn(jobs, run, &(idle(cards, rules.warn_after) + &stop.unwrap_or_default()))]
+            vec![warn(run, &(idle(cards, rules.warn_after) + &stop.unwrap_or_default()))]
         }
         IdleGpuNews::Stop => {
             let reason = idle(run.reservation.gpus.len(), rules.stop_after);
-            vec![explain_stop(jobs, run, reason), Event::StopRequested { job: run.attempt.job }]
+            vec![explain_stop(run, reason), Event::StopRequested { job: run.attempt.job }]
         }
     }
 }
 
-fn warn(jobs: &Jobs, run: &Run, text: &str) -> Event {
-    note_in_log(jobs, run, &format!("warning: {text}"));
-    jobs.context.notice(format!("job {}: {text}", run.attempt.job));
+fn warn(run: &LocalAttempt, text: &str) -> Event {
+    note_in_log(run, &format!("warning: {text}"));
+    run.context.notice(format!("job {}: {text}", run.attempt.job));
     warning_event(run.attempt, Some(text))
 }
 
-fn explain_stop(jobs: &Jobs, run: &Run, reason: String) -> Event {
-    note_in_log(jobs, run, &format!("the job is stopped, because {reason}"));
+fn explain_stop(run: &LocalAttempt, reason: String) -> Event {
+    note_in_log(run, &format!("the job is stopped, because {reason}"));
     Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&STOP_REASON, &(run.attempt, reason)) }
 }

@@ -1,12 +1,16 @@
 //! Finds the attempts whose directory has outlived their runner, for example over a restart of the machine. Unless
 //! their end was stored with their files, they have vanished, and `proto::ending` lets none of these files count.
 
+use std::ffi::{OsStr, OsString};
+use std::fs;
 use std::io::{self, Seek as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
 
 use exec::end_facts;
 use exec::process::boot_id;
 use exec::protocol::{AttemptStatus, Ended, LOG_MODE};
+use local::home::{CHECKPOINTS_DIR, HOMES_DIR};
 use proto::AttemptId;
 use proto::ending::{StoredEnd, surviving_end};
 use proto::event::LogRef;
@@ -21,7 +25,7 @@ use crate::jobs::attempt::layout::{attempt_dir, log_path, track_path};
 
 /// The attempts that have run here, whose end is not in the log, and that the runner does not have among `held`.
 pub(crate) fn find(jobs: &Jobs, held: &[AttemptStatus]) -> Vec<AttemptStatus> {
-    let dirs = std::fs::read_dir(jobs.context.home.jobs()).into_iter().flatten().flatten();
+    let dirs = fs::read_dir(jobs.context.home.jobs()).into_iter().flatten().flatten();
     let attempts = dirs.filter_map(|dir| AttemptId::from_file_name(dir.file_name().to_str()?));
     let others = attempts.filter(|&attempt| held.iter().all(|status| status.attempt() != attempt));
     others.filter_map(|attempt| ended(jobs, attempt)).map(AttemptStatus::Ended).collect()
@@ -33,7 +37,7 @@ fn ended(jobs: &Jobs, attempt: AttemptId) -> Option<Ended> {
     let known = record.attempts.get(&AttemptKey::of(attempt, jobs.context.me)).filter(|it| it.finished.is_none())?;
     // A workspace saves its own directory, and that of an external process is not here.
     let spec = layout::recall(jobs, attempt)?.spec;
-    if WorkspaceOrigin::of(&spec).is_some() || spec.external_process.is_some() || layout::is_bare(&spec) {
+    if WorkspaceOrigin::of(&spec).is_some() || spec.external_process.is_some() {
         return None;
     }
     let facts = end_facts::read_adopted(&attempt_dir(home, attempt));
@@ -71,4 +75,49 @@ pub(crate) fn repair_log(jobs: &Jobs, attempt: AttemptId, saved: Option<LogRef>)
         }
     }
     log.set_len(len)
+}
+
+/// Collects the directories of attempts that the runner does not hold in one directory, which the caller removes. They can
+/// remain after a crash of the machine. Moving them is fast, also if they contain many files, and frees their names for
+/// new attempts.
+pub(crate) fn take_unneeded_dirs(jobs: &Path, held: &[String]) -> Option<PathBuf> {
+    let is_held =
+        |name: &OsStr| name == CHECKPOINTS_DIR || name == HOMES_DIR || held.iter().any(|held| name == held.as_str());
+    let entries = fs::read_dir(jobs).into_iter().flatten().flatten();
+    let unneeded: Vec<OsString> = entries.map(|entry| entry.file_name()).filter(|name| !is_held(name)).collect();
+    if unneeded.is_empty() {
+        return None;
+    }
+    let target = jobs.join(format!("unneeded-{:016x}", rand::random::<u64>()));
+    fs::create_dir(&target).ok()?;
+    for name in unneeded {
+        // If this fails, the next start tries it again.
+        let _ = fs::rename(jobs.join(&name), target.join(&name));
+    }
+    Some(target)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn directories_that_the_runner_does_not_hold_are_taken_away() {
+        let base = tempfile::tempdir().unwrap();
+        let names = || {
+            let entries = fs::read_dir(base.path()).unwrap();
+            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect::<BTreeSet<String>>()
+        };
+        for name in [CHECKPOINTS_DIR, "held", "old"] {
+            fs::create_dir_all(base.path().join(name).join("work")).unwrap();
+        }
+        let held = ["held".to_owned()];
+        let taken = take_unneeded_dirs(base.path(), &held).unwrap();
+        assert!(taken.join("old/work").is_dir());
+        job_files::remove_tree(&taken).unwrap();
+        assert_eq!(names(), BTreeSet::from([CHECKPOINTS_DIR.to_owned(), "held".to_owned()]));
+        assert_eq!(take_unneeded_dirs(base.path(), &held), None);
+    }
 }

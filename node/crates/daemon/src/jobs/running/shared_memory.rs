@@ -4,23 +4,21 @@
 use std::fs::{self, DirEntry, File};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 
-use proto::core_io::Run;
 use proto::event::AttemptFinished;
 use proto::{ByteSize, JobState};
 
-use crate::jobs::Jobs;
+use crate::jobs::LocalAttempt;
 use crate::jobs::attempt::layout::note_in_log;
 
 const BYTES_MIN: u64 = 1 << 20;
 const NAMED_MAX: usize = 5;
 
 /// Blocks.
-pub(crate) fn note_leftovers(jobs: &Jobs, run: &Run, end: &AttemptFinished) {
+pub(crate) fn note_leftovers(run: &LocalAttempt, end: &AttemptFinished) {
     if end.started_unix_ms == 0 || end.ending.state() == JobState::Completed || proto::image::has_image(&run.spec) {
         return;
     }
-    let owner =
-        jobs.accounts.of(&run.spec.user).map_or_else(|| rustix::process::geteuid().as_raw(), |user| user.account.uid);
+    let owner = run.user().map_or_else(|| rustix::process::geteuid().as_raw(), |user| user.account.uid);
     let lifetime = end.started_unix_ms / 1_000..=end.ended_unix_ms / 1_000;
     let left = |entry: DirEntry| {
         let meta = entry
@@ -36,10 +34,10 @@ pub(crate) fn note_leftovers(jobs: &Jobs, run: &Run, end: &AttemptFinished) {
     if total.0 >= BYTES_MIN {
         files.sort_unstable();
         let names: Vec<_> = files.iter().rev().take(NAMED_MAX).map(|(_, path)| path.display().to_string()).collect();
-        let (node, names) = (&jobs.context.name, names.join(" "));
+        let (node, names) = (&run.context.name, names.join(" "));
         let text = format!(
             "{total} of shared memory from the time of this job stay taken on {node}; remove what it has left: {names}"
         );
-        note_in_log(jobs, run, &text);
+        note_in_log(run, &text);
     }
 }

@@ -9,14 +9,13 @@ use std::time::Duration;
 
 use exec::process::{ProcessRow, ProcessTable, signal};
 use exec::protocol::Started;
-use proto::core_io::Run;
 use proto::ending::StopCause;
 use proto::job_options::TimeoutWarning;
 use rustix::process::Signal;
 
 use crate::context::unix_ms;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{is_mounted, note_in_log};
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 
 /// The flag of a process that has not run another program since its parent forked it (`PF_FORKNOEXEC`).
@@ -27,8 +26,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const READ_TIMEOUT_EVERY: Duration = Duration::from_secs(2);
 
 /// Waits for the time of the warning, and sends it.
-pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
-    let started = jobs.storing.of(run.attempt).started.get().copied();
+pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: LocalAttempt) {
+    let started = run.state.started.get().copied();
     let (Some(warning), Some(started)) = (run.spec.options.warning, started) else { return };
     loop {
         let (jobs, run) = (jobs.clone(), run.clone());
@@ -52,17 +51,17 @@ pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
 }
 
 /// Returns whether a process has got the signal. Blocks.
-fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), explains: bool) -> bool {
+fn warn(jobs: &Jobs, run: &LocalAttempt, (warning, started): (TimeoutWarning, Started), explains: bool) -> bool {
     let name = api::submit::signal_name(warning.signal);
     let Some(number) = Signal::from_named_raw(warning.signal.into()) else { return true };
-    let mut processes = of_program(jobs, run, started);
+    let mut processes = of_program(run, started);
     processes.retain(|row| handles(row, warning.signal));
     let handlers: BTreeSet<u32> = processes.iter().map(|row| row.id.pid).collect();
     // The workers of a data loader have inherited the handler of the training.
     processes.retain(|row| !(handlers.contains(&row.parent) && is_only_forked(row)));
     if processes.is_empty() {
         if explains {
-            note_in_log(jobs, run, &format!("SIG{name} was not sent, because no process of the job handles it"));
+            note_in_log(run, &format!("SIG{name} was not sent, because no process of the job handles it"));
         }
         return false;
     }
@@ -70,7 +69,7 @@ fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), e
     if jobs.store_end_request(run.attempt, StopCause::TimeoutWarning, Some(warning.signal)).is_err() {
         return false;
     }
-    note_in_log(jobs, run, &format!("sending SIG{name}, because the timeout is near"));
+    note_in_log(run, &format!("sending SIG{name}, because the timeout is near"));
     for row in &processes {
         signal(row.id, number);
     }
@@ -78,8 +77,8 @@ fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), e
 }
 
 /// The processes of an attempt, without those that only wrap its command. Blocks.
-pub(super) fn of_program(jobs: &Jobs, run: &Run, started: Started) -> Vec<ProcessRow> {
-    let home = &jobs.context.home;
+pub(super) fn of_program(run: &LocalAttempt, started: Started) -> Vec<ProcessRow> {
+    let home = &run.context.home;
     let inside = exec::container::first_process(home.dir(), run.attempt).filter(|_| proto::image::has_image(&run.spec));
     let first = inside.unwrap_or(started.process).pid;
     let mut processes = ProcessTable::read().unwrap_or_default().below(&[first].into());

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use exec::client::RunnerHandle;
-use proto::core_io::Run;
 use proto::record::Checkpoint;
 use tokio::time::MissedTickBehavior;
 
 use crate::context::unix_ms;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{log_len, log_path};
 use crate::jobs::checkpoints::store::keep_storing;
 use crate::jobs::results::log_times;
 use crate::jobs::running::warning::warn_before_timeout;
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 
 /// Interval between two checks of the log.
@@ -23,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Runs until the task is aborted. The first check of the log is one interval after `began`.
 pub(crate) async fn watch(
     jobs: Arc<Jobs>,
-    run: Arc<Run>,
+    run: LocalAttempt,
     began: Instant,
     on_saved: impl Fn(Checkpoint) + Clone + Send + 'static,
     runner: RunnerHandle,
@@ -33,25 +32,25 @@ pub(crate) async fn watch(
     let round = Box::pin(crate::jobs::rounds::watch::watch(jobs.clone(), run.clone(), runner));
     let directory = Box::pin(crate::jobs::rounds::sharing::keep_connected(jobs.clone(), run.clone()));
     let warning = warn_before_timeout(jobs.clone(), run.clone());
-    let advice = Box::pin(crate::jobs::checkpoints::advice::watch(jobs.clone(), run.clone()));
-    tokio::join!(checkpoints, advice, round, directory, warning, watch_log(jobs, run, began));
+    let advice = Box::pin(crate::jobs::checkpoints::advice::watch(run.clone()));
+    tokio::join!(checkpoints, advice, round, directory, warning, watch_log(run, began));
 }
 
-async fn watch_log(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant) {
+async fn watch_log(run: LocalAttempt, began: Instant) {
     let mut looks = tokio::time::interval_at((began + LOOK_EVERY).into(), LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut known = 0;
     loop {
         looks.tick().await;
-        let (jobs, run) = (jobs.clone(), run.clone());
-        let Ok(len) = spawn::blocking(move || note_log(&jobs, &run, known)).await else { return };
+        let run = run.clone();
+        let Ok(len) = spawn::blocking(move || note_log(&run, known)).await else { return };
         known = len;
     }
 }
 
 /// Records the new length of the log if it differs from `known`. Returns the current length.
-fn note_log(jobs: &Jobs, run: &Run, known: u64) -> u64 {
-    let path = log_path(&jobs.context.home, run.attempt);
+fn note_log(run: &LocalAttempt, known: u64) -> u64 {
+    let path = log_path(&run.context.home, run.attempt);
     let len = log_len(&path);
     if len != known {
         log_times::note(&path, unix_ms(), len);

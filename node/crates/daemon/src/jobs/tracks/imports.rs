@@ -17,10 +17,10 @@ use proto::{AttemptId, JobRole};
 
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
-use crate::jobs::Jobs;
 use crate::jobs::attempt::layout::{
     artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, track_path, work_dir,
 };
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 use crate::spawn::lock;
 
@@ -60,33 +60,33 @@ pub(crate) fn start_tasks(jobs: &Arc<Jobs>, started: &mut BTreeSet<AttemptId>) {
     started.retain(|&attempt| jobs.tracks.is_followed(attempt));
     for run in jobs.running() {
         if jobs.tracks.is_followed(run.attempt) && started.insert(run.attempt) && has_logs(&run) {
-            spawn::task(keep_importing(jobs.clone(), run));
+            spawn::task(keep_importing(run));
         }
     }
 }
 
-async fn keep_importing(jobs: Arc<Jobs>, run: Arc<Run>) {
+async fn keep_importing(run: LocalAttempt) {
     let has_milestone = matches!(&run.spec.role, JobRole::Trial(trial) if trial.until.is_some());
-    while jobs.tracks.is_followed(run.attempt) {
-        let shared = (jobs.clone(), run.clone());
-        if spawn::blocking(move || while_running(&shared.0, &shared.1, ImportReason::Routine)).await.is_err() {
+    while run.tracks.is_followed(run.attempt) {
+        let shared = run.clone();
+        if spawn::blocking(move || while_running(&shared, ImportReason::Routine)).await.is_err() {
             return;
         }
         if has_milestone {
-            jobs.tracks.trial_imported.notify_one();
+            run.tracks.trial_imported.notify_one();
         }
         tokio::time::sleep(if has_milestone { TRIAL_LOOK_EVERY } else { LOOK_EVERY }).await;
     }
 }
 
 /// Completes the track file, which becomes a part of the checkpoint. Blocks.
-pub(crate) fn before_checkpoint(jobs: &Jobs, run: &Run) {
-    while_running(jobs, run, ImportReason::Checkpoint);
+pub(crate) fn before_checkpoint(run: &LocalAttempt) {
+    while_running(run, ImportReason::Checkpoint);
 }
 
-fn while_running(jobs: &Jobs, run: &Run, reason: ImportReason) {
-    let started_unix_ms = jobs.storing.of(run.attempt).started.get().map_or(0, |started| started.started_unix_ms);
-    if let Err(error) = import(jobs, run, started_unix_ms, reason) {
+fn while_running(run: &LocalAttempt, reason: ImportReason) {
+    let started_unix_ms = run.state.started.get().map_or(0, |started| started.started_unix_ms);
+    if let Err(error) = import(run, started_unix_ms, reason) {
         tracing::debug!(attempt = %run.attempt, %error, "cannot copy the values of the loggers of a job");
     }
 }
@@ -95,22 +95,22 @@ fn while_running(jobs: &Jobs, run: &Run, reason: ImportReason) {
 ///
 /// # Errors
 /// The disk is full. A later call can succeed.
-pub(crate) fn at_end(jobs: &Jobs, run: &Run, started_unix_ms: u64, ending: &Ending) -> Result<(), PackError> {
+pub(crate) fn at_end(run: &LocalAttempt, started_unix_ms: u64, ending: &Ending) -> Result<(), PackError> {
     let reason = if *ending == (Ending::Exited { code: 0 }) { ImportReason::Success } else { ImportReason::End };
-    match import(jobs, run, started_unix_ms, reason) {
+    match import(run, started_unix_ms, reason) {
         Err(source) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
             return Err(
-                BlobError::Io { verb: "write", path: track_path(&jobs.context.home, run.attempt), source }.into()
+                BlobError::Io { verb: "write", path: track_path(&run.context.home, run.attempt), source }.into()
             );
         }
-        Err(error) => note_in_log(jobs, run, &format!("cannot store the values of TensorBoard and CSV logs: {error}")),
+        Err(error) => note_in_log(run, &format!("cannot store the values of TensorBoard and CSV logs: {error}")),
         Ok(()) => {}
     }
     Ok(())
 }
 
-fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) -> io::Result<()> {
-    let (home, storing) = (&jobs.context.home, jobs.storing.of(run.attempt));
+fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io::Result<()> {
+    let (home, storing) = (&run.context.home, &run.state);
     let mut imports = lock(&storing.imports);
     // The runner does not know the start of an attempt that it has lost.
     let noted_unix_ms = storing.started.get().map_or(0, |started| started.started_unix_ms);
@@ -124,7 +124,7 @@ fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) ->
         roots.push((CHECKPOINT_TITLE, aside.unwrap_or_else(|| checkpoint_dir(home, run))));
     }
     let known_unix_ms = if imports.known_unix_ms <= started_unix_ms { imports.known_unix_ms } else { 0 };
-    let bundle = LazyCell::new(|| read_manifest(&jobs.context.blobs, run.spec.bundle?.manifest).ok());
+    let bundle = LazyCell::new(|| read_manifest(&run.context.blobs, run.spec.bundle?.manifest).ok());
     let is_submitted = |path: &str| bundle.iter().any(|bundle| bundle.get(path).is_some());
     // Times cannot tell the files of the node from those that the job has written in its first moment.
     let is_given = |path: &str, changed_unix_ms: u64| {
@@ -148,6 +148,6 @@ fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) ->
     };
     let result = imports.importer.import(&places, reason);
     imports.has_ended = reason.is_last() && result.is_ok();
-    imports.importer.take_notes().iter().for_each(|note| note_in_log(jobs, run, note));
+    imports.importer.take_notes().iter().for_each(|note| note_in_log(run, note));
     result
 }

@@ -21,19 +21,19 @@ use proto::{AttemptId, ContentId, JobId, JobRole, Manifest, ManifestFile, NodeId
 use tokio::sync::{Notify, mpsc};
 
 use crate::bundle::contents;
-use crate::context::unix_ms;
-use crate::jobs::Jobs;
+use crate::context::{Context, unix_ms};
 use crate::jobs::attempt::layout::attempt_dir;
 pub use crate::jobs::attempt::layout::{artifacts_dir, track_path};
 use crate::jobs::tracks::usage::Meter;
 use crate::jobs::tracks::{imports, usage};
+use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
 use crate::spawn::lock;
 use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore, PackError};
 use exec::process::ProcessTable;
 use local::home::{ARTIFACTS_DIR, Home};
-use metrics::{Sealed, Series, TagChange, TrackReader, Uploads};
+use metrics::{Sealed, Series, TrackReader, Uploads};
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -240,7 +240,7 @@ fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<TrackUpdate>
     if live.is_over {
         return None;
     }
-    read_new_lines(jobs, attempt, live, Some(STORE_EVERY));
+    read_new_lines(&jobs.context, &jobs.tracks, attempt, live, Some(STORE_EVERY));
     let tags = live.reader.take_tags();
     let is_due = |reported: Instant| reported.elapsed() >= summary_pause(live.began.elapsed());
     let tracked = (live.is_dirty && live.reported_at.is_none_or(is_due)).then(|| {
@@ -254,7 +254,13 @@ fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<TrackUpdate>
 
 /// Reads the lines that the attempt has written. Stores its artifacts if they have changed and if the last time was at
 /// least `store_every` ago. With `None`, the artifacts are not stored.
-fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every: Option<Duration>) {
+fn read_new_lines(
+    context: &Context,
+    tracks: &Tracks,
+    attempt: AttemptId,
+    live: &mut Live,
+    store_every: Option<Duration>,
+) {
     if let Err(error) = live.reader.read() {
         tracing::warn!(%attempt, %error, "cannot read the metrics and parameters that the job has logged");
     }
@@ -265,28 +271,28 @@ fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every:
     let has_stored = live.artifacts_dirty && store_every.is_some_and(is_time);
     if has_stored {
         live.artifacts_dirty = false;
-        match store_files(jobs, attempt, None, live.reader.uploads()) {
+        match store_files(context, attempt, None, live.reader.uploads()) {
             Ok(files) => live.files = files,
             Err(error) => tracing::warn!(%attempt, %error, "cannot store the artifacts before the end of the job"),
         }
         live.stored = Some(Instant::now());
     }
     if has_news || has_stored {
-        jobs.tracks.note_latest(attempt, live.tracked(), None);
+        tracks.note_latest(attempt, live.tracked(), None);
     }
 }
 
 /// The current summary of an attempt that runs here, including the latest lines. With `files`, the artifacts are stored
 /// first. `None` if the attempt has reported nothing or does not run here. Blocks.
-pub(crate) fn current(jobs: &Jobs, attempt: AttemptId, files: bool) -> Option<Arc<Tracked>> {
-    let live = lock(&jobs.tracks.live).get(&attempt).cloned();
+pub(crate) fn current(context: &Context, tracks: &Tracks, attempt: AttemptId, files: bool) -> Option<Arc<Tracked>> {
+    let live = lock(&tracks.live).get(&attempt).cloned();
     if let Some(live) = live {
         let mut live = lock(&live);
         if !live.is_over {
-            read_new_lines(jobs, attempt, &mut live, files.then_some(Duration::ZERO));
+            read_new_lines(context, tracks, attempt, &mut live, files.then_some(Duration::ZERO));
         }
     }
-    jobs.tracks.latest(attempt)
+    tracks.latest(attempt)
 }
 
 /// The revision of the summary in the log. It may have been written before this daemon started.
@@ -303,20 +309,20 @@ fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
 
 /// Reads the complete track file of an attempt that has ended, and stores its data points and artifacts. `None` if it
 /// has reported nothing. Blocks.
-pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackError> {
+pub(crate) fn seal(jobs: &Jobs, run: &LocalAttempt) -> Result<Option<TrackUpdate>, PackError> {
     let attempt = run.attempt;
-    let last = jobs.tracks.end(attempt);
+    let last = run.tracks.end(attempt);
     let has_artifacts =
-        || artifacts_dir(&jobs.context.home, attempt).read_dir().is_ok_and(|mut all| all.next().is_some());
-    if !track_path(&jobs.context.home, attempt).exists() && !has_artifacts() {
+        || artifacts_dir(&run.context.home, attempt).read_dir().is_ok_and(|mut all| all.next().is_some());
+    if !track_path(&run.context.home, attempt).exists() && !has_artifacts() {
         return Ok(None);
     }
     // This reads the file again from the start with another reader, because somebody may still use the first one.
-    let Sealed { summary, notes, tags, series, uploads } = match reader(&jobs.context.home, attempt, SERIES_FILE).seal()
+    let Sealed { summary, notes, tags, series, uploads } = match reader(&run.context.home, attempt, SERIES_FILE).seal()
     {
         Ok(sealed) => sealed,
         Err(source) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-            return Err(BlobError::Io { verb: "write", path: attempt_dir(&jobs.context.home, attempt), source }.into());
+            return Err(BlobError::Io { verb: "write", path: attempt_dir(&run.context.home, attempt), source }.into());
         }
         Err(error) => {
             tracing::warn!(%attempt, %error, "cannot read the last metrics and parameters that the job has logged");
@@ -325,11 +331,13 @@ pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackEr
     };
     let summary = notes.added_to(bounded_with_objective(&summary, run));
     // Writing, syncing and replicating a file takes longer than a short trial. But an archive has no summary.
-    let is_archived = || jobs.archives.is_archived(run, jobs.has_account_of(run));
+    let is_archived = || jobs.archives.is_archived(run, run.user().is_some());
     let series = series.filter(|_| !is_trial(&run.spec) || !Series::is_complete_in(&summary) || is_archived());
-    let files = store_files(jobs, attempt, series.as_deref(), &uploads)?;
+    let files = store_files(&run.context, attempt, series.as_deref(), &uploads)?;
     let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
-    Ok(Some(last_update(jobs, attempt, Tracked { revision, summary, files }, tags)))
+    let tracked = Tracked { revision, summary, files };
+    run.tracks.note_latest(attempt, tracked.clone(), Some(SEALED_KEPT));
+    Ok(Some(TrackUpdate { attempt, tracked: Some(tracked), tags }))
 }
 
 /// Like [`Summary::bounded`], but the objective of a trial is never among the metrics that do not fit.
@@ -351,34 +359,21 @@ fn bounded_with_objective(summary: &Summary, run: &Run) -> Summary {
     bounded
 }
 
-/// Like [`seal`], but fast enough for the event loop. It is for a trial that this daemon has started and that has left
-/// no files. `None` if its metrics need a file; nothing has changed then.
-pub(crate) fn seal_without_files(jobs: &Jobs, attempt: AttemptId) -> Option<TrackUpdate> {
-    let (summary, tags) = metrics::summarize(&track_path(&jobs.context.home, attempt))?;
-    let revision = jobs.tracks.end(attempt).saturating_add(1);
-    Some(last_update(jobs, attempt, Tracked { revision, summary, files: None }, tags))
-}
-
-fn last_update(jobs: &Jobs, attempt: AttemptId, tracked: Tracked, tags: Vec<TagChange>) -> TrackUpdate {
-    jobs.tracks.note_latest(attempt, tracked.clone(), Some(SEALED_KEPT));
-    TrackUpdate { attempt, tracked: Some(tracked), tags }
-}
-
-/// Stores the data points and the artifacts as one durable bundle. `None` if there are no files.
+/// Stores the data points and the artifacts as one bundle, durable with the next log entry. `None` without files.
 fn store_files(
-    jobs: &Jobs,
+    context: &Context,
     attempt: AttemptId,
     series: Option<&Path>,
     uploads: &Uploads,
 ) -> Result<Option<BundleRef>, PackError> {
-    let (blobs, dir) = (&jobs.context.blobs, artifacts_dir(&jobs.context.home, attempt));
+    let (blobs, dir) = (&context.blobs, artifacts_dir(&context.home, attempt));
     let is_there = job_files::JobDirectory::open(&dir).is_ok();
     let mut files = if is_there { blobs.collect_outputs(&dir, None)?.manifest.files } else { Vec::new() };
     // Files that are still being copied have temporary names.
     files.retain(|file| !is_part(&file.path));
     uploads.apply(&mut files);
     let series = series.map(|path| blobs.put_file_of_job(path)).transpose()?;
-    Ok(store_bundle(blobs, files, series)?)
+    Ok(store_bundle(&blobs.promising(), files, series)?)
 }
 
 /// Makes a durable bundle of artifacts and data points. `None` if there are neither.

@@ -15,16 +15,16 @@ const TICK_NS: i64 = 20_000_000;
 const COARSE_NS: i64 = 2_000_000_000;
 
 /// The properties of a file that change when its content changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stamp {
-    pub(crate) size: u64,
-    pub(crate) mtime_ns: i64,
-    pub(crate) ctime_ns: i64,
-    pub(crate) inode: u64,
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    pub size: u64,
+    pub mtime_ns: i64,
+    pub ctime_ns: i64,
+    pub inode: u64,
 }
 
 impl Stamp {
-    pub(crate) fn of(meta: &Metadata) -> Self {
+    pub fn of(meta: &Metadata) -> Self {
         let ns = |seconds: i64, nanos: i64| seconds.saturating_mul(1_000_000_000).saturating_add(nanos);
         Self {
             size: meta.len(),
@@ -34,22 +34,22 @@ impl Stamp {
         }
     }
 
-    pub(crate) fn at(path: &Path) -> Option<Self> {
+    pub fn at(path: &Path) -> Option<Self> {
         path.symlink_metadata().ok().map(|meta| Self::of(&meta))
     }
 
     /// Whether this is the same file with the same length and modification time. Its mode and access time may differ.
-    pub(crate) fn has_same_bytes(&self, other: &Self) -> bool {
+    pub fn has_same_bytes(&self, other: &Self) -> bool {
         (self.size, self.mtime_ns, self.inode) == (other.size, other.mtime_ns, other.inode)
     }
 
     /// Whether a write immediately after `taken_ns` would change the modification time.
-    pub(crate) fn shows_next_write(&self, taken_ns: i64) -> bool {
+    pub fn shows_next_write(&self, taken_ns: i64) -> bool {
         !Self { ctime_ns: self.mtime_ns, ..*self }.is_racy(taken_ns)
     }
 
     /// Whether a write immediately after `taken_ns` could result in the same times.
-    pub(crate) fn is_racy(&self, taken_ns: i64) -> bool {
+    pub fn is_racy(&self, taken_ns: i64) -> bool {
         let coarse = self.mtime_ns % 1_000_000_000 == 0 && self.ctime_ns % 1_000_000_000 == 0;
         let distance = if coarse { COARSE_NS } else { TICK_NS };
         self.mtime_ns.max(self.ctime_ns).saturating_add(distance) >= taken_ns
@@ -57,7 +57,7 @@ impl Stamp {
 }
 
 /// Current time in nanoseconds since 1970, like file times.
-pub(crate) fn now_ns() -> i64 {
+pub fn now_ns() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }

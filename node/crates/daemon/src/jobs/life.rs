@@ -1,0 +1,120 @@
+//! The life of an attempt, step by step. Every attempt takes all steps, and a step returns at once if the job does not
+//! use its feature. They run in one task that may block, so the event loop (`lifecycle/`) only passes messages.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use exec::protocol::{Ended, JobOrder};
+use futures::FutureExt as _;
+use proto::AttemptId;
+use proto::job::StartFailure;
+use proto::record::Checkpoint;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::jobs::attempt::layout;
+use crate::jobs::attempt::phases::PhaseTimes;
+use crate::jobs::checkpoints::{self, advice, earlier};
+use crate::jobs::collect::{self, Collected, until_stored};
+use crate::jobs::observe::{self, ObservedEnd};
+use crate::jobs::rounds::ending::RoundEnd;
+use crate::jobs::{Jobs, LocalAttempt, prepare};
+
+/// What an attempt tells the event loop.
+pub(crate) enum AttemptUpdate {
+    Prepared(AttemptId, Result<Box<JobOrder>, StartFailure>),
+    /// A checkpoint has been stored.
+    Saved(AttemptId, Checkpoint),
+    /// The times are missing if an earlier daemon has prepared it.
+    Collected(Collected, Option<PhaseTimes>),
+}
+
+pub(super) type Updates = mpsc::UnboundedSender<AttemptUpdate>;
+
+/// What the event loop tells an attempt, once.
+pub(super) enum AttemptEnd {
+    /// It will not start, and leaves nothing.
+    Cancelled,
+    Ended {
+        ended: Ended,
+        /// For rank 0: where the endings of the others arrive.
+        round_end: Option<oneshot::Receiver<RoundEnd>>,
+    },
+}
+
+/// Between preparing and collecting, the runner has the process, and `running/watch.rs` observes it. Afterwards,
+/// `lifecycle/remains.rs` removes the directory. An adopted attempt was prepared by an earlier daemon.
+pub(super) async fn live(
+    jobs: &Arc<Jobs>,
+    run: &LocalAttempt,
+    is_adopted: bool,
+    end: oneshot::Receiver<AttemptEnd>,
+    updates: &Updates,
+) -> Option<()> {
+    let mut times = PhaseTimes::default();
+    let preparing = async {
+        let bug = |_| Err(StartFailure::System("an internal error occurred while the job was prepared".to_owned()));
+        let order = AssertUnwindSafe(prepare(jobs, run, &mut times)).catch_unwind().await.unwrap_or_else(bug);
+        if order.as_ref().is_err_and(proto::verdict::is_node_specific) {
+            layout::discard(run);
+        }
+        updates.send(AttemptUpdate::Prepared(run.attempt, order.map(Box::new)))
+    };
+    // Without the event loop, the attempt is left to the next daemon.
+    let end = tokio::select! {
+        biased;
+        end = end => end.ok()?,
+        Err(_) = preparing, if !is_adopted => return None,
+    };
+    let AttemptEnd::Ended { ended, round_end } = end else {
+        layout::discard(run);
+        return None;
+    };
+    let began = Instant::now();
+    let collected = Box::pin(collect(jobs, run, &ended, round_end, updates)).await?;
+    times.storing = began.elapsed();
+    updates.send(AttemptUpdate::Collected(collected, (!is_adopted).then_some(times))).ok()
+}
+
+async fn prepare(jobs: &Arc<Jobs>, run: &LocalAttempt, times: &mut PhaseTimes) -> Result<JobOrder, StartFailure> {
+    prepare::check(run)?;
+    let mut env = timed(&mut times.environment, prepare::secrets(jobs, run)).await?;
+    let inputs = timed(&mut times.files, prepare::files(jobs, run, &mut env)).await?;
+    env.extend(timed(&mut times.environment, prepare::python(jobs, run)).await?);
+    env.extend(prepare::variables::of_gpus(jobs, run)?);
+    timed(&mut times.files, prepare::workspace(jobs, run)).await?;
+    env.extend(inputs.mount(run)?);
+    prepare::hand_over(run)?;
+    timed(&mut times.environment, prepare::order(jobs, run, env)).await
+}
+
+/// The end is not reported before all files are stored, however long that takes. `None` if the node shuts down.
+async fn collect(
+    jobs: &Arc<Jobs>,
+    run: &LocalAttempt,
+    ended: &Ended,
+    round_end: Option<oneshot::Receiver<RoundEnd>>,
+    updates: &Updates,
+) -> Option<Collected> {
+    checkpoints::put_aside(&run.context.home, run);
+    let seen = observe::processes(jobs, run, ended, round_end).await?;
+    let ObservedEnd { mut result, cause, last_save } =
+        until_stored(run, ended, || observe::files(jobs, run, seen.clone())).await;
+    observe::record_cause(run, cause);
+    advice::check_restart(run).await;
+    let left = earlier::for_result(run).await;
+    let (outputs, checkpoint) =
+        until_stored(run, ended, || collect::store_files(run, &result, last_save, &left.outputs)).await;
+    result.outputs = outputs;
+    if let Some(checkpoint) = checkpoint {
+        updates.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok()?;
+        collect::await_copy(run, &result.ending, checkpoint).await;
+    }
+    Some(until_stored(run, ended, || collect::store_records(jobs, run, result.clone(), &left.artifacts)).await)
+}
+
+/// Adds the duration of a step to `sum`.
+fn timed<T>(sum: &mut Duration, step: impl Future<Output = T>) -> impl Future<Output = T> {
+    let began = Instant::now();
+    Box::pin(step).inspect(move |_| *sum += began.elapsed())
+}

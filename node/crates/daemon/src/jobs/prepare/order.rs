@@ -1,0 +1,95 @@
+//! Makes the order with which the runner starts a prepared attempt.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use exec::inventory::command::is_open_to_all;
+use exec::protocol::{JobOrder, Output, Rights, StartOrder};
+use proto::GroupSpec;
+use proto::job::{ExternalProcess, StartFailure};
+
+use super::variables::variables;
+use super::{Variables, place};
+use crate::jobs::attempt::layout::{attempt_dir, work_dir};
+use crate::jobs::attempt::{layout, trials};
+use crate::jobs::checkpoints::restore;
+use crate::jobs::rounds::{meeting, sharing};
+use crate::jobs::{Jobs, LocalAttempt, containers};
+
+/// For a job in a container, this also loads its image.
+pub(crate) async fn order(jobs: &Arc<Jobs>, run: &LocalAttempt, env: Variables) -> Result<JobOrder, StartFailure> {
+    let run = &match run.spec.options.resume_args.clone().filter(|_| env.contains_key(restore::RESTORED_VARIABLE)) {
+        Some(arguments) => run.with_spec(|spec| spec.command.extend(arguments)),
+        None => run.clone(),
+    };
+    run.fetching("its image", containers::wrap(jobs, run, on_host(jobs, run, env))).await
+}
+
+/// The order for an attempt whose directory is complete. `extra` are the variables of its secrets and its environment.
+fn on_host(jobs: &Jobs, run: &LocalAttempt, extra: BTreeMap<String, String>) -> JobOrder {
+    let spec = &run.spec;
+    let dir = attempt_dir(&run.context.home, run.attempt);
+    let output = if spec.capture { Output::File(dir.join("log")) } else { Output::Null };
+    let user = jobs.accounts.of(&spec.user);
+    let cwd = work_dir(&run.context.home, run);
+    let mut env = variables(jobs, run, user.as_ref(), &cwd, extra);
+    if let Some(grace_s) = spec.options.grace_s {
+        // `torchrun` would kill its workers after 30 s.
+        env.entry("TORCH_ELASTIC_SHUTDOWN_TIMEOUT".to_owned()).or_insert_with(|| grace_s.to_string());
+    }
+    if api::job::session::is_shell(&spec.command) {
+        env.insert(exec::session::SHELL_KEY_VARIABLE.to_owned(), jobs.shell_key(run.attempt.job));
+    }
+    if let Some(sdk) = &jobs.programs.sdk {
+        sdk.note_job(&spec.command);
+    }
+    let command = command(jobs, spec, &env, user.is_some());
+    // The process that waits for an external process must be allowed to pass signals on to it.
+    let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
+    let mut start = StartOrder {
+        attempt: run.attempt,
+        command: meeting::launched(jobs, spec, trials::with_params_path(command, spec, &cwd)),
+        cwd: if layout::has_wrapper(spec) { cwd } else { layout::start_dir(spec, &cwd) },
+        env,
+        stdout: output.clone(),
+        stderr: output,
+        memory_limit_bytes: spec.requirement.memory.0,
+        cpu_milli: spec.requirement.cpu_milli,
+        timeout_s: spec.timeout_s,
+        grace_ms: u64::try_from(spec.options.grace().as_millis()).unwrap_or(u64::MAX),
+        cleanup_dir: None,
+        after: None,
+    };
+    place::apply(jobs, run, &mut start);
+    sharing::apply(jobs, run, &mut start);
+    JobOrder { start, rights }
+}
+
+/// The command that the runner starts. For an external process, which runs already, it is a process that waits for it.
+fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>, is_for_others: bool) -> Vec<String> {
+    let lacks_python = || !env.get("PATH").is_some_and(|path| has_python(jobs, path, is_for_others));
+    match &spec.external_process {
+        // Debian and Ubuntu have no program `python`, but many projects and all of Foundations use this name.
+        None if spec.command.first().is_some_and(|program| program == "python") && lacks_python() => {
+            [&["python3".to_owned()], &spec.command[1..]].concat()
+        }
+        None if spec.command == api::replica::COMMAND || api::job::session::is_shell(&spec.command) => {
+            [&[jobs.programs.exe.display().to_string()], &spec.command[1..]].concat()
+        }
+        None => spec.command.clone(),
+        Some(ExternalProcess { pid, start_time, directory }) => {
+            let exe = jobs.programs.exe.display().to_string();
+            vec![exe, "wait-for-process".to_owned(), pid.to_string(), start_time.to_string(), directory.clone()]
+        }
+    }
+}
+
+/// Whether a job with this `PATH` can start `python`. Another account may not reach the directories of the node's `PATH`.
+fn has_python(jobs: &Jobs, path: &str, is_for_others: bool) -> bool {
+    let is_of_node = |dir: &Path| std::env::split_paths(&jobs.programs.variables["PATH"]).any(|own| own == dir);
+    std::env::split_paths(path).any(|dir| {
+        let python = dir.join("python");
+        if is_for_others && is_of_node(&dir) { is_open_to_all(&python) } else { python.exists() }
+    })
+}
