@@ -287,7 +287,7 @@ impl Core {
 
     /// Writes new events to this node's log. While an entry is being written to disk, later events wait and share the
     /// next entry.
-    pub(super) fn write(&mut self, now: Now, out: &mut Out, effects: &mut Vec<Effect>) {
+    pub(super) fn write(&mut self, now: Now, may_wait: bool, out: &mut Out, effects: &mut Vec<Effect>) {
         for ((group, epoch), jobs) in std::mem::take(&mut out.outcomes) {
             effects.push(Effect::News(News::Decided(group, jobs.clone())));
             out.events.extend(Event::outcomes(group, epoch, jobs));
@@ -299,7 +299,7 @@ impl Core {
             }
         }
         self.collect_events_until = None;
-        if self.own_in_flight || self.outbox.is_empty() || self.should_collect_events(now) {
+        if self.own_in_flight || self.outbox.is_empty() || self.should_collect_events(now, may_wait) {
             return;
         }
         self.own_in_flight = true;
@@ -310,10 +310,11 @@ impl Core {
     }
 
     /// Whether new events should wait for more events. They never wait if a user waits for one of them, or if the node leaves.
-    fn should_collect_events(&mut self, now: Now) -> bool {
+    fn should_collect_events(&mut self, now: Now, may_wait: bool) -> bool {
         let is_urgent = self.outbox.is_asked() || self.temporary.is_leaving();
         let congested = *self.collecting_since.get_or_insert(now.at) + self.congestion.patience(now.at, self.view.me);
         let until = self.pace.waits_until(now.at, self.worker.backlog(), self.view.nodes.len()).max(Some(congested));
+        let until = until.max(may_wait.then_some(now.at + Duration::from_millis(1)));
         self.collect_events_until = until.filter(|&until| now.at < until && !is_urgent);
         self.collect_events_until.is_some()
     }

@@ -355,6 +355,8 @@ impl Core {
         self.view.slowdown = self.congestion.slowdown(now.at);
         let mut out = Out::default();
         let has_records = matches!(input, Input::Stored { .. });
+        // The last values of an attempt share the entry of its end, which is the next input.
+        let may_wait = matches!(input, Input::Tracked(_));
         self.on_input(now, input, &mut out);
         if has_records {
             self.output_replication.begin(now, &self.view, &mut out);
@@ -369,7 +371,7 @@ impl Core {
         let mut effects = Vec::new();
         loop {
             self.decide(now, ticked && rounds == 0, &mut out);
-            self.write(now, &mut out, &mut effects);
+            self.write(now, may_wait, &mut out, &mut effects);
             if out.is_empty() {
                 break;
             }

@@ -52,22 +52,21 @@ pub struct JobDirectory {
 /// # Errors
 /// Any I/O error. Also if `path` is a link or anything else that is not a regular file.
 pub fn open(path: &Path, flags: OFlags, mode: u32) -> io::Result<File> {
+    regular(open_any(path, flags, mode)?)
+}
+
+fn open_any(path: &Path, flags: OFlags, mode: u32) -> io::Result<File> {
     let (above, below) = split(path);
     // Most paths contain no link at all, and then one system call is enough. Old kernels do not have it.
     if below.components().all(|part| matches!(part, Component::Normal(_))) {
         let mode = if flags.contains(OFlags::CREATE) { Mode::from_raw_mode(mode) } else { Mode::empty() };
         match openat2(CWD, path, flags | SAFE | OFlags::NONBLOCK, mode, ResolveFlags::NO_SYMLINKS) {
-            Ok(file) => return regular(file.into()),
+            Ok(file) => return Ok(file.into()),
             Err(Errno::NOENT) => return Err(Errno::NOENT.into()),
             Err(_) => {}
         }
     }
-    regular(open_below(
-        &File::from(openat(CWD, above, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?),
-        below,
-        flags,
-        mode,
-    )?)
+    open_below(&File::from(openat(CWD, above, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?), below, flags, mode)
 }
 
 /// Opens the regular file at `path` for appending. Creates it with the permissions `mode` if it does not exist.
@@ -210,9 +209,7 @@ impl JobDirectory {
     /// # Errors
     /// Any I/O error. Also if `path` is a link.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let (above, below) = split(path);
-        let above = File::from(openat(CWD, above, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?);
-        let directory = open_below(&above, below, OFlags::RDONLY | OFlags::DIRECTORY, 0)?;
+        let directory = open_any(path, OFlags::RDONLY | OFlags::DIRECTORY, 0)?;
         let owner = directory.metadata()?.uid();
         let user = (owner != rustix::process::geteuid().as_raw()).then_some(owner);
         Ok(Self { directory, user })

@@ -118,13 +118,17 @@ impl BlobStore {
             outputs.skip(path.to_string_lossy().into_owned(), 0, reason);
             Ok(())
         })?;
-        let (real, nothing) = (canonical(how.path), Manifest::default());
-        let (original, cache) = (how.original.unwrap_or(&nothing), StatCache::load(self, &real));
+        let nothing = Manifest::default();
+        let original = how.original.unwrap_or(&nothing);
+        let given = how.original.and_then(|_| self.given_stamps(how.path));
+        let cache = given.unwrap_or_else(|| StatCache::load(self, &canonical(how.path)).into());
         let removed = removed(how.dir, &found, original);
         let is_input = |kind: &WalkedKind| matches!(kind, WalkedKind::Link(to) if is_linked_directory(Path::new(to)));
-        found.retain(|entry| {
-            !(how.is_ignored)(&entry.path) && !is_input(&entry.kind) && !is_unchanged(entry, original, &cache)
-        });
+        found.retain(|entry| !is_unchanged(entry, original, &cache));
+        if how.has_ended && how.original.is_some() && found.iter().all(|entry| original.get(&entry.path).is_none()) {
+            self.note_unchanged(how.path);
+        }
+        found.retain(|entry| !(how.is_ignored)(&entry.path) && !is_input(&entry.kind));
         let mut scan = DirScan::new(found, taken_ns);
         scan.manifest.removed = removed;
         if !is_small_enough(&scan.manifest) {
@@ -147,7 +151,7 @@ impl BlobStore {
         }
         if how.original.is_none() && !how.has_ended {
             // Without the cache, the next call only reads all files again.
-            let _ = scan.cache.save(self, &real);
+            let _ = scan.cache.save(self, &canonical(how.path));
         }
         Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, modes, ..outputs })
     }

@@ -79,9 +79,11 @@ fn digest(parts: &[&[u8]]) -> i64 {
 }
 
 /// The index, the path and a digest of the content of each regular file.
-fn regular(manifest: &Manifest) -> impl Iterator<Item = (usize, &str, i64)> {
-    manifest.files.iter().enumerate().filter_map(|(at, file)| match file.kind {
-        FileKind::File { content, .. } => Some((at, file.path.as_str(), digest(&[&content.0]))),
+fn regular(manifest: &Manifest, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = (usize, &str, i64)> {
+    manifest.files.iter().enumerate().filter_map(move |(at, file)| match file.kind {
+        FileKind::File { content, .. } if is_wanted(&file.path) => {
+            Some((at, file.path.as_str(), digest(&[&content.0])))
+        }
         _ => None,
     })
 }
@@ -125,7 +127,7 @@ impl BlobStore {
     /// it to another second if other content has had the same path and second.
     pub(super) fn separate_times(&self, root: &Path, files: &Manifest) {
         let read = |(_, path, content)| Some((path, content, root.join(os_path(path)).symlink_metadata().ok()?));
-        let found: Vec<_> = regular(files).take(FILES_MAX).filter_map(read).collect();
+        let found: Vec<_> = regular(files, |_| true).take(FILES_MAX).filter_map(read).collect();
         self.with_times(|given, now| {
             let separate = |(path, content, meta): (&str, i64, fs::Metadata)| {
                 let second = given.claim(path, content, meta.mtime(), now);
@@ -220,14 +222,11 @@ impl GivenTimes {
         let is_known = earlier.is_some();
         let mut times = earlier.map_or_else(|| vec![0; manifest.files.len()], |(_, times)| times);
         let (mut changed, mut new) = (Vec::new(), now);
-        for (at, path, content) in regular(manifest) {
-            let is_compiled = COMPILED.iter().any(|ending| path.ends_with(ending));
-            if is_known && !is_compiled {
-                continue;
-            }
+        let is_compiled = |path: &str| COMPILED.iter().any(|ending| path.ends_with(ending));
+        for (at, path, content) in regular(manifest, |path| !is_known || is_compiled(path)) {
             let of_node = digest(&[path.as_bytes()]);
             let names = [path, &checkout.user, &checkout.project].map(str::as_bytes);
-            let own = if is_compiled { of_node } else { digest(&names) };
+            let own = if is_compiled(path) { of_node } else { digest(&names) };
             let last = self.known.get(&of_node).copied();
             if let Some((_, time)) = self.known.get(&own).copied().or(last).filter(|(had, _)| *had == content) {
                 times[at] = time;

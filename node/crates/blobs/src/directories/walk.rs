@@ -207,7 +207,7 @@ fn walk_inside(
     let mut inhabited = BTreeSet::new();
     let mut pending = vec![String::new()];
     while let Some(directory) = pending.pop() {
-        if unlocks {
+        if unlocks && (directory.is_empty() || modes.contains_key(&directory)) {
             // If this fails and matters, reading the names reports it.
             let _ = root.allow_reading(&os_path(&directory));
         }
@@ -225,13 +225,14 @@ fn walk_inside(
             inhabited.extend(directory.rsplit_once('/').map(|(parent, _)| parent.to_owned()));
             directories.extend((!is_cache(&directory)).then(|| directory.clone()));
         }
+        let mut has_files = false;
         for (name, meta) in entries {
             // An overlay leaves this in the place of a file that the job has removed from an input.
             if meta.as_ref().is_ok_and(|meta| meta.file_type().is_char_device() && meta.rdev() == 0) {
                 continue;
             }
             let name = &*path_text(Path::new(&name));
-            let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
+            let path = if directory.is_empty() { name.to_owned() } else { [&directory, "/", name].concat() };
             let mode =
                 meta.as_ref().ok().filter(|meta| !meta.is_symlink()).map(|meta| meta.permissions().mode() & 0o777);
             modes.extend(mode.filter(|mode| ![0o644, 0o755].contains(mode)).map(|mode| (path.clone(), mode)));
@@ -241,15 +242,16 @@ fn walk_inside(
                 Ok(None) => odd(PackError::Special { path: path.into(), kind: "directory with a long path" })?,
                 Ok(Some(_)) if is_cache(&directory) && name.ends_with(".pyc") => {}
                 Ok(Some(kind)) => {
-                    inhabited.insert(directory.clone());
+                    has_files = true;
                     found.push(WalkedEntry::new(path, kind));
                 }
                 Err(error) => {
-                    inhabited.insert(directory.clone());
+                    has_files = true;
                     odd(error)?;
                 }
             }
         }
+        inhabited.extend(has_files.then_some(directory));
     }
     add_empty(&mut found, directories, &inhabited);
     Ok(found)

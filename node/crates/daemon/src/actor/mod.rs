@@ -209,6 +209,8 @@ impl LoopActor {
             }
             self.attempts.flush();
         }
+        // A finished preparation gives an order, but no input.
+        self.attempts.flush();
         self.attempts.watch_due();
         self.attempts.forget_recorded(|attempt| !self.core.is_recording(attempt));
         self.replication.set_copies_pending(self.core.copies_pending());

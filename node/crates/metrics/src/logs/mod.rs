@@ -141,7 +141,8 @@ impl LogImporter {
         let began = Instant::now();
         let mut files = if reason != ImportReason::Routine || self.next_search.is_none_or(|at| at <= began) {
             let named: Vec<Pattern> = places.named.iter().filter_map(|it| Pattern::parse(it).ok()).collect();
-            let found = search::find(places.roots, &named);
+            // Until its end, the job may append to an old table.
+            let found = search::find(places.roots, &named, if reason.is_last() { places.since_unix_ms } else { 0 });
             self.next_search = Some(began + began.elapsed() * PAUSE_FACTOR);
             let events = found.iter().filter(|file| file.format == LogFormat::Events);
             self.event_directories = events.map(|file| file.directory().to_owned()).collect();

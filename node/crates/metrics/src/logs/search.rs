@@ -76,8 +76,8 @@ impl LogFile {
 }
 
 /// The files below `roots`, with the older ones of a format first. A job may replace a directory with a link during
-/// the search, so the files must be opened with care.
-pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern]) -> Vec<LogFile> {
+/// the search, so the files must be opened with care. Tables and JSON from before `since_unix_ms` are left out.
+pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern], since_unix_ms: u64) -> Vec<LogFile> {
     let mut files = Vec::new();
     for (root, (title, top)) in roots.iter().enumerate().filter(|(_, (_, top))| !top.is_symlink()) {
         let mut pending = vec![PathBuf::new()];
@@ -96,6 +96,8 @@ pub(super) fn find(roots: &[(&str, PathBuf)], named: &[Pattern]) -> Vec<LogFile>
                 } else if let Some(format) =
                     format_of(&text).or(is_named.then_some(LogFormat::Table)).filter(|_| kind.is_file())
                     && let Ok(meta) = entry.metadata()
+                    && (!matches!(format, LogFormat::Table | LogFormat::Json)
+                        || LogVersion::of(&meta).changed_unix_ms() >= since_unix_ms)
                 {
                     let path = below.join(&name);
                     let shown = Path::new(title).join(&path).to_string_lossy().into_owned();

@@ -79,11 +79,8 @@ impl BlobStore {
             _ => at("create", dest)(source).into(),
         })?;
         // The cache is optional. Without it, collecting the outputs of the job must read more files.
-        let real = fs::canonicalize(dest).map_err(at("find", dest));
-        match (real.and_then(|real| cache.save(self, &real).map(|()| real)), checkout) {
-            (Err(error), _) => tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle"),
-            (Ok(real), Some(checkout)) => self.lend(dest, &real, manifest, checkout),
-            (Ok(_), None) => {}
+        if let Err(error) = self.remember(dest, cache, manifest, checkout) {
+            tracing::warn!(%error, "cannot save the stat cache of an unpacked bundle");
         }
         Ok(())
     }

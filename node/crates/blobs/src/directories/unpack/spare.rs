@@ -19,6 +19,7 @@ use rustix::fs::OFlags;
 use crate::BlobStore;
 use crate::directories::stat_cache::{StatCache, cache_path};
 use crate::directories::times::Checkout;
+use crate::error::{BlobError, at};
 use crate::threads::{in_parallel, lock};
 use job_files::Stamp;
 
@@ -28,6 +29,9 @@ const BYTES_MIN: u64 = 16 << 20;
 /// Further directories stay only as long as the short jobs of an array need them.
 const SPARE_MAX: usize = 16;
 const SURPLUS_KEPT: Duration = Duration::from_secs(5);
+const BLOCK_BYTES: u64 = 4 << 10;
+/// Fewer files are not worth the start of a thread.
+const THREADED_FILES: usize = 2_048;
 const UNUSED_MAX: Duration = Duration::from_secs(1_800);
 /// ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. On tmpfs, a write to a mapped file may change none of its times.
 const SHOWS_WRITES: [u32; 6] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x794C_7630];
@@ -47,15 +51,39 @@ pub(crate) struct SpareFiles {
 #[derive(Clone)]
 struct UnpackedFiles {
     checkout: Checkout,
-    stat_cache: PathBuf,
+    stamps: GivenStamps,
+    /// Whether the job was found to have changed none of them.
+    is_unchanged: bool,
+    /// False after an erasure.
+    may_be_kept: bool,
     files: usize,
     bytes: u64,
+}
+
+/// Those of a small directory need no file, because the next daemon can hash it again.
+#[derive(Clone)]
+enum GivenStamps {
+    InMemory(Arc<StatCache>),
+    InFile(PathBuf),
+}
+
+impl GivenStamps {
+    fn load(&self) -> Arc<StatCache> {
+        match self {
+            Self::InMemory(stamps) => stamps.clone(),
+            Self::InFile(path) => Arc::new(StatCache::load_file(path)),
+        }
+    }
+
+    fn owned_file(&self) -> Option<RemovedOnDrop> {
+        if let Self::InFile(path) = self { Some(RemovedOnDrop(path.clone())) } else { None }
+    }
 }
 
 struct SpareDirectory {
     dir: RemovedOnDrop,
     of: UnpackedFiles,
-    stat_cache: RemovedOnDrop,
+    _stamps: Option<RemovedOnDrop>,
     since: Instant,
     root: Arc<SpareRoot>,
 }
@@ -77,14 +105,40 @@ impl Drop for RemovedOnDrop {
 }
 
 impl BlobStore {
-    /// `real` is the canonical path of `dir`.
-    pub(super) fn lend(&self, dir: &Path, real: &Path, manifest: &Manifest, checkout: &Checkout) {
-        let stat_cache = cache_path(self, real);
+    /// Remembers the stamps of an unpacked directory. With a `checkout`, it belongs to a job.
+    pub(super) fn remember(
+        &self,
+        dir: &Path,
+        stamps: StatCache,
+        manifest: &Manifest,
+        checkout: Option<&Checkout>,
+    ) -> Result<(), BlobError> {
         let files = manifest.files.len();
-        lock(&self.directories.spare).lent.insert(
-            dir.to_owned(),
-            UnpackedFiles { checkout: checkout.clone(), stat_cache, files, bytes: manifest.total_bytes() },
-        );
+        let bytes = manifest.total_bytes();
+        let stamps = if checkout.is_some() && files < FILES_MIN && bytes < BYTES_MIN {
+            GivenStamps::InMemory(Arc::new(stamps))
+        } else {
+            let real = fs::canonicalize(dir).map_err(at("find", dir))?;
+            stamps.save(self, &real)?;
+            GivenStamps::InFile(cache_path(self, &real))
+        };
+        if let Some(checkout) = checkout.cloned() {
+            let given = UnpackedFiles { checkout, stamps, is_unchanged: false, may_be_kept: true, files, bytes };
+            lock(&self.directories.spare).lent.insert(dir.to_owned(), given);
+        }
+        Ok(())
+    }
+
+    /// The stamps with which a job has got `dir` from this daemon.
+    pub(in crate::directories) fn given_stamps(&self, dir: &Path) -> Option<Arc<StatCache>> {
+        let stamps = lock(&self.directories.spare).lent.get(dir)?.stamps.clone();
+        Some(stamps.load())
+    }
+
+    pub(crate) fn note_unchanged(&self, dir: &Path) {
+        if let Some(given) = lock(&self.directories.spare).lent.get_mut(dir) {
+            given.is_unchanged = true;
+        }
     }
 
     /// Moves the unchanged files of ended jobs into a directory in `parent`, if they are worth it. Each of `dirs` has
@@ -96,7 +150,7 @@ impl BlobStore {
             || ended.iter().map(|(_, of)| of.bytes).sum::<u64>() >= BYTES_MIN;
         let open = (is_worth_it && shows_writes(parent)).then(|| job_files::OpenPaths::below(name));
         for (work, of) in ended {
-            let stat_cache = RemovedOnDrop(of.stat_cache.clone());
+            let stat_cache = of.stamps.owned_file();
             let is_free = open.as_ref().is_some_and(|open| !open.lead_into(&work));
             let kept = is_free.then(|| self.set_spare_aside(&work, of, stat_cache, parent)).transpose().unwrap_or_else(
                 |error| {
@@ -106,7 +160,7 @@ impl BlobStore {
             );
             let mut all = lock(&self.directories.spare);
             // An erasure may have come in between.
-            if all.lent.remove(&work).is_some() {
+            if all.lent.remove(&work).is_some_and(|it| it.may_be_kept) {
                 all.idle.extend(kept);
             }
         }
@@ -116,7 +170,7 @@ impl BlobStore {
         &self,
         work: &Path,
         of: UnpackedFiles,
-        stat_cache: RemovedOnDrop,
+        stat_cache: Option<RemovedOnDrop>,
         parent: &Path,
     ) -> io::Result<SpareDirectory> {
         let root = lock(&self.directories.spare).root.upgrade();
@@ -124,9 +178,13 @@ impl BlobStore {
         lock(&self.directories.spare).root = Arc::downgrade(&root);
         let dir = RemovedOnDrop(root.dir.0.join(format!("{:016x}", rand::random::<u64>())));
         fs::rename(work, &dir.0)?;
-        let mut spare = SpareDirectory { dir, of, stat_cache, since: Instant::now(), root };
-        let known = StatCache::load_file(&spare.stat_cache.0);
-        let size = |path: &str, meta: &fs::Metadata| known.get(path, &Stamp::of(meta)).map(|_| meta.blocks() * 512);
+        let mut spare = SpareDirectory { dir, of, _stamps: stat_cache, since: Instant::now(), root };
+        let known = spare.of.stamps.load();
+        let size = |path: &str, entry: &fs::DirEntry| {
+            let stamp = known.stamp(path)?;
+            (spare.of.is_unchanged || Stamp::of(&entry.metadata().ok()?) == *stamp)
+                .then(|| stamp.size.next_multiple_of(BLOCK_BYTES))
+        };
         spare.of.bytes = spare.prune(|dir| known.has_below(dir), size)?.into_iter().sum();
         Ok(spare)
     }
@@ -149,7 +207,7 @@ impl BlobStore {
         let at = of_array.or_else(|| all.idle.iter().rposition(fits)).filter(|_| !manifest.files.is_empty())?;
         let spare = all.idle.remove(at);
         drop(all);
-        let known = StatCache::load_file(&spare.stat_cache.0);
+        let known = spare.of.stamps.load();
         let is_known = |path: &str, id: ContentId| known.stamp(path).is_some_and(|it| known.get(path, it) == Some(id));
         let mut samples = manifest.files.iter().step_by(manifest.files.len().div_ceil(FILES_MIN));
         if !samples.any(|it| matches!(it.kind, FileKind::File { content, .. } if is_known(&it.path, content))) {
@@ -157,7 +215,8 @@ impl BlobStore {
             lock(&self.directories.spare).idle.insert(0, spare);
             return None;
         }
-        let check = |path: &str, meta: &fs::Metadata| {
+        let check = |path: &str, entry: &fs::DirEntry| {
+            let meta = &entry.metadata().ok()?;
             let (at, stamp) = (manifest.files.binary_search_by(|it| it.path.as_str().cmp(path)).ok()?, Stamp::of(meta));
             let FileKind::File { content, executable, .. } = manifest.files[at].kind else { return None };
             let is_as_new =
@@ -195,8 +254,11 @@ impl BlobStore {
 
     /// Removes all spare directories. Those of the jobs that run now will not be kept either.
     pub fn remove_spare(&self) {
-        let all = std::mem::take(&mut *lock(&self.directories.spare));
+        let mut all = lock(&self.directories.spare);
+        all.lent.values_mut().for_each(|it| it.may_be_kept = false);
+        let going = std::mem::take(&mut all.idle);
         drop(all);
+        drop(going);
     }
 }
 
@@ -205,17 +267,18 @@ impl SpareDirectory {
     fn prune<T: Send>(
         &self,
         is_needed: impl Fn(&str) -> bool + Sync,
-        check: impl Fn(&str, &fs::Metadata) -> Option<T> + Sync,
+        check: impl Fn(&str, &fs::DirEntry) -> Option<T> + Sync,
     ) -> io::Result<Vec<T>> {
         let visit = |(dir, prefix): &(PathBuf, String)| {
             self.root.renew(dir)?;
             let (mut below, mut kept) = (Vec::new(), Vec::new());
             for entry in fs::read_dir(dir)? {
                 let entry = entry?;
-                let (path, meta) = (prefix.clone() + &path_text(Path::new(&entry.file_name())), entry.metadata()?);
-                if meta.is_dir() && is_needed(&path) {
+                let path = [prefix.as_str(), &path_text(Path::new(&entry.file_name()))].concat();
+                let kind = entry.file_type()?;
+                if kind.is_dir() && is_needed(&path) {
                     below.push((entry.path(), path + "/"));
-                } else if let Some(found) = check(&path, &meta).filter(|_| meta.is_file()) {
+                } else if let Some(found) = check(&path, &entry).filter(|_| kind.is_file()) {
                     kept.push(found);
                 } else {
                     job_files::remove_tree(entry.path())?;
@@ -224,8 +287,9 @@ impl SpareDirectory {
             io::Result::Ok((below, kept))
         };
         let (mut level, mut all) = (vec![(self.dir.0.clone(), String::new())], Vec::new());
+        let each = if self.of.files < THREADED_FILES { usize::MAX } else { 8 };
         while !level.is_empty() {
-            in_parallel(&std::mem::take(&mut level), 8, visit, |_, visited| {
+            in_parallel(&std::mem::take(&mut level), each, visit, |_, visited| {
                 visited.map(|(below, kept)| {
                     level.extend(below);
                     all.extend(kept);

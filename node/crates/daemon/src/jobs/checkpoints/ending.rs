@@ -107,7 +107,7 @@ pub(crate) fn examine(run: &LocalAttempt, finished: &AttemptFinished, end: Proce
 /// # Errors
 /// The disk is full. A later call can succeed.
 pub(crate) fn store_last(run: &LocalAttempt, last: LastSave, has_completed: bool) -> Result<StoredSave, PackError> {
-    let opened = open(&run.context.home, run).ok().filter(|_| last != LastSave::None);
+    let opened = if last == LastSave::None { None } else { open(&run.context.home, run).ok() };
     let Some((dir, is_aside)) = opened else { return Ok(StoredSave::default()) };
     let (blobs, storing) = (&run.context.blobs, &run.state);
     let mut saving = lock(&storing.saving);

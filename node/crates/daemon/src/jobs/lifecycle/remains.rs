@@ -12,8 +12,9 @@ use crate::spawn;
 /// The files that wait for another job may take the room of a node divided by this.
 const SPARE_PART: u64 = 10;
 
-/// The directories of short jobs gather for this time, and then share one thread and one search for open files.
-const GATHER_FOR: Duration = Duration::from_millis(100);
+/// The directories of short jobs share one thread and one search for open files. They gather up to this number and time.
+const GATHER_MAX: usize = 16;
+const GATHER_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Remains {
@@ -34,7 +35,8 @@ impl LocalAttempts {
         // The files are needed up to this point: after a crash they would have been collected again.
         let Remains { dirs, removed_at } = &mut self.remains;
         dirs.extend(recorded.into_iter().map(|attempt| layout::attempt_dir(&self.jobs.context.home, attempt)));
-        if dirs.is_empty() || (!self.table.is_empty() && removed_at.is_some_and(|at| at.elapsed() < GATHER_FOR)) {
+        let may_wait = dirs.len() < GATHER_MAX && removed_at.is_some_and(|at| at.elapsed() < GATHER_FOR);
+        if dirs.is_empty() || (may_wait && !self.table.is_empty()) {
             return;
         }
         *removed_at = Some(Instant::now());
