@@ -9,11 +9,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use api::runtime_info::{LeasedGpu, RuntimeInfo};
 use proto::event::INLINE_MAX;
 use proto::track::Summary;
-use proto::{AttemptId, ContentId};
+use proto::{AttemptId, ContentId, GroupId};
 use serde_json::value::RawValue;
 
 use crate::jobs::attempt::layout::attempt_dir;
 use crate::jobs::{Jobs, LocalAttempt};
+use crate::spawn::lock;
 use exec::environment::{Environment, packages};
 use exec::inventory::machine::memory_total;
 use local::home::Home;
@@ -33,6 +34,8 @@ pub(crate) struct RuntimeInfos {
     logged: Mutex<BTreeSet<ContentId>>,
     /// The trials of a sweep usually have the same packages, so these are converted only once.
     last_moved: Mutex<Option<Arc<MovedPackages>>>,
+    /// The jobs of a group share one listing of their packages.
+    last_listed: Mutex<Option<(GroupId, RuntimeInfo)>>,
 }
 
 /// The arguments and the results of [`move_packages`].
@@ -107,23 +110,34 @@ pub(crate) fn note(jobs: &Jobs, run: &LocalAttempt, environment: Option<&Environ
     if environment.is_none() && run.reservation.gpus.is_empty() && requested.is_empty() {
         return;
     }
-    let mut with = this_machine(jobs, jobs.accounts.is_other(&run.spec.user));
-    if !requested.is_empty() {
-        with.python.clone_from(requested);
-    }
+    let mut with = of_group(jobs, run, environment);
     let known = jobs.machine.capacity().gpus;
     let leased = known.into_iter().filter(|gpu| run.reservation.cards().contains(&gpu.uuid));
     with.gpus = leased
         .map(|gpu| LeasedGpu { uuid: gpu.uuid, name: gpu.name, memory_bytes: gpu.memory.0, driver: gpu.driver })
         .collect();
-    if let Some(environment) = environment {
-        with.environment.clone_from(&environment.id);
-        with.packages = packages::packages(&environment.root);
-        with.python = packages::python_version(&environment.root);
-    }
     if let Err(error) = std::fs::write(path(&run.context.home, run.attempt), encode(with)) {
         tracing::warn!(attempt = %run.attempt, %error, "cannot write the runtime information of an attempt");
     }
+}
+
+/// The information without the GPUs of the attempt. Blocks.
+fn of_group(jobs: &Jobs, run: &LocalAttempt, environment: Option<&Environment>) -> RuntimeInfo {
+    let group = run.attempt.job.group;
+    let id = environment.map(|it| it.id.clone()).unwrap_or_default();
+    let last = lock(&jobs.runtime_infos.last_listed).clone();
+    if let Some((_, info)) = last.filter(|(of, info)| *of == group && info.environment == id) {
+        return info;
+    }
+    let mut info = RuntimeInfo { environment: id, ..this_machine(jobs, jobs.accounts.is_other(&run.spec.user)) };
+    if let Some(environment) = environment {
+        info.packages = packages::packages(&environment.root);
+        info.python = packages::python_version(&environment.root);
+    } else if !run.spec.requirement.python.is_empty() {
+        info.python.clone_from(&run.spec.requirement.python);
+    }
+    *lock(&jobs.runtime_infos.last_listed) = Some((group, info.clone()));
+    info
 }
 
 impl RuntimeInfos {
