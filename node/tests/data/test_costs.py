@@ -15,8 +15,8 @@ import ordinary_job
 
 OUTPUT = "ls; echo result $FNODE_ARRAY_INDEX > out$FNODE_ARRAY_INDEX"
 # The limits for each ordinary job of an array: calls of the daemon that name its data directory, and the syncs among them.
-CALLS_PER_JOB = 2_000
-SYNCS_PER_JOB = 15
+CALLS_PER_JOB = 1_000
+SYNCS_PER_JOB = 7
 
 
 class Costs(DataCase):

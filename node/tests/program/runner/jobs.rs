@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use exec::client::RunnerLaunch;
 use exec::process::{exists, read_row, signal};
-use exec::protocol::{AttemptStatus, Event, MARKER, Output, ProcessId};
+use exec::protocol::{Event, MARKER, Output, ProcessId};
 use exec::runner::can_scope_signals;
 use proto::job::{Ending, StartFailure};
 use rustix::process::Signal;
