@@ -175,6 +175,15 @@ class Machines(OutageCase):
             (disk / f"small-{number}").touch()
         until(lambda: "b: it takes no jobs, because its disk has no free inodes" in self.lab.run("a", "status"))
 
+    def test_a_read_only_directory_for_jobs_fails_none_and_is_named(self):
+        self.small_disk("size=1g")
+        jobs = self.lab.home("b") / "jobs"
+        jobs.mkdir(exist_ok=True)
+        self.lab.execute(["mount", "-o", "bind,ro", jobs, jobs])
+        self.addCleanup(self.lab.execute, ["umount", "--lazy", jobs])
+        self.lab.run("a", "wait", self.submit("array", "--array", "1-30", script="true"))
+        until(lambda: "b: it takes no jobs, because a disk of its data directory is read-only" in self.lab.run("a", "status"))
+
     def test_a_killed_job_names_its_shared_memory(self):
         self.start("a", network=False)
         path = f"/dev/shm/{self.lab.base.name}"

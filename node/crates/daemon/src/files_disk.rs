@@ -4,6 +4,7 @@
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::PathBuf;
 
 use exec::inventory::machine::disk_free;
 use proto::{ByteSize, NodeId};
@@ -61,10 +62,10 @@ pub(crate) fn release(home: &Home) {
 
 /// The free space for a job, which works on one disk and stores its results on the other.
 pub(crate) fn free_for_jobs(home: &Home) -> ByteSize {
-    if is_missing(home) || lacks_inodes(home) {
+    if is_missing(home) || lacks_inodes(home) || has_read_only_mount(home) {
         ByteSize(0)
     } else {
-        disk_free(home.dir()).min(disk_free(&home.blobs()))
+        directories(home).iter().map(|dir| disk_free(dir)).min().unwrap_or(ByteSize(0))
     }
 }
 
@@ -73,15 +74,26 @@ pub(crate) fn problem(home: &Home) -> Option<String> {
     let cause = match free_for_jobs(home) {
         free if free >= proto::capacity::DISK_RESERVE => return None,
         _ if is_missing(home) => "the disk of its files is not mounted; mount it",
+        _ if has_read_only_mount(home) => "a disk of its data directory is read-only; mount it for writing",
         _ if lacks_inodes(home) => "its disk has no free inodes; remove small files (df -i)",
         _ => "its disk is full; free some space (fnode gc)",
     };
     Some(format!("it takes no jobs, because {cause}"))
 }
 
+/// The directories to which a job writes. Each may be on a disk of its own.
+fn directories(home: &Home) -> [PathBuf; 3] {
+    [home.dir().to_owned(), home.blobs(), home.jobs()]
+}
+
+pub(crate) fn has_read_only_mount(home: &Home) -> bool {
+    let disks = directories(home).map(rustix::fs::statvfs);
+    disks.iter().flatten().any(|disk| disk.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
+}
+
 /// Some file systems, such as Btrfs, report no inodes at all.
 fn lacks_inodes(home: &Home) -> bool {
-    let disks = [home.dir(), &home.blobs()].map(rustix::fs::statvfs);
+    let disks = directories(home).map(rustix::fs::statvfs);
     disks.iter().flatten().any(|disk| disk.f_files > 0 && disk.f_favail < INODES_MIN)
 }
 

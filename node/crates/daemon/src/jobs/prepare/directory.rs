@@ -10,6 +10,7 @@ use proto::GroupSpec;
 use proto::job::StartFailure;
 
 use crate::error::system;
+use crate::files_disk::has_read_only_mount;
 use crate::jobs::accounts::{self, User};
 use crate::jobs::attempt::layout::{NOTE_FILE, PARAMS_FILE, attempt_dir, checkpoint_dir, signed_note, work_dir};
 use crate::jobs::attempt::{layout, trials};
@@ -40,7 +41,8 @@ pub(super) fn make_dirs(jobs: &Jobs, run: &LocalAttempt) -> Result<(), StartFail
         trials::record_params(home, run)?;
         std::fs::write(dir.join(NOTE_FILE), signed_note(jobs, run))
     };
-    make().map_err(|error| system(&error))
+    // Like a full disk, this sends the job to another node.
+    make().map_err(|error| if has_read_only_mount(home) { StartFailure::DiskFull } else { system(&error) })
 }
 
 /// Writes the parameters file.
