@@ -69,7 +69,9 @@ impl LoopActor {
         }
         let reported = match news {
             News::NodeUp(node) => {
-                tracing::info!(target: CLUSTER_LOG_TARGET, peer = %node.short(), name = self.name_of(*node), "is up");
+                // The name of a new node comes later, with its journal.
+                let name = Some(self.name_of(*node)).filter(|name| !name.is_empty());
+                tracing::info!(target: CLUSTER_LOG_TARGET, peer = %node.short(), name, "is up");
                 NodeNews::NodeUp { node: node.to_string() }
             }
             News::NodeDown(node) => {

@@ -73,6 +73,8 @@ struct Live {
     stored: Option<Instant>,
     is_dirty: bool,
     artifacts_dirty: bool,
+    /// The last read has failed, which the log already says.
+    is_unreadable: bool,
     /// The attempt has ended. [`seal`] writes its last summary.
     is_over: bool,
     files: Option<BundleRef>,
@@ -103,6 +105,7 @@ impl Tracks {
             stored: None,
             is_dirty: false,
             artifacts_dirty: false,
+            is_unreadable: false,
             is_over: false,
             files: None,
             meter: None,
@@ -261,7 +264,10 @@ fn read_new_lines(
     live: &mut Live,
     store_every: Option<Duration>,
 ) {
-    if let Err(error) = live.reader.read() {
+    let read = live.reader.read();
+    if !std::mem::replace(&mut live.is_unreadable, read.is_err())
+        && let Err(error) = read
+    {
         tracing::warn!(%attempt, %error, "cannot read the metrics and parameters that the job has logged");
     }
     let has_news = live.reader.take_news();
