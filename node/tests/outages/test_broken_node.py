@@ -30,3 +30,11 @@ class BrokenNode(OutageCase):
 
         ada.run("submit", "p", "--node", "b", "--wait", "--", "true")
         until(lambda: not self.aside())
+
+    def test_the_status_names_it_before_there_is_a_proof(self):
+        self.start(network=False)
+        ada = self.lab.colleague("ada", "a")
+        ada.write("p/train.sh", "[ $FNODE_NODE != b ]")
+        ada.call("submit", "p", "--array", "1-200", "--wait", "--", "sh", "train.sh")
+        until(lambda: "b: its last jobs of project p have failed" in ada.run("status"))
+        self.assertEqual(self.aside(), [])

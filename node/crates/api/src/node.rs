@@ -112,6 +112,9 @@ pub struct NodeStatus {
     /// The projects whose jobs fail on this node, while they succeed on others. Only the status has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub set_aside: Vec<SetAsideInfo>,
+    /// Notes about jobs that have failed in a row on this node, without proving it broken. Only the status has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failure_notes: Vec<String>,
     /// Version of the software.
     pub version: String,
     /// Addresses of the node, as multiaddresses.

@@ -97,6 +97,7 @@ pub struct ViewSnapshot {
     pub outsiders: BTreeSet<NodeId>,
     pub patience: proto::patience::OutageWaits,
     pub set_aside: Vec<proto::failures::SetAside>,
+    pub suspected: Vec<proto::failures::SuspectedNode>,
 }
 
 impl ViewSnapshot {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::node::{NodeStatus, SetAsideInfo};
 use daemon::{NodeError, NodeHandle, ViewSnapshot};
 use proto::duty::Nodes;
-use proto::failures::SetAside;
+use proto::failures::{SetAside, SuspectedNode};
 use proto::job::{LostReason, OnLost};
 use proto::minority::Side;
 use proto::record::{AttemptKey, JobRecord};
@@ -112,11 +112,18 @@ pub(crate) fn with_deferral(reason: String, view: &ViewSnapshot) -> String {
     format!("{reason}{separator}{MINORITY}, so jobs from before the outage wait for up to {time}")
 }
 
-/// Adds why `node` is set aside, for the projects that the caller can read.
+/// Adds why `node` is set aside or suspected, for the projects that the caller can read.
 pub(crate) fn add_set_aside(node: &mut NodeStatus, view: &ViewSnapshot) {
     let is_shown =
-        |it: &&SetAside| it.node.to_string() == node.id && crate::auth::rights::visible().allows(&it.project);
-    for SetAside { project, failed_job, until_unix_ms, .. } in view.set_aside.iter().filter(is_shown).cloned() {
+        |of: NodeId, project: &str| of.to_string() == node.id && crate::auth::rights::visible().allows(project);
+    for SuspectedNode { project, failed_job, .. } in view.suspected.iter().filter(|it| is_shown(it.node, &it.project)) {
+        node.failure_notes.push(format!(
+            "its last jobs of project {project} have failed, while similar ones succeed elsewhere; \
+             see fnode logs {failed_job}"
+        ));
+    }
+    let aside = view.set_aside.iter().filter(|it| is_shown(it.node, &it.project));
+    for SetAside { project, failed_job, until_unix_ms, .. } in aside.cloned() {
         let reason = format!(
             "it is set aside for project {project} until {}, because jobs fail there and succeed elsewhere; \
              see fnode logs {failed_job}; a job of the project that completes with --node {} brings it back",

@@ -46,6 +46,14 @@ pub struct SetAside {
     pub until_unix_ms: u64,
 }
 
+/// A node whose last jobs have failed, while similar ones succeed elsewhere. Their arguments may be the cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SuspectedNode {
+    pub node: NodeId,
+    pub project: String,
+    pub failed_job: JobId,
+}
+
 #[derive(Debug, Default)]
 struct ProjectResults {
     nodes: BTreeMap<NodeId, NodeResults>,
@@ -154,10 +162,14 @@ impl ProjectResults {
         self.nodes.get(&node).is_some_and(|it| it.has_failed(likeness))
     }
 
+    fn similar_successes(&self, likeness: Likeness) -> impl Iterator<Item = &AttemptResult> + Clone {
+        let others = self.nodes.values().filter(move |it| !it.has_failed(likeness));
+        others.flat_map(|it| &it.successes).filter(move |it| it.likeness.resembles(likeness))
+    }
+
     /// Similar jobs alone prove nothing, because a script can fail for only some of its arguments.
     fn succeeds_elsewhere(&self, failure: &AttemptResult) -> bool {
-        let others = self.nodes.values().filter(|it| !it.has_failed(failure.likeness));
-        let mut similar = others.flat_map(|it| &it.successes).filter(|it| it.likeness.resembles(failure.likeness));
+        let mut similar = self.similar_successes(failure.likeness);
         (similar.clone().count() >= SUCCESSES_MIN && similar.any(|it| it.has_arguments_of(failure)))
             || is_injected(InjectedBug::BlameAnyNode)
     }
@@ -185,6 +197,18 @@ impl NodeFailures {
                 project: project.clone(),
                 failed_job: results.failures.front()?.attempt.job,
                 until_unix_ms,
+            })
+        })
+    }
+
+    /// The suspects that are worth a look of the operator, but are not set aside.
+    pub fn suspected(&self) -> impl Iterator<Item = SuspectedNode> {
+        self.projects.iter().flat_map(move |(project, all)| {
+            all.nodes.iter().filter_map(move |(&node, results)| {
+                results.suspicion.filter(|it| !it.is_proven && it.is_current(self.looked_at))?;
+                let last = results.failures.front()?;
+                let suspect = || SuspectedNode { node, project: project.clone(), failed_job: last.attempt.job };
+                (all.similar_successes(last.likeness).count() >= SUCCESSES_MIN).then(suspect)
             })
         })
     }

@@ -142,10 +142,11 @@ fn a_script_that_fails_for_some_arguments_sets_no_node_aside_until_they_succeed_
     }
     for (ms, argument) in (4..).zip(["d", "e", "f", "a", "b", "c"]) {
         assert_eq!(view.failures.set_aside().count(), 0, "before {argument}");
+        assert_eq!(view.failures.suspected().count(), usize::from(ms > 5), "before {argument}");
         assert!(avoids(&view, ms, argument), "similar jobs still try the other node first");
         end(&mut view, ms, TWO, argument, 0);
     }
-    assert_eq!(view.failures.set_aside().count(), 1);
+    assert_eq!((view.failures.set_aside().count(), view.failures.suspected().count()), (1, 0));
 }
 
 #[test]

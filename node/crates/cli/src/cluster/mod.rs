@@ -192,7 +192,7 @@ fn status_text(status: &Status, output: Printer) -> String {
     }
     for node in status.nodes.iter().filter(|node| node.presence == PresenceState::Alive) {
         let cards = node.gpu_notes.iter().filter(|note| note.contains(" is not offered: ") && !note.contains("--gpus"));
-        let aside = node.set_aside.iter().map(|it| &it.reason);
+        let aside = node.set_aside.iter().map(|it| &it.reason).chain(&node.failure_notes);
         let facts = [api::node::DISK_FACT, api::node::OUTDATED_FACT].map(|name| node.facts.get(name));
         for problem in facts.into_iter().flatten().chain(cards).chain(aside) {
             text.extend(["\n\n", super::output::screen::hanging(&format!("{}: ", node.name), problem).trim_end()]);

@@ -105,6 +105,7 @@ impl LoopActor {
         ViewSnapshot {
             patience: view.patience,
             set_aside: view.failures.set_aside().collect(),
+            suspected: view.failures.suspected().collect(),
             me: view.me,
             nodes: view.nodes.clone(),
             groups_unfinished: view.groups.len(),

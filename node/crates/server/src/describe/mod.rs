@@ -137,6 +137,7 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
     let recorded = seen.record.joined.as_ref().map(|(_, _, software)| software.clone());
     NodeStatus {
         set_aside: Vec::new(),
+        failure_notes: Vec::new(),
         id: id.to_string(),
         name: names.name(id),
         is_me,
