@@ -350,10 +350,8 @@ fn blobs_are_stored_then_form_directories_and_are_then_transferred() {
 fn a_job_is_prepared_then_runs_and_is_then_collected() {
     let mut used = imports(&sources(), "node/crates/daemon/src/jobs/");
     used.insert(("running".to_owned(), "prepare".to_owned()));
-    assert_no_cycle(
-        used,
-        &[("observe", "running"), ("collect", "observe"), ("life", "collect"), ("lifecycle", "life")],
-    );
+    used.insert(("collect".to_owned(), "observe".to_owned()));
+    assert_no_cycle(used, &[("observe", "running"), ("life", "observe"), ("life", "collect"), ("lifecycle", "life")]);
 }
 
 /// Which module directly in `folder` imports which other one. A name that the root of the folder imports or exports

@@ -4,6 +4,7 @@ import os
 import random
 import shutil
 import subprocess
+import time
 import unittest
 
 from labs import DataCase
@@ -70,11 +71,15 @@ class SharedWork(DataCase):
 
     def test_the_phases_of_a_job_add_up(self):
         self.start("a")
-        job = self.run_job("date +%s%3N; seq 3000000 >model; date +%s%3N")
+        before = time.time() * 1000
+        job = self.submit("date +%s%3N; seq 3000000 >model; date +%s%3N")
+        accepted = time.time() * 1000
+        self.ended(job)
         shown = self.job(job)
         times = shown["attempts"][0]["times"]
         began, ended = map(int, self.lines(job))
         self.assertGreaterEqual(times["process_ms"], ended - began)
         self.assertGreater(times.pop("storing_ms"), 0)
-        self.assertAlmostEqual(sum(times.values()), shown["attempts"][0]["ended_unix_ms"] - shown["submitted_unix_ms"], delta=5)
+        queued = shown["attempts"][0]["ended_unix_ms"] - sum(times.values())
+        self.assertTrue(before <= queued <= accepted, (before, queued, accepted))
         self.assertRegex(self.ok("job", "show", job), r"time +queue \S+, files \S+, environment \S+, process \S+, storing")

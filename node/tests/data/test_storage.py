@@ -161,8 +161,8 @@ class Copies(StorageCase):
         threading.Thread(target=server.handle_request, daemon=True).start()
         self.start("a")
         self.ok("webhook", "add", "alarm", f"http://127.0.0.1:{server.server_port}", "--on", "storage")
-        self.train(100_001)
-        os.remove(*self.stored("a", 100_001))
+        self.train(600_001)
+        os.remove(*self.stored("a", 600_001))
         self.assertIn("no complete copy", self.fnode("doctor").stdout)
         self.assertEqual(posted.get(timeout=PATIENCE_S)["risk"]["kind"], "no_copy")
         headers = {"Authorization": "Bearer " + self.ok("page", "--token").strip()}

@@ -82,14 +82,14 @@ class Steps(Case):
 class Commands(Case):
     def test_the_lints_of_rust_come_from_the_build_and_cover_all_targets(self):
         shutil.copytree(ROOT / ".cargo", self.dir / ".cargo")
-        self.write("benches/it.rs", "")
+        self.write("examples/it.rs", "fn main() {}")
         steps = [step for step in suites.all_steps(suites.GATE) if step.name.startswith("lints of Rust")]
         for step in steps:
             step.directory, step.variables["CARGO_TARGET_DIR"] = self.dir, None
         self.expect([self.rust("")[0], *steps], 2, 0, 0)
         self.assertNotIn("Compiling", (self.dir / "target/lints-of-Rust.log").read_text())
-        for name, failed in ("src/lib.rs", 2), ("tests/it.rs", 1), ("benches/it.rs", 1):
-            self.write(name, "pub fn same(number: u8) -> bool { number == number }")
+        for name, failed in ("src/lib.rs", 2), ("tests/it.rs", 1), ("examples/it.rs", 1):
+            self.write(name, "pub fn main() { let number = 1; assert!(number == number) }")
             for _ in range(2):
                 self.assertIn("clippy::eq_op", self.expect(steps, 2 - failed, failed, 0))
             self.write(name, "")

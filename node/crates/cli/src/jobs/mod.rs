@@ -282,8 +282,7 @@ fn job_text(job: &JobDetails) -> String {
         screen::first(texts)
     };
     let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
-    let after: Vec<String> =
-        job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger))).collect();
+    let after = job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger)));
     let count = |count: u32| if count == 0 { String::new() } else { count.to_string() };
     let runtime_info =
         job.attempts.iter().max_by_key(|it| (it.counts, !it.is_superseded)).and_then(|it| it.runtime_info.as_ref());
@@ -309,7 +308,7 @@ fn job_text(job: &JobDetails) -> String {
         ("read", super::versions::links_text(&job.read)),
         ("made", super::versions::links_text(&job.made)),
         ("inputs", job.options.iter().filter_map(|word| word.strip_prefix("--input=")).collect::<Vec<_>>().join(" ")),
-        ("after", after.join("\n")),
+        ("after", Vec::from_iter(after).join("\n")),
         ("env", pairs(&job.env)),
         ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),
         ("params given", track::given_params(job)),

@@ -104,10 +104,13 @@ mod tests {
     #[test]
     fn golden_installed_files() {
         let stat = r#"{"inode":42,"size":5,"mode":33188,"changed":[1700000000,7]}"#;
-        let text = format!(r#"{{"lib/a.py":{{"stat":{stat},"blake3":"ab12"}}}}"#);
+        let older = format!(r#"{{"lib/a.py":{{"stat":{stat},"blake3":"ab12"}}}}"#);
+        let older = Sample::text("up to 0.4.0", &serde_json::from_str::<InstalledFiles>(&older).unwrap(), &older);
+        let stamp = r#"{"size":5,"mtime_ns":6,"ctime_ns":7,"inode":42}"#;
+        let text = format!(r#"{{"lib/a.py":{{"stamp":{stamp},"blake3":"ab12"}}}}"#);
         let files: InstalledFiles = serde_json::from_str(&text).unwrap();
         assert_eq!(serde_json::to_string(&files).unwrap(), text);
-        check("exec.InstalledFiles", &[Sample::text("one file", &files, &text)]);
+        check("exec.InstalledFiles", &[older, Sample::text("one file", &files, &text)]);
         attack_lenient("installed files", text.as_bytes(), 500, |bytes| {
             serde_json::from_slice::<InstalledFiles>(bytes).is_ok()
         });

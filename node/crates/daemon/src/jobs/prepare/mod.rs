@@ -35,7 +35,7 @@ pub(super) use secrets::secrets;
 use shared_inputs::SharedInputs;
 
 /// The environment variables that the steps add to those of every job.
-type Variables = BTreeMap<String, String>;
+type JobVariables = BTreeMap<String, String>;
 
 /// Refuses an attempt that cannot run on this node now.
 pub(super) fn check(run: &LocalAttempt) -> Result<(), StartFailure> {
@@ -59,7 +59,7 @@ fn check_disk(context: &crate::context::Context) -> Result<(), StartFailure> {
 pub(super) async fn files(
     jobs: &Arc<Jobs>,
     run: &LocalAttempt,
-    env: &mut Variables,
+    env: &mut JobVariables,
 ) -> Result<SharedInputs, StartFailure> {
     let spec = &run.spec;
     let method = sharing::agree(jobs, run, place::is_fixed(jobs, spec)).await?;

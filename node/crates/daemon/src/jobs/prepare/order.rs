@@ -10,7 +10,7 @@ use proto::GroupSpec;
 use proto::job::{ExternalProcess, StartFailure};
 
 use super::variables::variables;
-use super::{Variables, place};
+use super::{JobVariables, place};
 use crate::jobs::attempt::layout::{attempt_dir, work_dir};
 use crate::jobs::attempt::{layout, trials};
 use crate::jobs::checkpoints::restore;
@@ -18,7 +18,7 @@ use crate::jobs::rounds::{meeting, sharing};
 use crate::jobs::{Jobs, LocalAttempt, containers};
 
 /// For a job in a container, this also loads its image.
-pub(crate) async fn order(jobs: &Arc<Jobs>, run: &LocalAttempt, env: Variables) -> Result<JobOrder, StartFailure> {
+pub(crate) async fn order(jobs: &Arc<Jobs>, run: &LocalAttempt, env: JobVariables) -> Result<JobOrder, StartFailure> {
     let run = &match run.spec.options.resume_args.clone().filter(|_| env.contains_key(restore::RESTORED_VARIABLE)) {
         Some(arguments) => run.with_spec(|spec| spec.command.extend(arguments)),
         None => run.clone(),

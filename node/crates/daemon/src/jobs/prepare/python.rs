@@ -9,14 +9,14 @@ use std::sync::Arc;
 use exec::environment::{Environment, PROJECT_VARIABLE};
 use proto::job::StartFailure;
 
-use super::Variables;
+use super::JobVariables;
 use crate::error::system;
 use crate::jobs::attempt::layout::{attempt_dir, checkpoint_dir, work_dir};
 use crate::jobs::results::runtime_info;
 use crate::jobs::{Jobs, LocalAttempt, environments};
 
 /// Finds or builds the environment, and records what it has.
-pub(crate) async fn python(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<Variables, StartFailure> {
+pub(crate) async fn python(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<JobVariables, StartFailure> {
     let work = work_dir(&run.context.home, run);
     let environment = match run.spec.environment.as_ref().filter(|_| !proto::image::has_image(&run.spec)) {
         Some(wanted) => environments::recent::recall_or_build(jobs, run, wanted, &work).await?,
@@ -28,7 +28,7 @@ pub(crate) async fn python(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<Varia
     let env = match &environment {
         Some(built) => variables_of(jobs, run, built, &project).map_err(|error| system(&error))?,
         None if !run.spec.requirement.python.is_empty() => python_alone(jobs, run)?,
-        None => Variables::new(),
+        None => JobVariables::new(),
     };
     runtime_info::note(jobs, run, environment.as_deref());
     environments::installed::record(jobs, run, environment).await;
