@@ -80,16 +80,16 @@ class Machines(OutageCase):
         self.submit("there", "--node", "b", "--wait", script="true")
         self.assertRegex(self.lab.refused("a", "node", "remove", "b", "--yes"), r"\w{8} \(unreachable\)")
 
-    def small_disk(self, options="size=500m"):
+    def small_disk(self, options="size=500m", below=""):
         self.start("a", network=False)
-        disk = self.lab.home("b")
-        disk.mkdir()
+        disk = self.lab.home("b") / below
+        disk.mkdir(parents=True)
         if self.lab.execute(["mount", "-t", "tmpfs", "-o", f"{options},mode=700", "none", disk]).returncode:
             self.skipTest("it needs root")
         self.addCleanup(self.lab.execute, ["umount", "--lazy", disk])
         self.lab.start("b")
         self.lab.meet()
-        until((disk / "store/reserve").exists)
+        until((self.lab.home("b") / "store/reserve").exists)
         return disk
 
     def test_a_node_works_from_its_reserve_and_stops_jobs_even_without_it(self):
@@ -176,11 +176,8 @@ class Machines(OutageCase):
         until(lambda: "b: it takes no jobs, because its disk has no free inodes" in self.lab.run("a", "status"))
 
     def test_a_read_only_directory_for_jobs_fails_none_and_is_named(self):
-        self.small_disk("size=1g")
-        jobs = self.lab.home("b") / "jobs"
-        jobs.mkdir(exist_ok=True)
-        self.lab.execute(["mount", "-o", "bind,ro", jobs, jobs])
-        self.addCleanup(self.lab.execute, ["umount", "--lazy", jobs])
+        jobs = self.small_disk(below="jobs")
+        self.lab.execute(["mount", "-o", "remount,ro", jobs]).check_returncode()
         self.lab.run("a", "wait", self.submit("array", "--array", "1-30", script="true"))
         until(lambda: "b: it takes no jobs, because a disk of its data directory is read-only" in self.lab.run("a", "status"))
 
