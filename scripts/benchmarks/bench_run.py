@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,11 +16,12 @@ from ssh_server import ssh_command
 PEER = "`rsync` and `ssh`"
 
 
-def repeated(bench: Bench, lab: Lab, project: Path, *commands: list[str]) -> float:
+def repeated(bench: Bench, lab: Lab, project: Path, pause_s: int, *commands: list[str]) -> float:
     """The sides do not take turns here, so that each run meets what the previous one has left to do."""
     models: set[bytes] = set()
 
     def edit_and_run() -> float:
+        time.sleep(pause_s)
         with (project / "src0/0.txt").open("a") as file:
             file.write("edit\n")
         took = sum(seconds(run, *command, cwd=project, env=lab.environment) for command in commands)
@@ -35,20 +37,24 @@ def repeated(bench: Bench, lab: Lab, project: Path, *commands: list[str]) -> flo
 def measure(bench: Bench) -> Iterator[Figure]:
     require("rsync")
     many = bench.size(5_000, 200)
-    tasks = {ordinary_job.FILES: "a repeated `fnode run` of an ordinary job on another node", many: f"the same with {many:,} files"}
+    tasks = (
+        ("edit and `fnode run` of an ordinary job on another node, in a loop without a pause", ordinary_job.FILES, 0),
+        ("the same with a pause of a second before each edit", ordinary_job.FILES, 1),
+        (f"the same with that pause and {many:,} files", many, 1),
+    )
     with bench.lab(2) as lab, ssh_command(lab.base) as ssh:
         fnode = lab.command("n0", "run", "--node=n1", "--", "sh", "-c")
         # Without nanoseconds, rsync misses a model of equal size that was written in the same second.
         rsync = ["rsync", "-aW", "--modify-window=-1", "-e", shlex.join(ssh)]
-        for files, task in tasks.items():
-            project = ordinary_job.write_project(lab.base / f"ours-{files}", files)
-            ours = repeated(bench, lab, project, [*fnode, ordinary_job.script()])
-            project = ordinary_job.write_project(lab.base / f"theirs-{files}", files)
-            remote = lab.base / f"remote-{files}"
+        for task, files, pause_s in tasks:
+            project = ordinary_job.write_project(lab.base / f"ours-{files}-{pause_s}", files)
+            ours = repeated(bench, lab, project, pause_s, [*fnode, ordinary_job.script()])
+            project = ordinary_job.write_project(lab.base / f"theirs-{files}-{pause_s}", files)
+            remote = lab.base / f"remote-{files}-{pause_s}"
             send = [*rsync, "./", f"127.0.0.1:{remote}/"]
             work = [*ssh, "127.0.0.1", f"cd {shlex.quote(str(remote))} || exit; {ordinary_job.script()}"]
             fetch = [*rsync, f"127.0.0.1:{remote}/results", "./"]
-            yield compare(task, ours, PEER, repeated(bench, lab, project, send, work, fetch))
+            yield compare(task, ours, PEER, repeated(bench, lab, project, pause_s, send, work, fetch))
         project = ordinary_job.write_project(lab.base / "unchanged")
         (took,) = bench.medians(lambda: seconds(run, *fnode, "echo done", cwd=project, env=lab.environment), rounds=11, warm_ups=2)
         yield Figure("a repeated `fnode run` of `echo`, without an edit or an output", duration(took))
