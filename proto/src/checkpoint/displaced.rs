@@ -61,8 +61,14 @@ impl Checkpoints {
     /// Compares the displaced saves whose attempts have ended. A running attempt is compared by its coordinator.
     pub(crate) fn on_tick(&mut self, now: Now, view: &View, out: &mut Out) {
         self.displaced.retain(|&job, DisplacedSave { checkpoint, compare_at }| {
-            let Some(work) = view.saved_work(job).filter(|it| it.is_led_by(view.me)) else { return false };
-            let Some(author) = work.author(view.me, checkpoint) else { return false };
+            let Some(work) = view.saved_work(job) else { return false };
+            if work.job.outcome.is_none() && work.newest().is_none() {
+                // The start or the origin of the other attempt may follow its first save in the log.
+                return true;
+            }
+            let Some(author) = work.author(view.me, checkpoint).filter(|_| work.is_led_by(view.me)) else {
+                return false;
+            };
             if now.at < *compare_at.get_or_insert(now.at + COMPARE_AFTER)
                 || work.job.attempts[&author].finished.is_none()
             {
@@ -96,22 +102,28 @@ mod tests {
 
     /// An attempt here has saved at minute 60, and has ended. Its replacement has saved at minute 70.
     fn events(ending: Ending, origins: &[(u32, u64)], after_ms: u64) -> Vec<Event> {
+        with_save_at(70 * MINUTE, ending, origins, after_ms)
+    }
+
+    /// The origins become known only after a first look at the saves.
+    fn with_save_at(second_ms: u64, ending: Ending, origins: &[(u32, u64)], after_ms: u64) -> Vec<Event> {
         let keys = [AttemptKey::of(attempt(1, 1, 1), ME), AttemptKey::of(attempt(1, 1, 2), TWO)];
         let mut view = view(&[TWO]);
         submitted(&mut view, group(1), spec(1), 1, TWO);
-        for &(number, minute) in origins {
-            let stamp = Stamp { hlc: crate::Hlc::default(), position: position(TWO), event: 0 };
-            apply_event(stamp, &JobWork::origin_event(job(1), keys[number as usize - 1], minute * MINUTE), &mut view);
-        }
         let mut original = ended(attempt(1, 1, 1), ending);
         original.finished.as_mut().unwrap().ended_unix_ms = 61 * MINUTE;
         let copy = AttemptRecord { started_unix_ms: Some(55 * MINUTE), ..AttemptRecord::default() };
         let mut record = record([(1, 1, ME, original), (1, 2, TWO, copy)]);
         let mut checkpoints = Checkpoints::default();
-        for (key, minute) in keys.into_iter().zip([60, 70]) {
-            record.checkpoints = [((key, 1), Checkpoint { bundle: bundle(), saved_unix_ms: minute * MINUTE })].into();
+        for (key, saved_unix_ms) in keys.into_iter().zip([60 * MINUTE, second_ms]) {
+            record.checkpoints = [((key, 1), Checkpoint { bundle: bundle(), saved_unix_ms })].into();
             checkpoints.note_displaced(job(1), &record, &view);
             learned(&mut view, job(1), &record);
+        }
+        assert_eq!(did(|out| checkpoints.on_tick(at(0), &view, out)).events, []);
+        for &(number, minute) in origins {
+            let stamp = Stamp { hlc: crate::Hlc::default(), position: position(TWO), event: 0 };
+            apply_event(stamp, &JobWork::origin_event(job(1), keys[number as usize - 1], minute * MINUTE), &mut view);
         }
         did(|out| [0, after_ms, after_ms].into_iter().for_each(|ms| checkpoints.on_tick(at(ms), &view, out))).events
     }
@@ -129,6 +141,8 @@ mod tests {
                 bundle: bundle(),
                 saved_unix_ms: 60 * MINUTE,
             };
+            let early = with_save_at(55 * MINUTE - 1, ending.clone(), &[(2, 50)], 2_000);
+            assert_eq!(early, std::slice::from_ref(&again), "the replacement's save seems older than its start");
             assert_eq!(events(ending, &[(2, 50)], 2_000), [again]);
         }
         assert_eq!(events(Ending::Stopped, &[(2, 50)], 1_999), []);

@@ -41,11 +41,13 @@ impl JobWork<'_> {
         }
     }
 
-    /// The last attempt on `worker` that had started when `checkpoint` was saved.
+    /// The last attempt on `worker` that had started when `checkpoint` was saved. The times of files come from a coarse
+    /// clock, so a first save can seem older than every attempt.
     pub(crate) fn author(self, worker: NodeId, checkpoint: &Checkpoint) -> Option<AttemptKey> {
         let there = self.job.rounds().filter(|(key, _)| key.worker == worker);
-        let starts = there.filter_map(|(key, attempt)| Some((attempt.began_unix_ms()?, *key)));
-        starts.filter(|&(at, _)| at <= checkpoint.saved_unix_ms).max().map(|(_, key)| key)
+        let starts: Vec<_> = there.filter_map(|(key, attempt)| Some((attempt.began_unix_ms()?, *key))).collect();
+        let last = starts.iter().filter(|(at, _)| *at <= checkpoint.saved_unix_ms).max();
+        last.or(starts.iter().min()).map(|(_, key)| *key)
     }
 
     /// The work of a checkpoint that `worker` has saved, in milliseconds.
