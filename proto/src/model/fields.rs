@@ -43,6 +43,10 @@ pub const INSTALLED: FieldTag<(crate::AttemptId, BTreeMap<String, String>)> = Fi
 
 /// Why no job may reuse this one. It continues a sentence about the job.
 pub const UNREUSABLE: FieldTag<String> = FieldTag(34, PhantomData);
+/// An encoded `TraceSummary`: what the job has read and written.
+pub(crate) const TRACED: FieldTag<Vec<u8>> = FieldTag(50, PhantomData);
+/// Why the later attempts of the job run without the tracer. It continues a sentence about the job.
+pub const UNTRACEABLE: FieldTag<String> = FieldTag(51, PhantomData);
 /// Why the result of a job may be wrong although it completes.
 pub const JOB_WARNING: FieldTag<String> = FieldTag(35, PhantomData);
 /// The stop that follows comes from Ctrl-C.

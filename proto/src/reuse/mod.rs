@@ -2,8 +2,13 @@
 //! records say about it, and decides which of several equal jobs runs. See `docs/design/reuse.md`.
 
 mod key;
+pub mod make;
+pub mod observation;
+pub mod records;
 #[cfg(test)]
 mod tests;
+pub mod trace;
+pub mod zones;
 
 pub use key::{CACHE_MODE, CIRCUMSTANCES, DIFF_FILE, JobKey, leaving_link, obstacle};
 
