@@ -21,7 +21,7 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// Crates below `node/crates` that do input and output. They know `proto`, but not each other.
-const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"];
+const LAYERS: [&str; 7] = ["blobs", "exec", "metrics", "net", "objects", "store", "tracer"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
 const FEATURES: [&str; 13] = [

@@ -25,6 +25,8 @@ fn main() -> ExitCode {
         Some(arg) if arg == exec::container::COMMAND => exec::container::main(args),
         Some(arg) if arg == exec::session::COMMAND => exec::session::main(args),
         Some(arg) if arg == exec::share::COMMAND => exec::share::main(args),
+        Some(arg) if arg == proto::reuse::trace::TRACE_COMMAND => tracer::start_main(args),
+        Some(arg) if arg == tracer::FOLLOW_COMMAND => tracer::follow_main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
         Some(arg) if arg == "batch" => cli::batch(args),
         Some(arg) if arg == "replica" => replica::main(),
