@@ -1,8 +1,8 @@
 """Python imports this module at its start in every process of a job, because the node adds it to ``PYTHONPATH``.
 
 It waits for the import of a logger, the Hub's client or torch, and then connects it to the job.
-`_fnode_packages` gives the job its own packages. Every process pays for both modules, so they import nothing that Python
-has not loaded yet. They are not installed with the package.
+`_fnode_packages` gives the job its own packages, and `_fnode_trace` helps the tracer. Every process pays for these modules,
+so they import nothing that Python has not loaded yet. They are not installed with the package.
 """
 
 import os
@@ -87,6 +87,8 @@ def _run_hidden_module() -> None:
         spec.loader.exec_module(module)
 
 
+if "FNODE_TRACE_FILE" in os.environ:
+    __import__("_fnode_trace")
 # A server for warm starts imports the packages for its jobs.
 if any("FNODE_" + name in os.environ for name in ("TRACK", "WARM_SERVER", "HUB_CACHE", "GPU_SHARE_BYTES")):
     sys.meta_path.insert(0, _LoggerFinder())

@@ -84,6 +84,8 @@ pub struct Observations {
     /// Only the parent of an external process learns its exit code, unless the process reports it.
     pub is_exit_code_unknown: bool,
     pub has_gpu_failed: bool,
+    /// Whether its tracer has ended it.
+    pub is_untraceable: bool,
     /// For rank 0: the ending of its round.
     pub round: Option<Ending>,
     /// For a workspace: whether a later session has taken over.
@@ -108,6 +110,7 @@ impl Observations {
             container: None,
             is_exit_code_unknown: false,
             has_gpu_failed: false,
+            is_untraceable: false,
             round: None,
             is_replaced: false,
             has_older_checkpoint: false,

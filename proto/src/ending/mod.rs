@@ -33,6 +33,7 @@ pub enum EndingCause {
     Request(StopCause),
     Crash,
     GpuFailure,
+    Untraceable,
     Replaced,
     /// With the exit code of the failure.
     BadCheckpoint(u8),
@@ -126,6 +127,9 @@ fn on_this_node(spec: &GroupSpec, seen: &Observations) -> Explained {
     let explained = requested(seen, [(StopCause::Interrupt, Ending::Stopped)]).or_else(|| match ending {
         Ending::Stopped => requested(seen, stops),
         Ending::Lost(_) => requested(seen, [(StopCause::Shutdown, ending.clone())]),
+        Ending::Exited { code: 1.. } | Ending::Signalled { .. } | Ending::OutOfMemory if seen.is_untraceable => {
+            Some((Ending::Stopped, Some(EndingCause::Untraceable)))
+        }
         _ if seen.has_gpu_failed && may_blame_gpu(&ending) && spec.on_lost == OnLost::Rerun => {
             Some((Ending::Stopped, Some(EndingCause::GpuFailure)))
         }
@@ -194,6 +198,7 @@ impl fmt::Display for EndingCause {
             Self::Request(StopCause::SweepStop) => "pruned by its sweep",
             Self::Crash => "the node has crashed, so the files of this attempt may be incomplete, and are not used",
             Self::GpuFailure => "its GPU has failed",
+            Self::Untraceable => "it cannot be traced, so it began again",
             Self::Replaced => "the workspace went on elsewhere",
             Self::BadCheckpoint(code) => {
                 return write!(f, "failed with code {code} right after a restore; trying the checkpoint before");

@@ -103,6 +103,8 @@ features! {
     InputsBeside: "inputs-beside", "inputs beside the directory of this job",
     /// Adverts with only the reserved resources, and new files that come with a submission.
     Changes: "changes", "messages with changes",
+    /// It traces jobs, and checks the fingerprints of data before a hit.
+    Tracing: "tracing", "--cache with data outside of the job's directory",
 }
 
 impl Feature {

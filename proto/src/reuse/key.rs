@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::trace::TraceSummary;
 use crate::blob::FileKind;
 use crate::codec::encode_body;
 use crate::event::Event;
@@ -11,7 +12,7 @@ use crate::feature::user_labels;
 use crate::fields::{REUSE_KEY, TaggedFields};
 use crate::record::JobRecord;
 use crate::sweep::Definition;
-use crate::{ContentId, GroupSpec, JobId, JobRole, Manifest, Member};
+use crate::{ContentId, GroupSpec, JobId, JobRole, ManifestFile, Member};
 
 /// The file of a bundle with the uncommitted changes. It only repeats what the other files say.
 pub const DIFF_FILE: &str = ".fnode.diff";
@@ -23,6 +24,17 @@ pub const CIRCUMSTANCES: [&str; 12] = [
     "FNODE_STEP", "FNODE_TRIAL", "FNODE_ARRAY_INDEX", "SLURM_ARRAY_TASK_ID", "FNODE_SCHEDULE", "FNODE_SCHEDULE_TICK",
     "FNODE_USER", "FOUNDATIONS_USER", "FNODE_PROJECT", "FOUNDATIONS_PROJECT_NAME", "FNODE_JOB_CPUS", "FNODE_NODE",
 ];
+/// Settings of trackers, allocators and diagnostics, which differ between colleagues. They count if the code names them.
+const PERSONAL: &str = "WANDB_ENTITY WANDB_PROJECT WANDB_USERNAME WANDB_USER_EMAIL WANDB_BASE_URL WANDB_NOTES \
+    WANDB_RUN_GROUP WANDB_SILENT WANDB_QUIET WANDB_ERROR_REPORTING PYTORCH_ALLOC_CONF PYTORCH_CUDA_ALLOC_CONF \
+    XLA_PYTHON_CLIENT_PREALLOCATE XLA_PYTHON_CLIENT_MEM_FRACTION TF_FORCE_GPU_ALLOW_GROWTH TF_CPP_MIN_LOG_LEVEL \
+    NCCL_DEBUG NCCL_DEBUG_SUBSYS CUDA_LAUNCH_BLOCKING TORCH_SHOW_CPP_STACKTRACES HYDRA_FULL_ERROR DO_NOT_TRACK \
+    DVC_NO_ANALYTICS HF_HUB_DISABLE_TELEMETRY";
+/// Files with these endings, or without one, are source files.
+const SOURCE_ENDINGS: &str = "py ipynb sh bash zsh sbatch slurm r jl m pl rb lua js ts c cc cpp cu h rs go java scala mk \
+    smk nf yaml yml toml cfg ini env";
+const SOURCE_BYTES_MAX: u64 = 1 << 20;
+const VARIABLE: &str = "the variable ";
 /// Options that do not change a result, or that count by their content. All others count, also future ones.
 #[rustfmt::skip]
 const IGNORED_OPTIONS: [&str; 11] = [
@@ -38,8 +50,9 @@ pub struct JobKey(BTreeMap<String, [u8; 16]>);
 
 impl JobKey {
     pub const CODE: &str = "the files";
+    pub const SERVICES: &str = "the services";
 
-    /// The parts that a specification has. That of a trial must be specialized. `named` are the [`CIRCUMSTANCES`]
+    /// The parts that a specification has. That of a trial must be specialized. `named` are the optional variables
     /// that its files name. The caller adds the files, the secrets and the outputs of other jobs.
     #[must_use]
     pub fn new(spec: &GroupSpec, member: Member, named: &BTreeSet<&str>) -> Self {
@@ -61,12 +74,7 @@ impl JobKey {
             (_, Member::Index(index)) => key.add("the index", &index),
             (_, Member::Only) => {}
         }
-        let texts = spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]);
-        let in_texts: BTreeSet<&str> = texts.flat_map(|text| Self::circumstances_in(text)).collect();
-        // The code in an image or in a pickled function cannot be searched.
-        let is_hidden = spec.image.is_some() || spec.env.contains_key("FOUNDATIONS_CALL_FORMAT");
-        let suspected = ["FNODE_STEP", "FNODE_SCHEDULE_TICK"].into_iter().filter(|_| is_hidden).collect();
-        for name in &(named | &in_texts) | &suspected {
+        for name in (named | &Self::named_by(spec)).into_iter().filter(|name| CIRCUMSTANCES.contains(name)) {
             let value = match name {
                 "FNODE_USER" | "FOUNDATIONS_USER" => Some(spec.user.clone()),
                 "FNODE_PROJECT" | "FOUNDATIONS_PROJECT_NAME" => Some(spec.project.clone()),
@@ -75,19 +83,62 @@ impl JobKey {
                 "FNODE_ARRAY_INDEX" | "SLURM_ARRAY_TASK_ID" if let Member::Index(at) = member => Some(at.to_string()),
                 _ => spec.variables().remove(name),
             };
-            key.add(&format!("the variable {name}"), &value);
+            key.add(&format!("{VARIABLE}{name}"), &value);
         }
         for (name, value) in spec.env.iter().filter(|it| ![CACHE_MODE, "FOUNDATIONS_CHOICES"].contains(&it.0.as_str()))
         {
-            key.add(&format!("the variable {name}"), value);
+            key.add(&format!("{VARIABLE}{name}"), value);
         }
         key
     }
 
-    /// The [`CIRCUMSTANCES`] that a text names.
-    pub fn circumstances_in(text: &str) -> impl Iterator<Item = &'static str> {
+    /// The variables that count only if the code names them.
+    fn optional() -> impl Iterator<Item = &'static str> {
+        CIRCUMSTANCES.into_iter().chain(PERSONAL.split(' '))
+    }
+
+    /// The optional variables that a text names.
+    pub fn named_in(text: &str) -> impl Iterator<Item = &'static str> {
         let ends_word = |rest: &str| !rest.starts_with(|c: char| c == '_' || c.is_ascii_alphanumeric());
-        CIRCUMSTANCES.into_iter().filter(move |name| text.split(name).skip(1).any(ends_word))
+        Self::optional().filter(move |name| text.contains(name) && text.split(name).skip(1).any(ends_word))
+    }
+
+    /// The optional variables that a job may read whatever its files say.
+    #[must_use]
+    pub fn named_by(spec: &GroupSpec) -> BTreeSet<&'static str> {
+        let texts = spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]);
+        // The code in an image or in a pickled function cannot be searched.
+        let is_hidden = spec.image.is_some() || spec.env.contains_key("FOUNDATIONS_CALL_FORMAT");
+        let suspected = ["FNODE_STEP", "FNODE_SCHEDULE_TICK"].into_iter().filter(|_| is_hidden);
+        texts.flat_map(|text| Self::named_in(text)).chain(suspected).collect()
+    }
+
+    /// The key without the optional variables that do not count.
+    #[must_use]
+    pub fn counting(&self, counts: impl Fn(&str) -> bool) -> Self {
+        let is_optional = |name: &str| Self::optional().any(|it| it == name);
+        let mut key = self.clone();
+        key.0.retain(|part, _| part.strip_prefix(VARIABLE).is_none_or(|name| !is_optional(name) || counts(name)));
+        key
+    }
+
+    #[must_use]
+    pub fn without(mut self, part: &str) -> Self {
+        self.0.remove(part);
+        self
+    }
+
+    /// The parts that must be equal beside the observations, for a result with this trace.
+    #[must_use]
+    pub fn beside(&self, trace: &TraceSummary) -> Self {
+        let key = self.counting(|name| trace.named.contains(name)).without(Self::CODE);
+        if trace.asks_services { key } else { key.without(Self::SERVICES) }
+    }
+
+    /// The parts that depend on no file. All traced results of a command are listed under it.
+    #[must_use]
+    pub fn base(&self) -> Self {
+        self.counting(|_| false).without(Self::CODE).without(Self::SERVICES)
     }
 
     /// Adds a part, or a further value to a part.
@@ -139,15 +190,10 @@ pub fn obstacle(spec: &GroupSpec) -> Option<&'static str> {
     }
 }
 
-/// The path of a link whose target may be outside of `files`.
+/// Whether a file is searched for the names of variables.
 #[must_use]
-pub fn leaving_link(files: &Manifest) -> Option<&str> {
-    let leaves = |path: &str, target: &str| {
-        let parts = || target.split('/').filter(|part| !["", "."].contains(part));
-        let up = parts().take_while(|part| *part == "..").count();
-        // After a name, which may be a link, `..` can lead anywhere.
-        target.starts_with('/') || up > path.matches('/').count() || parts().skip(up).any(|part| part == "..")
-    };
-    let link = files.files.iter().find(|it| matches!(&it.kind, FileKind::Link(target) if leaves(&it.path, target)));
-    link.map(|it| it.path.as_str())
+pub fn is_source(file: &ManifestFile) -> bool {
+    let ending = std::path::Path::new(&file.path).extension();
+    matches!(file.kind, FileKind::File { size: ..=SOURCE_BYTES_MAX, .. })
+        && ending.is_none_or(|ending| SOURCE_ENDINGS.split(' ').any(|known| ending.eq_ignore_ascii_case(known)))
 }

@@ -1,5 +1,6 @@
-//! Jobs that take the results of an equal job instead of running. `key.rs` says what is equal. This file has what the
-//! records say about it, and decides which of several equal jobs runs. See `docs/design/reuse.md`.
+//! Jobs that take the results of an equal job instead of running. `key.rs` says what must be equal beside the files, and
+//! `observation.rs` which files. This file has what the records say about it, and decides which of several equal jobs
+//! runs. See `docs/design/reuse.md`.
 
 mod key;
 pub mod make;
@@ -8,9 +9,11 @@ pub mod records;
 #[cfg(test)]
 mod tests;
 pub mod trace;
+pub mod untraced;
 pub mod zones;
 
-pub use key::{CACHE_MODE, CIRCUMSTANCES, DIFF_FILE, JobKey, leaving_link, obstacle};
+pub use key::{CACHE_MODE, CIRCUMSTANCES, DIFF_FILE, JobKey, is_source, obstacle};
+pub use untraced::leaving_link;
 
 use crate::event::{AttemptFinished, Event, LogRef};
 use crate::fields::{REUSE_NOTE, REUSED, TaggedFields};

@@ -124,3 +124,42 @@ fn a_job_that_continues_another_one_or_turns_the_cache_off_reuses_nothing() {
     assert_eq!(["on", "off"].map(|mode| obstacle(&with_mode(mode))), [None, Some("FNODE_CACHE is set")]);
     assert!(obstacle(&changed(spec(1_000), |it| it.options.continues = Some(vec![group(6)]))).is_some());
 }
+
+#[test]
+fn a_trace_decides_which_optional_parts_count() {
+    let key = |entity: &str, code: &str| {
+        let spec = changed(spec(1_000), |it| it.env = [("WANDB_ENTITY".into(), entity.into())].into());
+        let mut key = JobKey::new(&spec, Member::Only, &["FNODE_USER"].into());
+        key.add(JobKey::CODE, &code);
+        key.add(JobKey::SERVICES, &code);
+        key
+    };
+    let list = (ContentId::of(b""), 0);
+    let mut trace = trace::TraceSummary {
+        attempt: attempt(7, 1, 1),
+        doubt: None,
+        inside: [(list, list.0); 2],
+        outside: list,
+        home: String::new(),
+        named: std::collections::BTreeSet::new(),
+        asks_services: false,
+        remarks: Vec::new(),
+    };
+    assert_eq!(trace::TraceSummary::of(&after(&[trace.event()])).as_ref(), Some(&trace));
+    let (ada, bob) = (key("ada", "one"), key("bob", "two"));
+    assert_eq!(ada.base().shelf(), bob.base().shelf());
+    assert_eq!(ada.beside(&trace), bob.beside(&trace));
+    trace.named.insert("WANDB_ENTITY".to_owned());
+    trace.asks_services = true;
+    let parts = ["the services", "the variable WANDB_ENTITY"];
+    assert_eq!(ada.beside(&trace).differences(&bob.beside(&trace)), parts.into());
+}
+
+#[test]
+fn an_attempt_that_its_tracer_has_ended_uses_no_retry() {
+    use crate::ending::{EndingCause, Observations, conclude};
+    let killed = Observations::new(Ending::Signalled { signal: 9 }, crate::job::Usage::default(), 1, 2);
+    assert_eq!(conclude(&spec(1), &killed).ending, killed.reported);
+    let concluded = conclude(&spec(1), &Observations { is_untraceable: true, ..killed });
+    assert_eq!((concluded.ending, concluded.cause), (Ending::Stopped, Some(EndingCause::Untraceable)));
+}

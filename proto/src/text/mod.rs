@@ -90,6 +90,19 @@ pub fn explain_json(text: &str, error: &serde_json::Error) -> String {
     format!("line {}, column {}: {cause}", error.line(), error.column())
 }
 
+/// A duration with suitable units: `340ms`, `12.3s`, `4m05s`, `3h12m`, `2d04h`.
+#[must_use]
+pub fn length(ms: u64) -> String {
+    let (s, m, h) = (ms / 1_000, ms / 60_000, ms / 3_600_000);
+    match s {
+        0 => format!("{ms}ms"),
+        1..60 => format!("{}.{}s", s, ms % 1_000 / 100),
+        60..3_600 => format!("{m}m{:02}s", s % 60),
+        3_600..86_400 => format!("{h}h{:02}m", m % 60),
+        _ => format!("{}d{:02}h", h / 24, h % 24),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,6 +18,7 @@ type FilesByPath = BTreeMap<Cow<'static, str>, Cow<'static, [u8]>>;
 #[include = "lab_client/*"]
 #[include = "sitecustomize.py"]
 #[include = "_fnode_packages.py"]
+#[include = "_fnode_trace.py"]
 #[exclude = "*.pyc"]
 struct PythonPackage;
 

@@ -24,8 +24,8 @@ use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion}
 use crate::peer_messages::files::FilesRequest;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
 use crate::peer_messages::payloads::{
-    Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, RankQuestion, Receipt, Renewal,
-    StorageNotices,
+    Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, OutsideCheck, RankQuestion, Receipt,
+    Renewal, StorageNotices,
 };
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
@@ -136,6 +136,8 @@ pub(crate) enum PeerRequest {
     Unfit,
     /// The attempt of a job that the receiving node coordinates, and its node. Earlier releases close the stream.
     Placement(JobId),
+    /// Whether data outside of a job is as it was, on the receiving node. Earlier releases close the stream.
+    CheckOutside(OutsideCheck),
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -180,6 +182,8 @@ pub(crate) enum PeerResponse {
     Fetching(Vec<(JobId, api::job::JobFetch)>),
     Unfit(proto::explain::UnfitNodes),
     Placement(Option<(AttemptId, NodeId)>),
+    /// The first path that has changed.
+    ChangedOutside(Option<String>),
 }
 
 /// A request whose response has the type `R`.
@@ -238,6 +242,7 @@ calls! {
     fetching() -> Vec<(JobId, api::job::JobFetch)> = Q::Fetching, R::Fetching(it) => it;
     unfit() -> proto::explain::UnfitNodes = Q::Unfit, R::Unfit(it) => it;
     placement(job: JobId) -> Option<(AttemptId, NodeId)> = Q::Placement(job), R::Placement(it) => it;
+    check_outside(check: OutsideCheck) -> Option<String> = Q::CheckOutside(check), R::ChangedOutside(it) => it;
     disk_status() -> String = Q::Keeper(KeeperRequest::Status), R::Keeper(KeeperResponse::Json(it)) => it;
     frees(query: String) -> String = Q::Keeper(KeeperRequest::Frees(query)), R::Keeper(KeeperResponse::Json(it)) => it;
     wake_keeper() -> () = Q::Keeper(KeeperRequest::Wake), R::Keeper(KeeperResponse::Done) => ();
@@ -413,6 +418,14 @@ mod tests {
             ("Fetching", &PeerRequest::Fetching),
             ("Unfit", &PeerRequest::Unfit),
             ("Placement", &PeerRequest::Placement(attempt.job)),
+            (
+                "CheckOutside",
+                &PeerRequest::CheckOutside(OutsideCheck {
+                    facts: (ContentId([7; 32]), 300),
+                    home: "/home/ada".to_owned(),
+                    user: "bob".to_owned(),
+                }),
+            ),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -497,6 +510,7 @@ mod tests {
             ("Fetching", &PeerResponse::Fetching(vec![(attempt.job, Default::default())])),
             ("Unfit", &PeerResponse::Unfit(BTreeMap::new())),
             ("Placement", &PeerResponse::Placement(None)),
+            ("ChangedOutside", &PeerResponse::ChangedOutside(Some("/data/rows".to_owned()))),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

@@ -7,6 +7,7 @@ use daemon::{NodeError, NodeHandle, StorageNotices, ViewSnapshot};
 use proto::explain::Explanation;
 use proto::record::{GroupRecord, JobRecord};
 use proto::reuse::ReuseStage;
+use proto::reuse::trace::TraceSummary;
 use proto::{JobId, Member, NodeId};
 
 use crate::auth::blocking::blocking;
@@ -107,6 +108,38 @@ pub(crate) async fn add_reasons(
         };
     }
     Ok(())
+}
+
+/// Sets [`JobLine::cache`]. The records name other jobs by their ids, so that a deleted one leaves no name.
+pub(crate) fn add_cache_note(node: &NodeHandle, line: &mut JobLine) -> Result<(), NodeError> {
+    let Some(job) = line.id.parse().ok().map(|id| node.job(id)).transpose()?.flatten() else { return Ok(()) };
+    let text = match (proto::reuse::origin(&job), ReuseStage::of(&job)) {
+        (Some((origin, saved_ms)), _) => {
+            let trace = node.job(origin)?.filter(|it| !it.marks.deleted).as_ref().and_then(TraceSummary::of);
+            let remarks = trace.map(|it| it.remarks).unwrap_or_default();
+            let remarks: String = remarks.iter().map(|remark| format!("; that job {remark}")).collect();
+            format!("reuses job {origin}, which saves {}{remarks}", proto::text::length(saved_ms))
+        }
+        (None, Some((ReuseStage::Runs, why))) => format!("runs because {why}"),
+        _ => return Ok(()),
+    };
+    line.cache = with_job_name(node, text)?;
+    Ok(())
+}
+
+/// Replaces the id of the other job in a text by its user and its name, if the caller may read it.
+fn with_job_name(node: &NodeHandle, text: String) -> Result<String, NodeError> {
+    let word =
+        ["reuses job ", "from job "].iter().find_map(|before| text.split_once(before)?.1.split([' ', ',', ';']).next());
+    let Some(id) = word.and_then(|word| word.parse::<JobId>().ok()) else { return Ok(text) };
+    let group = node.group(id.group)?.filter(|it| !it.marks.deleted && crate::auth::rights::visible().allows_group(it));
+    let Some(spec) = group.and_then(|it| it.submitted).map(|it| it.spec) else { return Ok(text) };
+    let name = match id.member {
+        _ if spec.name.is_empty() => id.to_string(),
+        proto::Member::Only => spec.name.clone(),
+        proto::Member::Index(index) => format!("{}/{index}", spec.name),
+    };
+    Ok(text.replacen(&format!("job {id}"), &format!("{}'s job {name}", spec.user), 1))
 }
 
 /// Why a waiting job does not start even if there is room, and what would help.

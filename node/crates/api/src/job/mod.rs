@@ -92,6 +92,9 @@ pub struct JobLine {
     /// Id of the equal job whose results this one has. Absent if it has run itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reused_from: Option<String>,
+    /// For people: whose result a job with `cache` reuses, or why it runs. Empty until that is decided, and in lists.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cache: String,
     /// Program and arguments.
     pub command: Vec<String>,
     /// The options of the command, such as `--lr 0.1`. They count as parameters, unless the job has one of that name.

@@ -287,8 +287,11 @@ options! {
         "after" "JOB[:TRIGGER]" => list!(after, values::after, |it| format!("{}:{}", it.job, word_text(&it.trigger))),
     }
     "Saving work" {
-        /// Reuse the results of a job with the same files, command, inputs and packages, and let others reuse these
+        /// Reuse the results of a job with the same command, inputs and packages if the files that it has read are
+        /// the same, and let others reuse these
         "cache" => flag!(cache = true),
+        /// With --cache: do not trace which files the job reads. All its files then count
+        "no-trace" => choice!(is_untraced),
         /// Directory or file of the project in which the job saves, for example outputs, last.pt or . for all. It is copied to a
         /// second node after each save, and restored if the job runs again. Can be repeated [default: $FNODE_CHECKPOINT_DIR]
         "checkpoint" "PATH" => repeatable!(

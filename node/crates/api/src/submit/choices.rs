@@ -55,6 +55,9 @@ pub struct Choices {
     pub has_git: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_separate_directories: bool,
+    /// `--no-trace`. Nodes that do not know it trace nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_untraced: bool,
     /// The job is of `fnode run`. It can get Ctrl-C, and its outputs may have [`proto::directory::MODES_FILE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_run: bool,

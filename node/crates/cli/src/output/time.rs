@@ -1,5 +1,6 @@
 //! Formats times and durations for people.
 
+pub(crate) use proto::text::length;
 use std::time::{Duration, UNIX_EPOCH};
 
 pub(crate) use local::unix_ms as now_unix_ms;
@@ -14,18 +15,6 @@ pub(crate) fn date(unix_ms: u64) -> String {
 /// The time since `unix_ms` in a single unit, such as `3m`.
 pub(crate) fn ago(unix_ms: u64, now_unix_ms: u64) -> String {
     short(now_unix_ms.saturating_sub(unix_ms))
-}
-
-/// A duration with suitable units: `340ms`, `12.3s`, `4m05s`, `3h12m`, `2d04h`.
-pub(crate) fn length(ms: u64) -> String {
-    let (s, m, h) = (ms / 1_000, ms / 60_000, ms / 3_600_000);
-    match s {
-        0 => format!("{ms}ms"),
-        1..60 => format!("{}.{}s", s, ms % 1_000 / 100),
-        60..3_600 => format!("{m}m{:02}s", s % 60),
-        3_600..86_400 => format!("{h}h{:02}m", m % 60),
-        _ => format!("{}d{:02}h", h / 24, h % 24),
-    }
 }
 
 /// The exact duration of a setting, in a format that options accept: `90d`, `2h30m`.

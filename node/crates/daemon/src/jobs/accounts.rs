@@ -212,6 +212,22 @@ pub(crate) fn give(dir: &Path, account: &Account) -> io::Result<()> {
     job_files::give(dir, account.uid, account.gid)
 }
 
+/// Does `work` with the rights of a job's account, in a thread of its own. Root would learn what that user may not,
+/// and NFS gives root fewer rights. Blocks.
+pub(crate) fn with_rights_of<T: Send>(user: Option<&User>, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+    let Some(User { account, .. }) = user else { return Ok(work()) };
+    let as_account = || {
+        set_thread_groups(&Vec::from_iter(account.groups.iter().map(|&group| Gid::from_raw(group))))?;
+        set_thread_res_gid(None, Gid::from_raw(account.gid), None)?;
+        set_thread_res_uid(None, Uid::from_raw(account.uid), None)?;
+        Ok(work())
+    };
+    let done =
+        std::thread::scope(|scope| std::thread::Builder::new().spawn_scoped(scope, as_account).map(|it| it.join()));
+    done?.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

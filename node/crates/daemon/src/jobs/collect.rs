@@ -48,12 +48,14 @@ pub(crate) struct Collected {
     pub(crate) inline: Vec<Vec<u8>>,
     /// The last metrics, parameters and tags that the attempt reported.
     pub(crate) update: Option<Box<TrackUpdate>>,
+    /// What a job with the option `cache` has read.
+    pub(crate) trace: Option<Box<proto::reuse::trace::TraceSummary>>,
 }
 
 impl From<AttemptFinished> for Collected {
     /// For an attempt that has left no files.
     fn from(finished: AttemptFinished) -> Self {
-        Self { finished: Box::new(finished), inline: Vec::new(), update: None }
+        Self { finished: Box::new(finished), inline: Vec::new(), update: None, trace: None }
     }
 }
 
@@ -91,7 +93,7 @@ pub(super) fn store_records(
     if run.context.store.check_room().is_err() {
         remove_temporary_files(run);
     }
-    Ok(Collected { finished: Box::new(finished), inline, update: update.map(Box::new) })
+    Ok(Collected { finished: Box::new(finished), inline, update: update.map(Box::new), trace: None })
 }
 
 /// Repeats `work` until it succeeds, and tells users why it does not. Blocks.

@@ -17,6 +17,7 @@ use crate::jobs::attempt::phases::PhaseTimes;
 use crate::jobs::checkpoints::{self, advice, earlier};
 use crate::jobs::collect::{self, Collected, until_stored};
 use crate::jobs::observe::{self, ObservedEnd};
+use crate::jobs::reuse::recording;
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::{Jobs, LocalAttempt, prepare};
 
@@ -85,7 +86,9 @@ async fn prepare(jobs: &Arc<Jobs>, run: &LocalAttempt, times: &mut PhaseTimes) -
     timed(&mut times.files, prepare::workspace(jobs, run)).await?;
     env.extend(inputs.mount(run)?);
     prepare::hand_over(run)?;
-    timed(&mut times.environment, prepare::order(jobs, run, env)).await
+    let mut order = timed(&mut times.environment, prepare::order(jobs, run, env)).await?;
+    recording::begin(jobs, run, &mut order);
+    Ok(order)
 }
 
 /// The end is not reported before all files are stored, however long that takes. `None` if the node shuts down.
@@ -97,10 +100,12 @@ async fn collect(
     updates: &Updates,
 ) -> Option<Collected> {
     checkpoints::put_aside(&run.context.home, run);
-    let seen = observe::processes(jobs, run, ended, round_end).await?;
+    let mut seen = observe::processes(jobs, run, ended, round_end).await?;
+    seen.is_untraceable = recording::was_ended_by_tracer(run, ended).await;
     let ObservedEnd { mut result, cause, last_save } =
         until_stored(run, ended, || observe::files(jobs, run, seen.clone())).await;
     observe::record_cause(run, cause);
+    recording::note_limits(run, ended);
     advice::check_restart(run).await;
     let left = earlier::for_result(run).await;
     let (outputs, checkpoint) =
@@ -110,7 +115,9 @@ async fn collect(
         updates.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok()?;
         collect::await_copy(run, &result.ending, checkpoint).await;
     }
-    Some(until_stored(run, ended, || collect::store_records(jobs, run, result.clone(), &left.artifacts)).await)
+    let mut all = until_stored(run, ended, || collect::store_records(jobs, run, result.clone(), &left.artifacts)).await;
+    recording::store(jobs, run, &mut all, !left.outputs.files.is_empty()).await;
+    Some(all)
 }
 
 /// Adds the duration of a step to `sum`.

@@ -163,10 +163,10 @@ pub(super) fn files(jobs: &Jobs, run: &LocalAttempt, mut seen: Observations) -> 
 
 /// Records why an attempt was interrupted, where its ending alone would mislead. It does not wait for the disk.
 pub(super) fn record_cause(run: &LocalAttempt, cause: Option<EndingCause>) {
-    use EndingCause::{BadCheckpoint, GpuFailure, Replaced, Request};
+    use EndingCause::{BadCheckpoint, GpuFailure, Replaced, Request, Untraceable};
     use StopCause::{Owner, Preemption, Shutdown};
     let attempt = run.attempt;
-    let Some(cause @ (GpuFailure | Replaced | BadCheckpoint(_) | Request(Preemption | Owner | Shutdown))) =
+    let Some(cause @ (GpuFailure | Untraceable | Replaced | BadCheckpoint(_) | Request(Preemption | Owner | Shutdown))) =
         cause.filter(|_| attempt.node_rank() == 0)
     else {
         return;

@@ -151,3 +151,14 @@ pub(crate) enum RankQuestion {
     /// The files that it is writing in the shared directory.
     OpenFiles,
 }
+
+/// Asks whether the data that a job has read outside of its directory is still the same.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct OutsideCheck {
+    /// A list of [`proto::reuse::trace::OutsideFact`].
+    pub(crate) facts: proto::reuse::trace::ListRef,
+    /// The home directory that the job had.
+    pub(crate) home: String,
+    /// The user whose job would reuse it.
+    pub(crate) user: String,
+}

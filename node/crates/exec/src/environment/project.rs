@@ -14,7 +14,7 @@ use super::wishes::normal_name;
 pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<Vec<u8>>;
 
 /// The files that describe a project as a whole.
-const PROJECT_FILES: [&str; 5] = ["pyproject.toml", "uv.lock", "poetry.lock", "setup.py", "setup.cfg"];
+pub(super) const PROJECT_FILES: [&str; 5] = ["pyproject.toml", "uv.lock", "poetry.lock", "setup.py", "setup.cfg"];
 /// What the path of a dependency follows if it is relative to its project.
 const RELATIVE_MARKS: [&str; 4] = ["${PROJECT_ROOT}/", "{root:uri}/", "@ ./", "@ file:./"];
 

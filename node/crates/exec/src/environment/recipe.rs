@@ -6,6 +6,9 @@ use std::fs;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
+use proto::blob::path_text;
+use proto::reuse::observation::{Aspect, Observation};
+
 use super::project::{self, Method, Project, PythonWish, ReadFile, at, is_conda_file, is_project_file};
 use super::requirements::{
     RequirementLine, classify, entries_of_list, is_frozen_in_conda, is_own_package, logical_lines, names_foundations,
@@ -179,6 +182,29 @@ impl Recipe {
             self.version = Some(description.version());
         }
         Ok(())
+    }
+}
+
+impl EnvironmentRequest {
+    /// The files of the project on which its environment depends. A trace does not see them, because the build is
+    /// no part of the job. Blocks.
+    ///
+    /// # Errors
+    /// The requirements cannot be read.
+    pub fn inputs(&self) -> Result<Vec<Observation>, EnvironmentError> {
+        let file = Path::new(&self.file_name);
+        let recipe = Recipe::read(self)?;
+        // Without packages there is no recipe that names the included files.
+        let has_options = String::from_utf8_lossy(&self.bytes).lines().any(|line| line.trim_start().starts_with('-'));
+        if recipe.is_none() && has_options {
+            return Ok(vec![Observation::new(Aspect::Below("*".to_owned()), "")]);
+        }
+        let recipe = recipe.unwrap_or_default();
+        // The settings beside a project's file choose its tool and its Python.
+        let settings = project::PROJECT_FILES.into_iter().chain([".python-version"]).map(|it| file.with_file_name(it));
+        let paths = recipe.files.into_keys().chain(settings.filter(|_| self.is_project));
+        let read = paths.chain([file.to_owned()]).map(|path| Observation::new(Aspect::Content, path_text(&path)));
+        Ok(read.chain(recipe.tree.into_iter().flat_map(|tree| tree.inputs)).collect())
     }
 }
 

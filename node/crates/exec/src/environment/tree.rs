@@ -4,6 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use proto::blob::path_text;
+use proto::reuse::observation::{Aspect, Observation};
+
 use super::EnvironmentError;
 use super::recipe::frame;
 
@@ -24,6 +27,8 @@ pub(super) struct Tree {
     /// The files that a build gets.
     pub(super) files: Vec<PathBuf>,
     pub(super) digest: blake3::Hash,
+    /// What the digest depends on.
+    pub(super) inputs: Vec<Observation>,
 }
 
 impl Tree {
@@ -38,12 +43,19 @@ impl Tree {
         let described = all.iter().filter(|path| is_one_of(BUILD_FILES, path.file_name()));
         let described: String = described.map(|path| text(path)).collect();
         let (mut hasher, mut files) = (blake3::Hasher::new(), Vec::new());
+        let below = |dir: &Path, glob: String| Observation::new(Aspect::Below(glob), path_text(dir));
+        let endings = BUILT_ENDINGS.split_whitespace().map(|ending| format!("*.{ending}"));
+        let globs = BUILD_FILES.split_whitespace().map(str::to_owned).chain(endings);
+        let mut inputs: Vec<_> = globs.map(|glob| below(Path::new(""), glob)).collect();
+        inputs.extend(copied.iter().map(|dir| below(dir, "*".to_owned())));
         for path in &all {
             let is_input = copied.iter().any(|above| path.starts_with(above)) || is_read_by_build(path, &described);
+            let is_counted = is_input || may_have_version(path, &all);
+            inputs.extend(is_counted.then(|| Observation::new(Aspect::Content, path_text(path))));
             if is_input {
                 frame(&mut hasher, path.as_os_str().as_encoded_bytes());
                 hash_file(&mut hasher, &root.join(path))?;
-            } else if may_have_version(path, &all) {
+            } else if is_counted {
                 frame(&mut hasher, path.as_os_str().as_encoded_bytes());
                 let text = text(path);
                 let sets_version = |line: &&str| line.trim_start_matches('_').to_lowercase().starts_with("version");
@@ -53,7 +65,7 @@ impl Tree {
                 files.push(path.clone());
             }
         }
-        Ok(Self { root: root.to_owned(), files, digest: hasher.finalize() })
+        Ok(Self { root: root.to_owned(), files, digest: hasher.finalize(), inputs })
     }
 }
 

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use proto::job::StartFailure;
+use proto::reuse::trace::{TRACE_COMMAND, TRACE_VARIABLE};
 use rustix::fs::{Access, FallocateFlags, access, fallocate};
 use rustix::io::Errno;
 
@@ -18,6 +19,7 @@ use super::launch::{Launch, LaunchStep, Stack, launch};
 use crate::place::{ROOT, real};
 use crate::process::{now_ticks, read_row};
 use crate::protocol::{Account, LOG_MODE, MARKER, Output, ProcessId, Rights, StartOrder, TEXT_MAX, UMASK_VARIABLE};
+use crate::session::OWN_PROGRAM;
 
 /// Search path if the environment of the order has no `PATH`. `execvp` uses the same one.
 const PATH_DEFAULT: &str = "/bin:/usr/bin";
@@ -97,7 +99,9 @@ impl Spawner {
         let stdout = place.log.or(stdout.as_ref().map(File::as_fd)).unwrap_or(null);
         // A server belongs to no attempt. Its jobs write their own markers over this one.
         let marker = if place.server_socket.is_some() { "-".repeat(MARKER_ROOM) } else { order.attempt.to_string() };
+        let is_job = place.server_socket.is_none() && place.session_socket.is_none();
         let texts = Texts::of(order, &programs, &marker, mounted)
+            .map(|texts| if is_job && order.env.contains_key(TRACE_VARIABLE) { texts.traced() } else { texts })
             .map_err(|_| system("the command or environment contains a zero byte"))?;
         // The engine of a container needs the real file system, and programs that gain privileges.
         let none = Confinement::default();
@@ -145,6 +149,13 @@ struct Texts {
 }
 
 impl Texts {
+    /// Lets this program start the tracer, and then execute the job's program in the same process.
+    fn traced(self) -> Self {
+        let text = |text: &str| CString::new(text).expect("constants have no zero byte");
+        let start = [text("fnode"), text(TRACE_COMMAND)].into_iter().chain(self.programs).chain([text("--")]);
+        Self { programs: vec![text(OWN_PROGRAM)], arguments: start.chain(self.arguments).collect(), ..self }
+    }
+
     fn of(order: &StartOrder, programs: &[PathBuf], marker: &str, mounted: Option<&Path>) -> Result<Self, NulError> {
         let path = |path: &Path| CString::new(path.as_os_str().as_bytes());
         let variables =

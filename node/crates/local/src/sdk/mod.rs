@@ -18,7 +18,7 @@ use bytecode::Compiler;
 use exec::file_stats::{self, FileStats};
 
 /// They run at the start of Python in jobs. They are not installed, because the first would replace a user's own.
-const STARTUP_MODULES: [&str; 2] = ["sitecustomize.py", "_fnode_packages.py"];
+const STARTUP_MODULES: [&str; 3] = ["sitecustomize.py", "_fnode_packages.py", "_fnode_trace.py"];
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);

@@ -62,6 +62,7 @@ pub(super) async fn details(node: &NodeHandle, stored: StoredPipeline) -> Result
         steps(&handle, &read, &known)?.into_iter().map(|step| in_detail(&handle, step)).collect::<Result<Vec<_>, _>>()
     })
     .await?;
+    steps.iter_mut().flat_map(|step| &mut step.job).try_for_each(|job| crate::reasons::add_cache_note(node, job))?;
     for step in steps.iter_mut().filter(|step| matches!(step.state, StepStatus::Queued | StepStatus::Running)) {
         add_reasons(node, step.job.as_mut_slice(), &view, &names).await?;
         step.reason = step.job.as_ref().map(|job| job.reason.clone()).unwrap_or_default();

@@ -1,19 +1,19 @@
-//! What `--files` and `--cache` mean for a submission: a smaller bundle, and no inputs that a key cannot contain.
+//! What `--files` and `--cache` mean for a submission: a smaller bundle, and no inputs that go unnoticed.
 
 use api::error::ErrorBody;
-use api::submit::SubmitRequest;
+use api::submit::{Choices, SubmitRequest};
 use daemon::{NodeError, NodeHandle};
 use local::selection::{Selection, words};
 use proto::blob::FileKind;
-use proto::reuse::{leaving_link, obstacle};
+use proto::feature::Feature;
+use proto::reuse::obstacle;
+use proto::reuse::untraced::{is_outside, named_outside, obstacle_to_tracing};
 use proto::{GroupSpec, Manifest};
 
 use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 
-const AS_DATASET: &str = "add the data with fnode dataset add and use --dataset, or leave out --cache";
-/// Directories that have programs or devices, and no data.
-const OF_SYSTEM: [&str; 6] = ["/dev/", "/proc/", "/sys/", "/bin/", "/usr/bin/", "/usr/local/bin/"];
+const AS_DATASET: &str = "add the data with fnode dataset add and use --dataset, or run it without the cache";
 /// In code, a path below one of these is no route of a server, even if this node lacks the directory.
 const USUAL_MOUNTS: [&str; 8] = ["data", "datasets", "scratch", "nfs", "gpfs", "lustre", "shared", "Users"];
 /// The files that are searched for paths, and the maximum of their number and of each size.
@@ -54,17 +54,11 @@ pub(super) fn fit_to_cache(node: &NodeHandle, spec: &mut GroupSpec, files: Optio
         return Ok(());
     }
     let refuse = |what: String, hint| Err(ErrorBody::bad_input(format!("--cache cannot see {what}"), hint));
-    if let Some(path) = spec.requirement.data.first() {
-        return refuse(format!("whether --data {path} has changed"), AS_DATASET);
+    let outside = named_outside(spec, files.unwrap_or(&Manifest::default()));
+    if let Some((input, why)) = outside.as_ref().zip(why_untraced(spec)) {
+        return refuse(format!("whether {input} has changed, because the job {why}"), AS_DATASET);
     }
-    if let Some(link) = files.and_then(leaving_link) {
-        return refuse(format!("the target of the link {link}, which leads out of the directory"), AS_DATASET);
-    }
-    let arguments =
-        spec.command.iter().skip(1).filter(|word| spec.image.is_none() && !word.contains(char::is_whitespace));
-    if let Some(path) = arguments.filter_map(|word| word.rsplit('=').next()).find(|word| is_outside(word)) {
-        return refuse(format!("{path}, which is outside of the job's directory"), AS_DATASET);
-    }
+    Feature::Tracing.require(&mut spec.requirement, outside.is_some());
     if let Some(image) = proto::image::of(spec).filter(|it| it.manifest.is_empty() && !it.name.contains("@sha256:")) {
         return refuse(
             format!("which image {} a node will pull", image.name),
@@ -72,20 +66,17 @@ pub(super) fn fit_to_cache(node: &NodeHandle, spec: &mut GroupSpec, files: Optio
         );
     }
     if spec.env.contains_key(objects::VARIABLES[0]) {
-        return Err(ErrorBody::bad_input("a reused job writes no archive", "leave out --archive or --cache"));
+        return Err(ErrorBody::bad_input(
+            "a reused job writes no archive",
+            "leave out --archive, or run it without the cache",
+        ));
     }
     spec.edit_options(|options| options.cache_trust = node.cache().trusted_users());
     Ok(())
 }
 
-/// Whether a word looks like the path of data on a node.
-fn is_outside(word: &str) -> bool {
-    let in_home =
-        word.split_once('/').filter(|(first, _)| first.starts_with('~') || ["$HOME", "${HOME}"].contains(first));
-    let rest = word.strip_prefix('/').or(in_home.map(|it| it.1));
-    rest.is_some_and(|rest| {
-        rest.starts_with(|c: char| c.is_alphanumeric() || c == '.') && rest.contains(char::is_alphabetic)
-    }) && !OF_SYSTEM.iter().any(|start| word.starts_with(start))
+fn why_untraced(spec: &GroupSpec) -> Option<&'static str> {
+    obstacle_to_tracing(spec, Choices::of(&spec.env).is_untraced)
 }
 
 /// The first paths outside of a job that its code names. Blocks.
@@ -109,6 +100,8 @@ pub(super) async fn warning(node: &NodeHandle, spec: &GroupSpec) -> Option<Strin
     if let Some(why) = obstacle(spec) {
         return Some(format!("--cache has no effect, because {why}"));
     }
+    // A trace shows what a job really reads, so only an untraced one needs these guesses.
+    why_untraced(spec)?;
     let sweep = proto::sweep::Definition::of(spec).map(|it| proto::version::to_text(&it));
     // The packages beside the program count.
     let is_surveyed = spec.command.first().is_some_and(|program| program.contains("/bin/python"));

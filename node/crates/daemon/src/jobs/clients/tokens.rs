@@ -52,6 +52,15 @@ impl JobTokens {
         }
     }
 
+    /// Whether a job reaches the API of this node on this port.
+    pub(crate) fn is_api_port(&self, port: u16) -> bool {
+        self.uri.ends_with(&format!(":{port}"))
+    }
+
+    pub(crate) fn is_gateway_port(&self, port: u16) -> bool {
+        spawn::lock(&self.gateway).is_some_and(|gateway| gateway.port() == port)
+    }
+
     /// The secret by which the shell of `job` knows this node.
     pub(crate) fn shell_key(&self, job: JobId) -> String {
         self.sign(&format!("shell {job}")).to_hex().to_string()

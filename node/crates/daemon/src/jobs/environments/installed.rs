@@ -79,8 +79,7 @@ pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
     let answers = pythons.map(|python| python.map(|python| ask_python(jobs, python)).unwrap_or_default());
     let mut found = BTreeSet::from([std::env::consts::ARCH.to_owned()]);
     found.extend(answers.iter().flat_map(|answer| contents(answer, is_exact)));
-    let home = account.as_ref().map_or(&jobs.own_home, |it| &it.home).clone();
-    let home = home.or_else(|| crate::jobs::attempt::homes::kept(&jobs.context.home, user, account.as_ref()));
+    let home = home_of(jobs, user);
     found.extend(home.iter().filter(|_| !is_exact).flat_map(|home| packages::packages(&home.join(".local"))));
     // The program may be in an environment of its user, so the node must not run it.
     found.extend(Path::new(program).ancestors().nth(2).into_iter().flat_map(packages::packages));
@@ -92,6 +91,24 @@ pub(super) fn of_node(jobs: &Jobs, key: &str) -> Vec<String> {
         digest(&Vec::from_iter(both))
     });
     vec![substitute.unwrap_or(own)]
+}
+
+/// The home directory that a job of `user` gets on this node. Blocks.
+pub(crate) fn home_of(jobs: &Jobs, user: &str) -> Option<PathBuf> {
+    let account = jobs.accounts.of(user);
+    let home = account.as_ref().map_or(&jobs.own_home, |it| &it.home).clone();
+    home.or_else(|| crate::jobs::attempt::homes::kept(&jobs.context.home, user, account.as_ref()))
+}
+
+/// The entries of `sys.path` in the Pythons whose packages [`of_node`] compares. Blocks.
+pub(crate) fn compared_directories(jobs: &Jobs, spec: &GroupSpec) -> Vec<String> {
+    let interpreter = |is_for_others| jobs.environments.interpreter(&spec.requirement.python, is_for_others).ok();
+    let pythons = match spec.requirement.python.as_str() {
+        "" => [Some("python3".into()), jobs.accounts.are_used().then(|| interpreter(true)).flatten()],
+        _ => [false, jobs.accounts.are_used()].map(interpreter),
+    };
+    let answers = Vec::from_iter(pythons.into_iter().flatten().map(|python| ask_python(jobs, python)));
+    answers.iter().flat_map(|answer| answer.lines().skip(1)).map(str::to_owned).collect()
 }
 
 /// Whether the job's list of packages allows no other versions than the `installed` ones. Blocks.
@@ -160,7 +177,7 @@ impl InstalledSurvey {
 }
 
 /// The reachable nodes. With `spec`, only those that could run its jobs if they were idle.
-async fn connected(jobs: &Jobs, spec: Option<&GroupSpec>) -> Result<Vec<NodeId>, NodeError> {
+pub(crate) async fn connected(jobs: &Jobs, spec: Option<&GroupSpec>) -> Result<Vec<NodeId>, NodeError> {
     let mut view = jobs.context.event_loop.view().await?;
     view.nodes.retain(|&node, seen| {
         let is_called = |name: &String| seen.advert.as_ref().is_some_and(|advert| advert.is_called(node, name));

@@ -128,6 +128,31 @@ async fn ask(
     PeerCall::environment(question).within(limit).send(&jobs.context, node).await.ok()
 }
 
+/// What an attempt with its files in `work` asks for.
+pub(crate) fn request_of(
+    jobs: &Jobs,
+    run: &LocalAttempt,
+    wanted: &EnvironmentSpec,
+    work: &Path,
+) -> Result<EnvironmentRequest, StartFailure> {
+    // A link of the bundle could lead to a file that only the node may read.
+    let file = job_files::JobDirectory::open(work).and_then(|dir| dir.read(&proto::blob::os_path(&wanted.path)));
+    let bytes = file.and_then(|file| std::fs::read(job_files::path_of(&file))).map_err(|error| system(&error))?;
+    let is_layered = wanted.rule != EnvironmentRule::Exact;
+    let is_project = Feature::Projects.is_required(&run.spec.requirement) || run.spec.options.extras.is_some();
+    let mut variables = run.spec.env.clone();
+    variables.retain(|name, _| is_build_variable(name));
+    variables.extend(run.spec.options.build_env.clone().unwrap_or_default());
+    let extras = run.spec.options.extras.clone().unwrap_or_default();
+    Ok(EnvironmentRequest {
+        python: wanted.python.clone(),
+        is_layered,
+        is_project,
+        wishes: BuildWishes { extras, variables, pins: Vec::new() },
+        ..request(jobs, &run.spec.user, &wanted.path, bytes, work)
+    })
+}
+
 /// Builds the Python environment of the job. `None` if the job must use the node's own Python.
 async fn build(
     jobs: &Arc<Jobs>,
@@ -135,23 +160,8 @@ async fn build(
     wanted: &EnvironmentSpec,
     work: &Path,
 ) -> Result<Option<Arc<Environment>>, StartFailure> {
-    let (rule, user) = (wanted.rule, &run.spec.user);
-    // A link of the bundle could lead to a file that only the node may read.
-    let file = job_files::JobDirectory::open(work).and_then(|dir| dir.read(&proto::blob::os_path(&wanted.path)));
-    let bytes = file.and_then(|file| std::fs::read(job_files::path_of(&file))).map_err(|error| system(&error))?;
-    let is_layered = rule != EnvironmentRule::Exact;
-    let is_project = Feature::Projects.is_required(&run.spec.requirement) || run.spec.options.extras.is_some();
-    let mut variables = run.spec.env.clone();
-    variables.retain(|name, _| is_build_variable(name));
-    variables.extend(run.spec.options.build_env.clone().unwrap_or_default());
-    let extras = run.spec.options.extras.clone().unwrap_or_default();
-    let request = EnvironmentRequest {
-        python: wanted.python.clone(),
-        is_layered,
-        is_project,
-        wishes: BuildWishes { extras, variables, pins: Vec::new() },
-        ..request(jobs, user, &wanted.path, bytes, work)
-    };
+    let rule = wanted.rule;
+    let request = request_of(jobs, run, wanted, work)?;
     let log = crate::jobs::attempt::layout::log_path(&run.context.home, run.attempt);
     let failure_kept = if rule == EnvironmentRule::Lenient { OPTIONAL_FAILURE_KEPT } else { Duration::ZERO };
     match ensure_as_first_run(jobs, run, request, (&log, failure_kept)).await {

@@ -95,7 +95,8 @@ enum AttemptStage {
 
 /// Reports the end of an attempt. Its last metrics come first: whoever sees the end also sees all results.
 fn report_end(collected: Collected, reports: &mut Vec<TaskReport>) {
-    let Collected { finished, inline, update } = collected;
+    let Collected { finished, inline, update, trace } = collected;
+    reports.extend(trace.map(|trace| TaskReport::Input(Input::Tracked(trace.event()))));
     reports.extend(update.map(TaskReport::Tracked));
     reports.push(TaskReport::Input(Input::Ended { finished, inline }));
 }

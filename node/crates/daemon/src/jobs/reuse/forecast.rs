@@ -65,7 +65,7 @@ async fn look_up(
     ids: &mut Vec<String>,
     found: &mut Source,
 ) -> Result<(ForecastAction, String), NodeError> {
-    let (mut search, mut misses) = (ResultSearch::begin(jobs, keys.spec).await?, Vec::new());
+    let (mut search, mut misses) = (ResultSearch::begin(jobs, keys).await?, Vec::new());
     let members: Vec<Member> = keys.spec.members().take(LOOKED_UP_MAX).collect();
     for member in members {
         match search.find(JobId { group, member }, &keys.of(member, None)).await? {

@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proto::blob::FileKind;
-use proto::codec::encode_body;
+use proto::codec::{encode_body, from_text};
+use proto::directory::{ORDER_FILE, is_of_editor};
 use proto::pipeline::{Condition, Plan, job_inputs};
-use proto::reuse::{DIFF_FILE, JobKey, leaving_link, obstacle};
+use proto::reuse::observation::SubmittedFiles;
+use proto::reuse::{CIRCUMSTANCES, DIFF_FILE, JobKey, is_source, leaving_link, obstacle};
 use proto::sweep::{Definition, TrialPlan};
 use proto::version::Pattern;
 use proto::{ContentId, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
 
 use super::services::UsedServices;
+use super::traces::KnownAnswers;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::prepare::steps::{self, Source};
 use crate::replication::secret_copies::named_secrets;
 
-/// Files with these endings, or without one, are searched for the names of variables.
-const CODE_ENDINGS: &str = "py ipynb sh bash zsh sbatch slurm r jl m pl rb lua js ts c cc cpp cu h rs go java scala mk smk nf yaml yml toml cfg ini env";
 const CODE_BYTES_MAX: u64 = 1 << 20;
 
 /// Why a group has no keys.
@@ -44,7 +45,10 @@ pub(super) type Foreseen = BTreeMap<GroupId, Option<Source>>;
 pub(super) struct GroupKeys<'a> {
     group: GroupId,
     pub(super) spec: &'a GroupSpec,
+    pub(super) files: SubmittedFiles,
+    /// The optional variables that any of its files names.
     named: BTreeSet<&'static str>,
+    pub(super) answers: KnownAnswers,
     /// The parts that all jobs of the group have in common.
     parts: Vec<(String, ContentId)>,
 }
@@ -58,11 +62,12 @@ impl<'a> GroupKeys<'a> {
     ) -> Result<Self, NoKey> {
         check_condition(jobs, spec, foreseen).await?;
         obstacle(spec).map_or(Ok(()), |why| Err(NoKey::Never(why.to_owned())))?;
-        let files = code(jobs, spec).await?;
-        let (named, services) = circumstances(jobs, spec, &files).await?;
-        let mut keys = Self { group, spec, named, parts: Vec::new() };
-        services.revisions().for_each(|it| keys.add("the services".to_owned(), &it));
-        keys.add(JobKey::CODE.to_owned(), &files);
+        let files = submitted(jobs, spec).await?;
+        let code = code(&files);
+        let (named, services) = circumstances(jobs, spec, &code).await?;
+        let mut keys = Self { group, spec, files, named, answers: KnownAnswers::default(), parts: Vec::new() };
+        services.revisions().for_each(|it| keys.add(JobKey::SERVICES.to_owned(), &it));
+        keys.add(JobKey::CODE.to_owned(), &code);
         for name in &spec.secrets {
             // Each value has a random id. The value of the job's node replaces that of the submitter's node.
             jobs.replication.publish_secrets().await?;
@@ -94,6 +99,11 @@ impl<'a> GroupKeys<'a> {
         self.parts.push((name, ContentId::of(&encode_body(value))));
     }
 
+    /// The parts of a key that count if all files of the group do.
+    pub(super) fn whole(&self, key: &JobKey) -> JobKey {
+        key.counting(|name| self.named.contains(name))
+    }
+
     pub(super) fn of(&self, member: Member, plan: Option<TrialPlan>) -> JobKey {
         let mut spec = self.spec.clone();
         if let (Some(sweep), Member::Index(number)) = (Definition::of(&spec), member) {
@@ -106,15 +116,20 @@ impl<'a> GroupKeys<'a> {
     }
 }
 
-async fn manifest(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest, NodeError> {
+pub(super) async fn manifest(jobs: &Jobs, id: Option<ContentId>) -> Result<Manifest, NodeError> {
     let Some(id) = id else { return Ok(Manifest::default()) };
     jobs.replication.fetch_manifest(id).await
 }
 
-/// The files of a job that count.
-pub(super) async fn code(jobs: &Jobs, spec: &GroupSpec) -> Result<Manifest, NodeError> {
+/// The files that count for a job without a trace.
+pub(super) fn code(all: &SubmittedFiles) -> Manifest {
+    let mut files = all.manifest.clone();
+    files.files.retain(|file| file.path != DIFF_FILE && !is_of_editor(&file.path));
+    files
+}
+
+pub(super) async fn submitted(jobs: &Jobs, spec: &GroupSpec) -> Result<SubmittedFiles, NodeError> {
     let mut files = manifest(jobs, spec.bundle.map(|it| it.manifest)).await?;
-    files.files.retain(|file| file.path != DIFF_FILE && !proto::directory::is_of_editor(&file.path));
     // As for an environment, the last tag counts, and not the commits after it.
     let description = files.files.iter_mut().find(|file| file.path == exec::environment::DESCRIPTION_FILE);
     if let Some(FileKind::File { content, size, .. }) = description.map(|file| &mut file.kind) {
@@ -124,32 +139,35 @@ pub(super) async fn code(jobs: &Jobs, spec: &GroupSpec) -> Result<Manifest, Node
             (*content, *size) = (ContentId::of(tag), u64::from(distance == b"0"));
         }
     }
-    Ok(files)
+    let mut order = None;
+    if let Some((content, size)) = crate::bundle::file(&files, ORDER_FILE) {
+        jobs.replication.fetch_blob(content, size).await?;
+        order = from_text(&String::from_utf8_lossy(&jobs.context.blobs.read_small(content, size)?));
+    }
+    Ok(SubmittedFiles::new(files, order.unwrap_or_default()))
 }
 
-/// The variables of the node and the services that the code in `files` names.
-async fn circumstances(
+/// The optional variables and the services that a job, or the code in `files`, names.
+pub(super) async fn circumstances(
     jobs: &Jobs,
     spec: &GroupSpec,
     files: &Manifest,
 ) -> Result<(BTreeSet<&'static str>, UsedServices), NodeError> {
     let mut services = UsedServices::read(&jobs.context.store)?;
     spec.command.iter().chain(spec.env.values()).chain([&spec.params_json]).for_each(|text| services.search(text));
-    let is_code = |path: &str| {
-        let ending = std::path::Path::new(path).extension();
-        ending.is_none_or(|ending| CODE_ENDINGS.split(' ').any(|known| ending.eq_ignore_ascii_case(known)))
-    };
-    let texts = files.files.iter().filter_map(|file| match file.kind {
-        FileKind::File { content, size, .. } if size <= CODE_BYTES_MAX && is_code(&file.path) => Some((content, size)),
+    let texts = files.files.iter().filter(|file| is_source(file)).filter_map(|file| match file.kind {
+        FileKind::File { content, size, .. } => Some((content, size)),
         _ => None,
     });
+    // The user has set these on purpose.
+    let given = CIRCUMSTANCES.into_iter().filter(|name| spec.env.contains_key(*name));
+    let mut named: BTreeSet<_> = JobKey::named_by(spec).into_iter().chain(given).collect();
     let (texts, blobs) = (texts.collect::<Vec<_>>(), jobs.context.blobs.clone());
     jobs.replication.fetch_blobs(&texts, |_| ()).await?;
     blocking(move || {
-        let mut named = BTreeSet::new();
         for (content, _) in texts {
             let text = String::from_utf8_lossy(&blobs.read_small(content, CODE_BYTES_MAX)?).into_owned();
-            named.extend(JobKey::circumstances_in(&text));
+            named.extend(JobKey::named_in(&text));
             services.search(&text);
         }
         Ok((named, services))

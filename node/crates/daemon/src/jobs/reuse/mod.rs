@@ -1,10 +1,15 @@
 //! Finds the results of equal jobs for the coordinator. `keys.rs` computes what must be equal, `search.rs` looks for
-//! such jobs, and `forecast.rs` does both for a dry run. The rules are in `proto::reuse`.
+//! such jobs, and `forecast.rs` does both for a dry run. On a worker, `recording.rs` stores what a job has read. The
+//! rules are in `proto::reuse`.
 
 mod forecast;
 mod keys;
+mod misses;
+pub(crate) mod outside;
+pub(crate) mod recording;
 mod search;
 mod services;
+mod traces;
 
 use std::sync::Arc;
 
@@ -68,7 +73,7 @@ async fn advance(
     if attempts.is_empty() {
         return Ok(claiming);
     }
-    let mut search = ResultSearch::begin(jobs, keys.spec).await?;
+    let mut search = ResultSearch::begin(jobs, keys).await?;
     for attempt in attempts {
         let (job, record) = (attempt.job, jobs.context.job(attempt.job)?.unwrap_or_default());
         let (key, own) = (keys.of(job.member, plan(jobs, job)?), ReuseStage::of(&record).map(|it| it.0));
@@ -88,7 +93,7 @@ async fn advance(
         let next = ReuseStage::next(job, own, &twins);
         events.extend(own.is_none().then(|| search::listing(job, &key)).into_iter().flatten());
         events.extend((own != Some(next)).then(|| next.event(job, &record, why)));
-        events.extend((next == ReuseStage::Runs).then(|| search::as_latest(job, keys.spec)).into_iter().flatten());
+        events.extend((next == ReuseStage::Runs).then(|| misses::as_latest(job, keys.spec)).into_iter().flatten());
         claiming.extend((next == ReuseStage::Claims).then_some(attempt));
     }
     jobs.context.event_loop.write_all(events).await.map(|()| claiming)

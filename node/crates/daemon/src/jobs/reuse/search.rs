@@ -3,27 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::codec::encode_body;
+use api::submit::Choices;
 use proto::event::Event;
 use proto::fields::{INSTALLED, UNREUSABLE};
 use proto::output_replication::JobArtifacts;
-use proto::people::{Actor, Level, PEOPLE, Policy};
 use proto::record::{JobRecord, Record, RecordKey};
+use proto::reuse::trace::TraceSummary;
+use proto::reuse::untraced::{doubt, named_outside};
 use proto::reuse::{JobKey, ReuseStage};
-use proto::{Collection, ContentId, GroupSpec, JobId, JobState};
+use proto::{Collection, GroupSpec, JobId, JobState};
 
+use super::keys::GroupKeys;
+use super::misses::{self, ReadableJobs};
+use super::outside::OutsideSurvey;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::environments::installed::InstalledSurvey;
 
 /// For each [`JobKey::shelf`], the ids of the jobs that have found no result.
 const JOBS: Collection<String> = Collection::plain("reuse/jobs");
-/// The last job that has run with a name or with a command. Explanations compare with it.
-const LATEST: Collection<JobId> = Collection::plain("reuse/latest");
 /// Maximum time for a node to say whether it has the files of a result.
 const HOLDINGS_MAX: Duration = Duration::from_secs(10);
-/// Maximum number of parts or files that a reason names.
-const NAMED_MAX: usize = 4;
 
 pub(super) const USES_VERSIONS: &str = "has added a version, changed one, or used one without --dataset or --model";
 
@@ -36,17 +36,10 @@ pub(super) enum Finding {
     },
 }
 
-/// The events after which others find `job`.
-pub(super) fn listing(job: JobId, key: &JobKey) -> [Event; 2] {
-    [key.event(job), JOBS.of(key.shelf()).put(job, &String::new())]
-}
-
-pub(super) fn as_latest(job: JobId, spec: &GroupSpec) -> [Event; 2] {
-    families(spec).map(|family| LATEST.put(family, &job))
-}
-
-fn families(spec: &GroupSpec) -> [String; 2] {
-    [encode_body(&(&spec.project, &spec.name)), encode_body(&spec.command)].map(|it| ContentId::of(&it).short())
+/// The events after which others find `job`. Nodes of 0.4.0 look only under the whole key.
+pub(super) fn listing(job: JobId, key: &JobKey) -> [Event; 3] {
+    let list = |key: &JobKey| JOBS.of(key.shelf()).put(job, &String::new());
+    [key.event(job), list(key), list(&key.base())]
 }
 
 /// The stage of an equal job, unless it has ended, or may not start although a job of `spec` could.
@@ -94,29 +87,51 @@ async fn is_slower(jobs: &Jobs, (twin, theirs): (JobId, &GroupSpec), spec: &Grou
     Ok(!is_prepared && !view.preparing.contains_key(&twin))
 }
 
+/// How a listed job compares with a new one, as far as its record shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Likeness {
+    Equal,
+    /// Only files that it has observed differ.
+    OtherFiles,
+    Other,
+}
+
 /// A search for the jobs of one group.
 pub(super) struct ResultSearch<'a> {
     jobs: &'a Arc<Jobs>,
+    keys: &'a GroupKeys<'a>,
     spec: &'a GroupSpec,
-    policy: Policy,
+    readers: ReadableJobs<'a>,
     installed: InstalledSurvey,
+    outside: OutsideSurvey,
 }
 
 impl<'a> ResultSearch<'a> {
     /// It sees all that the connected nodes have written until now.
-    pub(super) async fn begin(jobs: &'a Arc<Jobs>, spec: &'a GroupSpec) -> Result<Self, NodeError> {
+    pub(super) async fn begin(jobs: &'a Arc<Jobs>, keys: &'a GroupKeys<'a>) -> Result<Self, NodeError> {
         jobs.replication.catch_up().await?;
-        let policy = Policy::read(&jobs.context.cluster.0.to_string(), &PEOPLE.all(&jobs.context.store)?);
-        Ok(Self { jobs, spec, policy, installed: InstalledSurvey::default() })
+        let readers = ReadableJobs::new(jobs, keys.spec)?;
+        let installed = InstalledSurvey::default();
+        Ok(Self { jobs, keys, spec: keys.spec, readers, installed, outside: OutsideSurvey::default() })
     }
 
-    /// `None` if the job was deleted, or the user may not read it. No reason mentions such a job.
-    fn readable(&self, job: JobId) -> Result<Option<(Arc<GroupSpec>, JobRecord)>, NodeError> {
-        let actor = Actor { project: self.spec.origin.only_project.clone(), ..Actor::user(&self.spec.user) };
-        let group = self.jobs.context.group(job.group)?.filter(|it| !it.marks.deleted);
-        let spec = group.and_then(|it| it.submitted).map(|it| it.spec);
-        let spec = spec.filter(|it| self.policy.check(&actor, &it.project, Level::Read).is_ok());
-        Ok(spec.zip(self.jobs.context.job(job)?.filter(|it| !it.marks.deleted)))
+    async fn compare(&self, key: &JobKey, record: &JobRecord) -> Likeness {
+        let Some(theirs) = JobKey::of(record).filter(|_| proto::reuse::origin(record).is_none()) else {
+            return Likeness::Other;
+        };
+        let has_equal_files = || self.keys.whole(key) == self.keys.whole(&theirs);
+        let by_whole_key = || if has_equal_files() { Likeness::Equal } else { Likeness::Other };
+        let Some(trace) = TraceSummary::of(record).filter(|trace| trace.doubt.is_none()) else { return by_whole_key() };
+        if key.beside(&trace) != theirs.beside(&trace)
+            || (Choices::of(&self.spec.env).is_untraced && !has_equal_files())
+        {
+            return Likeness::Other;
+        }
+        match self.keys.answers.agree(self.jobs, &self.keys.files, &trace).await {
+            Some(true) => Likeness::Equal,
+            Some(false) => Likeness::OtherFiles,
+            None => by_whole_key(),
+        }
     }
 
     /// The newest result counts, so a rerun replaces an earlier one.
@@ -125,12 +140,22 @@ impl<'a> ResultSearch<'a> {
         if self.spec.options.cache == Some(false) {
             return Ok(Finding::Nothing { twins, why: "it was asked to run again".to_owned() });
         }
-        let listed = JOBS.of(key.shelf()).by_id::<JobId, _>(&self.jobs.context.store)?;
+        let mut listed = JOBS.of(key.shelf()).by_id::<JobId, _>(&self.jobs.context.store)?;
+        listed.extend(JOBS.of(key.base().shelf()).by_id::<JobId, _>(&self.jobs.context.store)?);
+        let mut near = Vec::new();
+        self.outside.begin_job();
         for other in listed.into_keys().rev().filter(|&other| other != job) {
+            match self.compare(key, &self.jobs.context.job(other)?.unwrap_or_default()).await {
+                Likeness::Equal => {}
+                likeness => {
+                    near.extend((likeness == Likeness::OtherFiles).then_some(other));
+                    continue;
+                }
+            }
             // This comes first, so that a job which ends meanwhile is either a twin or a result.
             let stage = stage_of_twin(self.jobs, self.spec, other).await?;
-            let Some((theirs, record)) = self.readable(other)? else { continue };
-            if JobKey::of(&record).as_ref() != Some(key) || proto::reuse::origin(&record).is_some() {
+            let Some((theirs, record)) = self.readers.get(other)? else { continue };
+            if self.compare(key, &record).await != Likeness::Equal {
                 continue;
             }
             let trusted = self.spec.options.cache_trust.as_ref();
@@ -145,14 +170,18 @@ impl<'a> ResultSearch<'a> {
                     why.or(stage.is_none().then(|| format!("the equal job {other} cannot start, or is being stopped")));
                 continue;
             } else if let Some(flaw) = self.flaw(other, &record).await? {
-                flaw.to_owned()
+                flaw
+            } else if let Some(change) = self.outside.change(self.jobs, self.spec, (other, &record)).await? {
+                why.get_or_insert(change);
+                continue;
             } else {
                 return Ok(Finding::Result(other, Box::new(record)));
             };
             why.get_or_insert(format!("the equal job {other} {flaw}"));
         }
         twins.retain(|_| !is_futile);
-        Ok(Finding::Nothing { twins, why: if let Some(why) = why { why } else { self.difference(key).await? } })
+        let why = if let Some(why) = why { why } else { misses::explain(&self.readers, self.keys, key, &near).await? };
+        Ok(Finding::Nothing { twins, why })
     }
 
     /// What a job has done that a key does not show, or that a hit would not repeat.
@@ -164,12 +193,24 @@ impl<'a> ResultSearch<'a> {
     }
 
     /// Why the result of a job that has ended cannot be used.
-    async fn flaw(&mut self, job: JobId, record: &JobRecord) -> Result<Option<&'static str>, NodeError> {
+    async fn flaw(&mut self, job: JobId, record: &JobRecord) -> Result<Option<String>, NodeError> {
+        if let Some(flaw) = self.flaw_of_result(job, record).await? {
+            return Ok(Some(flaw.to_owned()));
+        }
+        let is_observed = TraceSummary::of(record).is_some_and(|trace| trace.doubt.is_none());
+        let unseen = named_outside(self.spec, &self.keys.files.manifest).filter(|_| !is_observed);
+        let cause = doubt(record).map(|why| format!(" (it {why})")).unwrap_or_default();
+        Ok(unseen.map(|input| format!("has no complete trace{cause}, so a change of {input} would go unnoticed")))
+    }
+
+    async fn flaw_of_result(&mut self, job: JobId, record: &JobRecord) -> Result<Option<&'static str>, NodeError> {
         if record.state() != JobState::Completed || record.counted().is_none_or(|(_, it)| it.finished.is_none()) {
             return Ok(Some("has not succeeded"));
         }
         // The record has the key and the packages of only one copy, and the two may have had other inputs.
-        if record.rival_success().is_some() {
+        let is_of_other_copy =
+            |trace: TraceSummary| record.counted().is_some_and(|(key, _)| key.id(job) != trace.attempt);
+        if record.rival_success().is_some() || TraceSummary::of(record).is_some_and(is_of_other_copy) {
             return Ok(Some("has completed on both sides of an outage, with different outputs"));
         }
         if !self.installed.agrees(self.jobs, self.spec, record).await? {
@@ -185,36 +226,4 @@ impl<'a> ResultSearch<'a> {
         }
         Ok(Some("has its files on no node that can be reached"))
     }
-
-    /// How `key` differs from that of the most similar job.
-    async fn difference(&self, key: &JobKey) -> Result<String, NodeError> {
-        let mut similar = Vec::new();
-        for family in families(self.spec) {
-            if let Some(job) = LATEST.get(&self.jobs.context.store, family)?
-                && let Some((spec, record)) = self.readable(job)?
-            {
-                similar.extend(JobKey::of(&record).filter(|theirs| theirs != key).map(|theirs| (job, spec, theirs)));
-            }
-        }
-        let Some((job, spec, theirs)) = similar.iter().min_by_key(|it| key.differences(&it.2).len()) else {
-            return Ok("no equal job has run with the cache".to_owned());
-        };
-        let mut parts: Vec<String> = key.differences(theirs).into_iter().map(str::to_owned).collect();
-        if let Some(part) = parts.iter_mut().find(|part| *part == JobKey::CODE)
-            && let Ok(old) = super::keys::code(self.jobs, spec).await
-        {
-            // Only its own paths are named, because the other job may be erased later.
-            let new = super::keys::code(self.jobs, self.spec).await?.files;
-            let changed: Vec<String> =
-                new.into_iter().filter(|it| old.get(&it.path) != Some(it)).map(|it| it.path).collect();
-            *part =
-                format!("{part} ({})", if changed.is_empty() { "some are gone".to_owned() } else { listed(&changed) });
-        }
-        Ok(format!("it differs from job {job} in {}", listed(&parts)))
-    }
-}
-
-fn listed(names: &[String]) -> String {
-    let (first, rest) = names.split_at(names.len().min(NAMED_MAX));
-    first.join(", ") + &if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) }
 }

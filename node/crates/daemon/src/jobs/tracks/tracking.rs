@@ -393,6 +393,11 @@ pub(crate) fn store_bundle(
         let kind = FileKind::File { content, size, executable: false };
         files.push(ManifestFile { path: SERIES_FILE.to_owned(), kind });
     }
+    store_listed(blobs, files)
+}
+
+/// Like [`store_bundle`], for files that have their paths in the bundle.
+pub(crate) fn store_listed(blobs: &BlobStore, mut files: Vec<ManifestFile>) -> Result<Option<BundleRef>, BlobError> {
     if files.is_empty() {
         return Ok(None);
     }

@@ -1,0 +1,183 @@
+//! Says why a job has found no result: its first difference from the nearest one that its user may read.
+
+use std::sync::Arc;
+
+use api::submit::Choices;
+use proto::codec::encode_body;
+use proto::event::Event;
+use proto::people::{Actor, Level, PEOPLE, Policy};
+use proto::record::JobRecord;
+use proto::reuse::JobKey;
+use proto::reuse::observation::{Aspect, DifferenceKind, FileDifference};
+use proto::reuse::trace::{TraceSummary, observations};
+use proto::reuse::untraced::{doubt, obstacle_to_tracing};
+use proto::version::is_within;
+use proto::{Collection, ContentId, GroupSpec, JobId};
+
+use super::keys::{GroupKeys, code, manifest, submitted};
+use super::traces::read_list;
+use crate::error::NodeError;
+use crate::jobs::Jobs;
+use crate::jobs::prepare::steps::outputs;
+
+/// The last job that has run with a name or with a command.
+const LATEST: Collection<JobId> = Collection::plain("reuse/latest");
+/// Maximum number of parts or files that a reason names.
+const NAMED_MAX: usize = 4;
+/// The nearest result is chosen among this many of the newest.
+const COMPARED_MAX: usize = 8;
+/// The difference that is named is chosen among this many.
+const EXAMINED_MAX: usize = 100;
+
+/// The jobs that the user of a submission may read. No reason mentions any other.
+pub(super) struct ReadableJobs<'a> {
+    jobs: &'a Jobs,
+    policy: Policy,
+    actor: Actor,
+}
+
+impl<'a> ReadableJobs<'a> {
+    pub(super) fn new(jobs: &'a Jobs, spec: &GroupSpec) -> Result<Self, NodeError> {
+        let policy = Policy::read(&jobs.context.cluster.0.to_string(), &PEOPLE.all(&jobs.context.store)?);
+        Ok(Self { jobs, policy, actor: Actor { project: spec.origin.only_project.clone(), ..Actor::user(&spec.user) } })
+    }
+
+    /// `None` also if the job was deleted.
+    pub(super) fn get(&self, job: JobId) -> Result<Option<(Arc<GroupSpec>, JobRecord)>, NodeError> {
+        let group = self.jobs.context.group(job.group)?.filter(|it| !it.marks.deleted);
+        let spec = group.and_then(|it| it.submitted).map(|it| it.spec);
+        let spec = spec.filter(|it| self.policy.check(&self.actor, &it.project, Level::Read).is_ok());
+        Ok(spec.zip(self.jobs.context.job(job)?.filter(|it| !it.marks.deleted)))
+    }
+}
+
+pub(super) fn as_latest(job: JobId, spec: &GroupSpec) -> [Event; 2] {
+    families(spec).map(|family| LATEST.put(family, &job))
+}
+
+fn families(spec: &GroupSpec) -> [String; 2] {
+    [encode_body(&(&spec.project, &spec.name)), encode_body(&spec.command)].map(|it| ContentId::of(&it).short())
+}
+
+/// `near` are the results that differ only in files which they have observed, the newest first.
+pub(super) async fn explain(
+    readable: &ReadableJobs<'_>,
+    keys: &GroupKeys<'_>,
+    key: &JobKey,
+    near: &[JobId],
+) -> Result<String, NodeError> {
+    let mut compared = Vec::new();
+    for &job in near {
+        let Some((spec, record)) = readable.get(job)? else { continue };
+        match NearResult::compare(readable.jobs, keys, (job, &spec), record).await {
+            Ok(result) => compared.extend((!result.differences.is_empty()).then_some(result)),
+            Err(error) => {
+                tracing::info!(%job, %error, "cannot compare a submission with this job");
+                break;
+            }
+        }
+        if compared.len() == COMPARED_MAX || compared.last().is_some_and(|it| it.differences.len() == 1) {
+            break;
+        }
+    }
+    let why = match compared.into_iter().min_by_key(|it| it.differences.len()) {
+        Some(nearest) => nearest.describe(readable.jobs).await,
+        None => of_key(readable, keys, key).await?,
+    };
+    let untraced = obstacle_to_tracing(keys.spec, Choices::of(&keys.spec.env).is_untraced);
+    Ok(untraced.map_or_else(|| why.clone(), |cause| format!("{why}; all its files count, because it {cause}")))
+}
+
+/// A result that differs only in files which it has observed.
+struct NearResult {
+    job: JobId,
+    record: JobRecord,
+    differences: Vec<FileDifference>,
+    /// The submitted files that it has read.
+    read: Vec<String>,
+}
+
+impl NearResult {
+    async fn compare(
+        jobs: &Jobs,
+        keys: &GroupKeys<'_>,
+        (job, spec): (JobId, &GroupSpec),
+        record: JobRecord,
+    ) -> Result<Self, NodeError> {
+        let theirs = submitted(jobs, spec).await?;
+        let mut lists = Vec::new();
+        for (list, _) in TraceSummary::of(&record).iter().flat_map(|trace| trace.inside) {
+            lists.extend(read_list(jobs, list).await?);
+        }
+        let read = observations(&lists).filter(|it| it.aspect == Aspect::Content && theirs.contains(&it.path));
+        let differences = keys.files.differences(&theirs, observations(&lists));
+        Ok(Self { job, record, differences, read: read.map(|it| it.path).collect() })
+    }
+
+    async fn describe(&self, jobs: &Jobs) -> String {
+        // Without its outputs, only the advice is missing.
+        let made = manifest(jobs, outputs(&self.record)).await.unwrap_or_default();
+        let is_made = |path: &str| made.get(path).is_some() || !made.below(path).is_empty();
+        // The highest directory that has results and no inputs, or else the result itself.
+        let output_around = |path: &str| {
+            let directories = path.match_indices('/').map(|(at, _)| &path[..at]);
+            let has_no_input = |dir: &&str| self.read.iter().all(|read| !is_within(read, dir));
+            directories.filter(has_no_input).chain([path]).find(|it| is_made(it)).map(str::to_owned)
+        };
+        // A real edit says more than an earlier result does.
+        let first = self.differences.iter().take(EXAMINED_MAX).min_by_key(|it| output_around(&it.path).is_some());
+        let Some(FileDifference { kind, path }) = first else { return String::new() };
+        let how = match kind {
+            DifferenceKind::Content => "",
+            DifferenceKind::Missing => ", which had it",
+            DifferenceKind::New => ", which looked for it in vain",
+            DifferenceKind::Listed => ", which listed its directory",
+            DifferenceKind::Time => " in the order of modification times",
+        };
+        let others = self.differences.len() - 1;
+        let more = if others > 0 { format!(" (and {others} more)") } else { String::new() };
+        let advice =
+            output_around(path).map(|it| format!("; if it need not see its earlier output, use --writes {it}"));
+        format!("{path}{more} differs from job {}{how}{}", self.job, advice.unwrap_or_default())
+    }
+}
+
+/// How `key` differs from that of the most similar job.
+async fn of_key(readable: &ReadableJobs<'_>, keys: &GroupKeys<'_>, key: &JobKey) -> Result<String, NodeError> {
+    let mut similar = Vec::new();
+    for family in families(keys.spec) {
+        if let Some(job) = LATEST.get(&readable.jobs.context.store, family)?
+            && let Some((spec, record)) = readable.get(job)?
+            && let Some(theirs) = JobKey::of(&record)
+        {
+            let trace = TraceSummary::of(&record).filter(|it| it.doubt.is_none());
+            let trace = trace.filter(|_| !Choices::of(&keys.spec.env).is_untraced);
+            let counted = |key: &JobKey| trace.as_ref().map_or_else(|| keys.whole(key), |trace| key.beside(trace));
+            let parts = Vec::from_iter(counted(key).differences(&counted(&theirs)).into_iter().map(str::to_owned));
+            similar.extend((!parts.is_empty()).then_some((job, spec, record, parts)));
+        }
+    }
+    let Some((job, spec, record, mut parts)) = similar.into_iter().min_by_key(|it| it.3.len()) else {
+        return Ok("no equal job has run with the cache".to_owned());
+    };
+    let mut cause = String::new();
+    if let Some(part) = parts.iter_mut().find(|part| *part == JobKey::CODE)
+        && let Ok(old) = submitted(readable.jobs, &spec).await
+    {
+        let (old, new) = (code(&old), code(&keys.files));
+        let changed = new.files.iter().filter(|it| old.get(&it.path) != Some(it));
+        let gone = old.files.iter().filter(|it| new.get(&it.path).is_none());
+        *part = format!("{part} ({})", listed(&Vec::from_iter(changed.chain(gone).map(|it| it.path.clone()))));
+        let unfinished = record.outcome.is_none().then(|| "has not ended".to_owned());
+        cause = doubt(&record)
+            .or(unfinished)
+            .map(|why| format!("; all files count, because that job {why}"))
+            .unwrap_or_default();
+    }
+    Ok(format!("it differs from job {job} in {}{cause}", listed(&parts)))
+}
+
+fn listed(names: &[String]) -> String {
+    let (first, rest) = names.split_at(names.len().min(NAMED_MAX));
+    first.join(", ") + &if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) }
+}

@@ -1,0 +1,212 @@
+//! The worker's part of tracing: it tells the tracer which paths count, and stores the trace with the job's result.
+
+use std::io::{self, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+
+use api::submit::Choices;
+use exec::place::ROOT;
+use exec::protocol::{Ended, JobOrder, LOG_MODE};
+use proto::blob::{FileKind, os_path, path_text};
+use proto::event::Event;
+use proto::fields::{TaggedFields, UNTRACEABLE};
+use proto::reuse::observation::{Aspect, Observation};
+use proto::reuse::records;
+use proto::reuse::trace::{ListRef, TRACE_VARIABLE, Trace, TraceEvent, TraceSummary, observations};
+use proto::reuse::untraced::{doubt, obstacle_to_tracing};
+use proto::reuse::zones::{Zone, Zones};
+use proto::text::length;
+use proto::track::{Summary, Tracked};
+use proto::{JobState, ManifestFile};
+use rustix::fs::OFlags;
+
+use super::keys::{circumstances, manifest, submitted};
+use super::outside::resolved_home;
+use crate::error::NodeError;
+use crate::jobs::accounts::with_rights_of;
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log, work_dir};
+use crate::jobs::checkpoints::restore::RESTORED_VARIABLE;
+use crate::jobs::collect::Collected;
+use crate::jobs::environments::{installed, request_of};
+use crate::jobs::tracks::tracking::store_listed;
+use crate::jobs::{Jobs, LocalAttempt};
+use crate::task_report::TrackUpdate;
+
+/// The paths of the lists in the bundle that has the artifacts of a job.
+const LISTS: [&str; 3] = ["trace/submitted", "trace/other", "trace/outside"];
+/// A job learns of `--no-trace` if tracing has cost it this time, and this part of its run time.
+const NOTICEABLE_MS: u64 = 2_000;
+const NOTICEABLE_SHARE: u64 = 10;
+const NO_END: &str = "has no complete trace";
+const CONTINUES: &str = "has continued an earlier attempt";
+
+fn trace_path(run: &LocalAttempt) -> PathBuf {
+    attempt_dir(&run.context.home, run.attempt).join(".fnode-trace")
+}
+
+/// Asks the runner to trace the attempt, unless something speaks against it. Blocks.
+pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
+    let env = &mut order.start.env;
+    env.remove(TRACE_VARIABLE);
+    if run.spec.options.cache.is_none()
+        || obstacle_to_tracing(&run.spec, Choices::of(&run.spec.env).is_untraced).is_some()
+        || run.context.job(run.attempt.job).is_ok_and(|record| record.as_ref().and_then(doubt).is_some())
+    {
+        return;
+    }
+    let mut events = vec![TraceEvent::Began(zones(jobs, run, order))];
+    events.extend(order.start.env.contains_key(RESTORED_VARIABLE).then(|| TraceEvent::Doubt(CONTINUES.to_owned())));
+    events.extend(inputs_of_environment(jobs, run));
+    let mut bytes = Vec::new();
+    events.iter().for_each(|event| records::append(&mut bytes, event));
+    let write = || {
+        let mut file = job_files::append_to(&trace_path(run), LOG_MODE)?;
+        file.set_len(0)?;
+        file.write_all(&bytes)?;
+        let owner = order.rights.account.as_ref();
+        owner.map_or(Ok(()), |owner| std::os::unix::fs::fchown(&file, Some(owner.uid), Some(owner.gid)))
+    };
+    match write() {
+        Ok(()) => drop(order.start.env.insert(TRACE_VARIABLE.to_owned(), path_text(&trace_path(run)))),
+        Err(error) => {
+            note_in_log(run, &format!("all files count for the cache, because the job cannot be traced: {error}"))
+        }
+    }
+}
+
+/// A later rule replaces an earlier one.
+fn zones(jobs: &Jobs, run: &LocalAttempt, order: &JobOrder) -> Zones {
+    let env = &order.start.env;
+    let mut zones = Zones::for_variables(env);
+    installed::compared_directories(jobs, &run.spec).iter().for_each(|entry| zones.ignore_python(entry));
+    let home = &run.context.home;
+    for dir in [home.dir(), &home.jobs(), &jobs.programs.exe, Path::new(&jobs.context.blobs.linked_root())] {
+        zones.set(&path_text(dir), Zone::Ignored);
+    }
+    env.get("FNODE_SDK").into_iter().for_each(|dir| zones.set(dir, Zone::Ignored));
+    home.short_paths().read_link().into_iter().for_each(|dir| zones.set(&path_text(&dir), Zone::Ignored));
+    // The node may keep this home in its own directory.
+    zones.set(&resolved_home(jobs, &run.spec.user), Zone::Data);
+    run.spec.requirement.data.iter().for_each(|path| zones.set(path, Zone::Data));
+    for root in [ROOT.to_owned(), path_text(&attempt_dir(home, run.attempt))] {
+        zones.set(&root, Zone::Ignored);
+        zones.set(&format!("{root}/tmp"), Zone::Ignored);
+        zones.set(&format!("{root}/work"), Zone::Inside);
+        // Datasets and models are part of the key.
+        for input in proto::version::inputs(&run.spec).iter().filter(|it| !it.path.starts_with('.')) {
+            zones.set(&format!("{root}/work/{}", input.path), Zone::Ignored);
+        }
+    }
+    zones
+}
+
+/// Blocks.
+fn inputs_of_environment(jobs: &Jobs, run: &LocalAttempt) -> Vec<TraceEvent> {
+    let Some(wanted) = &run.spec.environment else { return Vec::new() };
+    let request = request_of(jobs, run, wanted, &work_dir(&run.context.home, run));
+    // If the list of packages cannot be read, any file may belong to it.
+    let inputs = request.ok().and_then(|request| request.inputs().ok());
+    let all = || vec![Observation::new(Aspect::Below("*".to_owned()), "")];
+    inputs.unwrap_or_else(all).into_iter().map(TraceEvent::Inside).collect()
+}
+
+/// The events of an attempt, up to the first that cannot be read. `None` if it was not traced. Blocks.
+fn events(run: &LocalAttempt) -> Option<impl Iterator<Item = TraceEvent> + use<>> {
+    run.spec.options.cache?;
+    let file = job_files::open(&trace_path(run), OFlags::RDONLY, 0).ok()?;
+    Some(records::read(BufReader::new(file)).map_while(io::Result::ok))
+}
+
+/// Whether the job must run again without the tracer. Its record then says so. Blocks.
+pub(crate) async fn was_ended_by_tracer(run: &LocalAttempt, ended: &Ended) -> bool {
+    let events = events(run).filter(|_| ended.ending.state() == JobState::Failed);
+    let reason = |event| if let TraceEvent::Untraceable(why) = event { Some(why) } else { None };
+    let Some(why) = events.and_then(|mut events| events.find_map(reason)) else { return false };
+    note_in_log(run, &format!("the job {why}, so it begins again without tracing; --no-trace avoids this first start"));
+    let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&UNTRACEABLE, &why) };
+    if let Err(error) = run.context.event_loop.write(event).await {
+        tracing::warn!(%error, "cannot record that a job must not be traced");
+    }
+    true
+}
+
+/// Adds the trace to the result of an attempt that has completed. Blocks.
+pub(crate) async fn store(jobs: &Jobs, run: &LocalAttempt, collected: &mut Collected, has_earlier_files: bool) {
+    let Some(events) = events(run).filter(|_| collected.finished.ending.state() == JobState::Completed) else { return };
+    let earlier = has_earlier_files.then(|| TraceEvent::Doubt(CONTINUES.to_owned()));
+    if let Err(error) = store_events(jobs, run, collected, events.chain(earlier)).await {
+        tracing::warn!(%error, "cannot store the trace of a job");
+        if let Err(error) = jobs.forbid_reuse(run.attempt.job, format!("has lost its trace ({error})")).await {
+            tracing::warn!(%error, "cannot record that a job has no trace");
+        }
+    }
+}
+
+/// The remarks for the log of the attempt. Call it before the log is stored. Blocks.
+pub(crate) fn note_limits(run: &LocalAttempt, ended: &Ended) {
+    let Some(events) = events(run).filter(|_| ended.ending.state() == JobState::Completed) else { return };
+    let mut doubt = None;
+    let mut added_ms = None;
+    for event in events {
+        match event {
+            TraceEvent::Doubt(why) => doubt = doubt.or(Some(why)),
+            TraceEvent::Ended { added_ms: ms } => added_ms = Some(ms),
+            _ => {}
+        }
+    }
+    if let Some(why) = doubt.or(added_ms.is_none().then(|| NO_END.to_owned())) {
+        note_in_log(run, &format!("all files of the job count for the cache, because it {why}"));
+    }
+    let ran_ms = ended.ended_unix_ms.saturating_sub(ended.started_unix_ms);
+    if let Some(ms) = added_ms.map(|ms| ms.min(ran_ms)).filter(|&ms| ms >= NOTICEABLE_MS.max(ran_ms / NOTICEABLE_SHARE))
+    {
+        note_in_log(run, &format!("tracing has slowed the job by up to {}; --no-trace turns it off", length(ms)));
+    }
+}
+
+async fn store_events(
+    jobs: &Jobs,
+    run: &LocalAttempt,
+    collected: &mut Collected,
+    events: impl Iterator<Item = TraceEvent> + Send,
+) -> Result<(), NodeError> {
+    let files = submitted(jobs, &run.spec).await?;
+    let outputs = manifest(jobs, collected.finished.outputs.map(|it| it.manifest)).await?;
+    let mut trace = Trace::new(&files, &outputs);
+    let add = || events.for_each(|event| trace.add(event, |path| tracer::fingerprint(&os_path(path))));
+    with_rights_of(run.user().as_ref(), add).map_err(|error| NodeError::Invalid(error.to_string()))?;
+    let (named, services) = circumstances(jobs, &run.spec, &trace.read_files()).await?;
+    let names_services = services.revisions().next().is_some();
+    let blobs = run.context.blobs.promising();
+    let put = |list: &[u8]| Ok::<ListRef, NodeError>((blobs.put_bytes(list)?, list.len() as u64));
+    let [submitted, other] = trace.inside().map(|list| put(&list).map(|at| (at, files.digest(observations(&list)))));
+    let tokens = &jobs.programs.tokens;
+    let is_local = |address: &str| std::net::UdpSocket::bind((address, 0)).is_ok();
+    let is_of_node = |port| tokens.is_api_port(port) || (tokens.is_gateway_port(port) && names_services);
+    let beyond = trace.connected.iter().find(|(address, port)| !(is_of_node(*port) && is_local(address)));
+    let network = beyond.map(|(address, port)| {
+        format!("has used the network ({address}, port {port}), which may answer differently now")
+    });
+    let appended = trace.appended.as_ref().map(|path| format!("has appended to {path}, which is not repeated"));
+    let summary = TraceSummary {
+        attempt: run.attempt,
+        doubt: trace.doubt.clone().or(trace.added_ms.is_none().then(|| NO_END.to_owned())),
+        inside: [submitted?, other?],
+        outside: put(&trace.outside)?,
+        home: resolved_home(jobs, &run.spec.user),
+        named: named.into_iter().map(str::to_owned).collect(),
+        asks_services: names_services || trace.connected.iter().any(|(_, port)| tokens.is_gateway_port(*port)),
+        remarks: network.into_iter().chain(appended).collect(),
+    };
+    let update = collected
+        .update
+        .get_or_insert_with(|| Box::new(TrackUpdate { attempt: run.attempt, tracked: None, tags: Vec::new() }));
+    let tracked =
+        update.tracked.get_or_insert_with(|| Tracked { revision: 1, summary: Summary::default(), files: None });
+    let mut kept = manifest(jobs, tracked.files.map(|it| it.manifest)).await?.files;
+    for (path, (content, size)) in LISTS.into_iter().zip([summary.inside[0].0, summary.inside[1].0, summary.outside]) {
+        kept.push(ManifestFile { path: path.to_owned(), kind: FileKind::File { content, size, executable: false } });
+    }
+    tracked.files = store_listed(&blobs, kept)?;
+    collected.trace = Some(Box::new(summary));
+    Ok(())
+}

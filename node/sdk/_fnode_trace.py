@@ -1,0 +1,104 @@
+"""Tells the tracer of a cached job what Python's own calls mean. `sitecustomize` imports this module.
+
+The importer lists a directory, but uses only the names of the modules that it looks for. And a directory that is made
+with ``exist_ok`` may be there or not. Without these hints, the job would depend on all names, and on that directory.
+"""
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+# The tracer reads the name of a hint and a path after this start (`node/crates/tracer/src/programs.rs`).
+_HINTS = "/proc/self/fnode-trace/"
+_EVENTS = frozenset(["os.listdir", "os.scandir", "os.mkdir"])
+# The functions that list a directory for modules, or for the metadata of packages.
+_IMPORTERS = {"_fill_cache": "importlib", "children": "metadata", "safe_listdir": "pkg_resources"}
+_INSTALLED = (sys.prefix + "/lib", sys.base_prefix + "/lib", os.path.dirname(os.path.abspath(__file__)))
+
+_machinery: "Any" = sys.modules["_frozen_importlib_external"]
+_ENDINGS = ("", *_machinery.EXTENSION_SUFFIXES, *_machinery.SOURCE_SUFFIXES, *_machinery.BYTECODE_SUFFIXES)
+# A cached function replaces the functions of `os` to see its own inputs.
+_look = os.access
+_find_spec = _machinery.FileFinder.find_spec
+_makedirs = os.makedirs
+
+
+def _absolute(path: "Any") -> str:
+    """An empty text if it is no path, so that the real call raises its own error."""
+    try:
+        text = os.fsdecode(path)
+        whole = text if text.startswith("/") else f"{os.getcwd()}/{text}"
+        return "" if b"\0" in os.fsencode(whole) else whole
+    except (TypeError, ValueError, OSError):
+        return ""
+
+
+def _hint(name: str, path: str) -> None:
+    if path:
+        _look(_HINTS + name + path, os.F_OK)
+
+
+def _of_project(directory: "Any") -> str:
+    path = _absolute(directory)
+    return "" if path.startswith(_INSTALLED) else path
+
+
+def _look_for_module(directory: "Any", name: str) -> None:
+    start = _of_project(directory) and _absolute(f"{directory}/{name.rpartition('.')[2]}")
+    for ending in _ENDINGS if start else ():
+        _look(start + ending, os.F_OK)
+
+
+def _ensure(path: "Any", has_parents: bool, exist_ok: bool) -> None:
+    whole = _absolute(path)
+    if exist_ok:
+        _hint("path" if has_parents else "directory", whole)
+    elif has_parents:
+        _hint("path", whole.rstrip("/").rpartition("/")[0])
+
+
+def find_spec(self: "Any", fullname: str, target: "Any" = None) -> "Any":
+    _look_for_module(self.path, fullname)
+    return _find_spec(self, fullname, target)
+
+
+def makedirs(name: "Any", mode: int = 0o777, exist_ok: bool = False) -> None:
+    _ensure(name, True, exist_ok)
+    _makedirs(name, mode, exist_ok)
+
+
+def _audit(event: str, arguments: "tuple[Any, ...]") -> None:
+    if event not in _EVENTS:
+        return
+    try:
+        caller = sys._getframe(1)
+    except ValueError:
+        return
+    function = caller.f_code.co_name
+    module = str(caller.f_globals.get("__name__"))
+    if event != "os.mkdir":
+        if function in _IMPORTERS and _IMPORTERS[function] in module:
+            _hint("lists", _of_project(arguments[0]))
+    elif function == "mkdir" and module.startswith("pathlib"):
+        _ensure(arguments[0], bool(caller.f_locals.get("parents")), bool(caller.f_locals.get("exist_ok")))
+
+
+def _begin() -> None:
+    # The start of Python has already searched the directories in PYTHONPATH.
+    for directory in [it for it, finder in sys.path_importer_cache.items() if finder and _of_project(it)]:
+        for name in list(sys.modules):
+            _look_for_module(directory, name)
+        _hint("listed", _absolute(directory))
+    # Pickles name a function by its module.
+    makedirs.__module__ = "os"
+    makedirs.__doc__ = _makedirs.__doc__
+    os.makedirs = makedirs
+    _machinery.FileFinder.find_spec = find_spec
+    sys.addaudithook(_audit)
+
+
+if hasattr(sys, "addaudithook"):
+    _begin()
