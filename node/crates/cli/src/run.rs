@@ -16,7 +16,7 @@ use crate::jobs::get::bring_back;
 use crate::jobs::merge::Merge;
 use crate::output::{Printer, clean, say};
 use crate::submit::active_environment::explain_missing_module;
-use crate::submit::{self, desk, path_hints, sbatch};
+use crate::submit::{self, path_hints, sbatch};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The code of a program that SIGPIPE has ended.
@@ -30,6 +30,8 @@ pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printe
     {
         args.options = args.options.then(&crate::options::of_values([("chdir", below.as_str())])?);
     }
+    args.is_run = true;
+    submit::cache::add_default(&mut args)?;
     if args.dry_run {
         return sbatch::submit(client, args, output).await;
     }
@@ -38,7 +40,7 @@ pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printe
     let (sent, dir) =
         (sent.map(|sent| sent.files), args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned()));
     sent.iter().try_for_each(|sent| submit::chosen_files::check(&dir, sent, &request, "the job"))?;
-    desk::check_variables(&dir, sent.as_ref().unwrap_or(&proto::Manifest::default()), &mut request, true);
+    submit::variables::choose(&dir, sent.as_ref(), &mut request, true);
     complete(&mut request)?;
     warn_about_stdin();
     let mut interrupts = signal(SignalKind::interrupt()).map_err(|error| CliError::Start(plain(&error)))?;
@@ -53,6 +55,9 @@ pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printe
     let mut is_stopped = false;
     let (watcher, stopper) = (client.another(), client.another());
     let finish = async {
+        if request.cache {
+            submit::cache::announce(&mut client, id).await;
+        }
         let start = LogStart { separates_notes: true, ..LogStart::default() };
         let Followed { job, is_line_open } = follow::follow(&mut client, id, &start, output, &mut || Ok(())).await?;
         if is_line_open && std::io::stdout().is_terminal() {

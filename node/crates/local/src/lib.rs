@@ -6,6 +6,7 @@ pub mod api_file;
 pub mod home;
 pub mod package_files;
 pub mod private_files;
+pub mod project_file;
 pub mod sdk;
 pub mod selection;
 

@@ -54,6 +54,12 @@ pub(crate) struct SubmitArgs {
     /// Submit nothing. Say whether --cache would reuse a job, or which options the headers of --sbatch mean
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Run without the cache, although the project's fnode.toml turns it on
+    #[arg(long, conflicts_with = "--cache")]
+    pub(crate) no_cache: bool,
+    /// The command is `fnode run`.
+    #[arg(skip)]
+    pub(crate) is_run: bool,
 
     #[command(flatten)]
     pub(crate) options: Options,

@@ -293,6 +293,7 @@ fn job_text(job: &JobDetails) -> String {
         ("user", line.user.clone()),
         ("part of", parent_text(line)),
         ("state", state_text(line)),
+        ("cache", line.cache.clone()),
         ("progress", job.progress.map(progress_text).unwrap_or_default()),
         ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
         ("command", screen::paragraph(line.command.join(" "))),

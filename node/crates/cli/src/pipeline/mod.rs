@@ -133,11 +133,21 @@ pub(super) async fn request_of_file(
     is_quiet: bool,
 ) -> Result<PipelineRequest, CliError> {
     let file = PipelineFile::read(file, choices)?;
-    send_files(client, file, is_quiet).await
+    send_with_variables(client, file, is_quiet, false).await
 }
 
 /// Sends the directories of the steps, and returns the complete request.
 async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> Result<PipelineRequest, CliError> {
+    send_with_variables(client, file, is_quiet, true).await
+}
+
+/// A schedule outlasts the shell, so its variables are only named.
+async fn send_with_variables(
+    client: &mut Client,
+    file: PipelineFile,
+    is_quiet: bool,
+    passes_variables: bool,
+) -> Result<PipelineRequest, CliError> {
     if let Some(path) = &file.leftover {
         say(&format!(
             "fnode: warning: no item writes {path}, but steps can still read it; remove it if it is an old result"
@@ -167,6 +177,8 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
         let args =
             SubmitArgs { dir: first.dir.clone(), command: first.command.clone(), options, ..SubmitArgs::default() };
         let (all, sent) = prepare_job(client, &args, is_quiet).await?;
+        let files = sent.as_ref().map(|sent| sent.files.clone()).unwrap_or_default();
+        let mut variables = super::submit::variables::ShellVariables::read(args.dir(), &files, passes_variables);
         for at in group {
             let (StepRequest { name, job, .. }, path) = (&mut steps[at], &request.definition.file);
             job.python.clone_from(&all.python);
@@ -178,7 +190,9 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
                 super::submit::chosen_files::check(args.dir(), &sent.files, job, &format!("step {name}"))
                     .map_err(in_line)?;
             }
+            variables.apply(&files, job);
         }
+        variables.report("the pipeline");
     }
     request.id = GroupId::v7(now_unix_ms(), rand::random()).to_string();
     request.user = super::named_user();

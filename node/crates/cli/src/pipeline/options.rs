@@ -49,6 +49,7 @@ pub(super) fn job(
         }
         args.options = args.options.then(&options);
     }
+    crate::submit::cache::add_default(&mut args).map_err(|error| Mistake::new(step, &error.to_string()))?;
     crate::submit::sbatch::expand(&mut args).map_err(|error| Mistake::new(step, &error.to_string()))?;
     let sweep = sweep.map(|file| checked(&file, &mut args, 1).map_err(in_sweep)).transpose()?;
     if args.command.is_empty() && args.options.value("image").is_none() {

@@ -61,17 +61,26 @@ async fn follow(
     is_shown: bool,
 ) -> Result<PipelineDetails, CliError> {
     let mut shown: Vec<String> = Vec::new();
-    while pipeline.line.state == PipelineStatus::Running {
+    let mut announced = std::collections::BTreeSet::new();
+    loop {
+        for (name, job) in pipeline.steps.iter().filter_map(|step| Some((&step.name, step.job.as_ref()?))) {
+            if !job.cache.is_empty() && announced.insert(job.id.clone()) {
+                say(&format!("fnode: step {name} {}", crate::output::clean(&job.cache, &[])));
+            }
+        }
+        if pipeline.line.state != PipelineStatus::Running {
+            return Ok(pipeline);
+        }
         let lines: Vec<String> = pipeline.steps.iter().filter(|_| is_shown).map(progress).collect();
         lines.iter().filter(|line| !shown.contains(line)).for_each(|line| say(line));
         shown = lines;
-        match next(client, &pipeline, if is_shown { WATCH_S } else { WAIT_S }).await {
+        let is_starting = pipeline.steps.iter().any(|step| step.state == StepStatus::Queued);
+        match next(client, &pipeline, if is_shown || is_starting { WATCH_S } else { WAIT_S }).await {
             Ok(next) => pipeline = next,
             Err(error) if is_passing(&error) => reconnect(client, error).await?,
             Err(error) => return Err(error),
         }
     }
-    Ok(pipeline)
 }
 
 /// Waits a while for the end of a step, and reads the pipeline again.

@@ -4,6 +4,7 @@ pub(crate) mod active_environment;
 pub(crate) mod batches;
 pub(crate) mod bundle;
 pub(crate) mod bundle_warnings;
+pub(crate) mod cache;
 pub(crate) mod checkout;
 pub(crate) mod chosen_files;
 pub(crate) mod desk;
@@ -13,6 +14,7 @@ mod launchers;
 pub(crate) mod path_hints;
 pub(crate) mod sbatch;
 pub(crate) mod slips;
+pub(crate) mod variables;
 
 use std::path::Path;
 
@@ -36,6 +38,7 @@ use bundle::Sent;
 /// Number of times to repeat a submission without a response. This is safe because the request contains the id of the
 /// job.
 const REPEATS_MAX: u32 = 3;
+const DECIDED_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The output of `fnode submit`.
 #[derive(Clone, Debug, Serialize)]
@@ -87,6 +90,10 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
     if !waits {
         return Ok(Exit::Done);
     }
+    if args.options.value("cache").is_some() && submitted.answer.jobs == 1 {
+        // A job that waits for others is decided later, and `job show` then has the line.
+        let _ = tokio::time::timeout(DECIDED_WITHIN, cache::announce(&mut client, &submitted.answer.id)).await;
+    }
     finish(client, &submitted.answer, args, output).await
 }
 
@@ -95,7 +102,7 @@ pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet:
     let (mut request, sent) = prepare_job(client, args, is_quiet).await?;
     if let Some(sent) = &sent {
         chosen_files::check(args.dir(), &sent.files, &request, "the job")?;
-        desk::check_variables(args.dir(), &sent.files, &mut request, false);
+        variables::choose(args.dir(), Some(&sent.files), &mut request, false);
     }
     let response = post(client, "/jobs", &request, &request.id).await?;
     Ok(submitted(response, sent.as_ref()))

@@ -28,12 +28,14 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     file.replace("seed", args.seed);
     let (command, options) = (args.command.clone(), file.options.clone().then(&args.options));
     let mut submission = SubmitArgs { dir: Some(args.dir.clone()), command, options, ..SubmitArgs::default() };
+    submit::cache::add_default(&mut submission)?;
     let (definition, preview) = checked(&file, &mut submission, if args.dry_run { SAMPLES } else { 1 })?;
     if args.dry_run && submission.options.value("cache").is_none() {
         submit::request(&submission)?.check().map_err(CliError::Refused)?;
         return output.finish(&preview, preview_text);
     }
     let (mut job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
+    submit::variables::choose(&args.dir, sent.as_ref().map(|it| &it.files), &mut job, false);
     submit::files::leave_out_definition(&mut job, Some(&args.dir), &args.file);
     if args.dry_run {
         let request = api::forecast::ForecastRequest { job: Some(job), sweep: Some(definition), pipeline: None };

@@ -64,6 +64,7 @@ impl ScriptReport {
 
 /// `fnode submit`, with or without a script.
 pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+    super::cache::add_default(&mut args)?;
     let (report, is_dry_run) = (apply(&mut args)?, std::mem::take(&mut args.dry_run));
     if let Some(report) = report {
         let request = super::request(&args)?;
@@ -77,7 +78,11 @@ pub(crate) async fn submit(mut client: Client, mut args: SubmitArgs, output: Pri
         }
     }
     if is_dry_run {
-        let (job, _) = super::prepare_job(&mut client, &args, output.is_json()).await?;
+        let (mut job, sent) = super::prepare_job(&mut client, &args, output.is_json()).await?;
+        super::variables::choose(args.dir(), sent.as_ref().map(|it| &it.files), &mut job, args.is_run);
+        if args.is_run {
+            crate::run::complete(&mut job)?;
+        }
         let preview = (serde_json::json!({ "request": job }), "nothing was submitted".to_owned());
         let request = api::forecast::ForecastRequest { job: Some(job), ..Default::default() };
         return super::forecast::finish(client, &request, preview, output).await;

@@ -1,0 +1,38 @@
+//! What the command line does for `--cache`: it takes the default of the project, and says why a job runs or not.
+
+use std::time::Duration;
+
+use api::job::{JobDetails, JobStatus};
+
+use crate::args::SubmitArgs;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::{clean, say};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Adds `--cache` if the project asks for it, and the user has not chosen.
+pub(crate) fn add_default(args: &mut SubmitArgs) -> Result<(), CliError> {
+    let has_chosen = args.no_cache || args.options.has("cache");
+    let Some(dir) = args.files().filter(|_| !has_chosen) else { return Ok(()) };
+    if local::project_file::read(dir).map_err(CliError::Wrong)?.cache {
+        args.options = std::mem::take(&mut args.options).then(&crate::options::of_values([("cache", "true")])?);
+    }
+    Ok(())
+}
+
+/// Waits until the job has looked for a result, and says what it has found. Whoever follows the job reports errors.
+pub(crate) async fn announce(client: &mut Client, id: &str) {
+    let mut pause = FIRST_PAUSE;
+    while let Ok(JobDetails { line, .. }) = client.get(&format!("/jobs/{id}")).await {
+        if !line.cache.is_empty() {
+            return say(&format!("fnode: {}", clean(&line.cache, &[])));
+        }
+        if line.state != JobStatus::Queued {
+            return;
+        }
+        tokio::time::sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 5 / 4);
+    }
+}

@@ -1,0 +1,30 @@
+//! `fnode.toml`, in which a project sets defaults for everybody who submits it.
+
+use std::path::Path;
+
+use serde::Deserialize;
+
+const NAME: &str = "fnode.toml";
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ProjectFile {
+    pub cache: bool,
+}
+
+/// Reads the file in `dir`, or else the nearest one above it in the same repository.
+///
+/// # Errors
+/// The cause and the remedy.
+pub fn read(dir: &Path) -> Result<ProjectFile, String> {
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let depth = dir.ancestors().position(|above| above.join(".git").exists()).unwrap_or(0);
+    let Some(path) = dir.ancestors().take(depth + 1).map(|above| above.join(NAME)).find(|path| path.is_file()) else {
+        return Ok(ProjectFile::default());
+    };
+    let bytes =
+        std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}; make it readable", path.display()))?;
+    let text = proto::text::decode(&bytes).map_err(|error| error.to_string());
+    text.and_then(|text| toml::from_str(&text).map_err(|error| error.message().replace('\n', ", ")))
+        .map_err(|cause| format!("{}: {cause}; write cache = true or cache = false", path.display()))
+}
