@@ -188,18 +188,19 @@ class Jobs(CommandCase):
 
     def test_inputs_that_cannot_be_seen(self):
         for words, reason in [
-            ("--data=/data p -- true", "--data /data"),
-            ("p -- train --rows=/mnt/rows", "/mnt/rows, which is outside"),
+            ("--no-trace --data=/data p -- true", "--data /data"),
+            ("--nodes=2 p -- train --rows=/mnt/rows", "/mnt/rows has changed, because the job runs on several nodes"),
             ("--image=lab/none:1 p", "which image"),
             ("--files=wrok.py p -- true", "wrok.py matches no"),
         ]:
             self.assertIn(reason, self.ada.refused("submit", "--cache", *words.split()))
-        self.assertIn("changes of /mnt/rows", self.ada.call("submit", "--cache", "p", "--", "sh", "-c", "wc </mnt/rows").stderr)
-        self.assertIn("(in work.py)", self.ada.call("submit", "--cache", "p", "--", "true").stderr)
-        sweep = self.ada.write("s.yaml", "{cache: true, command: [echo], method: grid, parameters: {d: {values: [/mnt/a]}}}")
+        untraced = ["submit", "--cache", "--no-trace", "p", "--"]
+        self.assertIn("changes of /mnt/rows", self.ada.call(*untraced, "sh", "-c", "wc </mnt/rows").stderr)
+        self.assertIn("(in work.py)", self.ada.call(*untraced, "true").stderr)
+        sweep = self.ada.write("s.yaml", "{cache: true, no_trace: true, command: [echo], method: grid, parameters: {d: {values: [/mnt/a]}}}")
         self.assertIn("changes of /mnt/a", self.ada.call("sweep", "start", sweep, "p").stderr)
         (self.ada.home / "p/rows").symlink_to("/mnt/rows")
-        self.assertIn("the link rows", self.ada.refused("submit", "--cache", "p", "--", "true"))
+        self.assertIn("the link rows", self.ada.refused(*untraced, "true"))
         self.done(self.ada, "--files=work.py")
 
     def test_a_job_that_uses_the_cluster_is_not_reused(self):
@@ -272,7 +273,7 @@ class PipelinesAndSweeps(CommandCase):
             self.runs(), self.bob.write(f"p/{changed}.cfg", "second")
             forecast = self.pipeline(self.bob, steps, "--dry-run")["forecast"]
             self.assertEqual([it["action"] for it in forecast], actions.split())
-            self.assertTrue(all(f"the files ({changed}.cfg)" in it["reason"] for it in forecast if it["action"] == "run"), forecast)
+            self.assertTrue(all(f"{changed}.cfg differs from job" in it["reason"] for it in forecast if it["action"] == "run"), forecast)
             cached = self.pipeline(self.bob, steps, "--wait")
             self.assertEqual(self.runs(), runs)
         self.bob.write("p/report.cfg", "third")

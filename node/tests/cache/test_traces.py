@@ -1,0 +1,269 @@
+"""What a traced job depends on, what it says about that, and that tracing changes no result."""
+
+import json
+import os
+import shutil
+import signal
+import socket
+import tempfile
+import unittest
+import zipfile
+from pathlib import Path
+
+from traced_case import TracedCase  # isort: skip
+
+import tiers
+from lab import until
+
+TRAIN = """import importlib.metadata, os, pathlib, time, model
+list(importlib.metadata.distributions())
+os.makedirs("out/logs", exist_ok=True)
+pathlib.Path("runs", str(time.time_ns())).mkdir(parents=True, exist_ok=True)
+open(f"out/logs/events.{time.time_ns()}", "w").write("loss")
+open("out/weights", "w").write(model.NAME + open("data.txt").read())
+"""
+MAKEFILE = "all: model\nmodel: data train.sh $(wildcard *.cfg)\n\t@sh train.sh; cat /dev/null $(wildcard *.cfg)"
+SIGNALS = """import os, signal
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.001, 0.001)
+print(sum(os.path.exists("main.py") for _ in range(5000)))
+signal.setitimer(signal.ITIMER_REAL, 0)
+"""
+DEBUGGER = """import ctypes, os, signal
+if not (child := os.fork()):
+    assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0
+    os.kill(os.getpid(), signal.SIGUSR1)
+print("stopped:", os.WIFSTOPPED(os.wait()[1]))
+os.kill(child, signal.SIGKILL)
+"""
+
+
+@tiers.slow
+class Files(TracedCase):
+    @tiers.gate
+    def test_an_untidy_checkout_gets_the_hit_and_an_edit_is_named(self):
+        clean = self.project({"train.py": TRAIN, "lib/model.py": "NAME = 'a'", "data.txt": "1", "README.md": "a"})
+        used = self.project(like=clean)
+        train = ["python3", "train.py"]
+        shell = {"PYTHONPATH": ".:lib", "FNODE_USER": "bob"}
+        self.misses("no equal job", used, *train, options=["--name=fit"], **{**shell, "FNODE_USER": "ada"})
+        for name in ("README.md", "plot.py", "nohup.out"):
+            (used / name).write_text("FNODE_USER")
+        self.assertEqual(self.forecast(used, *train, **shell), "reuse")
+        self.assertIn("reuses ada's job fit, which saves", self.hits(used, *train, WANDB_ENTITY="bob", **shell).stderr)
+        edited = self.project({"lib/model.py": "NAME = 'b'"}, used)
+        self.misses("lib/model.py differs from ada's job fit\n", edited, *train, **shell)
+        self.hits(clean, *train, **shell)
+        self.assertEqual((clean / "out/weights").read_text(), "a1\n")
+        self.misses("model.py differs .* in vain", self.project({"model.py": "NAME = 'c'"}, used), *train, **shell)
+
+    def test_a_program_that_looks_for_its_output_depends_on_it(self):
+        root = self.project({"main.sh": "mkdir -p logs; touch logs/version_$(ls logs | wc -l)"})
+        self.run_in(root, "sh", "main.sh")
+        self.misses("logs/version_0 .*--writes logs\n", root, "sh", "main.sh")
+        self.assertEqual(len(os.listdir(root / "logs")), 2)
+
+    def test_a_file_that_was_overwritten_with_equal_bytes_comes_back(self):
+        command = ["sh", "-c", "echo one >model; echo one >new; mv new other"]
+        self.compare(self.project({"model": "one", "other": "one"}), *command)
+        self.assertTrue(self.compare(self.project({"model": "two", "other": "one"}), *command).is_hit)
+
+    def test_the_interpreter_of_a_script_counts(self):
+        root = self.project({"main": "*#!./inner", "inner": "*#!/bin/sh\necho one"})
+        self.run_in(root, "./main")
+        self.misses("inner differs", self.project({"inner": "*#!/bin/sh\necho two"}, root), "./main")
+
+    @tiers.gate
+    @unittest.skipUnless(shutil.which("make"), "it needs make")
+    def test_make_depends_on_its_wildcards_and_on_the_times_of_its_targets(self):
+        def checkout(order, **files):
+            root = self.project({"Makefile": MAKEFILE, "data": "1", "train.sh": "cat data >model; echo made", **files})
+            for second, name in enumerate(order.split()):
+                os.utime(root / name, (1e9 + second,) * 2)
+            return root
+
+        for order, files, is_hit in [
+            ("data train.sh", {}, False),
+            ("train.sh data", {"notes.md": "a"}, True),
+            ("data train.sh", {"a.cfg": "a"}, False),
+            ("data train.sh model", {"model": "old"}, False),
+            ("train.sh data model", {"model": "old"}, True),
+            ("train.sh model data", {"model": "old"}, False),
+        ]:
+            self.assertEqual(self.compare(checkout(order, **files), "make", "-s").is_hit, is_hit, (order, files))
+
+    def test_a_project_turns_the_cache_on(self):
+        root = self.project({"fnode.toml": "cache = true"})
+        self.options.remove("--cache")
+        self.assertEqual([self.run_in(root, "true").is_hit for _ in range(2)], [False, True])
+        self.assertFalse(self.run_in(root, "true", options=["--no-cache"]).is_hit)
+        refused = self.lab.refused("a", "run", "--", "true", cwd=self.project({"fnode.toml": "cach = 1"}))
+        self.assertRegex(refused, "fnode.toml: .*cach.*write cache = true")
+
+    def test_the_files_of_an_environment_count(self):
+        def with_package(text):
+            root = self.project({"requirements.txt": "-r base.txt", "base.txt": "./tiny-1-py3-none-any.whl"})
+            files = {"tiny.py": text, "METADATA": "Metadata-Version: 2.1\nName: tiny\nVersion: 1\n", "RECORD": ""}
+            files["WHEEL"] = "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+            with zipfile.ZipFile(root / "tiny-1-py3-none-any.whl", "w") as wheel:
+                for name, content in files.items():
+                    wheel.writestr(zipfile.ZipInfo(name if name == "tiny.py" else f"tiny-1.dist-info/{name}"), content)
+            return root
+
+        command = ["python3", "-c", "import tiny"]
+        root = with_package("print('one')")
+        self.assertEqual(self.run_in(root, *command).stdout, "one\n")
+        self.hits(self.project({"notes": "a"}, root), *command)
+        self.assertEqual(self.misses("whl differs", with_package("print('two')"), *command).stdout, "two\n")
+        self.run_in(empty := self.project({"base.txt": "# none"}, root), "true")
+        self.misses("base.txt differs", self.project({"base.txt": "./tiny-1-py3-none-any.whl"}, empty), "true")
+
+
+@tiers.slow
+class Outside(TracedCase):
+    def setUp(self):
+        super().setUp()
+        self.data = Path(tempfile.mkdtemp(dir=self.lab.shared))
+        (self.data / "rows").write_text("one")
+
+    @tiers.gate
+    def test_data_counts_by_its_fingerprint(self):
+        root = self.project({"data": f">{self.data}"})
+        command = ["sh", "-c", 'cat data/rows; ls "$0"; cd "$(mktemp -d)"; echo >a; cat a; echo >/tmp/scratch', self.data]
+        options = {"options": ["--data", self.data]}
+        self.run_in(root, *command, **options)
+        self.hits(root, *command, **options)
+        times = (self.data / "rows").stat()
+        (self.data / "rows").write_text("two")
+        os.utime(self.data / "rows", ns=(times.st_atime_ns, times.st_mtime_ns))
+        self.assertIn("two", self.misses(f"{self.data}/rows differs", root, *command, **options).stdout)
+        (self.data / "more").touch()
+        self.assertIn("more", self.misses(f"{self.data} differs", root, *command, **options).stdout)
+        self.hits(root, *command, **options)
+
+    def test_what_a_job_writes_outside_must_stay(self):
+        root = self.project({"a": "one"})
+        command = ["sh", "-c", 'echo new >"$0/model"; echo ran >>"$0/log"', self.data]
+        self.run_in(root, *command)
+        self.assertIn(f"has appended to {self.data}/log", self.hits(root, *command).stderr)
+        (self.data / "model").unlink()
+        self.misses("model differs", root, *command)
+        counter = ["sh", "-c", 'echo >>"$0/count"; wc -l <"$0/count"', self.data]
+        self.assertEqual([self.run_in(root, *counter).stdout for _ in range(2)], ["1\n", "2\n"])
+
+    def test_caches_in_the_home_cost_no_hit_and_other_files_count(self):
+        root = self.project({"a": "one"})
+        cached = ["sh", "-c", "mkdir -p ~/.cache; [ -e ~/.cache/a ] || echo >~/.cache/a; cat ~/.settings || true"]
+        self.run_in(root, *cached)
+        self.hits(root, *cached)
+        self.lab.run("a", "run", "--", "sh", "-c", "echo one >~/.settings", cwd=root)
+        self.misses(".settings differs", root, *cached)
+
+    def test_a_hit_names_the_network_but_not_the_job_itself(self):
+        root = self.project({"a": "one"})
+        own = "import socket as s; it = s.create_server(('127.0.0.1', 0)); s.create_connection(it.getsockname())"
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            for code, is_named in ((own, False), (f"import socket; socket.create_connection({server.getsockname()})", True)):
+                self.run_in(root, "python3", "-c", code)
+                self.assertEqual("has used the network" in self.hits(root, "python3", "-c", code).stderr, is_named)
+
+    def test_without_a_complete_trace_all_files_count(self):
+        ring = ["python3", "-c", "import ctypes; ctypes.CDLL(None).syscall(425, 0, 0)"]
+        root = self.project({"a": "one"})
+        self.assertIn("because it has used io_uring", self.run_in(root, *ring).stderr)
+        self.hits(root, *ring)
+        self.misses(r"the files \(a\).*io_uring", self.project({"a": "two"}, root), *ring)
+        self.run_in(root, *ring, self.data)
+        self.misses("no complete trace", root, *ring, self.data)
+        self.run_in(root, "true")
+        self.misses("because it has --no-trace", self.project({"a": "two"}, root), "true", options=["--no-trace"])
+
+
+@tiers.slow
+@unittest.skipUnless(os.geteuid() == 0, "it needs root")
+class Accounts(TracedCase):
+    def test_data_is_checked_with_the_rights_of_the_job(self):
+        self.lab.start("b", variables={"FNODE_JOBS_AS": "submitter"})
+        self.lab.meet()
+        data = Path(tempfile.mkdtemp(dir=self.lab.shared))
+        data.chmod(0o755)
+        (data / "rows").write_text("one")
+        run = {"options": ["--node=b"], "FNODE_USER": "ada"}
+        root = self.project({"a": "one"})
+        command = ["sh", "-c", 'cat a "$0/rows" || true', data]
+        self.assertEqual(self.run_in(root, *command, **run).stdout, "one\none")
+        self.hits(self.project({"b": "one"}, root), *command, **run)
+        data.chmod(0o700)
+        self.misses("rows differs", root, *command, **run)
+
+
+@tiers.slow
+class Processes(TracedCase):
+    @tiers.gate
+    def test_signals_and_exit_codes_are_as_without_the_tracer(self):
+        root = self.project({"main.py": SIGNALS})
+        self.assertEqual(self.run_in(root, "python3", "main.py").stdout, "5000\n")
+        state = ["sh", "-c", "ls /proc/self/fd; wait; echo $0; exec grep -E '^Sig(Blk|Ign)' /proc/self/status", "name"]
+        self.assertEqual(self.run_in(root, *state).stdout, self.lab.run("a", "run", "--", *state, cwd=root))
+        self.run_in(root, "sh", "-c", "exit 3", code=3)
+        self.run_in(root, "sh", "-c", "kill -SEGV $$", code=139)
+
+    @tiers.gate
+    def test_a_job_can_use_ptrace(self):
+        done = self.run_in(self.project({"main.py": DEBUGGER}), "python3", "main.py")
+        self.assertEqual(done.stdout, "stopped: True\n")
+        self.assertIn("uses ptrace itself", done.stderr)
+
+    def test_a_program_that_cannot_start_is_explained(self):
+        done = self.lab.call("a", "run", "--cache", "--", "./main", cwd=self.project({"main": "*#!/no/such"}))
+        self.assertIn("the interpreter in its first line", done.stderr)
+
+    def test_a_job_stops_continues_saves_at_sigterm_and_outlives_the_daemon(self):
+        root = self.project({"a": "one"})
+        script = "trap 'cat a; exit' TERM; trap 'cat a; exit' USR1; echo $$; while sleep 0.05; do :; done"
+        for is_stopped in (True, False):
+            job = self.lab.json("a", "submit", *self.options, "--", "sh", "-c", script, cwd=root)["id"]
+            pid = int(until(lambda: self.lab.run("a", "logs", job)))  # noqa: B023
+            os.kill(pid, signal.SIGSTOP)
+            until(lambda: Path(f"/proc/{pid}/stat").read_text().split()[2] in "tT")  # noqa: B023
+            os.kill(pid, signal.SIGCONT)
+            self.lab.stop("a")
+            self.lab.restart("a")
+            self.lab.run("a", "stop", job) if is_stopped else os.kill(pid, signal.SIGUSR1)
+            self.lab.call("a", "wait", job)
+            self.assertIn("one\n", self.lab.run("a", "logs", job))
+        self.hits(self.project({"b": "one"}, root), "sh", "-c", script)
+
+
+@tiers.slow
+class VariablesAndSteps(TracedCase):
+    @tiers.gate
+    def test_a_variable_that_any_source_names_is_passed_or_named(self):
+        root = self.project({"outer.sh": "sh inner.sh", "inner.sh": "echo $LR $MY_TOKEN; printenv NCCL_P2P_DISABLE"})
+        shell = {"MY_TOKEN": "a", "NCCL_P2P_DISABLE": "1", "UNRELATED": "1"}
+        for rate in ("0.5", "0.9"):
+            self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **shell), "run")
+            done = self.run_in(root, "sh", "outer.sh", LR=rate, **shell)
+            self.assertEqual(done.stdout, f"{rate}\n1\n")
+        self.assertIn("does not get your MY_TOKEN,", done.stderr)
+        self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **{**shell, "UNRELATED": "2"}), "reuse")
+
+    @tiers.gate
+    def test_steps_are_traced_get_variables_and_name_an_outdated_file(self):
+        steps = {
+            "fit": {"command": "sh fit.sh", "writes": ["model"]},
+            "middle": {"command": "true", "needs": ["fit"]},
+            "score": {"command": "sh score.sh", "needs": ["middle"], "writes": ["score"]},
+        }
+        files = {"fit.sh": "echo $LR >model; echo new >scaler", "score.sh": "cat scaler >score", "scaler": "old"}
+        root = self.project({**files, "steps.yaml": json.dumps({"cache": True, "steps": steps})})
+
+        def run():
+            done = self.lab.call("a", "pipeline", "run", "steps.yaml", "--wait", cwd=root, variables={"LR": "0.5"})
+            self.assertRegex(done.stderr, "step score: .*fit has changed scaler")
+            return done.stderr
+
+        run()
+        self.assertEqual((root / "model").read_text(), "0.5\n")
+        (root / "score.sh").write_text("cat scaler scaler >score")
+        self.assertRegex(run(), "(?s)step fit reuses .*step score runs because score.sh differs")
