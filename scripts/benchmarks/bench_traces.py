@@ -1,0 +1,94 @@
+"""The figure `traces` of scripts/bench: what tracing costs a job with `--cache`, and what the search for a hit costs."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from figures import Figure, compare, number
+from harness import SLOTS, Bench, daemon_memory, seconds
+from lab import Failed, Lab
+
+# Each program prints a number: seconds, or the peak memory of its tracer in MiB.
+CALLS = """import os, sys, time
+began = time.perf_counter()
+for _ in range(int(sys.argv[1])):
+    os.stat("main.py")
+print(time.perf_counter() - began)
+"""
+TRAINING = """import random, sys, time
+began = time.perf_counter()
+rows = [(x, 3 * x + 1) for x in (random.random() for _ in range(100_000))]
+weight = bias = 0.0
+for epoch in range(int(sys.argv[1])):
+    for x, y in rows:
+        error = weight * x + bias - y
+        weight -= 0.01 * error * x
+        bias -= 0.01 * error
+    if epoch % 100 == 0:
+        open("model", "w").write(repr((weight, bias)))
+print(time.perf_counter() - began)
+"""
+PATHS = """import os, sys
+for at in range(int(sys.argv[1])):
+    os.access(f"/imagenet/train/n{at // 1000:08}/n{at // 1000:08}_{at:07}.JPEG", os.F_OK)
+field = lambda pid, name: open(f"/proc/{pid}/status").read().partition(name + ":")[2].split()[0]
+print(int(field(field("self", "TracerPid"), "VmHWM")) / 1024)
+"""
+ROUNDS = itertools.count()
+
+
+def measure(bench: Bench) -> Iterator[Figure]:
+    with bench.lab(1) as lab:
+        calls = bench.size(100_000, 1_000)
+        traced, plain = both(bench, lab, CALLS, calls, rounds=3)
+        yield Figure("time that tracing adds to a call about a path", f"{number((traced - plain) / calls * 1e6)} µs")
+        traced, plain = both(bench, lab, TRAINING, bench.size(10_000, 2), rounds=1)
+        yield compare("a traced training in Python with its data in memory", traced, "without the cache", plain)
+        yield search(bench, lab)
+    with bench.lab(1) as lab:
+        paths = bench.size(1_000_000, 1_000)
+        peak = program(lab, PATHS, paths, "--cache")
+        yield Figure(f"peak memory for a trace of {paths:,} paths", f"tracer {peak:.0f} MiB, daemon {daemon_memory(lab)}")
+
+
+def project(lab: Lab, files: dict[str, str]) -> Path:
+    root = lab.base / f"project{next(ROUNDS)}"
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    return root
+
+
+def program(lab: Lab, code: str, count: int, *options: str) -> float:
+    root = project(lab, {"main.py": code})
+    return float(lab.run("n0", "run", *options, "--", "python3", "main.py", count, root.name, cwd=root))
+
+
+def both(bench: Bench, lab: Lab, code: str, count: int, rounds: int) -> list[float]:
+    return bench.medians(lambda: program(lab, code, count, "--cache"), lambda: program(lab, code, count), rounds=rounds)
+
+
+def search(bench: Bench, lab: Lab) -> Figure:
+    """The wanted result is the oldest. The others have another script, and no data."""
+    files = bench.size(10_000, 20)
+    results = bench.size(1_000, 3)
+    data = {f"data/{at // 100}/{at}.txt": str(at) for at in range(files)}
+    root = project(lab, {"main.sh": "cat data/*/* | wc -c", **data})
+    cached = ("run", "--cache", "--", "sh", "main.sh")
+    lab.run("n0", *cached, cwd=root)
+    others = [project(lab, {"main.sh": f"echo {at}"}) for at in range(results - 1)]
+    with ThreadPoolExecutor(SLOTS) as pool:
+        list(pool.map(lambda other: lab.run("n0", *cached, cwd=other), others))
+    if "fnode: reuses " not in lab.call("n0", *cached, cwd=root).stderr:
+        raise Failed("the repeated run has got no hit")
+    hit, nothing = bench.medians(
+        lambda: seconds(lab.run, "n0", *cached, cwd=root),
+        lambda: seconds(lab.run, "n0", "run", "--", "true", cwd=root),
+        rounds=5,
+        warm_ups=1,
+    )
+    task = f"a hit with {files:,} read files, among {results:,} results of its command"
+    return compare(task, hit, "`fnode run` of `true` in that directory", nothing)
