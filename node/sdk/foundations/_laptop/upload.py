@@ -131,7 +131,8 @@ def _open(entry: Entry) -> Iterator[BinaryIO]:
 def _pieces(entry: Entry, digest: str, advance: Callable[[int], None]) -> Iterator[bytes]:
     found, left = hashlib.sha256(), entry.size
     with _open(entry) as file:
-        for piece in iter(lambda: file.read(256 << 10), b""):
+        # A log may have grown since it was hashed.
+        while piece := file.read(min(left, 256 << 10) if digest else 256 << 10):
             left -= len(piece)
             if left < 0:
                 break
@@ -156,7 +157,7 @@ def _digest(entry: Entry, memory: Memory) -> str:
         if known.startswith(stamp):
             return known[len(stamp) :]
         is_settled = time.time() - max(status.st_mtime, status.st_ctime) > _SETTLED_S
-        for piece in iter(lambda: file.read(1 << 20), b""):
+        for piece in iter(lambda: file.read(min(entry.size - file.tell(), 1 << 20)), b""):
             digest.update(piece)
         if file.tell() != entry.size:
             raise FileChangedError(entry)

@@ -54,7 +54,7 @@ pub fn survey(
     }
     let listing = Listing::of(dir, found, taken_ns)?;
     check_names(&listing.root, &listing.scan.manifest)?;
-    hash_all(listing, cache, free, progress)
+    hash_all(listing, hash_start, cache, free, progress)
 }
 
 /// Like [`survey`], for a dataset or a model.
@@ -70,11 +70,12 @@ pub fn survey_data(
 ) -> Result<DirSurvey, PackError> {
     let listing = Listing::new(path, pattern)?;
     let dir = if listing.is_file { path.parent().unwrap_or(path) } else { &listing.root }.to_owned();
-    Ok(DirSurvey { dir, ..hash_all(listing, cache, free, progress)? })
+    Ok(DirSurvey { dir, ..hash_all(listing, hash, cache, free, progress)? })
 }
 
 fn hash_all(
     mut listing: Listing,
+    hash: impl Fn(&Path, &WalkedEntry) -> Result<(Stamp, ContentId), BlobError> + Sync,
     cache: &Path,
     free: u64,
     progress: impl FnMut(PackProgress),
@@ -90,6 +91,24 @@ fn hash_all(
     }
     read?;
     Ok(DirSurvey { dir: listing.root, encoded: codec::encode(&listing.scan.manifest), manifest: listing.scan.manifest })
+}
+
+/// Like [`hash`], but a file that grows, such as the log of another run, counts with the length at which it was listed.
+fn hash_start(path: &Path, listed: &WalkedEntry) -> Result<(Stamp, ContentId), BlobError> {
+    if let WalkedKind::File { stamp, .. } = listed.kind
+        && let Ok(mut file) = open_listed(path)
+        && let Ok(id) = if stamp.size == 0 { Ok(ContentId::of(&[])) } else { hash_file(&mut file, stamp.size) }
+        && let Ok(now) = file.metadata().map(|meta| Stamp::of(&meta))
+        && (now == stamp || (now.inode == stamp.inode && now.size > stamp.size && has_start(path, stamp.size, id)))
+    {
+        return Ok((stamp, id));
+    }
+    hash(path, listed)
+}
+
+/// A second read tells a file that grows from one that is being written anew.
+fn has_start(path: &Path, size: u64, id: ContentId) -> bool {
+    size == 0 || open_listed(path).and_then(|mut file| hash_file(&mut file, size)).is_ok_and(|again| again == id)
 }
 
 /// Hashes a file that may change meanwhile.
@@ -110,7 +129,7 @@ fn hash(path: &Path, listed: &WalkedEntry) -> Result<(Stamp, ContentId), BlobErr
 fn hash_file(file: &mut File, size: u64) -> io::Result<ContentId> {
     if size > WHOLE_MAX {
         let mut hasher = blake3::Hasher::new();
-        hasher.update_reader(io::BufReader::with_capacity(1 << 20, file))?;
+        hasher.update_reader(io::BufReader::with_capacity(1 << 20, file.take(size)))?;
         return Ok(ContentId(*hasher.finalize().as_bytes()));
     }
     let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));

@@ -72,12 +72,13 @@ fn split<'a>(files: impl Iterator<Item = Upload<'a>>, bytes_max: u64) -> (Vec<Ve
 }
 
 /// The body of a request. A file that cannot be read completely is left empty, so it gets another content id.
+/// One that has grown is sent with the length that was hashed.
 fn read(files: &[(PathBuf, u64)]) -> Bytes {
-    // One more byte shows whether a file has grown.
-    let (mut body, mut len) = (vec![0; files.iter().map(|(_, size)| size + LENGTH_BYTES).sum::<u64>() as usize + 1], 0);
+    let mut body = vec![0; files.iter().map(|(_, size)| size + LENGTH_BYTES).sum::<u64>() as usize];
+    let mut len = 0;
     for (path, size) in files {
         let (length, content) = body[len..].split_at_mut(LENGTH_BYTES as usize);
-        let read = File::open(path).and_then(|mut file| file.read(&mut content[..=*size as usize]));
+        let read = File::open(path).and_then(|mut file| file.read(&mut content[..*size as usize]));
         let count = read.ok().filter(|&count| count as u64 == *size).unwrap_or(0);
         length.copy_from_slice(&(count as u32).to_le_bytes());
         len += length.len() + count;
@@ -104,11 +105,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_has_changed_or_is_gone_is_left_empty() {
+    fn a_file_that_has_grown_is_cut_and_one_that_is_short_or_gone_is_left_empty() {
         let tmp = tempfile::tempdir().unwrap();
         let (file, gone) = (tmp.path().join("file"), tmp.path().join("gone"));
         std::fs::write(&file, "ab").unwrap();
         let body = read(&[(file.clone(), 1), (gone, 2), (file.clone(), 3), (file, 2)]);
-        assert_eq!(body[..], *b"\0\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0ab");
+        assert_eq!(body[..], *b"\x01\0\0\0a\0\0\0\0\0\0\0\0\x02\0\0\0ab");
     }
 }

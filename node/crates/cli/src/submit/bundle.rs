@@ -68,7 +68,14 @@ pub(crate) async fn send(
     let looking = checkout::begin(dir);
     // Git may rewrite its index, which must not happen after that file was hashed.
     let (looked, looking) = if has_git { (looking.join().ok(), None) } else { (None, Some(looking)) };
-    let mut surveyed = hash(client, dir, has_git, is_quiet)?;
+    let mut surveyed = match hash(client, dir, has_git, is_quiet) {
+        // The files of a run come back, so it needs a directory even if that is empty.
+        Err(CliError::Pack(blobs::PackError::Empty(dir))) if Choices::of(&job.env).is_run => {
+            let manifest = proto::Manifest::default();
+            DirSurvey { dir, encoded: codec::encode(&manifest), manifest }
+        }
+        surveyed => surveyed?,
+    };
     super::chosen_files::narrow(&mut surveyed, job)?;
     bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
     let looked = looked.or_else(|| looking?.join().ok()).flatten();
@@ -251,12 +258,13 @@ pub(crate) async fn put(
 ) -> Result<BlobResponse, CliError> {
     let remedy = "change its permissions, or leave it out with .fnodeignore";
     let unreadable = |source| CliError::File { verb: "read", path: path.to_owned(), source, remedy };
-    let mut file = File::open(path).map_err(unreadable)?;
+    // A log may have grown since it was hashed.
+    let mut file = File::open(path).map_err(unreadable)?.take(size);
     let route = format!("/blobs/{id}");
     let content_type = "application/octet-stream";
     let response = if size <= IN_MEMORY_MAX {
         let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
-        file.take(IN_MEMORY_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+        file.read_to_end(&mut bytes).map_err(unreadable)?;
         bar.inc(bytes.len() as u64);
         client.send_bytes(Method::PUT, &route, content_type, Bytes::from(bytes)).await?
     } else {
