@@ -1,5 +1,8 @@
 //! The edge of a job's directory: what lies beside it, and how its changes come back into the user's directory.
 
+pub mod appending;
+pub mod units;
+
 use crate::blob::FileKind;
 
 /// A file of a bundle with the paths of the others as JSON, in groups of equal modification times, the oldest first.
@@ -48,7 +51,20 @@ pub enum LocalEntry {
     Present {
         kind: Option<FileKind>,
         is_older_than_job: bool,
+        writer: EntryWriter,
     },
+}
+
+/// Who has given an entry of the user's directory its content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryWriter {
+    /// Also a fetch of which nothing is known.
+    User,
+    /// A fetch from the job that is being fetched again.
+    SameJob,
+    /// A fetch from a job that was submitted before this one.
+    EarlierJob,
+    LaterJob,
 }
 
 /// What a fetch does with a path that the job has written.
@@ -63,6 +79,8 @@ pub enum FetchAction {
     PutBeside,
     /// The job could not see the user's file, because it was not sent. That file moves aside.
     Displace,
+    /// The result of a later job has the place, and stays.
+    Superseded,
 }
 
 impl LocalEntry {
@@ -77,6 +95,21 @@ impl LocalEntry {
         }
     }
 
+    /// `None` if it is absent.
+    #[must_use]
+    pub fn writer(&self) -> Option<EntryWriter> {
+        match self {
+            Self::Absent => None,
+            Self::Present { writer, .. } => Some(*writer),
+        }
+    }
+
+    /// Whether it is a result that this job may replace or remove. The store still has its content.
+    #[must_use]
+    pub fn is_outdated_result(&self) -> bool {
+        matches!(self.writer(), Some(EntryWriter::SameJob | EntryWriter::EarlierJob))
+    }
+
     /// `given` is what the job got at this path, and `made` what it has left there.
     #[must_use]
     pub fn action(&self, given: Option<&FileKind>, made: &FileKind) -> FetchAction {
@@ -84,13 +117,17 @@ impl LocalEntry {
             _ if self.equals(Some(made)) => FetchAction::Touch,
             _ if self.equals(given) => FetchAction::Replace,
             (_, Some(given)) if has_same_content(given, made) => FetchAction::Skip,
+            _ if self.is_outdated_result() => FetchAction::Replace,
+            (Self::Present { writer: EntryWriter::LaterJob, .. }, _) => FetchAction::Superseded,
             (Self::Present { is_older_than_job: true, .. }, None) => FetchAction::Displace,
             _ => FetchAction::PutBeside,
         }
     }
 }
 
-fn has_same_content(one: &FileKind, other: &FileKind) -> bool {
+/// Whether two entries differ at most in their modes.
+#[must_use]
+pub fn has_same_content(one: &FileKind, other: &FileKind) -> bool {
     match (one, other) {
         (FileKind::File { content: one, .. }, FileKind::File { content: other, .. }) => one == other,
         _ => one == other,
@@ -104,8 +141,11 @@ mod tests {
     #[test]
     fn a_fetch_replaces_only_what_the_job_was_given() {
         let [given, made, edited] = ["given", "made", "edited"].map(|it| FileKind::Link(it.to_owned()));
-        let local =
-            |kind: &FileKind, is_older_than_job| LocalEntry::Present { kind: Some(kind.clone()), is_older_than_job };
+        let local = |kind: &FileKind, is_older_than_job| LocalEntry::Present {
+            kind: Some(kind.clone()),
+            is_older_than_job,
+            writer: EntryWriter::User,
+        };
         assert_eq!(local(&given, false).action(Some(&given), &made), FetchAction::Replace);
         assert_eq!(local(&made, false).action(Some(&given), &made), FetchAction::Touch);
         assert_eq!(local(&edited, true).action(Some(&given), &made), FetchAction::PutBeside);
@@ -118,6 +158,18 @@ mod tests {
             [None, Some(&given)].map(|it| LocalEntry::Absent.action(it, &made)),
             [FetchAction::Replace, FetchAction::PutBeside]
         );
+    }
+
+    #[test]
+    fn of_two_results_that_of_the_later_job_has_the_place() {
+        let [given, made, fetched] = ["given", "made", "fetched"].map(|it| FileKind::Link(it.to_owned()));
+        let local = |writer| LocalEntry::Present { kind: Some(fetched.clone()), is_older_than_job: true, writer };
+        for given in [Some(&given), None] {
+            assert_eq!(local(EntryWriter::EarlierJob).action(given, &made), FetchAction::Replace);
+            assert_eq!(local(EntryWriter::SameJob).action(given, &made), FetchAction::Replace);
+            assert_eq!(local(EntryWriter::LaterJob).action(given, &made), FetchAction::Superseded);
+        }
+        assert_eq!(local(EntryWriter::EarlierJob).action(Some(&given), &given), FetchAction::Skip);
     }
 
     #[test]

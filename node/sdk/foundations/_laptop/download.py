@@ -79,15 +79,16 @@ def get_submitted(transport: HttpsTransport, job: str, paths: Sequence[str], to:
 def _copy(transport: HttpsTransport, route: str, files: dict[str, Any], to: str, merge: Merge | None, say: Say) -> dict[str, Any]:
     above = to if os.path.isdir(to) else os.path.dirname(os.path.abspath(to))
     os.makedirs(above, exist_ok=True)
-    with _downloaded(transport, route, files, above, say) as (made, total):
-        for path, _, place in made:
-            if merge and merge.protect(path, place):
+    with _downloaded(transport, route, files, above, say) as (made, total), merge.turn() if merge else contextlib.nullcontext():
+        detours = merge.detours({path: place for path, _, place in made}, is_whole=False) if merge else {}
+        for path, file, place in made:
+            if merge and merge.protect(path, file, place, detours):
                 continue
             target = os.path.join(to, *path.split("/"))
             os.makedirs(os.path.dirname(target), exist_ok=True)
             if not (os.path.isdir(target) and os.path.isdir(place) and not os.path.islink(place)):
                 os.replace(place, target)
-    _durable.sync_names(to, (path for path, _, _ in made))
+        _durable.sync_names(to, (path for path, _, _ in made))
     _durable.sync(above)
     return {"dir": to, "files": len(made), "total_bytes": total}
 
@@ -103,9 +104,10 @@ def bring_back(transport: HttpsTransport, job: dict[str, Any], merge: Merge, say
         say(f"nothing is written into .git; for a copy of all files, use: fnode job get {job['id']}")
     if files:
         b"".join(client.download(route + "/outputs/fetch"))
-    with _downloaded(transport, route + "/files/{}", files, merge.root, say) as (made, total):
+    with _downloaded(transport, route + "/files/{}", files, merge.root, say) as (made, total), merge.turn():
         merge.apply(made, listed.get("removed", []))
-    _durable.sync_names(merge.root, [*(path for path, _, _ in made), *listed.get("removed", [])])
+        _durable.sync_names(merge.root, [*(path for path, _, _ in made), *listed.get("removed", [])])
+    _durable.sync(merge.root)
     counts = {"files": len(files.keys() - {listing.MODES_FILE}), "total_bytes": total, "removed": listed.get("removed", [])}
     return {"job": job["id"], "dir": merge.root, **counts, "attempt": None, "conflicts": merge.conflicts}
 

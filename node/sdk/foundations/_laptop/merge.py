@@ -10,25 +10,35 @@ import filecmp
 import itertools
 import json
 import os
+import shutil
 import stat
 import time
-from typing import Any, Sequence
+from typing import Any, Iterator, Sequence
 
-from .. import _client, _system
+from .. import _client, _durable, _system
 from .._errors import DaemonError, SubmissionError
-from . import listing, upload
+from . import fetched, listing, mover, overlaps, upload
+from .fetched import EARLIER_JOB, LATER_JOB, SAME_JOB, USER, FetchedFile
+from .overlaps import ancestors as _ancestors
 from .plans import Say
 from .transport import HttpsTransport
 
 _REPLACED = ".fnode-replaced"
+_ADDED_MAX = 256 << 20
 
 
 def is_in_repository(path: str) -> bool:
     return ".git" in path.lower().split("/")
 
 
-def _ancestors(path: str) -> list[str]:
-    return [path[:at] for at, letter in enumerate(path) if letter == "/"]
+def _is_file(place: str) -> bool:
+    return os.path.isfile(place) and not os.path.islink(place)
+
+
+def _read_from(place: str, start: int, count: int = -1) -> bytes:
+    with open(place, "rb") as file:
+        file.seek(start)
+        return file.read(count)
 
 
 def _is_directory(place: str) -> bool:
@@ -43,6 +53,16 @@ def _are_equal(one: str, other: str) -> bool:
     return os.path.isfile(one) and os.path.isfile(other) and filecmp.cmp(one, other, shallow=False)
 
 
+def _listed(paths: list[str]) -> str:
+    return paths[0] + f" and {len(paths) - 1} more" * (len(paths) > 1)
+
+
+def _redirected(path: str, detours: dict[str, str]) -> str:
+    """Where the job's `path` belongs in the user's directory. Empty if it is not fetched."""
+    above = next((it for it in _ancestors(path + "/") if it in detours), None)
+    return path if above is None else detours[above] and detours[above] + path[len(above) :]
+
+
 class Merge:
     """Paths have `/` between their names, and are relative to `root`."""
 
@@ -53,6 +73,13 @@ class Merge:
         self._given = {listing.from_manifest(file["path"]): file for file in files}
         self._tag = job["id"][28:].replace("/", ".")
         self._submitted = job.get("files_unix_ms", job["submitted_unix_ms"]) / 1000
+        self._order = [job.get("files_unix_ms", job["submitted_unix_ms"]), job["submitted_unix_ms"]]
+        self._job, self._tags = job["id"], {self._tag}
+        self._record: dict[str, FetchedFile] = {}
+        self._superseded: list[str] = []
+        self._overtaken: list[str] = []
+        # At the end of a run, what a later job has written gets no second version.
+        self.is_requested = True
         options = job.get("options", []) if job["state"] == "completed" else []
         self._declared = [word.partition("=")[2] for word in options if word.startswith("--writes=")]
         self._now = time.time()
@@ -61,12 +88,19 @@ class Merge:
         with contextlib.suppress(DaemonError):
             while job.get("resumes"):
                 job = _client.Client(transport).job(job["resumes"])
+                self._tags.add(job["id"][28:].replace("/", "."))
                 for file in _client.Client(transport).request("GET", f"/jobs/{_client.segment(job['id'])}/files")["files"]:
                     if self._equals(path := listing.from_manifest(file["path"]), file):
                         self._given[path] = file
 
     def is_submitted_directory(self) -> bool:
         return any(os.path.lexists(self._place(path)) for path in self._given)
+
+    @contextlib.contextmanager
+    def turn(self) -> Iterator[None]:
+        """Surrounds `apply` or `protect`, and the syncs after them."""
+        with fetched.record_of(self.root) as self._record:
+            yield
 
     def apply(self, files: Sequence[tuple[str, dict[str, Any], str]], removed: Sequence[str]) -> None:
         """Each of the `files` has its path, its entry in the list of outputs, and its downloaded copy."""
@@ -78,32 +112,172 @@ class Merge:
                     for above in itertools.takewhile(lambda it: it not in kept, reversed(_ancestors(path))):
                         os.rmdir(self._place(above))
         made = {path: new for path, _, new in files}
-        for path in self._declared:
-            if (path in kept or path in made) and self._retire(path, made):
+        detours = self.detours(made, is_whole=True)
+        for path in (it for it in self._declared if it in kept or it in made):
+            if LATER_JOB in map(self._writer, [path, *self._recorded_in(path)]):
+                detours[path] = self._name_beside(path) if self.is_requested else ""
+                self._superseded += [path] * (not self.is_requested)
+            elif self._retire(path, made):
                 self._say(f"the earlier files of {path} are now in {_REPLACED}/{self._tag}")
         modes = {}
         for path, file, new in files:
             if path == listing.MODES_FILE:
                 with open(new, "rb") as text:
                     modes = {listing.from_manifest(name): mode for name, mode in json.load(text).items()}
-            else:
-                self._put(path, file, new)
+            elif other := _redirected(path, detours):
+                self._put(other, file, new)
         given = (it for path in self._given for it in _ancestors(path + "/"))
-        known = {*kept, *given, *(it[0] for it in files)}.difference(self.conflicts)
-        for path in sorted(known.intersection(modes), reverse=True):
-            if not (is_in_repository(path) or self._obstacle(path) or os.path.islink(self._place(path))):
+        known = {*kept, *given, *(it[0] for it in files)}
+        for wanted in sorted(known.intersection(modes), reverse=True):
+            path = _redirected(wanted, detours)
+            if path and path not in self.conflicts + self._superseded and not (is_in_repository(path) or self._obstacle(path)):
                 with contextlib.suppress(OSError):
-                    os.chmod(self._place(path), modes[path] & 0o777)
+                    if not stat.S_ISLNK(old := os.lstat(self._place(path)).st_mode):
+                        os.chmod(self._place(path), modes[wanted] & 0o777 | (old & stat.S_ISGID) * stat.S_ISDIR(old))
+        _durable.sync_names(self.root, filter(None, (_redirected(path, detours) for path in made if detours)))
+        if self._superseded:
+            which = _listed(self._superseded)
+            self._say(f"a later job has written {which}, and its result stays; for this job's, use: fnode job get {self._job}")
+        if self._overtaken:
+            self._say(f"an earlier job has also written {_listed(self._overtaken)}; its result is replaced here, but stays with that job")
 
-    def protect(self, path: str, new: str) -> bool:
-        """For a file that the user has named. Returns whether it must not take its place, because that has an edit."""
+    def detours(self, made: dict[str, str], is_whole: bool) -> dict[str, str]:
+        """The other names of the units that go beside their places. `made` has the downloaded copy of each path."""
+        found = {}
+        for unit, numbered in overlaps.units(self._given, made).items():
+            is_declared = any(f"{unit}/".startswith(f"{it}/") or it.startswith(f"{unit}/") for it in self._declared)
+            if is_declared or self._obstacle(unit) or not _is_directory(self._place(unit)):
+                continue
+            if is_whole:
+                is_taken = self._is_taken(unit, numbered, made)
+            else:
+                is_taken = any(self._has_foreign_file(it, made) for it in numbered if self._recorded_in(it) or self.is_submitted_directory())
+            if is_taken or _is_directory(self._place(f"{unit}.fnode-{self._tag}")):
+                found[unit] = self._name_beside(unit)
+        return found
+
+    def _name_beside(self, path: str) -> str:
+        self._note(path, f"has the files of another run and stays; the job's version is {path}.fnode-{self._tag}")
+        return f"{path}.fnode-{self._tag}"
+
+    def _recorded_in(self, directory: str) -> list[str]:
+        return [path for path in self._record if path.startswith(f"{directory}/") and os.path.isfile(self._place(path))]
+
+    def _has_place(self, directory: str, made: dict[str, str]) -> bool:
+        """Whether all files of a directory have come. What differs there is then an edit of them."""
+        files = (path for path, new in made.items() if path.startswith(f"{directory}/") and not _is_directory(new))
+        return all(path in self._record and self._record[path].job == self._tag for path in files)
+
+    def _is_taken(self, unit: str, numbered: set[str], made: dict[str, str]) -> bool:
+        if self._has_place(unit, made):
+            return False
+        own = [path for path, new in made.items() if path.startswith(f"{unit}/") and _is_file(new)]
+        rivals = {self._writer(path) for path in own if not _are_equal(made[path], self._place(path))}
+        has_others = any(path not in made and self._record[path].job != self._tag for path in self._recorded_in(unit))
+        if USER in rivals or (has_others and rivals & {EARLIER_JOB, LATER_JOB}) or rivals >= {LATER_JOB, ""}:
+            return True
+        return any(not self._has_place(it, made) and self._has_foreign_file(it, made) for it in numbered)
+
+    def _has_foreign_file(self, path: str, made: dict[str, str]) -> bool:
+        if _is_directory(place := self._place(path)):
+            return any(self._has_foreign_file(f"{path}/{name}", made) for name in os.listdir(place))
+        return not (path in made and _are_equal(made[path], place)) and self._writer(path) not in ("", SAME_JOB)
+
+    def _writer(self, path: str) -> str:
+        """Who has given `path` its content. Empty if it is absent."""
+        place, known = self._place(path), self._record.get(path)
+        if not os.path.lexists(place) or self._obstacle(path):
+            return ""
+        if not known or (known.inherited and path not in self._given) or not (os.path.isfile(place) or os.path.islink(place)):
+            return USER
+        if known.digest != fetched.digest(place):
+            return USER
+        return SAME_JOB if known.job == self._tag else LATER_JOB if known.order > self._order else EARLIER_JOB
+
+    def _remember(self, path: str, writer: str) -> None:
+        """Notes that `path` now has the job's version. Before, it was of `writer`."""
+        place, start = self._place(path), self._given.get(path, {}).get("size_bytes", 0)
+        if _is_directory(place) or (path in self._given and self._is_as_given(path)):
+            return
+        known, size = self._record.setdefault(path, FetchedFile()), os.lstat(place).st_size
+        known.digest, known.job, known.order, known.base = fetched.digest(place), self._tag, self._order, start
+        if writer in ("", USER):
+            known.inherited = start
+        if path not in self._given or size <= start:
+            known.parts = {}
+        known.add_part(self._tag, size)
+
+    def _extends(self, place: str, path: str) -> bool:
+        """Whether a file begins with the submitted `path`, and was appended to."""
+        size = self._given[path]["size_bytes"]
+        if not _is_file(place) or os.path.getsize(place) <= size:
+            return False
+        if not overlaps.shows_appending(path, size, _read_from(place, max(size - 1, 0), 1)):
+            return False
+        with contextlib.closing(upload.Memory(self._cluster)) as memory:
+            return not size or memory.get(fetched.digest(place, size)) == self._given[path]["content"]
+
+    def _append(self, path: str, new: str, writer: str) -> bool:
+        """Adds what the job has appended to a file that has grown here, too. Returns whether that rule applies."""
+        place, known = self._place(path), self._record.get(path, FetchedFile())
+        if not writer or self._given.get(path, {}).get("kind") != "file" or not self._extends(new, path):
+            return False
+        start, is_edited = self._given[path]["size_bytes"], writer == USER
+        is_repeated = _are_equal(new, place) and (is_edited or known.order[:1] == self._order[:1])
+        if is_repeated or self._is_as_given(path) or (writer == SAME_JOB and known.base is not None):
+            return False
+        if is_edited and not start and not known.parts:
+            return False
+        if not self._extends(place, path) or max(map(os.path.getsize, (new, place))) > start + _ADDED_MAX:
+            if has_rows := writer == LATER_JOB or (not is_edited and known.base is None):
+                self._put_beside(path, new)
+            return has_rows
+        here, of_job = _read_from(place, start), _read_from(new, start)
+        brought = max((max(size - start, 0) for job, size in known.parts.items() if job in self._tags), default=None)
+        unexplained = here if is_edited else here[: max(known.inherited - start, 0)]
+        missing = overlaps.missing(here, of_job, brought, unexplained, not is_edited and known.base == start)
+        if missing:
+            # A program of the user may still write to an edited file, so that one is not replaced.
+            with open(target := place if is_edited else shutil.copy(place, new), "ab") as file:
+                file.write(missing)
+            _durable.sync(target)
+            if not is_edited:
+                self._move_in(new, path)
+            known.digest, known.base = "" if is_edited else fetched.digest(place), None
+            if self._order >= known.order:
+                known.job, known.order = self._tag, self._order
+            known.add_part(self._tag, start + len(of_job))
+            self._record[path] = known
+        return missing is not None
+
+    def protect(self, path: str, file: dict[str, Any], new: str, detours: dict[str, str]) -> bool:
+        """Moves in a file that the user has named, so that it replaces no edit. Returns whether it has dealt with it."""
         if is_in_repository(path) and os.path.exists(self._place(".git")):
             return True
-        is_edited = path in self._given and os.path.lexists(self._place(path)) and not self._is_as_given(path)
-        if self._obstacle(path) or (is_edited and not _are_equal(new, self._place(path))):
+        if (other := _redirected(path, detours)) != path:
+            self._put(other, file, new)
+            return True
+        place, writer = self._place(path), self._writer(path)
+        if self._append(path, new, writer):
+            return True
+        differs = writer and not _are_equal(new, place)
+        is_unchanged = all(self._given.get(path, {}).get(key) == file.get(key) for key in ("kind", "content", "target"))
+        is_edited = path in self._given and (writer == USER or is_unchanged) and not self._is_as_given(path)
+        if self._obstacle(path) or (is_edited and differs):
             self._put_beside(path, new)
             return True
-        return False
+        if _is_directory(new) or _is_directory(place):
+            return False
+        if differs and writer == USER and path in self._record and path not in self._given:
+            self._displace(path, "was changed here, and you have asked for the job's version")
+        self._move_in(new, path)
+        self._remember(path, writer)
+        return True
+
+    def _displace(self, path: str, why: str) -> None:
+        place = self._place(path)
+        os.replace(place, self._place(other := self._free_name(f"{path}.before-{self._tag}", place)))
+        self._note(path, f"{why}; the earlier one is now {other}")
 
     def _retire(self, path: str, made: dict[str, str]) -> int:
         """Moves away what earlier runs have left at a declared path. Returns the number of such files."""
@@ -115,10 +289,14 @@ class Merge:
             with contextlib.suppress(OSError):
                 os.rmdir(place)
             return count
+        if self._writer(path) in (SAME_JOB, EARLIER_JOB):
+            if path not in made:
+                os.remove(place)
+            return 0
         old = os.lstat(place)
         if max(old.st_ctime, old.st_mtime) >= self._submitted or (path in made and _are_equal(made[path], place)):
             return 0
-        self._move_in(place, self._free_name(kept, place))
+        self._move_in(place, self._free_name(kept, place), keeps_mode=True)
         for name in listing.FETCHED_MARK, ".gitignore":
             with contextlib.suppress(FileExistsError), open(self._place(f"{_REPLACED}/{name}"), "xb") as mark:
                 mark.write(b"*\n")
@@ -150,29 +328,42 @@ class Merge:
         if _is_directory(place := self._place(path)):
             with contextlib.suppress(OSError):
                 os.rmdir(place)
-        elif self._is_as_given(path):
+        elif self._is_as_given(path) or self._writer(path) in (SAME_JOB, EARLIER_JOB):
             os.remove(place)
-        elif os.path.lexists(place):
+        elif self._writer(path) == USER:
             self._note(path, "was changed here, so it stays although the job has removed it")
 
     def _put(self, path: str, file: dict[str, Any], new: str) -> None:
-        place, given = self._place(path), self._given.get(path, {})
+        place, given, writer = self._place(path), self._given.get(path, {}), self._writer(path)
+        is_changed = any(given.get(key) != file.get(key) for key in ("kind", "content", "target"))
         if self._obstacle(path):
             self._put_beside(path, new)
-        elif _is_directory(new) and _is_directory(place):
+        elif (_is_directory(new) and _is_directory(place)) or self._append(path, new, writer):
             pass
-        elif _are_equal(new, place) or self._is_as_given(path):
-            if file["kind"] == "file" and os.path.isfile(place) and not os.path.islink(place):
+        elif (is_equal := _are_equal(new, place)) or self._is_as_given(path) or (is_changed and writer in (SAME_JOB, EARLIER_JOB)):
+            if file["kind"] == "file" and _is_file(place):
+                if writer == EARLIER_JOB and not (is_equal or self._is_as_given(path) or self._is_old_file(path)):
+                    self._overtaken.append(path)
                 mode = os.stat(place).st_mode & 0o777
                 changed = mode | (mode & 0o444) >> 2 if file["executable"] else mode & ~0o111
                 os.chmod(new, mode if given.get("executable") == file["executable"] else changed)
             self._move_in(new, path)
-        elif not given and stat.S_ISREG((old := os.lstat(place)).st_mode) and max(old.st_ctime, old.st_mtime) < self._submitted:
-            os.replace(place, self._place(other := self._free_name(f"{path}.before-{self._tag}", place)))
-            self._note(path, f"was not sent, and the job has written its own; the earlier one is now {other}")
+            if not (is_equal and writer == LATER_JOB):
+                self._remember(path, writer)
+        elif is_changed and writer == LATER_JOB and not self.is_requested:
+            self._superseded.append(path)
+        elif not given and writer == USER and self._is_old_file(path):
+            self._displace(path, "was not sent, and the job has written its own")
             self._move_in(new, path)
-        elif any(given.get(key) != file.get(key) for key in ("kind", "content", "target")):
+            self._remember(path, writer)
+        elif is_changed:
             self._put_beside(path, new)
+
+    def _is_old_file(self, path: str) -> bool:
+        """Whether it is from before the job, and no submitted file whose name differs only in case."""
+        old = os.lstat(self._place(path))
+        is_old = stat.S_ISREG(old.st_mode) and max(old.st_ctime, old.st_mtime) < self._submitted
+        return is_old and path.lower() not in map(str.lower, self._given)
 
     def _put_beside(self, path: str, new: str) -> None:
         above = self._obstacle(path) or path
@@ -180,13 +371,15 @@ class Merge:
         if self._obstacle(other):
             raise NotADirectoryError(f"cannot write {other}; move {self._obstacle(other)} away, and repeat the command")
         self._move_in(new, other)
-        self._note(path, f"was changed here and stays; the job's version is {other}")
+        self._remember(other, "")
+        why = "was changed here" if self._writer(path) in ("", USER) else "is the result of another job"
+        self._note(path, f"{why} and stays; the job's version is {other}")
 
     def _free_name(self, wanted: str, new: str) -> str:
         names = itertools.chain([wanted], (f"{wanted}-{number}" for number in itertools.count(2)))
-        return next(it for it in names if not os.path.lexists(self._place(it)) or _are_equal(new, self._place(it)))
+        return next(it for it in names if not os.path.lexists(at := self._place(it)) or _are_equal(new, at) or self._writer(it) == SAME_JOB)
 
-    def _move_in(self, new: str, path: str) -> None:
+    def _move_in(self, new: str, path: str, keeps_mode: bool = False) -> None:
         os.makedirs(os.path.dirname(place := self._place(path)), exist_ok=True)
         if _is_directory(place):
             os.rmdir(place)
@@ -194,7 +387,7 @@ class Merge:
             os.remove(place)
         if not os.path.islink(new):
             os.utime(new, (self._now, self._now))
-        os.replace(new, place)
+        mover.move(new, place, keeps_mode or _is_file(place))
 
     def _note(self, path: str, what: str) -> None:
         self.conflicts.append(path)

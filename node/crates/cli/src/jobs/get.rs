@@ -242,7 +242,7 @@ pub(crate) async fn apply_changes(
     is_quiet: bool,
 ) -> Result<Got, CliError> {
     if !all.files.is_empty() || !all.removed.is_empty() {
-        let files: Vec<_> = all.files.iter().filter(|file| merge.needs(file)).cloned().collect();
+        let files = merge.downloads(&all.files);
         let needed = Outputs { total_bytes: files.iter().map(|file| file.size_bytes).sum(), files, ..all.clone() };
         let aside = copy(client, &needed, WantedFiles::default(), &merge.root, is_quiet).await?;
         merge.apply(&all, aside)?;

@@ -1,6 +1,11 @@
 //! Applies the changes of a job to the directory that was submitted, where its user may have gone on working.
 //! `proto::directory` has the rule for each path. `_laptop/merge.py` does the same on machines without a node.
 
+mod appends;
+mod named;
+mod record;
+mod units;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -12,18 +17,23 @@ use api::blob::{OutputFile, OutputKind, Outputs};
 use api::job::{JobDetails, JobStatus};
 use proto::blob::{FileKind, os_path, path_text};
 use proto::checkpoint::moves::ancestors;
-use proto::directory::{FETCHED_MARK, FetchAction, LocalEntry, MODES_FILE, is_in_repository};
+use proto::directory::{EntryWriter, FETCHED_MARK, FetchAction, LocalEntry, MODES_FILE, is_in_repository};
 use proto::{ContentId, Manifest, ManifestFile};
 
 use crate::client::{Client, segment};
 use crate::error::CliError;
+use crate::output::mover::{Mover, inherit_owners};
 use crate::output::place::{Aside, is_directory, make_room};
 use crate::output::{clean, say};
+use record::{FetchRecord, JobOrder};
 
 /// Further conflicts are only counted.
 const NAMED_MAX: usize = 20;
 /// A wrong declaration must not cost the user a file.
 const REPLACED: &str = ".fnode-replaced";
+/// A smaller file is downloaded even if the directory has it, because another fetch may replace it in the meantime.
+const REUSED_MIN: u64 = 1 << 20;
+const SET_GROUP: u32 = 0o2000;
 
 pub(crate) struct Merge {
     pub(crate) root: PathBuf,
@@ -31,8 +41,22 @@ pub(crate) struct Merge {
     /// The `writes` of a completed job. They are replaced whole.
     declared: Vec<String>,
     submitted_unix_ms: u64,
+    order: JobOrder,
+    /// Whether the user has asked for this job's files, although a later job may have their places.
+    is_requested: bool,
+    /// It is empty until the files are applied.
+    record: FetchRecord,
+    mover: Mover,
+    /// The names under which files are downloaded that differ from another one only in case.
+    twins: BTreeMap<String, String>,
+    /// The files that keep the result of a later job.
+    superseded: Vec<String>,
+    /// The files whose earlier results have arrived while this job ran, and are replaced.
+    overtaken: Vec<String>,
     /// The end of the job's id, for the names of second versions.
     tag: String,
+    /// The tags of the jobs that this one continues.
+    resumed: Vec<String>,
     /// All files get one time, so that `make` takes none of them for outdated.
     now: SystemTime,
     /// The paths that both sides have changed.
@@ -48,6 +72,10 @@ fn kind_of(file: &OutputFile) -> FileKind {
         OutputKind::Link => FileKind::Link(file.target.clone()),
         OutputKind::EmptyDirectory => FileKind::EmptyDirectory,
     }
+}
+
+fn tag_of(id: &str) -> String {
+    id.get(28..).unwrap_or(id).replace('/', ".")
 }
 
 fn manifest_of(listed: &Outputs) -> Manifest {
@@ -76,20 +104,34 @@ pub(crate) fn declared_paths(job: &JobDetails) -> Vec<String> {
 impl Merge {
     /// For the `writes` of a job, and none of its other changes.
     pub(crate) fn of_declared(job: &JobDetails, root: &Path) -> Self {
+        let submitted_unix_ms = job.files_unix_ms.unwrap_or(job.line.submitted_unix_ms);
         Self {
             root: root.to_owned(),
             given: Manifest::default(),
             declared: if job.line.state == JobStatus::Completed { declared_paths(job) } else { Vec::new() },
-
-            submitted_unix_ms: job.files_unix_ms.unwrap_or(job.line.submitted_unix_ms),
-            tag: job.line.id.get(28..).unwrap_or(&job.line.id).replace('/', "."),
+            submitted_unix_ms,
+            order: (submitted_unix_ms, job.line.submitted_unix_ms),
+            is_requested: true,
+            record: FetchRecord::default(),
+            mover: Mover::default(),
+            twins: BTreeMap::new(),
+            superseded: Vec::new(),
+            overtaken: Vec::new(),
+            tag: tag_of(&job.line.id),
+            resumed: Vec::new(),
             now: SystemTime::now(),
             conflicts: Vec::new(),
         }
     }
 
-    /// Moves what earlier runs have left at a declared path into [`REPLACED`]. Returns whether there was anything.
-    fn retire(&self, path: &str, made: &Manifest) -> io::Result<bool> {
+    /// For the fetch at the end of a run. It leaves no second version of what a later job has written.
+    pub(crate) fn after_run(self) -> Self {
+        Self { is_requested: false, ..self }
+    }
+
+    /// Removes the earlier results at a declared path, and moves other old files into [`REPLACED`]. Returns whether it
+    /// has moved any.
+    fn retire(&mut self, path: &str, made: &Manifest) -> io::Result<bool> {
         let (place, new) = (self.place(path), made.get(path).map(|file| &file.kind));
         if self.obstacle(path).is_some() || is_in_repository(path) {
             return Ok(false);
@@ -104,13 +146,16 @@ impl Merge {
             return Ok(has_moved);
         }
         let local = self.local(path, new);
+        if local.is_outdated_result() {
+            return if new.is_some() { Ok(false) } else { fs::remove_file(place).map(|()| false) };
+        }
         let is_old = matches!(local, LocalEntry::Present { is_older_than_job: true, .. })
             || (place.is_symlink() && made.below(path).is_empty());
         if !is_old || local.equals(new) {
             return Ok(false);
         }
         let kept = self.free_name(&format!("{REPLACED}/{}/{path}", self.tag), &FileKind::EmptyDirectory);
-        fs::rename(place, make_room(&self.root, &kept)?)?;
+        self.mover.keep(&place, &make_room(&self.root, &kept)?)?;
         for name in [FETCHED_MARK, ".gitignore"] {
             // It exists after the first file.
             let _ = File::create_new(self.place(REPLACED).join(name))
@@ -135,7 +180,9 @@ impl Merge {
         let mut merge = Self { given, ..Self::of_declared(job, root) };
         // What was fetched from the jobs that this one continues is no edit.
         let mut resumed = job.resumes.clone();
-        while let Some(route) = resumed.map(|id| format!("/jobs/{}", segment(&id))) {
+        while let Some(id) = resumed {
+            let route = format!("/jobs/{}", segment(&id));
+            merge.resumed.push(tag_of(&id));
             let mut fetched =
                 client.get(&format!("{route}/files")).await.map(|it| manifest_of(&it)).unwrap_or_default();
             fetched.files.retain(|it| merge.local(&it.path, Some(&it.kind)).equals(Some(&it.kind)));
@@ -150,12 +197,50 @@ impl Merge {
         self.given.files.iter().any(|file| self.place(&file.path).symlink_metadata().is_ok())
     }
 
-    /// Whether the content of an output must be downloaded.
-    pub(crate) fn needs(&self, file: &OutputFile) -> bool {
+    /// The outputs whose content must be downloaded, with their paths in the temporary directory.
+    pub(crate) fn downloads(&mut self, outputs: &[OutputFile]) -> Vec<OutputFile> {
+        let mut names = BTreeSet::new();
+        let mut needed = Vec::new();
+        for file in outputs {
+            if !self.needs(file) {
+                continue;
+            }
+            let mut file = file.clone();
+            if !names.insert(file.path.to_lowercase()) {
+                let twin = format!("{}.fnode-{}-{}", file.path, self.tag, self.twins.len());
+                self.twins.insert(std::mem::replace(&mut file.path, twin.clone()), twin);
+            }
+            needed.push(file);
+        }
+        needed
+    }
+
+    fn needs(&self, file: &OutputFile) -> bool {
         let made = kind_of(file);
-        let is_equal =
-            || self.given(&file.path) == Some(&made) || self.local(&file.path, Some(&made)).equals(Some(&made));
+        let is_here = || {
+            file.size_bytes >= REUSED_MIN
+                && self.local(&file.path, Some(&made)).equals(Some(&made))
+                && !self.has_given_twin(&file.path)
+        };
+        let is_equal = || self.given(&file.path) == Some(&made) || is_here();
         !is_in_repository(&file.path) && (file.kind != OutputKind::File || file.path == MODES_FILE || !is_equal())
+    }
+
+    /// Whether a file system that ignores case takes `path` for a submitted file with another name.
+    fn has_given_twin(&self, path: &str) -> bool {
+        let lower = path.to_lowercase();
+        let is_twin = |it: &ManifestFile| it.path.len() == path.len() && it.path.to_lowercase() == lower;
+        self.given(path).is_none() && self.given.files.iter().any(is_twin)
+    }
+
+    /// Makes a download that was left out, because the directory had its content at `path`.
+    fn provide(&self, path: &str, made: &FileKind, new: &Path) -> io::Result<()> {
+        if new.symlink_metadata().is_err() && self.local(path, Some(made)).equals(Some(made)) {
+            fs::create_dir_all(new.parent().unwrap_or(new))?;
+            fs::copy(self.place(path), new)?;
+            File::open(new)?.sync_all()?;
+        }
+        Ok(())
     }
 
     fn place(&self, path: &str) -> PathBuf {
@@ -177,12 +262,19 @@ impl Merge {
         let Some(meta) = place.symlink_metadata().ok().filter(|_| self.obstacle(path).is_none()) else {
             return LocalEntry::Absent;
         };
+        let fetched = self.record.get(path);
         let is_known = |len| {
-            [made, self.given(path)].iter().any(|it| matches!(it, Some(FileKind::File { size, .. }) if *size == len))
+            [made, self.given(path), fetched.and_then(|it| it.kind.as_ref())]
+                .iter()
+                .any(|it| matches!(it, Some(FileKind::File { size, .. }) if *size == len))
         };
         let changed_unix_ms = (meta.ctime() * 1_000 + meta.ctime_nsec() / 1_000_000).cast_unsigned();
+        let kind = read_kind(&place, is_known);
+        // Bytes of the user's that were not sent with this job are not its to replace.
+        let fetched = fetched.filter(|it| it.is(kind.as_ref()) && (it.inherited == 0 || self.given(path).is_some()));
         LocalEntry::Present {
-            kind: read_kind(&place, is_known),
+            kind,
+            writer: fetched.map_or(EntryWriter::User, |it| it.writer(&self.tag, self.order)),
             is_older_than_job: meta.is_file() && changed_unix_ms < self.submitted_unix_ms,
         }
     }
@@ -192,6 +284,8 @@ impl Merge {
         let made = manifest_of(outputs);
         made.check().map_err(|error| CliError::Wrong(format!("the outputs of the job are invalid: {error}")))?;
         aside.make_durable(&self.root)?;
+        self.record = FetchRecord::lock(&self.root);
+        self.mover = Mover::out_of(&aside);
         let modes =
             fs::read_to_string(aside.files().join(MODES_FILE)).ok().and_then(|text| serde_json::from_str(&text).ok());
         // After a failed download, a removed file may be the only copy here of what the job has renamed.
@@ -202,9 +296,14 @@ impl Merge {
                 aside.failures.add_unwritable(path, &error);
             }
         }
-        for path in
-            self.declared.iter().filter(|path| is_whole && (made.get(path).is_some() || !made.below(path).is_empty()))
-        {
+        let mut declared = self.declared.clone();
+        declared.retain(|path| is_whole && (made.get(path).is_some() || !made.below(path).is_empty()));
+        let mut detours = self.detours(&made);
+        for path in &declared {
+            if self.has_later_result(path) {
+                detours.add_superseded(self, path);
+                continue;
+            }
             match self.retire(path, &made) {
                 Ok(true) => say(&format!("fnode: the earlier files of {path} are now in {REPLACED}/{}", self.tag)),
                 Ok(false) => {}
@@ -213,19 +312,52 @@ impl Merge {
         }
         self.now = SystemTime::now();
         for ManifestFile { path, kind } in made.files.iter().filter(|file| !is_own(&file.path)) {
-            if let Err(error) = self.put(path, kind, &aside.files().join(os_path(path)))
+            let new = aside.files().join(os_path(self.twins.get(path).unwrap_or(path)));
+            let put = match detours.path_of(path) {
+                Some(other) if other == *path => self.put(path, kind, &new),
+                Some(other) => self.put_in_unit(path, &other, kind, &new),
+                None => Ok(()),
+            };
+            if let Err(error) = put
                 && (is_whole || error.kind() != io::ErrorKind::NotFound)
             {
                 aside.failures.add_unwritable(path, &error);
             }
         }
         self.note_paths_of_job(&made);
-        self.set_modes(&modes.unwrap_or_default(), &made);
+        self.set_modes(&modes.unwrap_or_default(), &made, &detours);
+        self.summarize(&made, &outputs.job);
+        let moved: Vec<String> = made.files.iter().filter_map(|file| detours.path_of(&file.path)).collect();
+        let paths = moved.iter().chain(&made.removed);
+        let changed: BTreeSet<&str> = paths.flat_map(|path| ancestors(path)).chain(["."]).collect();
+        self.mover = Mover::default();
+        let finished = aside.finish(&self.root, changed.into_iter().map(|dir| self.place(dir)).collect());
+        // It comes last, so that it never has what a power cut takes from the directory.
+        std::mem::take(&mut self.record).save(&self.root);
+        finished
+    }
+
+    fn summarize(&self, made: &Manifest, job: &str) {
         if let Some(file) = made.files.iter().find(|it| is_in_repository(&it.path) && !it.path.ends_with(".git/index"))
         {
-            let (path, job) = (clean(&file.path, &[]), &outputs.job);
+            let path = clean(&file.path, &[]);
             say(&format!(
                 "fnode: nothing is written into .git, such as {path}; for a copy of all files, use: fnode job get {job}"
+            ));
+        }
+        let listed = |paths: &[String]| {
+            let (first, others) = paths.split_first()?;
+            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            Some(clean(first, &[]) + &more)
+        };
+        if let Some(paths) = listed(&self.superseded) {
+            say(&format!(
+                "fnode: a later job has written {paths}, and its result stays; for this job's, use: fnode job get {job}"
+            ));
+        }
+        if let Some(paths) = listed(&self.overtaken) {
+            say(&format!(
+                "fnode: an earlier job has also written {paths}; its result is replaced here, but stays with that job"
             ));
         }
         if self.conflicts.len() > NAMED_MAX {
@@ -235,9 +367,6 @@ impl Merge {
                 self.tag
             ));
         }
-        let paths = made.files.iter().map(|file| &file.path).chain(&made.removed);
-        let changed: BTreeSet<&str> = paths.flat_map(|path| ancestors(path)).chain(["."]).collect();
-        aside.finish(&self.root, changed.into_iter().map(|dir| self.place(dir)).collect())
     }
 
     /// A small file may point at a checkpoint by the path that it had in the job.
@@ -266,7 +395,8 @@ impl Merge {
             LocalEntry::Absent => {}
             // A directory with files that the job has not seen stays.
             _ if is_directory(&place) => drop(fs::remove_dir(place)),
-            local if local.equals(self.given(path)) => fs::remove_file(place)?,
+            local if local.equals(self.given(path)) || local.is_outdated_result() => fs::remove_file(place)?,
+            local if local.writer() == Some(EntryWriter::LaterJob) => {}
             _ => self.note(path, "was changed here, so it stays although the job has removed it"),
         }
         // This ends at the first directory that is not empty.
@@ -281,114 +411,105 @@ impl Merge {
             return self.move_in(new, &other);
         }
         let place = self.place(path);
-        match self.local(path, Some(made)).action(self.given(path), made) {
-            _ if *made == FileKind::EmptyDirectory && is_directory(&place) => Ok(()),
-            FetchAction::Skip => Ok(()),
-            FetchAction::Touch => {
-                self.touch(&place);
-                self.inherit_mode(path, made, &place)
-            }
-            FetchAction::Replace => self.inherit_mode(path, made, new).and_then(|()| self.move_in(new, path)),
-            FetchAction::PutBeside => {
-                let other = self.free_name(&format!("{path}.fnode-{}", self.tag), made);
-                self.move_in(new, &other)?;
-                self.note(path, &format!("was changed here and stays; the job's version is {other}"));
-                Ok(())
-            }
-            FetchAction::Displace => {
-                let other = self.free_name(&format!("{path}.before-{}", self.tag), made);
-                new.symlink_metadata().and_then(|_| fs::rename(place, self.place(&other)))?;
-                self.note(
-                    path,
-                    &format!("was not sent, and the job has written its own; the earlier one is now {other}"),
-                );
-                self.move_in(new, path)
-            }
-        }
-    }
-
-    /// `wanted`, or that with a number. Nothing but `made` is there.
-    fn free_name(&self, wanted: &str, made: &FileKind) -> String {
-        let mut names = std::iter::once(wanted.to_owned()).chain((2_u32..).map(|number| format!("{wanted}-{number}")));
-        names
-            .find(|name| {
-                matches!(self.local(name, Some(made)).action(None, made), FetchAction::Touch | FetchAction::Replace)
-            })
-            .unwrap_or_default()
-    }
-
-    fn move_in(&self, new: &Path, path: &str) -> io::Result<()> {
-        let (is_new_directory, place) = (new.symlink_metadata()?.is_dir(), make_room(&self.root, path)?);
-        match place.symlink_metadata() {
-            Ok(old) if old.is_dir() => fs::remove_dir(&place)?,
-            Ok(_) if is_new_directory => fs::remove_file(&place)?,
-            _ => {}
-        }
-        self.touch(new);
-        fs::rename(new, place)
-    }
-
-    fn touch(&self, file: &Path) {
-        if !file.is_symlink() {
-            // Only its owner may set the time of a file.
-            let _ = File::open(file).and_then(|file| file.set_modified(self.now));
-        }
-    }
-
-    /// Gives `file` the permissions that the user has at `path`, with the job's change of the executable bit.
-    fn inherit_mode(&self, path: &str, made: &FileKind, file: &Path) -> io::Result<()> {
-        let (Ok(old), &FileKind::File { executable, .. }) = (self.place(path).symlink_metadata(), made) else {
+        let local = self.local(path, Some(made));
+        if (*made == FileKind::EmptyDirectory && is_directory(&place)) || self.append(path, made, new, &local)? {
             return Ok(());
-        };
-        let mode = match self.given(path) {
-            Some(FileKind::File { executable: was, .. }) if *was == executable => old.mode(),
-            _ if executable => old.mode() | (old.mode() & 0o444) >> 2,
-            _ => old.mode() & !0o111,
-        };
-        if old.is_file() && mode != file.metadata()?.mode() {
-            fs::set_permissions(file, Permissions::from_mode(mode & 0o777))
-        } else {
-            Ok(())
         }
-    }
-
-    fn set_modes(&self, modes: &BTreeMap<String, u32>, made: &Manifest) {
-        for (path, mode) in modes.iter().rev() {
-            let is_known = [made, &self.given].iter().any(|it| it.get(path).is_some() || !it.below(path).is_empty());
-            if is_known
-                && !is_in_repository(path)
-                && !self.conflicts.contains(path)
-                && self.obstacle(path).is_none()
-                && !self.place(path).is_symlink()
-            {
-                // The user may have removed it, and some file systems have no modes.
-                let _ = fs::set_permissions(self.place(path), Permissions::from_mode(mode & 0o777));
+        match local.action(self.given(path), made) {
+            FetchAction::Skip => return Ok(()),
+            FetchAction::Touch => {
+                touch(&place, self.now);
+                inherit_mode(&place, self.given(path), made, &place)?;
             }
-        }
-    }
-
-    /// Before chosen files replace those in the directory: takes out of `aside` what would replace an edit.
-    pub(crate) fn protect<'a>(&mut self, paths: impl Iterator<Item = &'a str>, aside: &Aside) -> io::Result<()> {
-        for path in paths {
-            let new = aside.files().join(os_path(path));
-            let is_repository = is_in_repository(path) && self.place(".git").exists();
-            if is_repository || self.given(path).is_some() {
-                let Some(made) = read_kind(&new, |_| true).filter(|kind| *kind != FileKind::EmptyDirectory) else {
-                    continue;
-                };
-                let local = self.local(path, Some(&made));
-                match local.action(self.given(path), &made) {
-                    _ if is_repository => fs::remove_file(new)?,
-                    FetchAction::Skip | FetchAction::PutBeside if local != LocalEntry::Absent => {
-                        let other = self.free_name(&format!("{path}.fnode-{}", self.tag), &made);
-                        self.move_in(&new, &other)?;
-                        self.note(path, &format!("was changed here and stays; the job's version is {other}"));
-                    }
-                    _ => {}
+            FetchAction::Replace => {
+                self.replace(path, made, new)?;
+                let is_unseen = matches!(
+                    local,
+                    LocalEntry::Present { is_older_than_job: false, writer: EntryWriter::EarlierJob, .. }
+                );
+                if is_unseen && matches!(made, FileKind::File { .. }) && !local.equals(self.given(path)) {
+                    self.overtaken.push(path.to_owned());
                 }
             }
+            FetchAction::Superseded if !self.is_requested => {
+                self.superseded.push(path.to_owned());
+                return Ok(());
+            }
+            FetchAction::Displace if !self.has_given_twin(path) && !self.twins.contains_key(path) => {
+                self.displace(path, made, new, "was not sent, and the job has written its own")?;
+            }
+            _ => return self.put_beside(path, made, new, &local),
         }
+        self.note_fetched(path, made, &local);
         Ok(())
+    }
+
+    fn put_beside(&mut self, path: &str, made: &FileKind, new: &Path, local: &LocalEntry) -> io::Result<()> {
+        let other = self.free_name(&format!("{path}.fnode-{}", self.tag), made);
+        let before = self.local(&other, Some(made));
+        self.move_in(new, &other)?;
+        self.note_fetched(&other, made, &before);
+        let why = match local.writer() {
+            None | Some(EntryWriter::User) => "was changed here",
+            Some(_) => "is the result of another job",
+        };
+        self.note(path, &format!("{why} and stays; the job's version is {other}"));
+        Ok(())
+    }
+
+    fn displace(&mut self, path: &str, made: &FileKind, new: &Path, why: &str) -> io::Result<()> {
+        let other = self.free_name(&format!("{path}.before-{}", self.tag), &FileKind::EmptyDirectory);
+        self.provide(path, made, new)?;
+        new.symlink_metadata().and_then(|_| fs::rename(self.place(path), self.place(&other)))?;
+        self.note(path, &format!("{why}; the earlier one is now {other}"));
+        self.move_in(new, path)
+    }
+
+    /// `wanted`, or that with a number. Nothing is there but `made`, or what this job had written at an earlier time.
+    fn free_name(&self, wanted: &str, made: &FileKind) -> String {
+        let mut names = std::iter::once(wanted.to_owned()).chain((2_u32..).map(|number| format!("{wanted}-{number}")));
+        let is_free =
+            |local: LocalEntry| local.equals(Some(made)) || matches!(local.writer(), None | Some(EntryWriter::SameJob));
+        names.find(|name| is_free(self.local(name, Some(made)))).unwrap_or_default()
+    }
+
+    fn move_in(&mut self, new: &Path, path: &str) -> io::Result<()> {
+        let now = self.now;
+        self.mover.put(new, &make_room(&self.root, path)?, &|file| {
+            touch(file, now);
+            Ok(())
+        })
+    }
+
+    /// The new file gets the permissions and the group of the old one, as if the job had written into that.
+    fn replace(&mut self, path: &str, made: &FileKind, new: &Path) -> io::Result<()> {
+        let now = self.now;
+        let place = make_room(&self.root, path)?;
+        let given = self.given.get(path).map(|file| &file.kind);
+        self.mover.put(new, &place, &|file| {
+            touch(file, now);
+            inherit_owners(&place, file);
+            inherit_mode(&place, given, made, file)
+        })
+    }
+
+    fn set_modes(&self, modes: &BTreeMap<String, u32>, made: &Manifest, detours: &units::Detours) {
+        for (path, mode) in modes.iter().rev() {
+            let is_known = [made, &self.given].iter().any(|it| it.get(path).is_some() || !it.below(path).is_empty());
+            let Some(path) = detours.path_of(path).filter(|_| is_known) else { continue };
+            let place = self.place(&path);
+            if !is_in_repository(&path)
+                && !self.conflicts.contains(&path)
+                && !self.superseded.contains(&path)
+                && self.obstacle(&path).is_none()
+                && let Ok(old) = place.symlink_metadata()
+                && !old.is_symlink()
+            {
+                let inherited = if old.is_dir() { old.mode() & SET_GROUP } else { 0 };
+                // Some file systems have no modes.
+                let _ = fs::set_permissions(place, Permissions::from_mode(mode & 0o777 | inherited));
+            }
+        }
     }
 
     fn note(&mut self, path: &str, what: &str) {
@@ -396,5 +517,27 @@ impl Merge {
         if self.conflicts.len() <= NAMED_MAX {
             say(&clean(&format!("fnode: {path} {what}"), &[]));
         }
+    }
+}
+
+fn touch(file: &Path, now: SystemTime) {
+    if !file.is_symlink() {
+        // Only its owner may set the time of a file.
+        let _ = File::open(file).and_then(|file| file.set_modified(now));
+    }
+}
+
+/// Gives `file` the permissions that the user has at `place`, with the job's change of the executable bit.
+fn inherit_mode(place: &Path, given: Option<&FileKind>, made: &FileKind, file: &Path) -> io::Result<()> {
+    let (Ok(old), &FileKind::File { executable, .. }) = (place.symlink_metadata(), made) else { return Ok(()) };
+    let mode = match given {
+        Some(FileKind::File { executable: was, .. }) if *was == executable => old.mode(),
+        _ if executable => old.mode() | (old.mode() & 0o444) >> 2,
+        _ => old.mode() & !0o111,
+    };
+    if old.is_file() && mode != file.metadata()?.mode() {
+        fs::set_permissions(file, Permissions::from_mode(mode & 0o777))
+    } else {
+        Ok(())
     }
 }

@@ -6,6 +6,7 @@
 //! original data. The log of a job is never changed, like in `docker logs`, because its colours and progress bars are
 //! meant for the terminal.
 
+pub(crate) mod mover;
 pub(crate) mod notes;
 pub mod place;
 pub(crate) mod screen;

@@ -11,6 +11,7 @@ use api::error::{ErrorBody, ErrorCode};
 use proto::blob::os_path;
 use proto::directory::FETCHED_MARK;
 
+use super::mover::Mover;
 use super::time::counted;
 use crate::error::{CliError, plain};
 use crate::output::{clean, say};
@@ -85,18 +86,23 @@ impl Aside {
     pub fn new(dest: &Path) -> Result<Self, CliError> {
         let is_used = fs::read_dir(dest).is_ok_and(|mut entries| entries.next().is_some());
         let parent = dest.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let make = || {
-            fs::create_dir_all(parent)?;
-            let above = if is_used { dest } else { parent };
-            remove_abandoned(above);
-            let directory = tempfile::Builder::new().prefix(ASIDE_PREFIX).tempdir_in(above)?;
-            let mark = File::create(directory.path().join(FETCHED_MARK))?;
-            // On a file system without locks, no such directory counts as abandoned.
-            let _ = mark.lock();
-            let aside = Self { directory, _mark: mark, failures: Failures::default() };
-            fs::create_dir(aside.files()).map(|()| aside)
+        let beside = || fs::create_dir_all(parent).and_then(|()| Self::inside(parent));
+        let made = match is_used {
+            true => Self::inside(dest),
+            // The user may own an empty directory, but not the one above it.
+            false => beside().or_else(|error| if dest.is_dir() { Self::inside(dest) } else { Err(error) }),
         };
-        make().map_err(|source| file_error(dest, source))
+        made.map_err(|source| file_error(dest, source))
+    }
+
+    pub(super) fn inside(above: &Path) -> io::Result<Self> {
+        remove_abandoned(above);
+        let directory = tempfile::Builder::new().prefix(ASIDE_PREFIX).tempdir_in(above)?;
+        let mark = File::create(directory.path().join(FETCHED_MARK))?;
+        // On a file system without locks, no such directory counts as abandoned.
+        let _ = mark.lock();
+        let aside = Self { directory, _mark: mark, failures: Failures::default() };
+        fs::create_dir(aside.files()).map(|()| aside)
     }
 
     /// The directory with the files.
@@ -139,7 +145,8 @@ impl Aside {
         self.make_durable(dest)?;
         let mut changed = Vec::new();
         let moved = if dest.is_dir() {
-            merge(&self.files(), dest, &mut changed, &mut self.failures)
+            let mut mover = Mover::out_of(&self);
+            merge(&self.files(), dest, &mut mover, &mut changed, &mut self.failures)
         } else {
             fs::rename(self.files(), dest)
         };
@@ -159,15 +166,24 @@ fn remove_abandoned(dir: &Path) {
     }
 }
 
-fn merge(from: &Path, to: &Path, changed: &mut Vec<PathBuf>, failures: &mut Failures) -> io::Result<()> {
+fn merge(
+    from: &Path,
+    to: &Path,
+    mover: &mut Mover,
+    changed: &mut Vec<PathBuf>,
+    failures: &mut Failures,
+) -> io::Result<()> {
     changed.push(to.join("."));
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
-        let moved = match is_directory(&from) {
-            true if is_directory(&to) => merge(&from, &to, changed, failures),
-            true if to.is_symlink() => fs::remove_file(&to).and_then(|()| fs::rename(&from, &to)),
-            _ => fs::rename(&from, &to),
+        let moved = if is_directory(&from) {
+            let freed = if to.is_symlink() { fs::remove_file(&to) } else { Ok(()) };
+            freed.and_then(|()| make_directory(&to)).and_then(|()| merge(&from, &to, mover, changed, failures))
+        } else if is_directory(&to) {
+            Err(io::ErrorKind::IsADirectory.into())
+        } else {
+            mover.put(&from, &to, &|_| Ok(()))
         };
         if let Err(error) = moved {
             failures.add_unwritable(&to.to_string_lossy(), &error);

@@ -1,0 +1,148 @@
+//! What fetches have put into a directory, so that the next one can tell results from edits. `docs/design/fetching.md`
+//! explains it. Without its record, every file counts as the user's, so the loss of one destroys nothing.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use proto::blob::{FileKind, os_path};
+use proto::directory::{EntryWriter, LocalEntry, has_same_content};
+use proto::{ContentId, codec};
+use serde::{Deserialize, Serialize};
+
+use super::Merge;
+use crate::output::say;
+use crate::submit::bundle::cache_file;
+
+/// Another layout needs another ending.
+const ENDING: &str = "fetched-1";
+/// Number of jobs whose additions to one file are remembered.
+const PARTS_MAX: usize = 256;
+
+/// When the files of a job were sent, and when it was submitted. These differ for a rerun.
+pub(super) type JobOrder = (u64, u64);
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct FetchedFile {
+    /// What the last fetch has left. `None` if that has edits.
+    pub(super) kind: Option<FileKind>,
+    /// The tag of the latest job that has a part in it.
+    pub(super) job: String,
+    pub(super) order: JobOrder,
+    /// If it is the whole version of that job, the size of the file that the job got.
+    pub(super) base: Option<u64>,
+    /// Number of its first bytes that no known fetch has brought.
+    pub(super) inherited: u64,
+    /// For each job that has added to it, the size of the version that was fetched.
+    pub(super) parts: Vec<(String, u64)>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct FetchRecord {
+    files: BTreeMap<String, FetchedFile>,
+    /// Number of files after the last search for those that are gone.
+    checked: usize,
+    /// Its lock lets the fetches into one directory take turns.
+    #[serde(skip)]
+    file: Option<File>,
+}
+
+pub(super) fn size_of(kind: Option<&FileKind>) -> u64 {
+    if let Some(FileKind::File { size, .. }) = kind { *size } else { 0 }
+}
+
+impl FetchedFile {
+    /// Whether nobody has changed it, if its place now has `local`.
+    pub(super) fn is(&self, local: Option<&FileKind>) -> bool {
+        self.kind.as_ref().zip(local).is_some_and(|(fetched, local)| has_same_content(fetched, local))
+    }
+
+    pub(super) fn writer(&self, job: &str, order: JobOrder) -> EntryWriter {
+        match self.order > order {
+            _ if self.job == job => EntryWriter::SameJob,
+            true => EntryWriter::LaterJob,
+            false => EntryWriter::EarlierJob,
+        }
+    }
+
+    pub(super) fn add_part(&mut self, job: &str, size: u64) {
+        self.parts.retain(|(other, _)| other != job);
+        self.parts.drain(..self.parts.len().saturating_sub(PARTS_MAX - 1));
+        self.parts.push((job.to_owned(), size));
+    }
+}
+
+impl FetchRecord {
+    /// Waits for other fetches into `root`.
+    pub(super) fn lock(root: &Path) -> Self {
+        let path = cache_file(root).with_extension(ENDING);
+        let opened = File::options().read(true).write(true).create(true).truncate(false).open(path);
+        // A home that cannot be written has no record.
+        let Ok(mut file) = opened else { return Self::default() };
+        // Some file systems have no locks.
+        let _ = file.lock();
+        let mut bytes = Vec::new();
+        let known = file.read_to_end(&mut bytes).ok().and_then(|_| {
+            let (hash, body) = bytes.split_first_chunk::<32>()?;
+            codec::decode_body::<Self>(body).ok().filter(|_| ContentId::of(body).0 == *hash)
+        });
+        Self { file: Some(file), ..known.unwrap_or_default() }
+    }
+
+    pub(super) fn get(&self, path: &str) -> Option<&FetchedFile> {
+        self.files.get(path)
+    }
+
+    pub(super) fn set(&mut self, path: &str, file: FetchedFile) {
+        self.files.insert(path.to_owned(), file);
+    }
+
+    /// The files in the directory `path`.
+    pub(super) fn below(&self, path: &str) -> impl Iterator<Item = (&String, &FetchedFile)> + use<'_> {
+        self.files.range(format!("{path}/")..format!("{path}0"))
+    }
+
+    /// Writes the record, and ends the turn of this fetch.
+    pub(super) fn save(mut self, root: &Path) {
+        let Some(file) = self.file.take() else { return };
+        if self.files.len() > 2 * self.checked {
+            self.files.retain(|path, _| root.join(os_path(path)).symlink_metadata().is_ok());
+            self.checked = self.files.len();
+        }
+        let body = codec::encode_body(&self);
+        let bytes = [&ContentId::of(&body).0[..], &body].concat();
+        if let Err(error) = file.write_all_at(&bytes, 0).and_then(|()| file.set_len(bytes.len() as u64)) {
+            let why = crate::error::plain(&error);
+            say(&format!(
+                "fnode: warning: the next fetch may take these files for your edits, because ~/.cache/fnode cannot be written: {why}"
+            ));
+        }
+    }
+}
+
+impl Merge {
+    /// Notes that `path` now has the job's version. It had `before`.
+    pub(super) fn note_fetched(&mut self, path: &str, made: &FileKind, before: &LocalEntry) {
+        let given = self.given(path);
+        let is_later = before.writer() == Some(EntryWriter::LaterJob) && before.equals(Some(made));
+        if is_later || *made == FileKind::EmptyDirectory || given.is_some_and(|it| has_same_content(it, made)) {
+            return;
+        }
+        let mut file = self.record.get(path).cloned().unwrap_or_default();
+        if matches!(before.writer(), None | Some(EntryWriter::User)) {
+            file.inherited = size_of(given);
+        }
+        let size = size_of(Some(made));
+        if given.is_none() || size <= size_of(given) {
+            file.parts.clear();
+        }
+        file.add_part(&self.tag, size);
+        let base = Some(size_of(given));
+        self.record.set(
+            path,
+            FetchedFile { kind: Some(made.clone()), job: self.tag.clone(), order: self.order, base, ..file },
+        );
+    }
+}

@@ -1,0 +1,71 @@
+"""What fetches have put into a directory, as in `node/crates/cli/src/jobs/merge/record.rs`."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import json
+import os
+import sqlite3
+from typing import Iterator
+
+from .. import _home
+
+# The writers of an entry, as in `proto::directory::EntryWriter`.
+USER, SAME_JOB, EARLIER_JOB, LATER_JOB = "user", "same job", "earlier job", "later job"
+_PARTS_MAX = 256
+_TURN_MAX_S = 3600
+
+
+@dataclasses.dataclass
+class FetchedFile:
+    """The fields are those of the type in Rust. `digest` is empty if the file has edits."""
+
+    digest: str = ""
+    job: str = ""
+    order: list[int] = dataclasses.field(default_factory=list)
+    base: int | None = None
+    inherited: int = 0
+    parts: dict[str, int] = dataclasses.field(default_factory=dict)
+
+    def add_part(self, job: str, size: int) -> None:
+        others = [part for part in self.parts.items() if part[0] != job]
+        self.parts = dict([*others, (job, size)][-_PARTS_MAX:])
+
+
+def digest(place: str, size: int | None = None) -> str:
+    """The SHA-256 of a file or of its first `size` bytes, or the target of a link."""
+    if os.path.islink(place):
+        return "link to " + os.readlink(place)
+    found, left = hashlib.sha256(), os.path.getsize(place) if size is None else size
+    with open(place, "rb") as file:
+        while piece := file.read(min(left, 1 << 20)):
+            found.update(piece)
+            left -= len(piece)
+    return found.hexdigest()
+
+
+@contextlib.contextmanager
+def record_of(root: str) -> Iterator[dict[str, FetchedFile]]:
+    """Waits for other fetches into `root`, and saves the changes afterwards. Without a record, all files are edits."""
+    name = hashlib.sha256(os.fsencode(root)).hexdigest()[:32] + ".fetched-1"
+    files: dict[str, FetchedFile] = {}
+    database = None
+    with contextlib.suppress(OSError, sqlite3.Error):
+        os.makedirs(_home.laptop_cache(), mode=0o700, exist_ok=True)
+        database = sqlite3.connect(os.path.join(_home.laptop_cache(), name), _TURN_MAX_S, isolation_level=None)
+        database.execute("BEGIN IMMEDIATE")
+        database.execute("CREATE TABLE IF NOT EXISTS record (id INTEGER PRIMARY KEY, files TEXT)")
+        for (text,) in database.execute("SELECT files FROM record"):
+            files = {path: FetchedFile(**file) for path, file in json.loads(text).items()}
+    try:
+        yield files
+        kept = {path: vars(file) for path, file in files.items() if os.path.lexists(os.path.join(root, path))}
+        if database is not None:
+            with contextlib.suppress(sqlite3.Error):
+                database.execute("REPLACE INTO record VALUES (1, ?)", [json.dumps(kept)])
+                database.execute("COMMIT")
+    finally:
+        if database is not None:
+            database.close()
