@@ -203,7 +203,7 @@ fn greeting(info: &NodeInfo, is_new_cluster: bool) -> String {
             "  invite",
             "fnode invite    prints a ticket; on the other machine, run fnode start --join and paste it".to_owned(),
         ),
-        ("  submit", "fnode submit -- COMMAND".to_owned()),
+        ("  run", "fnode run COMMAND".to_owned()),
     ]);
     head + &known
 }

@@ -23,7 +23,7 @@ PROGRAM = (
     CARGO,
     PYTHON_PACKAGE,
     "proto/src/ node/src/ node/build.rs node/crates/*/src/ node/crates/*/build.rs !*/tests.rs !*_tests.rs",
-    f"{WEB_UI}index.html",
+    f"{WEB_UI}index.html docs/guides/agents.md",
 )
 LAB = "scripts/testing/"
 DEMOS = "scripts/demo scripts/demos/"

@@ -64,11 +64,11 @@ class DeskCase(unittest.TestCase):
     def sh(self, script, *options, **more):
         return self.fnode("run", *options, "--", "sh", "-ec", script, **more)
 
-    def begin(self, script):
+    def begin(self, script, *options, **variables):
         """Starts `fnode run`, and returns when the script has printed its first line."""
         pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "bufsize": 0}
-        command = [*self.program, "run", "--", "sh", "-c", script]
-        process = subprocess.Popen(command, cwd=self.project, env=self.lab.environment, **pipes)
+        command = [*self.program, "run", *options, "--", "sh", "-c", script]
+        process = subprocess.Popen(command, cwd=self.project, env={**self.lab.environment, **variables}, **pipes)
         self.addCleanup(process.__exit__, None, None, None)
         self.addCleanup(process.kill)
         self.assertEqual(process.stdout.readline() or process.stderr.read(), b"waits\n")

@@ -29,14 +29,9 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     );
     run(&["cancel", "0193"], "there is no command \"cancel\"; use: fnode stop JOB; see fnode --help");
     run(&["kill", "0193"], "there is no command \"kill\"; use: fnode stop JOB");
-    run(&["ps"], "there is no command \"ps\"; use: fnode jobs");
-    run(&["queue"], "there is no command \"queue\"; use: fnode jobs");
-    run(&["list"], "there is no command \"list\"; use: fnode jobs");
-    run(&["top"], "there is no command \"top\"; use: fnode status --watch");
-    run(&["get", "0193"], "there is no command \"get\"; use: fnode job get JOB");
     run(&["submit", "--param", "lr=1", "--", "true"], "there is no option --param; use: --params '{\"NAME\": VALUE}'");
     run(&["submit", "-n", "x", "--", "true"], "there is no option -n; use: --name NAME; see fnode submit --help");
-    run(&["node", "ls"], "there is no command \"ls\"; use: fnode node list");
+    run(&["run", "--detach", "true"], "there is no option --detach; use: fnode submit -- COMMAND");
     run(&["secret", "rm", "x"], "there is no command \"rm\"; use: fnode secret remove");
     run(&["cache", "clear"], "there is no command \"clear\"; use: fnode cache remove");
     run(&["project", "rm"], "there is no command \"rm\"; use: fnode project remove");
@@ -114,6 +109,10 @@ fn without_a_daemon_every_command_says_how_to_start_one() {
     for args in [
         &["status"][..],
         &["jobs"],
+        &["ps"],
+        &["top"],
+        &["get", "x"],
+        &["node", "ls"],
         &["submit", "--", "true"],
         &["submit", "--no-bundle", "--", "true"],
         &["logs", "x"],

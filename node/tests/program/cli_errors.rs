@@ -144,7 +144,7 @@ fn a_daemon_runs_although_its_log_cannot_be_written() {
     assert!(lines.next().is_some(), "the daemon has exited");
     node.completed(&node.submit(&[], &["true"]));
     let done = node.json(&["shutdown", "--jobs"]).to_string();
-    assert!(done.contains("its jobs are interrupted and will start again on another node"), "{done}");
+    assert!(done.contains("shuts down; no job runs on it"), "{done}");
     assert!(daemon.wait().unwrap().success());
 }
 

@@ -1,5 +1,6 @@
 //! The one reader of the text files that people write, and explanations of the mistakes that editors hide.
 
+pub mod progress;
 pub mod shell;
 
 /// The characters of Windows-1252 for the bytes from 0x80. Those from 0xA0 have the same numbers in Unicode.

@@ -155,12 +155,9 @@ pub(crate) fn explain_usage_of(command: clap::Command, error: &clap::Error, args
                 line.push_str(part);
             }
             let is_command = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument)
-                && (help.starts_with("fnode submit") || help.starts_with("fnode run"));
+                && help.starts_with("fnode submit");
             let hint = if is_command && !args.iter().any(|arg| arg == "--") {
-                &format!(
-                    "; write -- before the command of the job, for example: fnode {} -- python3 train.py",
-                    help.split(' ').nth(1).unwrap_or_default()
-                )
+                "; write -- before the command of the job, for example: fnode submit -- python3 train.py"
             } else {
                 ""
             };

@@ -10,12 +10,14 @@ mod atlas;
 mod cache;
 pub mod client;
 pub mod cluster;
+mod completion;
 pub mod data_directory;
 pub mod doctor;
 mod environment;
 pub mod error;
 pub mod exit;
 mod guess;
+mod guide;
 mod hosts;
 mod image;
 mod jobs;
@@ -67,8 +69,12 @@ use proto::version::AssetKind;
 /// Runs the command line `args`, which includes the name of the program, and returns the exit status.
 #[must_use]
 pub fn main(args: impl IntoIterator<Item = OsString>, node: &dyn NodeProgram) -> ExitCode {
-    let args: Vec<OsString> = args.into_iter().collect();
-    let cli = match Cli::try_parse_from(&args) {
+    let mut args: Vec<OsString> = args.into_iter().collect();
+    run::add_separator(&mut args);
+    let parsed = Cli::try_parse_from(&args).or_else(|error| {
+        if guess::replace_harmless(&error, &mut args) { Cli::try_parse_from(&args) } else { Err(error) }
+    });
+    let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => return refuse(&error, &args).into(),
     };
@@ -112,11 +118,10 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> Exit {
 fn run(cli: Cli, node: &dyn NodeProgram) -> Result<Exit, CliError> {
     let output = Printer::new(cli.common.json);
     let variables = |name: &str| std::env::var(name).ok();
-    if let Command::Completion(args) = &cli.command {
-        let mut script = Vec::new();
-        clap_complete::generate(args.shell, &mut args::help::whole(), "fnode", &mut script);
-        write_out(&script)?;
-        return Ok(Exit::Done);
+    match &cli.command {
+        Command::Completion(args) if args.words.is_empty() => return completion::print_script(args.shell),
+        Command::Guide => return guide::print(output),
+        _ => {}
     }
     let home = home(cli.common.home.as_deref(), &variables)?;
     match cli.command {
@@ -131,6 +136,11 @@ fn run(cli: Cli, node: &dyn NodeProgram) -> Result<Exit, CliError> {
         Command::Doctor(args) if !args.cluster => {
             let settings = node.next_settings(home.clone())?;
             small_runtime()?.block_on(cluster::doctor(Client::new(&home.value), &settings, output))
+        }
+        Command::Completion(args) => {
+            let given = completion::given_home(&args.words).or(cli.common.home);
+            let client = client(&settings::home(given.as_deref(), &variables)?, &variables);
+            small_runtime()?.block_on(completion::print_names(client, &args.words))
         }
         Command::Restore(args) => node.restore(&home, &args, output),
         // This only connects to the daemon of the data directory. If that one has already stopped, the command must
@@ -237,6 +247,7 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Start(_)
         | Command::Config(_)
         | Command::Completion(_)
+        | Command::Guide
         | Command::Restore(_)
         | Command::Sdk(_)
         | Command::Leave(_)

@@ -4,13 +4,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use api::Done;
+use api::job::JobDetails;
+use api::node::NodeInfo;
 use api::page::{LinkRequest, PageLink};
 
 use super::args::PageArgs;
-use super::client::{Client, query};
+use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, say};
+use crate::jobs::find_job::find_job;
+use crate::output::screen::short_ids;
 use crate::output::time::date;
 
 pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
@@ -19,7 +23,21 @@ pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -
         let done: Done = client.delete(&path).await?;
         return output.finish(&done, |done| done.done.clone());
     }
-    open_screen(client, args, args.screen.as_deref().unwrap_or_default(), output).await
+    let screen = match args.screen.clone().unwrap_or_default() {
+        screen if screen.is_empty() || screen.starts_with('/') => screen,
+        job => {
+            let id = find_job(&mut client, &job).await?;
+            format!("/job/{}", client.get::<JobDetails>(&format!("/jobs/{}", segment(&id))).await?.line.id)
+        }
+    };
+    open_screen(client, args, &screen, output).await
+}
+
+/// The address of a job's screen, for a browser that `fnode page` has logged in. Empty if the node does not tell its own.
+pub(crate) async fn job_link(client: &mut Client, id: &str) -> String {
+    let id = short_ids(vec![id.to_owned()]).concat();
+    let node = client.get::<NodeInfo>("/node").await.ok().filter(|node| !node.api.is_empty());
+    node.map(|node| format!("http://{}/#/job/{id}", node.api)).unwrap_or_default()
 }
 
 /// Creates a link, and opens it if possible. `screen` is a path such as `/services/digits`. Empty: the first screen.

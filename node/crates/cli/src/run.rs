@@ -1,28 +1,63 @@
 //! `fnode run`: submits a job, follows it, and brings its changes back into the submitted directory.
 
-use std::io::IsTerminal as _;
-use std::time::Duration;
+mod streams;
 
-use api::job::{JobDetails, JobStatus};
+use std::ffi::OsString;
+use std::io::IsTerminal as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+
+use api::job::JobDetails;
 use api::submit::{Choices, SubmitRequest};
+use proto::Manifest;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::args::SubmitArgs;
+use crate::args::{RunArgs, separate_command};
 use crate::client::Client;
 use crate::error::{CliError, message, plain};
 use crate::exit::Exit;
+use crate::jobs::fetching::explain_waits;
 use crate::jobs::follow::{self, Followed, LogStart};
-use crate::jobs::get::bring_back;
+use crate::jobs::get::{Got, bring_back};
 use crate::jobs::merge::Merge;
 use crate::output::{Printer, clean, say};
 use crate::submit::active_environment::explain_missing_module;
 use crate::submit::{self, path_hints, sbatch};
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The code of a program that SIGPIPE has ended.
+/// The codes of a program that SIGPIPE or SIGTERM has ended.
 const CLOSED_PIPE: u8 = 141;
+const TERMINATED: u8 = 143;
 
-pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+/// A job that this command has submitted.
+struct SubmittedRun<'a> {
+    id: &'a str,
+    dir: &'a Path,
+    /// How to get the files without this command.
+    later: String,
+    /// With a session, whether that has a terminal.
+    session: Option<bool>,
+    is_input_explained: bool,
+    uses_cache: bool,
+    output: Printer,
+}
+
+/// If `args` are those of `fnode run`, adds the `--` that they may lack.
+pub(crate) fn add_separator(args: &mut Vec<OsString>) {
+    let is_command = |at: &usize| !args[*at].as_encoded_bytes().starts_with(b"-") && args[at - 1] != "--home";
+    let Some(at) = (1..args.len()).find(is_command).filter(|at| args[*at] == "run") else { return };
+    // Many projects have a directory such as `python` or `env`.
+    let is_program = |word: &str| {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        !word.contains('/') && (word == "python" || std::env::split_paths(&path).any(|dir| dir.join(word).is_file()))
+    };
+    let mut words = args.split_off(at + 1);
+    separate_command(&mut words, &|word| Path::new(word).is_dir() && !is_program(word));
+    args.extend(words);
+}
+
+pub(crate) async fn run(mut client: Client, args: RunArgs, output: Printer) -> Result<Exit, CliError> {
+    let session = (args.interactive || args.tty).then_some(args.tty);
+    let mut args = args.job;
     if let Some(below) = args
         .files()
         .and_then(path_hints::current_below)
@@ -31,70 +66,149 @@ pub(crate) async fn run(mut client: Client, mut args: SubmitArgs, output: Printe
         args.options = args.options.then(&crate::options::of_values([("chdir", below.as_str())])?);
     }
     args.is_run = true;
+    // No trace shows what a user types.
+    args.no_cache |= session.is_some();
     submit::cache::add_default(&mut args)?;
     if args.dry_run {
         return sbatch::submit(client, args, output).await;
     }
     sbatch::expand(&mut args)?;
+    if session.is_some() {
+        args.options = crate::options::of_values([("on-lost", "fail")])?.then(&args.options);
+    }
     let (mut request, sent) = submit::prepare_job(&mut client, &args, output.is_json()).await?;
     let (sent, dir) =
         (sent.map(|sent| sent.files), args.dir().canonicalize().unwrap_or_else(|_| args.dir().to_owned()));
     sent.iter().try_for_each(|sent| submit::chosen_files::check(&dir, sent, &request, "the job"))?;
     submit::variables::choose(&dir, sent.as_ref(), &mut request, true);
     complete(&mut request)?;
-    warn_about_stdin();
-    let mut interrupts = signal(SignalKind::interrupt()).map_err(|error| CliError::Start(plain(&error)))?;
+    session.map(|_| streams::make_session(&mut request, output)).transpose()?;
+    let is_input_explained = session.is_some() || streams::warn_about_input(&request.command);
+    let handle = |kind| signal(kind).map_err(|error| CliError::Start(plain(&error)));
+    let interrupts = handle(SignalKind::interrupt())?;
+    let mut terminations = handle(SignalKind::terminate())?;
     let answer = submit::post(&mut client, "/jobs", &request, &request.id).await?;
-    let (id, later) =
-        (&answer.id, format!("get its files with: fnode job get {} --to {}", answer.id, args.dir().display()));
-    say(&format!("fnode: job {id}"));
+    let id = &answer.id;
+    if !args.quiet {
+        let name = if request.name.is_empty() { id } else { &request.name };
+        let link = crate::page::job_link(&mut client, id).await;
+        say(format!("fnode: job {}  {link}", clean(name, &[])).trim_end());
+    }
     if !answer.warning.is_empty() {
         say(&format!("fnode: warning: {}", answer.warning));
     }
+    let later = format!("get its files with: fnode job get {id} --to {}", args.dir().display());
+    let run = SubmittedRun { id, dir: &dir, later, session, is_input_explained, uses_cache: request.cache, output };
+    let stopper = client.another();
+    tokio::select! {
+        exit = run.finish(client, sent, interrupts) => return exit,
+        _ = terminations.recv() => {}
+    }
+    run.end_at_termination(stopper).await
+}
 
-    let mut is_stopped = false;
-    let (watcher, stopper) = (client.another(), client.another());
-    let finish = async {
-        if request.cache {
-            submit::cache::announce(&mut client, id).await;
+impl SubmittedRun<'_> {
+    async fn finish(
+        &self,
+        mut client: Client,
+        sent: Option<Manifest>,
+        mut interrupts: Signal,
+    ) -> Result<Exit, CliError> {
+        let mut is_stopped = false;
+        let other = client.another();
+        let ended = if let Some(wants_terminal) = self.session {
+            match streams::attend(&mut client, self.id, wants_terminal, &mut is_stopped).await {
+                Ok(job) => match follow::interruptible(self.fetch(&mut client, job, sent)).await {
+                    Some(fetched) => fetched.map_err(Some),
+                    None => Err(None),
+                },
+                Err(error) => Err(Some(error)),
+            }
+        } else {
+            let followed = async {
+                let job = self.follow(&mut client).await?;
+                self.fetch(&mut client, job, sent).await
+            };
+            tokio::select! {
+                ended = followed => ended.map_err(Some),
+                never = explain_waits(other.another(), self.id) => match never {},
+                () = stop_at_interrupt(other.another(), self.id, &mut interrupts, &mut is_stopped) => Err(None),
+            }
+        };
+        let (job, got) = match ended {
+            Ok(ended) => ended,
+            Err(error) => return Ok(self.leave(error)),
+        };
+        if self.output.is_json() {
+            self.output.print_json_line(&serde_json::json!({ "job": job, "files": got }))?;
+        } else {
+            let unfetched = job.outputs.as_ref().map(|_| format!("; {}", self.later));
+            let files = got.map(|got| got.summary()).or(unfetched).unwrap_or_default();
+            let node = job.line.node.as_ref().map(|node| format!("on {} ", node.name)).unwrap_or_default();
+            say(&format!("fnode: the job {node}{}{files}", follow::how(&job)));
+            explain_missing_module(&mut client, &job).await;
+        }
+        if !self.is_input_explained {
+            streams::explain_missing_input(&mut client, &job).await;
+        }
+        Ok(if is_stopped { Exit::Interrupted } else { follow::exit_of(&job, true) })
+    }
+
+    async fn follow(&self, client: &mut Client) -> Result<JobDetails, CliError> {
+        if self.uses_cache {
+            submit::cache::announce(client, self.id).await;
         }
         let start = LogStart { separates_notes: true, ..LogStart::default() };
-        let Followed { job, is_line_open } = follow::follow(&mut client, id, &start, output, &mut || Ok(())).await?;
+        let Followed { job, is_line_open } =
+            follow::follow(client, self.id, &start, self.output, &mut || Ok(())).await?;
         if is_line_open && std::io::stdout().is_terminal() {
             say("");
         }
-        let mut got = None;
-        if sent.is_some() {
-            let merge = Merge::new(&mut client, &job, &dir, sent).await?;
-            got = Some(bring_back(&mut client, id, merge, output.is_json()).await?);
-        }
-        Ok::<_, CliError>((job, got))
-    };
-    let ended = tokio::select! {
-        ended = finish => ended.map_err(Some),
-        never = explain_waits(watcher, id) => match never {},
-        () = stop_at_interrupt(stopper, id, &mut interrupts, &mut is_stopped) => Err(None),
-    };
-    let (job, got) = match ended {
-        Ok(ended) => ended,
-        Err(error) => {
-            error.iter().for_each(|error| say(&format!("fnode: {}", message(error))));
-            say(&format!("fnode: the job does not need this command; after its end, {later}"));
-            return Ok(error.map_or(Exit::Interrupted, |it| {
-                if matches!(it, CliError::OutputClosed) { Exit::Job(CLOSED_PIPE) } else { Exit::Failed }
-            }));
-        }
-    };
-    if output.is_json() {
-        output.print_json_line(&serde_json::json!({ "job": job, "files": got }))?;
-    } else {
-        let files =
-            got.map(|got| got.summary()).or(job.outputs.as_ref().map(|_| format!("; {later}"))).unwrap_or_default();
-        let node = job.line.node.as_ref().map(|node| format!("on {} ", node.name)).unwrap_or_default();
-        say(&format!("fnode: the job {node}{}{files}", follow::how(&job)));
-        explain_missing_module(&mut client, &job).await;
+        Ok(job)
     }
-    Ok(if is_stopped { Exit::Interrupted } else { follow::exit_of(&job, true) })
+
+    async fn fetch(
+        &self,
+        client: &mut Client,
+        job: JobDetails,
+        sent: Option<Manifest>,
+    ) -> Result<(JobDetails, Option<Got>), CliError> {
+        if sent.is_none() {
+            return Ok((job, None));
+        }
+        let merge = Merge::new(client, &job, self.dir, sent).await?.after_run();
+        let got = bring_back(client, self.id, merge, self.output.is_json()).await?;
+        Ok((job, Some(got)))
+    }
+
+    /// Ends the command without the files. There is no error after Ctrl-C.
+    fn leave(&self, error: Option<CliError>) -> Exit {
+        error.iter().for_each(|error| say(&format!("fnode: {}", message(error))));
+        let fate = if self.session.is_some() {
+            "the job ends with this command"
+        } else {
+            "the job does not need this command"
+        };
+        say(&format!("fnode: {fate}; after its end, {}", self.later));
+        match error {
+            None => Exit::Interrupted,
+            Some(CliError::OutputClosed) => Exit::Job(CLOSED_PIPE),
+            Some(_) => Exit::Failed,
+        }
+    }
+
+    async fn end_at_termination(&self, mut client: Client) -> Result<Exit, CliError> {
+        let id = self.id;
+        if self.session.is_some() {
+            say(&format!("fnode: job {id} is stopped, because it has lost its input; {}", self.later));
+            streams::stop(&mut client, id).await?;
+        } else {
+            say(&format!("fnode: job {id} goes on; stop it with: fnode stop {id}, or after its end, {}", self.later));
+        }
+        // The caller must see that the signal has ended this process, and only a new program has no handler for it.
+        let _ = std::process::Command::new("/bin/sh").args(["-c", "kill -TERM $$"]).exec();
+        Ok(Exit::Job(TERMINATED))
+    }
 }
 
 /// Adds what `run` asks for and `submit` does not.
@@ -115,26 +229,4 @@ async fn stop_at_interrupt(mut client: Client, id: &str, interrupts: &mut Signal
     *is_stopped = true;
     say("\nfnode: the job is being stopped, and its files follow; press Ctrl-C again to leave");
     interrupts.recv().await;
-}
-
-/// Says why the job waits or stalls, once for each reason.
-async fn explain_waits(mut client: Client, id: &str) -> std::convert::Infallible {
-    let (mut said, mut pause) = (String::new(), LOOK_EVERY);
-    loop {
-        tokio::time::sleep(pause).await;
-        let Ok(JobDetails { line, .. }) = client.get(&format!("/jobs/{id}")).await else { continue };
-        pause = LOOK_EVERY * if line.state == JobStatus::Queued { 1 } else { 5 };
-        // A terminal has a line for transfers, and the log has the warnings.
-        let is_shown = (line.fetching.is_some() && std::io::stderr().is_terminal()) || line.reason == line.warning;
-        let kind = line.reason.replace(|c: char| c.is_ascii_digit(), "");
-        if std::mem::replace(&mut said, kind) != said && !is_shown && !line.reason.is_empty() {
-            say(&format!("fnode: {}: {}", line.state.as_str(), clean(&line.reason, &[])));
-        }
-    }
-}
-
-fn warn_about_stdin() {
-    if !std::io::stdin().is_terminal() && rustix::io::ioctl_fionread(std::io::stdin()).is_ok_and(|bytes| bytes > 0) {
-        say("fnode: warning: a job gets no standard input; put it into a file, and run sh -c 'COMMAND < FILE'");
-    }
 }

@@ -66,6 +66,9 @@ pub(super) async fn stop(mut client: Client, names: &[String], output: Printer) 
 }
 
 pub(super) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -> Result<Exit, CliError> {
+    if args.any {
+        return super::jobs::waiting::wait(client, args, output).await;
+    }
     let began = Instant::now();
     each(&args.jobs, output, async |name, output| {
         let work = find_work(&mut client, name, "run=true").await?;
@@ -82,7 +85,7 @@ pub(super) async fn wait(mut client: Client, args: &WaitArgs, output: Printer) -
         tokio::time::timeout(left, waited).await.unwrap_or_else(|_| {
             let (kind, id) = (work.kind.as_str(), &work.id);
             say(&format!("fnode: the time is over, and {kind} {id} continues; wait for it with: fnode wait {id}"));
-            Ok(Exit::Failed)
+            Ok(Exit::Job(args.timeout_code))
         })
     })
     .await

@@ -338,6 +338,11 @@ def _submit(arguments: list[str]) -> int:
     fields["state"] = _state(
         answer, answer.get("explanation", {}).get("summary") if answer["state"] == "queued" else ""
     )
+    if plan.get("quiet") and not plan["json"]:
+        print(job, flush=True)
+        if not (plan["wait"] or plan["propagate"]):
+            return 0
+        return _exit_code(_ended(client, job), plan["propagate"])
     if not (plan["follow"] or plan["wait"] or plan["propagate"]):
         _print(plan["json"], answer, screen.fields({**fields, "next": f"fnode logs -f {job}    fnode stop {job}"}))
         return 0
@@ -557,7 +562,11 @@ def _log_of(client: _client.Client, job: dict[str, Any], options: argparse.Names
         path = f"/jobs/{_client.segment(job['id'])}/log?{query}" + "&follow=1" * options.follow
         if not job["attempts"] and not options.follow:
             return _say(f"job {job['id']} has no output; it is {_state(job)}")
-        return _write_log(client.download(path), options.json)
+        pieces: Any = client.download(path)
+        if options.tail and not options.follow:
+            # Of a progress bar, only the last state is news.
+            pieces = [re.sub(rb"(?m)^.*\r(?=[^\r\n])", b"", b"".join(pieces))]
+        return _write_log(pieces, options.json)
     reader = _LogReader(job["id"], None, options.rank)
     if (options.tail or since) and job["attempts"]:
         start = client._send("GET", f"/jobs/{_client.segment(job['id'])}/log?{query}", None, _client.TIMEOUT_S)

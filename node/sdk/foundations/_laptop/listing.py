@@ -44,7 +44,7 @@ class Entry:
         return cls("file", data, len(data))
 
 
-def list_bundle(root: str) -> dict[str, Entry]:
+def list_bundle(root: str, may_be_empty: bool = False) -> dict[str, Entry]:
     """The entries of the directory by their paths, with ``/`` between names. `root` must have no links in its path."""
     found: dict[str, Entry] = {}
     pending = [("", [ignore.read(root, "")])]
@@ -72,7 +72,7 @@ def list_bundle(root: str) -> dict[str, Entry]:
         if len(found) > FILES_MAX:
             remedy = "leave some out with .fnodeignore, or use an archive"
             raise SubmissionError(f"{root} contains more than {FILES_MAX} files; {remedy}")
-    if not found:
+    if not found and not may_be_empty:
         raise SubmissionError(f"{root} holds no files to pack (it is empty, or all files are excluded)")
     return found
 

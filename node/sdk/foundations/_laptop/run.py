@@ -7,12 +7,14 @@ import contextlib
 import json
 import os
 import pathlib
+import shutil
+import signal
 import sys
 import threading
 from typing import Any, Iterable
 
 from .. import _client
-from .._errors import DaemonError
+from .._errors import ConfigurationError, DaemonError
 from .._jobs.deployment import _LogReader, _retry
 from . import download, submit
 from .merge import Merge
@@ -24,6 +26,12 @@ _NOTE = b"fnode: "
 
 
 def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
+    if "--" not in arguments[:2]:
+        # The node knows which options have values. One of an earlier release returns a plan.
+        directories = [word for word in arguments if os.path.isdir(word) and word != "python" and not shutil.which(word)]
+        body = {"arguments": arguments, "is_run": True, "directories": directories}
+        with contextlib.suppress(ConfigurationError):
+            arguments = submit.Submission(transport, body, say).plan.get("arguments", arguments)
     arguments = submit.with_local_values(arguments, say)
     submission = submit.Submission(transport, {"arguments": arguments, "is_run": True}, say)
     plan, client = submission.plan, _client.default()
@@ -35,6 +43,13 @@ def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
         arguments.insert(0, "--chdir=" + here.relative_to(root).as_posix())
     job_id = submission.submit()["id"]
     say(f"job {job_id}")
+
+    def end(number: int, _: object) -> None:
+        say(f"job {job_id} goes on; stop it with: fnode stop {job_id}, or after its end, use: fnode job get {job_id} --to {plan['dir']}")
+        signal.signal(number, signal.SIG_DFL)
+        os.kill(os.getpid(), number)
+
+    signal.signal(signal.SIGTERM, end)
     try:
         is_stopped = _follow(client, job_id, plan["json"], say)
     except (KeyboardInterrupt, DaemonError, OSError):
@@ -42,10 +57,12 @@ def run(transport: HttpsTransport, arguments: list[str], say: Say) -> int:
         raise
     job, got = _retry(lambda: client.wait(job_id, 30)), None
     if not plan["no_bundle"]:
-        got = download.bring_back(transport, job, Merge(transport, job, os.fspath(root), say), say)
+        merge = Merge(transport, job, os.fspath(root), say)
+        merge.is_requested = False
+        got = download.bring_back(transport, job, merge, say)
     if plan["json"]:
         print(json.dumps({"job": job, "files": got}))
-    how = ": ".join(dict.fromkeys([job["state"], job["ending"]["text"]]))
+    how = text if (text := job["ending"]["text"]).startswith(job["state"]) else f"{job['state']}: {text}"
     say(f"the job {how}" + (f"; wrote {counted(got['files'], 'file')}" if got else ""))
     return 130 if is_stopped else 0 if job["state"] == "completed" else int(job["ending"]["exit_code"] or 1)
 

@@ -53,7 +53,7 @@ class Submission:
         if self.plan["params_file"]:
             _write_parameters(root, self.plan["params_file"])
         if not self.plan["no_bundle"]:
-            self._entries = listing.list_bundle(root)
+            self._entries = listing.list_bundle(root, may_be_empty=self._body.get("is_run", False))
             self._add_copies(root)
         self.plan = self._ask(self._say)
         request = self.plan["request"]
@@ -137,7 +137,7 @@ class Submission:
         image = {"name": request.get("image"), "project": request["project"], "for_job": True}
         while image["name"] and not self._client.request("POST", "/images", image)["done"]:
             pass
-        if not self._entries:
+        if self.plan["no_bundle"]:
             return
         self.bundle, sent = upload.send_bundle(self._transport, self._entries)
         self.sent_bytes += sent

@@ -16,12 +16,12 @@ const GROUPS: [(&str, &str); 7] = [
     ("Machines", "start invite node pool pause resume limit shutdown leave doctor"),
     ("Storage", "storage gc backup restore env image"),
     ("People and projects", "whoami login project user token secret usage audit webhook"),
-    ("Setup", "sdk config completion version help"),
+    ("Setup", "guide sdk config completion version help"),
 ];
 /// The options that `-h` shows, by the name of the command and of its parent.
 const USUAL: [(&str, &str); 14] = [
     ("fnode doctor", "cluster node image active-env timeout"),
-    ("fnode run", "project name cpus memory gpus nodes image dataset env timeout cache"),
+    ("fnode run", "interactive tty project name cpus memory gpus nodes image dataset env timeout cache"),
     ("fnode submit", "follow wait project name cpus memory gpus nodes image dataset env array timeout cache"),
     ("fnode shell", "attach cpus memory gpus node image dataset env timeout"),
     ("job rerun", "fresh resume failed follow wait name cpus memory gpus timeout"),

@@ -354,10 +354,16 @@ pub(crate) struct EditArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// Ids, unique prefixes or names of the jobs
-    #[arg(value_name = "JOB", required = true, num_args = 1..)]
+    /// Ids, unique prefixes or names of the jobs [default: your newest job in this project]
+    #[arg(value_name = "JOB", num_args = 1.., default_value = NEWEST, hide_default_value = true)]
     pub(crate) jobs: Vec<String>,
-    /// Maximum time to wait. After it, the exit code is 1 and the jobs continue
+    /// Wait only for the first of the jobs to end, and report that one
+    #[arg(long)]
+    pub(crate) any: bool,
+    /// Exit code after --timeout, to tell it from a failed job
+    #[arg(long, value_name = "CODE", default_value_t = 1, requires = "timeout")]
+    pub(crate) timeout_code: u8,
+    /// Maximum time to wait. After it, the jobs continue
     #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
     pub(crate) timeout: Option<Duration>,
     /// Exit with the exit code of the job. For several jobs, this is the first code that is not 0

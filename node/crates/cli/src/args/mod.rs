@@ -57,7 +57,7 @@ pub(crate) use service::{
 };
 pub(crate) use session::{ExecArgs, ForwardArgs, PortPair, ShellArgs, SshProxyArgs};
 pub(crate) use storage::{FreesArgs, StorageArgs, StorageCommand};
-pub(crate) use submit::SubmitArgs;
+pub(crate) use submit::{RunArgs, SubmitArgs, separate_command};
 pub(crate) use sweep::{
     SweepBestArgs, SweepCommand, SweepExportArgs, SweepExtendArgs, SweepFollowArgs, SweepListArgs, SweepReportArgs,
     SweepResumeArgs, SweepStartArgs, SweepTrialsArgs,
@@ -80,9 +80,9 @@ use super::values;
     after_help = "\
         EXAMPLES:\n  \
         fnode start                          start the node of this machine\n  \
-        fnode submit -- python train.py      run train.py on a machine of the lab\n  \
+        fnode run python train.py            run train.py on a machine of the lab\n  \
         fnode status                         show nodes and running jobs\n  \
-        fnode submit -h                      show the usual options of a command"
+        fnode run -h                         show the usual options of a command"
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -154,7 +154,7 @@ pub(crate) enum Command {
     Doctor(DoctorArgs),
     /// Run a command in the lab as if it ran here: print its output, and bring its files back
     #[command(after_help = submit::RUN_EXAMPLES, args = super::options::arguments(&api::options::entrances::RUN))]
-    Run(Box<SubmitArgs>),
+    Run(Box<RunArgs>),
     /// Submit a directory and a command as a job
     #[command(after_help = submit::EXAMPLES, args = super::options::arguments(&api::options::entrances::SUBMIT))]
     Submit(Box<SubmitArgs>),
@@ -174,7 +174,8 @@ pub(crate) enum Command {
     )]
     Show(ExplainArgs),
     /// Wait until work has ended or is ready. Jobs, sweeps and pipelines end; services and workspaces get ready
-    #[command(after_help = "EXAMPLES:\n  fnode wait train\n  fnode wait rates digits --timeout 1h")]
+    #[command(after_help = "EXAMPLES:\n  fnode wait train\n  fnode wait rates digits --timeout 1h\n  \
+                            fnode wait --any small large --timeout 10m --timeout-code 124")]
     Wait(WaitArgs),
     /// Stop jobs, sweeps, pipelines, services or workspaces. For a schedule, stop its newest run
     #[command(after_help = job::STOP_EXAMPLES)]
@@ -299,7 +300,10 @@ pub(crate) enum Command {
     #[command(subcommand_required = true)]
     #[command(subcommand)]
     Sdk(SdkCommand),
-    /// Print a completion script for a shell
+    /// Print a short guide for scripts and coding agents
+    #[command(after_help = "EXAMPLES:\n  fnode guide\n  fnode guide >> AGENTS.md")]
+    Guide,
+    /// Print a completion script for a shell. With bash, zsh and fish, it also completes the names of jobs and nodes
     #[command(after_help = "EXAMPLES:\n  fnode completion bash > ~/.local/share/bash-completion/completions/fnode\n  \
                             fnode completion fish > ~/.config/fish/completions/fnode.fish\n  \
                             fnode completion zsh > ~/.zfunc/_fnode")]
@@ -521,6 +525,9 @@ pub(crate) struct CompletionArgs {
     /// Name of the shell
     #[arg(value_name = "SHELL")]
     pub(crate) shell: clap_complete::Shell,
+    /// The script calls this with the words of a command line, to get the names that fit the last one
+    #[arg(last = true, hide = true, allow_hyphen_values = true)]
+    pub(crate) words: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -8,6 +8,7 @@ Every node shows the whole cluster. A link works once, and the browser then stay
 
 EXAMPLES:
   fnode page
+  fnode page train                                         the screen of a job
   ssh -t -L 4681:127.0.0.1:4681 lab-a fnode page --stay    from a laptop without a node
   fnode page 'https://lab-a:4682/#/sweeps'                 a colleague's link, through this node
   fnode page --invite ada                                  a link for a colleague, who may only read
@@ -38,8 +39,8 @@ pub(crate) struct LoginArgs {
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct PageArgs {
-    /// A link to a screen of the web UI, even one of another node. The new link leads to that screen
-    #[arg(value_name = "LINK", value_parser = screen_of, conflicts_with_all = ["token", "end"])]
+    /// A job, or a link to a screen of the web UI, even one of another node. The new link leads to that screen
+    #[arg(value_name = "JOB|LINK", value_parser = screen_of, conflicts_with_all = ["token", "end"])]
     pub(crate) screen: Option<String>,
     /// Print the link and open no browser
     #[arg(long)]
@@ -62,8 +63,12 @@ pub(crate) struct PageArgs {
     pub(crate) end: Option<String>,
 }
 
-/// The part of a link after `#`. Characters that could end an attribute of HTML are encoded.
+/// The part of a link after `#`, which begins with `/`, or the name of a job. Characters that could end an attribute of
+/// HTML are encoded.
 fn screen_of(link: &str) -> Result<String, String> {
+    if !link.is_empty() && !link.contains(':') && !link.contains('#') && !link.starts_with('/') {
+        return Ok(link.to_owned());
+    }
     let (_, screen) = link.trim().split_once("#/").ok_or("it has no #/; copy the whole link, and put it in quotes")?;
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"'<>".contains(&byte);
     let encode = |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };

@@ -19,7 +19,8 @@ FILE lists steps. Each has a command, and may have every option of fnode submit 
 
 EXAMPLES:
   fnode pipeline run pipeline.yaml --dry-run
-  fnode pipeline run pipeline.yaml --param epochs=10 --watch";
+  fnode pipeline run pipeline.yaml --param epochs=10 --watch
+  fnode pipeline run pipeline.yaml train --wait    only train, and the steps before it";
 
 const RETRY_EXAMPLES: &str = "\
 Steps that have succeeded are kept with their outputs, unless they come after a step that runs again.
@@ -94,6 +95,9 @@ pub(crate) struct PipelineRunArgs {
     /// YAML file with the steps. They run in copies of its directory
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
+    /// Run only these steps, and those before them [default: all]
+    #[arg(value_name = "STEP")]
+    pub(crate) steps: Vec<String>,
     /// Value of a parameter of the file; repeatable
     #[arg(long = "param", short, value_name = "NAME=VALUE", value_parser = param)]
     pub(crate) params: Vec<Pair>,

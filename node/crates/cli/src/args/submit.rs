@@ -1,8 +1,9 @@
 //! Arguments and help texts of `fnode submit` and `fnode run`.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use api::options::Options;
+use api::options::{JobOption, Options};
 use clap::Args;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -19,23 +20,28 @@ EXAMPLES:
   fnode submit --image pytorch/pytorch --gpus 1 -- python train.py
   fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
+  fnode submit --quiet -- python train.py      print only the id
   fnode submit --no-bundle --wait --propagate -- nvidia-smi";
 
 pub(crate) const RUN_EXAMPLES: &str = "\
     The job runs in a copy of DIR, and starts where you stand in it. Afterwards DIR has its new, changed and removed files. \
     A file that you have changed meanwhile stays, and the job's version goes beside it. The exit code is that of the job.
 
+The first word that is neither an option nor a directory begins the command. You can also write -- before it.
+
 Ctrl-C stops the job. If the terminal goes away, the job continues, and fnode job get --to . brings its files later.
 
 EXAMPLES:
-  fnode run --gpus 1 -- python train.py --epochs 10
+  fnode run --gpus 1 python train.py --epochs 10
+  fnode run -i python predict.py < in.jsonl > out.jsonl
+  fnode run -it python train.py                for breakpoint()
   fnode run ../.. -- python train.py           from a subdirectory of the project
   fnode run --git -- dvc repro
   fnode run --checkpoint runs --resume-args=--resume -- python train.py";
 
 /// `fnode run` always follows its job.
 pub(super) fn for_run(arg: clap::Arg) -> clap::Arg {
-    let is_hidden = arg.is_hide_set() || ["follow", "wait", "propagate"].contains(&arg.get_id().as_str());
+    let is_hidden = arg.is_hide_set() || ["follow", "wait", "propagate", "quiet"].contains(&arg.get_id().as_str());
     arg.hide(is_hidden)
 }
 
@@ -57,9 +63,6 @@ pub(crate) struct SubmitArgs {
     /// Run without the cache, although the project's fnode.toml turns it on
     #[arg(long, conflicts_with = "--cache")]
     pub(crate) no_cache: bool,
-    /// The command is `fnode run`.
-    #[arg(skip)]
-    pub(crate) is_run: bool,
 
     #[command(flatten)]
     pub(crate) options: Options,
@@ -72,6 +75,61 @@ pub(crate) struct SubmitArgs {
     /// Wait, and exit with the exit code of the job
     #[arg(long)]
     pub(crate) propagate: bool,
+    /// Print only the id of the job
+    #[arg(long, short, conflicts_with_all = ["follow", "dry_run"])]
+    pub(crate) quiet: bool,
+    /// Whether the files of the job come back.
+    #[arg(skip)]
+    pub(crate) is_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    pub(crate) job: SubmitArgs,
+    /// Pass standard input to the job, and keep its standard error apart
+    #[arg(long, short, conflicts_with_all = ["sbatch", "dry_run"])]
+    pub(crate) interactive: bool,
+    /// Give the job a terminal, as debuggers need. This includes --interactive
+    #[arg(long, short, conflicts_with_all = ["sbatch", "dry_run"])]
+    pub(crate) tty: bool,
+}
+
+/// Adds the `--` that the arguments of `fnode run` may lack before their command.
+pub(crate) fn separate_command(words: &mut Vec<OsString>, is_directory: &dyn Fn(&str) -> bool) {
+    let mut has_directory = false;
+    let mut at = 0;
+    while let Some(word) = words.get(at).map(|word| word.to_string_lossy().into_owned()) {
+        if word == "--" || word.starts_with("--sbatch") {
+            return;
+        }
+        if word.starts_with('-') {
+            at += 1 + usize::from(takes_value(&word));
+        } else if !has_directory && (is_directory(&word) || leads_to_separator(&words[at + 1..])) {
+            has_directory = true;
+            at += 1;
+        } else {
+            return words.insert(at, "--".into());
+        }
+    }
+}
+
+fn takes_value(word: &str) -> bool {
+    word == "--home" || word.strip_prefix("--").and_then(JobOption::named).is_some_and(|option| !option.is_flag())
+}
+
+/// Whether only options come before a `--` or a batch script. The word before them is then meant as a directory.
+fn leads_to_separator(words: &[OsString]) -> bool {
+    let mut words = words.iter().map(|word| word.to_string_lossy());
+    while let Some(word) = words.next().filter(|word| word.starts_with('-')) {
+        if word == "--" || word.starts_with("--sbatch") {
+            return true;
+        }
+        if takes_value(&word) {
+            words.next();
+        }
+    }
+    false
 }
 
 impl SubmitArgs {
@@ -82,5 +140,29 @@ impl SubmitArgs {
     /// The directory to send. `None` with `--no-bundle`.
     pub(crate) fn files(&self) -> Option<&Path> {
         self.options.value("no-bundle").is_none().then(|| self.dir())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_word_that_is_no_directory_begins_the_command() {
+        for expected in [
+            "^ python train.py --lr 1 --name x",
+            "--gpus 1 --cache -it --name=a ^ python -h",
+            "src --env A=1 ^ make",
+            "src ^ src",
+            "^ git log -- file",
+            "typo --cpus 1 -- true",
+            "--image alpine src",
+            "--sbatch job.sh a",
+        ] {
+            let mut words = Vec::from_iter(expected.split(' ').filter(|word| *word != "^").map(OsString::from));
+            separate_command(&mut words, &|word| word == "src");
+            let words = Vec::from_iter(words.iter().map(|word| word.to_string_lossy().into_owned()));
+            assert_eq!(words.join(" "), expected.replace('^', "--"));
+        }
     }
 }

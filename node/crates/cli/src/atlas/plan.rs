@@ -18,7 +18,7 @@ use super::console::Console;
 use super::error::AtlasError;
 use super::params;
 use super::submission::Submission;
-use crate::args::{Cli, Command, SubmitArgs};
+use crate::args::{Cli, Command, SubmitArgs, separate_command};
 use crate::error::{CliError, explain_usage};
 use crate::exit::Exit;
 use crate::submit::{files, request, slips};
@@ -37,6 +37,8 @@ pub(super) struct PlanInput {
     has_engine: bool,
     /// Whether the arguments are those of `fnode run`.
     is_run: bool,
+    /// If present, the result is only the `arguments` of a run, with a `--`. These of them are directories.
+    directories: Option<BTreeSet<String>>,
     umask: Option<u32>,
     /// The files of the bundle that may list packages. `None` until the laptop has read its directory.
     package_files: Option<BTreeSet<String>>,
@@ -44,6 +46,11 @@ pub(super) struct PlanInput {
 
 /// The `request` without its bundle, and what the laptop needs to know to complete it. Or only the `help`.
 pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasError> {
+    if let Some(directories) = &input.directories {
+        let mut words = Vec::from_iter(input.arguments.iter().map(OsString::from));
+        separate_command(&mut words, &|word| directories.contains(word));
+        return Ok(json!({"arguments": Vec::from_iter(words.iter().map(|word| word.to_string_lossy()))}));
+    }
     let (mut args, is_json, is_local) = if let Some(submission) = input.submission {
         let (args, is_local) = submission.plan(directory, input.is_template, input.has_engine, Console::json())?;
         (args, false, is_local)
@@ -53,7 +60,15 @@ pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
             .chain(input.arguments.iter().map(String::as_str));
         let words: Vec<OsString> = words.map(OsString::from).collect();
         match Cli::try_parse_from(&words) {
-            Ok(Cli { common, command: Command::Submit(args) | Command::Run(args) }) => (*args, common.json, false),
+            Ok(Cli { command: Command::Run(args), .. }) if args.interactive || args.tty => {
+                return Err(CliError::usage(
+                    "-i and -t need a node on this machine",
+                    "use ssh, after fnode ssh-config",
+                )
+                .into());
+            }
+            Ok(Cli { common, command: Command::Run(args) }) => (args.job, common.json, false),
+            Ok(Cli { common, command: Command::Submit(args) }) => (*args, common.json, false),
             Ok(_) => return Err(CliError::Wrong("the arguments are not a valid submission".to_owned()).into()),
             Err(error) => {
                 let (text, exit) = explain_usage(&error, &words);
@@ -79,7 +94,7 @@ pub(super) fn plan(input: PlanInput, directory: &Path) -> Result<Value, AtlasErr
     let params_file = std::fs::read_to_string(directory.join(params::FILE)).unwrap_or_default();
     Ok(json!({
         "request": request, "dir": given.to_string_lossy(), "no_bundle": no_bundle, "params_file": params_file,
-        "git": args.options.has("git"),
+        "git": args.options.has("git"), "quiet": args.quiet,
         "is_local": is_local, "json": is_json, "follow": args.follow, "wait": args.wait, "propagate": args.propagate,
     }))
 }

@@ -115,7 +115,14 @@ fn user_rows(user: &UserInfo) -> Vec<(&'static str, String)> {
         ("member of", projects.collect::<Vec<_>>().join(", ")),
         ("weight", user.weight.to_string()),
     ];
-    rows.extend(USAGE_TITLES.into_iter().zip(usage_texts(user.usage, user.quota)));
+    let usage = USAGE_TITLES.into_iter().zip(usage_texts(user.usage, user.quota));
+    // A bare number would read like a quota.
+    let explained = |title, text: String| match title {
+        _ if text.contains(" of ") => text,
+        "queued" => format!("{text}, no limit"),
+        _ => format!("{text} in use, no limit"),
+    };
+    rows.extend(usage.map(|(title, text)| (title, explained(title, text))));
     rows
 }
 

@@ -1,4 +1,4 @@
-//! Shows in one line of the terminal what a job fetches, while a command waits for that job.
+//! Shows in one line of the terminal what a job fetches, while a command waits for that job, and why it waits.
 
 use std::io::{IsTerminal as _, stderr};
 use std::sync::Mutex;
@@ -9,9 +9,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 use local::lock;
 
 use crate::client::{Client, segment};
-use crate::output::clean;
+use crate::output::{clean, say};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
 /// A running job fetches again only if it moves to another node.
 const LOOK_AT_RUNNING_EVERY: Duration = Duration::from_secs(10);
 
@@ -57,5 +58,21 @@ impl FetchLine {
     /// Call this before other output.
     pub(crate) fn clear() {
         lock(&LINE).take();
+    }
+}
+
+/// Says why the job waits or stalls, once for each reason.
+pub(crate) async fn explain_waits(mut client: Client, id: &str) -> std::convert::Infallible {
+    let (mut said, mut pause) = (String::new(), EXPLAIN_EVERY);
+    loop {
+        tokio::time::sleep(pause).await;
+        let Ok(JobDetails { line, .. }) = client.get(&format!("/jobs/{id}")).await else { continue };
+        pause = EXPLAIN_EVERY * if line.state == JobStatus::Queued { 1 } else { 5 };
+        // A terminal has a line for transfers, and the log has the warnings.
+        let is_shown = (line.fetching.is_some() && stderr().is_terminal()) || line.reason == line.warning;
+        let kind = line.reason.replace(|c: char| c.is_ascii_digit(), "");
+        if std::mem::replace(&mut said, kind) != said && !is_shown && !line.reason.is_empty() {
+            say(&format!("fnode: {}: {}", line.state.as_str(), clean(&line.reason, &[])));
+        }
     }
 }

@@ -1,9 +1,11 @@
 //! Asks the node what a name means. A command does this once, because it would otherwise continue with other work if
 //! that gets the same name in the meantime.
 
+use std::path::Path;
+
 use api::error::ErrorCode;
-use api::job::JobPage;
 use api::job::names::WorkInfo;
+use api::job::{JobDetails, JobLine, JobPage};
 use api::people::Identity;
 
 use crate::client::{Client, query, segment};
@@ -34,20 +36,33 @@ async fn newest(client: &mut Client) -> Result<String, CliError> {
         named => named,
     };
     let here = std::env::current_dir().unwrap_or_default();
-    let names = here.ancestors().filter_map(|dir| Some(dir.file_name()?.to_str()?.to_owned()));
-    let projects: Vec<String> =
-        crate::project_or_default(None)?.map_or_else(|| names.collect(), |project| vec![project]);
-    for project in &projects {
+    let of_directory = |dir: &Path| {
+        Some((dir.file_name()?.to_str()?.to_owned(), format!("--chdir={}", here.strip_prefix(dir).ok()?.display())))
+    };
+    let projects: Vec<(String, String)> = match crate::project_or_default(None)? {
+        Some(project) => vec![(project, String::new())],
+        None => here.ancestors().filter_map(of_directory).collect(),
+    };
+    let mut newest: Option<JobLine> = None;
+    for (project, start) in &projects {
         let query = query(&[("project", project.clone()), ("user", user.clone()), ("limit", "1".to_owned())]);
-        match client.get::<JobPage>(&format!("/jobs{query}")).await.map(|mut page| page.jobs.pop()) {
-            Ok(Some(job)) => {
-                crate::output::say(&format!("fnode: job {} is your newest in project {project}", job.id));
-                return Ok(job.id);
-            }
-            Ok(None) | Err(CliError::Refused(_)) => {}
+        let job = match client.get::<JobPage>(&format!("/jobs{query}")).await.map(|mut page| page.jobs.pop()) {
+            Ok(Some(job)) => job,
+            Ok(None) | Err(CliError::Refused(_)) => continue,
             Err(error) => return Err(error),
-        }
+        };
+        // A directory further up may have a project of its own, so its job must have started here.
+        let counts = match &newest {
+            Some(nearer) if nearer.submitted_unix_ms >= job.submitted_unix_ms => false,
+            Some(_) => client.get::<JobDetails>(&format!("/jobs/{}", job.id)).await?.options.contains(start),
+            None => true,
+        };
+        newest = if counts { Some(job) } else { newest };
     }
-    let what = format!("you have no job in project {}", projects.first().map_or("", String::as_str));
-    Err(CliError::usage(what, "name a JOB from fnode jobs"))
+    let Some(job) = newest else {
+        let what = format!("you have no job in project {}", projects.first().map_or("", |(project, _)| project));
+        return Err(CliError::usage(what, "name a JOB from fnode jobs"));
+    };
+    crate::output::say(&format!("fnode: job {} is your newest in project {}", job.id, job.project));
+    Ok(job.id)
 }

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::fetching::FetchLine;
+use super::fetching::{FetchLine, explain_waits};
 use super::find_job::find_job;
 use crate::args::LogsArgs;
 use crate::client::{Client, query, segment};
@@ -115,7 +115,15 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         print_earlier_logs(&mut client, &job, &start, output).await?;
     }
     if args.follow {
-        return match interruptible(follow(&mut client, &job.line.id, &start, output, &mut || Ok(()))).await {
+        let watcher = client.another();
+        let followed = async {
+            let mut begun = || Ok(());
+            tokio::select! {
+                followed = follow(&mut client, &job.line.id, &start, output, &mut begun) => followed,
+                never = explain_waits(watcher, &job.line.id), if job.line.state == JobStatus::Queued => match never {},
+            }
+        };
+        return match interruptible(followed).await {
             Some(followed) => {
                 let Followed { job, is_line_open } = followed?;
                 say_failure(&mut client, &job, is_line_open, output).await;
@@ -256,22 +264,22 @@ pub(crate) async fn follow_to_record(
     }
 }
 
-/// Waits for jobs and prints the result of each. The exit code depends on their results.
+/// Waits for jobs and prints the result of each. The exit code depends on their results, or is that of `limit`.
 pub(crate) async fn wait_to_end(
     mut client: Client,
     ids: &[String],
-    limit: Option<Duration>,
+    limit: Option<(Duration, Exit)>,
     propagate: bool,
     output: Printer,
 ) -> Result<Exit, CliError> {
-    let deadline = limit.map(|limit| Instant::now() + limit);
+    let deadline = limit.map(|(limit, _)| Instant::now() + limit);
     let mut exit = Exit::Done;
     for id in ids {
         let id = &find_job(&mut client, id).await?;
         let Some(waited) = interruptible(wait(&mut client, id, deadline)).await else { return Ok(detached(id)) };
         let Some(job) = waited? else {
             say(&format!("fnode: job {id} has not ended in time and continues; wait for it with: fnode job wait {id}"));
-            return Ok(Exit::Failed);
+            return Ok(limit.map_or(Exit::Failed, |(_, exit)| exit));
         };
         if output.is_json() {
             if ids.len() == 1 { output.print_json(&job)? } else { output.print_json_line(&job)? }
@@ -295,7 +303,7 @@ pub(crate) async fn wait(
     FetchLine.during(client.another(), id, wait_quietly(client, id, deadline)).await
 }
 
-async fn wait_quietly(
+pub(super) async fn wait_quietly(
     client: &mut Client,
     id: &str,
     deadline: Option<Instant>,
@@ -344,6 +352,9 @@ async fn print_logs(
     begin: Begun<'_>,
 ) -> Result<Followed, CliError> {
     let mut position = LogPosition { notes: start.separates_notes.then(NoteFilter::default), ..LogPosition::default() };
+    if start.tail > 0 && print_log(client, id, &start, &mut position, None, output).await? {
+        start = LogStart { tail: 0, since_unix_ms: 0, ..start };
+    }
     loop {
         match print_log(client, id, &start, &mut position, Some(&mut *begin), output).await {
             // The log of this attempt is complete. Continue with the next attempt, if there is one.
@@ -405,6 +416,7 @@ async fn print_log(
     let first = response.headers().get(OFFSET_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
     position.offset = first.unwrap_or(position.offset);
     let printed = position.offsets.get(attempt).copied().unwrap_or(0);
+    let mut tail = (start.tail > 0 && begun.is_none()).then(Vec::new);
     if let Some(begun) = begun {
         begun()?;
     }
@@ -414,21 +426,28 @@ async fn print_log(
         let Ok(data) = frame.into_data() else { continue };
         let known = usize::try_from(printed.saturating_sub(position.offset)).unwrap_or(usize::MAX).min(data.len());
         position.offset += data.len() as u64;
-        let data = data.slice(known..);
-        FetchLine::clear();
-        match &mut position.notes {
-            _ if output.is_json() => print_part(position, &data, output)?,
-            Some(notes) => notes.print(&data)?,
-            None => write_out(&data)?,
+        match &mut tail {
+            Some(tail) => tail.extend_from_slice(&data[known..]),
+            None => print_data(position, &data[known..], output)?,
         }
-        position.is_line_open = data.last().map_or(position.is_line_open, |last| *last != b'\n');
     }
+    tail.iter().try_for_each(|tail| print_data(position, &proto::text::progress::last_states(tail), output))?;
     position.notes.iter_mut().try_for_each(NoteFilter::finish)?;
     if output.is_json() && !position.carried.is_empty() {
         let rest = std::mem::take(&mut position.carried);
         output.print_json_line(&LogLine { log: &String::from_utf8_lossy(&rest) })?;
     }
     Ok(true)
+}
+
+fn print_data(position: &mut LogPosition, data: &[u8], output: Printer) -> Result<(), CliError> {
+    FetchLine::clear();
+    position.is_line_open = data.last().map_or(position.is_line_open, |last| *last != b'\n');
+    match &mut position.notes {
+        _ if output.is_json() => print_part(position, data, output),
+        Some(notes) => notes.print(data),
+        None => write_out(data),
+    }
 }
 
 /// Prints the text as JSON. An incomplete character at the end is kept for the next part.
@@ -498,7 +517,8 @@ pub(crate) fn detached(id: &str) -> Exit {
 pub(crate) fn how(job: &JobDetails) -> String {
     let state = job.line.state.as_str();
     let how = match (&job.line.ending, &job.line.array) {
-        (Some(ending), _) if ending.text != state => format!("{state}: {}", ending.text),
+        (Some(ending), _) if ending.text.starts_with(state) => ending.text.clone(),
+        (Some(ending), _) => format!("{state}: {}", ending.text),
         (None, Some(counts)) if counts.skipped == counts.total => state.to_owned(),
         (None, Some(counts)) => format!(
             "{state}: {} completed, {} failed, {} stopped of {}",

@@ -2,7 +2,7 @@
 
 use api::job::MarkRequest;
 
-use super::{compare, follow, get, graph, job_files, record, rerun};
+use super::{compare, follow, get, graph, job_files, record, rerun, waiting};
 use crate::args::JobCommand;
 use crate::client::Client;
 use crate::error::CliError;
@@ -18,7 +18,7 @@ pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) ->
         JobCommand::Compare(args) => compare::compare(client, &args, output).await,
         JobCommand::Diff(args) => record::diff(client, &args.job, output).await,
         JobCommand::Explain(args) => jobs::explain(client, &args, output).await,
-        JobCommand::Wait(args) => follow::wait_to_end(client, &args.jobs, args.timeout, args.propagate, output).await,
+        JobCommand::Wait(args) => waiting::wait(client, &args, output).await,
         JobCommand::Stop(args) => jobs::stop(client, &args, output).await,
         JobCommand::Hold(args) => jobs::hold(client, &args, true, output).await,
         JobCommand::Release(args) => jobs::hold(client, &args, false, output).await,

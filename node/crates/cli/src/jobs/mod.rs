@@ -16,6 +16,7 @@ pub(crate) mod record;
 mod relevance;
 pub(crate) mod rerun;
 pub(crate) mod track;
+pub(crate) mod waiting;
 
 use comfy_table::Cell;
 use hyper::Method;
@@ -78,7 +79,7 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -
         ));
     }
     if !rounds.is_empty() && !output.is_json() {
-        say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
+        say("fnode: there are more jobs; show them with a larger --limit");
     }
     Ok(Exit::Done)
 }
@@ -260,7 +261,8 @@ fn cut(text: &str, max: usize) -> String {
 pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
-    output.finish(&job, job_text)
+    let link = if output.is_json() { String::new() } else { crate::page::job_link(&mut client, &job.line.id).await };
+    output.finish(&job, |job| job_text(job, link))
 }
 
 /// The parent of a replica is its service, whose id no command takes.
@@ -272,7 +274,7 @@ fn parent_text(line: &JobLine) -> String {
     }
 }
 
-fn job_text(job: &JobDetails) -> String {
+fn job_text(job: &JobDetails, link: String) -> String {
     let line = &job.line;
     let pairs = |map: &std::collections::BTreeMap<String, String>| {
         let texts = map.iter().map(|(key, value)| match value.as_str() {
@@ -336,7 +338,7 @@ fn job_text(job: &JobDetails) -> String {
         ("held by", job.held_by.as_deref().map(held_by).unwrap_or_default()),
         ("expired", job.expired_unix_ms.map(date).unwrap_or_default()),
         ("archive", job.archive.as_ref().map(archive).unwrap_or_default()),
-        ("coordinator", job.coordinator.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+        ("link", link),
         ("tags", pairs(&line.tags)),
         ("note", job.note.clone()),
         ("marks", marks_text(job)),
@@ -361,7 +363,8 @@ fn state_text(line: &JobLine) -> String {
         (_, Some(counts)) => format!("{state}: {}; {}", counts_text(counts), line.reason),
         (Some(ending), None) if !line.reason.is_empty() => format!("{state}: {}; {}", ending.text, line.reason),
         (None, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
-        (Some(ending), _) if ending.text != state => format!("{state}: {}", ending.text),
+        (Some(ending), _) if ending.text.starts_with(state) => ending.text.clone(),
+        (Some(ending), _) => format!("{state}: {}", ending.text),
         _ => state.to_owned(),
     };
     format!("{text}{}", alone(line))
@@ -421,7 +424,8 @@ fn times_text(job: &JobDetails) -> Option<String> {
 }
 
 fn needs(job: &JobDetails) -> String {
-    let mut parts = vec![format!("{} CPUs", f64::from(job.cpu_milli) / 1_000.0)];
+    let plural = |is_one: bool| if is_one { "" } else { "s" };
+    let mut parts = vec![format!("{} CPU{}", f64::from(job.cpu_milli) / 1_000.0, plural(job.cpu_milli == 1_000))];
     if job.memory_bytes > 0 {
         parts.push(format!("{} memory", memory_text(job.memory_bytes)));
     }
@@ -430,7 +434,7 @@ fn needs(job: &JobDetails) -> String {
             if job.gpu_memory_bytes > 0 { format!(" with {}", ByteSize(job.gpu_memory_bytes)) } else { String::new() };
         let kind: String = job.gpu_vendor.iter().chain(&job.gpu_model).flat_map(|word| [word, " "]).collect();
         let share = job.gpu_share_bytes.map(|bytes| format!("a share of {} of ", ByteSize(bytes))).unwrap_or_default();
-        parts.push(format!("{share}{} {kind}GPUs{memory}", job.gpus));
+        parts.push(format!("{share}{} {kind}GPU{}{memory}", job.gpus, plural(job.gpus == 1)));
     }
     if !job.python.is_empty() {
         parts.push(format!("Python {}", job.python));

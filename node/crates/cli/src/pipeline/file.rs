@@ -1,10 +1,11 @@
 //! Reads the file of a pipeline. Errors name the file and the line. `options.rs` reads the keys that are options of
 //! `fnode submit`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use api::pipeline::{PipelineDefinition, PipelineRequest, StepRequest};
+use proto::pipeline::paths::steps_before;
 use proto::pipeline::{Condition, Step, StepError};
 use proto::text::shell::Inserter;
 
@@ -33,6 +34,8 @@ pub(crate) struct Choices<'a> {
     pub(crate) name: Option<&'a str>,
     pub(crate) project: Option<&'a str>,
     pub(crate) dir: Option<&'a Path>,
+    /// Only these steps run, with those before them. Empty: all.
+    pub(crate) steps: &'a [String],
 }
 
 pub(super) struct PipelineFile {
@@ -102,7 +105,34 @@ impl PipelineFile {
         let leftover = repeat::leftover(&instances, &definition.steps, &dir);
         let request = PipelineRequest { name, project, definition, ..PipelineRequest::default() };
         request.check_names().map_err(|error| Mistake::anywhere(&format!("{}; {}", error.message, error.hint)))?;
-        Ok(Self { request, jobs, graph, lines_of_files, leftover })
+        let file = Self { request, jobs, graph, lines_of_files, leftover };
+        if choices.steps.is_empty() { Ok(file) } else { file.only(choices.steps, &instances) }
+    }
+
+    /// Leaves out the steps that the `wanted` ones do not need. The name of a repeated step means all its items.
+    fn only(mut self, wanted: &[String], instances: &[Instance]) -> Result<Self, Mistake> {
+        let steps = &mut self.request.definition.steps;
+        let mut kept = BTreeSet::new();
+        for name in wanted {
+            let found =
+                Vec::from_iter(steps.iter().zip(instances).filter(|(step, it)| step.name == *name || it.of == *name));
+            if found.is_empty() {
+                let mut known = Vec::from_iter(instances.iter().map(|it| it.of.as_str()));
+                known.dedup();
+                return Err(Mistake::anywhere(&format!("there is no step {name:?}; name one of {}", known.join(", "))));
+            }
+            for (step, _) in found {
+                kept.extend(steps_before(&self.graph, &step.name).into_iter().map(str::to_owned));
+                kept.insert(step.name.clone());
+            }
+        }
+        let is_kept = Vec::from_iter(steps.iter().map(|step| kept.contains(&step.name)));
+        steps.retain(|step| kept.contains(&step.name));
+        self.graph.retain(|step| kept.contains(&step.name));
+        self.jobs = self.jobs.into_iter().zip(&is_kept).filter_map(|(job, keeps)| keeps.then_some(job)).collect();
+        self.lines_of_files =
+            self.lines_of_files.into_iter().zip(is_kept).filter_map(|(line, keeps)| keeps.then_some(line)).collect();
+        Ok(self)
     }
 }
 

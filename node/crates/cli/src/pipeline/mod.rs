@@ -22,6 +22,7 @@ use super::output::{Printer, print_done, say};
 use super::submit::prepare_job;
 use super::values::Pair;
 use crate::jobs::follow::{is_passing, reconnect};
+use crate::jobs::merge::Merge;
 use crate::output::time::now_unix_ms;
 pub(super) use file::Choices;
 use file::PipelineFile;
@@ -78,8 +79,8 @@ pub(super) fn chosen(params: &BTreeMap<String, String>, names: &BTreeSet<String>
 
 async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Result<Exit, CliError> {
     let (name, project, dir) = (args.name.as_deref(), args.project.as_deref(), args.dir.as_deref());
-    let file =
-        PipelineFile::read(&args.file, &Choices { params: &args.params, name, project, dir, ..Choices::default() })?;
+    let choices = Choices { params: &args.params, name, project, dir, steps: &args.steps, ..Choices::default() };
+    let file = PipelineFile::read(&args.file, &choices)?;
     if args.dry_run {
         let (preview, text) = (file.request.clone(), show::preview_text(&file));
         if preview.definition.steps.iter().all(|step| !step.job.cache) {
@@ -117,7 +118,7 @@ async fn present(
     let id = pipeline.line.id.clone();
     let exit = show::present(client.another(), pipeline, then, output).await?;
     if let Some(dir) = checkout.filter(|_| (then.wait || then.watch) && exit != Exit::Interrupted) {
-        let got = results::fetch(&mut client, &id, &dir, output.is_json()).await?;
+        let got = results::fetch(&mut client, &id, &dir, Merge::after_run, output.is_json()).await?;
         if !output.is_json() && !got.is_empty() {
             say(&format!("fnode: {}", results::summary(&got, &dir)));
         }
@@ -217,6 +218,7 @@ async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) ->
             name: Some(&earlier.line.name),
             project: Some(&earlier.line.project),
             dir: args.dir.as_deref(),
+            steps: &[],
         };
         let file = PipelineFile::read(&fresh.clone().unwrap_or_else(|| PathBuf::from(&earlier.file)), &choices)?;
         checkout = file.checkout();

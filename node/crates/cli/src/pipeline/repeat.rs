@@ -15,7 +15,7 @@ pub(super) const KEYS: [&str; 2] = ["foreach", "matrix"];
 #[derive(Clone, Default)]
 pub(super) struct Instance {
     /// The name of the step in the file.
-    of: String,
+    pub(super) of: String,
     /// What its own name adds to that, such as `-forest-1`.
     suffix: String,
     /// Its `writes` before the items are inserted.

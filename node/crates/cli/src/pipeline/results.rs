@@ -20,7 +20,7 @@ use crate::output::time::counted;
 use crate::output::{Printer, clean, say};
 
 pub(super) async fn get(mut client: Client, pipeline: &str, dir: &Path, output: Printer) -> Result<Exit, CliError> {
-    let got = fetch(&mut client, pipeline, dir, output.is_json()).await?;
+    let got = fetch(&mut client, pipeline, dir, |merge| merge, output.is_json()).await?;
     if got.is_empty() {
         return Err(CliError::usage(
             "no completed step has `writes`",
@@ -38,6 +38,7 @@ pub(super) async fn fetch(
     client: &mut Client,
     pipeline: &str,
     dir: &Path,
+    adjust: fn(Merge) -> Merge,
     is_quiet: bool,
 ) -> Result<Vec<Got>, CliError> {
     let (PipelineDetails { steps, line: whole, .. }, mut got) = (super::find(client, pipeline).await?, Vec::new());
@@ -56,7 +57,7 @@ pub(super) async fn fetch(
         match declared_files(client, &job, is_quiet).await? {
             Ok(files) => {
                 std::fs::create_dir_all(dir).map_err(|error| file_error(dir, error))?;
-                got.push(apply_changes(client, files, Merge::of_declared(&job, dir), is_quiet).await?);
+                got.push(apply_changes(client, files, adjust(Merge::of_declared(&job, dir)), is_quiet).await?);
             }
             Err(why) => say(&format!("fnode: warning: {paths} is not updated, because step {name} {why}")),
         }

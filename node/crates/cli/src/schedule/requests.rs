@@ -113,7 +113,7 @@ async fn pipeline(
     let project = job.options.value("project");
     if let Some(file) = file {
         let earlier_params = old.map(|old| chosen(&old.definition.params, &old.definition.chosen)).unwrap_or_default();
-        let choices = Choices { params, earlier_params, name, project, dir: None };
+        let choices = Choices { params, earlier_params, name, project, ..Choices::default() };
         return request_of_file(client, &file, &choices, is_quiet).await.map(Some);
     }
     if !params.is_empty() {

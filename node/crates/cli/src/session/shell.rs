@@ -92,6 +92,22 @@ async fn attach(client: &mut Client, id: &str) -> Result<Option<Exit>, CliError>
     }
 }
 
+/// Connects the standard streams to the job of `fnode run -i`, until its command ends. Returns false if the user has left
+/// before.
+pub(crate) async fn attach_to_run(client: &mut Client, id: &str, wants_terminal: bool) -> Result<bool, CliError> {
+    let mut relay = Relay::new(wants_terminal);
+    let number = rand::random();
+    loop {
+        let Some(connected) = interruptible(connect(client, id, &relay, number)).await else { return Ok(false) };
+        match relay.run(connected?.0).await? {
+            SessionEnd::Exited(_) => return Ok(true),
+            SessionEnd::Left => return Ok(false),
+            SessionEnd::Lost if wants_terminal => say(""),
+            SessionEnd::Lost => return Err(explain_loss(client, id).await),
+        }
+    }
+}
+
 /// Returns the connection and the name of the node.
 async fn connect(
     client: &mut Client,

@@ -73,8 +73,13 @@ pub(crate) async fn explain_missing_module(client: &mut Client, job: &JobDetails
     }
     let Some(attempt) = job.attempts.iter().find(|attempt| attempt.counts) else { return };
     // This is only a hint. Without the log, the command has still done its work.
-    let Some(tail) = last_lines(client, &job.line.id).await else { return };
+    let Some(tail) = last_lines(client, &job.line.id, 5).await else { return };
     let Some(module) = missing_module(&tail) else { return };
+    if module == "fnode" {
+        return say(
+            "fnode: the Python package of fnode is called foundations, and every job has it; write: import foundations",
+        );
+    }
     let dir = SUBMITTED_DIR.get().map_or(Path::new("."), PathBuf::as_path);
     if let Some(place) = super::slips::place_of_module(dir, module) {
         say(&format!("fnode: {place}"));
@@ -98,8 +103,8 @@ pub(crate) async fn explain_missing_module(client: &mut Client, job: &JobDetails
     });
 }
 
-async fn last_lines(client: &mut Client, job: &str) -> Option<String> {
-    let path = format!("/jobs/{}/log?tail=5", segment(job));
+pub(crate) async fn last_lines(client: &mut Client, job: &str, count: u32) -> Option<String> {
+    let path = format!("/jobs/{}/log?tail={count}", segment(job));
     client.get_bytes(&path).await.ok().map(|log| String::from_utf8_lossy(&log).into_owned())
 }
 

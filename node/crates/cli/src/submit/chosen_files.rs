@@ -36,6 +36,18 @@ fn select<'a>(dir: &Path, files: &Manifest, job: &'a SubmitRequest) -> Result<Se
     Selection::of(files.clone(), job, &|path| read(&dir.join(os_path(path)))).map_err(CliError::Refused)
 }
 
+/// Whether a line of code replaces the file `path`, so that the job does not need an old one.
+fn is_only_written(line: &str, path: &str) -> bool {
+    line.match_indices(path).all(|(at, _)| {
+        let before = line[..at].trim_end_matches(['"', '\'', ' ']);
+        let after = line[at + path.len()..].replace(['\'', '"', ' '], "");
+        let is_redirected = before.ends_with('>') && !before.ends_with(">>");
+        is_redirected
+            || [".to_csv(", ".savefig(", ".save("].iter().any(|call| before.ends_with(call))
+            || [",w)", ",wb)", ",w,", ",mode=w", ").write_"].iter().any(|mode| after.starts_with(mode))
+    })
+}
+
 /// Checks the `files` of a job against what was `sent` of `dir`. A warning calls the job `who`.
 pub(crate) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str) -> Result<(), CliError> {
     if job.files.iter().all(|text| text.starts_with('!')) {
@@ -48,7 +60,7 @@ pub(crate) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str)
         paths().filter(|path| CODE.iter().any(|end| path.ends_with(end))).take(CODE_MAX).map(text_of).collect();
     let lines = || code.lines().filter(|line| !line.trim_start().starts_with('#'));
     let named: BTreeSet<&str> = lines()
-        .flat_map(words)
+        .flat_map(|line| words(line).filter(move |word| word.contains('.') && !is_only_written(line, word)))
         .chain(code.contains("dotenv").then_some(".env"))
         .map(|it| it.trim_start_matches("./"))
         .collect();
@@ -87,4 +99,19 @@ pub(crate) fn check(dir: &Path, sent: &Manifest, job: &SubmitRequest, who: &str)
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_only_replaced_is_no_input() {
+        for line in ["with open('a.csv', \"w\") as file:", "rows.to_csv('a.csv')", "sort b > a.csv"] {
+            assert!(is_only_written(line, "a.csv"), "{line}");
+        }
+        for line in ["open('a.csv')", "open('a.csv', 'a')", "echo >> a.csv", "read_csv('a.csv').to_csv('a.csv')"] {
+            assert!(!is_only_written(line, "a.csv"), "{line}");
+        }
+    }
 }

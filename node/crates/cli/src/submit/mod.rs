@@ -65,8 +65,7 @@ impl Submitted {
     pub(crate) fn bundle_text(&self) -> String {
         let Some(bundle) = &self.bundle else { return String::new() };
         let (all, sent) = (ByteSize(bundle.total_bytes), ByteSize(self.sent_bytes));
-        let (files, manifest) = (counted(bundle.files, "file"), ByteSize(bundle.manifest_bytes));
-        format!("{files}, {all}; sent {sent} and a manifest of {manifest}")
+        format!("{}, {all}; sent {sent}", counted(bundle.files, "file"))
     }
 
     /// The nodes that have stored the submission.
@@ -86,7 +85,12 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printe
         say(&format!("fnode: warning: {}", submitted.answer.warning));
     }
     let waits = args.follow || args.wait || args.propagate;
-    print_submitted(&submitted, args, output)?;
+    if args.quiet && !output.is_json() {
+        return finish_quietly(client, &submitted.answer.id, args, output).await;
+    }
+    let link =
+        if output.is_json() { String::new() } else { super::page::job_link(&mut client, &submitted.answer.id).await };
+    print_submitted(&submitted, link, args, output)?;
     if !waits {
         return Ok(Exit::Done);
     }
@@ -172,7 +176,7 @@ pub(crate) fn submitted(response: SubmitResponse, sent: Option<&Sent>) -> Submit
 
 /// Prints the result to standard output. If the command waits for the job, standard output is for the job, and the
 /// result goes to standard error.
-fn print_submitted(submitted: &Submitted, args: &SubmitArgs, output: Printer) -> Result<(), CliError> {
+fn print_submitted(submitted: &Submitted, link: String, args: &SubmitArgs, output: Printer) -> Result<(), CliError> {
     let waits = args.follow || args.wait || args.propagate;
     match (output.is_json(), waits) {
         // `--wait` prints exactly one JSON value: the job after its end.
@@ -180,14 +184,14 @@ fn print_submitted(submitted: &Submitted, args: &SubmitArgs, output: Printer) ->
         (true, true) => output.print_json_line(submitted),
         (true, false) => output.print_json(submitted),
         (false, true) => {
-            say(text(submitted, false).trim_end());
+            say(text(submitted, link, false).trim_end());
             Ok(())
         }
-        (false, false) => output.print(submitted, |submitted| text(submitted, true)),
+        (false, false) => output.print(submitted, |submitted| text(submitted, link, true)),
     }
 }
 
-fn text(submitted: &Submitted, with_next: bool) -> String {
+fn text(submitted: &Submitted, link: String, with_next: bool) -> String {
     let response = &submitted.answer;
     let jobs =
         if response.jobs > 1 { format!("{} ({} jobs)", response.id, response.jobs) } else { response.id.clone() };
@@ -197,6 +201,7 @@ fn text(submitted: &Submitted, with_next: bool) -> String {
         ("bundle", submitted.bundle_text()),
         ("held by", submitted.holders_text()),
         ("state", state_text(response)),
+        ("link", link),
         ("next", next),
     ])
 }
@@ -207,6 +212,18 @@ fn state_text(response: &SubmitResponse) -> String {
         (Some(explanation), JobStatus::Queued) => format!("queued: {}", explanation.summary),
         (_, state) => format!("{}{at}", state.as_str()),
     }
+}
+
+/// Prints only the id. The exit code alone shows the result.
+async fn finish_quietly(mut client: Client, id: &str, args: &SubmitArgs, output: Printer) -> Result<Exit, CliError> {
+    output.write_text(&format!("{id}\n"))?;
+    if !args.wait && !args.propagate {
+        return Ok(Exit::Done);
+    }
+    let Some(ended) = follow::interruptible(follow::wait(&mut client, id, None)).await else {
+        return Ok(follow::detached(id));
+    };
+    Ok(ended?.map_or(Exit::Failed, |job| follow::exit_of(&job, args.propagate)))
 }
 
 /// Follows the job or waits for its end. The exit code depends on the result of the job.
@@ -244,6 +261,9 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     };
     super::options::with_params(&args.options)?.apply(&mut request);
     request.set_umask(desk::umask());
+    if args.is_run {
+        api::submit::Choices::edit(&mut request.env, |it| it.is_run = true);
+    }
     // The cache mode of this process is inherited, unless `--env` sets another one.
     if let Some(mode) = std::env::var(CACHE_MODE).ok().filter(|mode| !mode.is_empty()) {
         request.env.entry(CACHE_MODE.to_owned()).or_insert(mode);

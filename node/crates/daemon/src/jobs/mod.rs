@@ -198,6 +198,11 @@ impl Jobs {
         self.processes.all()
     }
 
+    /// Whether no process of a job runs on this node.
+    pub fn is_idle(&self) -> bool {
+        self.running().is_empty()
+    }
+
     pub(crate) fn shell_key(&self, job: proto::JobId) -> String {
         self.programs.tokens.shell_key(job)
     }

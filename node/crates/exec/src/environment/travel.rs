@@ -262,7 +262,13 @@ impl EnvironmentsInner {
             self.note_index(IndexState::Unreachable);
         }
         let log = Build::log_file(&build.store, &build.key);
-        say(&log, "this node cannot download the packages, so it asks the other nodes");
+        // After a failed probe, the installer goes on and may still succeed.
+        let trouble = if needs_help(*stage.borrow()) {
+            "cannot download the packages"
+        } else {
+            "gets no answer from the package index yet"
+        };
+        say(&log, &format!("this node {trouble}, so it asks the other nodes"));
         let failure = match *stage.borrow() {
             InstallStage::Unable => "the installer cannot run on this node",
             _ => "the installer cannot reach a server, as its output above shows",

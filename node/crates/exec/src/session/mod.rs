@@ -31,6 +31,8 @@ pub(crate) const CONTAINER_AGENT: &str = "container";
 pub const SHELL_SOCKET: &str = "shell.sock";
 /// The variable with the secret by which a shell knows its node. Other jobs may be able to reach its socket.
 pub const SHELL_KEY_VARIABLE: &str = "FNODE_SHELL_KEY";
+/// If it is set, a shell also writes its output to the log of its job, as `fnode run -i` needs.
+pub const SHELL_LOG_VARIABLE: &str = "FNODE_SHELL_LOG";
 /// This program, also after an upgrade has replaced its file, and for a user who cannot enter its directory.
 pub const OWN_PROGRAM: &str = "/proc/self/exe";
 /// Shells add this number to a signal to get the exit code of a killed program.

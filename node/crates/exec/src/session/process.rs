@@ -38,6 +38,8 @@ pub(super) struct SessionProcess {
     terminal: Option<File>,
     /// Set when the command has ended, and all its output was taken.
     pub(super) exit_code: Option<u8>,
+    /// Whether the output also goes to the standard output of this process.
+    pub(super) is_logged: bool,
 }
 
 /// Our ends of the standard streams. A terminal has no separate one for errors.
@@ -51,7 +53,7 @@ impl SessionProcess {
     /// A command that cannot start reports that as a shell would: with a line and an exit code.
     pub(super) fn start(command: &[String], order: Option<&TerminalOrder>) -> Self {
         let ((input, unwritten), (unsent, frames)) = (mpsc::channel(INPUT_WINDOW), mpsc::channel(UNSENT_MAX));
-        let mut process = Self { input, frames, group: None, terminal: None, exit_code: None };
+        let mut process = Self { input, frames, group: None, terminal: None, exit_code: None, is_logged: false };
         match process.spawn(command, order) {
             Ok((child, Streams { input, output, errors })) => {
                 tokio::spawn(feed(unwritten, input, errors.is_none(), unsent.clone()));
@@ -93,7 +95,7 @@ impl SessionProcess {
     /// Connects the command to a client, until that closes the connection. `relay` passes a signal on to a command that
     /// is out of reach, and returns whether it did.
     pub(super) async fn serve(&mut self, stream: &mut UnixStream, relay: impl Fn(Signal) -> bool) {
-        let Self { input, frames, group, terminal, exit_code } = self;
+        let Self { input, frames, group, terminal, exit_code, is_logged } = self;
         let (reader, mut writer) = stream.split();
         let receive = async {
             let mut reader = BufReader::new(reader);
@@ -112,6 +114,7 @@ impl SessionProcess {
         };
         let send = async {
             while let Some(frame) = frames.recv().await {
+                log(&frame, *is_logged);
                 if let SessionFrame::Exit(code) = frame {
                     *exit_code = Some(code);
                 }
@@ -132,7 +135,7 @@ impl SessionProcess {
     /// The next output while no client is connected. `None` when the command has ended.
     pub(super) async fn next_output(&mut self) -> Option<Vec<u8>> {
         while self.exit_code.is_none() {
-            match self.frames.recv().await? {
+            match self.frames.recv().await.inspect(|frame| log(frame, self.is_logged))? {
                 SessionFrame::Output(bytes) => return Some(bytes),
                 SessionFrame::Exit(code) => self.exit_code = Some(code),
                 _ => {}
@@ -152,6 +155,14 @@ impl SessionProcess {
     pub(super) fn hang_up(&self) {
         signal_group(self.group, Signal::HUP);
         signal_group(self.group, Signal::CONT);
+    }
+}
+
+fn log(frame: &SessionFrame, is_logged: bool) {
+    if is_logged && let SessionFrame::Output(bytes) | SessionFrame::Errors(bytes) = frame {
+        let mut log = io::stdout().lock();
+        // The client gets the output even if the disk is full.
+        let _ = log.write_all(bytes).and_then(|()| log.flush());
     }
 }
 

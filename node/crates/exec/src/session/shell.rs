@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::frame::SessionFrame;
 use super::process::SessionProcess;
-use super::{SHELL_KEY_VARIABLE, SHELL_SOCKET, SessionTarget, TerminalOrder, login};
+use super::{SHELL_KEY_VARIABLE, SHELL_LOG_VARIABLE, SHELL_SOCKET, SessionTarget, TerminalOrder, login};
 
 /// Time after which a shell without a client gives its resources back.
 const ALONE_MAX: Duration = Duration::from_secs(300);
@@ -37,6 +37,7 @@ pub(super) async fn run(command: &[String]) -> io::Result<u8> {
     let (mut stream, terminal) = timeout(ALONE_MAX, clients.next()).await.map_err(|_| alone())??;
     let command = if command.is_empty() { vec![login::shell()] } else { command.to_vec() };
     let mut process = SessionProcess::start(&login::keeping_path(command), terminal.as_ref());
+    process.is_logged = std::env::var_os(SHELL_LOG_VARIABLE).is_some();
     loop {
         let mut next = tokio::select! {
             () = process.serve(&mut stream, |_| false) => None,

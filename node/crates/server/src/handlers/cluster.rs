@@ -195,12 +195,15 @@ pub(crate) async fn shutdown(
     } else {
         ""
     };
+    let is_idle = node.jobs().is_idle();
     match node.shutdown(request.stop_jobs).await {
         // Jobs may take their whole grace period to save their work.
         Err(daemon::NodeError::Timeout) if request.stop_jobs => {}
         result => result?,
     }
-    let jobs = if request.stop_jobs {
+    let jobs = if request.stop_jobs && is_idle {
+        "no job runs on it"
+    } else if request.stop_jobs {
         "its jobs are interrupted and will start again on another node, or here after the next start (fnode stop ends a job permanently)"
     } else {
         "its jobs continue"

@@ -40,6 +40,8 @@ fn on_host(jobs: &Jobs, run: &LocalAttempt, extra: BTreeMap<String, String>) -> 
     }
     if api::job::session::is_shell(&spec.command) {
         env.insert(exec::session::SHELL_KEY_VARIABLE.to_owned(), jobs.shell_key(run.attempt.job));
+        let is_run = api::submit::Choices::of(&spec.env).is_run;
+        env.extend(is_run.then(|| (exec::session::SHELL_LOG_VARIABLE.to_owned(), "1".to_owned())));
     }
     if let Some(sdk) = &jobs.programs.sdk {
         sdk.note_job(&spec.command);
@@ -73,6 +75,18 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>, is_for
         // Debian and Ubuntu have no program `python`, but many projects and all of Foundations use this name.
         None if spec.command.first().is_some_and(|program| program == "python") && lacks_python() => {
             [&["python3".to_owned()], &spec.command[1..]].concat()
+        }
+        None if api::job::session::is_shell(&spec.command)
+            && spec.command.get(3).is_some_and(|it| it == "python")
+            && lacks_python() =>
+        {
+            [
+                &[jobs.programs.exe.display().to_string()],
+                &spec.command[1..3],
+                &["python3".to_owned()],
+                &spec.command[4..],
+            ]
+            .concat()
         }
         None if spec.command == api::replica::COMMAND || api::job::session::is_shell(&spec.command) => {
             [&[jobs.programs.exe.display().to_string()], &spec.command[1..]].concat()

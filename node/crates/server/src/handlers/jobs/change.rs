@@ -174,7 +174,7 @@ fn mark_text(mark: &Mark) -> String {
         Mark::Tagged { key, value } => format!("tagged {key}={value}"),
         Mark::Untagged { key } => format!("no longer tagged {key}"),
         Mark::Noted(note) if note.is_empty() => "without a note".to_owned(),
-        Mark::Noted(_) => "noted".to_owned(),
+        Mark::Noted(_) => "saved with your note".to_owned(),
         Mark::Kept(true) => "protected from fnode gc".to_owned(),
         Mark::Kept(false) => "no longer protected from fnode gc".to_owned(),
     }

@@ -1,0 +1,11 @@
+//! `fnode guide`: prints the page of the manual for scripts and coding agents.
+
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::output::Printer;
+
+const PAGE: &str = include_str!("../../../../docs/guides/agents.md");
+
+pub(crate) fn print(output: Printer) -> Result<Exit, CliError> {
+    output.finish(&serde_json::json!({ "text": PAGE }), |_| PAGE.to_owned())
+}
