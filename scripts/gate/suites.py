@@ -510,7 +510,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *random_faults(tier >= THOROUGH),
         *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead"]),
         *power_cuts(),
-        *modules_of("node/tests/here", "fnode run", ["by_hand", "run", "packages", "steps", "inputs"]),
+        *modules_of("node/tests/here", "fnode run", ["by_hand", "days", "habits", "run", "packages", "steps", "inputs"]),
         *system_tests(),
         *web_tests(),
         *client_tests(tier >= THOROUGH),
