@@ -35,6 +35,50 @@ class Tables(LoggerCase):
         wrong = [text for at, text in enumerate(texts) if curves.pop(f"Loss{at}", None) != [(0, 1.5), (1, 0.25)]]
         self.assertEqual((wrong, curves, self.ok("logs", job)), ([], {}, ""))
 
+    def test_only_appended_rows_of_a_submitted_log_are_the_jobs(self):
+        given = {
+            "a.csv": "epoch,a_loss\n0,1\n1,2\n",
+            "header.csv": "epoch,header_loss\n0,1\n",
+            "counted.csv": "counted_loss,lr\n1,None\n2,None\n",
+            "b.jsonl": '{"step": 0, "b_loss": 1}\n{"step": 1, "b_loss": 2}\n',
+            "resumed.jsonl": '{"step": 0, "resumed_loss": 1}\n{"step": 1, "resumed_loss": 2}\n',
+            "results.jsonl": '{"line_loss": 1.5}\n',
+            "scores.json": '{\n"value_loss": 1.5\n}\n',
+            "same.csv": "epoch,same_loss\n0,1\n",
+            "other.csv": "epoch,other_loss\n0,1\n",
+            "unchanged.csv": "epoch,unchanged_loss\n0,1\n",
+        }
+        appended = {"a.csv": "0,7\n1,8\n", "header.csv": "epoch,header_loss\n0,7\n", "counted.csv": "7,None\n"}
+        appended.update({"b.jsonl": '{"step": 0, "b_loss": 7}\n', "resumed.jsonl": '{"step": 2, "resumed_loss": 7}\n'})
+        appended.update({"results.jsonl": '{"line_loss": 7.5}\n', "scores.json": '{\n"value_loss": 7.5\n}\n'})
+        written = {"same.csv": given["same.csv"], "other.csv": "epoch,other_loss\n0,7\n1,8\n"}
+        for name, text in given.items():
+            self.write(name, text)
+        job = self.train(f"""
+            time.sleep(0.05)  # The times of files are coarse.
+            for mode, files in ("a", {appended!r}), ("w", {written!r}):
+                for name, text in files.items():
+                    with open(name, mode) as file:
+                        file.write(text)
+        """)
+        own = {"a": [(0, 7), (1, 8)], "header": [(0, 7)], "counted": [(0, 7)], "b": [(0, 7)], "resumed": [(2, 7)]}
+        own.update(line=[(0, 7.5)], value=[(0, 7.5)], same=[(0, 1)], other=[(0, 7), (1, 8)])
+        self.assertEqual(self.curves(job), {f"{name}_loss": points for name, points in own.items()})
+        self.assertRegex(self.ok("logs", job), r"^fnode: resumed.jsonl was submitted with its rows up to step 1, .*\n$")
+
+    def test_a_submitted_log_that_is_written_again_while_the_job_runs_is_the_jobs(self):
+        self.write("log.csv", "epoch,loss\n0,3\n1,2\n")
+        job = self.begin("""
+            time.sleep(0.05)  # The times of files are coarse.
+            with open("log.csv", "w", buffering=1) as log:
+                log.write("epoch,loss\\n0,3\\n")
+                gate("seen")
+                log.write("1,2\\n2,1\\n")
+        """)
+        until(lambda: self.curves(job), "the first row")
+        self.open_gate("seen")
+        self.assertEqual(self.curves(self.completed(job)), {"loss": [(0, 3), (1, 2), (2, 1)]})
+
     def test_rows_of_different_curves_are_kept_apart(self):
         files = {"a.csv": "epoch,phase,loss\n0,train,4\n1,train,3\n1,val,5\n", "b.csv": "step,metric,value\n0,x,1\n0,y,2\n"}
         expected = {"train/loss": [(0, 4), (1, 3)], "val/loss": [(1, 5)], "x": [(0, 1)], "y": [(0, 2)]}

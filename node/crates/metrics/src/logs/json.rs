@@ -94,8 +94,14 @@ pub(super) fn leave_out_collections(files: &mut Vec<LogFile>, is_old: impl Fn(&L
 
 impl JsonLog {
     /// Fails if the file has no metrics, or not yet. The error has a cause and a remedy if it may be meant as a log.
-    pub(super) fn open(file: &File, log: &LogFile, reason: ImportReason) -> Result<Self, Option<&'static str>> {
-        let read = |len| read_at(file, 0, len).unwrap_or_default();
+    /// It looks only at the bytes after `from`.
+    pub(super) fn open(
+        file: &File,
+        log: &LogFile,
+        from: u64,
+        reason: ImportReason,
+    ) -> Result<Self, Option<&'static str>> {
+        let read = |len| read_at(file, from, len).unwrap_or_default();
         let is_wanted = log.is_named || log.format == LogFormat::Json;
         if !is_wanted && !lines(&read(GLANCE)).any(|line| line.starts_with(b"{\"")) {
             return Err(None);
@@ -122,7 +128,7 @@ impl JsonLog {
         let refusal = |why| (log.is_named && is_json).then_some(why);
         if !(reason.is_last() && is_wanted && is_json) {
             return Err(refusal(NO_NUMBERS));
-        } else if log.version.len > BLOCK as u64 {
+        } else if log.version.len.saturating_sub(from) > BLOCK as u64 {
             return Err(refusal(TOO_LARGE));
         }
         let is_likely = || mentions(log.name(), RESULT_NAMES) && may_have_metrics(log.name(), &bytes);
@@ -150,12 +156,16 @@ impl JsonLog {
                 return Ok(false);
             }
         };
+        let is_first_read = position.json.is_none();
         let has_same_start = position.json.as_ref().is_some_and(|known| known.first == start.first);
         match tail(file, position.offset) {
             Ok(tail) if has_same_start && tail == position.tail => {}
             // The job writes all lines again.
             Err(_) if has_same_start && !has_ended => return Ok(false),
-            _ => (position.source, position.offset, position.json) = (position.source + 2, 0, None),
+            _ => {
+                (position.source, position.offset, position.json) = (position.source + 2, 0, None);
+                position.given.take_if(|_| !is_first_read);
+            }
         }
         let mut bytes = read_at(file, position.offset, BLOCK)?;
         let has_more = bytes.len() == BLOCK;
@@ -165,9 +175,18 @@ impl JsonLog {
             bytes.truncate(complete);
         }
         let steps = &mut position.json.get_or_insert_with(|| start.clone()).steps;
-        for line in lines(&bytes) {
+        let given_len = position.given.as_ref().map_or(0, |given| given.len.saturating_sub(position.offset));
+        let (old, own) = bytes.split_at(given_len.min(bytes.len() as u64) as usize);
+        if let Some(given) = &mut position.given {
+            given.pass(lines(old).rev().find_map(|line| record(line)?.step()));
+        }
+        for line in lines(own) {
             match record(line) {
-                Some(record) => add(&record.into_points(steps), position.source, log, batch),
+                Some(record) => {
+                    let given = position.given.take_if(|_| record.has_step());
+                    batch.notes.extend(given.and_then(|given| given.doubt(log, record.step())));
+                    add(&record.into_points(steps), position.source, log, batch);
+                }
                 None => position.is_damaged |= line.starts_with(b"{\""),
             }
         }
@@ -186,7 +205,7 @@ fn add(points: &[JsonPoint], source: u64, log: &LogFile, batch: &mut LineBatch) 
     }
 }
 
-fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn lines(bytes: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
     bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes).split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii)
 }
 

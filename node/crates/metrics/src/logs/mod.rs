@@ -6,6 +6,7 @@
 mod batch;
 mod columns;
 mod events;
+mod given;
 mod json;
 mod records;
 mod search;
@@ -20,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use job_files::JobDirectory;
+use proto::ContentId;
 use proto::version::Pattern;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,7 @@ use serde_json::Value;
 use crate::line::LINE_MAX;
 use crate::reader::FILE_MAX;
 use batch::LineBatch;
+use given::{GivenFiles, GivenPart};
 use search::{LogFile, LogFormat, LogVersion};
 
 /// The pause between two searches is this many times as long as the last one.
@@ -46,6 +49,8 @@ const CONNECTED_FILE: &str = ".fnode-connected";
 const NOT_CONNECTED: &str =
     "are not the job's, because its Python had another PYTHONPATH; keep :$PYTHONPATH at its end";
 
+const UNREADABLE: &str = "the node cannot read it; check the disk with fnode doctor";
+
 /// The files of one attempt.
 pub struct LogPlaces<'a> {
     pub track: &'a Path,
@@ -62,6 +67,8 @@ pub struct LogPlaces<'a> {
     pub is_given: &'a dyn Fn(&str, u64) -> bool,
     /// Whether such a file, or an older one, comes from a checkpoint. The track file then has its values already.
     pub is_restored: &'a dyn Fn(&str) -> bool,
+    /// The hash and the size of the file that the job has found at a path.
+    pub start_file: &'a dyn Fn(&str) -> Option<(ContentId, u64)>,
 }
 
 impl LogPlaces<'_> {
@@ -110,6 +117,9 @@ struct LogPosition {
     table: table::TablePosition,
     #[serde(skip_serializing_if = "Option::is_none")]
     json: Option<json::JsonPosition>,
+    /// `None` after the first row of the job itself, and for a file that began empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    given: Option<GivenPart>,
 }
 
 /// Follows the files of the loggers of one attempt.
@@ -120,6 +130,7 @@ pub struct LogImporter {
     /// The directories that contain event files.
     event_directories: BTreeSet<String>,
     versions: HashMap<String, LogVersion>,
+    given: GivenFiles,
     /// The files that may be meant as logs and are not read, each with the cause and the remedy.
     passed_over: BTreeMap<String, &'static str>,
     /// `None` until the track file was read.
@@ -220,6 +231,9 @@ impl LogImporter {
                 return Ok(false);
             }
         }
+        if is_text && !is_old && !self.given.has_grown_or_changed(places, log) && !reason.is_last() {
+            return Ok(false);
+        }
         let opened = JobDirectory::open(&places.roots[log.root].1).and_then(|root| root.read(&log.path));
         let Ok(file) = opened else { return Ok(false) };
         self.passed_over.remove(&log.shown);
@@ -236,7 +250,7 @@ impl LogImporter {
                 }
                 true
             }
-            LogFormat::Table | LogFormat::Json => match check_text(&file, log, reason) {
+            LogFormat::Table | LogFormat::Json => match self.check_own_text(&file, log, reason) {
                 Ok(json) => self.follow(places, log, (&file, json.as_ref()), (is_old, reason))?,
                 Err(why) => {
                     self.passed_over.extend(why.filter(|_| !is_old).map(|why| (log.shown.clone(), why)));
@@ -247,6 +261,27 @@ impl LogImporter {
         };
         self.versions.insert(log.shown.clone(), log.version);
         Ok(is_log && !is_old)
+    }
+
+    /// Like [`check_text`]. If each run appends one JSON value to a file, the last one has the results of the job.
+    fn check_own_text(
+        &self,
+        file: &File,
+        log: &LogFile,
+        reason: ImportReason,
+    ) -> Result<Option<json::JsonLog>, Option<&'static str>> {
+        let whole = check_text(file, log, reason);
+        if !reason.is_last() || matches!(whole, Ok(None | Some(json::JsonLog::Lines { .. }))) {
+            return whole;
+        }
+        match self.given.part_of(log, file, reason) {
+            Ok(None) => whole,
+            Ok(Some(given)) => match json::JsonLog::open(file, log, given.len, reason) {
+                Ok(own @ json::JsonLog::Document(_)) => Ok(Some(own)),
+                _ => whole.and(Err(None)),
+            },
+            Err(_) => Err(Some(UNREADABLE)),
+        }
     }
 
     /// Reads a file from its position to its end. Of an old file, only the position is kept.
@@ -263,7 +298,14 @@ impl LogImporter {
         key.hash(&mut hasher);
         let directory = crc_fast::crc32_iscsi(log.directory().as_bytes());
         let first = LogPosition { source: (hasher.finish() >> 16) + 2, directory, ..LogPosition::default() };
-        let mut position = positions.get(&key).cloned().unwrap_or(first);
+        let mut position = match positions.get(&key) {
+            Some(known) => known.clone(),
+            None => match self.given.part_of(log, file, reason) {
+                Ok(given) => LogPosition { given, ..first },
+                // The file was changed during the read. Its next version is read.
+                Err(_) => return Ok(true),
+            },
+        };
         let mut has_more = true;
         while has_more && !position.is_ignored && !self.is_full {
             let mut next = position.clone();
@@ -325,7 +367,7 @@ impl LogImporter {
 
 /// `Ok(None)` for a table. The error has a cause and a remedy if the file may be meant as a log.
 fn check_text(file: &File, log: &LogFile, reason: ImportReason) -> Result<Option<json::JsonLog>, Option<&'static str>> {
-    match json::JsonLog::open(file, log, reason) {
+    match json::JsonLog::open(file, log, 0, reason) {
         Err(None) if log.format == LogFormat::Table => table::check(file, log, reason).map(|()| None),
         opened => opened.map(Some),
     }

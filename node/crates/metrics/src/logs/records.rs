@@ -112,6 +112,10 @@ impl JsonRecord {
         self.step.as_ref().is_some_and(|(name, _)| !is_setting(name) || self.has_quality())
     }
 
+    pub(super) fn step(&self) -> Option<f64> {
+        self.step.as_ref().map(|(_, step)| *step)
+    }
+
     pub(super) fn has_quality(&self) -> bool {
         self.values.iter().any(|(name, _)| is_quality(name) && !is_setting(name))
     }

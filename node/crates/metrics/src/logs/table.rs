@@ -112,7 +112,7 @@ pub(super) fn read(
     let mut has_more = true;
     while has_more && table.offset < start + BLOCK {
         match table.next_row()? {
-            Some(cells) => table.add(&cells, position, log, batch),
+            Some(cells) => table.take(&cells, position, log, batch),
             None => has_more = false,
         }
     }
@@ -239,6 +239,7 @@ impl<'a> LogTable<'a> {
             } else {
                 (position.source, position.table) = (position.source + 1, TablePosition::default());
             }
+            position.given = None;
         }
         if columns_at != self.columns_at {
             self.lines.seek(SeekFrom::Start(columns_at))?;
@@ -294,6 +295,21 @@ impl<'a> LogTable<'a> {
             .zip(&ends[..count])
             .map(|(start, &end)| String::from_utf8_lossy(&text[start..end]).trim().into())
             .collect()
+    }
+
+    /// Adds the row that was read last, unless the job was submitted with it.
+    fn take(&self, cells: &[String], position: &mut LogPosition, log: &LogFile, batch: &mut LineBatch) {
+        let step = self.columns.step.and_then(|_| self.step(cells));
+        match &mut position.given {
+            Some(given) if self.offset <= given.len => {
+                given.pass(step);
+                position.table.count(&self.columns.names, cells);
+            }
+            given => {
+                batch.notes.extend(given.take().and_then(|given| given.doubt(log, step)));
+                self.add(cells, position, log, batch);
+            }
+        }
     }
 
     fn add(&self, cells: &[String], position: &mut LogPosition, log: &LogFile, batch: &mut LineBatch) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use blobs::{BlobError, PackError};
 use exec::protocol::LOG_MODE;
 use metrics::{ImportReason, LogImporter, LogPlaces};
+use proto::blob::FileKind;
 use proto::core_io::Run;
 use proto::job::Ending;
 use proto::workspace::WorkspaceOrigin;
@@ -18,7 +19,7 @@ use proto::{AttemptId, JobRole};
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::jobs::attempt::layout::{
-    artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, track_path, work_dir,
+    artifacts_dir, attempt_dir, checkpoint_dir, ended_dir, note_in_log, start_files, track_path, work_dir,
 };
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::spawn;
@@ -134,6 +135,11 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
     let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
     let continues = || attempt_dir(home, run.attempt).join(CARRIED_FILE).exists();
     let is_restored = |path: &str| (proto::version::is_within(path, saves) || continues()) && !is_submitted(path);
+    let with_inputs = LazyCell::new(|| start_files(home, run.attempt));
+    let start_file = |path: &str| match with_inputs.as_ref().or_else(|| bundle.as_ref())?.get(path)?.kind {
+        FileKind::File { content, size, .. } => Some((content, size)),
+        FileKind::Link(_) | FileKind::EmptyDirectory => None,
+    };
     let places = LogPlaces {
         track: &track_path(home, run.attempt),
         track_mode: LOG_MODE,
@@ -145,6 +151,7 @@ fn import(run: &LocalAttempt, started_unix_ms: u64, reason: ImportReason) -> io:
             .max(started_unix_ms.saturating_sub(START_DELAY_MAX_MS)),
         is_given: &is_given,
         is_restored: &is_restored,
+        start_file: &start_file,
     };
     let result = imports.importer.import(&places, reason);
     imports.has_ended = reason.is_last() && result.is_ok();
