@@ -66,6 +66,33 @@ class Calls(LoggerCase):
             """)
             self.assertEqual(self.curves(job), {"loss": [(0, 1), (1, 2), (2, 7), (3, 8)]})
 
+    def test_each_run_keeps_its_config_also_in_another_process(self):
+        script = """
+            import sys, wandb
+            for rate in map(float, sys.argv[1:]):
+                with wandb.init(config={"rate": rate, "seed": 0}) as run:
+                    run.config.twice = 2 * rate
+                    run.log({"loss": 10 * rate})
+        """
+        job = self.train(script, command="python3 train.py 1 2 && python3 train.py 3")
+        ends = {"/1": 1, "/2": 2, "": 3}
+        expected = {name + end: factor * rate for end, rate in ends.items() for name, factor in (("rate", 1), ("twice", 2))}
+        self.assertEqual(self.params(job), {**expected, "seed": 0})
+        self.assertEqual(self.curves(job), {"loss" + end: [(0, 10 * rate)] for end, rate in ends.items()})
+
+    def test_what_is_dropped_is_said_once(self):
+        job = self.train("""
+            import numpy, wandb
+            wandb.init(project="other", id="a", resume="must")
+            pixels = numpy.zeros((4, 4), "uint8")
+            for step in range(3):
+                image = wandb.Image(pixels, caption=str(step), masks={"predicted": {"mask_data": pixels}})
+                wandb.log({"seg": image, "weights": wandb.Histogram([1, 2]), "plain": wandb.Image(pixels)})
+        """)
+        log = self.ok("logs", job)
+        words = "project=", "init(resume=", "Image without its captions and masks", "wandb.Histogram", "wandb.Image"
+        self.assertEqual([log.count(word) for word in words], [1] * len(words), log)
+
     def test_without_an_account(self):
         self.assertEqual(list(self.assert_everything(self.train(EVERYTHING)).rglob("*.wandb")), [])
 

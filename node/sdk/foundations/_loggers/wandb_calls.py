@@ -16,10 +16,9 @@ import time
 from collections.abc import Mapping
 from typing import Any, Callable
 
-from .. import _console
 from .._process.end import before_end
 from .._tracking.parameters import load_parameters
-from . import media, wandb_job
+from . import media, wandb_dropped, wandb_job
 from .wandb_account import needs_missing_account
 from .wandb_summary import Statistics, Summary
 from .wandb_values import RunValues, guarded
@@ -74,8 +73,7 @@ def _init(wandb: Any, original: Callable[..., Any], /, *args: Any, **kwargs: Any
         elif active:
             return active[-1]
         kwargs["mode"] = "disabled"
-        if not _runs:
-            _console.info("W&B has no account here, so only the job gets its values.")
+        wandb_dropped.note_init(kwargs, is_first=not _runs)
     run = original(*args, **kwargs)
     vars(wandb).update(kept)
     if id(run) not in _runs:
@@ -167,6 +165,8 @@ class _ConnectedRun:
         for name in ("log", "define_metric", "save", "alert", "finish", *imitated):
             if hasattr(run, name):
                 setattr(run, name, _wrapped(getattr(run, name), getattr(self, "_" + name)))
+        if self._is_disabled and hasattr(run, "watch"):
+            run.watch = _wrapped(run.watch, wandb_dropped.watch)
         if wandb.run is run:
             for name in _OF_ACTIVE_RUN:
                 if hasattr(run, name):
@@ -240,6 +240,7 @@ class _ConnectedRun:
         elif isinstance(data, Mapping):
             now, at = time.time(), self.values.step if step is None else step
             guarded(self._statistics.add, self.run.summary, data)
+            guarded(wandb_dropped.note_values, data)
             dict.update(self.run.summary, _step=at, _timestamp=now, _runtime=now - self._began)
         guarded(self._describe)
         guarded(self.values.log, data, step, commit)

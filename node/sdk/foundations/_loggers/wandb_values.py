@@ -18,6 +18,7 @@ from .._json_values import json_text, quote, scalar, single_text
 from .._sweeps import reports
 from .._tracking import track_file
 from . import media
+from .wandb_configs import RunConfigs, value_line
 
 # The node cuts longer texts.
 _TEXT_MAX = 1024
@@ -52,6 +53,7 @@ class RunValues:
         # Values of calls without a commit, whose step may follow.
         self._waiting: dict[str, Any] = {}
         self._parameters: dict[str, str] = {}
+        self._configs = RunConfigs()
         _write(track_file.encode_line('"L"', str(self._source), '"wandb"', quote(directory)))
 
     def define_axis(self, pattern: str, axis: str) -> None:
@@ -114,8 +116,11 @@ class RunValues:
                 _console.warning_once(f"`{name}` of wandb.config has more than 4 KiB, so it is no parameter of the job.")
             elif self._parameters.get(name) != text:
                 self._parameters[name] = text
-                lines.append(track_file.encode_line('"h"' if self.rank else '"p"', quote(name), text))
+                of_rank = track_file.encode_line('"h"', quote(name), text)
+                lines.append(of_rank if self.rank else value_line(name, text, self._source))
         _write(b"".join(lines))
+        if not self.rank:
+            _write(self._configs.lines(reports._untraced(_track)))
 
     def tag(self, tags: dict[str, str], before: dict[str, str]) -> None:
         """Replaces the tags that the run has given to the job."""
