@@ -1,4 +1,4 @@
-//! Where a configuration with `job_deployment_env: ssh`, `gcp` or `aws` runs its jobs.
+//! Where a configuration with `job_deployment_env: local`, `ssh`, `gcp` or `aws` runs its jobs.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use super::console::Console;
 use super::error::AtlasError;
 use crate::client::Client;
 use crate::hosts::HOST_LABEL;
-use api::node::{NodeStatus, Nodes};
+use api::node::{NodeInfo, NodeStatus, Nodes};
 use yaml::{Map, read_map};
 
 /// The option of `fnode submit` that sends a job to the place of its configuration. If the cluster lacks that place,
@@ -20,6 +20,7 @@ pub(super) async fn option(
 ) -> Result<Option<String>, AtlasError> {
     let Some(settings) = settings(config, options)? else { return Ok(None) };
     let (missing, command) = match settings.text(&[DEPLOYMENT]) {
+        Some("local") => return Ok(Some(format!("--node={}", client.get::<NodeInfo>("/node").await?.id))),
         Some("ssh") => {
             let ssh = |key| settings.text(&["ssh_config", key]);
             let host = ssh("host").unwrap_or("HOST");
@@ -50,7 +51,7 @@ pub(super) async fn option(
 
 /// A laptop's submission is read without the cluster, so its place is not looked up.
 pub(super) fn warn_laptop(config: Option<&Path>, options: &[String], console: Console) -> Result<(), AtlasError> {
-    if let Some(kind @ ("ssh" | "gcp" | "aws")) =
+    if let Some(kind @ ("local" | "ssh" | "gcp" | "aws")) =
         settings(config, options)?.as_ref().and_then(|it| it.text(&[DEPLOYMENT]))
     {
         let remedy = "choose its place with the option node or pool";
