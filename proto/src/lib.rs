@@ -22,6 +22,7 @@ pub mod names;
 pub mod people;
 pub mod pipeline;
 pub mod pool;
+pub mod results;
 pub mod reuse;
 pub mod schedule;
 mod scheduling;

@@ -334,7 +334,9 @@ def machine_tests() -> Iterator[Step]:
 
 def training_tests() -> Iterator[Step]:
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "hardware", "machine", "place", "ranks", "sbatch", "shared", "temporary"])
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "continuing", "files", "hardware", "machine", "place", "ranks", "results", "sbatch", "shared", "temporary"])
+    models = [SCIENCE, *UNITTEST[1:], "with_numpy"]
+    yield with_nodes("training, served models", models, ["install science"], directory="node/tests/training")
     yield tool("training", tier=THOROUGH)
     lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
     more: dict[str, Any] = {"needs": ["install training"], "tier": THOROUGH}

@@ -212,7 +212,7 @@ class Client:
         """All matching jobs, the newest first. The jobs of an array are returned one by one."""
         for job in self._pages("/jobs", filters):
             if job.get("array"):
-                member_filters = {name: value for name, value in filters.items() if name in ("state", "current")}
+                member_filters = {name: value for name, value in filters.items() if name in ("state", "current", "all")}
                 yield from self._pages("/jobs/{}/members".format(segment(job["id"])), member_filters)
             else:
                 yield job

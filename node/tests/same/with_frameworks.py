@@ -78,7 +78,12 @@ class Comparison(RanksCase):
             self.interrupt(job, signals, nodes, victim=WAYS.index(way) % nodes)
         self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
 
-        got = contents(self.get(job))
+        fetched = self.get(job)
+        # A run by hand has no artifacts.
+        for file in self.lab.json("a", "job", "files", job)["files"]:
+            if file["role"] == "artifact":
+                (fetched / file["path"]).unlink()
+        got = contents(fetched)
         got = {**contents(self.project), **got}
         self.assertEqual(sorted(got), sorted(files))
         for path, content in files.items():

@@ -102,6 +102,20 @@ class TwoNodes(Lab):
         until(lambda: not self.get("/jobs?current=1", node="two").get("behind"))
 
     @tiers.gate
+    def test_an_origin_has_only_jobs_that_the_caller_can_read(self):
+        hidden = self.finished(self.submit("bob", "secret", f"echo {MARK} > hidden.txt"))
+        script = "wc -c < in/hidden.txt > shown.txt"
+        shown = self.finished(self.submit("bob", "open", script, job_inputs=[f"in={hidden}"]))
+        self.sync()
+        hashes = [self.get(f"/jobs/{job}/files")["files"][0]["content"] for job in (hidden, shown)]
+        for who, expected in ("cy", [[hidden], [shown, hidden]]), ("eve", [[], [shown]]):
+            chains = [self.get(f"/origins/{content}", who=who, node="two") for content in hashes]
+            self.assertEqual([[job["id"] for job in chain["jobs"]] for chain in chains], expected)
+            self.assertEqual(hidden in json.dumps(chains), who == "cy")
+        self.assertEqual(self.send("GET", f"/jobs/{hidden}/origin", who="eve")[0], 403)
+        self.assertEqual(self.send("GET", f"/comparison?jobs={shown},{hidden}", who="eve")[0], 403)
+
+    @tiers.gate
     def test_the_table_of_permissions(self):
         self.add_token("reads", user="ada", project="secret", scope="read")
         self.add_token("writes", user="ada", project="secret")

@@ -114,7 +114,8 @@ class EarlierAttempts(ContinuingCase):
         echo 1 | tee best.pt worse.pt $C/state; artifact best 1; artifact last 1; {MARK}; gate fail; exit 1"""
 
     def check(self, job):
-        self.assertEqual(self.result(job), dict.fromkeys(["best.pt", "tested", "checkpoint/state"], "1\n"))
+        written = dict.fromkeys(["best.pt", "tested", "checkpoint/state"], "1\n")
+        self.assertEqual(self.result(job), {**written, "earlier/model": "1\n", "model": "2\n"})
         self.assertEqual([self.artifact(job, name) for name in ("best", "last")], ["1\n", "2\n"])
 
     @tiers.gate
@@ -133,7 +134,8 @@ class EarlierAttempts(ContinuingCase):
         self.ok("resume")
         self.check(job)
         self.ended(stopped)
-        self.assertEqual(sorted(changes.tree(self.get(stopped))), ["best.pt", "checkpoint/state", "worse.pt"])
+        artifacts = {file["filename"] for file in self.job(stopped).get("artifacts", [])}
+        self.assertEqual(sorted(set(changes.tree(self.get(stopped))) - artifacts), ["best.pt", "checkpoint/state", "worse.pt"])
 
     def test_the_newest_output_is_still_the_newest(self):
         self.start("a")
@@ -163,7 +165,7 @@ class EarlierAttempts(ContinuingCase):
         self.start("a")
         script = ARTIFACT + "A=$FNODE_ATTEMPT; [ $A = 3 ] && exit; echo $A | tee $A >> lines; artifact of-$A $A; exit 1"
         job = self.submit(script, "--retries", "2", "--array", "1-1") + "/1"
-        self.assertEqual(self.result(job), {"1": "1\n", "2": "2\n", "lines": "2\n"})
+        self.assertEqual(self.result(job), {"1": "1\n", "2": "2\n", "lines": "2\n", "earlier/model": "1\n", "model": "2\n"})
         self.assertEqual(self.artifact(job, "of-1"), "1\n")
 
 

@@ -1,4 +1,4 @@
-//! What users change about a job after its submission: a hold, the priority, the timeout and the limit of an array.
+//! What users change about a job after its submission: a hold, the priority, the timeout, the limit of an array, the name.
 //!
 //! An edit is a tag with a key that users cannot write, so all releases store and merge it. The last writer wins.
 
@@ -15,6 +15,7 @@ const HOLD: &str = "fnode=hold";
 const PRIORITY: &str = "fnode=priority";
 const TIMEOUT: &str = "fnode=timeout_s";
 const ARRAY_LIMIT: &str = "fnode=array_limit";
+const NAME: &str = "fnode=name";
 /// A tag of an array in which single jobs were edited.
 const MEMBERS: &str = "fnode=members";
 /// A warning of the worker, after the id of the attempt and a space. It is no edit.
@@ -48,6 +49,12 @@ pub(crate) struct QueueRules {
 #[must_use]
 pub fn is_reserved_tag(key: &str) -> bool {
     key.starts_with(PREFIX)
+}
+
+/// The mark that gives a whole group another name. Unlike a [`JobEdit`], it does not concern scheduling.
+#[must_use]
+pub fn renaming(name: &str) -> Mark {
+    Mark::Tagged { key: NAME.to_owned(), value: name.to_owned() }
 }
 
 /// The event with which a worker shows a warning about a running attempt to users, or removes it.
@@ -135,8 +142,11 @@ impl GroupRecord {
         self.marks.edit::<u32>(ARRAY_LIMIT).map(|(_, jobs)| jobs).or_else(submitted).filter(|&jobs| jobs > 0)
     }
 
-    /// Writes the edited priority and timeout into the specification. The record must not be stored afterwards.
+    /// Writes the edited name, priority and timeout into the specification. The record must not be stored afterwards.
     pub fn apply_edits(&mut self) {
+        if let Some(((_, name), submitted)) = self.marks.edit::<String>(NAME).zip(self.submitted.as_mut()) {
+            Arc::make_mut(&mut submitted.spec).name = name;
+        }
         let (priority, timeout_s) = (self.marks.edit::<i32>(PRIORITY), self.edited_timeout_s(None));
         if let Some(submitted) = self.submitted.as_mut().filter(|_| priority.is_some() || timeout_s.is_some()) {
             let spec = Arc::make_mut(&mut submitted.spec);
@@ -195,6 +205,18 @@ mod tests {
             assert_eq!(state(&view), expected, "{change:?} of {job}");
         }
         assert_eq!(view.spec(group(7)).map(|spec| spec.timeout_s), Some(5));
+    }
+
+    #[test]
+    fn a_new_name_replaces_that_of_the_submission() {
+        let mut view = view(&[]);
+        submitted(&mut view, group(7), array(3), 1, ME);
+        let mut record = view.groups[&group(7)].record.clone();
+        let Mark::Tagged { key, value } = renaming("baseline") else { panic!("a name is a tag") };
+        assert!(is_reserved_tag(&key));
+        record.marks.tags.insert(key, (crate::test_support::stamp_at(2), Some(value)));
+        record.apply_edits();
+        assert_eq!(record.submitted.unwrap().spec.name, "baseline");
     }
 
     #[test]

@@ -105,6 +105,8 @@ features! {
     Changes: "changes", "messages with changes",
     /// It traces jobs, and checks the fingerprints of data before a hit.
     Tracing: "tracing", "--cache with data outside of the job's directory",
+    /// Its replicas prefer the model that a job has written to those that the job was submitted with.
+    WrittenModels: "written-models", "the model of this job",
 }
 
 impl Feature {

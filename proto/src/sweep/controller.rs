@@ -203,7 +203,7 @@ impl Controller {
                 self.learn_from_earlier(number, past, own.contains_key(&number));
             }
         }
-        for (number, PastTrial { record, result }) in own {
+        for (number, PastTrial { record, result, .. }) in own {
             self.add_reports(number, &record, &TrialRecord::default());
             match result {
                 Some(result) if result.state.is_final() => self.conclude(number, &record, result),

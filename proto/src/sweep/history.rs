@@ -44,6 +44,8 @@ pub struct PastTrial {
     pub record: TrialRecord,
     /// `None` if its job has no record.
     pub result: Option<TrialResult>,
+    /// Whether a user has archived or deleted it. The search still learns from it.
+    pub is_hidden: bool,
 }
 
 impl SweepHistory {
@@ -86,7 +88,8 @@ impl SweepHistory {
     }
 }
 
-/// The best trial of a sweep at the end of the round `group`, and its parameters as JSON.
+/// The best trial of a sweep at the end of the round `group`, and its parameters as JSON. An archived or deleted trial is
+/// never the best.
 ///
 /// # Errors
 /// Those of `source`.
@@ -99,8 +102,8 @@ pub fn best_trial<S: TrialSource>(
     for round in definition.earlier_rounds().chain([group]) {
         trials.extend(read_round(source, round, definition)?.into_iter().map(|(number, it)| (number, (round, it))));
     }
-    let ranked = trials.into_iter().filter_map(|(number, (group, PastTrial { record, result }))| {
-        let result = result.filter(|result| result.state != JobState::Failed)?;
+    let ranked = trials.into_iter().filter_map(|(number, (group, PastTrial { record, result, is_hidden }))| {
+        let result = result.filter(|result| result.state != JobState::Failed && !is_hidden)?;
         let value = result.objective.map(|it| it.0).or_else(|| Some(record.last_report()?.1.value.get()))?;
         let params = result.params.unwrap_or_else(|| definition.params(number, record.plan.as_ref()));
         Some((definition.rank(result.state, &record, value)?, JobId { group, member: Member::Index(number) }, params))
@@ -125,7 +128,9 @@ fn read_round<S: TrialSource>(
     let mut trials: BTreeMap<u32, PastTrial> = BTreeMap::new();
     source.visit_jobs(group, &mut |member, record| {
         if let Member::Index(number) = member {
-            trials.entry(number).or_default().result = Some(TrialResult::of(definition, &record));
+            let trial = trials.entry(number).or_default();
+            trial.result = Some(TrialResult::of(definition, &record));
+            trial.is_hidden = record.marks.is_hidden();
         }
     })?;
     source.visit_trials(group, &mut |member, record| {

@@ -86,6 +86,19 @@ fn the_best_trial_is_of_any_round_and_has_not_failed() {
 }
 
 #[test]
+fn an_archived_or_deleted_trial_is_not_the_best() {
+    let mut trials = [1.0, 2.0, 3.0].map(|loss| trial(loss, 0));
+    trials[0].marks.deleted = true;
+    trials[1].marks.archived = Some((stamp_at(1), true));
+    trials[2].marks.archived = Some((stamp_at(1), false));
+    let mut rounds = three_rounds();
+    rounds.0.insert(round_group(group(7), 0), (0..).zip(trials).collect());
+    rounds.0.insert(round_group(group(7), 1), Vec::new());
+    let best = best_trial(&rounds, round_group(group(7), 2), &last_round(Goal::Minimize, None));
+    assert_eq!(best.unwrap().unwrap().0, member(7, 2));
+}
+
+#[test]
 fn complete_trials_rank_before_pruned_and_failed_ones_whatever_their_values_are() {
     let rank = |state, order, value| {
         Definition::default().rank(state, &TrialRecord { plan: Some(plan(order)), ..TrialRecord::default() }, value)

@@ -80,6 +80,8 @@ pub struct OutputsQuery {
     pub whole: u8,
     /// `1`: only the files as they were submitted, also before the job has ended.
     pub submitted: u8,
+    /// `1`: follow the job's list of files. It adds the artifacts, and leaves out the submitted files in a checkpoint.
+    pub artifacts: u8,
     /// `EPOCH.NUMBER`: the outputs of this attempt, instead of those of the job.
     pub attempt: String,
 }
@@ -91,6 +93,8 @@ pub struct FetchOutputsQuery {
     pub whole: u8,
     /// `1`: only the files as they were submitted, also before the job has ended.
     pub submitted: u8,
+    /// `1`: follow the job's list of files. It adds the artifacts, and leaves out the submitted files in a checkpoint.
+    pub artifacts: u8,
     /// `EPOCH.NUMBER`: the outputs of this attempt, instead of those of the job.
     pub attempt: String,
     /// Fetch only this file, or the files below this directory. Submitted files are included.

@@ -43,12 +43,29 @@ pub struct DirectoryPage {
 pub struct DirectoryEntry {
     #[serde(flatten)]
     pub file: OutputFile,
-    /// Whether the job has created or changed the file.
+    /// Whether the job has created, changed or saved the file.
     pub is_changed: bool,
+    /// Missing in the answers of nodes before 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<FileRole>,
     /// Time of the last write. Missing for stored files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modified_unix_ms: Option<u64>,
 }
+
+/// How a file got into the list of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FileRole {
+    /// The job was submitted with it, and has not changed it.
+    Submitted,
+    /// The job has created or changed it in its directory.
+    Written,
+    /// The job has saved or logged it. Artifacts are in the list when the job has ended.
+    Artifact,
+}
+
+twins!(proto::results::FileRole => FileRole: Submitted Written Artifact);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]

@@ -88,6 +88,9 @@ pub struct ReplicaConfig {
     pub openai: OpenAiConfig,
     /// Whether it may download what the engine of a language model lacks.
     pub may_install: bool,
+    /// The model files that the job of the revision has written itself. They are preferred to all others.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub written: Vec<String>,
 }
 
 /// How a command answers OpenAI's protocol. These are the fields `openai…` of `RevisionRequest`.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::page::JobAlert;
 use proto::erasure::RUN_DOCUMENTS;
-use proto::record::{GroupRecord, Record, RecordKey, Tally};
+use proto::record::{GroupRecord, JobRecord, Record, RecordKey, Tally};
 use proto::service::ReplicaOrigin;
 use proto::view::View;
 use proto::{Collection, DocumentKey, GroupId, JobId};
@@ -48,6 +48,13 @@ pub enum Change {
     Anything,
 }
 
+/// Who follows the changes of jobs. Each gets all of them.
+#[derive(Clone, Copy, Debug)]
+pub enum JobFollower {
+    Search,
+    Writers,
+}
+
 /// Receives the changes since its creation.
 pub struct ChangeWatch(broadcast::Receiver<Change>);
 
@@ -80,8 +87,10 @@ pub(crate) struct Changes {
     /// Sending fails if nobody listens, which is fine.
     #[default(broadcast::Sender::new(CHANGES_MAX))]
     pub(crate) all: broadcast::Sender<Change>,
-    /// `None` if nobody reads the changes, or if some were missed.
-    jobs: Mutex<Option<BTreeSet<JobId>>>,
+    /// For each [`JobFollower`]. `None` if it does not read the changes, or if some were missed.
+    jobs: Mutex<[Option<BTreeSet<JobId>>; 2]>,
+    /// Grows whenever a job of an array may have been archived, restored or deleted.
+    pub(crate) hidings: AtomicU64,
     #[default(broadcast::Sender::new(TRANSITIONS_MAX))]
     transitions: broadcast::Sender<Transition>,
     #[default(broadcast::Sender::new(TRANSITIONS_MAX))]
@@ -106,10 +115,13 @@ impl Changes {
                 let _ = self.all.send(change);
             }
             if is_deleted_origin(record) {
-                *lock(&self.jobs) = None;
+                lock(&self.jobs)[JobFollower::Search as usize] = None;
             }
             match (key, record) {
-                (RecordKey::Job(job), Record::Job(_)) => self.note_job(*job),
+                (RecordKey::Job(job), Record::Job(JobRecord { marks, .. })) => {
+                    self.hidings.fetch_add((marks.deleted || marks.archived.is_some()).into(), Ordering::Relaxed);
+                    self.note_job(*job);
+                }
                 (RecordKey::Trial(_), _) => self.trials.send_replace(()),
                 (RecordKey::Document(key), _) if BATCHES.owner(key).is_some() => {
                     self.journals.send_replace(());
@@ -132,13 +144,16 @@ impl Changes {
     }
 
     pub(crate) fn note_job(&self, job: JobId) {
-        lock(&self.jobs).take_if(|jobs| jobs.insert(job) && jobs.len() > CHANGED_MAX);
+        for changed in lock(&self.jobs).iter_mut() {
+            changed.take_if(|jobs| jobs.insert(job) && jobs.len() > CHANGED_MAX);
+        }
     }
 
     /// Notes that any record may have changed, as after the installation of a snapshot.
     pub(crate) fn note_all(&self) {
         self.count.fetch_add(1, Ordering::Relaxed);
-        *lock(&self.jobs) = None;
+        self.hidings.fetch_add(1, Ordering::Relaxed);
+        *lock(&self.jobs) = [None, None];
         *lock(&self.people_names) = None;
         self.people.send_modify(|count| *count += 1);
         let _ = self.all.send(Change::Anything);
@@ -148,8 +163,8 @@ impl Changes {
         ChangeWatch(self.all.subscribe())
     }
 
-    pub(crate) fn take_jobs(&self) -> Option<BTreeSet<JobId>> {
-        lock(&self.jobs).replace(BTreeSet::new())
+    pub(crate) fn take_jobs(&self, follower: JobFollower) -> Option<BTreeSet<JobId>> {
+        lock(&self.jobs)[follower as usize].replace(BTreeSet::new())
     }
 
     pub(crate) fn take_people(&self) -> Option<BTreeSet<String>> {

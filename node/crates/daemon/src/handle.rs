@@ -338,11 +338,16 @@ impl NodeHandle {
         self.counters.next_number(&self.context, name, at_least).await
     }
 
-    /// The jobs and groups whose records have changed since the last call. `None` if all may have changed. There can be
-    /// only one reader.
+    /// The jobs and groups whose records have changed since the follower's last call. `None` if all may have changed.
     #[must_use]
-    pub fn take_changed_jobs(&self) -> Option<BTreeSet<JobId>> {
-        self.context.changes.take_jobs()
+    pub fn take_changed_jobs(&self, follower: crate::changes::JobFollower) -> Option<BTreeSet<JobId>> {
+        self.context.changes.take_jobs(follower)
+    }
+
+    /// A number that grows whenever a job of an array may have been archived, restored or deleted.
+    #[must_use]
+    pub fn hidings(&self) -> u64 {
+        self.context.changes.hidings.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// The changes of documents, replicas and members from now on.

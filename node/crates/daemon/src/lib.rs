@@ -57,7 +57,7 @@ pub mod workspaces;
 pub use archive::Places;
 pub use blob_link::rate::COPY_RATE_MIN;
 pub use cache::trust::CacheTrust;
-pub use changes::{Change, ChangeWatch, Transition};
+pub use changes::{Change, ChangeWatch, JobFollower, Transition};
 pub use cleanup::Retention;
 pub use cluster::exclusion::Membership;
 pub use cluster::{Cluster, ClusterError};

@@ -210,6 +210,12 @@ impl Home {
         self.0.join("backup-mounts")
     }
 
+    /// Which jobs may have written a file. The node builds it again if it is missing.
+    #[must_use]
+    pub fn writer_index(&self) -> PathBuf {
+        self.0.join("writers.index")
+    }
+
     /// The log of the daemon if it runs in the background.
     #[must_use]
     pub fn daemon_log(&self) -> PathBuf {

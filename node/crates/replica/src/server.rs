@@ -81,7 +81,7 @@ pub(crate) async fn run(config: ReplicaConfig) -> Result<(), ReplicaError> {
             ReplicaKind::Command { command, health_path } => {
                 command::run(&replica, command, health_path, &sockets).await
             }
-            kind => pool::run(&replica, sources::find(kind, &replica.config.service)?).await,
+            _ => pool::run(&replica, sources::find(&replica.config)?).await,
         }
     });
     let result = tokio::select! {

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::replica::{ReplicaKind, ServedModel};
+use api::replica::{ReplicaConfig, ReplicaKind, ServedModel};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -51,21 +51,25 @@ pub(crate) struct Entrypoint {
     function: String,
 }
 
-pub(crate) fn find(kind: &ReplicaKind, service: &str) -> Result<Vec<ModelSource>, ReplicaError> {
+pub(crate) fn find(config: &ReplicaConfig) -> Result<Vec<ModelSource>, ReplicaError> {
     let here = std::env::current_dir()?;
-    let models = match kind {
+    let written: Vec<PathBuf> = config.written.iter().map(|path| here.join(path)).collect();
+    let models = match &config.kind {
         ReplicaKind::Models(models) if !models.is_empty() => models,
         _ => {
-            let missing = |_| ReplicaError::Load(format!("Manifest file, {MANIFEST} not found!"));
-            let (format, path) = locate(&here, 2).map_err(missing)?;
-            let model = ServedModel { name: service.to_owned(), ..ServedModel::default() };
+            let found = candidates(&here, &written);
+            if found.is_empty() {
+                return Err(ReplicaError::Load(format!("Manifest file, {MANIFEST} not found!")));
+            }
+            let (format, path) = choose(found).map_err(|why| ReplicaError::Load(format!("the directory: {why}")))?;
+            let model = ServedModel { name: config.service.clone(), ..ServedModel::default() };
             return Ok(vec![read(&model, format, path)?]);
         }
     };
     let mut sources = Vec::new();
     for model in models {
         let wrong = |why| ReplicaError::Load(format!("model {}: {why}", model.name));
-        let (format, path) = locate(&here.join(&model.path), 2).map_err(wrong)?;
+        let (format, path) = choose(candidates(&here.join(&model.path), &written)).map_err(wrong)?;
         sources.push(read(model, format, path)?);
     }
     if sources.iter().filter(|source| source.format == Format::Package).count() > 1 {
@@ -75,10 +79,28 @@ pub(crate) fn find(kind: &ReplicaKind, service: &str) -> Result<Vec<ModelSource>
     Ok(sources)
 }
 
-/// Finds the one model in `path`, or at most `depth` directories below it.
-fn locate(path: &Path, depth: u32) -> Result<(Format, PathBuf), String> {
-    let mut found = Vec::new();
-    collect(path, depth, &mut found);
+/// The models in `top`, or at most two directories below it. If a job has `written` some, only these count, at any depth.
+fn candidates(top: &Path, written: &[PathBuf]) -> Vec<(Format, PathBuf)> {
+    let mut all = Vec::new();
+    collect(top, 2, &mut all);
+    let written: Vec<&PathBuf> = written.iter().filter(|path| path.starts_with(top)).collect();
+    let is_own = |(format, path): &(Format, PathBuf)| {
+        *format == Format::Package || written.iter().any(|file| file.starts_with(path))
+    };
+    let mut own: Vec<_> = all.iter().filter(|it| is_own(it)).cloned().collect();
+    if own.is_empty() {
+        for directory in written.iter().filter_map(|path| path.parent()).filter(|path| path.starts_with(top)) {
+            collect(directory, 1, &mut own);
+        }
+        own.retain(is_own);
+        own.sort_by(|one, other| one.1.cmp(&other.1));
+        own.dedup();
+    }
+    if own.is_empty() { all } else { own }
+}
+
+/// The one model that is meant.
+fn choose(mut found: Vec<(Format, PathBuf)>) -> Result<(Format, PathBuf), String> {
     // Directories often have JSON files and pickled helpers beside the model.
     let is_named_model = |path: &Path| path.file_stem().is_some_and(|stem| stem == "model");
     let rank = |(format, path): &(Format, PathBuf)| {

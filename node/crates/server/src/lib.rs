@@ -48,6 +48,7 @@ mod turns;
 mod versions;
 mod webhooks;
 mod workspaces;
+mod writers;
 
 use std::sync::Arc;
 

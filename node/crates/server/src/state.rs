@@ -13,6 +13,7 @@ use crate::page::Page;
 use crate::people::audit;
 use crate::search::JobIndex;
 use crate::sweeps::TrialCache;
+use crate::writers::WriterIndex;
 
 /// State of the router, which every handler can extract.
 #[derive(Clone)]
@@ -20,6 +21,7 @@ pub(crate) struct RouterState {
     pub(crate) api: Api,
     pub(crate) page: std::sync::Arc<Page>,
     pub(crate) index: JobIndex,
+    pub(crate) writers: WriterIndex,
     pub(crate) audit: std::sync::Arc<audit::Audit>,
     pub(crate) trials: TrialCache,
     pub(crate) serving: serving::Serving,
@@ -43,5 +45,6 @@ macro_rules! handler_argument {
 handler_argument!(RouterState, |_, state| Some(state));
 handler_argument!(Api, |_, state| Some(&state.api));
 handler_argument!(NodeHandle, |_, state| Some(&state.api.node));
+handler_argument!(WriterIndex, |_, state| Some(&state.writers));
 handler_argument!(Caller, |parts, _| parts.extensions.get());
 handler_argument!(std::sync::Arc<Rights>, |parts, _| parts.extensions.get());

@@ -90,4 +90,8 @@ class Watch:
             except NotFoundError:
                 continue
         for job in wanted:
-            self._report(job, DELETED)
+            try:
+                # Lists leave out an archived job, too.
+                self._report(job, client.job(job)["state"])
+            except NotFoundError:
+                self._report(job, DELETED)

@@ -1,10 +1,13 @@
 //! Jobs in the API: a row of a list, all details of one job, and the queries and requests about jobs.
 
 mod attempt;
+pub mod columns;
 mod command_params;
+pub mod compare;
 mod fetching;
 mod log;
 pub mod names;
+pub mod origin;
 pub mod session;
 
 pub use attempt::{AttemptInfo, AttemptTimes, CheckpointInfo};
@@ -215,6 +218,8 @@ pub struct StopQuery {
 pub struct MemberQuery {
     /// Only jobs in these states, as in `GET /jobs`.
     pub state: String,
+    /// Whether to include jobs that were archived one by one.
+    pub all: bool,
     /// `1`: include the record of each job's environment and code.
     pub record: u8,
     /// `1`: include everything that the jobs have logged so far.
@@ -468,6 +473,9 @@ pub struct MarkRequest {
     pub archived: Option<bool>,
     /// Whether to keep the files of the job when `fnode gc` frees space.
     pub kept: Option<bool>,
+    /// A new name. The old one no longer means this job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Note of at most 4096 bytes.
     pub note: Option<String>,
     /// Tags to add or change.

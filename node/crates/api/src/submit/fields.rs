@@ -196,7 +196,10 @@ pub fn check_project(name: &str) -> Result<(), ErrorBody> {
 }
 
 /// Checks that a text is short enough for a name and has no control characters.
-pub(crate) fn check_text(what: &str, text: &str) -> Result<(), ErrorBody> {
+///
+/// # Errors
+/// It is not. `what` names it in the message.
+pub fn check_text(what: &str, text: &str) -> Result<(), ErrorBody> {
     if text.len() > NAME_MAX {
         let message = format!("{what} has {} bytes, more than {NAME_MAX}", text.len());
         return Err(ErrorBody::bad_input(message, "give a shorter one"));

@@ -117,6 +117,9 @@ pub struct LineageJob {
     pub command: Vec<String>,
     /// The git commit of its code. Empty if unknown.
     pub commit: String,
+    /// Whether its code had changes that were not committed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_dirty: bool,
     #[schema(value_type = Object)]
     pub params: BTreeMap<String, Value>,
     /// The last value of each metric, or the one that the job has chosen.
@@ -145,7 +148,7 @@ pub struct VersionLink {
 pub struct AddVersionRequest {
     /// Content id of a manifest whose files the node already has. Empty: files of `job`.
     pub bundle: String,
-    /// The job that made the version. The default is the calling job.
+    /// The job that made the version. The default is the calling job, or else the job that wrote these files.
     pub job: String,
     /// Without `bundle`: a file or a directory in the job's directory after its end. Empty: all of it.
     pub path: String,

@@ -59,7 +59,7 @@ pub(crate) enum JobCommand {
             fnode job show 0193c2/7\n  \
             fnode job show 0193c2 --json | jq .attempts")]
     Show(ExplainArgs),
-    /// Compare jobs: parameters, metrics, tags, code, packages, files and machines
+    /// Compare jobs: code, data, variables, options, packages, parameters, metrics and machines
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode job compare 0193c2 0193c4\n  \
@@ -102,9 +102,10 @@ pub(crate) enum JobCommand {
     /// Let jobs start that are on hold
     #[command(after_help = "EXAMPLES:\n  fnode job release 0193c2\n  fnode job release 0193c2/7 0193c2/8")]
     Release(StopArgs),
-    /// Change the priority or the timeout of a job, or how many jobs of an array run at a time
+    /// Change the name, the priority or the timeout of a job, or how many jobs of an array run at a time
     #[command(after_help = "\
             EXAMPLES:\n  \
+            fnode job edit 0193c2 --name baseline   also after its end\n  \
             fnode job edit 0193c2 --priority 10\n  \
             fnode job edit 0193c2 --timeout 3d      even while it runs\n  \
             fnode job edit 0193c2 --array-limit 8")]
@@ -138,6 +139,14 @@ pub(crate) enum JobCommand {
             fnode job get 0193c2 --submitted     the directory as you sent it\n  \
             fnode job get 0193c2/7 --to seven --json")]
     Get(GetArgs),
+    /// Find the job that wrote a file, with its command, code and data, and the jobs before it
+    #[command(after_help = "\
+            The file is recognized by its content, so it may have been renamed or sent to you.\n\
+            The exit code is 1 if no job that you can read wrote it.\n\n\
+            EXAMPLES:\n  \
+            fnode job origin model.pt\n  \
+            fnode job origin figures/loss.png --json | jq -r '.jobs[0].id'")]
+    Origin(OriginArgs),
     /// Hide a job from lists
     #[command(after_help = "\
             EXAMPLES:\n  \
@@ -340,6 +349,9 @@ pub(crate) struct EditArgs {
     /// Id, unique prefix or name of the job. Add /INDEX for a job of an array, or /best for a sweep
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
+    /// New name. The old one no longer means this job
+    #[arg(long, value_name = "NAME", group = "changes", conflicts_with_all = ["priority", "timeout", "array_limit"])]
+    pub(crate) name: Option<String>,
     /// Jobs with a higher priority run first. This only affects your jobs of the same project
     #[arg(long, value_name = "N", group = "changes", allow_negative_numbers = true,
           value_parser = values::priority)]
@@ -379,7 +391,7 @@ pub(crate) struct FilesArgs {
     /// Files or directories to list [default: all]
     #[arg(value_name = "PATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) paths: Vec<String>,
-    /// List only the files that the job created or changed
+    /// List only the files that the job created or changed, and its artifacts
     #[arg(long)]
     pub(crate) changed: bool,
 }
@@ -390,7 +402,7 @@ pub(crate) struct GetArgs {
     /// job in this project]
     #[arg(value_name = "JOB", default_value = NEWEST, hide_default_value = true)]
     pub(crate) job: String,
-    /// Files or directories to copy. They keep their paths [default: what the job created or changed]
+    /// Files or directories to copy. They keep their paths [default: what the job created or changed, and its artifacts]
     #[arg(value_name = "PATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) paths: Vec<String>,
     /// Directory for the files. The submitted directory gets the job's changes, as with fnode run. Another one must be empty
@@ -406,6 +418,13 @@ pub(crate) struct GetArgs {
     /// Copy what an earlier attempt has left, which may be incomplete after a crash. fnode job show lists the attempts
     #[arg(long, value_name = "EPOCH.NUMBER", conflicts_with = "paths")]
     pub(crate) attempt: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OriginArgs {
+    /// A file on this machine
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
 }
 
 #[derive(Debug, Args)]

@@ -84,7 +84,7 @@ async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &
         AtlasError::Foundations(format!("Error: Could not download Job {job}"))
     };
     let whole = args.what == GetTarget::Job;
-    let wanted = WantedFiles { whole, ..WantedFiles::default() };
+    let wanted = WantedFiles { whole, artifacts: !whole, ..WantedFiles::default() };
     let mut found = match outputs(&mut client, &id, wanted, false).await {
         Err(error @ CliError::Refused(_)) if !error.has_code(ErrorCode::ShuttingDown) => {
             return Err(could_not(&error.to_string()));

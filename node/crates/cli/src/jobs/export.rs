@@ -121,7 +121,8 @@ impl Pages<'_> {
     }
 
     async fn members(&self, client: &mut Client, id: &str) -> Result<Vec<JobLine>, CliError> {
-        let filters = [("state", self.filter.state.as_deref().unwrap_or_default()), ("record", "1")];
+        let all = if self.filter.all { "true" } else { "" };
+        let filters = [("state", self.filter.state.as_deref().unwrap_or_default()), ("record", "1"), ("all", all)];
         let members = client.all_jobs(&format!("/jobs/{}/members", segment(id)), &filters).await?;
         Ok(members.into_iter().filter(|job| self.is_on_node(job)).collect())
     }

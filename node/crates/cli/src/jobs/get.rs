@@ -63,6 +63,7 @@ pub(crate) struct WantedFiles<'a> {
     pub(crate) whole: bool,
     /// Only the submitted files, as they were sent.
     pub(crate) submitted: bool,
+    pub(crate) artifacts: bool,
     /// Empty for the result of the job.
     pub(crate) attempt: &'a str,
 }
@@ -72,13 +73,19 @@ impl WantedFiles<'_> {
         WantedFiles {
             whole: args.whole || !args.paths.is_empty(),
             submitted: args.submitted,
+            artifacts: !args.submitted && args.attempt.is_none(),
             attempt: args.attempt.as_deref().unwrap_or_default(),
         }
     }
 
     fn query(self) -> String {
         let flag = |is_set| if is_set { "1" } else { "" }.to_owned();
-        query(&[("whole", flag(self.whole)), ("submitted", flag(self.submitted)), ("attempt", self.attempt.to_owned())])
+        query(&[
+            ("whole", flag(self.whole)),
+            ("submitted", flag(self.submitted)),
+            ("artifacts", flag(self.artifacts)),
+            ("attempt", self.attempt.to_owned()),
+        ])
     }
 }
 
@@ -272,10 +279,17 @@ fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {
 pub(crate) async fn outputs(
     client: &mut Client,
     job: &str,
-    wanted: WantedFiles<'_>,
+    mut wanted: WantedFiles<'_>,
     is_quiet: bool,
 ) -> Result<Outputs, CliError> {
-    fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
+    match fetch_to_node(client, job, &wanted.query(), is_quiet).await {
+        // A daemon before 0.5.0 refuses the parameter.
+        Err(error) if wanted.artifacts && error.has_code(ErrorCode::BadInput) => {
+            wanted.artifacts = false;
+            fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
+        }
+        fetched => fetched?,
+    }
     client.get(&format!("/jobs/{}/outputs{}", segment(job), wanted.query())).await
 }
 

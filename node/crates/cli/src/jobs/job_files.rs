@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::blob::OutputKind;
-use api::directory::{DirectoryEntry, DirectoryPage};
+use api::directory::{DirectoryEntry, DirectoryPage, FileRole};
 use api::error::{ErrorBody, ErrorCode};
 use comfy_table::{Cell, CellAlignment};
 use proto::ByteSize;
@@ -45,7 +45,7 @@ pub(crate) async fn files(mut client: Client, args: &FilesArgs, output: Printer)
     Ok(Exit::Done)
 }
 
-fn row(DirectoryEntry { file, is_changed, modified_unix_ms }: &DirectoryEntry, now_unix_ms: u64) -> Vec<Cell> {
+fn row(DirectoryEntry { file, is_changed, role, modified_unix_ms }: &DirectoryEntry, now_unix_ms: u64) -> Vec<Cell> {
     let (size, path) = match file.kind {
         OutputKind::File => (ByteSize(file.size_bytes).to_string(), file.path.clone()),
         OutputKind::Link => ("-".to_owned(), format!("{} -> {}", file.path, file.target)),
@@ -53,6 +53,7 @@ fn row(DirectoryEntry { file, is_changed, modified_unix_ms }: &DirectoryEntry, n
     };
     let written = match modified_unix_ms {
         _ if !is_changed => "submitted".to_owned(),
+        _ if *role == Some(FileRole::Artifact) => "artifact".to_owned(),
         Some(unix_ms) => format!("{} ago", ago(*unix_ms, now_unix_ms)),
         None => "by the job".to_owned(),
     };

@@ -1,6 +1,5 @@
 //! Commands for jobs: lists, details, explanations and changes.
 
-pub(crate) mod columns;
 pub(crate) mod compare;
 pub(crate) mod export;
 pub(crate) mod fetching;
@@ -12,6 +11,7 @@ pub(crate) mod graph;
 pub(crate) mod job_command;
 pub(crate) mod job_files;
 pub(crate) mod merge;
+mod origin;
 pub(crate) mod record;
 mod relevance;
 pub(crate) mod rerun;
@@ -29,6 +29,7 @@ use super::exit::Exit;
 use super::output::{ColumnRank, Printer, clean, fields, print_done, ranked_table, say, screen, table};
 use crate::output::time::{ago, counted, date, length, now_unix_ms};
 use api::explain::JobExplanation;
+pub(crate) use api::job::columns;
 use api::job::{
     ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
 };
@@ -111,7 +112,8 @@ fn page_path(args: &ListArgs, above: &str, limit: u32, after: &str) -> String {
     match &args.array {
         Some(_) => {
             let state = ("state", args.filter.state.clone().unwrap_or_default());
-            format!("/jobs/{}/members{}", segment(above), query(&[&[state], &more[..]].concat()))
+            let all = ("all", if args.filter.all { "true" } else { "" }.to_owned());
+            format!("/jobs/{}/members{}", segment(above), query(&[&[state, all], &more[..]].concat()))
         }
         None => {
             let parts = if args.parts { "true".to_owned() } else { String::new() };
@@ -518,7 +520,11 @@ pub(crate) async fn hold(client: Client, args: &StopArgs, on_hold: bool, output:
 }
 
 pub(crate) async fn edit(client: Client, args: EditArgs, output: Printer) -> Result<Exit, CliError> {
-    let EditArgs { job, priority, timeout, array_limit } = args;
+    let EditArgs { job, name, priority, timeout, array_limit } = args;
+    if name.is_some() {
+        let request = MarkRequest { name, ..MarkRequest::default() };
+        return change_each(client, &[job], (Method::PATCH, "marks"), &request, output).await;
+    }
     let request = EditRequest { on_hold: None, priority, timeout_s: timeout, array_limit };
     change_each(client, &[job], (Method::PATCH, "scheduling"), &request, output).await
 }

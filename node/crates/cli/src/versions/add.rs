@@ -118,6 +118,7 @@ fn print(kind: AssetKind, name: &str, added: &AddVersionResponse, output: Printe
         fields(&[
             (kind.to_string().as_str(), format!("{name}@{}{note}", added.version.label)),
             ("size", show::size_text(&added.version)),
+            ("made by", added.version.job.clone()),
             ("held by", format!("{}{alone}", added.held_by.join(", "))),
         ])
     })

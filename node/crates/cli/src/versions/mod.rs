@@ -6,7 +6,7 @@ mod download;
 mod get;
 mod hub;
 pub(crate) mod pinning;
-mod show;
+pub(crate) mod show;
 
 use hyper::Method;
 use indicatif::ProgressBar;

@@ -72,6 +72,12 @@ pub(super) fn aliases_text(asset: &AssetInfo, aliases: &[String]) -> String {
     aliases.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+pub(crate) fn code_text(job: &LineageJob) -> String {
+    let changes =
+        if job.is_dirty { format!(", with uncommitted changes (fnode job diff {})", job.id) } else { String::new() };
+    format!("{}{changes}", job.commit)
+}
+
 fn job_text(job: &LineageJob) -> String {
     format!("{} {} ({})", job.id, if job.name.is_empty() { &job.project } else { &job.name }, job.user)
 }
@@ -107,7 +113,7 @@ pub(super) fn details_text(details: &AssetDetails) -> String {
         ("held by", held),
         ("made by", details.made_by.as_ref().map_or_else(|| version.job.clone(), job_text)),
         ("command", maker.command.join(" ")),
-        ("code", maker.commit.clone()),
+        ("code", code_text(&maker)),
         ("made from", links_text(&maker.read)),
         ("params", pairs(&maker.params)),
         ("metrics", crate::jobs::track::metrics(&maker.metric_summaries)),

@@ -4,7 +4,7 @@ use api::error::{ErrorBody, ErrorCode};
 
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
-use crate::auth::rights::may_name;
+use crate::auth::rights::{current, may_name};
 use crate::error::ApiError;
 use local::accounts::name_of;
 
@@ -40,6 +40,12 @@ pub(crate) async fn user(caller: &Caller, named: &str) -> Result<String, ApiErro
         _ => rustix::process::getuid().as_raw(),
     };
     blocking(move || Ok::<_, ApiError>(name_of(uid))).await
+}
+
+/// Like [`user`], for a request whose body names no user. The client says in a header for whom it acts.
+pub(crate) async fn of_request(caller: &Caller) -> Result<String, ApiError> {
+    let named = current().filter(|rights| rights.names.user != rights.actor.user);
+    user(caller, &named.map(|rights| rights.names.user.clone()).unwrap_or_default()).await
 }
 
 #[cfg(test)]

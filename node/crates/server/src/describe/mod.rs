@@ -360,6 +360,12 @@ pub(crate) fn started(attempt: &AttemptRecord) -> Option<u64> {
     attempt.started_unix_ms.or(finished).filter(|&started| started > 0)
 }
 
+/// The rule of all lists: none has a deleted job, and only those that ask for them have archived ones.
+pub(crate) fn is_listed(group: &GroupRecord, job: Option<&JobRecord>, with_archived: bool) -> bool {
+    let mut all = job.map(|job| &job.marks).into_iter().chain([&group.marks]);
+    all.all(|marks| if with_archived { !marks.deleted } else { !marks.is_hidden() })
+}
+
 fn is_archived(marks: &Marks) -> bool {
     marks.archived.is_some_and(|(_, archived)| archived)
 }

@@ -11,6 +11,7 @@ use futures::future::Either;
 use futures::{Stream, StreamExt as _};
 use proto::job::BundleRef;
 use proto::record::JobRecord;
+use proto::results::FileList;
 use proto::{ContentId, JobId, Manifest, Member};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,6 +21,7 @@ use crate::auth::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
 use crate::handlers::jobs::directory::stored_below;
 use crate::handlers::jobs::logs::{by_name, parse_attempt};
+use crate::lookup::files::StoredFiles;
 use crate::lookup::{has_ended, job_id, job_records, results};
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{
@@ -87,7 +89,7 @@ pub(crate) async fn put_batch(node: NodeHandle, Raw(bytes): Raw) -> ApiResult<Bl
     .await
 }
 
-fn content_id(text: &str) -> Result<ContentId, ApiError> {
+pub(crate) fn content_id(text: &str) -> Result<ContentId, ApiError> {
     text.parse().map_err(|_| {
         ErrorBody::bad_input(format!("{text:?} is not a content id"), "give 64 lowercase hex digits").into()
     })
@@ -115,8 +117,8 @@ pub(crate) async fn outputs(
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OutputsQuery>,
 ) -> ApiResult<Outputs> {
-    let StoredJobFiles { job, bundles } = match query.submitted {
-        0 => kept(&node, &id, query.whole > 0, &query.attempt).await?,
+    let StoredJobFiles { job, bundles, results } = match query.submitted {
+        0 => kept(&node, &id, query.whole > 0, query.artifacts > 0, &query.attempt).await?,
         _ => submitted(&node, &id).await?,
     };
     let mut manifest = Manifest::default();
@@ -126,7 +128,15 @@ pub(crate) async fn outputs(
         manifest = manifest.overlaid(&layer);
         removed = layer.removed;
     }
-    let one = if let [one] = bundles.as_slice() { one.manifest.to_string() } else { String::new() };
+    let mut one = if let [one] = bundles.as_slice() { one.manifest.to_string() } else { String::new() };
+    if let Some((stored, list)) = results {
+        fetch_artifacts(&node, &stored, &list, |_| {}).await?;
+        let files = if query.whole > 0 { manifest.overlaid(list.artifacts()) } else { list.own() };
+        if files != manifest {
+            manifest = files;
+            one.clear();
+        }
+    }
     Ok(Json(Outputs {
         job: job.to_string(),
         manifest: one,
@@ -212,7 +222,7 @@ pub(crate) async fn fetch_outputs(
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
     let wanted = match query.path.as_str() {
         _ if query.submitted > 0 => Either::Left(submitted(&node, &id).await?),
-        "" => Either::Left(kept(&node, &id, query.whole > 0, &query.attempt).await?),
+        "" => Either::Left(kept(&node, &id, query.whole > 0, query.artifacts > 0, &query.attempt).await?),
         path => Either::Right(stored_below(&node, &id, path).await?),
     };
     let (sender, receiver) = mpsc::channel(EVENTS_MAX);
@@ -223,11 +233,12 @@ pub(crate) async fn fetch_outputs(
         };
         let fetch = async {
             match wanted {
-                Either::Left(StoredJobFiles { job, bundles }) => {
+                Either::Left(StoredJobFiles { job, bundles, results }) => {
                     for bundle in bundles {
                         node.archives().fetch_job_bundle(job, bundle, progress).await?;
                     }
-                    Ok(())
+                    let Some((stored, list)) = results else { return Ok(()) };
+                    fetch_artifacts(&node, &stored, &list, progress).await
                 }
                 Either::Right((stored, contents)) => stored.fetch(&node, &contents, progress).await,
             }
@@ -243,19 +254,38 @@ pub(crate) async fn fetch_outputs(
 /// The stored files of a job.
 struct StoredJobFiles {
     job: JobId,
-    /// Bundles with the files. Files in later bundles replace those in earlier ones. There is at least one bundle.
+    /// Bundles with the files. Files in later bundles replace those in earlier ones.
     bundles: Vec<BundleRef>,
+    /// The list of its files, if artifacts are wanted.
+    results: Option<(StoredFiles, FileList)>,
+}
+
+async fn fetch_artifacts(
+    node: &NodeHandle,
+    stored: &StoredFiles,
+    list: &FileList,
+    progress: impl Fn(FetchProgress) + Send + Sync,
+) -> Result<(), daemon::NodeError> {
+    let contents = Vec::from_iter(list.artifacts().contents());
+    if contents.is_empty() { Ok(()) } else { stored.fetch(node, &contents, progress).await }
 }
 
 async fn submitted(node: &NodeHandle, id: &str) -> Result<StoredJobFiles, ApiError> {
     let job = job_id(node, id).await?;
     let (group, _) = job_records(node, job).await?;
     let missing = || ErrorBody::not_found(format!("job {job} was submitted without files"), "leave out --submitted");
-    Ok(StoredJobFiles { job, bundles: vec![group.submitted.and_then(|it| it.spec.bundle).ok_or_else(missing)?] })
+    let bundles = vec![group.submitted.and_then(|it| it.spec.bundle).ok_or_else(missing)?];
+    Ok(StoredJobFiles { job, bundles, results: None })
 }
 
 /// Finds the files that a job created or changed. With `whole`, the submitted files are included.
-async fn kept(node: &NodeHandle, id: &str, whole: bool, attempt: &str) -> Result<StoredJobFiles, ApiError> {
+async fn kept(
+    node: &NodeHandle,
+    id: &str,
+    whole: bool,
+    with_artifacts: bool,
+    attempt: &str,
+) -> Result<StoredJobFiles, ApiError> {
     let id = job_id(node, id).await?;
     let (group, job) = job_records(node, id).await?;
     let spec = group.submitted.as_ref().map(|submitted| &submitted.spec);
@@ -281,15 +311,25 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool, attempt: &str) -> Result
     // If a job only removed files, its bundle has no files.
     let left = left.filter(|left| whole || left.files > 0);
     let bundles: Vec<BundleRef> = given.into_iter().chain(left).collect();
-    if !bundles.is_empty() {
-        return Ok(StoredJobFiles { job: id, bundles });
+    let mut results = None;
+    if with_artifacts && has_ended && attempt.is_empty() {
+        let stored = StoredFiles::of(node, id, &group, job.clone()).await?;
+        let list = stored.own_list(node).await?;
+        results = Some((stored, list));
     }
-    if let Some((key, attempt)) = job.as_ref().and_then(JobRecord::counted).filter(|_| has_ended)
+    if bundles.is_empty() && results.iter().all(|(_, list)| list.artifacts().files.is_empty()) {
+        return Err(no_stored_files(id, job.as_ref(), has_ended));
+    }
+    Ok(StoredJobFiles { job: id, bundles, results })
+}
+
+fn no_stored_files(id: JobId, job: Option<&JobRecord>, has_ended: bool) -> ApiError {
+    if let Some((key, attempt)) = job.and_then(JobRecord::counted).filter(|_| has_ended)
         && attempt.finished.as_ref().is_some_and(|it| it.has_vanished() && it.outputs.is_some())
     {
         let hint = format!("to get them anyway, add --attempt {}.{}", key.epoch, key.number);
         let message = format!("the files of job {id} may be incomplete, because its node has crashed");
-        return Err(ErrorBody::not_found(message, hint).into());
+        return ErrorBody::not_found(message, hint).into();
     }
     let (code, message, hint) = if has_ended {
         (
@@ -300,5 +340,5 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool, attempt: &str) -> Result
     } else {
         (ErrorCode::Conflict, format!("job {id} has not ended"), "wait for it: fnode job wait")
     };
-    Err(ErrorBody::new(code, message, hint).into())
+    ErrorBody::new(code, message, hint).into()
 }

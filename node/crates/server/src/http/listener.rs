@@ -249,6 +249,7 @@ impl ApiListener {
             api,
             page,
             index,
+            writers: crate::writers::WriterIndex::new(node.clone()),
             audit: audit.clone(),
             trials,
             serving: serving.clone(),

@@ -1,6 +1,7 @@
 //! Finds work and nodes by the names and ids that users write. All features use it. A job is only found if the caller
 //! can read its project.
 
+pub(crate) mod files;
 mod names;
 pub(crate) mod parts;
 

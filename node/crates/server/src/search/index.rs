@@ -71,7 +71,7 @@ impl JobIndex {
         };
         blocking(move || {
             // After an error, the slot is empty. The next search then reads everything again.
-            let table = match slot.take().zip(node.take_changed_jobs()) {
+            let table = match slot.take().zip(node.take_changed_jobs(daemon::JobFollower::Search)) {
                 Some((mut table, changed)) => {
                     for (id, job) in latest {
                         table.put(id, &node.group(id.group)?.unwrap_or_default(), Some(&job), &names);
@@ -151,7 +151,7 @@ impl Table {
             return;
         };
         let mut marks = job.map(|job| &job.marks).into_iter().chain([&group.marks]);
-        let is_deleted = marks.clone().any(|marks| marks.deleted);
+        let is_deleted = !describe::is_listed(group, job, true);
         if is_deleted || submitted.spec.parent.is_some() || line.array.is_some_and(|counts| counts.queued == 0) {
             return;
         }

@@ -11,6 +11,7 @@ pub(crate) mod origin;
 mod package;
 mod request;
 pub(crate) mod revision;
+mod written;
 
 use std::time::Instant;
 

@@ -23,12 +23,14 @@ pub(super) fn file_in(files: &Manifest, path: &str) -> Option<proto::ContentId> 
     }
 }
 
+pub(super) fn is_servable(path: &str) -> bool {
+    let mut ends = MODEL_FILES.split(' ').chain(api::replica::PRETRAINED_WEIGHTS).chain([api::replica::ADAPTER_CONFIG]);
+    path == PACKAGE_MANIFEST || ends.any(|end| path.ends_with(end))
+}
+
 /// Checks that a directory on this node has a valid package manifest, or else a model.
 pub(super) fn check(node: &NodeHandle, files: &Manifest) -> Result<(), ApiError> {
     let Some(content) = file_in(files, PACKAGE_MANIFEST) else {
-        let ends =
-            || MODEL_FILES.split(' ').chain(api::replica::PRETRAINED_WEIGHTS).chain([api::replica::ADAPTER_CONFIG]);
-        let is_servable = |path: &str| path == PACKAGE_MANIFEST || ends().any(|end| path.ends_with(end));
         if files.files.iter().any(|file| is_servable(&file.path)) {
             return Ok(());
         }

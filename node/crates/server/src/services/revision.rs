@@ -14,10 +14,12 @@ use proto::{DOCUMENT_MAX, GroupSpec, JobId, JobState, Manifest};
 
 use super::package::{self, PACKAGE_MANIFEST, file_in};
 use super::request::{check_revision, take_openai};
+use super::written;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::error::ApiError;
+use crate::lookup::files::StoredFiles;
 use crate::lookup::{check_readable, job_id, job_records, view};
 use crate::submission::{bundle_of, spec_for_any_project};
 use crate::versions::labels::LabelForm;
@@ -53,8 +55,9 @@ impl RevisionDraft {
         let job = request.job.clone().unwrap_or_default();
         let mut spec = base_spec(node, caller, user, &job).await?;
         let (mut project, mut made_by) = (String::new(), None);
+        let mut written = Vec::new();
         if !request.from_job.is_empty() {
-            let (id, of_job) = take_job(node, &request.from_job, before, &mut spec).await?;
+            let (id, of_job) = take_job(node, &request.from_job, before, &mut spec, &mut written).await?;
             (request.from_job, project, made_by) = (id.to_string(), of_job, Some(id));
         }
         let models = resolve_models(node, &request.models).await?;
@@ -70,6 +73,7 @@ impl RevisionDraft {
         crate::submission::fit_to_environment(node, &mut spec).await?;
         add_inputs(node, &mut spec, &models).await?;
         if matches!(kind, ReplicaKind::Models(_)) {
+            written = written::of_versions(node, &models, &mut spec).await?;
             super::language::complete(node, &models, &mut spec).await?;
         }
         // An older replica would ignore these.
@@ -81,13 +85,7 @@ impl RevisionDraft {
             let asset = node.versions().asset(first.input.kind, &first.input.name)?.unwrap_or_default();
             (project, made_by) = (asset.project, first.version.job.parse().ok());
         }
-        let served = |(reference, model): (&String, &ResolvedInput)| ServedModel {
-            reference: reference.clone(),
-            name: model.input.name.clone(),
-            label: model.input.label.clone(),
-            manifest: model.input.manifest,
-        };
-        let models: Vec<ServedModel> = request.models.iter().zip(&models).map(served).collect();
+        let models = served(&request.models, &models);
         LabelForm::Stored.apply_to_revision(node, &mut request)?;
         let revision = Revision {
             service: proto::GroupId([0; 16]),
@@ -106,7 +104,7 @@ impl RevisionDraft {
         let (limits, may_install) = (limits(&request), !request.no_env);
         Ok(Self {
             revision,
-            config: ReplicaConfig { kind, limits, openai, may_install, ..ReplicaConfig::default() },
+            config: ReplicaConfig { kind, limits, openai, may_install, written, ..ReplicaConfig::default() },
             project,
         })
     }
@@ -126,6 +124,16 @@ impl RevisionDraft {
         }
         Ok(revision)
     }
+}
+
+fn served(references: &[String], models: &[ResolvedInput]) -> Vec<ServedModel> {
+    let served = |(reference, model): (&String, &ResolvedInput)| ServedModel {
+        reference: reference.clone(),
+        name: model.input.name.clone(),
+        label: model.input.label.clone(),
+        manifest: model.input.manifest,
+    };
+    references.iter().zip(models).map(served).collect()
 }
 
 /// Gives the image its port. Later revisions get the same content, unless their request names the image again.
@@ -185,12 +193,13 @@ async fn base_spec(
     Ok(GroupSpec { secrets: job.secrets.clone(), ..spec })
 }
 
-/// Gives `spec` the files and the environment of a finished job. Returns its id and its project.
+/// Gives `spec` the files and the environment of a finished job, and `written` its models. Returns its id and its project.
 async fn take_job(
     node: &NodeHandle,
     text: &str,
     before: Option<&Revision>,
     spec: &mut GroupSpec,
+    written: &mut Vec<String>,
 ) -> Result<(JobId, String), ApiError> {
     // The job may have been deleted since then.
     let is_same =
@@ -198,6 +207,7 @@ async fn take_job(
     if let Some((before, id)) = before.filter(is_same).zip(text.parse::<JobId>().ok()) {
         check_readable(node, id.group)?;
         take_environment(&before.spec, spec);
+        *written = written::kept(&before.spec, spec);
         return Ok((id, before.spec.project.clone()));
     }
     let id = match job_id(node, text).await {
@@ -209,19 +219,17 @@ async fn take_job(
     let (group, record) = job_records(node, id).await?;
     let record = record.unwrap_or_default();
     let refuse = |what: &str, hint: &str| ErrorBody::new(ErrorCode::Conflict, format!("job {id} {what}"), hint);
-    let job = group.submitted.map(|submitted| submitted.spec).filter(|job| job.contains(id.member));
+    let job = group.submitted.clone().map(|submitted| submitted.spec).filter(|job| job.contains(id.member));
     let job = job.ok_or_else(|| refuse("is an array", "name one of its jobs, as in ID/3"))?;
     match record.state() {
         JobState::Completed | JobState::Stopped => {}
         JobState::Failed => return Err(refuse("has failed", "serve a job that has completed").into()),
         _ => return Err(refuse("has not ended", "wait for it with: fnode job wait").into()),
     }
-    let outputs = node.jobs().results(&job, &record).await?;
-    let mut files = Manifest::default();
-    for part in job.bundle.into_iter().chain(outputs) {
-        let part = node.replication().fetch_bundle(part.manifest).await?;
-        files = if files.files.is_empty() { Manifest { removed: Vec::new(), ..part } } else { files.overlaid(&part) };
-    }
+    let stored = StoredFiles::of(node, id, &group, Some(record)).await?;
+    let files;
+    (files, *written) = written::of_job(id, &stored.list(node).await?, spec);
+    stored.fetch(node, &Vec::from_iter(files.contents()), |_| {}).await?;
     take_environment(&job, spec);
     // The job may have changed the file from which its environment was built.
     if let Some(environment) = &mut spec.environment {

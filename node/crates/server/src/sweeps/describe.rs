@@ -79,10 +79,11 @@ impl<'a> Described<'a> {
         u32::try_from(self.round_of.len()).unwrap_or(u32::MAX)
     }
 
-    /// A key by which better trials come first. `None` without a value.
+    /// A key by which better trials come first. `None` without a value, and for a hidden trial.
     fn rank(&self, number: u32, trial: &Trial) -> Option<(u8, std::cmp::Reverse<u64>, Float, u32)> {
         let state = trial.job_state.unwrap_or(JobState::Queued);
-        let (class, reached, loss) = self.definition().rank(state, trial.record(), trial.value()?.0)?;
+        let (value, _) = trial.value().filter(|_| !trial.is_hidden)?;
+        let (class, reached, loss) = self.definition().rank(state, trial.record(), value)?;
         Some((class, reached, loss, number))
     }
 
@@ -306,7 +307,7 @@ impl<'a> Described<'a> {
     }
 
     pub(super) fn page(&self, query: &TrialQuery, limit: usize) -> TrialPage {
-        if query.sort == TrialSort::Number && query.state.is_none() {
+        if query.sort == TrialSort::Number && query.state.is_none() && self.recorded().all(|(_, it)| !it.is_hidden) {
             let page = (query.offset..self.total()).take(limit).map(|number| self.numbered(number));
             return TrialPage {
                 trials: page.map(|(number, trial)| self.trial(number, trial)).collect(),
@@ -315,9 +316,10 @@ impl<'a> Described<'a> {
         }
         let mut trials: Vec<_> = match query.state {
             Some(TrialStatus::Waiting) => (0..self.total()).map(|number| self.numbered(number)).collect(),
+            None if query.sort == TrialSort::Number => (0..self.total()).map(|number| self.numbered(number)).collect(),
             _ => self.recorded().collect(),
         };
-        trials.retain(|(_, trial)| query.state.is_none_or(|state| trial.status() == state));
+        trials.retain(|(_, trial)| !trial.is_hidden && query.state.is_none_or(|state| trial.status() == state));
         trials.sort_by_key(|(number, _)| *number);
         if query.sort != TrialSort::Number {
             trials.retain(|(number, trial)| self.rank(*number, trial).is_some());
@@ -366,7 +368,7 @@ impl<'a> Described<'a> {
 }
 
 fn with_finite_value((number, trial): (u32, &Trial)) -> Option<(u32, &Trial, f64)> {
-    let (value, _) = trial.value().filter(|(value, _)| value.is_finite())?;
+    let (value, _) = trial.value().filter(|(value, _)| value.is_finite() && !trial.is_hidden)?;
     Some((number, trial, value))
 }
 

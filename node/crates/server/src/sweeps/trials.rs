@@ -35,6 +35,8 @@ pub(super) struct Trial {
     pub(super) statistic: Statistic,
     pub(super) has_restarted_from_zero: bool,
     pub(super) has_lost_origin: bool,
+    /// Whether it was archived or deleted. It is then in no list, and never the best.
+    pub(super) is_hidden: bool,
     pub(super) worker: Option<NodeId>,
     pub(super) attempts: u32,
     pub(super) started_unix_ms: Option<u64>,
@@ -51,6 +53,8 @@ pub(crate) struct TrialCache(Arc<Mutex<VecDeque<CachedTrials>>>);
 struct CachedTrials {
     round: GroupId,
     tally: Tally,
+    /// See [`NodeHandle::hidings`].
+    hidings: u64,
     /// `None` if the round had ended.
     until: Option<Instant>,
     trials: Arc<Trials>,
@@ -61,7 +65,9 @@ impl TrialCache {
     pub(super) fn read(&self, node: &NodeHandle, round: &Round) -> Result<Arc<Trials>, NodeError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (began, is_finished) = (Instant::now(), round.group.is_finished());
+        let hidings = node.hidings();
         let is_current = |kept: &&CachedTrials| match kept.until {
+            _ if kept.hidings != hidings => false,
             Some(until) => !is_finished && began < until,
             None => kept.tally == round.group.tally,
         };
@@ -75,7 +81,13 @@ impl TrialCache {
         all.retain(|kept| kept.round != round.id);
         if took > FAST {
             let until = (!is_finished).then(|| Instant::now() + took * KEPT_TIMES);
-            all.push_back(CachedTrials { round: round.id, tally: round.group.tally, until, trials: trials.clone() });
+            all.push_back(CachedTrials {
+                round: round.id,
+                tally: round.group.tally,
+                hidings,
+                until,
+                trials: trials.clone(),
+            });
         }
         let size = |all: &VecDeque<CachedTrials>| all.iter().map(|kept| kept.trials.len()).sum::<usize>();
         while all.len() > KEPT_ROUNDS_MAX || size(&all) > KEPT_TRIALS_MAX {
@@ -120,6 +132,7 @@ impl Trial {
             statistic: result.statistic,
             has_restarted_from_zero: job.marks.tags.get(FROM_ZERO_TAG).is_some_and(|(_, value)| value.is_some()),
             has_lost_origin,
+            is_hidden: job.marks.is_hidden(),
             worker: job.counted().map(|(key, _)| key.worker),
             attempts: u32::try_from(job.rounds().count()).unwrap_or(u32::MAX),
             started_unix_ms: starts.chain(ran().map(|finished| finished.started_unix_ms)).min(),

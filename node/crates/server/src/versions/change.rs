@@ -1,6 +1,6 @@
 //! Routes that add, change and remove versions. Only the user of a name and admins may use them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::Done;
@@ -14,6 +14,7 @@ use daemon::versions::{Polled, Relation, lineage_events};
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::blob::FileKind;
 use proto::event::Event;
+use proto::results::FileRole;
 use proto::version::{
     Asset, AssetKind, History, Input, Reference, Selector, Version, alias_document, alias_version_document, assets,
     check_alias, check_name, collection, is_within, metadata_document, to_text,
@@ -22,15 +23,17 @@ use proto::{ContentId, JobId, Manifest, ManifestFile};
 
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
-use super::{Found, RouteKind, checked_version, manifest_of, registered, store_manifest, users};
+use super::{Found, RouteKind, checked_version, registered, store_manifest, users};
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::files::StoredFiles;
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
+use crate::writers::WriterIndex;
 use crate::{storage_quota, turns};
 
 const NAMES_MAX: usize = 100_000;
@@ -155,6 +158,7 @@ async fn write(node: &NodeHandle, events: Vec<Event>) -> Result<(), ApiError> {
 
 pub(crate) async fn add(
     node: NodeHandle,
+    writers: WriterIndex,
     caller: Caller,
     RouteKind(kind): RouteKind,
     Path(name): Path<String>,
@@ -165,7 +169,7 @@ pub(crate) async fn add(
     node.membership().check_member()?;
     check_limit(request.source.len(), SOURCE_MAX, "bytes for the source")?;
     node.replication().catch_up().await?;
-    let mut version = content(node, &caller, &request).await?;
+    let (mut version, is_of_job) = content(node, &caller, &request).await?;
     if let Polled::Running(_) = node.versions().confirm(series.name(), version.manifest, FETCH_WAIT).await? {
         let message = "the files are still on their way to this node";
         return Err(ErrorBody::new(ErrorCode::Timeout, message, "repeat the request").into());
@@ -176,6 +180,7 @@ pub(crate) async fn add(
     version.worker = job.filter(|_| !request.bundle.is_empty()).map(|_| node.me());
     let is_named = !request.project.is_empty();
     let project = spec.filter(|_| !is_named).map_or(request.project, |it| it.spec.project.clone());
+    let job = if is_of_job { job } else { find_maker(node, &writers, (kind, &name, &project), &mut version).await? };
 
     // Equal content from two jobs must become one version.
     let turn = turns::here(kind.plural()).await;
@@ -211,9 +216,8 @@ pub(crate) async fn add(
         // The version comes after its name, and before the aliases that point to it.
         events.insert(usize::from(editing.stored.is_none()), editing.written(version.document()));
     }
-    if let Some(job) = job {
-        events.extend(lineage_events(job, Relation::Made, &Input::new(kind, &name, &version).link()));
-    }
+    let link = Input::new(kind, &name, &version).link();
+    events.extend(job.into_iter().flat_map(|job| lineage_events(job, Relation::Made, &link)));
     write(node, events).await?;
     let history = Editing::read(node, kind, &name).await?.history;
     drop(turn);
@@ -223,17 +227,38 @@ pub(crate) async fn add(
     Ok(Json(AddVersionResponse { name, version, is_new, held_by: copy.held_by, is_copying: !copy.progress.is_ready }))
 }
 
-/// The files of a new version, and where they come from.
-async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest) -> Result<Version, ApiError> {
+/// Gives a version the job that wrote its files, if one did. A download keeps its address as its origin.
+async fn find_maker(
+    node: &NodeHandle,
+    writers: &WriterIndex,
+    (kind, name, project): (AssetKind, &str, &str),
+    version: &mut Version,
+) -> Result<Option<JobId>, ApiError> {
+    let mut maker = match version.source.as_str() {
+        "" => writers.maker(&node.replication().fetch_manifest(version.manifest).await?).await?,
+        _ => None,
+    };
+    if let Some(job) = maker.map(|job| node.group(job.group)).transpose()?.flatten().and_then(|it| it.submitted) {
+        // The readers of the version must not learn the id of a job in another closed project.
+        let project = super::project_of(node, kind, name)?.unwrap_or_else(|| project.to_owned());
+        let is_closed = node.policy()?.closed.contains(&job.spec.project);
+        maker.take_if(|_| is_closed && job.spec.project != project);
+    }
+    version.job = maker.map(|job| job.to_string()).unwrap_or_default();
+    Ok(maker)
+}
+
+/// The files of a new version, and whether the job in it has made them.
+async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest) -> Result<(Version, bool), ApiError> {
     if request.bundle.is_empty() && is_mlflow_reference(&request.source) {
-        return Ok(Found::of_mlflow(node, AssetKind::Model, &request.source).await?.version);
+        return Ok((Found::of_mlflow(node, AssetKind::Model, &request.source).await?.version, true));
     }
     let job = named_job(node, caller, &request.job).await?;
-    let version = match (request.bundle.parse::<ContentId>(), job) {
+    let (version, is_of_job) = match (request.bundle.parse::<ContentId>(), job) {
         (Ok(id), _) => {
             let (files, is_file) = (node.replication().fetch_manifest(id).await?, request.is_file);
             let is_file = is_file && files.files.len() == 1;
-            Version { is_file, ..blocking(move || checked_version(id, &files)).await? }
+            (Version { is_file, ..blocking(move || checked_version(id, &files)).await? }, job.is_some())
         }
         (Err(_), Some(job)) if request.bundle.is_empty() => files_of_job(node, job, &request.path).await?,
         _ => {
@@ -241,43 +266,40 @@ async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest
             return Err(ErrorBody::bad_input("the request names no files", hint).into());
         }
     };
-    Ok(Version { job: job.map(|job| job.to_string()).unwrap_or_default(), source: request.source.clone(), ..version })
+    let job = job.map(|job| job.to_string()).unwrap_or_default();
+    Ok((Version { job, source: request.source.clone(), ..version }, is_of_job))
 }
 
-/// A file or a directory that a job has left, or else one of its artifacts. No file is read or copied.
-async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<Version, ApiError> {
+/// A file or a directory in the list of a job, or else the artifact with that key, and whether the job has made any of
+/// these files. No file is read or copied.
+async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<(Version, bool), ApiError> {
     let (group, job) = job_records(node, id).await?;
     let Some(job) = job.filter(|job| has_ended(id, &group, Some(job))) else {
         let hint = "wait for it with fnode job wait; for an array, name one of its jobs";
         return Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} has no stored files yet"), hint).into());
     };
     let path: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    let path = path.join("/");
-    let outputs = crate::lookup::results(node, &group, Some(&job)).await?;
-    let mut files = BTreeMap::new();
-    for bundle in group.submitted.and_then(|submitted| submitted.spec.bundle).into_iter().chain(outputs) {
-        let layer = node.replication().fetch_manifest(bundle.manifest).await?;
-        files.retain(|path, _| layer.removed.binary_search(path).is_err());
-        files.extend(layer.files.into_iter().map(|file| (file.path, file.kind)));
+    let mut path = path.join("/");
+    let key = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.artifacts.get(&path).cloned());
+    let list = StoredFiles::of(node, id, &group, Some(job)).await?.list(node).await?;
+    // The whole directory is meant as it was left, without the images and tables that the job has logged.
+    let all = if path.is_empty() && !list.directory().files.is_empty() { list.directory() } else { list.all() };
+    let is_there = |path: &str| all.get(path).is_some() || !all.below(path).is_empty();
+    if let Some(key) = key.filter(|_| !is_there(&path)) {
+        path = key.file;
     }
-    let is_filled = |path: &str| {
-        let inside = format!("{path}/");
-        files.range(inside.clone()..).next().is_some_and(|(next, _): (&String, _)| next.starts_with(&inside))
-    };
-    let left = files.iter().filter(|(path, kind)| **kind != FileKind::EmptyDirectory || !is_filled(path));
-    let mut part =
-        part_of(left.map(|(path, kind)| ManifestFile { path: path.clone(), kind: kind.clone() }).collect(), &path);
-    if part.0.is_empty() {
-        let artifacts = manifest_of(node.jobs().artifacts(&job).await?).files;
-        let named = job.counted().and_then(|(_, attempt)| attempt.tracked.as_ref()?.summary.artifacts.get(&path));
-        part = part_of(artifacts, named.map_or(&path, |named| &named.file));
-    }
-    let (files, is_file) = part;
+    let mut chosen = all.files.iter().filter(|file| path.is_empty() || is_within(&file.path, &path));
+    let is_of_job = path.is_empty() || chosen.any(|file| list.role(&file.path) != FileRole::Submitted);
+    let (files, is_file) = part_of(all.files, &path);
     if files.is_empty() {
         let message = format!("job {id} has left no files at {path:?}");
-        return Err(ErrorBody::not_found(message, format!("see them with fnode job get {id}")).into());
+        return Err(ErrorBody::not_found(message, format!("see them with fnode job files {id}")).into());
+    } else if !is_of_job {
+        rights::tell_caller(format!(
+            "job {id} was submitted with {path} and has not changed it, so it is not its maker"
+        ));
     }
-    Ok(Version { is_file, ..store_manifest(node, Manifest { files, removed: Vec::new() }).await? })
+    Ok((Version { is_file, ..store_manifest(node, Manifest { files, removed: Vec::new() }).await? }, is_of_job))
 }
 
 /// The entries below `path`, relative to it, and whether `path` is a single file.

@@ -217,6 +217,11 @@ pub(crate) fn links(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<[V
     Ok([labels.current(node, read)?, labels.current(node, made)?])
 }
 
+/// Like [`lineage_job`], for one job.
+pub(crate) fn readable_job(node: &NodeHandle, id: JobId) -> Result<Option<LineageJob>, NodeError> {
+    lineage_job(node, id, &mut Labels::default())
+}
+
 /// `None` if the job is not known, was deleted, or is in a project that the caller cannot read. Blocks.
 fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Option<LineageJob>, NodeError> {
     let group = node
@@ -227,6 +232,9 @@ fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Opti
     let spec = crate::trial_spec::spec_of_trial(node, id, &submitted.spec)
         .unwrap_or_else(|_| GroupSpec::clone(&submitted.spec));
     let record: Option<JobRecord> = node.job(id)?;
+    if record.as_ref().is_some_and(|record| record.marks.deleted) {
+        return Ok(None);
+    }
     let (tracking, Lineage { read, made }) =
         (crate::describe::tracking(record.as_ref()), node.versions().lineage(id, &spec)?);
     let mut params: BTreeMap<String, Value> = from_text(&spec.params_json).unwrap_or_default();
@@ -237,6 +245,7 @@ fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Opti
         project: spec.project,
         user: spec.user,
         command: spec.command,
+        is_dirty: spec.checkout.as_ref().is_some_and(|checkout| checkout.is_dirty),
         commit: spec.checkout.map(|checkout| checkout.commit).unwrap_or_default(),
         params,
         metrics: tracking.metrics.iter().map(|(name, metric)| (name.clone(), metric.value())).collect(),

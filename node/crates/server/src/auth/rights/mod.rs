@@ -117,6 +117,14 @@ pub(crate) fn note_target(target: impl std::fmt::Display) {
     }
 }
 
+/// Adds a sentence to the response, which the command line prints.
+pub(crate) fn tell_caller(note: String) {
+    match current() {
+        Some(rights) => rights.noted().names.extend([note]),
+        None => tracing::debug!(note, "a note has no caller"),
+    }
+}
+
 /// Lets the audit record this request as the change `action`, although its route usually changes nothing.
 pub(crate) fn note_change(action: String) {
     if let Some(rights) = current() {

@@ -38,7 +38,7 @@ pub(crate) struct Noted {
     pub(crate) change: Option<String>,
     /// Whether the request enters a job. That is recorded even while the audit is off.
     pub(crate) is_session: bool,
-    /// For the caller: what the names in the request meant.
+    /// For the caller: what the names in the request meant, and other notes.
     pub(crate) names: BTreeSet<String>,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::auth::blocking::blocking;
+use crate::describe::cached_run::NAME_TAG;
 use crate::describe::{self, Names};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
@@ -12,14 +13,15 @@ use crate::mlflow::check_unregistered;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{JobLine, MarkRequest, StopQuery};
-use api::submit::check_label;
+use api::submit::{check_label, check_text};
 use daemon::jobs::clients::client_runs;
 use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeHandle, unix_ms};
-use proto::JobId;
 use proto::event::{Event, Mark};
 use proto::fields::{EXPIRED, INTERRUPTED, TaggedFields};
 use proto::output_replication::JobArtifacts;
+use proto::record::GroupRecord;
+use proto::{JobId, JobRole, Member};
 use store::{GroupFilter, Parts};
 
 /// Maximum size of a note or of the value of a tag, in bytes.
@@ -112,6 +114,8 @@ pub(crate) async fn mark(
     let id = job_id(&node, &id).await?;
     let (group, job) = job_records(&node, id).await?;
     let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
+    let renaming = request.name.as_deref().map(|name| renaming(id, &group, name)).transpose()?.unwrap_or_default();
+    let new_name = request.name.as_ref().map(|name| format!("named {name}"));
     let marks = marks(request, &line)?;
     if marks.contains(&Mark::Archived(true))
         && !(has_ended(id, &group, job.as_ref()) && later_rounds(&node, id)?.is_empty())
@@ -128,11 +132,30 @@ pub(crate) async fn mark(
         let message = format!("the files of job {id} have expired, and no reachable node has them");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "a backup may have them: fnode restore --job").into());
     }
-    let texts: Vec<String> = marks.iter().map(mark_text).collect();
+    let texts: Vec<String> = new_name.into_iter().chain(marks.iter().map(mark_text)).collect();
+    let marks = [renaming, marks].concat();
     for (job, _) in rounds(&node, id)? {
         node.write_all(marks.iter().map(|mark| Event::Marked { job, mark: mark.clone() }).collect()).await?;
     }
     Ok(done("mark", To::Job(id), format!("job {id} is {}", texts.join(", "))))
+}
+
+/// The marks that rename a job. One job of an array has no name of its own, so it only gets the tag that lists show.
+fn renaming(id: JobId, group: &GroupRecord, name: &str) -> Result<Vec<Mark>, ErrorBody> {
+    check_text("the name", name)?;
+    if name.trim().is_empty() {
+        return Err(ErrorBody::bad_input("the name is empty", "give a name"));
+    }
+    if let Some(JobRole::Replica { .. } | JobRole::Workspace(_) | JobRole::Step { .. }) =
+        group.submitted.as_ref().map(|submitted| &submitted.spec.role)
+    {
+        let message = format!("job {id} has the name of its service, workspace or step");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "give it a tag or a note instead"));
+    }
+    let is_whole = id.member == Member::Only;
+    let shown = (!is_whole || group.marks.tags.contains_key(NAME_TAG))
+        .then(|| Mark::Tagged { key: NAME_TAG.to_owned(), value: name.to_owned() });
+    Ok(is_whole.then(|| proto::edits::renaming(name)).into_iter().chain(shown).collect())
 }
 
 fn marks(request: MarkRequest, line: &JobLine) -> Result<Vec<Mark>, ErrorBody> {
@@ -159,8 +182,11 @@ fn marks(request: MarkRequest, line: &JobLine) -> Result<Vec<Mark>, ErrorBody> {
         check_label(&key, &value)?;
         marks.push(Mark::Tagged { key, value });
     }
-    if marks.is_empty() {
-        return Err(ErrorBody::bad_input("the request changes nothing", "set archived, kept, note, tags or untag"));
+    if marks.is_empty() && request.name.is_none() {
+        return Err(ErrorBody::bad_input(
+            "the request changes nothing",
+            "set archived, kept, name, note, tags or untag",
+        ));
     }
     Ok(marks)
 }

@@ -1,7 +1,5 @@
 //! Handlers for the directory of a job. The files of a running job come from its node. After its end, they are its
-//! outputs on top of the submitted files.
-
-use std::collections::BTreeMap;
+//! outputs and artifacts on top of the submitted files.
 
 use api::blob::OutputFile;
 use api::directory::{DirectoryEntry, DirectoryFileQuery, DirectoryPage, DirectoryQuery, PAGE_FILES_MAX};
@@ -10,34 +8,27 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse as _, Response};
-use blobs::FetchProgress;
+use daemon::NodeHandle;
 use daemon::jobs::live_files::{FileSelection, LiveAttempt, LiveEntry, LiveFileError, LiveFileProblem, LiveKind};
-use daemon::{NodeError, NodeHandle};
 use futures::StreamExt as _;
 use proto::blob::FileKind;
-use proto::job::BundleRef;
 use proto::record::JobRecord;
+use proto::results::FileRole;
 use proto::version::is_within;
 use proto::workspace::WorkspaceOrigin;
 use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile, Member};
 
 use crate::auth::rights::foreign::may_see_bundle;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
-use crate::lookup::{has_ended, job_id, job_records, no_job, results};
+use crate::lookup::files::StoredFiles;
+use crate::lookup::{has_ended, job_id, job_records, no_job};
 use crate::submission::work::require_rights_of;
 use crate::transfer::{media_type, output_file, respond};
 
 /// Where the files of a job are.
 enum FileSource {
     Live(LiveAttempt),
-    Stored(StoredDirectory),
-}
-
-/// The directory of a job that does not run.
-pub(crate) struct StoredDirectory {
-    job: JobId,
-    submitted: Option<BundleRef>,
-    outputs: Option<BundleRef>,
+    Stored(StoredFiles),
 }
 
 pub(crate) async fn list(
@@ -99,11 +90,12 @@ async fn list_once(node: &NodeHandle, job: JobId, selection: &FileSelection) -> 
             (Some(attempt_name(live)), entries.into_iter().map(live_entry).collect())
         }
         FileSource::Stored(stored) => {
-            let files = stored.files(node, &selection.path, selection.is_changed_only).await?.into_iter();
-            let files = files.filter(|(path, _)| *path > selection.after && path.contains(&selection.contains));
-            let entry = |(path, (kind, is_changed))| DirectoryEntry {
-                file: output_file(&ManifestFile { path, kind }),
-                is_changed,
+            let files = stored_files(node, &stored, &selection.path, selection.is_changed_only).await?.into_iter();
+            let files = files.filter(|(it, _)| it.path > selection.after && it.path.contains(&selection.contains));
+            let entry = |(file, role): (ManifestFile, FileRole)| DirectoryEntry {
+                file: output_file(&file),
+                is_changed: role != FileRole::Submitted,
+                role: Some(role.into()),
                 modified_unix_ms: None,
             };
             (None, files.take(selection.limit as usize).map(entry).collect())
@@ -122,8 +114,8 @@ async fn content_once(
     let live = match source(node, job).await? {
         FileSource::Live(live) if query.attempt.is_empty() || query.attempt == attempt_name(live) => live,
         FileSource::Stored(stored) if query.attempt.is_empty() => {
-            let Some((FileKind::File { content, size, .. }, _)) = stored.files(node, path, false).await?.remove(path)
-            else {
+            let file = stored_files(node, &stored, path, false).await?.into_iter().find(|(it, _)| it.path == path);
+            let Some(FileKind::File { content, size, .. }) = file.map(|(file, _)| file.kind) else {
                 return Err(no_file(job, path));
             };
             stored.fetch(node, &[(content, size)], |_| {}).await?;
@@ -158,8 +150,7 @@ async fn source(node: &NodeHandle, id: JobId) -> Result<FileSource, ApiError> {
         let message = format!("job {id} does not run yet, so it has no files");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see why: fnode job explain {id}")).into());
     }
-    let outputs = results(node, &group, job.as_ref()).await?;
-    Ok(FileSource::Stored(StoredDirectory { job: id, submitted: spec.bundle, outputs }))
+    Ok(FileSource::Stored(StoredFiles::of(node, id, &group, job).await?))
 }
 
 /// The readers of a project see in a running job only what they will see after its end.
@@ -174,58 +165,30 @@ fn check_live_readable(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result
     require_rights_of(node, &format!("job {id} keeps no outputs and"), spec)
 }
 
-impl StoredDirectory {
-    /// The entries at or below `path`, and for each one whether it is an output.
-    async fn files(
-        &self,
-        node: &NodeHandle,
-        path: &str,
-        is_changed_only: bool,
-    ) -> Result<BTreeMap<String, (FileKind, bool)>, ApiError> {
-        let is_inside = |file: &ManifestFile| path.is_empty() || is_within(&file.path, path);
-        let Manifest { files: outputs, removed } = self.manifest(node, self.outputs).await?;
-        let outputs = outputs.into_iter().filter(is_inside);
-        let mut files: BTreeMap<_, _> = outputs.map(|file| (file.path, (file.kind, true))).collect();
-        let needs_submitted =
-            if is_changed_only { files.is_empty() && !path.is_empty() } else { !files.contains_key(path) };
-        if needs_submitted {
-            for file in self.manifest(node, self.submitted).await?.files.into_iter().filter(is_inside) {
-                let below = format!("{}/", file.path);
-                let has_content = files.range(below.clone()..).next().is_some_and(|(it, _)| it.starts_with(&below));
-                if !has_content && removed.binary_search(&file.path).is_err() {
-                    files.entry(file.path).or_insert((file.kind, false));
-                }
-            }
-        }
-        if files.is_empty() && !path.is_empty() {
-            return Err(no_file(self.job, path));
-        }
-        files.retain(|_, (_, is_changed)| *is_changed || !is_changed_only);
-        Ok(files)
+/// The entries at or below `path`, sorted.
+async fn stored_files(
+    node: &NodeHandle,
+    stored: &StoredFiles,
+    path: &str,
+    is_changed_only: bool,
+) -> Result<Vec<(ManifestFile, FileRole)>, ApiError> {
+    let inside = |mut files: Manifest| {
+        files.files.retain(|file| path.is_empty() || is_within(&file.path, path));
+        files
+    };
+    let mut list = stored.own_list(node).await?;
+    let mut files = inside(list.own());
+    let needs_submitted =
+        if is_changed_only { files.files.is_empty() && !path.is_empty() } else { files.get(path).is_none() };
+    if needs_submitted {
+        list = stored.list(node).await?;
+        files = inside(list.all());
     }
-
-    /// Fetches these blobs to this node. If no node has them, the job is restored from its archive.
-    pub(crate) async fn fetch(
-        &self,
-        node: &NodeHandle,
-        contents: &[(ContentId, u64)],
-        progress: impl Fn(FetchProgress) + Send + Sync,
-    ) -> Result<(), NodeError> {
-        let mut fetched = node.replication().fetch_blobs(contents, &progress).await;
-        if let (Err(NodeError::Unreachable(_)), Some(outputs)) = (&fetched, self.outputs) {
-            node.archives().fetch_job_bundle(self.job, outputs, &progress).await?;
-            fetched = node.replication().fetch_blobs(contents, &progress).await;
-        }
-        fetched
+    if files.files.is_empty() && !path.is_empty() {
+        return Err(no_file(stored.job, path));
     }
-
-    async fn manifest(&self, node: &NodeHandle, bundle: Option<BundleRef>) -> Result<Manifest, NodeError> {
-        let Some(bundle) = bundle else { return Ok(Manifest::default()) };
-        match node.replication().fetch_manifest(bundle.manifest).await {
-            Err(NodeError::Unreachable(_)) => node.archives().fetch_job_bundle(self.job, bundle, |_| {}).await,
-            manifest => manifest,
-        }
-    }
+    let with_roles = files.files.into_iter().map(|file| (list.role(&file.path), file));
+    Ok(with_roles.filter(|(role, _)| *role != FileRole::Submitted || !is_changed_only).map(|it| (it.1, it.0)).collect())
 }
 
 /// The blobs of the stored files at or below `path`.
@@ -233,15 +196,15 @@ pub(crate) async fn stored_below(
     node: &NodeHandle,
     id: &str,
     path: &str,
-) -> Result<(StoredDirectory, Vec<(ContentId, u64)>), ApiError> {
+) -> Result<(StoredFiles, Vec<(ContentId, u64)>), ApiError> {
     let job = job_id(node, id).await?;
     let FileSource::Stored(stored) = source(node, job).await? else {
         return Err(
             ErrorBody::new(ErrorCode::Conflict, format!("job {job} has not ended"), "read its directory").into()
         );
     };
-    let files = stored.files(node, &plain_path(path)?, false).await?.into_values();
-    let contents = files.filter_map(|(kind, _)| match kind {
+    let files = stored_files(node, &stored, &plain_path(path)?, false).await?.into_iter();
+    let contents = files.filter_map(|(file, _)| match file.kind {
         FileKind::File { content, size, .. } => Some((content, size)),
         _ => None,
     });
@@ -269,7 +232,8 @@ fn live_entry(LiveEntry { path, kind, modified_unix_ms, is_changed }: LiveEntry)
         LiveKind::EmptyDirectory => FileKind::EmptyDirectory,
     };
     let file = OutputFile { content: String::new(), ..output_file(&ManifestFile { path, kind }) };
-    DirectoryEntry { file, is_changed, modified_unix_ms: Some(modified_unix_ms) }
+    let role = if is_changed { FileRole::Written } else { FileRole::Submitted };
+    DirectoryEntry { file, is_changed, role: Some(role.into()), modified_unix_ms: Some(modified_unix_ms) }
 }
 
 fn no_file(job: JobId, path: &str) -> ApiError {

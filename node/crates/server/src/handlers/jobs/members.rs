@@ -42,7 +42,9 @@ pub(crate) async fn list(
     let (states, limit, recorded) = (states(&query.state)?, limit(query.limit)?, query.record != 0);
     let known = (query.reasons != 0).then(|| (view.clone(), names.clone()));
     let handle = node.clone();
-    let filter = MemberFilter { states, after, limit, recorded, order, cursor };
+    // Whoever names an archived array wants to see its jobs.
+    let with_archived = query.all || group.marks.is_hidden();
+    let filter = MemberFilter { states, with_archived, after, limit, recorded, order, cursor };
     let seeing = ListContext { preparing: describe::preparing(&view), view, names };
     let listed = move || match filter.order.is_default() {
         true => member_page(&handle, id.group, &group, &filter, &seeing).map_err(ApiError::from),
@@ -58,6 +60,7 @@ pub(crate) async fn list(
 /// A [`MemberQuery`] with parsed and resolved values.
 pub(crate) struct MemberFilter {
     pub(crate) states: BTreeSet<JobStatus>,
+    with_archived: bool,
     after: Option<u32>,
     pub(crate) limit: usize,
     pub(crate) recorded: bool,
@@ -74,8 +77,8 @@ impl MemberFilter {
         job: Option<JobRecord>,
         seeing: &ListContext,
     ) -> Option<Seen> {
-        let is_deleted = job.as_ref().is_some_and(|job| job.marks.deleted);
-        let seen = look_at_member(id, group, job, seeing).filter(|_| !is_deleted);
+        let is_listed = describe::is_listed(group, job.as_ref(), self.with_archived);
+        let seen = look_at_member(id, group, job, seeing).filter(|_| is_listed);
         seen.filter(|seen| self.states.is_empty() || self.states.contains(&seen.line.state))
     }
 }

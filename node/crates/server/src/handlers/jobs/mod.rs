@@ -1,6 +1,7 @@
 //! Handlers for jobs: lists, details, and waiting for the end.
 
 pub(crate) mod change;
+mod compare;
 pub(crate) mod current;
 pub(crate) mod curves;
 pub(crate) mod directory;
@@ -10,6 +11,7 @@ pub(crate) mod explain;
 pub(crate) mod log_search;
 pub(crate) mod logs;
 pub(crate) mod members;
+mod origin;
 pub(crate) mod points;
 pub(crate) mod record;
 pub(crate) mod runs;
@@ -106,6 +108,11 @@ impl Seen {
         let recorded = has_record.then(|| describe::recorded(&line, group, self.job.as_ref(), |it| infos.get(it)));
         JobLine { recorded, ..line }
     }
+}
+
+/// The routes that trace and compare the results of jobs.
+pub(crate) fn result_routes() -> impl Iterator<Item = crate::routes::Route> {
+    origin::routes().into_iter().chain([compare::route()])
 }
 
 pub(crate) async fn list(
@@ -236,7 +243,7 @@ pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &W
     };
     (wanted.states.is_empty() || has_state)
         && (wanted.name.is_empty() || seen.line.name == wanted.name || submitted_name == Some(&wanted.name))
-        && !record.marks.deleted
+        && describe::is_listed(record, seen.job.as_ref(), wanted.filter.hidden)
         && crate::auth::rights::visible().allows_group(record)
         && wanted.node.is_none_or(|wanted| seen.nodes.contains(&wanted) || is_here(wanted))
 }

@@ -45,8 +45,7 @@ pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> 
         } else if wanted.order.has_logged_columns() && is_array(&record) {
             each_member(node, group, &record, None, |member, job| {
                 let id = JobId { group, member };
-                let job = Some(job).filter(|job| job.as_ref().is_none_or(|job| !job.marks.deleted));
-                push(id, job.and_then(|job| look_at_member(id, &record, job, seeing)))?;
+                push(id, look_at_member(id, &record, job, seeing))?;
                 Ok::<_, ApiError>(ControlFlow::Continue(()))
             })?;
         } else {

@@ -9,6 +9,7 @@ use proto::checkpoint::paths::WHOLE;
 use proto::job::{Checkpoint, IndexRanges};
 
 use super::members::each_member;
+use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
@@ -136,10 +137,7 @@ pub(crate) async fn rerun(
     versions::check_inputs(&node, &mut spec).await?;
     versions::check_repeatable(&node, &spec).await?;
     submission::work::adopt(&node, &caller, &mut spec).await?;
-    // Only the owner of the node repeats a job in the name of its user.
-    if let Caller::User { name } = caller {
-        spec.user = name;
-    }
+    spec.user = acting_user::of_request(&caller).await?;
     let mut response = accept(&node, None, spec, &view, &names).await?;
     if waited && response.warning.is_empty() {
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);

@@ -3,12 +3,12 @@
 use proto::statistic::Statistic;
 use serde_json::Value;
 
-use api::job::JobLine;
-use api::record::RecordInfo;
-use api::track::MetricInfo;
+use crate::job::JobLine;
+use crate::record::RecordInfo;
+use crate::track::MetricInfo;
 
 /// Columns of every row, in this order. Parameters, metrics and tags follow, sorted by name.
-pub(crate) const FIXED: [&str; 31] = [
+pub const FIXED: [&str; 31] = [
     "job",
     "project",
     "name",
@@ -42,7 +42,7 @@ pub(crate) const FIXED: [&str; 31] = [
     "note",
 ];
 /// Columns with integers.
-pub(crate) const WHOLE: [&str; 7] = [
+pub const WHOLE: [&str; 7] = [
     "exit_code",
     "submitted_unix_ms",
     "started_unix_ms",
@@ -52,10 +52,10 @@ pub(crate) const WHOLE: [&str; 7] = [
     "memory_bytes",
 ];
 /// Columns with numbers that can have a fraction.
-pub(crate) const FRACTION: [&str; 2] = ["duration_s", "cpu_s"];
+pub const FRACTION: [&str; 2] = ["duration_s", "cpu_s"];
 
 /// The values of a job. Unknown values are left out.
-pub(crate) fn row(job: &JobLine, recorded: &RecordInfo) -> Vec<(String, Value)> {
+pub fn row(job: &JobLine, recorded: &RecordInfo) -> Vec<(String, Value)> {
     let mut row = fixed(job, recorded);
     let mut params = job.command_params.clone();
     params.extend(job.tracking.all_params(&recorded.params_json));
@@ -75,7 +75,7 @@ pub(crate) fn row(job: &JobLine, recorded: &RecordInfo) -> Vec<(String, Value)> 
 }
 
 /// The last, smallest and largest value of a metric, and their steps.
-pub(crate) fn statistics((name, metric): (&String, &MetricInfo)) -> Vec<(String, Value)> {
+pub fn statistics((name, metric): (&String, &MetricInfo)) -> Vec<(String, Value)> {
     let cells = |statistic: Statistic| {
         let (kind, (value, step)) = (statistic.name(), metric.get(statistic));
         [(format!("{kind}.{name}"), value), (format!("{kind}_step.{name}"), step.into())]
@@ -130,7 +130,7 @@ fn fixed(job: &JobLine, recorded: &RecordInfo) -> Vec<(String, Value)> {
 }
 
 /// The complete value as text. NaN and infinity have the names that Python and R use.
-pub(crate) fn text(value: &Value) -> String {
+pub fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
@@ -139,7 +139,7 @@ pub(crate) fn text(value: &Value) -> String {
 }
 
 /// The name of NaN or infinity, which are objects in JSON. `None` for other values.
-pub(crate) fn special(value: &Value) -> Option<&'static str> {
+pub fn special(value: &Value) -> Option<&'static str> {
     let object = value.as_object().filter(|object| object.len() == 1)?;
     match object.get("f")?.as_str()? {
         "nan" => Some("NaN"),
@@ -150,7 +150,7 @@ pub(crate) fn special(value: &Value) -> Option<&'static str> {
 }
 
 /// The value as a number. `None` if it is not a number.
-pub(crate) fn number(value: &Value) -> Option<f64> {
+pub fn number(value: &Value) -> Option<f64> {
     match special(value) {
         Some("NaN") => Some(f64::NAN),
         Some("inf") => Some(f64::INFINITY),
@@ -162,8 +162,8 @@ pub(crate) fn number(value: &Value) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use api::record::CheckoutInfo;
-    use api::track::MetricInfo;
+    use crate::record::CheckoutInfo;
+    use crate::track::MetricInfo;
     use serde_json::json;
 
     #[test]

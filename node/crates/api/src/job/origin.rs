@@ -1,0 +1,75 @@
+//! Where a file comes from: the job that wrote it, and the jobs that made the inputs of that job.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::directory::FileRole;
+use crate::version::LineageJob;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct OriginQuery {
+    /// The name of the file. Of several jobs that wrote a small file, those that used this name are preferred.
+    pub name: String,
+}
+
+/// The origin of a file or of a job. It has only jobs that the caller can read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct OriginChain {
+    /// The first jobs that wrote the file, the oldest first. Empty if none is known, and for the origin of a job.
+    pub writers: Vec<FileWriter>,
+    /// The first writer or the requested job, and then the jobs that it builds on, the nearest first.
+    pub jobs: Vec<OriginJob>,
+    /// Whether the node has not read the files of all jobs yet. A later request may find more.
+    pub is_searching: bool,
+    /// Whether some jobs could not be searched, because no reachable node has the list of their files.
+    pub is_incomplete: bool,
+}
+
+/// A job that wrote a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FileWriter {
+    /// Id of the job.
+    pub job: String,
+    /// The path of the file in the list of that job.
+    pub path: String,
+    pub role: FileRole,
+}
+
+/// A job in a chain.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct OriginJob {
+    #[serde(flatten)]
+    pub job: LineageJob,
+    /// Time of the submission, in milliseconds since 1970.
+    pub submitted_unix_ms: u64,
+    /// What it got from other jobs. A long chain ends before it has all of these jobs.
+    pub sources: Vec<OriginSource>,
+    /// Number of further jobs whose results were among its submitted files.
+    pub more_sources: u32,
+}
+
+/// Something that a job got from another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OriginSource {
+    /// Id of the job that made it.
+    pub job: String,
+    pub kind: OriginSourceKind,
+    /// A version such as `images@v2`, or a path in the directory of the job that got it. Empty for a checkpoint.
+    pub name: String,
+    /// Number of further submitted files from the same job.
+    pub more_files: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OriginSourceKind {
+    Dataset,
+    Model,
+    /// Outputs that the job got through `--input`, or as a step.
+    Input,
+    /// The checkpoint from which the job continued.
+    Checkpoint,
+    /// A file that the job was submitted with. The job may not have read it.
+    Submitted,
+}

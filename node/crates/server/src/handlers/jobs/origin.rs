@@ -1,0 +1,203 @@
+//! Handlers that find the job that wrote a file, and follow the inputs of a job back.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use api::job::origin::{FileWriter, OriginChain, OriginJob, OriginQuery, OriginSource, OriginSourceKind};
+use api::version::AssetKind;
+use axum::Json;
+use axum::http::Method;
+use daemon::{NodeError, NodeHandle};
+use proto::blob::FileKind;
+use proto::{ContentId, GroupSpec, JobId};
+
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::handlers::blobs::content_id;
+use crate::lookup::{job_id, job_records};
+use crate::routes::{Right, Route};
+use crate::versions::describe::readable_job;
+use crate::writers::{IndexCoverage, SoughtFile, WriterIndex};
+
+/// Time after which the answer says that the search goes on.
+const WAIT: Duration = Duration::from_secs(3);
+const WRITERS_MAX: usize = 5;
+/// Maximum number of jobs in a chain.
+const JOBS_MAX: usize = 20;
+/// A directory may have the results of hundreds of runs. Only so many of these jobs are sources of one job.
+const SUBMITTED_MAX: usize = 3;
+
+pub(crate) fn routes() -> [Route; 2] {
+    let of_content = "Find the job that wrote the file with this BLAKE3 hash, and the jobs that it builds on";
+    [
+        Route::new(Method::GET, "/origins/{content}", Right::Reader, of_content, of_file)
+            .asks::<OriginQuery>()
+            .gives::<OriginChain>(),
+        Route::new(Method::GET, "/jobs/{id}/origin", Right::Reader, "Get the jobs that a job builds on", of_job)
+            .gives::<OriginChain>(),
+    ]
+}
+
+async fn of_file(
+    node: NodeHandle,
+    index: WriterIndex,
+    Path(content): Path<String>,
+    ValidQuery(query): ValidQuery<OriginQuery>,
+) -> ApiResult<OriginChain> {
+    let content = content_id(&content)?;
+    let mut coverage = index.update(WAIT, false).await?;
+    let mut writers = index.writers(&[SoughtFile { content, path: Some(query.name) }], WRITERS_MAX).await?.concat();
+    if writers.is_empty() && coverage != IndexCoverage::Growing {
+        // The job may have ended on another node a moment ago.
+        node.replication().catch_up().await?;
+        coverage = index.update(WAIT, true).await?;
+        writers = index.writers(&[SoughtFile { content, path: None }], WRITERS_MAX).await?.concat();
+    }
+    let chain = chain(&node, &index, writers.first().map(|writer| writer.job), coverage).await?;
+    let writers =
+        writers.into_iter().map(|it| FileWriter { job: it.job.to_string(), path: it.path, role: it.role.into() });
+    Ok(Json(OriginChain { writers: writers.collect(), ..chain }))
+}
+
+async fn of_job(node: NodeHandle, index: WriterIndex, Path(id): Path<String>) -> ApiResult<OriginChain> {
+    let id = job_id(&node, &id).await?;
+    job_records(&node, id).await?;
+    let coverage = index.update_briefly(false).await;
+    Ok(Json(chain(&node, &index, Some(id), coverage).await?))
+}
+
+async fn chain(
+    node: &NodeHandle,
+    index: &WriterIndex,
+    first: Option<JobId>,
+    coverage: IndexCoverage,
+) -> Result<OriginChain, ApiError> {
+    let mut search = SourceSearch { node, index, writers: BTreeMap::new() };
+    let mut jobs: Vec<OriginJob> = Vec::new();
+    let mut waiting = VecDeque::from_iter(first);
+    while let Some(id) = waiting.pop_front().filter(|_| jobs.len() < JOBS_MAX) {
+        if jobs.iter().all(|known| known.job.id != id.to_string())
+            && let Some(job) = search.describe(id).await?
+        {
+            waiting.extend(job.sources.iter().filter_map(|source| source.job.parse::<JobId>().ok()));
+            jobs.push(job);
+        }
+    }
+    Ok(OriginChain {
+        writers: Vec::new(),
+        jobs,
+        is_searching: coverage == IndexCoverage::Growing,
+        is_incomplete: coverage == IndexCoverage::Incomplete,
+    })
+}
+
+struct SourceSearch<'a> {
+    node: &'a NodeHandle,
+    index: &'a WriterIndex,
+    /// The first writer of each submitted file. The jobs of a chain share most of these files.
+    writers: BTreeMap<(ContentId, String), Option<JobId>>,
+}
+
+impl SourceSearch<'_> {
+    async fn describe(&mut self, id: JobId) -> Result<Option<OriginJob>, ApiError> {
+        let node = self.node.clone();
+        let Some((mut described, spec)) = blocking(move || with_declared_sources(&node, id)).await? else {
+            return Ok(None);
+        };
+        let mut submitted = self.submitted_sources(id, &spec, &described.job.command).await?;
+        described.more_sources = submitted.len().saturating_sub(SUBMITTED_MAX) as u32;
+        submitted.truncate(SUBMITTED_MAX);
+        described.sources.extend(submitted);
+        Ok(Some(described))
+    }
+
+    /// The earlier jobs whose results were submitted with a job. Nobody knows which of these it has read, so those come
+    /// first that its command names, then those of another program, and then the newest.
+    async fn submitted_sources(
+        &mut self,
+        id: JobId,
+        spec: &GroupSpec,
+        command: &[String],
+    ) -> Result<Vec<OriginSource>, ApiError> {
+        let Some(bundle) = spec.bundle.filter(|_| rights::foreign::may_see_bundle(spec)) else { return Ok(Vec::new()) };
+        let mut files = match self.node.replication().fetch_manifest(bundle.manifest).await {
+            Ok(manifest) => manifest.files,
+            Err(error) => {
+                rights::tell_caller(format!("the submitted files of job {id} were not followed: {error}"));
+                return Ok(Vec::new());
+            }
+        };
+        // The largest file of a job stands for all its files.
+        files.sort_by_key(|it| Reverse(if let FileKind::File { size, .. } = it.kind { size } else { 0 }));
+        let keys: Vec<_> = files.into_iter().filter_map(|it| Some((proto::results::content(&it)?, it.path))).collect();
+        let new: Vec<_> = keys.iter().filter(|key| !self.writers.contains_key(key)).cloned().collect();
+        let sought: Vec<_> =
+            new.iter().map(|(id, path)| SoughtFile { content: *id, path: Some(path.clone()) }).collect();
+        let found = self.index.writers(&sought, 1).await?;
+        self.writers.extend(new.into_iter().zip(found).map(|(key, found)| (key, found.first().map(|it| it.job))));
+
+        let mut by_job: BTreeMap<JobId, Vec<&str>> = BTreeMap::new();
+        for key in &keys {
+            if let Some(writer) = self.writers[key].filter(|writer| writer.group < id.group) {
+                by_job.entry(writer).or_default().push(&key.1);
+            }
+        }
+        let mut sources = Vec::new();
+        for (writer, paths) in by_job.into_iter().rev() {
+            let named = paths.iter().find(|path| is_named(path, command));
+            let theirs = self.node.group(writer.group)?.and_then(|group| group.submitted);
+            let is_same_program = theirs.is_some_and(|it| it.spec.command.iter().take(2).eq(command.iter().take(2)));
+            let source = OriginSource {
+                more_files: paths.len() as u32 - 1,
+                ..source(writer, OriginSourceKind::Submitted, (*named.unwrap_or(&paths[0])).to_owned())
+            };
+            sources.push(((named.is_none(), is_same_program), source));
+        }
+        sources.sort_by_key(|(rank, _)| *rank);
+        Ok(sources.into_iter().map(|(_, source)| source).collect())
+    }
+}
+
+fn source(job: JobId, kind: OriginSourceKind, name: String) -> OriginSource {
+    OriginSource { job: job.to_string(), kind, name, more_files: 0 }
+}
+
+/// Whether an argument is the path or a directory above it, also after `=`.
+fn is_named(path: &str, command: &[String]) -> bool {
+    let words = command.iter().flat_map(|word| word.split([' ', '=']));
+    let mut paths = words.map(|word| word.trim_start_matches("./").trim_end_matches('/'));
+    paths.any(|word| !word.is_empty() && proto::version::is_within(path, word))
+}
+
+/// A job with the makers of its versions, its inputs and its checkpoint. `None` if the caller cannot read it. Blocks.
+fn with_declared_sources(
+    node: &NodeHandle,
+    id: JobId,
+) -> Result<Option<(OriginJob, std::sync::Arc<GroupSpec>)>, NodeError> {
+    let submitted = node.group(id.group)?.and_then(|group| group.submitted);
+    let Some((job, submitted)) = readable_job(node, id)?.zip(submitted) else { return Ok(None) };
+    let mut declared = Vec::new();
+    // A version that the caller cannot read has no hash.
+    for link in job.read.iter().filter(|link| !link.hash.is_empty()) {
+        let history = node.versions().history(link.kind.into(), &link.name)?;
+        let version = history.versions().iter().find(|version| version.label == link.label);
+        let kind = if link.kind == AssetKind::Model { OriginSourceKind::Model } else { OriginSourceKind::Dataset };
+        let maker = version.and_then(|version| version.job.parse::<JobId>().ok());
+        declared.extend(maker.map(|maker| (maker, kind, format!("{}@{}", link.name, link.label))));
+    }
+    for (maker, input) in proto::pipeline::job_inputs(&submitted.spec) {
+        let name = if input.is_in_place() && !input.pattern.is_empty() { input.pattern } else { input.path };
+        declared.push((maker, OriginSourceKind::Input, name));
+    }
+    let resumed = submitted.spec.options.resume.as_ref();
+    declared.extend(resumed.map(|resume| (resume.job, OriginSourceKind::Checkpoint, String::new())));
+    let mut sources = Vec::new();
+    for (maker, kind, name) in declared {
+        if maker != id && readable_job(node, maker)?.is_some() {
+            sources.push(source(maker, kind, name));
+        }
+    }
+    Ok(Some((OriginJob { job, submitted_unix_ms: id.group.unix_ms(), sources, more_sources: 0 }, submitted.spec)))
+}

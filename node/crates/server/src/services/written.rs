@@ -1,0 +1,97 @@
+//! Finds the model files that a job has written itself. A replica prefers them to the models of earlier runs, which the
+//! job was only submitted with.
+
+use std::collections::BTreeSet;
+
+use daemon::NodeHandle;
+use proto::feature::Feature;
+use proto::results::{FileList, content};
+use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile};
+
+use super::package::{PACKAGE_MANIFEST, file_in, is_servable};
+use crate::auth::rights;
+use crate::error::ApiError;
+use crate::lookup::files::StoredFiles;
+use crate::lookup::job_records;
+use crate::versions::ResolvedInput;
+
+/// Maximum number of paths in the configuration of a replica. Those nearest to the top are kept.
+const PATHS_MAX: usize = 32;
+
+/// A job that saves again into the same directory may change only the shards of a model, and not their index.
+fn is_model(path: &str) -> bool {
+    is_servable(path) || path.ends_with(".safetensors")
+}
+
+/// The files that a service of a job gets, and the paths of its own models. Artifacts count if it wrote no other model.
+pub(super) fn of_job(id: JobId, list: &FileList, spec: &mut GroupSpec) -> (Manifest, Vec<String>) {
+    let has_model = |files: &Manifest| files.files.iter().any(|file| is_model(&file.path));
+    let directory = list.directory();
+    if file_in(&directory, PACKAGE_MANIFEST).is_some() {
+        return (directory, Vec::new());
+    }
+    let needs_artifacts = !has_model(list.written()) && has_model(list.artifacts());
+    let (files, own) = if needs_artifacts { (list.all(), list.artifacts()) } else { (directory, list.written()) };
+    let written = own_models(&files, |file| own.get(&file.path).is_some(), spec);
+    if written.is_empty()
+        && let Some(file) = files.files.iter().find(|file| is_model(&file.path))
+    {
+        let path = &file.path;
+        rights::tell_caller(format!(
+            "job {id} wrote no new model, so one that it was submitted with is served, such as {path}"
+        ));
+    }
+    (files, written)
+}
+
+/// The paths of the models that the jobs of these versions wrote, in versions with several models.
+pub(super) async fn of_versions(
+    node: &NodeHandle,
+    models: &[ResolvedInput],
+    spec: &mut GroupSpec,
+) -> Result<Vec<String>, ApiError> {
+    let mut written = Vec::new();
+    for model in models {
+        written.extend(of_version(node, model, spec).await?);
+    }
+    Ok(written)
+}
+
+async fn of_version(node: &NodeHandle, model: &ResolvedInput, spec: &mut GroupSpec) -> Result<Vec<String>, ApiError> {
+    let Ok(id) = model.version.job.parse::<JobId>() else { return Ok(Vec::new()) };
+    let files = node.replication().fetch_manifest(model.input.manifest).await?;
+    if files.files.iter().filter(|file| is_model(&file.path)).count() < 2 {
+        return Ok(Vec::new());
+    }
+    let read = async {
+        let (group, record) = job_records(node, id).await?;
+        Ok::<_, ApiError>(StoredFiles::of(node, id, &group, record).await?.list_in_cluster(node, true).await?)
+    };
+    // A version outlives its job, and may have other readers.
+    let list =
+        read.await.inspect_err(|error| tracing::debug!(job = %id, ?error, "cannot list the files of a model's job"));
+    let own: BTreeSet<ContentId> = list.unwrap_or_default().own().contents().map(|(content, _)| content).collect();
+    let written = own_models(&files, |file| content(file).is_some_and(|it| own.contains(&it)), spec);
+    Ok(written.into_iter().map(|path| format!("{}/{path}", model.input.path)).collect())
+}
+
+/// If there are others, an older replica might serve one of them, so `spec` then requires a newer one.
+fn own_models(files: &Manifest, is_own: impl Fn(&ManifestFile) -> bool, spec: &mut GroupSpec) -> Vec<String> {
+    let (own, others): (Vec<_>, Vec<_>) = files.files.iter().filter(|it| is_model(&it.path)).partition(|it| is_own(it));
+    if !own.is_empty() && !others.is_empty() {
+        Feature::WrittenModels.require(&mut spec.requirement, true);
+    }
+    let mut paths: Vec<String> = own.into_iter().map(|file| file.path.clone()).collect();
+    paths.sort_by_key(|path| path.matches('/').count());
+    paths.truncate(PATHS_MAX);
+    paths
+}
+
+/// The paths of an earlier revision with the same job.
+pub(super) fn kept(before: &GroupSpec, spec: &mut GroupSpec) -> Vec<String> {
+    if Feature::WrittenModels.is_required(&before.requirement) {
+        Feature::WrittenModels.require(&mut spec.requirement, true);
+    }
+    let proto::JobRole::Replica { config: Some(text), .. } = &before.role else { return Vec::new() };
+    proto::version::from_text::<api::replica::ReplicaConfig>(text).unwrap_or_default().written
+}

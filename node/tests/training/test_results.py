@@ -1,0 +1,141 @@
+"""A job's results are what it wrote, also in a directory that has the results of earlier runs."""
+
+import json
+
+from nodes import NodesCase
+
+ARTIFACTS = """\
+import foundations, pathlib, tempfile
+for name in "best.pt", "clash.txt":
+    path = pathlib.Path(tempfile.mkdtemp(), name)
+    path.write_text("saved")
+    foundations.save_artifact(str(path))
+pathlib.Path("clash.txt").write_text("written")
+"""
+
+
+def texts(directory):
+    files = (path for path in directory.rglob("*") if path.is_file() and not path.name.startswith(".fnode"))
+    return {str(path.relative_to(directory)): path.read_text() for path in files}
+
+
+class ResultsCase(NodesCase):
+    def answer(self, *argv, node="a", **more):
+        return self.lab.json(node, *argv, cwd=self.project, **more)
+
+    def run_job(self, name, *argv):
+        """Runs a job whose files come back, and returns its id."""
+        self.ok("run", "--name", name, *argv)
+        return self.job(name)["id"]
+
+
+class OneNode(ResultsCase):
+    def setUp(self):
+        self.start("a")
+
+    def test_one_list_has_submitted_files_written_files_and_artifacts(self):
+        self.write("train.py", ARTIFACTS)
+        self.write("best.pt", "of an earlier run")
+        job = self.answer("submit", "--wait", "--", "python3", "train.py")["id"]
+        roles = {file["path"]: file["role"] for file in self.answer("job", "files", job)["files"]}
+        own = {"best.pt": "artifact", "artifacts/clash.txt": "artifact", "clash.txt": "written"}
+        self.assertEqual(roles, {**own, "README": "submitted", "train.py": "submitted"})
+        self.assertEqual(texts(self.get(job)), {"best.pt": "saved", "artifacts/clash.txt": "saved", "clash.txt": "written"})
+        self.ok("job", "get", job, "best.pt", "README", "--to", to := self.lab.base / "named")
+        self.assertEqual(texts(to), {"best.pt": "saved", "README": "a project"})
+        for name, maker, text in ("best.pt", job, "saved"), ("README", "", "a project"):
+            self.assertEqual(self.answer("model", "add", "m", "--from-job", job, name)["version"]["job"], maker)
+            self.ok("model", "get", "m", "--to", to := self.lab.base / f"model-{name}")
+            self.assertEqual(texts(to), {name: text})
+
+    def test_the_submitted_files_in_a_checkpoint_are_no_results(self):
+        self.write("out/old.pt", "old")
+        job = self.submit("echo new > out/new.pt", "--checkpoint", "out")
+        self.ended(job)
+        self.assertEqual([file["path"] for file in self.answer("job", "files", job, "--changed")["files"]], ["out/new.pt"])
+        self.assertEqual(texts(self.get(job)), {"out/new.pt": "new\n"})
+
+    def test_a_comparison_has_all_inputs_and_no_old_output_as_code(self):
+        for number in 1, 2:
+            self.write("train.sh", f"mkdir run{number}; echo {number} > run{number}/loss; echo {number} >> log")
+            (data := self.lab.base / "rows").write_text(f"rows {number}")
+            self.ok("dataset", "add", "images", data)
+            options = "--dataset", "images", "--env", f"RATE={number}", "--env", "SAME=1", "--cpus", number
+            self.run_job(f"run{number}", *options, "--", "sh", "train.sh")
+        rows = self.answer("job", "compare", "run1", "run2")["rows"]
+        kinds = [(row["kind"], row["name"]) for row in rows if row["kind"] not in ("run", "metric")]
+        inputs = [("code", "file train.sh"), ("data", "dataset images"), ("variable", "env RATE"), ("option", "option --cpus")]
+        self.assertEqual(kinds, [*inputs, ("earlier_result", "file log"), ("earlier_result", "file run1/loss")])
+        self.assertEqual([row["values"] for row in rows[1:4]], [["v1", "v2"], ["1", "2"], ["1", "2"]])
+        self.assertRegex(self.ok("job", "compare", "run1", "run2"), r"^WHAT.*\nfile train.sh (?s:.*)\nearlier result log ")
+
+    def test_a_hidden_trial_is_in_no_list_and_is_not_the_best(self):
+        self.write("train.sh", 'printf "step,loss\\n0,$1\\n" > log.csv')
+        self.write("sweep.yaml", "command: sh train.sh ${x}\nmethod: grid\nmetric: loss\nparameters: {x: [1, 2, 3]}\n")
+        self.ok("sweep", "start", "sweep.yaml", "--name", "search", "--wait")
+        trials = [self.job(f"search/{number}")["id"] for number in range(3)]
+        self.ok("job", "archive", trials[0])
+        self.ok("job", "delete", trials[1])
+        lists = ["search"], ["search", "--sort", "id"], ["--sort", "metric:loss"], ["--where", "metric:loss > 0"], ["--where", "id ~ /"]
+        for words in lists:
+            for more, expected in ([], trials[2:]), (["--all"], trials[::2]):
+                self.assertEqual(sorted(job["id"] for job in self.answer("jobs", *words, *more)["jobs"]), expected, words)
+        self.assertEqual([json.loads(line)["job"] for line in self.ok("export", "--format", "json").splitlines()], trials[2:])
+        self.assertEqual([trial["job"] for trial in self.answer("sweep", "trials", "search")["trials"]], trials[2:])
+        self.assertEqual({self.job("search/best")["id"], self.answer("sweep", "show", "search")["best"]["job"]}, {trials[2]})
+        self.ok("job", "archive", "--undo", trials[0])
+        self.assertEqual(self.job("search/best")["id"], trials[0])
+
+
+class TwoNodes(ResultsCase):
+    def setUp(self):
+        self.start("a", "b")
+
+    def test_the_origin_of_a_file_is_followed_back_on_any_node(self):
+        self.write("step.sh", 'seq "$1" 300 > "$2"; cp step.sh copy.sh')
+        prepare = self.run_job("prepare", "--node", "a", "--", "sh", "step.sh", "1", "rows.txt")
+        self.assertEqual(self.answer("dataset", "add", "rows", "rows.txt")["version"]["job"], prepare)
+        (self.project / "rows.txt").unlink()
+        base = self.run_job("base", "--node", "a", "--dataset", "rows", "--", "sh", "step.sh", "2", "base.pt")
+        tune = self.run_job("tune", "--node", "a", "--", "sh", "step.sh", "3", "tuned.pt", "base.pt")
+        (self.project / "tuned.pt").rename(sent := self.lab.base / "renamed")
+
+        def origin():
+            chain = self.answer("job", "origin", sent, node="b")
+            return [(job["id"], [(it["kind"], it["name"], it["job"]) for it in job["sources"]]) for job in chain["jobs"]]
+
+        expected = [(tune, [("submitted", "base.pt", base)]), (base, [("dataset", "rows@v1", prepare)]), (prepare, [])]
+        self.assertEqual(origin(), expected)
+        self.assertRegex(self.ok("job", "origin", sent), rf"^written by +{tune} tune\nas +tuned.pt\n.*\ncommand +sh step.sh 3")
+        self.assertEqual(self.answer("model", "add", "tuned", sent)["version"]["job"], tune)
+        self.lab.stop("b")
+        with open(self.lab.home("b") / "writers.index", "r+b") as index:
+            index.truncate(index.seek(0, 2) - 1)
+        self.lab.restart("b")
+        self.lab.meet()
+        self.assertEqual(origin(), expected)
+        self.ok("job", "delete", tune)
+        self.write("empty", "")
+        for file, why in (sent, "no job"), ("copy.sh", "no job"), ("empty", "is empty"), (".", "directory"), ("no", "cannot read"):
+            self.assertIn(why, self.lab.refused("a", "job", "origin", file, cwd=self.project))
+
+    def test_a_rerun_belongs_to_its_caller_and_an_ended_job_can_be_renamed(self):
+        ada, bob = ({"variables": {"FNODE_USER": user}} for user in ("ada", "bob"))
+        first, second = (self.answer("submit", "--wait", "--name", "train", "--", "true", **ada)["id"] for _ in range(2))
+        self.lab.run("b", "job", "wait", second)
+        again = self.answer("job", "rerun", second, "--wait", node="b", **bob)
+        self.assertEqual((again["user"], self.answer("job", "show", "train", **ada)["id"]), ("bob", second))
+        self.answer("job", "edit", "train", "--name", "diverged", **ada)
+        self.assertEqual([self.answer("job", "show", name, **ada)["id"] for name in ("train", "diverged")], [first, second])
+        self.assertEqual([job["name"] for job in self.answer("jobs", "--where", "user = ada")["jobs"]], ["diverged", "train"])
+        self.assertIn("the name is empty", self.lab.refused("a", "job", "edit", second, "--name", " "))
+
+    def test_a_local_job_of_foundations_runs_on_the_node_of_its_user(self):
+        self.write("config/here.config.yaml", "job_deployment_env: local\n")
+        self.write("main.py", "")
+        (program := self.lab.base / "foundations").symlink_to(self.lab.command("b")[0])
+        done = self.lab.execute([str(program), "deploy", "--env", "here"], {"FNODE_HOME": self.lab.home("b")}, cwd=self.project)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        (line,) = self.answer("jobs", node="b")["jobs"]
+        job = self.answer("job", "show", line["id"], node="b")
+        self.assertEqual((job["node"]["name"], job["nodes"]), ("b", [job["node"]["id"]]))
