@@ -16,10 +16,12 @@ async function load(ids, signal) {
   const jobs = await Promise.all(ids.map((id) => get(path`/jobs/${id}`, signal)));
   if (!jobs.every((job) => job.bundle)) return { jobs };
   if (jobs[0].bundle.manifest === jobs[1].bundle.manifest) return { jobs, changes: [] };
+  const { rows } = await get(path`/comparison?jobs=${ids.join()}`, signal);
+  const results = new Set(rows.filter((row) => row.kind === 'earlier_result').map((row) => row.name));
   // The uncommitted changes are stored among the files, and only repeat them.
   const filesOf = async ({ id, checkout }) =>
     (await get(path`/jobs/${id}/bundle`, signal)).files.filter(
-      (file) => !checkout?.diff || file.content !== checkout.diff.content,
+      (file) => !results.has(`file ${file.path}`) && (!checkout?.diff || file.content !== checkout.diff.content),
     );
   return { jobs, changes: changedFiles(...(await Promise.all(jobs.map(filesOf)))) };
 }
@@ -60,7 +62,7 @@ function Changes({ ids, jobs, changes }) {
       ${commits.size > 1 && !commits.has(undefined) && html`<${Command} text="git diff ${[...commits].join(' ')}" />`}
     `;
   }
-  if (!changes.length) return html`<p class="hint">Both jobs have the same files.</p>`;
+  if (!changes.length) return html`<p class="hint">Both jobs have the same code.</p>`;
   const opened = changes.toSorted((one, other) => (other.kind === 'changed') - (one.kind === 'changed'));
   const file = (change, at) =>
     html`<${FileChange} key=${change.name} ids=${ids} isOpenAtFirst=${at < OPEN_MAX} ...${change} />`;

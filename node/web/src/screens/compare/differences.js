@@ -2,43 +2,46 @@
 
 import { html, useState } from '../../vendor/preact.js';
 import { LineKey } from '../../charts/curves.js';
-import { get, path } from '../../core/api.js';
-import { byName, delta, duration, isNumeric, metric, value } from '../../core/format.js';
-import { direction, jobName, kindOf, mainAttempt, nameOf, packagesOf, statisticOf } from '../../core/job.js';
+import { byName, delta, duration, isNumeric, metric, plural, value } from '../../core/format.js';
+import { direction, jobName, kindOf, nameOf, statisticOf } from '../../core/job.js';
 import { labelsFor } from '../../core/labels.js';
-import { useQuery } from '../../core/live.js';
 import { jobHref, param, setParams } from '../../core/route.js';
-import { Button, classes, Section, Segments } from '../../ui/basics.js';
+import { Button, classes, ErrorNotice, Section, Segments } from '../../ui/basics.js';
+import { useComparison } from './inputs.js';
 import { differs, isSame, ranked } from './model.js';
 
-const GROUPS = { metric: 'Metrics', param: 'Parameters', tag: 'Tags', code: 'Code and packages', field: 'Run' };
+/** What the jobs got comes before what they did. */
+const GROUPS = {
+  code: 'Code',
+  data: 'Data',
+  variable: 'Variables',
+  option: 'Options',
+  package: 'Packages',
+  param: 'Parameters',
+  metric: 'Metrics',
+  tag: 'Tags',
+  field: 'Run',
+  earlier_result: 'Submitted results of earlier jobs',
+};
 const FIELDS = ['state', 'error', 'duration', 'user', 'node', 'project', 'command', 'note'];
+const groupOf = (column) => (column === 'command' ? 'code' : kindOf(column));
+/** A directory can have thousands of files, and an environment hundreds of packages. */
+const FEW_ROWS = { code: 8, package: 8, earlier_result: 3 };
 /** Number of rows of a group at first. A run can have thousands of metrics. */
 const FIRST_ROWS = 100;
 /** Longer texts are reduced to the part that differs. */
 const TEXT_LENGTH = 80;
 
-/** Values that the rows of the search do not have. */
-async function loadCode(id, signal) {
-  const job = await get(path`/jobs/${id}`, signal);
-  const facts = {
-    commit: job.checkout && job.checkout.commit.slice(0, 7) + (job.checkout.is_dirty ? ', changed' : ''),
-    bundle: job.bundle?.manifest.slice(0, 7),
-    python: mainAttempt(job)?.runtime_info?.python,
-  };
-  const known = [...Object.entries(facts), ...packagesOf(job)].filter(([, text]) => text);
-  return [id, Object.fromEntries(known.map(([name, text]) => [`code:${name}`, text]))];
-}
-
 export function Differences({ shown, jobs, goal, sign, styleOf, labelOf, onRemove, children }) {
+  const hasEqual = Boolean(param('values')) || shown.length === 1;
   const ids = shown.map((job) => job.id);
-  const code = useQuery(ids, async (signal) => new Map(await Promise.all(ids.map((id) => loadCode(id, signal)))));
-  const rows = shown.map((job) => ({ ...job, ...(!code.isStale && code.data?.get(job.id)) }));
+  const inputs = useComparison(ids, hasEqual);
+  const rows = shown.map((job) => ({ ...job, ...inputs.values.get(job.id) }));
   const all = [...new Set([goal, ...rows.flatMap(Object.keys).sort(byName)])].filter(
     (name) => (name.includes(':') && kindOf(name) !== 'summary') || FIELDS.includes(name),
   );
-  const different = all.filter((column) => differs(rows, column));
-  const groups = Map.groupBy(param('values') || rows.length === 1 ? all : different, kindOf);
+  const different = all.filter((column) => inputs.differing.get(column) ?? differs(rows, column));
+  const groups = Map.groupBy(hasEqual ? all : different, groupOf);
   const actions = html`
     ${children}
     <${Segments}
@@ -55,7 +58,8 @@ export function Differences({ shown, jobs, goal, sign, styleOf, labelOf, onRemov
     <${Line} key=${column} sign=${column === goal ? sign : direction(column)} ...${{ column, rows, jobs }} />
   `;
   return html`
-    <${Section} title="Values" note="${different.length} of ${all.length} differ" actions=${actions}>
+    <${Section} title="Values" note=${plural(different.length, 'difference')} actions=${actions}>
+      <${ErrorNotice} error=${inputs.error} />
       <div class="differences">
         <table style=${{ '--jobs': shown.length }}>
           <thead>
@@ -75,7 +79,12 @@ export function Differences({ shown, jobs, goal, sign, styleOf, labelOf, onRemov
                   <tr>
                     <td colspan=${rows.length + 1}><b>${title}</b></td>
                   </tr>
-                  <${SomeLines} columns=${groups.get(kind)} line=${line} width=${rows.length + 1} />
+                  <${SomeLines}
+                    columns=${groups.get(kind)}
+                    first=${FEW_ROWS[kind]}
+                    line=${line}
+                    width=${rows.length + 1}
+                  />
                 </tbody>
               `,
           )}
@@ -85,12 +94,14 @@ export function Differences({ shown, jobs, goal, sign, styleOf, labelOf, onRemov
   `;
 }
 
-function SomeLines({ columns, line, width }) {
-  const [count, setCount] = useState(FIRST_ROWS);
+function SomeLines({ columns, line, width, first = FIRST_ROWS }) {
+  const [count, setCount] = useState(first);
   const more = html`
     <tr>
       <td colspan=${width}>
-        <button class="link" onClick=${() => setCount(2 * count)}>Show more (${columns.length - count} left)</button>
+        <button class="link" onClick=${() => setCount(Math.max(2 * count, FIRST_ROWS))}>
+          Show more (${columns.length - count} left)
+        </button>
       </td>
     </tr>
   `;

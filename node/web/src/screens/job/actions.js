@@ -9,7 +9,7 @@ import { compareHref, go, projectHref } from '../../core/route.js';
 import { Button, Notice } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
-import { act, ask, copy, Menu, openDialog } from '../../ui/overlays.js';
+import { act, ask, copy, Field, Menu, openDialog } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { askToServe } from '../services/deploy.js';
 import { editAndRun } from './edit.js';
@@ -28,6 +28,7 @@ export function Actions({ job }) {
     <${Menu} icon="more" label="More actions" kind="quiet">
       <${Button} icon="copy" onClick=${() => copy(job.submit_command)}>Copy the command<//>
       <${Button} icon="copy" onClick=${() => copy(job.id)}>Copy the id<//>
+      ${mayChange(job) && html`<${Button} icon="edit" onClick=${() => rename(job)}>Rename<//>`}
       ${
         maySubmit() &&
         !job.array &&
@@ -62,6 +63,11 @@ export function Actions({ job }) {
     }
     ${stop && html`<${Button} icon="stopped" kind="danger" disabled=${job.stop_requested} onClick=${stop}>Stop<//>`}
   `;
+}
+
+function rename(job) {
+  const fields = html`<${Field} label="Name" name="name" value=${job.name} required />`;
+  ask({ title: 'Rename the job', fields, confirm: 'Rename', run: ({ name }) => mark(job, { name: name.trim() }) });
 }
 
 function repeatFailed(job) {

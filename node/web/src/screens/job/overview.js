@@ -12,6 +12,7 @@ import { failureOf, FailureText } from '../../ui/failures.js';
 import { mark, tagJobs } from '../../ui/job-actions.js';
 import { act, ask, Command, copy, Field } from '../../ui/overlays.js';
 import { JobLineage } from '../versions/lineage.js';
+import { Origin } from '../versions/origin.js';
 import { joinWords } from './command.js';
 import { shownName, withoutThumbnails } from './image-series.js';
 import { JobImages } from './images.js';
@@ -38,6 +39,7 @@ export function Overview({ job }) {
           ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} />`}
           ${!job.array && html`<${JobImages} job=${job} />`}
           ${!job.array && hasProcess(job) && html`<${Log} job=${job} />`}
+          ${!job.array && html`<${Origin} id=${job.id} />`}
         </div>
         <aside class="sections">
           <${JobCommand} job=${job} />

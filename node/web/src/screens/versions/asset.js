@@ -16,6 +16,7 @@ import { Actions, Aliases } from './actions.js';
 import { Files } from './files.js';
 import { versionGraph } from './lineage-layout.js';
 import { Lineage } from './lineage.js';
+import { Commit, Origin } from './origin.js';
 import { useJobColumns } from './results.js';
 
 const VERSIONS_SHOWN = 8;
@@ -51,6 +52,7 @@ export function Asset({ kind, name }) {
       <div class="sections">
         <${Versions} ...${data} />
         <${Lineage} graph=${versionGraph(data)} />
+        ${data.made_by && html`<${Origin} id=${data.made_by.id} hasFirst />`}
         <${Files} url=${url} version=${version} />
         ${(data.uses > 0 || kind === 'dataset') && html`<${Users} ...${data} />`}
       </div>
@@ -126,11 +128,11 @@ function versionFacts({ version, held_by: holders }) {
   ];
 }
 
-function Maker({ id, command, commit, params, metric_summaries: metrics }) {
+function Maker({ id, command, commit, is_dirty, params, metric_summaries: metrics }) {
   const results = Object.keys(metrics).sort(byImportance);
   const facts = [
     ['Command', command.length > 0 && html`<code>${joinWords(command)}</code>`],
-    ['Commit', commit && html`<a class="link mono" href=${jobHref(id, { tab: 'code' })}>${commit.slice(0, 7)}</a>`],
+    ['Commit', commit && html`<${Commit} ...${{ id, commit, is_dirty }} />`],
     ...Object.entries(params).map(([name, item]) => [name, value(item, 6)]),
     ...results.map((name) => [name, html`<${Statistics} of=${metrics[name]} />`]),
   ];
