@@ -15,7 +15,12 @@ if TYPE_CHECKING:
 _HINTS = "/proc/self/fnode-trace/"
 _EVENTS = frozenset(["os.listdir", "os.scandir", "os.mkdir"])
 # The functions that list a directory for modules, or for the metadata of packages.
-_IMPORTERS = {"_fill_cache": "importlib", "children": "metadata", "safe_listdir": "pkg_resources"}
+_IMPORTERS = {
+    "_fill_cache": "importlib",
+    "children": "metadata",
+    "safe_listdir": "pkg_resources",
+    "_packages_in": "foundations._process.runtime_info",
+}
 _INSTALLED = (sys.prefix + "/lib", sys.base_prefix + "/lib", os.path.dirname(os.path.abspath(__file__)))
 
 _machinery: "Any" = sys.modules["_frozen_importlib_external"]

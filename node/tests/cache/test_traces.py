@@ -15,7 +15,8 @@ from traced_case import TracedCase  # isort: skip
 import tiers
 from lab import until
 
-TRAIN = """import importlib.metadata, os, pathlib, time, model
+TRAIN = """import foundations, importlib.metadata, os, pathlib, time, model
+foundations.log_metric("loss", 1)
 list(importlib.metadata.distributions())
 os.makedirs("out/logs", exist_ok=True)
 pathlib.Path("runs", str(time.time_ns())).mkdir(parents=True, exist_ok=True)
@@ -85,7 +86,9 @@ class Files(TracedCase):
         for order, files, is_hit in [
             ("data train.sh", {}, False),
             ("train.sh data", {"notes.md": "a"}, True),
+            ("data train.sh", {".envrc": "a"}, True),
             ("data train.sh", {"a.cfg": "a"}, False),
+            ("data train.sh", {"GNUmakefile": "all:;"}, False),
             ("data train.sh model", {"model": "old"}, False),
             ("train.sh data model", {"model": "old"}, True),
             ("train.sh model data", {"model": "old"}, False),
@@ -239,12 +242,12 @@ class Processes(TracedCase):
 class VariablesAndSteps(TracedCase):
     @tiers.gate
     def test_a_variable_that_any_source_names_is_passed_or_named(self):
-        root = self.project({"outer.sh": "sh inner.sh", "inner.sh": "echo $LR $MY_TOKEN; printenv NCCL_P2P_DISABLE"})
-        shell = {"MY_TOKEN": "a", "NCCL_P2P_DISABLE": "1", "UNRELATED": "1"}
+        root = self.project({"outer.sh": "sh inner.sh", "inner.sh": "echo $LR $MY_TOKEN; printenv NCCL_P2P_DISABLE; env | grep ^HP_"})
+        shell = {"MY_TOKEN": "a", "NCCL_P2P_DISABLE": "1", "UNRELATED": "1", "HP_DEPTH": "3"}
         for rate in ("0.5", "0.9"):
             self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **shell), "run")
             done = self.run_in(root, "sh", "outer.sh", LR=rate, **shell)
-            self.assertEqual(done.stdout, f"{rate}\n1\n")
+            self.assertEqual(done.stdout, f"{rate}\n1\nHP_DEPTH=3\n")
         self.assertIn("does not get your MY_TOKEN,", done.stderr)
         self.assertEqual(self.forecast(root, "sh", "outer.sh", LR=rate, **{**shell, "UNRELATED": "2"}), "reuse")
 

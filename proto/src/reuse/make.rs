@@ -13,8 +13,8 @@ const VARIABLES: [&str; 5] = ["VPATH", ".SECONDEXPANSION", ".RECIPEPREFIX", ".EX
 /// The endings of the sources and of the targets of make's built-in rules.
 const BUILT_FROM: &str = "o c cc C cpp p f F m r s S mod sh y l ym lm w web tex texinfo texi txinfo def ch";
 const BUILT: &str = "o c f s p r m ln sym dvi info tex out";
-/// The sources of the built-in rules for RCS and SCCS.
-const OF_VERSION_CONTROL: [&str; 4] = ["*,v", "s.*", "RCS", "SCCS"];
+/// The default makefiles, and the sources of the built-in rules for them and for RCS and SCCS.
+const ALWAYS_SOUGHT: [&str; 7] = ["GNUmakefile*", "makefile*", "Makefile*", "*,v", "s.*", "RCS", "SCCS"];
 const DEPTH_MAX: usize = 8;
 const GLOBS_MAX: usize = 1_000;
 
@@ -48,9 +48,10 @@ impl MakeUse {
             return self.listed.iter().map(Observation::listing).chain(products).collect();
         };
         let listing = |dir: &String| {
-            let names = self.examined.iter().filter(|path| parent(path) == dir).map(|path| stem(file_name(path)));
+            let inside = self.examined.iter().filter(|path| !path.is_empty() && parent(path) == dir);
+            let names = inside.map(|path| stem(file_name(path)));
             let mut all: BTreeSet<_> = names.flat_map(|stem| [stem.to_owned(), format!("{stem}.*")]).collect();
-            all.extend(globs.sought.iter().cloned().chain(OF_VERSION_CONTROL.map(str::to_owned)));
+            all.extend(globs.sought.iter().cloned().chain(ALWAYS_SOUGHT.map(str::to_owned)));
             let names = Aspect::Names(all.iter().cloned().collect());
             if all.len() > GLOBS_MAX { Observation::listing(dir) } else { Observation::new(names, dir) }
         };
@@ -114,9 +115,13 @@ fn read(texts: &[String]) -> Option<Globs> {
     }
     for (targets, sources) in rules {
         let targets = expand(targets, &variables, 0);
-        if targets.iter().any(|it| it.starts_with('.') && !it.contains('/') && it.contains(char::is_lowercase)) {
-            // It may be a rule for suffixes.
+        if targets.contains(".SUFFIXES") && expand(sources, &variables, 0).iter().any(|it| !it.starts_with('.')) {
             return None;
+        }
+        // A rule such as `.c.o` makes a file from one with the same stem, and one such as `.sh` any file.
+        for suffixes in targets.iter().filter(|it| it.contains(char::is_lowercase) && !it.contains('/')) {
+            let made = suffixes.strip_prefix('.').map(|rest| rest.rfind('.').map_or("", |at| &rest[at..]));
+            globs.targets.extend(made.map(|ending| format!("*{ending}")));
         }
         if targets.iter().any(|it| it.contains('%')) || sources.contains('%') {
             globs.sought.extend(expand(sources, &variables, 0).iter().map(|it| glob_of(file_name(it))));
@@ -233,6 +238,7 @@ mod tests {
     #[test]
     fn only_names_that_make_could_look_for_count() {
         let names = "data.c notes.md x.csv raw_a.txt common.h";
+        assert_eq!(judge("all:", " all", "GNUmakefile makefile .envrc").0, "GNUmakefile makefile");
         for (makefile, counting) in [
             ("model: data\n\tcp data/*.md model # *\n", "data.c"),
             ("eval: model\n\tpython eval.py\n.PHONY: eval", "data.c"),
@@ -247,7 +253,8 @@ mod tests {
             ("VPATH = src", names),
             ("$(eval a: b)", names),
             ("define A\nendef", names),
-            (".csv.md:\n\tx", names),
+            (".csv.md:\n\tx", "data.c"),
+            (".SUFFIXES: _x", names),
         ] {
             assert_eq!(judge(makefile, "data model", names).0, counting, "{makefile}");
         }
@@ -260,6 +267,7 @@ mod tests {
             ("$(OUT)/model: data train.sh", "a.o out/model train"),
             ("ALL = data\nALL += x\n$(ALL): train.sh", "a.o data train"),
             ("%.h: x", "a.h a.o train"),
+            (".x.h:", "a.h a.o train"),
             ("$(call f,x): y", examined),
         ] {
             assert_eq!(judge(makefile, examined, "").1, products, "{makefile}");

@@ -220,11 +220,12 @@ impl Recorder {
 
     fn note_outside(&mut self, place: &FoundPath, path: &str, zone: Zone, access: FileAccess) {
         let is_new_scratch = zone == Zone::Temporary && place.meta.is_none();
+        let may_be_directory = place.meta.is_none() || place.is_directory();
         let is_input = match access {
             FileAccess::Modify | FileAccess::Append | FileAccess::Overwrite => false,
             FileAccess::Create | FileAccess::MakeDirectory | FileAccess::ReplaceDirectory if is_new_scratch => false,
             FileAccess::List | FileAccess::MoveAway => true,
-            _ => !(self.has(path, Mark::Ensured) || (place.is_directory() && self.zones.is_on_the_way(path))),
+            _ => !(self.has(path, Mark::Ensured) || (may_be_directory && self.zones.is_on_the_way(path))),
         };
         let mark = match access {
             FileAccess::List => Mark::Listed,

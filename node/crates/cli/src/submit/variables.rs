@@ -10,7 +10,7 @@ use proto::Manifest;
 use proto::blob::{os_path, path_text, relative_target};
 use proto::reuse::is_source;
 
-use super::desk::{read, scripts};
+use super::desk::{compares_times, read, scripts};
 use crate::output::say;
 
 /// Variables that describe a machine or a terminal. A name that ends with `_` is a prefix.
@@ -24,6 +24,8 @@ const OF_LIBRARIES: &str = "PYTHONPATH PYTHONHASHSEED OMP_ KMP_ MKL_ OPENBLAS_ N
     TF_ENABLE_ TF_USE_ TF_XLA_ TF_FORCE_ TF_NUM_ TF_CPP_ KERAS_BACKEND MUJOCO_GL PYOPENGL_PLATFORM TOKENIZERS_PARALLELISM \
     DVC_NO_ANALYTICS YOLO_OFFLINE DO_NOT_TRACK HF_HUB_DISABLE_TELEMETRY WANDB_ HYDRA_ MPLBACKEND HF_HUB_OFFLINE \
     HF_DATASETS_OFFLINE TRANSFORMERS_OFFLINE";
+/// The built-in rules of make read these.
+const OF_MAKE: &str = "CC CXX CFLAGS CXXFLAGS CPPFLAGS LDFLAGS LDLIBS MAKEFLAGS";
 /// All colleagues can read the variables of a job, so nothing is passed that might be a credential.
 const PRIVATE: [&str; 9] = ["KEY", "TOKEN", "SECRET", "PASS", "PW", "AUTH", "CRED", "COOKIE", "PIN"];
 /// These name the devices of one machine, and another node may lack them.
@@ -37,6 +39,7 @@ const WITHOUT_ENDING_MAX: usize = 2_000;
 pub(crate) struct ShellVariables {
     dir: PathBuf,
     values: BTreeMap<String, String>,
+    /// By each of the [`spellings`].
     named_by: BTreeMap<String, BTreeSet<String>>,
     /// Without it, the variables are only named, as by `fnode submit`.
     passes: bool,
@@ -52,6 +55,11 @@ fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_').filter(|word| !word.is_empty())
 }
 
+/// A name, and its starts such as `HP_`, by which a program can collect several variables.
+fn spellings(name: &str) -> impl Iterator<Item = &str> {
+    name.match_indices('_').filter(|(at, _)| *at > 1).map(|(at, _)| &name[..=at]).chain([name])
+}
+
 impl ShellVariables {
     pub(crate) fn read(dir: &Path, files: &Manifest, passes: bool) -> Self {
         let all = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -61,7 +69,7 @@ impl ShellVariables {
                 && !is_listed(OF_MACHINE, &name.to_uppercase())
         };
         let values: BTreeMap<String, String> = all.filter(|(name, _)| is_open(name)).collect();
-        let names: HashSet<&[u8]> = values.keys().map(String::as_bytes).collect();
+        let names: HashSet<&[u8]> = values.keys().flat_map(|name| spellings(name)).map(str::as_bytes).collect();
         let mut may_start = [false; 256];
         names.iter().for_each(|name| may_start[usize::from(name[0])] = true);
         let sources = files.files.iter().filter(|file| is_source(file) && !file.path.starts_with(".fnode."));
@@ -91,10 +99,12 @@ impl ShellVariables {
         let chosen = has_choice.then(|| Selection::of(files.clone(), job, &|path| read(&dir.join(path))).ok());
         let chosen = chosen.flatten().map(|selection| selection.files);
         let scripts = scripts(dir, job);
+        let is_build = compares_times(dir, job);
         for (name, value) in &self.values {
-            let mut paths = self.named_by.get(name).into_iter().flatten();
+            let mut paths = spellings(name).filter_map(|word| self.named_by.get(word)).flatten();
             let is_used = paths.any(|path| chosen.as_ref().unwrap_or(files).get(path).is_some())
                 || words(scripts.as_bytes()).any(|word| word == name.as_bytes())
+                || (is_build && is_listed(OF_MAKE, name))
                 || (self.passes && is_listed(OF_LIBRARIES, name));
             if !is_used || job.env.contains_key(name) || job.secrets.contains(name) {
                 continue;
