@@ -69,6 +69,14 @@ class Files(TracedCase):
         self.compare(self.project({"model": "one", "other": "one"}), *command)
         self.assertTrue(self.compare(self.project({"model": "two", "other": "one"}), *command).is_hit)
 
+    def test_a_hit_has_the_directories_that_the_job_ensures(self):
+        for script, then, now in [("mkdir -p out", {"out/old": "a"}, {}), ("mkdir -p out; rmdir out", {}, {"out": "/"})]:
+            self.compare(self.project({"a": "a", **then}), "sh", "-c", script)
+            self.compare(self.project({"a": "a", **now}), "sh", "-c", script)
+        command = ["sh", "-c", "mkdir -p out/a; echo >out/a/new"]
+        self.compare(self.project({"a": "a", "out/a/old": "a"}), *command)
+        self.assertTrue(self.compare(self.project({"a": "a"}), *command).is_hit)
+
     def test_the_interpreter_of_a_script_counts(self):
         root = self.project({"main": "*#!./inner", "inner": "*#!/bin/sh\necho one"})
         self.run_in(root, "./main")
@@ -174,7 +182,7 @@ class Outside(TracedCase):
         ring = ["python3", "-c", "import ctypes; ctypes.CDLL(None).syscall(425, 0, 0)"]
         root = self.project({"a": "one"})
         self.assertIn("because it has used io_uring", self.run_in(root, *ring).stderr)
-        self.hits(root, *ring)
+        self.assertIn("data outside of its directory may have changed", self.hits(root, *ring).stderr)
         self.misses(r"the files \(a\).*io_uring", self.project({"a": "two"}, root), *ring)
         self.run_in(root, *ring, self.data)
         self.misses("no complete trace", root, *ring, self.data)

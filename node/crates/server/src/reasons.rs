@@ -116,7 +116,12 @@ pub(crate) fn add_cache_note(node: &NodeHandle, line: &mut JobLine) -> Result<()
     let text = match (proto::reuse::origin(&job), ReuseStage::of(&job)) {
         (Some((origin, saved_ms)), _) => {
             let trace = node.job(origin)?.filter(|it| !it.marks.deleted).as_ref().and_then(TraceSummary::of);
-            let remarks = trace.map(|it| it.remarks).unwrap_or_default();
+            let is_complete = trace.as_ref().is_some_and(|it| it.doubt.is_none());
+            let mut remarks = trace.map(|it| it.remarks).unwrap_or_default();
+            remarks.extend(
+                (!is_complete)
+                    .then(|| "has no complete trace, so data outside of its directory may have changed".to_owned()),
+            );
             let remarks: String = remarks.iter().map(|remark| format!("; that job {remark}")).collect();
             format!("reuses job {origin}, which saves {}{remarks}", proto::text::length(saved_ms))
         }

@@ -129,6 +129,7 @@ impl Tracer {
     fn on_end(&mut self, tid: Tid) -> io::Result<()> {
         self.threads.remove(&tid);
         if tid == self.main {
+            self.recorder.finish();
             self.listings.finish(&mut self.recorder);
             self.connections.finish(&mut self.recorder);
             let used = clock_gettime(ClockId::ProcessCPUTime);
@@ -367,9 +368,9 @@ impl StoppedCall<'_> {
         match self.tracer.recorder.submitted(&place) {
             _ if self.thread.imported.as_ref().is_some_and(|(directory, _)| *directory == place.path) => {}
             Some(path) if self.thread.program == KnownProgram::Make => {
-                drop(self.tracer.listings.make.listed.insert(path))
+                self.tracer.listings.make.listed.insert(path);
             }
-            Some(path) => drop(self.tracer.listings.whole.entry(path).or_default().insert(self.thread.number)),
+            Some(path) => self.tracer.listings.whole.entry(path).or_default().extend([self.thread.number]),
             None => self.note(place, FileAccess::List),
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs::{File, Metadata};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{BufWriter, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use proto::blob::{os_path, path_text};
 use proto::reuse::observation::{Aspect, Observation};
@@ -72,6 +72,8 @@ pub(crate) struct Recorder {
     hasher: RandomState,
     /// The first state of the paths outside that the job has changed without settling them.
     changed: HashMap<PathBuf, Fingerprint>,
+    /// The ensured directories of the job, and whether each was there before.
+    ensured: Vec<(PathBuf, bool)>,
     has_doubt: bool,
 }
 
@@ -84,6 +86,7 @@ impl Recorder {
             marks: HashMap::new(),
             hasher: RandomState::new(),
             changed: HashMap::new(),
+            ensured: Vec::new(),
             has_doubt: false,
         }
     }
@@ -174,9 +177,29 @@ impl Recorder {
         }
         self.pass(place);
         let (zone, path) = self.zone(place);
-        if !matches!(zone, Zone::System | Zone::Ignored) {
-            self.mark(&path, Mark::Ensured);
+        let is_new = !matches!(zone, Zone::System | Zone::Ignored) && self.mark(&path, Mark::Ensured);
+        if is_new && zone == Zone::Inside && !place.is_settled {
+            self.ensured.push((place.path.clone(), place.meta.is_some()));
         }
+    }
+
+    /// Outputs make an ensured directory only if it is new or has results. Otherwise its first state counts after all.
+    pub(crate) fn finish(&mut self) {
+        for (path, was_there) in std::mem::take(&mut self.ensured) {
+            if !path.is_dir() || (was_there && !self.has_result(&path)) {
+                let relative = self.zones.of(&path_text(&path)).1.to_owned();
+                self.write(&TraceEvent::Inside(Observation::new(Aspect::Kind, relative)));
+            }
+        }
+    }
+
+    fn has_result(&self, directory: &Path) -> bool {
+        let mut entries = directory.read_dir().into_iter().flatten().flatten();
+        entries.any(|entry| {
+            let is_made = self.has(self.zones.of(&path_text(&entry.path())).1, Mark::Settled);
+            let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            entry.file_name() != "__pycache__" && (is_made || (is_directory && self.has_result(&entry.path())))
+        })
     }
 
     /// Call it before the kernel executes the access.
@@ -282,7 +305,9 @@ impl Recorder {
         match zone {
             Zone::System | Zone::Ignored => return,
             _ if place.is_settled => {}
-            _ if !is_partial => drop(self.mark(&path, Mark::Settled)),
+            _ if !is_partial => {
+                self.mark(&path, Mark::Settled);
+            }
             Zone::Inside => {}
             _ if self.changed.len() >= CHANGED_MAX => self.doubt("has changed too many files outside".to_owned()),
             _ => {

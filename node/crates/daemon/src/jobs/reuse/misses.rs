@@ -93,8 +93,8 @@ struct NearResult {
     job: JobId,
     record: JobRecord,
     differences: Vec<FileDifference>,
-    /// The submitted files that it has read.
-    read: Vec<String>,
+    /// The submitted files that it has read, and those such as `.gitkeep`, which show that a directory must exist.
+    needed: Vec<String>,
 }
 
 impl NearResult {
@@ -111,7 +111,10 @@ impl NearResult {
         }
         let read = observations(&lists).filter(|it| it.aspect == Aspect::Content && theirs.contains(&it.path));
         let differences = keys.files.differences(&theirs, observations(&lists));
-        Ok(Self { job, record, differences, read: read.map(|it| it.path).collect() })
+        let kept =
+            keys.files.manifest.files.iter().filter(|it| it.path.contains("/.git") || it.path.ends_with("/.keep"));
+        let needed = read.map(|it| it.path).chain(kept.map(|it| it.path.clone())).collect();
+        Ok(Self { job, record, differences, needed })
     }
 
     async fn describe(&self, jobs: &Jobs) -> String {
@@ -121,11 +124,15 @@ impl NearResult {
         // The highest directory that has results and no inputs, or else the result itself.
         let output_around = |path: &str| {
             let directories = path.match_indices('/').map(|(at, _)| &path[..at]);
-            let has_no_input = |dir: &&str| self.read.iter().all(|read| !is_within(read, dir));
-            directories.filter(has_no_input).chain([path]).find(|it| is_made(it)).map(str::to_owned)
+            let has_no_input = |place: &&str| self.needed.iter().all(|needed| !is_within(needed, place));
+            directories.chain([path]).filter(has_no_input).find(|it| is_made(it)).map(str::to_owned)
         };
         // A real edit says more than an earlier result does.
-        let first = self.differences.iter().take(EXAMINED_MAX).min_by_key(|it| output_around(&it.path).is_some());
+        let first = self
+            .differences
+            .iter()
+            .take(EXAMINED_MAX)
+            .min_by_key(|it| is_made(&it.path) || output_around(&it.path).is_some());
         let Some(FileDifference { kind, path }) = first else { return String::new() };
         let how = match kind {
             DifferenceKind::Content => "",
@@ -137,7 +144,7 @@ impl NearResult {
         let others = self.differences.len() - 1;
         let more = if others > 0 { format!(" (and {others} more)") } else { String::new() };
         let advice =
-            output_around(path).map(|it| format!("; if it need not see its earlier output, use --writes {it}"));
+            output_around(path).map(|it| format!("; if it need not see its earlier output, always use --writes {it}"));
         format!("{path}{more} differs from job {}{how}{}", self.job, advice.unwrap_or_default())
     }
 }
