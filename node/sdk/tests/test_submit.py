@@ -146,7 +146,9 @@ class Submit(Case):
     @unittest.skipUnless(support.PROGRAM, "the program fnode is missing")
     def test_every_option_of_the_program_is_an_argument(self):
         shown = subprocess.run([support.PROGRAM, "submit", "--help"], capture_output=True, text=True).stdout
-        options = set(re.findall(r"^  (?:-\w,|   ) --([\w-]+)", shown, re.MULTILINE)) - {"help", "home", "json", "dry-run"}
+        # These steer the command, and are no options of a job.
+        of_command = {"help", "home", "json", "dry-run", "quiet", "no-cache"}
+        options = set(re.findall(r"^  (?:-\w,|   ) --([\w-]+)", shown, re.MULTILINE)) - of_command
         self.assertGreater(len(options), 35)
         known = {*submit_options.NAMES, *submit_options.AFTER_SUBMISSION, "params"}
         missing = {option.replace("-", "_") for option in options} - known

@@ -94,6 +94,7 @@ class Jobs(CommandCase):
     def test_equal_jobs_run_once_also_if_a_coordinator_is_lost(self):
         first, others = self.twins("x")
         self.lab.kill("b")
+        until(lambda: self.lab.alive("a") == ["a"])
         (self.control / "hold").unlink()
         self.assertEqual([self.ended(self.ada, job)["reused_from"] for job in others], [first] * 3)
         self.assertEqual(self.runs(), [])

@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import socket
+import subprocess
 import tempfile
 import unittest
 import zipfile
@@ -161,6 +162,18 @@ class Outside(TracedCase):
         self.misses("model differs", root, *command)
         counter = ["sh", "-c", 'echo >>"$0/count"; wc -l <"$0/count"', self.data]
         self.assertEqual([self.run_in(root, *counter).stdout for _ in range(2)], ["1\n", "2\n"])
+
+    def test_a_job_that_waits_for_a_file_depends_on_its_last_state(self):
+        root = self.project({"a": "one"})
+        for name, count, is_hit in (("seen", 1, False), ("awaited", 5, True)):
+            script = f'for _ in $(seq {count}); do test -e "$0"; done; echo looked; while [ -e /proc/{{}} ]; do sleep 0.05; done; test -e "$0" && cat "$0"'
+            with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as signaller:
+                command = ["sh", "-c", script.format(signaller.pid), self.data / name]
+                job = self.lab.json("a", "submit", *self.options, "--", *command, cwd=root)["id"]
+                until(lambda: "looked" in self.lab.run("a", "logs", job))  # noqa: B023
+                (self.data / name).write_text("one")
+            self.lab.run("a", "wait", job)
+            self.assertEqual(self.run_in(root, *command).is_hit, is_hit)
 
     def test_caches_in_the_home_cost_no_hit_and_other_files_count(self):
         root = self.project({"a": "one"})

@@ -19,6 +19,7 @@ use crate::cluster::exclusion::Exclusion;
 use crate::handle::NodeHandle;
 use crate::jobs::clients::receive;
 use crate::jobs::results::reported;
+use crate::jobs::reuse::outside;
 use crate::jobs::{environments, live_files};
 use crate::journals::ordering;
 use crate::peer_messages::keeper::{KeeperRequest, KeeperResponse};
@@ -166,9 +167,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Fetching => PeerResponse::Fetching(node.context.blob_link.waiting.list()),
         PeerRequest::Unfit => PeerResponse::Unfit(node.jobs.unfit().await.ok()?),
         PeerRequest::Placement(job) => PeerResponse::Placement(jobs.placement(job, false).await.ok()?),
-        PeerRequest::CheckOutside(check) => {
-            PeerResponse::ChangedOutside(crate::jobs::reuse::outside::check_here(&jobs, check).await?)
-        }
+        PeerRequest::CheckOutside(check) => PeerResponse::ChangedOutside(outside::check_here(&jobs, check).await?),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let tracked = blocking(move || jobs.local_summary(attempt, files)).await;

@@ -27,6 +27,10 @@ pub fn holds(path: &Path, earlier: &Fingerprint) -> bool {
     match earlier {
         Fingerprint::Unknown => false,
         Fingerprint::Listing(_) => listing(path) == *earlier,
+        // Programs search many directories, and pass over both kinds alike.
+        Fingerprint::Absent | Fingerprint::Forbidden => {
+            matches!(fingerprint(path), Fingerprint::Absent | Fingerprint::Forbidden)
+        }
         _ => fingerprint(path) == *earlier,
     }
 }

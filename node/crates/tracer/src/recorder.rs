@@ -3,7 +3,7 @@
 //! Facts are about the state in which the job has found a path. Once the job has replaced a path, it is *settled*, and
 //! nothing that the job learns there later is an input.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, Metadata};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{BufWriter, Write as _};
@@ -21,6 +21,9 @@ use crate::fingerprint::{fingerprint, listing, of_metadata};
 /// A longer trace stops recording, and its job goes on.
 const PATHS_MAX: usize = 5_000_000;
 const CHANGED_MAX: usize = 200_000;
+const PROBED_MAX: usize = 10_000;
+/// After this many equal answers about a path, a job is taken to wait for it.
+const WAITING_PROBES: u64 = 3;
 
 /// What is known about a path. Most are facts that have been written.
 #[derive(Clone, Copy)]
@@ -72,6 +75,8 @@ pub(crate) struct Recorder {
     hasher: RandomState,
     /// The first state of the paths outside that the job has changed without settling them.
     changed: HashMap<PathBuf, Fingerprint>,
+    /// The paths outside that the job has only looked at, and how often it has got that answer.
+    probed: BTreeMap<String, (Fingerprint, u64)>,
     /// The ensured directories of the job, and whether each was there before.
     ensured: Vec<(PathBuf, bool)>,
     has_doubt: bool,
@@ -86,6 +91,7 @@ impl Recorder {
             marks: HashMap::new(),
             hasher: RandomState::new(),
             changed: HashMap::new(),
+            probed: BTreeMap::new(),
             ensured: Vec::new(),
             has_doubt: false,
         }
@@ -183,8 +189,10 @@ impl Recorder {
         }
     }
 
-    /// Outputs make an ensured directory only if it is new or has results. Otherwise its first state counts after all.
+    /// Writes the facts that were held back. Outputs make an ensured directory only if it is new or has results.
+    /// Otherwise its first state counts after all.
     pub(crate) fn finish(&mut self) {
+        self.write_probed();
         for (path, was_there) in std::mem::take(&mut self.ensured) {
             if !path.is_dir() || (was_there && !self.has_result(&path)) {
                 let relative = self.zones.of(&path_text(&path)).1.to_owned();
@@ -256,6 +264,15 @@ impl Recorder {
             FileAccess::Read if place.meta.as_ref().is_some_and(|meta| !meta.is_file()) => Mark::Content,
             _ => Mark::Kind,
         };
+        if is_input
+            && matches!(access, FileAccess::Exists | FileAccess::Examine)
+            && !self.changed.contains_key(&place.path)
+        {
+            return self.probe(place, path);
+        }
+        if let Some((fingerprint, _)) = self.probed.remove(path) {
+            self.write(&TraceEvent::Outside(OutsideFact { path: path.to_owned(), fingerprint }));
+        }
         if !is_input || !self.mark(path, mark) {
             return;
         }
@@ -269,6 +286,29 @@ impl Recorder {
             (None, _, now) => now,
         };
         self.write(&TraceEvent::Outside(OutsideFact { path: path.to_owned(), fingerprint }));
+    }
+
+    /// A job that waits for a path to appear or to go depends only on its last state, so these facts are written late.
+    fn probe(&mut self, place: &FoundPath, path: &str) {
+        if let Some((known, count)) = self.probed.get_mut(path) {
+            let now = place.fingerprint();
+            if now == *known {
+                *count += 1;
+            } else if *count >= WAITING_PROBES && (now == Fingerprint::Absent || *known == Fingerprint::Absent) {
+                (*known, *count) = (now, 1);
+            }
+        } else if self.mark(path, Mark::Kind) {
+            if self.probed.len() >= PROBED_MAX {
+                self.write_probed();
+            }
+            self.probed.insert(path.to_owned(), (place.fingerprint(), 1));
+        }
+    }
+
+    fn write_probed(&mut self) {
+        for (path, (fingerprint, _)) in std::mem::take(&mut self.probed) {
+            self.write(&TraceEvent::Outside(OutsideFact { path, fingerprint }));
+        }
     }
 
     /// Whether [`Self::on_success`] must follow this access.

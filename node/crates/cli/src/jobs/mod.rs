@@ -276,15 +276,16 @@ fn parent_text(line: &JobLine) -> String {
     }
 }
 
+fn pairs(map: &std::collections::BTreeMap<String, String>) -> String {
+    let texts = map.iter().map(|(key, value)| match value.as_str() {
+        "" => key.clone(),
+        text => format!("{key}={}", cut(text, VALUE_MAX)),
+    });
+    screen::first(texts)
+}
+
 fn job_text(job: &JobDetails, link: String) -> String {
     let line = &job.line;
-    let pairs = |map: &std::collections::BTreeMap<String, String>| {
-        let texts = map.iter().map(|(key, value)| match value.as_str() {
-            "" => key.clone(),
-            text => format!("{key}={}", cut(text, VALUE_MAX)),
-        });
-        screen::first(texts)
-    };
     let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
     let after = job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger)));
     let count = |count: u32| if count == 0 { String::new() } else { count.to_string() };

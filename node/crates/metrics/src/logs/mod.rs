@@ -445,6 +445,8 @@ mod tests {
     fn golden_position() {
         let position = super::LogPosition { source: 2, offset: 70, ..Default::default() };
         check("metrics.LogPosition", &sections(&[position], |it| serde_json::to_vec(it).unwrap()));
+        let given: super::GivenPart = serde_json::from_str(r#"{"len":70,"last_step":3}"#).unwrap();
+        check("metrics.GivenPart", &sections(&[given], |it| serde_json::to_vec(it).unwrap()));
         let json = super::json::JsonPosition::default();
         check("metrics.JsonPosition", &sections(&[json], |it| serde_json::to_vec(it).unwrap()));
     }

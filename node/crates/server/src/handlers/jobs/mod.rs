@@ -420,8 +420,7 @@ async fn details(
         details.line.node = details.line.node.or(explanation.worker.map(|node| names.of(node)));
     }
     add_reasons(node, std::slice::from_mut(&mut details.line), &view, &names).await?;
-    crate::reasons::add_cache_note(node, &mut details.line)?;
-    Ok(details)
+    Ok(crate::reasons::add_cache_note(node, &mut details.line).map(|()| details)?)
 }
 
 pub(crate) async fn wait(
