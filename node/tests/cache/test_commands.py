@@ -149,7 +149,7 @@ class Jobs(CommandCase):
     def test_a_job_runs_if_the_outputs_are_gone(self):
         # A smaller output would share a pack with the code.
         for who in (self.ada, self.bob):
-            who.write("p/work.py", WORK.format(control=str(self.control)).replace("digest[:16])", "digest * 1000)"))
+            who.write("p/work.py", WORK.format(control=str(self.control)).replace("digest[:16])", "digest * 20_000)"))
         first = self.done(self.ada)["id"]
         expected = self.results(self.bob, first)
         until(lambda: len(self.ada.json("job", "show", first)["held_by"]) == 2)
