@@ -45,7 +45,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
         calls = bench.size(100_000, 1_000)
         traced, plain = both(bench, lab, CALLS, calls, rounds=3)
         yield Figure("time that tracing adds to a call about a path", f"{number((traced - plain) / calls * 1e6)} µs")
-        traced, plain = both(bench, lab, TRAINING, bench.size(10_000, 2), rounds=1)
+        traced, plain = both(bench, lab, TRAINING, bench.size(3_000, 2), rounds=1)
         yield compare("a traced training in Python with its data in memory", traced, "without the cache", plain)
         yield search(bench, lab)
     with bench.lab(1) as lab:
