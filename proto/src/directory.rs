@@ -81,6 +81,10 @@ pub enum FetchAction {
     Displace,
     /// The result of a later job has the place, and stays.
     Superseded,
+    /// The job has written the bytes that it got, maybe by a mere `touch`. The result of an earlier job stays.
+    Yield,
+    /// A later job has written the bytes that this one got, maybe by a mere `touch`. This job's result takes the place.
+    Prevail,
 }
 
 impl LocalEntry {
@@ -121,6 +125,20 @@ impl LocalEntry {
             _ if self.equals(given) => FetchAction::Replace,
             (Self::Present { is_older_than_job: true, .. }, None) => FetchAction::Displace,
             _ => FetchAction::PutBeside,
+        }
+    }
+
+    /// Like [`Self::action`], for jobs that have overlapped. Nothing shows whether a job has computed the bytes that it
+    /// got again, or has only touched or restored them. So such a file follows the files that the job has changed: it only
+    /// competes with another job's version if both jobs have changed some other file, which makes them `rivals`.
+    #[must_use]
+    pub fn action_beside_job(&self, given: &FileKind, made: &FileKind, are_rivals: bool) -> FetchAction {
+        let is_unchanged = has_same_content(given, made);
+        match (self.action(Some(given), made), self.writer()) {
+            (FetchAction::Replace, Some(EntryWriter::EarlierJob)) if is_unchanged && !are_rivals => FetchAction::Yield,
+            (FetchAction::Superseded, _) if self.equals(Some(given)) && !are_rivals => FetchAction::Prevail,
+            (FetchAction::Skip, None) if are_rivals => FetchAction::Replace,
+            (action, _) => action,
         }
     }
 }
@@ -172,6 +190,23 @@ mod tests {
         // A job that writes the bytes which it got has a result, too.
         assert_eq!(local(EntryWriter::EarlierJob).action(Some(&given), &given), FetchAction::Replace);
         assert_eq!(local(EntryWriter::LaterJob).action(Some(&fetched), &made), FetchAction::Superseded);
+    }
+
+    #[test]
+    fn unchanged_bytes_only_compete_between_rivals() {
+        use FetchAction::{Prevail, Replace, Skip, Superseded, Yield};
+        let [given, new] = ["given", "new"].map(|it| FileKind::Link(it.to_owned()));
+        let local = |kind: &FileKind, writer| LocalEntry::Present {
+            kind: Some(kind.clone()),
+            is_older_than_job: false,
+            writer,
+        };
+        let actions =
+            |local: LocalEntry, made| [false, true].map(|rivals| local.action_beside_job(&given, made, rivals));
+        assert_eq!(actions(local(&new, EntryWriter::EarlierJob), &given), [Yield, Replace]);
+        assert_eq!(actions(local(&given, EntryWriter::LaterJob), &new), [Prevail, Superseded]);
+        assert_eq!(actions(local(&new, EntryWriter::User), &given), [Skip, Skip]);
+        assert_eq!(actions(LocalEntry::Absent, &given), [Skip, Replace]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 colleague. HERE_SEEDS sets the number of days.
 """
 
+import itertools
 import os
 import random
 import shutil
@@ -91,7 +92,7 @@ class Overlaps:
             return folders, sorted((root / "table.csv").read_text().splitlines()), (root / "rate").read_text()
 
         self.assertEqual(results(self.project), results(hand))
-        # Nobody knows what another person has fetched, so that is kept like an edit.
+        # Only these days have edits of a result, which then gets second versions.
         others = {it for it in os.listdir(self.project) if not (has_colleague and it.startswith("metrics."))}
         self.assertEqual(others, set(os.listdir(hand)))
         if not has_colleague:
@@ -134,6 +135,41 @@ class Overlaps:
             for finish in runs[::order]:
                 finish()
             self.assertEqual({it.name: it.read_text() for it in self.project.iterdir()}, {"config": "base\n", "model": f"{order}\n", "table": "head\nrow\n"})
+
+    def test_a_file_that_a_job_only_touches_or_restores_replaces_no_new_result(self):
+        scripts = "touch model; cat model > report", "cp model keep; echo tmp > model; mv keep model; echo old > report"
+        for script, order in itertools.product(scripts, (1, -1)):
+            self.setUp()
+            self.write({"model": "old\n", "config": "old\n"})
+            runs = [self.start("WAIT; echo new | tee model > config"), self.start(f"WAIT; {script}")]
+            messages = [finish() for finish in runs[::order]]
+            self.assertEqual({it.name: it.read_text() for it in self.project.iterdir()}, {"model": "new\n", "config": "new\n", "report": "old\n"})
+            self.assertIn("has left model with the bytes that it got", messages[1])
+
+    def test_what_stays_of_a_replaced_run_is_named(self):
+        script = "WAIT; echo {0} > config; echo {0} > {0}.ckpt"
+        first, second = (self.start(script.format(name)) for name in "ab")
+        first()
+        self.assertIn("a.ckpt here is still from that job", second())
+        first, second = (self.start(script.format(name)) for name in "cd")
+        second()
+        self.assertIn("its result stays, beside c.ckpt of this job", first())
+
+    def test_checkpoints_that_each_job_counts_from_the_start_are_of_one_job(self):
+        script = "WAIT; for epoch in $(seq {1}); do echo {0} > epoch_$epoch.pt; done"
+        self.start(script.format("first", 2))()
+        for finish in [self.start(script.format(*it)) for it in (("a", 3), ("b", 4))]:
+            finish()
+        self.assertEqual([it.read_text() for it in self.project.iterdir()], ["b\n"] * 4)
+
+    def test_a_directory_whose_checkpoints_each_job_removes_has_those_of_one(self):
+        self.write({"out/NOTES": "mine"})
+        script = "WAIT; rm -f out/*.ckpt; echo {0} > out/{0}.ckpt; echo {0} > out/config"
+        self.start(script.format("first"))()
+        for finish in [self.start(script.format(name)) for name in "ab"]:
+            finish()
+        folders = [{it.name: it.read_text() for it in folder.iterdir()} for folder in sorted(self.project.iterdir())]
+        self.assertEqual(folders, [{"NOTES": "mine", "a.ckpt": "a\n", "config": "a\n"}, {"b.ckpt": "b\n", "config": "b\n"}])
 
     def test_rows_that_begin_like_those_of_another_job_are_added(self):
         self.write({"table": "head\n"})
@@ -214,6 +250,26 @@ class Overlaps:
 
 
 class WithNode(Overlaps, desk_case.DeskCase):
+    def test_what_a_colleague_has_fetched_is_a_result_until_it_is_edited(self):
+        self.write({"config": "base\n"})
+        try:
+            os.setxattr(self.project / "config", "user.test", b"")
+        except OSError:
+            self.skipTest("the disk has no extended attributes")
+        bob = {"XDG_CACHE_HOME": str(self.project.with_suffix(".bob")), "FNODE_USER": "bob"}
+        script = "WAIT; echo {} > config; echo {} > model"
+        for order in 1, -1:
+            self.write({"config": "base\n"})
+            for finish in [self.start(script.format("base", f"ada{order}")), self.start(script.format("bob", order), **bob)][::order]:
+                finish()
+            self.assertEqual({it.name: it.read_text() for it in self.project.iterdir()}, {"config": "bob\n", "model": f"{order}\n"})
+        mine, other = self.start("WAIT; echo ada > model"), self.start("WAIT; echo bob > model", **bob)
+        mine()
+        with open(self.project / "model", "r+") as file:
+            file.write("eve")
+        other()
+        self.assertEqual([it.read_text() for it in sorted(self.project.glob("model*"))], ["eve\n", "bob\n"])
+
     def test_a_pipeline_replaces_its_own_results_and_can_stop_at_a_step(self):
         steps = "steps:\n  a: {command: cp in a, writes: a}\n  b: {command: cp a b, writes: b}\n  c: {command: cp b c, writes: c}"
         for text in "12":

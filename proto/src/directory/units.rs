@@ -60,11 +60,13 @@ pub fn units<'a>(given: &Manifest, made: &'a Manifest) -> Vec<Unit<'a>> {
     units
 }
 
-/// The directories that a job has emptied, as with `rm -rf out`: it has removed some of their files, and written all others.
+/// The directories that a job has cleared. Either it has removed a file right in them, as with `rm out/*.ckpt`, or it has
+/// removed some files below them and written all others, as with `rm -rf out`.
 fn renewed<'a>(given: &Manifest, made: &'a Manifest) -> BTreeSet<&'a str> {
     let removed: BTreeSet<&str> = made.removed.iter().map(String::as_str).collect();
     let mut dirs: BTreeSet<&str> = made.removed.iter().flat_map(|path| ancestors(path)).collect();
     dirs.retain(|dir| given.below(dir).iter().all(|it| removed.contains(&*it.path) || made.get(&it.path).is_some()));
+    dirs.extend(made.removed.iter().filter_map(|path| ancestors(path).last()));
     dirs
 }
 
@@ -104,9 +106,10 @@ fn has_time(dir: &str) -> bool {
     [&[2, 2, 2][..], &[8, 6], &[14]].iter().any(|time| lengths.windows(time.len()).any(|part| part == *time))
 }
 
-/// Whether a new file has the number after that of a submitted one, as `best-v1.ckpt` after `best.ckpt`.
+/// Whether a new file has the number after that of a submitted one, as `best-v1.ckpt` after `best.ckpt`. A job that has
+/// also written that one counts from the start, as it does with `epoch_2.pt` and `epoch_3.pt`.
 #[must_use]
-pub fn is_next_file(given: &Manifest, path: &str) -> bool {
+pub fn is_next_file(given: &Manifest, made: &Manifest, path: &str) -> bool {
     let start = path.rfind('/').map_or(0, |at| at + 1);
     let (name, ending) = path.split_at(path[start..].find('.').map_or(path.len(), |at| start + at));
     let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
@@ -115,7 +118,8 @@ pub fn is_next_file(given: &Manifest, path: &str) -> bool {
     let width = if digits.starts_with('0') { digits.len() } else { 1 };
     let is_given = |name: &str| given.get(&format!("{name}{ending}")).is_some();
     let first = stem.strip_suffix("-v").or_else(|| stem.strip_suffix(['-', '_'])).unwrap_or(stem);
-    !is_given(name) && (is_given(&format!("{stem}{before:0width$}")) || (before == 0 && is_given(first)))
+    let is_left = |name: &str| is_given(name) && made.get(&format!("{name}{ending}")).is_none();
+    !is_given(name) && (is_left(&format!("{stem}{before:0width$}")) || (before == 0 && is_left(first)))
 }
 
 #[cfg(test)]
@@ -124,11 +128,15 @@ mod tests {
     use crate::ManifestFile;
     use crate::blob::FileKind;
 
+    /// A path with `-` before it is removed.
+    fn manifest(paths: &str) -> Manifest {
+        let file = |path: &str| ManifestFile { path: path.to_owned(), kind: FileKind::EmptyDirectory };
+        let files = paths.split_whitespace().filter(|path| !path.starts_with('-')).map(file).collect();
+        let removed = paths.split_whitespace().filter_map(|path| path.strip_prefix('-')).map(str::to_owned).collect();
+        Manifest { files, removed }
+    }
+
     fn found(given: &str, made: &str) -> Vec<String> {
-        let manifest = |paths: &str| {
-            let file = |path: &str| ManifestFile { path: path.to_owned(), kind: FileKind::EmptyDirectory };
-            Manifest { files: paths.split_whitespace().map(file).collect(), removed: Vec::new() }
-        };
         let made = manifest(made);
         let text = |unit: &Unit<'_>| format!("{}{}", unit.path, "#".repeat(unit.numbered.len()));
         units(&manifest(given), &made).iter().map(text).collect()
@@ -140,6 +148,13 @@ mod tests {
         assert_eq!(found("logs/version_6/a", "logs/version_7/ckpt/last"), ["logs/version_7#"]);
         assert_eq!(found("", "outputs/2026-01-01/10-00-01/log"), ["outputs/2026-01-01/10-00-01#"]);
         assert_eq!(found("src/a", "model out/a/x out/b/x src/b"), ["out"]);
+        assert_eq!(found("all/other all/out/NOTES all/out/old", "all/out/new -all/out/old"), ["all/out"]);
+    }
+
+    #[test]
+    fn a_file_in_a_series_of_its_job_is_not_the_next_free_one() {
+        assert!(is_next_file(&manifest("best.pt"), &manifest("best-v1.pt"), "best-v1.pt"));
+        assert!(!is_next_file(&manifest("epoch_2.pt"), &manifest("epoch_2.pt epoch_3.pt"), "epoch_3.pt"));
     }
 
     #[test]

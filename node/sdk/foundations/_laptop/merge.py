@@ -77,7 +77,12 @@ class Merge:
         self._job, self._tags = job["id"], {self._tag}
         self._record: dict[str, FetchedFile] = {}
         self._superseded: list[str] = []
-        self._overtaken: list[str] = []
+        self._overtaken: dict[str, str] = {}
+        # As in `merge/overlaps.rs`.
+        self._rivals: set[str] = set()
+        self._yielded: list[str] = []
+        self._prevailed: list[str] = []
+        self._made: dict[str, str] = {}
         # At the end of a run, what a later job has written gets no second version.
         self.is_requested = True
         options = job.get("options", []) if job["state"] == "completed" else []
@@ -105,13 +110,16 @@ class Merge:
     def apply(self, files: Sequence[tuple[str, dict[str, Any], str]], removed: Sequence[str]) -> None:
         """Each of the `files` has its path, its entry in the list of outputs, and its downloaded copy."""
         kept = {it for path, file, _ in files for it in _ancestors(path + "/" * (file["kind"] == "empty_directory"))}
+        changed = [path for path, file, new in files if self._is_changed(path, file) and not self._is_appended(new, path)]
+        others = (path for path in [*changed, *map(listing.from_manifest, removed)] if self._writer(path) in (EARLIER_JOB, LATER_JOB))
+        self._rivals = {self._record[path].job for path in others if not self._is_as_given(path)}
         for path in map(listing.from_manifest, removed):
             if path in self._given and not is_in_repository(path) and not self._obstacle(path):
                 self._remove(path)
                 with contextlib.suppress(OSError):
                     for above in itertools.takewhile(lambda it: it not in kept, reversed(_ancestors(path))):
                         os.rmdir(self._place(above))
-        made = {path: new for path, _, new in files}
+        made = self._made = {path: new for path, _, new in files}
         detours = self.detours(made, is_whole=True, removed=removed)
         for path in (it for it in self._declared if it in kept or it in made):
             if LATER_JOB in map(self._writer, [path, *self._recorded_in(path)]):
@@ -130,16 +138,39 @@ class Merge:
         known = {*kept, *given, *(it[0] for it in files)}
         for wanted in sorted(known.intersection(modes), reverse=True):
             path = _redirected(wanted, detours)
-            if path and path not in self.conflicts + self._superseded and not (is_in_repository(path) or self._obstacle(path)):
+            if path and path not in self.conflicts + self._superseded + self._yielded and not (is_in_repository(path) or self._obstacle(path)):
                 with contextlib.suppress(OSError):
                     if not stat.S_ISLNK(old := os.lstat(self._place(path)).st_mode):
                         os.chmod(self._place(path), modes[wanted] & 0o777 | (old & stat.S_ISGID) * stat.S_ISDIR(old))
         _durable.sync_names(self.root, filter(None, (_redirected(path, detours) for path in made if detours)))
+        self._name_overlaps()
+
+    def _name_overlaps(self) -> None:
+        get = f"for this job's, use: fnode job get {self._job}"
         if self._superseded:
-            which = _listed(self._superseded)
-            self._say(f"a later job has written {which}, and its result stays; for this job's, use: fnode job get {self._job}")
-        if self._overtaken:
-            self._say(f"an earlier job has also written {_listed(self._overtaken)}; its result is replaced here, but stays with that job")
+            own = self._neighbours(self._superseded, {self._tag})
+            self._say(f"a later job has written {_listed(self._superseded)}, and its result stays{own and f', beside {own} of this job'}; {get}")
+        if overtaken := list(self._overtaken):
+            left = self._neighbours(overtaken, set(self._overtaken.values()))
+            left = left and f"; {left} here is still from that job"
+            self._say(f"an earlier job has also written {_listed(overtaken)}; its result is replaced here, but stays with that job{left}")
+        if self._yielded:
+            self._say(f"the job has left {_listed(self._yielded)} with the bytes that it got, so the new result of another job stays; {get}")
+        if self._prevailed:
+            self._say(f"a later job has left {_listed(self._prevailed)} with the bytes that it got, so this job's result is here")
+
+    def _neighbours(self, paths: list[str], jobs: set[str]) -> str:
+        """Names the new results of some jobs in the directories of `paths`."""
+        directories = {path.rpartition("/")[0] for path in paths}
+        near = (path for path, it in self._record.items() if it.job in jobs and it.base is not None and path.rpartition("/")[0] in directories)
+        found = sorted(path for path in near if os.path.lexists(self._place(path)) and not self._is_as_given(path))
+        return _listed(found) if found else ""
+
+    def _is_changed(self, path: str, file: dict[str, Any]) -> bool:
+        return any(self._given.get(path, {}).get(key) != file.get(key) for key in ("kind", "content", "target"))
+
+    def _is_appended(self, place: str, path: str) -> bool:
+        return self._given.get(path, {}).get("kind") == "file" and self._extends(place, path)
 
     def detours(self, made: dict[str, str], is_whole: bool, removed: Sequence[str] = ()) -> dict[str, str]:
         """The other names of the units that go beside their places. `made` has the downloaded copy of each path."""
@@ -223,7 +254,7 @@ class Merge:
     def _append(self, path: str, new: str, writer: str) -> bool:
         """Adds what the job has appended to a file that has grown here, too. Returns whether that rule applies."""
         place, known = self._place(path), self._record.get(path, FetchedFile())
-        if not writer or self._given.get(path, {}).get("kind") != "file" or not self._extends(new, path):
+        if not writer or not self._is_appended(new, path):
             return False
         start, is_edited = self._given[path]["size_bytes"], writer == USER
         is_repeated = _are_equal(new, place) and (is_edited or known.order[:1] == self._order[:1])
@@ -266,7 +297,7 @@ class Merge:
         if self._append(path, new, writer):
             return True
         differs = writer and not _are_equal(new, place)
-        is_unchanged = all(self._given.get(path, {}).get(key) == file.get(key) for key in ("kind", "content", "target"))
+        is_unchanged = not self._is_changed(path, file)
         is_edited = path in self._given and (writer == USER or is_unchanged) and not self._is_as_given(path)
         if self._obstacle(path) or (is_edited and differs):
             self._put_beside(path, new)
@@ -341,17 +372,19 @@ class Merge:
 
     def _put(self, path: str, file: dict[str, Any], new: str) -> None:
         place, given, writer = self._place(path), self._given.get(path, {}), self._writer(path)
-        is_changed = any(given.get(key) != file.get(key) for key in ("kind", "content", "target"))
+        is_changed = self._is_changed(path, file)
         if self._obstacle(path):
             self._put_beside(path, new)
         elif (_is_directory(new) and _is_directory(place)) or self._append(path, new, writer):
             pass
-        elif writer in (EARLIER_JOB, LATER_JOB) and overlaps.is_next_file(self._given, path) and not _are_equal(new, place):
+        elif writer in (EARLIER_JOB, LATER_JOB) and overlaps.is_next_file(self._given, self._made, path) and not _are_equal(new, place):
             self._put_beside(path, new)
         elif (is_equal := _are_equal(new, place)) or self._may_replace(path, new, writer, is_changed):
+            if writer == LATER_JOB and not (is_equal or self._is_appended(new, path)):
+                self._prevailed.append(path)
             if file["kind"] == "file" and _is_file(place):
                 if writer == EARLIER_JOB and not (is_equal or self._is_as_given(path) or self._is_old_file(path)):
-                    self._overtaken.append(path)
+                    self._overtaken[path] = self._record[path].job
                 mode = os.stat(place).st_mode & 0o777
                 changed = mode | (mode & 0o444) >> 2 if file["executable"] else mode & ~0o111
                 os.chmod(new, mode if given.get("executable") == file["executable"] else changed)
@@ -364,15 +397,22 @@ class Merge:
             self._displace(path, "was not sent, and the job has written its own")
             self._move_in(new, path)
             self._remember(path, writer)
-        elif is_changed:
+        elif is_changed or (self.is_requested and self._yields(path, writer)):
             self._put_beside(path, new)
+        elif self._yields(path, writer):
+            self._yielded.append(path)
+
+    def _yields(self, path: str, writer: str) -> bool:
+        return writer == EARLIER_JOB and not self._is_appended(self._place(path), path)
 
     def _may_replace(self, path: str, new: str, writer: str, is_changed: bool) -> bool:
-        """A job which has written the bytes that it got takes nobody's added rows."""
-        is_file = self._given.get(path, {}).get("kind") == "file"
+        """The bytes that a job got take nobody's added rows, and only compete with the version of a rival."""
+        is_of_rival = path in self._record and self._record[path].job in self._rivals
         if writer in (SAME_JOB, EARLIER_JOB):
-            return is_changed or not (is_file and self._extends(self._place(path), path))
-        return self._is_as_given(path) and (writer != LATER_JOB or (is_file and self._extends(new, path)))
+            return is_changed or ((is_of_rival or writer == SAME_JOB) and not self._is_appended(self._place(path), path))
+        if not (writer or is_changed):
+            return bool(self._rivals)
+        return self._is_as_given(path) and (writer != LATER_JOB or not is_of_rival or self._is_appended(new, path))
 
     def _is_old_file(self, path: str) -> bool:
         """Whether it is from before the job, and no submitted file whose name differs only in case."""

@@ -21,6 +21,7 @@ def units(given: Iterable[str], made: Iterable[str], removed: Iterable[str]) -> 
     old = {it for path in sent for it in ancestors(path + "/")}
     untouched = {it for path in sent.difference(gone, paths) for it in ancestors(path)}
     renewed = {it for path in gone for it in ancestors(path)} - untouched
+    renewed.update(it for path in gone for it in ancestors(path)[-1:])
     children = collections.defaultdict(set)
     for path in paths:
         chain = ancestors(path + "/")
@@ -52,14 +53,15 @@ def _has_time(directory: str) -> bool:
     return bool(re.search(r"(?a)(?<!\d)(\d\d\D\d\d\D\d\d|\d{8}\D?\d{6})(?!\d)", directory.rpartition("/")[2]))
 
 
-def is_next_file(given: Container[str], path: str) -> bool:
-    """Whether a new file has the number after that of a submitted one, as ``best-v1.ckpt`` after ``best.ckpt``."""
+def is_next_file(given: Container[str], made: Container[str], path: str) -> bool:
+    """Whether a new file has the number after that of a submitted one that the job has left alone, as ``best-v1.ckpt`` after ``best.ckpt``."""
     parts = re.fullmatch(r"(?s)((?:.*/)?[^/.]*?)([0-9]+)(\.[^/]*|)", path)
     if not parts or path in given:
         return False
     stem, before, ending = parts[1], int(parts[2]) - 1, parts[3]
     width = len(parts[2]) if parts[2].startswith("0") else 1
-    return f"{stem}{before:0{width}}{ending}" in given or (before == 0 and re.sub("(-v|[-_])$", "", stem) + ending in given)
+    earlier = [f"{stem}{before:0{width}}{ending}", *[re.sub("(-v|[-_])$", "", stem) + ending] * (before == 0)]
+    return any(it in given and it not in made for it in earlier)
 
 
 def shows_appending(path: str, size: int, last: bytes) -> bool:

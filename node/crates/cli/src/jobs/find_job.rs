@@ -71,7 +71,9 @@ async fn newest(client: &mut Client) -> Result<String, CliError> {
         crate::output::say(&format!("fnode: job {id} is your newest from this directory"));
         return Ok(id);
     }
-    crate::output::say(&format!("fnode: job {} is your newest in project {}", job.id, job.project));
+    let other = directories::of_job(&job.id).filter(|dir| !here.starts_with(dir));
+    let other = other.map(|dir| format!(", but was submitted from {}", dir.display())).unwrap_or_default();
+    crate::output::say(&format!("fnode: job {} is your newest in project {}{other}", job.id, job.project));
     Ok(job.id)
 }
 

@@ -2,7 +2,9 @@
 //! `proto::directory` has the rule for each path. `_laptop/merge.py` does the same on machines without a node.
 
 mod appends;
+mod marks;
 mod named;
+mod overlaps;
 mod record;
 mod units;
 
@@ -25,6 +27,7 @@ use crate::error::CliError;
 use crate::output::mover::{Mover, inherit_owners};
 use crate::output::place::{Aside, is_directory, make_room};
 use crate::output::{clean, say};
+use overlaps::Overlaps;
 pub(crate) use record::fetched_from;
 use record::{FetchRecord, JobOrder};
 
@@ -50,10 +53,7 @@ pub(crate) struct Merge {
     mover: Mover,
     /// The names under which files are downloaded that differ from another one only in case.
     twins: BTreeMap<String, String>,
-    /// The files that keep the result of a later job.
-    superseded: Vec<String>,
-    /// The files whose earlier results have arrived while this job ran, and are replaced.
-    overtaken: Vec<String>,
+    overlaps: Overlaps,
     /// The end of the job's id, for the names of second versions.
     tag: String,
     /// The tags of the jobs that this one continues.
@@ -116,8 +116,7 @@ impl Merge {
             record: FetchRecord::default(),
             mover: Mover::default(),
             twins: BTreeMap::new(),
-            superseded: Vec::new(),
-            overtaken: Vec::new(),
+            overlaps: Overlaps::default(),
             tag: tag_of(&job.line.id),
             resumed: Vec::new(),
             now: SystemTime::now(),
@@ -284,7 +283,8 @@ impl Merge {
         let made = manifest_of(outputs);
         made.check().map_err(|error| CliError::Wrong(format!("the outputs of the job are invalid: {error}")))?;
         aside.make_durable(&self.root)?;
-        self.record = FetchRecord::lock(&self.root);
+        self.begin_turn(&made);
+        self.find_rivals(&made, &aside.files());
         self.mover = Mover::out_of(&aside);
         let modes =
             fs::read_to_string(aside.files().join(MODES_FILE)).ok().and_then(|text| serde_json::from_str(&text).ok());
@@ -314,8 +314,8 @@ impl Merge {
         for ManifestFile { path, kind } in made.files.iter().filter(|file| !is_own(&file.path)) {
             let new = aside.files().join(os_path(self.twins.get(path).unwrap_or(path)));
             let put = match detours.path_of(path) {
-                Some(other) if other == *path => self.put(path, kind, &new),
-                Some(other) => self.put_in_unit(path, &other, kind, &new),
+                Some(other) if other == *path => self.put(path, kind, &new, &made),
+                Some(other) => self.put_in_unit(path, &other, kind, &new, &made),
                 None => Ok(()),
             };
             if let Err(error) = put
@@ -345,21 +345,7 @@ impl Merge {
                 "fnode: nothing is written into .git, such as {path}; for a copy of all files, use: fnode job get {job}"
             ));
         }
-        let listed = |paths: &[String]| {
-            let (first, others) = paths.split_first()?;
-            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-            Some(clean(first, &[]) + &more)
-        };
-        if let Some(paths) = listed(&self.superseded) {
-            say(&format!(
-                "fnode: a later job has written {paths}, and its result stays; for this job's, use: fnode job get {job}"
-            ));
-        }
-        if let Some(paths) = listed(&self.overtaken) {
-            say(&format!(
-                "fnode: an earlier job has also written {paths}; its result is replaced here, but stays with that job"
-            ));
-        }
+        self.name_overlaps(job);
         if self.conflicts.len() > NAMED_MAX {
             say(&format!(
                 "fnode: {} files have two versions; list them with: find . -name '*-{}*'",
@@ -405,7 +391,8 @@ impl Merge {
         Ok(())
     }
 
-    fn put(&mut self, path: &str, made: &FileKind, new: &Path) -> io::Result<()> {
+    /// `all` has the other files of the job, too.
+    fn put(&mut self, path: &str, made: &FileKind, new: &Path, all: &Manifest) -> io::Result<()> {
         if let Some(above) = self.obstacle(path) {
             let other = self.free_name(&format!("{above}.fnode-{}{}", self.tag, &path[above.len()..]), made);
             self.note(path, &format!("is behind a link or a file here, so it is now {other}"));
@@ -416,8 +403,16 @@ impl Merge {
         if (*made == FileKind::EmptyDirectory && is_directory(&place)) || self.append(path, made, new, &local)? {
             return Ok(());
         }
-        match self.action_among_runs(path, made, new, &local)? {
+        match self.action_among_runs(path, made, new, &local, all)? {
             FetchAction::Skip => return Ok(()),
+            FetchAction::Yield if !self.is_requested => {
+                self.overlaps.yielded.push(path.to_owned());
+                return Ok(());
+            }
+            FetchAction::Prevail => {
+                self.replace(path, made, new)?;
+                self.overlaps.prevailed.push(path.to_owned());
+            }
             FetchAction::Touch => {
                 touch(&place, self.now);
                 inherit_mode(&place, self.given(path), made, &place)?;
@@ -429,11 +424,12 @@ impl Merge {
                     LocalEntry::Present { is_older_than_job: false, writer: EntryWriter::EarlierJob, .. }
                 );
                 if is_unseen && matches!(made, FileKind::File { .. }) && !local.equals(self.given(path)) {
-                    self.overtaken.push(path.to_owned());
+                    self.overlaps.overtaken.push(path.to_owned());
+                    self.overlaps.overtaken_jobs.extend(self.record.get(path).map(|it| it.job.clone()));
                 }
             }
             FetchAction::Superseded if !self.is_requested => {
-                self.superseded.push(path.to_owned());
+                self.overlaps.superseded.push(path.to_owned());
                 return Ok(());
             }
             FetchAction::Displace if !self.has_given_twin(path) && !self.twins.contains_key(path) => {
@@ -501,7 +497,8 @@ impl Merge {
             let place = self.place(&path);
             if !is_in_repository(&path)
                 && !self.conflicts.contains(&path)
-                && !self.superseded.contains(&path)
+                && !self.overlaps.superseded.contains(&path)
+                && !self.overlaps.yielded.contains(&path)
                 && self.obstacle(&path).is_none()
                 && let Ok(old) = place.symlink_metadata()
                 && !old.is_symlink()

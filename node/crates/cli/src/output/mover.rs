@@ -38,7 +38,7 @@ pub(crate) struct Mover {
     near: Option<(PathBuf, Aside)>,
 }
 
-fn attribute(path: &Path, name: &str) -> Option<Vec<u8>> {
+pub(crate) fn attribute(path: &Path, name: &str) -> Option<Vec<u8>> {
     let mut value = [0; ACL_MAX];
     let len = lgetxattr(path, name, &mut value[..]).ok()?;
     Some(value[..len].to_vec())

@@ -7,8 +7,7 @@ use std::path::Path;
 
 use proto::blob::FileKind;
 use proto::directory::appending::{Additions, shows_appending};
-use proto::directory::units::is_next_file;
-use proto::directory::{EntryWriter, FetchAction, LocalEntry, has_same_content};
+use proto::directory::{EntryWriter, LocalEntry};
 
 use super::record::{FetchedFile, size_of};
 use super::{Merge, read_kind};
@@ -18,7 +17,7 @@ use crate::output::{clean, say};
 const ADDED_MAX: u64 = 256 << 20;
 
 /// Whether a file begins with `given`, and was appended to. `path` is its name in the job.
-fn extends(file: &Path, path: &str, given: &FileKind) -> io::Result<bool> {
+pub(super) fn extends(file: &Path, path: &str, given: &FileKind) -> io::Result<bool> {
     let &FileKind::File { content, size, .. } = given else { return Ok(false) };
     if !file.symlink_metadata().is_ok_and(|meta| meta.is_file() && meta.len() > size) {
         return Ok(false);
@@ -42,30 +41,6 @@ fn read_from(file: &Path, start: u64) -> io::Result<Option<Vec<u8>>> {
 }
 
 impl Merge {
-    /// The rule for whole files, with two exceptions. A file with the next free number replaces none of another job. A job
-    /// that has written the bytes which it got takes nobody's added rows.
-    pub(super) fn action_among_runs(
-        &self,
-        path: &str,
-        made: &FileKind,
-        new: &Path,
-        local: &LocalEntry,
-    ) -> io::Result<FetchAction> {
-        let action = local.action(self.given(path), made);
-        let is_of_other = matches!(local.writer(), Some(EntryWriter::EarlierJob | EntryWriter::LaterJob));
-        if is_of_other && action != FetchAction::Touch && is_next_file(&self.given, path) {
-            return Ok(FetchAction::PutBeside);
-        }
-        let Some(given) = self.given(path) else { return Ok(action) };
-        Ok(match action {
-            FetchAction::Replace if has_same_content(given, made) && extends(&self.place(path), path, given)? => {
-                FetchAction::Skip
-            }
-            FetchAction::Superseded if local.equals(Some(given)) && extends(new, path, given)? => FetchAction::Replace,
-            action => action,
-        })
-    }
-
     /// Returns false if the rule for whole files applies.
     pub(super) fn append(&mut self, path: &str, made: &FileKind, new: &Path, local: &LocalEntry) -> io::Result<bool> {
         let Some(given) = self.given(path).cloned() else { return Ok(false) };

@@ -10,7 +10,6 @@ use proto::checkpoint::moves::ancestors;
 use proto::directory::{EntryWriter, FetchAction, LocalEntry, has_same_content, is_in_repository};
 use proto::{Manifest, ManifestFile};
 
-use super::record::FetchRecord;
 use super::{Merge, read_kind};
 use crate::output::mover::Mover;
 use crate::output::place::{Aside, is_directory};
@@ -25,7 +24,7 @@ impl Merge {
         };
         let files = BTreeSet::from_iter(paths).into_iter().filter_map(read).collect();
         let made = Manifest { files, removed: Vec::new() };
-        self.record = FetchRecord::lock(&self.root);
+        self.begin_turn(&made);
         self.mover = Mover::out_of(aside);
         let detours = self.detours_of_named(&made);
         let mut changed = BTreeSet::<PathBuf>::from([self.place(".")]);
@@ -37,7 +36,7 @@ impl Merge {
             } else if other == *path {
                 self.put_named(path, kind, &new)?
             } else {
-                self.put(&other, kind, &new).map(|()| true)?
+                self.put(&other, kind, &new, &made).map(|()| true)?
             };
             if is_done && new.symlink_metadata().is_ok() {
                 fs::remove_file(new)?;

@@ -1,7 +1,7 @@
 //! What fetches have put into a directory, so that the next one can tell results from edits. `docs/design/fetching.md`
 //! explains it. Without its record, every file counts as the user's, so the loss of one destroys nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
@@ -12,7 +12,7 @@ use proto::directory::{EntryWriter, LocalEntry, has_same_content};
 use proto::{ContentId, codec};
 use serde::{Deserialize, Serialize};
 
-use super::Merge;
+use super::{Merge, marks};
 use crate::output::say;
 use crate::submit::bundle::cache_file;
 
@@ -47,6 +47,9 @@ pub(super) struct FetchRecord {
     /// Its lock lets the fetches into one directory take turns.
     #[serde(skip)]
     file: Option<File>,
+    /// The paths that this fetch has set.
+    #[serde(skip)]
+    changed: BTreeSet<String>,
 }
 
 pub(super) fn size_of(kind: Option<&FileKind>) -> u64 {
@@ -110,6 +113,25 @@ impl FetchRecord {
 
     pub(super) fn set(&mut self, path: &str, file: FetchedFile) {
         self.files.insert(path.to_owned(), file);
+        if self.changed.len() < marks::MARKS_MAX {
+            self.changed.insert(path.to_owned());
+        }
+    }
+
+    /// Takes over what the fetch of another person has noted, unless this record knows a later job with that content.
+    pub(super) fn adopt(&mut self, path: &str, mut file: FetchedFile) {
+        if let Some(own) = self.files.get(path) {
+            if own.is(file.kind.as_ref()) && own.order >= file.order {
+                return;
+            }
+            let missing = own.parts.iter().filter(|(job, _)| file.parts.iter().all(|(other, _)| other != job));
+            file.parts = missing.chain(&file.parts).cloned().collect();
+        }
+        self.files.insert(path.to_owned(), file);
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (&String, &FetchedFile)> {
+        self.files.iter()
     }
 
     /// The files in the directory `path`.
@@ -119,6 +141,9 @@ impl FetchRecord {
 
     /// Writes the record, and ends the turn of this fetch.
     pub(super) fn save(mut self, root: &Path) {
+        for path in &self.changed {
+            marks::write(&root.join(os_path(path)), path, &self.files[path]);
+        }
         let Some(file) = self.file.take() else { return };
         if self.files.len() > 2 * self.checked {
             self.files.retain(|path, _| root.join(os_path(path)).symlink_metadata().is_ok());

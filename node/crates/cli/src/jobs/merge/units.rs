@@ -39,7 +39,7 @@ impl Detours {
         if merge.is_requested {
             self.add(merge, path);
         } else {
-            merge.superseded.push(path.to_owned());
+            merge.overlaps.superseded.push(path.to_owned());
             self.0.insert(path.to_owned(), None);
         }
     }
@@ -140,8 +140,15 @@ impl Merge {
     }
 
     /// Puts the job's file `path` at `other`, in a unit that has another name.
-    pub(super) fn put_in_unit(&mut self, path: &str, other: &str, made: &FileKind, new: &Path) -> io::Result<()> {
+    pub(super) fn put_in_unit(
+        &mut self,
+        path: &str,
+        other: &str,
+        made: &FileKind,
+        new: &Path,
+        all: &Manifest,
+    ) -> io::Result<()> {
         self.provide(path, made, new)?;
-        self.put(other, made, new)
+        self.put(other, made, new, all)
     }
 }
