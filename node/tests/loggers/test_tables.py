@@ -126,6 +126,34 @@ class Tables(LoggerCase):
             job = self.completed(self.submit(f"sleep 0.05; {script}"))  # The times of files are coarse.
             self.assertEqual(self.job(job).get("params", {}), expected, script)
 
+    def test_rows_that_a_job_carries_over_in_any_way_are_not_its_own(self):
+        if os.statvfs(self.lab.base).f_flag & os.ST_NOATIME:
+            self.skipTest("the disk has no access times")
+        self.write("old/history.csv", "epoch,loss\n0,2\n1,1\n")
+        self.write("old/hparams.yaml", "lr: 0.1\n")
+        self.write("old/metrics.csv", "epoch,acc\n0,1\n")
+        self.write("results.json", '{"f1": 0.5}')
+        rows = "printf '2,7\\n3,6\\n'"
+        wider = "printf 'epoch,lr,loss\\n0,,2.0\\n1,,1.0\\n2,,7\\n3,,6\\n'"
+        for script in (
+            f"mkdir new; cp old/history.csv new; {rows} >> new/history.csv",
+            f"mv old new; {rows} >> new/history.csv",
+            f"cat old/history.csv; sleep 0.05; {wider} > old/history.csv",
+            f"cat old/history.csv; {wider} > new.csv",
+            f"touch old/*; {{ echo epoch,loss; {rows}; }} > new.csv",
+            f"tr -d ' ' < results.json > old_results.json; {rows} >> old/history.csv",
+        ):
+            job = self.completed(self.submit(f"sleep 0.05; {script}"))  # The times of files are coarse.
+            self.assertEqual(self.curves(job), {"loss": [(2, 7), (3, 6)]}, script)
+            self.assertEqual(self.job(job).get("params", {}), {}, script)
+        job = self.completed(self.submit("sleep 0.05; rm -r old; printf 'epoch,loss\\n0,2\\n1,1\\n2,0\\n' > new.csv"))
+        self.assertEqual(self.curves(job), {"loss": [(0, 2), (1, 1), (2, 0)]})
+
+    def test_a_sweep_names_the_trials_that_lack_its_objective(self):
+        self.write("train.sh", '[ "$1" = 2 ] || printf "epoch,loss\\n0,$1\\n" > metrics.csv')
+        self.write("s.yaml", "command: sh train.sh ${x}\nmetric: loss\nparameters: {x: [1, 2, 3]}\nmethod: grid\n")
+        self.assertIn('trial 1 completed without "loss"', self.ok("sweep", "start", "s.yaml", "--wait"))
+
     def test_what_a_job_has_loaded_and_written_back_is_not_its_result(self):
         files = {"results.json": {"acc": 0.4}, "history.json": {"loss": [2, 1]}, "scores.json": {"f1": 0.5}}
         for name, value in files.items():

@@ -76,6 +76,12 @@ impl RewriteWatch {
         self.file.metadata().is_ok_and(|meta| accessed(&meta) != self.accessed && is_first(&meta))
     }
 
+    /// Whether the file was neither emptied nor removed. False if that is not known.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        self.file.metadata().is_ok_and(|meta| meta.nlink() > 0) && self.has_lost_mark().is_ok_and(|is_lost| !is_lost)
+    }
+
     fn has_lost_mark(&self) -> io::Result<bool> {
         let (mut reader, writer) = io::pipe()?;
         // SAFETY: the page is mapped. If the file is empty, the call fails.

@@ -9,20 +9,24 @@ use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use job_files::{JobDirectory, RewriteWatch};
 use proto::blob::{FileKind, os_path};
 use proto::{ContentId, Manifest, ManifestFile};
 use serde::{Deserialize, Serialize};
 
-use super::json;
 use super::records::JsonPoint;
 use super::search::{LogFile, LogFormat, format_of};
-use super::{ImportReason, LogPlaces};
+use super::{ImportReason, LogPlaces, json, table};
 
 /// Maximum number of the submitted logs of one job that are watched.
 const WATCHED_MAX: usize = 8;
+/// Maximum number of submitted files with which one log is compared by hash, and by its values.
+const SOURCES_MAX: usize = 1_000;
+const PARSED_MAX: usize = 8;
+/// Maximum size of a submitted table that is compared by its values.
+const PARSED_BYTES_MAX: u64 = 16 << 20;
 /// A watch costs about twenty system calls, and most text files are no logs. One is watched if its path has such a word.
 const LOG_WORDS: [&str; 5] = ["log", "metric", "result", "loss", "history"];
 
@@ -52,25 +56,53 @@ fn content(file: &ManifestFile) -> Option<(ContentId, u64)> {
     if let FileKind::File { content, size, .. } = file.kind { Some((content, size)) } else { None }
 }
 
-/// Whether a log only repeats one that the job got. A run with a fixed seed gives an equal table, so the job must also
-/// have read or moved that one. Event files have times, and are never equal by chance.
-pub(super) fn is_copy(places: &LogPlaces<'_>, log: &LogFile, file: &File) -> bool {
-    let was_read = |path: &str| {
-        let read_at = places.roots[0].1.join(os_path(path)).symlink_metadata().and_then(|meta| meta.accessed());
-        let read_unix_ms =
-            read_at.ok().and_then(|at| u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok());
-        read_unix_ms.is_some_and(|at| at >= places.since_unix_ms && !(places.is_given)(path, at))
+/// The submitted files from which a job may have made `log`: those of its format that it has read or moved. A
+/// run with a fixed seed gives an equal table, so equal content alone shows nothing.
+fn sources(places: &LogPlaces<'_>, log: &LogFile, has_size: impl Fn(u64) -> bool) -> Vec<(ContentId, u64)> {
+    let unix_ms =
+        |at: io::Result<SystemTime>| u64::try_from(at.ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok();
+    let created =
+        LazyCell::new(|| unix_ms(places.roots[log.root].1.join(&log.path).symlink_metadata().ok()?.created()));
+    let was_used = |path: &str| match places.roots[0].1.join(os_path(path)).symlink_metadata() {
+        Ok(meta) => {
+            unix_ms(meta.accessed()).is_some_and(|at| at >= places.since_unix_ms && !(places.is_given)(path, at))
+        }
+        // It was moved, and may have grown since.
+        Err(_) => created.is_some_and(|at| (places.is_given)(path, at)),
     };
     let was_moved = |path: &str| (places.is_given)(path, log.version.changed_unix_ms());
-    let Some(given) = (places.start_files)() else { return false };
-    let mut sources = given.files.iter().filter(|it| {
-        content(it).is_some_and(|(_, size)| size == log.version.len)
-            && format_of(name_of(&it.path)) == Some(log.format)
-            && (log.format == LogFormat::Events
-                || (it.path != log.shown && (was_moved(&it.path) || was_read(&it.path))))
-    });
+    let is_source = |file: &&ManifestFile| {
+        content(file).is_some_and(|(_, size)| size > 0 && has_size(size))
+            && format_of(name_of(&file.path)) == Some(log.format)
+            && match log.format {
+                // Event files have times, and are never equal by chance.
+                LogFormat::Events => true,
+                LogFormat::Hyperparameters if file.path == log.shown => true,
+                _ => file.path != log.shown && (was_moved(&file.path) || was_used(&file.path)),
+            }
+    };
+    let given = (places.start_files)().unwrap_or_default();
+    given.files.iter().filter(is_source).filter_map(content).take(SOURCES_MAX).collect()
+}
+
+/// Whether a log only repeats one that the job got.
+pub(super) fn is_copy(places: &LogPlaces<'_>, log: &LogFile, file: &File) -> bool {
     let own = LazyCell::new(|| hash(file, log.version.len).ok());
-    sources.any(|it| proto::results::content(it) == *own)
+    sources(places, log, |size| size == log.version.len).iter().any(|(content, _)| Some(*content) == *own)
+}
+
+/// Whether a JSON document has exactly the values of a submitted one, maybe in another layout.
+pub(super) fn is_copy_of_document(places: &LogPlaces<'_>, log: &LogFile, points: &[JsonPoint]) -> bool {
+    let own: HashSet<_> = points.iter().map(key).collect();
+    let is_equal = |&(content, size): &(ContentId, u64)| {
+        let old = json::points_of(log, size, || (places.read_given)(content, size)).unwrap_or_default();
+        own == old.iter().map(key).collect()
+    };
+    !own.is_empty() && sources(places, log, |_| true).iter().take(PARSED_MAX).any(is_equal)
+}
+
+fn key(point: &JsonPoint) -> (String, Option<i64>, u64) {
+    (point.name.clone(), point.step, point.value.to_bits())
 }
 
 fn name_of(path: &str) -> &str {
@@ -108,7 +140,6 @@ impl GivenFiles {
         points: &mut Vec<JsonPoint>,
     ) -> Option<String> {
         let &(content, size) = self.loaded.get(&log.shown)?;
-        let key = |point: &JsonPoint| (point.name.clone(), point.step, point.value.to_bits());
         let old = json::points_of(log, size, || (places.read_given)(content, size))?;
         let old: HashSet<_> = old.iter().map(key).collect();
         let name = points.iter().find(|point| old.contains(&key(point)))?.name.clone();
@@ -122,6 +153,45 @@ impl GivenFiles {
 
     pub(super) fn was_appended_to(&self, log: &LogFile, file: &File) -> bool {
         matches!(self.part_of(log, file, ImportReason::Success), Ok(Some(_)))
+    }
+
+    /// Whether a log has its submitted bytes, because the job has only touched it, or has loaded it and written it back.
+    pub(super) fn is_left_unchanged(&self, log: &LogFile, file: &File) -> bool {
+        let Some(&Some((content, len))) = self.starts.get(&log.shown) else { return false };
+        (self.loaded.contains_key(&log.shown) || self.watches.get(&log.shown).is_some_and(RewriteWatch::is_intact))
+            && log.version.len == len
+            && hash(file, len).is_ok_and(|own| own == content)
+    }
+
+    /// Like [`Self::part_of`], but the job may also have copied the rows from another log, or have written them back in
+    /// another layout. Fails if the file does not have all of them yet.
+    pub(super) fn carried_part(
+        &self,
+        places: &LogPlaces<'_>,
+        (log, file): (&LogFile, &File),
+        is_table: bool,
+        reason: ImportReason,
+    ) -> io::Result<Option<GivenPart>> {
+        let own = self.part_of(log, file, reason)?;
+        if own.is_some() || log.format == LogFormat::Events {
+            return Ok(own);
+        }
+        let mut sources = sources(places, log, |size| size < log.version.len);
+        sources.sort_by_key(|&(_, size)| std::cmp::Reverse(size));
+        sources.truncate(PARSED_MAX);
+        for &(content, len) in &sources {
+            if hash(file, len)? == content {
+                return Ok(Some(GivenPart { len, last_step: None }));
+            }
+        }
+        let tables = self.loaded.get(&log.shown).into_iter().chain(&sources);
+        for &(content, size) in tables.filter(|(_, size)| is_table && *size <= PARSED_BYTES_MAX) {
+            let Some(old) = (places.read_given)(content, size) else { continue };
+            if let Some(len) = table::end_of_rows(&old, file, log, reason)? {
+                return Ok(Some(GivenPart { len, last_step: None }));
+            }
+        }
+        Ok(None)
     }
 
     /// Closes the watched files.

@@ -51,6 +51,7 @@ const NOT_CONNECTED: &str =
     "are not the job's, because its Python had another PYTHONPATH; keep :$PYTHONPATH at its end";
 
 const COPIED: &str = "it is a copy of a submitted log; if the job has computed it, use --metrics FILE";
+const UNCHANGED: &str = "it is as it was submitted; if the job has computed it again, submit with --writes FILE";
 const UNREADABLE: &str = "the node cannot read it; check the disk with fnode doctor";
 
 /// The files of one attempt.
@@ -279,6 +280,16 @@ impl LogImporter {
                 true
             }
             LogFormat::Table | LogFormat::Json => match self.check_own_text(&file, log, reason) {
+                Ok(Some(json::JsonLog::Document(points)))
+                    if !is_old && !log.is_named && given::is_copy_of_document(places, log, &points) =>
+                {
+                    self.passed_over.insert(log.shown.clone(), COPIED);
+                    false
+                }
+                Ok(None | Some(json::JsonLog::Lines { .. })) if self.given.is_left_unchanged(log, &file) => {
+                    self.passed_over.insert(log.shown.clone(), UNCHANGED);
+                    false
+                }
                 Ok(mut json) => {
                     if let Some(json::JsonLog::Document(points)) = &mut json
                         && !self.given.was_appended_to(log, &file)
@@ -339,7 +350,11 @@ impl LogImporter {
                 self.passed_over.extend((log.format != LogFormat::Events).then(|| (log.shown.clone(), COPIED)));
                 return Ok(false);
             }
-            None => match self.given.part_of(log, file, reason) {
+            None if is_old || matches!(json, Some(json::JsonLog::Document(_))) => {
+                let Ok(given) = self.given.part_of(log, file, reason) else { return Ok(true) };
+                LogPosition { given, ..first }
+            }
+            None => match self.given.carried_part(places, (log, file), json.is_none(), reason) {
                 Ok(given) => LogPosition { given, ..first },
                 // The file was changed during the read. Its next version is read.
                 Err(_) => return Ok(true),

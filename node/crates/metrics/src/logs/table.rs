@@ -24,6 +24,8 @@ const ROW_MAX: u64 = 4 << 20;
 /// The header begins within this many lines and bytes. What precedes it is a title.
 const TITLE_LINES_MAX: usize = 100;
 const TITLE_MAX: u64 = 16 << 10;
+/// pandas changes the last digit of some numbers that it reads and writes back.
+const ROUNDING: f64 = 1e-12;
 /// A space stands for any number of them.
 const DELIMITERS: [u8; 5] = *b",;\t| ";
 const UNKNOWN_COLUMNS: &str =
@@ -125,6 +127,32 @@ pub(super) fn read(
     (position.offset, position.tail) = (table.offset, tail(file, table.offset)?);
     (position.table.header, position.table.columns_at) = (crc32_iscsi(&table.header), table.columns_at);
     Ok(has_more)
+}
+
+/// If a table begins with all rows of `old`, the offset of their end. It may have more columns, and may write numbers in
+/// another way. Fails if it has only some of these rows so far.
+pub(super) fn end_of_rows(old: &[u8], file: &File, log: &LogFile, reason: ImportReason) -> io::Result<Option<u64>> {
+    let mut copy = File::from(rustix::fs::memfd_create("table", rustix::fs::MemfdFlags::CLOEXEC)?);
+    io::Write::write_all(&mut copy, old)?;
+    let tables = LogTable::open(&copy, log, ImportReason::Success).zip(LogTable::open(file, log, reason));
+    let Some((mut old, mut new)) = tables else { return Ok(None) };
+    let mut end = None;
+    while let Some(before) = old.next_row()? {
+        let Some(now) = new.next_row()? else {
+            return if reason.is_last() { Ok(None) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
+        };
+        let is_kept = |(column, cell): (&String, &String)| {
+            let other = new.columns.names.iter().position(|it| it == column).and_then(|at| now.get(at));
+            let numbers = number(cell, old.delimiter).zip(other.and_then(|it| number(it, new.delimiter)));
+            let is_equal = numbers.is_some_and(|(one, other)| (one - other).abs() <= one.abs() * ROUNDING);
+            is_equal || other == Some(cell) || column.is_empty() || cell.is_empty()
+        };
+        if !old.columns.names.iter().zip(&before).all(is_kept) {
+            return Ok(None);
+        }
+        end = Some(new.offset);
+    }
+    Ok(end)
 }
 
 impl<'a> LogTable<'a> {

@@ -227,11 +227,23 @@ impl<'a> Described<'a> {
         let Some(objective) = line.objective.as_ref().filter(|_| line.trials.completed > 0) else {
             return String::new();
         };
+        let lacking =
+            || self.recorded().filter(|(_, trial)| trial.status() == TrialStatus::Completed && trial.value().is_none());
         if self.recorded().all(|(_, trial)| trial.value().is_none()) {
             let metric = &objective.metric;
             format!(
                 "no trial has logged a number for {metric:?}; log it in the trial, or correct the name of the objective (fnode job show {}/0 lists the metrics)",
                 self.sweep.id
+            )
+        } else if let Some((number, _)) = lacking().next() {
+            let others = match lacking().count() - 1 {
+                0 => String::new(),
+                more => format!(" and {more} more"),
+            };
+            let logs = format!("fnode logs {}/{number}", self.round(number).id);
+            format!(
+                "trial {number}{others} completed without {:?}, and cannot be the best; see {logs}",
+                objective.metric
             )
         } else if self
             .finished()
