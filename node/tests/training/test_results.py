@@ -77,6 +77,14 @@ class OneNode(ResultsCase):
         (self.project / "model").rename(self.project / "renamed")
         self.assertEqual([it["job"] for it in self.answer("job", "origin", "renamed")["writers"]], jobs)
 
+    def test_a_job_that_may_have_copied_a_file_is_named_after_its_first_writer(self):
+        self.write("train.sh", 'mkdir $1; seq 300 > $1/model; echo $1 > $1/config')
+        jobs = [self.run_job(name, "--", "sh", "train.sh", name) for name in "ab"]
+        writers = self.answer("job", "origin", "b/model")["writers"]
+        self.assertEqual([(it["job"], it["was_submitted"]) for it in writers], [(jobs[0], False), (jobs[1], True)])
+        self.assertIn("may have only copied", self.ok("job", "origin", "b/model"))
+        self.assertEqual(self.answer("model", "add", "second", "b")["version"]["job"], jobs[1])
+
     def test_of_jobs_with_equal_results_a_model_is_made_by_that_of_its_user(self):
         self.write("train.sh", "seq 300 > model")
 

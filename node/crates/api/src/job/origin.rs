@@ -38,6 +38,9 @@ pub struct FileWriter {
     /// The path of the file in the list of that job.
     pub path: String,
     pub role: FileRole,
+    /// Whether the job was submitted with this content. It may then have only touched or copied it.
+    #[serde(default)]
+    pub was_submitted: bool,
 }
 
 /// A job in a chain.

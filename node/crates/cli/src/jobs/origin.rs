@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use api::error::ErrorBody;
-use api::job::origin::{OriginChain, OriginJob, OriginSource, OriginSourceKind};
+use api::job::origin::{FileWriter, OriginChain, OriginJob, OriginSource, OriginSourceKind};
 
 use crate::client::{Client, query};
 use crate::error::CliError;
@@ -12,6 +12,8 @@ use crate::exit::Exit;
 use crate::output::time::{counted, date};
 use crate::output::{Printer, fields, say};
 use crate::versions::show::{code_text, links_text};
+
+const MAYBE_COPIED: &str = " (it was submitted with this content, and may have only copied or touched it)";
 
 pub(super) async fn origin(mut client: Client, file: &Path, output: Printer) -> Result<Exit, CliError> {
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -54,10 +56,11 @@ fn hash(file: &Path) -> Result<String, CliError> {
 fn text(chain: &OriginChain) -> String {
     let blocks = chain.jobs.iter().enumerate().map(|(at, job)| {
         let writers = if at == 0 { chain.writers.as_slice() } else { &[] };
-        let others: Vec<&str> = writers.iter().skip(1).map(|writer| writer.job.as_str()).collect();
+        let doubt = |writer: &FileWriter| if writer.was_submitted { MAYBE_COPIED } else { "" };
+        let others = Vec::from_iter(writers.iter().skip(1).map(|writer| format!("{}{}", writer.job, doubt(writer))));
         let head = [
             (if at == 0 { "written by" } else { "earlier job" }, format!("{} {}", job.job.id, job.job.name)),
-            ("as", writers.first().map(|writer| writer.path.clone()).unwrap_or_default()),
+            ("as", writers.first().map(|writer| format!("{}{}", writer.path, doubt(writer))).unwrap_or_default()),
         ];
         fields(&[&head[..], &details(job), &[("also by", others.join("\n"))]].concat())
     });

@@ -24,8 +24,13 @@ fn is_model(path: &str) -> bool {
 }
 
 /// The models among the results of a job. A copy of a submitted model, such as a backup, counts only if there is no other.
+/// So does one that has its submitted bytes, which the job may have only put back.
 fn models(list: &FileList) -> Vec<ManifestFile> {
-    let originals: BTreeSet<&str> = list.originals().map(|(path, ..)| path).filter(|path| is_model(path)).collect();
+    let (repeated, new): (Vec<_>, Vec<_>) = list
+        .originals()
+        .filter(|(path, ..)| is_model(path))
+        .partition(|(path, id, _)| list.submitted().get(path).and_then(content) == Some(*id));
+    let originals: BTreeSet<&str> = if new.is_empty() { repeated } else { new }.into_iter().map(|it| it.0).collect();
     // The other files of a new model may be equal to those of an earlier one, as its index is.
     let directory = |path: &str| path.rsplit_once('/').map(|(directory, _)| directory.to_owned());
     let directories: BTreeSet<_> =

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daemon::NodeError;
+use proto::blob::FileKind;
 use proto::results::{FileList, FileRole, content, is_same_file};
 use proto::{ContentId, GroupId, JobId, Manifest, ManifestFile};
 
@@ -46,6 +47,7 @@ pub(crate) struct FoundWriter {
     /// In the list of that job.
     pub(crate) path: String,
     pub(crate) role: FileRole,
+    pub(crate) was_submitted: bool,
 }
 
 impl SoughtFile {
@@ -64,7 +66,8 @@ impl WriterIndex {
         })
     }
 
-    /// For each file, at most `max` jobs that wrote it.
+    /// For each file, at most `max` jobs that wrote it. Jobs that got it under another name may have only copied it, so
+    /// they come last, and never alone.
     pub(crate) async fn writers(
         &self,
         files: &[SoughtFile],
@@ -84,6 +87,7 @@ impl WriterIndex {
         let ranks = self.ranks(&candidates, preferred.clone()).await?;
         by_job.sort_by_key(|of_job| std::cmp::Reverse(ranks.get(&of_job[0].0).copied().unwrap_or_default()));
         let mut lists = 0;
+        let mut copiers = vec![Vec::new(); files.len()];
         for of_job in by_job {
             let job = of_job[0].0;
             let mut open: Vec<usize> = of_job.iter().flat_map(|(_, hash)| &by_hash[hash]).copied().collect();
@@ -93,16 +97,29 @@ impl WriterIndex {
             }
             let Some(list) = self.readable_list(job).await? else { continue };
             lists += 1;
-            let originals: BTreeSet<_> = list.originals().map(|(path, content, size)| (content, size, path)).collect();
+            let originals: BTreeSet<&str> = list.originals().map(|(path, ..)| path).collect();
+            let own = list.own();
+            let sized = own.files.iter().filter_map(|file| match file.kind {
+                FileKind::File { content, size, .. } => {
+                    Some((content, !originals.contains(&*file.path), size, &*file.path))
+                }
+                _ => None,
+            });
+            let sized: BTreeSet<_> = sized.collect();
             for at in open {
                 let SoughtFile { content, path: name } = &files[at];
-                let equal = originals.range((*content, 0, "")..).take_while(|(other, ..)| other == content);
-                let mut same =
-                    equal.filter(|(_, size, path)| is_same_file(*size, path, name.as_deref().unwrap_or(path)));
-                let writer =
-                    same.next().map(|&(.., path)| FoundWriter { job, path: path.into(), role: list.role(path) });
-                found[at].extend(writer);
+                let mut equal = sized.range((*content, false, 0, "")..).take_while(|(other, ..)| other == content);
+                let same = equal.find(|(.., size, path)| is_same_file(*size, path, name.as_deref().unwrap_or(path)));
+                let Some(&(_, is_copy, _, path)) = same else { continue };
+                let was_submitted =
+                    is_copy || list.submitted().get(path).and_then(proto::results::content) == Some(*content);
+                let writer = FoundWriter { job, path: path.into(), role: list.role(path), was_submitted };
+                if is_copy { &mut copiers[at] } else { &mut found[at] }.push(writer);
             }
+        }
+        for (found, copiers) in found.iter_mut().zip(copiers).filter(|(found, _)| !found.is_empty()) {
+            found.extend(copiers);
+            found.truncate(max);
         }
         Ok(found)
     }

@@ -58,8 +58,12 @@ async fn of_file(
         writers = index.writers(&[SoughtFile { content, path: None }], WRITERS_MAX, &preferred).await?.concat();
     }
     let chain = chain(&node, &index, writers.first().map(|writer| writer.job), coverage).await?;
-    let writers =
-        writers.into_iter().map(|it| FileWriter { job: it.job.to_string(), path: it.path, role: it.role.into() });
+    let writers = writers.into_iter().map(|it| FileWriter {
+        job: it.job.to_string(),
+        path: it.path,
+        role: it.role.into(),
+        was_submitted: it.was_submitted,
+    });
     Ok(Json(OriginChain { writers: writers.collect(), ..chain }))
 }
 
