@@ -258,9 +258,18 @@ impl Capacity {
     pub fn fits(&self, requirement: &Requirement, used: &Reservation) -> bool {
         let cpu = used.cpu_milli.saturating_add(requirement.cpu_milli) <= self.cpu_milli;
         let memory = used.memory.0.saturating_add(requirement.memory.0) <= self.memory.0;
-        let nowhere_special = requirement.labels.is_empty() && requirement.data.is_empty() && !self.is_temporary();
-        let simple = requirement.gpus == 0 && requirement.python.is_empty() && nowhere_special;
-        cpu && memory && (simple || self.lacks(requirement, used).is_empty())
+        let is_simple = || {
+            let nowhere_special = requirement.labels.is_empty() && requirement.data.is_empty() && !self.is_temporary();
+            requirement.gpus == 0 && requirement.python.is_empty() && nowhere_special
+        };
+        cpu && memory && self.may_fit(requirement, used) && (is_simple() || self.lacks(requirement, used).is_empty())
+    }
+
+    /// False if too few CPUs or GPUs are left, whatever else the job needs.
+    pub(crate) fn may_fit(&self, requirement: &Requirement, used: &Reservation) -> bool {
+        let wanted = requirement.gpus as usize;
+        let free = self.gpus.iter().filter(|gpu| !used.gpus.contains(&gpu.uuid));
+        requirement.cpu_milli <= self.cpu_milli.saturating_sub(used.cpu_milli) && free.take(wanted).count() == wanted
     }
 
     /// The resources to reserve for `requirement`. `None` if the job does not fit in addition to `used`.

@@ -250,26 +250,37 @@ impl Capacity {
         self.facts.get(&format!("{PLACE}{}", gpu.address())).and_then(|text| GpuPlace::read(text)).unwrap_or_default()
     }
 
+    fn is_gpu_free(&self, gpu: &Gpu, requirement: &Requirement, used: &Reservation) -> bool {
+        used.leaves_room(gpu, requirement)
+            && gpu.memory_free >= requirement.gpu_memory
+            && self.is_gpu_available(gpu)
+            && (used.promised(&gpu.uuid) == 0 || !self.place(gpu).is_exclusive)
+    }
+
     fn free_kinds(&self, requirement: &Requirement, used: &Reservation) -> Vec<Vec<&Gpu>> {
-        let is_free = |gpu: &&Gpu| {
-            used.leaves_room(gpu, requirement)
-                && gpu.memory_free >= requirement.gpu_memory
-                && self.is_gpu_available(gpu)
-                && (used.promised(&gpu.uuid) == 0 || !self.place(gpu).is_exclusive)
-        };
-        requirement.kinds(self.gpus.iter().filter(is_free))
+        requirement.kinds(self.gpus.iter().filter(|gpu| self.is_gpu_free(gpu, requirement, used)))
     }
 
     pub(crate) fn lacks_gpu(&self, requirement: &Requirement, used: &Reservation) -> Option<UnmetRequirement> {
-        let most = |kinds: Vec<Vec<&Gpu>>| u32::try_from(kinds.iter().map(Vec::len).max().unwrap_or(0)).unwrap_or(0);
         if requirement.gpus == 0 {
             return None;
         }
-        let total = most(requirement.kinds(self.gpus.iter()));
+        // Most nodes have GPUs of one kind, which need no grouping.
+        let is_alike = |a: &Gpu, b: &Gpu| a.memory == b.memory && a.name == b.name && a.driver == b.driver;
+        let has_one_kind = self.gpus.windows(2).all(|pair| is_alike(&pair[0], &pair[1]));
+        let most = |counts: &dyn Fn(&Gpu) -> bool| {
+            let gpus = self.gpus.iter().filter(|gpu| counts(gpu));
+            let most = match has_one_kind {
+                true => gpus.filter(|gpu| requirement.accepts(gpu)).count(),
+                false => requirement.kinds(gpus).iter().map(Vec::len).max().unwrap_or(0),
+            };
+            u32::try_from(most).unwrap_or(0)
+        };
+        let total = most(&|_| true);
         if total < requirement.gpus {
             return Some(UnmetRequirement::Gpu { total });
         }
-        let free = most(self.free_kinds(requirement, used));
+        let free = most(&|gpu| self.is_gpu_free(gpu, requirement, used));
         (free < requirement.gpus).then_some(UnmetRequirement::GpuBusy { free })
     }
 

@@ -78,7 +78,7 @@ impl Reservation {
     }
 
     fn shares_of<'a>(&'a self, id: &'a str) -> impl Iterator<Item = GpuShare> + 'a {
-        self.gpus.iter().filter_map(move |entry| {
+        self.gpus.iter().filter(|entry| entry.len() > id.len()).filter_map(move |entry| {
             let mut words = entry.strip_prefix(id)?.strip_prefix(' ')?.split(' ').map(|word| word.parse::<u64>().ok());
             Some(GpuShare { number: words.next()??, bytes: words.next()??, outside: words.next()?? })
         })
@@ -91,12 +91,15 @@ impl Reservation {
 
     /// Whether the reservations leave enough of `gpu` for a job.
     pub(super) fn leaves_room(&self, gpu: &Gpu, requirement: &Requirement) -> bool {
+        if self.gpus.contains(&gpu.uuid) {
+            return false;
+        }
         let promised = self.promised(&gpu.uuid);
         let has_room = |share: ByteSize| {
             let taken = promised.saturating_add(self.outside(gpu)).saturating_add(share.0);
             share <= gpu.memory_free && (taken <= gpu.memory.0 || is_injected(InjectedBug::OverpromiseGpu))
         };
-        !self.gpus.contains(&gpu.uuid) && requirement.gpu_share().map_or(promised == 0, has_room)
+        requirement.gpu_share().map_or(promised == 0, has_room)
     }
 
     /// The entry with which a further job gets `gpu`.

@@ -258,6 +258,14 @@ impl Pull {
         self.asked.is_some()
     }
 
+    /// A quick check that saves a full worker from sorting the demands.
+    fn may_get_room(&self, demand: &Demand, planned: &Reservation, worker: &Worker) -> bool {
+        let Demand { group, requirement, .. } = demand;
+        worker.has_preemptible_jobs()
+            || self.ahead(*group, requirement, worker.offered()) > 0
+            || worker.offered().may_fit(requirement, planned)
+    }
+
     /// Asks a coordinator for jobs if there are free resources. Users with the lowest share come first. Returns the
     /// first jobs that would fit if no room were kept.
     pub(crate) fn ask(&mut self, now: Now, worker: &Worker, view: &View, out: &mut Out) -> Option<Demand> {
@@ -267,6 +275,10 @@ impl Pull {
         }
         self.asked = None;
         self.nothing_fits_beside = None;
+        if !self.demands.values().any(|heard| self.may_get_room(&heard.demand, &planned, worker)) {
+            self.nothing_fits_beside = Some(planned);
+            return None;
+        }
         let mut is_same_later = true;
         let mut kept_out = None;
         let mut order: Vec<&(NodeId, GroupId)> = self.demands.keys().collect();

@@ -172,7 +172,7 @@ impl Worker {
     /// Ends the claim of `job`, because its round begins. Returns whether its room is ready.
     pub(super) fn take_kept(&mut self, now: Now, job: JobId, view: &View) -> bool {
         let Some(at) = self.kept.iter().position(|kept| kept.claim.job == job) else { return false };
-        self.outlook(now, at, view).is_ready() && self.kept.remove(at).claim.job == job
+        self.outlook_without_time(now, at, view).is_some_and(Outlook::is_ready) && self.kept.remove(at).claim.job == job
     }
 
     /// The claims that keep their turn, each with the free GPUs that it will get.
@@ -206,18 +206,36 @@ impl Worker {
             if self.kept[at].project.is_some() && self.kept[at].was_ready.is_some() {
                 continue;
             }
-            let outlook = self.outlook(now, at, view);
+            if self.kept[at].was_ready == Some(false) && !self.may_be_ready(at) {
+                continue;
+            }
+            let known = self.outlook_without_time(now, at, view);
+            if self.kept[at].was_ready == Some(known.is_some_and(Outlook::is_ready)) {
+                continue;
+            }
+            let outlook = known.unwrap_or_else(|| self.outlook_with_time(now, at, view));
             let kept = &mut self.kept[at];
-            if let Some(coordinator) = kept.coordinator
-                && kept.was_ready.replace(outlook.is_ready()) != Some(outlook.is_ready())
-            {
+            if let Some(coordinator) = kept.coordinator {
+                kept.was_ready = Some(outlook.is_ready());
                 out.send(coordinator, RoundMessage::Outlook(kept.claim.job, outlook).into());
             }
         }
     }
 
-    fn outlook(&self, now: Now, at: usize, view: &View) -> Outlook {
-        let KeptRoom { claim: RoomClaim { job, user, longest_s, .. }, needs: requirement, .. } = &self.kept[at];
+    /// A quick check, because each step of a busy worker looks at its claims.
+    fn may_be_ready(&self, at: usize) -> bool {
+        self.preemption.willing > 0 || self.capacity.fits(&self.kept[at].needs, &self.used)
+    }
+
+    /// The earlier claims that the job of the claim at this place could delay.
+    fn delayed_by(&self, now: Now, at: usize) -> Vec<&KeptRoom> {
+        let longest_s = self.kept[at].claim.longest_s;
+        self.kept[..at].iter().filter(|older| longest_s.is_none_or(|it| it > older.starts_in_s(now))).collect()
+    }
+
+    /// `None` if the claim at this place has to wait.
+    fn outlook_without_time(&self, now: Now, at: usize, view: &View) -> Option<Outlook> {
+        let KeptRoom { claim: RoomClaim { job, user, .. }, needs: requirement, .. } = &self.kept[at];
         let leaving: Vec<AttemptId> = self.slots.iter().filter(|(_, it)| !stays(&it.spec)).map(|(&id, _)| id).collect();
         let is_open = self.accepting_with(view) == Accepting::Yes && self.disk_full_until <= now.at;
         if !is_open
@@ -225,10 +243,9 @@ impl Worker {
             || view.spec(job.group).is_some_and(|spec| view.is_booked_against(now.unix_ms, view.me, spec))
             || !self.fits_after(&leaving, requirement)
         {
-            return Outlook::Never;
+            return Some(Outlook::Never);
         }
-        let is_delayed = |older: &&KeptRoom| longest_s.is_none_or(|longest_s| longest_s > older.starts_in_s(now));
-        let older = Vec::from_iter(self.kept[..at].iter().filter(is_delayed));
+        let older = self.delayed_by(now, at);
         let fits = |gone: &[AttemptId]| {
             let (capacity, used) = self.state_without(gone);
             leaves_room(&capacity, used, self.claimed().chain(older.iter().map(|it| &it.needs)), requirement)
@@ -236,11 +253,15 @@ impl Worker {
         // The attempts of one job share their checkpoint directory.
         let is_open = !self.is_log_behind && self.slots.range(of_job(*job)).next().is_none();
         if is_open && fits(&[]) {
-            return Outlook::Free;
+            return Some(Outlook::Free);
         }
-        if is_open && !requirement.is_preemptible() && self.preemption.willing > 0 && fits(&self.victims()) {
-            return Outlook::Yielded;
-        }
+        let may_displace = is_open && !requirement.is_preemptible() && self.preemption.willing > 0;
+        (may_displace && fits(&self.victims())).then_some(Outlook::Yielded)
+    }
+
+    fn outlook_with_time(&self, now: Now, at: usize, view: &View) -> Outlook {
+        let requirement = &self.kept[at].needs;
+        let older = self.delayed_by(now, at);
         let own = self.time_until_room(now, requirement);
         if older.is_empty() && own.is_bound {
             return Outlook::Within(own.seconds);
@@ -263,6 +284,9 @@ impl Worker {
     }
 
     fn fits_after(&self, gone: &[AttemptId], requirement: &Requirement) -> bool {
+        if requirement.gpu_memory.0 == 0 && requirement.gpu_share().is_none() {
+            return self.capacity.fits(requirement, &self.used_without(gone));
+        }
         let (capacity, used) = self.state_without(gone);
         capacity.fits(requirement, &used)
     }
@@ -298,6 +322,9 @@ pub(super) fn leaves_room<'a>(
     claims: impl Iterator<Item = &'a Requirement>,
     job: &Requirement,
 ) -> bool {
+    if !capacity.fits(job, &used) {
+        return false;
+    }
     let mut lacking = Vec::new();
     for claim in claims {
         match capacity.reserve(claim, &used) {

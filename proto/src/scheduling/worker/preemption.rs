@@ -57,6 +57,10 @@ impl Worker {
         })
     }
 
+    pub(crate) fn has_preemptible_jobs(&self) -> bool {
+        self.preemption.willing > 0
+    }
+
     /// Whether such a job would fit after all claims, if the preemptible attempts gave way.
     pub(crate) fn may_claim(&self, user: &str, requirement: &Requirement, view: &View) -> bool {
         self.preemption.willing > 0
@@ -145,18 +149,23 @@ impl Worker {
     /// The capacity and the reservations when the attempts `gone` have ended.
     pub(super) fn state_without(&self, gone: &[AttemptId]) -> (Cow<'_, Capacity>, Reservation) {
         let mut capacity = Cow::Borrowed(&self.capacity);
-        let mut used = self.used.clone();
-        for attempt in gone {
-            if let Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } =
-                &self.slots[attempt].phase
-            {
-                used.remove(reservation);
-                if !reservation.gpus.is_empty() {
-                    capacity.to_mut().free_gpu_memory(reservation);
-                }
-            }
+        for reservation in self.reservations_of(gone).filter(|it| !it.gpus.is_empty()) {
+            capacity.to_mut().free_gpu_memory(reservation);
         }
-        (capacity, used)
+        (capacity, self.used_without(gone))
+    }
+
+    pub(super) fn used_without(&self, gone: &[AttemptId]) -> Reservation {
+        let mut used = self.used.clone();
+        self.reservations_of(gone).for_each(|reservation| used.remove(reservation));
+        used
+    }
+
+    fn reservations_of<'a>(&'a self, attempts: &'a [AttemptId]) -> impl Iterator<Item = &'a Reservation> {
+        attempts.iter().filter_map(|attempt| match &self.slots[attempt].phase {
+            Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } => Some(reservation),
+            _ => None,
+        })
     }
 
     /// Whether all claims, and then `further`, fit when the attempts `gone` have ended.
