@@ -101,6 +101,36 @@ class QueueList(cases.Nodes):
         self.submit("eve", "train", "--gpus", "1")
         self.assertAlmostEqual(until(lambda: self.lab.json("one", "usage")["total"]["gpu_used"]), 0.45)
 
+    def reason(self, name, node):
+        return next(it["reason"] for it in self.queue(node=node)["waiting"] if it["job"]["name"] == name)
+
+    def test_a_job_passes_one_that_waits_for_the_quota_with_the_timeout_that_it_is_told(self):
+        self.fnode("project", "quota", "paper", "--gpus", "3")
+        self.submit("eve", "train", "--gpus", "1", "--timeout", "2h")
+        self.runs(1)
+        self.submit("ada", "big", "--gpus", "3")
+        small = self.submit("cy", "small", "--gpus", "1", "--timeout", "3h")
+        kept = "the rest of the quota of project paper is kept for ada's job big"
+        for node in ("one", "rig"):
+            until(lambda node=node: small in self.lab.run(node, "queue", "--json") and self.reason("small", node) == f"waits: {kept}")
+            why = self.lab.json(node, "job", "explain", small)
+            self.assertEqual((why["summary"], why["quota"]), (f"it waits because {kept}", kept))
+        self.fnode(*why["help"].split(": fnode ")[1].split())
+        self.runs(2)
+        self.assertEqual(list(self.starts()), ["train", "small"])
+
+        self.assertIn("too small for 1 of the waiting", self.lab.json("one", "project", "quota", "paper", "--gpus", "2")["done"])
+        until(lambda: self.reason("big", "rig") == "it cannot start, because the quota of project paper for GPUs is 2, and this needs 3")
+
+    def test_a_job_starts_before_a_booking_with_the_timeout_that_it_is_told(self):
+        self.fnode("booking", "add", "fans", "--maintenance", "--all-nodes", "--from", "+2h", "--for", "1h")
+        until(lambda: self.queue(node="rig")["bookings"])
+        train = self.submit("eve", "train", "--gpus", "1")
+        remedy, command = self.lab.json("one", "job", "explain", train)["help"].split(": fnode ")
+        self.assertEqual(remedy, "it can start now if it ends before the booking")
+        self.fnode(*command.split())
+        self.runs(1)
+
     @tiers.slow
     def test_reserved_gpus_name_their_job_and_are_not_free(self):
         self.submit("eve", "train", "--gpus", "1", "--timeout", "7d")

@@ -6,7 +6,7 @@ use crate::capacity::Reservation;
 use crate::codec::{decode_body, encode_body};
 use crate::event::Frame;
 use crate::message::Message;
-use crate::reserved::ReservedRoom;
+use crate::reserved::{QueueNotes, ReservedRoom};
 
 const KIND: u16 = 7;
 
@@ -18,6 +18,8 @@ pub enum AdvertMessage {
     Repeat,
     /// All room that the sender keeps for waiting jobs. Only nodes with `Feature::Reservations` get it.
     Reserved(Vec<ReservedRoom>),
+    /// Only these nodes get it, too.
+    Notes(QueueNotes),
 }
 
 impl AdvertMessage {

@@ -26,6 +26,8 @@ pub enum Duty<'a> {
     Service,
     /// Fires the ticks of a schedule. Nodes with full disks come last.
     Schedule,
+    /// Deletes documents that removed nodes have left. Nodes with full disks come last.
+    Cleanup,
     /// Hands out the numbers of a counter.
     Counter,
     /// Tells the receivers of the same files from whom to fetch.
@@ -51,6 +53,7 @@ impl Nodes<'_> {
             Duty::Group(view, group) => view.can_coordinate(node, group),
             Duty::Queue(view, group) => view.can_coordinate(node, group) && !seen.lacks(Feature::Reservations),
             Duty::Service | Duty::Schedule => is_up(node) && !seen.is_temporary(),
+            Duty::Cleanup => is_up(node) && !seen.is_temporary() && !seen.lacks(Feature::Reservations),
             Duty::Counter | Duty::Tracker => node == self.me || seen.connected,
             Duty::Journal { .. } => is_up(node),
             Duty::Lease { silent } => node == self.me || (is_up(node) && !silent.contains(&node)),
@@ -60,7 +63,7 @@ impl Nodes<'_> {
         able.sort_by_cached_key(|&(&node, seen)| {
             let is_full = seen.is_disk_full();
             let comes_later = match duty {
-                Duty::Queue(..) | Duty::Service | Duty::Schedule => is_full,
+                Duty::Queue(..) | Duty::Service | Duty::Schedule | Duty::Cleanup => is_full,
                 Duty::Journal { last_writer } => last_writer != Some(node),
                 _ => false,
             };

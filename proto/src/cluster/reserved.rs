@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::JobId;
+use crate::id::{GroupId, JobId};
 
 /// A time in the future, and how sure it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,4 +39,23 @@ pub struct ReservedRoom {
     pub job: JobId,
     /// The UUIDs of the GPUs that are idle for it.
     pub gpus: BTreeSet<String>,
+}
+
+/// What a node tells the others for their explanations. No decision depends on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueNotes {
+    /// The reservations with free GPUs that still yield to users with a lower share.
+    pub yielding: Vec<ReservedRoom>,
+    pub kept_quotas: Vec<KeptQuota>,
+    /// The running groups that count in a quota with more nodes than they have.
+    pub elastic: Vec<GroupId>,
+}
+
+/// Jobs like those of `waiting` fit into their quota, but could delay the group `first`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptQuota {
+    pub waiting: GroupId,
+    pub first: GroupId,
+    /// They may start if they end before this time. 0 if no timeout would let them.
+    pub until_unix_ms: u64,
 }

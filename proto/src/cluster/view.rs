@@ -19,7 +19,7 @@ use crate::minority::{Absence, Side};
 use crate::patience::OutageWaits;
 use crate::people::{Ledger, PEOPLE, Policy};
 use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
-use crate::reserved::ReservedRoom;
+use crate::reserved::{QueueNotes, ReservedRoom};
 use crate::sparse::{Sparse, shared_default};
 use crate::time::Timestamp;
 
@@ -101,6 +101,7 @@ pub struct NodeView {
     pub side: Side,
     /// The room that it keeps for waiting jobs, in the order in which they get it.
     pub reserved: Vec<ReservedRoom>,
+    pub notes: QueueNotes,
 }
 
 /// A group with unfinished jobs.
@@ -428,6 +429,11 @@ impl NodeView {
     #[must_use]
     pub fn used(&self) -> Reservation {
         self.advert.as_ref().map(|advert| advert.used.clone()).unwrap_or_default()
+    }
+
+    /// All its reservations, also those that still yield to users with a lower share.
+    pub fn all_reserved(&self) -> impl Iterator<Item = &ReservedRoom> {
+        self.notes.yielding.iter().chain(&self.reserved)
     }
 
     /// Version of its last advert.

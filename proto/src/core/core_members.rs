@@ -15,12 +15,16 @@ use crate::injected_bug::{InjectedBug, is_injected};
 use crate::membership::{self, Liveness};
 use crate::message::{Advert, Message};
 use crate::outbox::Out;
+use crate::reserved::QueueNotes;
 use crate::time::Timestamp;
 
 /// Number of nodes that are asked in one look whether they hear a machine.
 const WITNESSES: usize = 2;
 /// Maximum factor by which a congested node looks more rarely.
 const LOOK_SLOWDOWN_MAX: u32 = 4;
+
+/// Minimum interval between two [`QueueNotes`].
+const NOTES_EVERY: std::time::Duration = std::time::Duration::from_millis(250);
 
 impl Core {
     /// Tells the other nodes that this one shuts down. Events that wait because of congestion are written now.
@@ -70,6 +74,7 @@ impl Core {
         if let Some(seen) = self.view.nodes.get_mut(&node) {
             seen.connected = false;
             seen.reserved.clear();
+            seen.notes = QueueNotes::default();
             self.members_changed |= seen.spoke_after_death_at.take().is_some() || self.view.retired.contains(&node);
         }
     }
@@ -105,6 +110,9 @@ impl Core {
             AdvertMessage::Reserved(rooms) => {
                 return self.view.nodes.get_mut(&from).into_iter().for_each(|seen| seen.reserved.clone_from(&rooms));
             }
+            AdvertMessage::Notes(notes) => {
+                return self.view.nodes.get_mut(&from).into_iter().for_each(|seen| seen.notes.clone_from(&notes));
+            }
         };
         let known = self.view.nodes.get_mut(&from).and_then(|seen| seen.advert.as_mut());
         match known.filter(|known| known.version >= (version.0, since) && !self.awaited_adverts.contains(&from)) {
@@ -117,16 +125,29 @@ impl Core {
         }
     }
 
-    /// Tells all nodes which room this one keeps, after a change or a new connection.
+    /// Tells all nodes which room and which quotas this one keeps, after a change or a new connection.
     pub(super) fn send_reserved(&mut self, now: Now, out: &mut Out) {
-        let rooms = self.worker.reserved(now);
-        let is_unsent = std::mem::take(&mut self.is_reserved_unsent) && !rooms.is_empty();
-        let Some(own) = self.view.nodes.get_mut(&self.view.me).filter(|own| is_unsent || own.reserved != rooms) else {
-            return;
-        };
-        own.reserved.clone_from(&rooms);
-        for node in self.view.peers().filter(|node| self.view.nodes[node].has(Feature::Reservations)) {
-            out.send(node, AdvertMessage::Reserved(rooms.clone()).into());
+        let is_unsent = std::mem::take(&mut self.is_reserved_unsent);
+        let (rooms, yielding) = self.worker.reserved(now);
+        let notes = (is_unsent || self.notes_at <= now.at).then(|| {
+            self.notes_at = now.at + NOTES_EVERY;
+            let kept_quotas = self.coordinator.kept_quotas(now, &self.view);
+            QueueNotes { yielding, kept_quotas, elastic: self.coordinator.elastic_groups(&self.view) }
+        });
+        let Some(own) = self.view.nodes.get_mut(&self.view.me) else { return };
+        let mut news = Vec::new();
+        if own.reserved != rooms || (is_unsent && !rooms.is_empty()) {
+            own.reserved.clone_from(&rooms);
+            news.push(AdvertMessage::Reserved(rooms));
+        }
+        if let Some(notes) = notes.filter(|it| own.notes != *it || (is_unsent && *it != QueueNotes::default())) {
+            own.notes.clone_from(&notes);
+            news.push(AdvertMessage::Notes(notes));
+        }
+        for message in news {
+            for node in self.view.peers().filter(|node| self.view.nodes[node].has(Feature::Reservations)) {
+                out.send(node, message.clone().into());
+            }
         }
     }
 

@@ -143,6 +143,7 @@ pub struct Core {
     awaited_adverts: BTreeSet<NodeId>,
     /// Whether a peer does not know which room this node keeps.
     is_reserved_unsent: bool,
+    notes_at: Timestamp,
     /// The latest incarnation of this identity whose name this node has replaced by its own.
     named_after: u64,
     started_at: Option<Timestamp>,
@@ -214,6 +215,7 @@ impl Core {
             members_changed: false,
             awaited_adverts: BTreeSet::new(),
             is_reserved_unsent: false,
+            notes_at: Timestamp::default(),
             named_after: boot.incarnation,
             started_at: None,
             ticked_at: Timestamp::default(),

@@ -78,6 +78,12 @@ impl GroupSpec {
     pub(crate) fn longest_s(&self) -> Option<u64> {
         (self.timeout_s > 0).then(|| self.timeout_s.saturating_add(self.options.grace().as_secs()))
     }
+
+    /// Whether its timeout ends an attempt that starts now before `until_unix_ms`.
+    pub(crate) fn ends_before(&self, now_unix_ms: u64, until_unix_ms: u64) -> bool {
+        self.longest_s()
+            .is_some_and(|seconds| now_unix_ms.saturating_add(seconds.saturating_mul(1_000)) < until_unix_ms)
+    }
 }
 
 pub(crate) type NodeKind<'a> = (Option<&'a str>, &'a str);

@@ -15,7 +15,7 @@ const SCALE: f64 = 1_000.0;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PastUsage {
-    at_unix_ms: u64,
+    pub(crate) at_unix_ms: u64,
     users: BTreeMap<String, u64>,
 }
 

@@ -162,6 +162,29 @@ impl Policy {
         of_user.into_iter().chain(of_project).filter(|(_, quota)| *quota != Quota::default()).collect()
     }
 
+    /// A quota of CPUs or GPUs in which the jobs of both specifications count.
+    pub(crate) fn shared_quota(&self, one: &GroupSpec, other: &GroupSpec) -> Option<Holder> {
+        let has_gpus = one.requirement.gpus > 0 && other.requirement.gpus > 0;
+        let limits_both = |quota: &Quota| quota.cpu_milli.is_some() || (quota.gpus.is_some() && has_gpus);
+        if one.requirement.is_preemptible() || other.requirement.is_preemptible() {
+            None
+        } else if one.project == other.project && self.quotas.get(&one.project).is_some_and(limits_both) {
+            Some(Holder::Project(one.project.clone()))
+        } else {
+            let is_limited =
+                one.user == other.user && self.users.get(&one.user).is_some_and(|it| limits_both(&it.quota));
+            is_limited.then(|| Holder::User(one.user.clone()))
+        }
+    }
+
+    /// Checks whether one job of `spec` could run if nothing else did.
+    ///
+    /// # Errors
+    /// It needs more than a whole quota.
+    pub fn check_size(&self, spec: &GroupSpec) -> Result<(), QuotaReached> {
+        self.room(&Ledger::default(), &spec.user, &spec.project, &spec.whole_requirement()).map(drop)
+    }
+
     /// Whether any quota can make a job wait.
     pub(crate) fn limits_running(&self) -> bool {
         let mut all = self.users.values().map(|user| &user.quota).chain(self.quotas.values());
@@ -237,7 +260,7 @@ impl Policy {
     /// # Errors
     /// Its jobs could never run, or too many would wait.
     pub fn check_submission(&self, ledger: &Ledger, spec: &GroupSpec) -> Result<(), QuotaReached> {
-        self.room(&Ledger::default(), &spec.user, &spec.project, &spec.whole_requirement())?;
+        self.check_size(spec)?;
         for (holder, quota) in self.quotas_of(&spec.user, &spec.project) {
             let (used, wanted) = (ledger.of(&holder).queued, spec.len());
             if let Some(limit) = quota.queued.filter(|&limit| used.saturating_add(wanted) > limit) {

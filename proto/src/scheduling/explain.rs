@@ -4,11 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use super::quota_wait::QuotaWait;
+use super::quota_wait::timeout_within;
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::coordinator::Coordinator;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::job::{GroupSpec, JobState};
-use crate::people::{Booking, QuotaReached};
+use crate::people::Booking;
 use crate::size::ByteSize;
 use crate::verdict::visible_state;
 use crate::view::{LiveGroup, NodeView, View};
@@ -39,7 +41,9 @@ pub struct Explanation {
     /// Unreachable nodes that have the job's files, if no reachable node has them. Only the coordinator knows them.
     pub unreachable_files: Option<Vec<AwayNode>>,
     /// The quota that lets no further job of the group start.
-    pub quota: Option<QuotaReached>,
+    pub quota: Option<QuotaWait>,
+    /// A timeout with which the job would end before the bookings that alone keep it out.
+    pub timeout_before_booking_s: Option<u64>,
     /// The largest number of nodes with equal GPUs that could run a rank of the job if they were idle.
     pub alike: usize,
     /// Nodes with equal numbers are alike.
@@ -81,18 +85,32 @@ impl Explanation {
         }
     }
 
-    /// Adds the bookings of others that keep the job out at this time.
+    /// Adds what depends on the time: the bookings of others, and a quota that is kept for an earlier job.
     #[must_use]
-    pub fn with_bookings(mut self, view: &View, now_unix_ms: u64) -> Self {
+    pub fn at_time(mut self, view: &View, now_unix_ms: u64) -> Self {
         let Some(spec) = view.spec(self.job.group).filter(|spec| spec.requirement.cpu_milli > 0) else { return self };
+        self.quota = self.quota.or_else(|| QuotaWait::kept(now_unix_ms, self.job.group, view));
+        // By the kind of node, the seconds for which each node with room is not booked.
+        let mut free_for_s: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for (node, lacks) in &mut self.nodes {
             let booking = view.policy.booking_of_others(now_unix_ms, *node, (&spec.user, &spec.project));
-            if let Some((name, booking)) = booking.filter(|_| view.is_booked_against(now_unix_ms, *node, spec)) {
+            let booking = booking.filter(|_| view.is_booked_against(now_unix_ms, *node, spec));
+            if lacks.is_empty() {
+                let left_s = booking.map_or(u64::MAX, |(_, booking)| booking.starts_in_s(now_unix_ms));
+                free_for_s.entry(self.kinds.get(node)).or_default().push(left_s);
+            }
+            if let Some((name, booking)) = booking {
                 self.obstacles.insert(*node, NodeObstacle::Booked(name.clone(), booking.clone()));
                 lacks.retain(|unmet| *unmet != UnmetRequirement::NotAccepting);
                 lacks.push(UnmetRequirement::NotAccepting);
             }
         }
+        let of_kinds = free_for_s.into_values().filter_map(|mut times| {
+            times.sort_unstable();
+            times.into_iter().nth_back(spec.node_count().min.saturating_sub(1) as usize)
+        });
+        let left_s = of_kinds.max().filter(|&left_s| left_s < u64::MAX);
+        self.timeout_before_booking_s = left_s.and_then(|left_s| timeout_within(spec, left_s));
         self.sort_by_fit();
         self
     }
@@ -256,7 +274,8 @@ pub(crate) fn explain(
         waits_for: coordinator.waits_for(job.group),
         nodes: Vec::new(),
         unreachable_files: submitted.map(|it| unreachable_files(it.position.log.author, &it.spec, view)),
-        quota: coordinator.quota_room(job.group, view).err(),
+        quota: coordinator.quota_room(job.group, view).err().map(|it| QuotaWait::reached(it, job.group, view)),
+        timeout_before_booking_s: None,
         alike: 0,
         kinds: BTreeMap::new(),
         obstacles: BTreeMap::new(),
@@ -275,7 +294,7 @@ pub(crate) fn explain(
         let kind = kinds.entry(spec.map(|spec| seen.capacity.kind(&spec.requirement))).or_insert(next_kind);
         explanation.kinds.insert(node, *kind);
         explanation.obstacles.extend(obstacle.map(|obstacle| (node, obstacle)));
-        if view.is_up(node) && seen.reserved.iter().any(|room| room.job.group == job.group) {
+        if view.is_up(node) && seen.all_reserved().any(|room| room.job.group == job.group) {
             explanation.reserved_on.insert(node);
         }
         explanation.nodes.push((node, lacks));
@@ -314,6 +333,7 @@ mod tests {
             nodes: vec![(THREE, Vec::new()), busy, (TWO, vec![UnmetRequirement::Cpu { total: 500 }])],
             unreachable_files: None,
             quota: None,
+            timeout_before_booking_s: None,
             alike: 2,
             kinds: [(ME, 0), (TWO, 0), (THREE, 0)].into(),
             obstacles: BTreeMap::new(),
@@ -384,7 +404,7 @@ mod tests {
         let holder = crate::people::BookedFor::Maintenance;
         let booking = Booking { holder, nodes: [ME].into(), from_unix_ms: 1_000, until_unix_ms: 9_000 };
         view.policy.bookings.insert("fans".to_owned(), booking.clone());
-        let at = |now_unix_ms| explained(&view, job(7)).with_bookings(&view, now_unix_ms);
+        let at = |now_unix_ms| explained(&view, job(7)).at_time(&view, now_unix_ms);
         assert_eq!((at(0).free_alike(), &at(0).obstacles[&ME]), (0, &NodeObstacle::Booked("fans".to_owned(), booking)));
         assert_eq!(at(9_000).free_alike(), 1);
         view.policy.bookings.values_mut().for_each(|it| it.holder = crate::people::BookedFor::User("bob".to_owned()));
@@ -393,12 +413,31 @@ mod tests {
         submitted(&mut view, group(8), preemptible, 1, ME);
         let is_kept_out = |number| {
             explained(&view, job(number))
-                .with_bookings(&view, 0)
+                .at_time(&view, 0)
                 .obstacles
                 .get(&ME)
                 .is_some_and(|it| matches!(it, NodeObstacle::Booked(..)))
         };
         assert_eq!([7, 8].map(is_kept_out), [true, false], "a preemptible job may use the node of another user");
+    }
+
+    #[test]
+    fn a_job_that_reaches_into_a_booking_learns_a_timeout_that_ends_before_it() {
+        let mut view = view(&[TWO]);
+        submitted(&mut view, group(7), spec(100), 1, ME);
+        let mut wide = spec(100);
+        wide.options.nodes = Some(crate::round::NodeCount { min: 2, max: 2 });
+        submitted(&mut view, group(8), wide, 1, ME);
+        let timeouts =
+            |view: &View| [7, 8].map(|it| explained(view, job(it)).at_time(view, 0).timeout_before_booking_s);
+        assert_eq!(timeouts(&view), [None, None]);
+        for (node, from_s, expected) in [(ME, 70, [None, Some(45)]), (TWO, 3_700, [Some(3_060), Some(45)])] {
+            let holder = crate::people::BookedFor::Maintenance;
+            let booking =
+                Booking { holder, nodes: [node].into(), from_unix_ms: from_s * 1_000, until_unix_ms: u64::MAX };
+            view.policy.bookings.insert(node.to_string(), booking);
+            assert_eq!(timeouts(&view), expected);
+        }
     }
 
     #[test]

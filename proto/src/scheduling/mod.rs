@@ -12,6 +12,7 @@ pub mod owner;
 pub(crate) mod placement;
 pub(crate) mod pull;
 pub mod queue;
+mod quota_wait;
 pub(crate) mod seniority;
 pub(crate) mod usage_meter;
 pub mod verdict;

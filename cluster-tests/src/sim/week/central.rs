@@ -2,12 +2,16 @@
 //! no code with `proto`, and knows only the timeouts of jobs, not their lengths.
 //!
 //! It serves the queue by fair share, priority and age. The first large job that does not fit reserves the nodes where
-//! room is expected first, and keeps its turn. Others backfill (EASY: Lifka, "The ANL/IBM SP scheduling system", 1995).
+//! room is expected first, and keeps its turn. Others backfill (EASY: Lifka, "The ANL/IBM SP scheduling system", 1995),
+//! and do so under the quota too. After 8 hours, a large job passes all users but those with a far lower share.
 
 use super::lab::{MACHINES, QUOTA_GPUS, USERS, WeekGroup, minutes_of_job};
 
 const HALF_LIFE_MINUTES: f64 = 72.0 * 60.0;
 const CPUS_PER_FREE_GPU: u32 = 4;
+const OVERDUE_MINUTES: u64 = 8 * 60;
+/// An overdue job passes no user who has less than this part of its user's share.
+const SHARE_DIVISOR: u64 = 8;
 
 struct RunningJob {
     group: usize,
@@ -18,6 +22,9 @@ struct RunningJob {
 
 /// The free GPUs and CPUs of each machine.
 type FreeRoom = [(u32, u32); MACHINES.len()];
+
+/// Machines, and the time until which other jobs may use them.
+type ReservedMachines = (Vec<usize>, u64);
 
 pub(crate) struct CentralScheduler<'a> {
     trace: &'a [WeekGroup],
@@ -91,11 +98,23 @@ impl<'a> CentralScheduler<'a> {
             let has_turn = self.reserved_for == Some(at) || self.first_under_quota == Some(at);
             (!has_turn, shares[self.trace[at].user], -self.trace[at].priority, at)
         });
+        let has_turn = |at: usize| self.reserved_for == Some(at) || self.first_under_quota == Some(at);
+        let is_overdue = |at: &usize| self.trace[*at].all_gpus() > 1 && self.trace[*at].at + OVERDUE_MINUTES <= now;
+        let mut overdue = Vec::from_iter(queue.iter().copied().filter(|&at| is_overdue(&at) && !has_turn(at)));
+        // The oldest moves last, and so comes first.
+        overdue.sort_unstable_by(|one, other| other.cmp(one));
+        for late in overdue {
+            let least = shares[self.trace[late].user] / SHARE_DIVISOR;
+            let to = queue.iter().position(|&at| !has_turn(at) && shares[self.trace[at].user] >= least);
+            if let Some((to, from)) = to.zip(queue.iter().position(|&at| at == late)) {
+                queue[to..=from].rotate_right(1);
+            }
+        }
         queue
     }
 
     /// The machines where `group` is expected to fit first, and the time until which other jobs may use them.
-    fn reserve(&self, now: u64, group: &WeekGroup) -> Option<(Vec<usize>, u64)> {
+    fn reserve(&self, now: u64, group: &WeekGroup) -> Option<ReservedMachines> {
         let expected_end = |job: &RunningJob| match &self.trace[job.group] {
             group if group.is_service() => u64::MAX,
             WeekGroup { timeout: 0, .. } => 2 * now - job.start,
@@ -112,30 +131,59 @@ impl<'a> CentralScheduler<'a> {
         })
     }
 
+    fn under_quota(&self) -> impl Iterator<Item = (&RunningJob, &WeekGroup)> {
+        self.running.iter().map(|job| (job, &self.trace[job.group])).filter(|(_, group)| group.has_quota())
+    }
+
+    /// The time until which later jobs may use the quota that `first` needs, and the GPUs of it that are spare then.
+    fn keep_quota(&self, first: &WeekGroup, reserved: Option<&ReservedMachines>) -> (u64, u32) {
+        let latest_end = |job: &RunningJob, group: &WeekGroup| match group.timeout {
+            0 => u64::MAX,
+            timeout => job.start + timeout,
+        };
+        let staying = |time: u64| self.under_quota().filter(move |(job, group)| latest_end(job, group) > time);
+        let used_at = |time: u64| staying(time).map(|(_, group)| group.all_gpus()).sum::<u32>();
+        let left = QUOTA_GPUS - first.all_gpus();
+        let Some((machines, until)) = reserved else {
+            let ends = self.under_quota().map(|(job, group)| latest_end(job, group)).filter(|&end| end < u64::MAX);
+            let until = ends.chain([0]).filter(|&end| used_at(end) <= left).min().unwrap_or(0);
+            return (until, left.saturating_sub(used_at(until)));
+        };
+        let in_the_way = machines.iter().map(|machine| {
+            let there = staying(*until).filter(|(job, _)| job.machines.contains(machine));
+            (there.map(|(_, group)| group.gpus).sum::<u32>() + first.gpus).saturating_sub(MACHINES[*machine].gpus)
+        });
+        (*until, left.saturating_sub(used_at(*until) - in_the_way.sum::<u32>()))
+    }
+
     fn start_one(&mut self, now: u64) -> Option<(usize, u32)> {
         let room = self.room(|_| true);
-        let under_quota = self.running.iter().map(|job| &self.trace[job.group]).filter(|it| it.has_quota());
-        let mut quota_left = QUOTA_GPUS - under_quota.map(WeekGroup::all_gpus).sum::<u32>();
-        let mut is_first_under_quota = true;
-        let mut reserved: Option<(Vec<usize>, u64)> = None;
+        let quota_left = QUOTA_GPUS - self.under_quota().map(|(_, group)| group.all_gpus()).sum::<u32>();
+        let mut kept_quota: Option<(u64, u32)> = None;
+        let mut reserved: Option<ReservedMachines> = None;
         for at in self.queue(now) {
             let group = &self.trace[at];
-            if group.has_quota() && group.gpus > 0 {
-                let is_allowed = group.all_gpus() <= quota_left;
-                if std::mem::take(&mut is_first_under_quota) {
-                    self.first_under_quota = Some(at).filter(|_| group.all_gpus() > 1 && quota_left > 0);
-                    quota_left = quota_left.saturating_sub(group.all_gpus());
-                }
-                if !is_allowed {
-                    continue;
-                }
+            let is_limited = group.has_quota() && group.gpus > 0;
+            let has_quota_room = !is_limited || group.all_gpus() <= quota_left;
+            let is_first_under_quota = is_limited && kept_quota.is_none();
+            if is_first_under_quota {
+                self.first_under_quota = Some(at).filter(|_| group.all_gpus() > 1 && quota_left > 0);
+                kept_quota = Some(self.keep_quota(group, None));
+            } else if let Some((until, spare)) = kept_quota.filter(|_| is_limited)
+                && group.all_gpus() > spare
+                && (group.timeout == 0 || now + group.timeout > until)
+            {
+                continue;
+            }
+            if !has_quota_room && self.reserved_for != Some(at) {
+                continue;
             }
             let is_allowed = |machine: usize| {
                 reserved.as_ref().is_none_or(|(machines, until)| {
                     !machines.contains(&machine) || (group.timeout > 0 && now + group.timeout <= *until)
                 })
             };
-            if let Some(machines) = machines_for(group, &room, is_allowed) {
+            if let Some(machines) = machines_for(group, &room, is_allowed).filter(|_| has_quota_room) {
                 let index = self.started[at];
                 self.started[at] += 1;
                 let end = now + minutes_of_job(group.minutes, index);
@@ -147,6 +195,9 @@ impl<'a> CentralScheduler<'a> {
             if reserved.is_none() && group.all_gpus() > 1 {
                 reserved = self.reserve(now, group);
                 self.reserved_for = reserved.as_ref().map(|_| at);
+                if is_first_under_quota && reserved.is_some() {
+                    kept_quota = Some(self.keep_quota(group, reserved.as_ref()));
+                }
             }
         }
         None

@@ -3,10 +3,10 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use proto::capacity::{Requirement, UnmetRequirement};
-use proto::explain::{AwayNode, Explanation, NodeObstacle};
+use proto::explain::{AwayNode, Explanation, NodeObstacle, QuotaWait};
 use proto::feature::Feature;
 use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL};
-use proto::people::{BookedFor, Booking};
+use proto::people::{BookedFor, Booking, Holder};
 use proto::record::GroupRecord;
 use proto::view::Presence;
 use proto::{ByteSize, JobId, NodeId};
@@ -19,6 +19,7 @@ use daemon::ViewSnapshot;
 pub(crate) const NEEDS_NODES: &str = "it needs";
 pub(crate) const WAITS_FOR_POOL: &str = "it waits for pool";
 pub(crate) const SEE_QUEUE: &str = "see who is ahead of it: fnode queue";
+const CANNOT_START: &str = "it cannot start";
 const NO_LINK_REMEDY: &str = "run fnode doctor on both nodes; one of them must be able to dial the other";
 const NEEDS_UPGRADE: &str = "needs an upgrade of fnode";
 
@@ -53,7 +54,7 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         job: id.to_string(),
         state: explanation.state.into(),
         summary,
-        help,
+        help: if help == SEE_QUEUE { help_for_room(explanation) } else { help },
         coordinator: explanation.coordinator.map(|node| names.of(node)),
         coordinator_up: explanation.coordinator_up,
         worker: explanation.worker.map(|node| names.of(node)),
@@ -61,8 +62,68 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         fits_somewhere: pool.is_some() || (fits_somewhere(explanation) && (needed == 1 || explanation.alike >= needed)),
         nodes,
         files_on: files_on.collect(),
-        quota: quota.map(ToString::to_string).unwrap_or_default(),
+        quota: quota.map(quota_text).unwrap_or_default(),
     }
+}
+
+fn quota_text(quota: &QuotaWait) -> String {
+    match quota {
+        QuotaWait::TooSmall(reached) | QuotaWait::InUse(reached, None) => reached.to_string(),
+        QuotaWait::InUse(reached, Some((group, spec))) => {
+            let elastic = queue_job(JobId::only(*group), spec).text();
+            format!("{reached}; {elastic} counts with all {} nodes that it may take", spec.node_count().max)
+        }
+        QuotaWait::Kept { holder, first: (group, spec), .. } => {
+            let holder = match holder {
+                Holder::User(name) => format!("user {name}"),
+                Holder::Project(name) => format!("project {name}"),
+            };
+            format!("the rest of the quota of {holder} is kept for {}", queue_job(JobId::only(*group), spec).text())
+        }
+    }
+}
+
+/// The reason and the remedy for a job that waits for a quota.
+fn of_quota(job: JobId, quota: &QuotaWait) -> (String, String) {
+    let help = match quota {
+        QuotaWait::TooSmall(reached) => {
+            let help =
+                format!("lower its request with fnode job edit {}, or ask an admin for a higher quota", job.group);
+            return (format!("{CANNOT_START}, because {reached}"), help);
+        }
+        QuotaWait::InUse(reached, _) => match &reached.holder {
+            Holder::User(name) => format!("it starts when other jobs have ended; see fnode user show {name}"),
+            Holder::Project(name) => format!("it starts when other jobs have ended; see fnode project quota {name}"),
+        },
+        QuotaWait::Kept { timeout_s: Some(seconds), .. } => {
+            format!("it may pass that job if it ends in time: {}", timeout_command(job, *seconds))
+        }
+        QuotaWait::Kept { .. } => SEE_QUEUE.to_owned(),
+    };
+    (format!("it waits because {}", quota_text(quota)), help)
+}
+
+/// The remedy for a job that waits for room. If bookings keep it out, perhaps nobody is ahead of it.
+fn help_for_room(explanation: &Explanation) -> String {
+    let is_only_booked = |(node, lacks): &(NodeId, Vec<UnmetRequirement>)| {
+        lacks.len() == 1 && matches!(explanation.obstacles.get(node), Some(NodeObstacle::Booked(..)))
+    };
+    let mut able = explanation.nodes.iter().filter(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing));
+    match explanation.timeout_before_booking_s {
+        _ if explanation.quota.is_some() => SEE_QUEUE.to_owned(),
+        Some(seconds) => {
+            format!("it can start now if it ends before the booking: {}", timeout_command(explanation.job, seconds))
+        }
+        None if able.clone().any(is_only_booked) && able.all(|it| it.1.is_empty() || is_only_booked(it)) => {
+            "it starts after the booking; see fnode booking list".to_owned()
+        }
+        None => SEE_QUEUE.to_owned(),
+    }
+}
+
+fn timeout_command(job: JobId, seconds: u64) -> String {
+    let timeout = if seconds.is_multiple_of(60) { format!("{}m", seconds / 60) } else { format!("{seconds}s") };
+    format!("fnode job edit {} --timeout {timeout}", job.group)
 }
 
 /// A sentence for each requirement that `node` does not meet, and for what takes the room that looks free.
@@ -215,6 +276,9 @@ pub(crate) fn short_reason(explanation: &JobExplanation) -> String {
         [job] => return format!("waits for job {job}"),
         several => return format!("waits for {} jobs", several.len()),
     }
+    if explanation.summary.starts_with(CANNOT_START) {
+        return explanation.summary.clone();
+    }
     if !explanation.quota.is_empty() {
         return format!("waits: {}", explanation.quota);
     }
@@ -304,10 +368,7 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
         return (format!("it waits for {}{more} to end", jobs.join(", ")), String::new());
     }
     if let Some(quota) = &explanation.quota {
-        return (
-            format!("it waits because {quota}"),
-            "it starts when other jobs have ended; see fnode whoami".to_owned(),
-        );
+        return of_quota(explanation.job, quota);
     }
     if let Some(away) = &explanation.unreachable_files {
         return missing_files(away, explanation, names);
@@ -460,6 +521,7 @@ mod tests {
             nodes,
             unreachable_files: None,
             quota: None,
+            timeout_before_booking_s: None,
         }
     }
 

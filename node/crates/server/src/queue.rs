@@ -10,7 +10,6 @@ use api::node::{AcceptingState, GpuInfo, NodeStatus, PresenceState};
 use axum::Json;
 use daemon::jobs::results::reported;
 use daemon::{NodeError, NodeHandle, ViewSnapshot};
-use proto::people::Holder;
 use proto::queue::{Basis, HeldRoom, Moment, Queue, QueueInputs, QueuePlace, QueueScan, QueuedGroup};
 use proto::sweep::history::TrialSource as _;
 use proto::{GroupSpec, JobId, JobState, NodeId};
@@ -116,16 +115,9 @@ pub(crate) async fn why(
     found.state = JobState::Queued;
     let mut explanation = explain::explanation(id, &found, &group, names);
     let mut short = explain::short_reason(&explanation);
-    let behind = queued.behind.as_ref().map(|(other, spec, holder)| {
-        let holder = match holder {
-            Holder::User(name) => format!("user {name}"),
-            Holder::Project(name) => format!("project {name}"),
-        };
-        let other = queue_job(JobId::only(*other), spec).text();
-        (format!("it is behind {other}, which waits for the quota of {holder}"), String::new())
-    });
-    let other_reason = held_back(node, found.job, &group)?.or(behind);
-    let may_start_now = other_reason.is_none() && found.free_alike() >= queued.spec.node_count().min as usize;
+    let other_reason = held_back(node, found.job, &group)?;
+    let has_room = found.quota.is_none() && found.free_alike() >= queued.spec.node_count().min as usize;
+    let may_start_now = other_reason.is_none() && has_room;
     if let Some((reason, help)) = other_reason {
         short.clone_from(&reason);
         (explanation.summary, explanation.help) = (reason, help);

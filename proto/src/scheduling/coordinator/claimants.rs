@@ -99,9 +99,8 @@ impl Coordinator {
         claimants.into_iter().take(CHECKED_MAX).map(|(_, claimant)| claimant).collect()
     }
 
-    /// The number of nodes to claim, of `able` ones, within the quotas. `None` if that is too few.
-    pub(super) fn claim_size(&self, claimant: &Claimant, able: usize, view: &View) -> Option<NodeCount> {
-        let allowed = self.allowed(&self.ledger_for_quotas(view), claimant.job.group, view);
+    /// The number of nodes to claim, of `able` ones, if the quotas allow this number. `None` if that is too few.
+    pub(super) fn claim_size(&self, claimant: &Claimant, able: usize, allowed: u64) -> Option<NodeCount> {
         let within_quotas = |count: u64| u32::try_from(count.min(allowed)).unwrap_or(u32::MAX);
         let size = if let Some(class) = &claimant.class {
             let most = able.min((able / CLAIMED_DIVISOR).max(2)) as u64;

@@ -11,7 +11,7 @@ use super::claimants::{AbleNode, Claimant, ClaimedNodes};
 use crate::backlog::Class;
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::core_io::Now;
-use crate::id::{JobId, NodeId};
+use crate::id::{GroupId, JobId, NodeId};
 use crate::outbox::Out;
 use crate::pull::SmallestDemand;
 use crate::round::{NodeCount, NodeKind};
@@ -48,11 +48,29 @@ struct Gathering {
     /// The claimed nodes, with the time of the first claim and their last reply.
     nodes: BTreeMap<NodeId, (Timestamp, Option<Outlook>)>,
     starts_in_s: u64,
+    /// The nodes of its next job, and the time by which timeouts free them, or 0.
+    next_start: (Vec<NodeId>, u64),
     renew_at: Timestamp,
     ask_all_at: Option<Timestamp>,
 }
 
+/// What the claims of one job may do.
+#[derive(Clone, Copy)]
+struct ClaimScope {
+    size: NodeCount,
+    may_wait: bool,
+    /// False while later jobs use its quota.
+    may_start: bool,
+}
+
 impl Gatherings {
+    /// The nodes that the next job of `group` or of its `class` claims, and the time by which timeouts free them, or 0.
+    pub(super) fn expected_start(&self, group: GroupId, class: &Arc<Class>) -> Option<(&[NodeId], u64)> {
+        let (_, gathering) = self.by_job.iter().find(|(job, it)| job.group == group || it.is_of(class))?;
+        let (nodes, until_unix_ms) = &gathering.next_start;
+        (!nodes.is_empty()).then_some((nodes, *until_unix_ms))
+    }
+
     pub(super) fn look_now(&mut self) {
         self.look_at = Timestamp::default();
     }
@@ -131,7 +149,7 @@ impl Gathering {
         now: Now,
         claim: &RoomClaim,
         able: &[AbleNode],
-        (size, may_wait): (NodeCount, bool),
+        ClaimScope { size, may_wait, may_start }: ClaimScope,
         out: &mut Out,
     ) -> Option<Vec<NodeId>> {
         let (min, max) = (size.min as usize, size.max as usize);
@@ -141,7 +159,7 @@ impl Gathering {
         let best = self.best(now, able, min);
         let ready: Vec<NodeId> = best.iter().filter(|(it, _)| it.is_ready()).map(|&(_, node)| node).take(max).collect();
         let is_pending = self.nodes.values().any(|&(since, outlook)| outlook.is_none() && now.at < since + REPLY_MAX);
-        if self.class.is_none() && (ready.len() == max || (ready.len() >= min && !is_pending)) {
+        if self.class.is_none() && may_start && (ready.len() == max || (ready.len() >= min && !is_pending)) {
             self.release(claim.job, |node| ready.contains(&node), out);
             return Some(ready);
         }
@@ -156,7 +174,15 @@ impl Gathering {
                 Outlook::Within(seconds) => Some(seconds),
                 _ => outlook.is_ready().then_some(0),
             };
-            self.starts_in_s = kept.iter().try_fold(0, |latest, it| Some(bound(it)?.max(latest))).unwrap_or(0);
+            let latest = |nodes: &[_]| nodes.iter().try_fold(0, |latest, it| Some(bound(it)?.max(latest))).unwrap_or(0);
+            self.starts_in_s = latest(kept);
+            let next = &kept[..if self.class.is_some() { kept.len().min(1) } else { kept.len() }];
+            let until_unix_ms = match latest(next).saturating_sub(2 * RENEW_EVERY.as_secs()) {
+                0 => 0,
+                seconds => now.unix_ms.saturating_add(seconds.saturating_mul(1_000)),
+            };
+            let nodes = next.iter().map(|&(_, node)| node).filter(|node| self.nodes.contains_key(node));
+            self.next_start = (nodes.collect(), until_unix_ms);
         }
         if self.renew_at <= now.at {
             self.renew_at = now.at + RENEW_EVERY;
@@ -204,9 +230,22 @@ impl Coordinator {
             // The claims of a class go on when its oldest group has started.
             let known = before.iter().find(|(key, it)| class.as_ref().map_or(*key == job, |class| it.is_of(class)));
             let known = known.map(|(&key, _)| key);
-            let able = self.able_nodes(now, &claimant, &own, view);
-            let is_needed = class.is_none() || known.is_some() || able.iter().any(|it| it.can_be_passed);
-            let Some(size) = self.claim_size(&claimant, able.len(), view).filter(|_| is_needed) else { continue };
+            let mut able = self.able_nodes(now, &claimant, &own, view);
+            let allowed = self.allowed(now, &self.ledger_for_quotas(view), job.group, view);
+            let needed = u64::from(spec.node_count().min);
+            // Its quota will be free when these nodes are, so it keeps them.
+            let has_lent = allowed < needed && self.head_of(&claimant).is_some_and(|head| head.has_lent);
+            if has_lent {
+                able.retain(|it| known.is_some_and(|key| before[&key].nodes.contains_key(&it.node)));
+            }
+            let is_needed = class.is_none()
+                || known.is_some()
+                || able.iter().any(|it| it.can_be_passed)
+                || self.idles_quota(now, &claimant, view);
+            let size = self.claim_size(&claimant, able.len(), if has_lent { needed } else { allowed });
+            let Some(size) = size.filter(|_| is_needed && !(has_lent && (able.len() as u64) < needed)) else {
+                continue;
+            };
             let may_wait = !spec.requirement.is_preemptible() && claimed.add(&spec.user, &able);
             if class.is_some() && !may_wait {
                 continue;
@@ -216,7 +255,7 @@ impl Coordinator {
                 gathering.renew_at = now.at;
             }
             let Some(claim) = self.claim_of(now, &claimant, &mut gathering, may_wait, view) else { continue };
-            match gathering.step(now, &claim, &able, (size, may_wait), out) {
+            match gathering.step(now, &claim, &able, ClaimScope { size, may_wait, may_start: !has_lent }, out) {
                 Some(nodes) => {
                     self.groups
                         .entry(job.group)

@@ -6,13 +6,14 @@
 //!
 //! The cost of a step depends on what changed, not on the number of waiting jobs. A group without an active attempt is
 //! only an entry in the [`Backlog`]. `placing.rs` decides where jobs run, `recount.rs` asks workers which jobs they
-//! have, `sharing.rs` and `quotas.rs` decide whose turn it is, `claimants.rs` and `gathering.rs` reserve room, and
-//! `sweeps.rs` holds trials back until their sweep starts them.
+//! have, `sharing.rs`, `quotas.rs` and `quota_backfill.rs` decide whose turn it is, `claimants.rs` and `gathering.rs`
+//! reserve room, and `sweeps.rs` holds trials back until their sweep starts them.
 
 mod claimants;
 mod gathering;
 mod losses;
 mod placing;
+mod quota_backfill;
 mod quotas;
 mod recount;
 mod screening;
@@ -568,5 +569,7 @@ impl LiveGroup {
 mod gathering_tests;
 #[cfg(test)]
 mod placing_tests;
+#[cfg(test)]
+mod quota_backfill_tests;
 #[cfg(test)]
 mod tests;

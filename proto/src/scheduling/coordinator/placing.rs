@@ -88,21 +88,16 @@ impl Coordinator {
         let mut ledger = if is_shared { self.ledger(view) } else { Ledger::default() };
         while let Some((group, class, turn_max)) = turns.next(now, &ledger, view) {
             let (Some(queue), Some(spec)) = (self.backlog.queue(&class), view.spec(group)) else { continue };
-            let allowed = self.allowed(&ledger, group, view);
+            let allowed = self.allowed(now, &ledger, group, view);
             if allowed == 0 {
+                let shorter = self.first_allowed(now, &ledger, queue.groups.range(group..).map(|(&it, _)| it), view);
+                shorter.into_iter().for_each(|shorter| turns.add(shorter, class.clone()));
                 continue;
             }
             let after = (Bound::Excluded(group), Bound::Unbounded);
             let next = queue.groups.range(after).next().map(|(&next, _)| next);
             let state = &self.groups[&group];
-            let is_busy = |node| {
-                // A node that keeps GPUs idle knows best what may use them, and asks for it.
-                let keeps_gpus = view.nodes[&node].reserved.iter().any(|room| !room.gpus.is_empty());
-                queue.is_busy(node, now.at)
-                    || (keeps_gpus && spec.requirement.gpus > 0)
-                    || view.nodes[&node].is_stalled
-                    || !view.admits(node, &spec.user, &spec.requirement)
-            };
+            let is_busy = |node| queue.is_busy(node, now.at) || wants_no_offer(node, spec, view);
             let home = self.home_of(now, group, view);
             let is_unfit = |node| {
                 is_busy(node) || home.is_some_and(|home| home != node) || !self.may_get(now, node, (group, spec), view)
@@ -219,10 +214,11 @@ impl Coordinator {
         let queue = self.backlog.class_of(group).and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
             queue.into_iter().flat_map(|queue| queue.groups.keys().take(CHECKED_GROUPS_MAX)).copied().collect();
-        let allowed = self.allowed(&self.ledger_for_quotas(view), group, view);
-        let mut left = (allowed.min(count.into()) as usize).min(OFFER_MAX);
+        let mut ledger = self.ledger_for_quotas(view);
+        let first = self.first_allowed(now, &ledger, looked_at.iter().copied(), view);
+        let mut left = (count as usize).min(OFFER_MAX);
         let mut offered_groups = Vec::new();
-        for &waiting in &looked_at {
+        for &waiting in looked_at.iter().skip_while(|&&it| Some(it) != first) {
             if left == 0 || offered_groups.len() == OFFERED_GROUPS_MAX {
                 break;
             }
@@ -234,12 +230,16 @@ impl Coordinator {
             if !is_welcome || is_elsewhere || is_too_long {
                 continue;
             }
-            let offerable = usize::try_from(state.offerable()).unwrap_or(usize::MAX);
+            let offerable = state.offerable().min(self.allowed(now, &ledger, waiting, view));
+            let offerable = usize::try_from(offerable).unwrap_or(usize::MAX);
             let members: Vec<Member> = state.queued_for(now, (waiting, from), view).take(left.min(offerable)).collect();
             if members.is_empty() {
                 continue;
             }
             left -= members.len();
+            if let Some(spec) = view.spec(waiting).filter(|spec| view.policy.limits(spec)) {
+                ledger.change(spec, (members.len() as u64).cast_signed(), 0);
+            }
             offered_groups.push(waiting);
             self.assign(now, waiting, from, &members, view, out);
         }
@@ -270,7 +270,7 @@ impl Coordinator {
         }
         self.replies_due_until = now.at + UNSURE_FOR;
         self.send_offer(group, worker, members, view, out);
-        self.end_quota_turn(now, group, view);
+        self.end_quota_turn(now, group, members.len(), view);
         self.gatherings.on_assigned(self.backlog.class_of(group));
         self.index(group, view);
     }
@@ -353,7 +353,7 @@ impl Coordinator {
         let from = if classes > DEMANDS_MAX { self.announced_from % classes } else { 0 };
         let useful = |(_, queue): &(&Arc<Class>, &ClassQueue)| {
             !self.is_useless(now, node, queue)
-                && queue.groups.keys().take(1).all(|&oldest| self.allowed(ledger, oldest, view) > 0)
+                && self.first_allowed(now, ledger, queue.groups.keys().copied(), view).is_some()
         };
         let demands = self.backlog.classes().cycle().skip(from).take(classes).filter(useful).filter_map(demand);
         let mut bytes = 0;
@@ -370,6 +370,13 @@ impl Coordinator {
         let is_unfit = |group: &GroupId| self.groups[group].is_unfit(node, now, self.node_came_at);
         queue.is_useless(node, now.at) || (queue.groups.len() <= 8 && queue.groups.keys().all(is_unfit))
     }
+}
+
+fn wants_no_offer(node: NodeId, spec: &GroupSpec, view: &View) -> bool {
+    let seen = &view.nodes[&node];
+    // A node that keeps GPUs idle knows best what may use them, and asks for it.
+    let keeps_gpus = seen.reserved.iter().any(|room| !room.gpus.is_empty());
+    (keeps_gpus && spec.requirement.gpus > 0) || seen.is_stalled || !view.admits(node, &spec.user, &spec.requirement)
 }
 
 /// Gives each of `nodes` the first queued job that it may get. A node appears once for each job that fits there.

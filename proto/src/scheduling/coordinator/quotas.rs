@@ -1,27 +1,49 @@
 //! How many jobs of a group the quotas allow now. One node coordinates all groups under quotas, so it knows all their
-//! offers. The first waiting job under each quota counts as if it ran, so later ones cannot starve it.
+//! offers. Later jobs must not delay the first waiting job under each quota, so they cannot starve it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Coordinator;
+use super::claimants::Claimant;
+use super::quota_backfill::QuotaGap;
 use crate::backlog::Class;
 use crate::core_io::Now;
 use crate::id::GroupId;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::people::{Ledger, QuotaReached, cost};
+use crate::reserved::KeptQuota;
 use crate::scheduling::seniority::Seniority;
+use crate::time::Timestamp;
 use crate::view::View;
 
+/// Maximum number of groups in each list of the notes for other nodes, and of those that are searched for a short job.
+const GROUPS_MAX: usize = 256;
+
 /// The first waiting job under a quota.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) struct QuotaHead {
-    group: GroupId,
-    class: Arc<Class>,
+    pub(super) group: GroupId,
+    pub(super) class: Arc<Class>,
+    since: Timestamp,
     /// Until a job of it starts, it stays before smaller jobs, whatever the shares become.
     keeps_turn: bool,
-    has_room: bool,
+    pub(super) has_room: bool,
+    /// Whether later jobs have got its quota while it waits for the nodes that it claims.
+    pub(super) has_lent: bool,
+    pub(super) gap: Option<QuotaGap>,
+}
+
+impl QuotaHead {
+    fn is_of(&self, group: GroupId, class: Option<&Arc<Class>>, spec: &GroupSpec) -> bool {
+        Some(&self.class) == class && (spec.options.nodes.is_none() || self.group == group)
+    }
+}
+
+/// Equal jobs wait for the same room, so they only take turns.
+fn may_pass(spec: &GroupSpec, first: &GroupSpec) -> bool {
+    spec.requirement != first.requirement || spec.node_count() != first.node_count()
 }
 
 impl Coordinator {
@@ -51,27 +73,109 @@ impl Coordinator {
     }
 
     /// The number of further jobs of `group`, or of their ranks, that this node may offer now.
-    pub(super) fn allowed(&self, ledger: &Ledger, group: GroupId, view: &View) -> u64 {
+    pub(super) fn allowed(&self, now: Now, ledger: &Ledger, group: GroupId, view: &View) -> u64 {
         let Some(spec) = view.spec(group).filter(|spec| view.policy.limits(spec)) else { return u64::MAX };
         if view.quota_coordinator(group).is_some_and(|node| node != view.me) {
             return 0;
         }
-        let own = self.backlog.class_of(group).or(self.spanning.class_of(group));
-        let is_own =
-            |head: &&QuotaHead| Some(&head.class) == own && (spec.options.nodes.is_none() || head.group == group);
-        let mut ledger = ledger.clone();
-        for head in self.quota_heads.iter().take_while(|head| !is_own(head)).filter(|head| head.keeps_turn) {
-            view.spec(head.group).into_iter().for_each(|first| ledger.change(first, 1, 0));
-        }
-        view.policy.room(&ledger, &spec.user, &spec.project, &spec.requirement).unwrap_or(0)
+        let mut before = self.heads_before(group, spec, view);
+        before.retain(|(_, _, gap)| gap.is_none_or(|gap| !spec.ends_before(now.unix_ms, gap.until_unix_ms)));
+        room_beside(ledger, spec, &before, view)
     }
 
-    /// A job of `group` was offered, so its class has had its turn.
-    pub(super) fn end_quota_turn(&mut self, now: Now, group: GroupId, view: &View) {
-        if let Some(spec) = view.spec(group).filter(|spec| view.policy.limits(spec)) {
-            self.quota_turns.insert(spec.user.clone(), now.at);
+    /// The first jobs that `group` must not delay, and the gaps before them that it may use.
+    fn heads_before<'a>(&'a self, group: GroupId, spec: &GroupSpec, view: &'a View) -> Vec<HeadBefore<'a>> {
+        let own = self.backlog.class_of(group).or(self.spanning.class_of(group));
+        let before = self.quota_heads.iter().take_while(|head| !head.is_of(group, own, spec));
+        let before = before.filter(|head| head.keeps_turn).filter_map(|head| {
+            let first = view.spec(head.group).filter(|first| view.policy.shared_quota(first, spec).is_some())?;
+            Some((head.group, first, head.gap.as_ref().filter(|_| may_pass(spec, first))))
+        });
+        before.collect()
+    }
+
+    /// The first of the `groups` of one class of which the quotas allow a job. A later one may have a shorter timeout.
+    pub(super) fn first_allowed(
+        &self,
+        now: Now,
+        ledger: &Ledger,
+        mut groups: impl Iterator<Item = GroupId>,
+        view: &View,
+    ) -> Option<GroupId> {
+        let is_allowed = |group: &GroupId| self.allowed(now, ledger, *group, view) > 0;
+        let first = groups.next()?;
+        if is_allowed(&first) {
+            return Some(first);
         }
-        self.quota_heads.iter_mut().filter(|head| head.group == group).for_each(|head| head.keeps_turn = false);
+        let before = self.heads_before(first, view.spec(first)?, view);
+        let ends = before.iter().filter_map(|(_, _, gap)| Some((*gap)?.until_unix_ms));
+        let until_unix_ms = ends.filter(|&until| now.unix_ms < until).min()?;
+        let is_short = |group: &GroupId| view.spec(*group).is_some_and(|it| it.ends_before(now.unix_ms, until_unix_ms));
+        groups.take(GROUPS_MAX).find(is_short).filter(is_allowed)
+    }
+
+    /// `count` jobs of `group` were offered, so its class has had its turn.
+    pub(super) fn end_quota_turn(&mut self, now: Now, group: GroupId, count: usize, view: &View) {
+        let Some(spec) = view.spec(group).filter(|spec| view.policy.limits(spec)) else { return };
+        self.quota_turns.insert(spec.user.clone(), now.at);
+        for head in &mut self.quota_heads {
+            head.keeps_turn &= head.group != group;
+            let Some(gap) = &mut head.gap else { continue };
+            head.has_lent |= gap.is_before_claim;
+            if !spec.ends_before(now.unix_ms, gap.until_unix_ms) {
+                gap.staying.change(spec, i64::try_from(count).unwrap_or(i64::MAX), 0);
+            }
+        }
+    }
+
+    /// The waiting classes that fit into their quotas, but could delay the first job under one of them.
+    pub(crate) fn kept_quotas(&self, now: Now, view: &View) -> Vec<KeptQuota> {
+        if self.quota_heads.is_empty() {
+            return Vec::new();
+        }
+        let ledger = self.ledger(view);
+        // The youngest group of a class waits longest.
+        let of_classes = self.backlog.classes().filter_map(|(_, queue)| queue.groups.keys().next_back());
+        let groups = of_classes.chain(self.spanning.classes().flat_map(|(_, queue)| queue.groups.keys()));
+        let kept = groups.take(GROUPS_MAX).filter_map(|&waiting| {
+            let spec = view.spec(waiting).filter(|spec| view.policy.limits(spec))?;
+            let fits = |before: &[HeadBefore]| room_beside(&ledger, spec, before, view) >= spec.node_count().min.into();
+            let before = self.heads_before(waiting, spec, view);
+            let count = (0..=before.len()).find(|&count| !fits(&before[..count]))?;
+            let (first, ..) = *before[..count].last()?;
+            let ends = before.iter().map(|(_, _, gap)| gap.map_or(0, |gap| gap.until_unix_ms));
+            Some(KeptQuota { waiting, first, until_unix_ms: ends.min().filter(|&it| now.unix_ms < it).unwrap_or(0) })
+        });
+        kept.collect()
+    }
+
+    /// The running groups that count in a quota with more nodes than they have.
+    pub(crate) fn elastic_groups(&self, view: &View) -> Vec<GroupId> {
+        let is_elastic = |group: &GroupId| {
+            let Some((spec, live)) = view.spec(*group).zip(view.groups.get(group)) else { return false };
+            let most = spec.node_count().max as usize;
+            spec.options.nodes.is_some()
+                && view.policy.limits(spec)
+                && live
+                    .jobs
+                    .values()
+                    .any(|job| (1..most).contains(&job.attempts.values().filter(|it| it.is_running()).count()))
+        };
+        self.active.iter().copied().filter(is_elastic).take(GROUPS_MAX).collect()
+    }
+
+    pub(super) fn head_of(&self, claimant: &Claimant) -> Option<&QuotaHead> {
+        let group = claimant.job.group;
+        let class = claimant.class.as_ref().or(self.spanning.class_of(group));
+        self.quota_heads.iter().find(|head| head.is_of(group, class, claimant.spec))
+    }
+
+    /// Whether this job has long kept others from a quota that has room. Its claim tells which of them cannot delay it.
+    pub(super) fn idles_quota(&self, now: Now, claimant: &Claimant, view: &View) -> bool {
+        let kept = view.nodes.get(&view.me).map(|own| own.notes.kept_quotas.as_slice()).unwrap_or_default();
+        self.head_of(claimant).is_some_and(|head| {
+            head.since + view.reserve_after <= now.at && kept.iter().any(|kept| kept.first == head.group)
+        })
     }
 
     /// Finds the first waiting job under each quota.
@@ -82,25 +186,40 @@ impl Coordinator {
         let ledger = self.ledger(view);
         let mut heads = Vec::new();
         let mut served = BTreeSet::new();
-        for (group, spec, class) in self.waiting_under_quotas(now, &ledger, view) {
+        let order = self.waiting_under_quotas(now, &ledger, view);
+        for (at, &(group, spec, class)) in order.iter().enumerate() {
             let quotas = view.policy.quotas_of(&spec.user, &spec.project).into_iter();
             let quotas = Vec::from_iter(quotas.map(|(holder, _)| (holder, spec.requirement.gpus > 0)));
-            let room = |ledger| view.policy.room(ledger, &spec.user, &spec.project, &spec.whole_requirement());
-            let idle = Ledger::default();
-            if quotas.iter().any(|it| !served.contains(it))
-                && room(&idle).is_ok()
-                && self.has_fit_node(now, group, view)
+            if quotas.iter().all(|it| served.contains(it))
+                || view.policy.check_size(spec).is_err()
+                || !self.has_fit_node(now, group, view)
             {
-                served.extend(quotas);
-                heads.push(QuotaHead {
-                    group,
-                    class: class.clone(),
-                    keeps_turn: true,
-                    has_room: room(&ledger).is_ok(),
-                });
+                continue;
             }
+            served.extend(quotas);
+            let has_room = view.policy.room(&ledger, &spec.user, &spec.project, &spec.whole_requirement()).is_ok();
+            let before = self.quota_heads.iter().find(|head| head.group == group && head.keeps_turn);
+            let mut head = QuotaHead {
+                group,
+                class: class.clone(),
+                since: before.map_or(now.at, |head| head.since),
+                keeps_turn: true,
+                has_room,
+                has_lent: !has_room && before.is_some_and(|head| head.has_lent),
+                gap: None,
+            };
+            let could_pass =
+                |other: &GroupSpec| may_pass(other, spec) && view.policy.shared_quota(spec, other).is_some();
+            let known = before.and_then(|head| head.gap.as_ref());
+            if known.is_some() || order[at + 1..].iter().any(|(_, other, _)| could_pass(other)) {
+                head.gap = self.gap_before(now, &head, known, &ledger, view);
+            }
+            head.has_lent &= head.gap.as_ref().is_some_and(|gap| gap.is_before_claim);
+            heads.push(head);
         }
-        let visible = |head: &QuotaHead| (head.group, head.has_room);
+        let visible = |head: &QuotaHead| {
+            (head.group, head.has_room, head.gap.as_ref().map(|gap| (gap.until_unix_ms > 0, gap.staying != ledger)))
+        };
         if !heads.iter().map(visible).eq(self.quota_heads.iter().map(visible)) {
             self.needs_placement = true;
             self.backlog.announce_again();
@@ -143,6 +262,25 @@ impl Coordinator {
         }
         order
     }
+}
+
+/// The group and the specification of a first job, and the gap before it.
+type HeadBefore<'a> = (GroupId, &'a GroupSpec, Option<&'a QuotaGap>);
+
+/// The number of jobs of `spec` that fit now, and also beside the jobs `before` when these start.
+fn room_beside(ledger: &Ledger, spec: &GroupSpec, before: &[HeadBefore], view: &View) -> u64 {
+    let room = |ledger: &Ledger| view.policy.room(ledger, &spec.user, &spec.project, &spec.requirement).unwrap_or(0);
+    let beside_all = |ledger: &Ledger| {
+        let mut ledger = ledger.clone();
+        before.iter().for_each(|(_, first, _)| ledger.change(first, 1, 0));
+        room(&ledger)
+    };
+    let now = room(ledger);
+    if now == 0 || before.is_empty() {
+        return now;
+    }
+    let then = before.iter().map(|(_, _, gap)| gap.map_or(0, |gap| beside_all(&gap.staying))).min();
+    now.min(beside_all(ledger).max(then.unwrap_or(0)))
 }
 
 #[cfg(test)]
@@ -194,7 +332,7 @@ mod tests {
             submitted(&mut view, group(number), GroupSpec { user: user.to_owned(), ..array(9) }, 1, ME);
             did(|out| coordinator.on_group(at(0), group(number), true, &view, out));
         }
-        coordinator.end_quota_turn(at(0), group(1), &view);
+        coordinator.end_quota_turn(at(0), group(1), 1, &view);
         assert_eq!(placed(&mut coordinator, &view), [0, 1]);
     }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use crate::capacity::Reservation;
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
 use crate::job::GroupSpec;
-use crate::people::{Booking, Holder};
+use crate::people::Booking;
 use crate::view::View;
 
 pub use scan::{QueueFilter, QueueScan};
@@ -99,7 +99,7 @@ pub enum QueuePlace {
     Turn(u32),
     /// Behind the front, whose order is worked out.
     Later,
-    /// Room alone would not start it: it is on hold, waits for other jobs, or fits on no node.
+    /// Room alone would not start it: it is on hold, waits for other jobs, or is too large for all nodes or a quota.
     Aside,
 }
 
@@ -111,8 +111,6 @@ pub struct QueuedGroup {
     pub count: u64,
     pub place: QueuePlace,
     pub reserved_on: BTreeSet<NodeId>,
-    /// An earlier group that waits for a quota, and so blocks this one.
-    pub behind: Option<(GroupId, Arc<GroupSpec>, Holder)>,
     /// When its next job starts.
     pub start: Option<Moment>,
     /// Whether it has reserved room, and everything in its way has a timeout. Otherwise later jobs can pass it.
@@ -148,7 +146,7 @@ pub fn queue(view: &View, now_unix_ms: u64, scan: &QueueScan, inputs: &QueueInpu
     waiting.truncate(scan.limit);
     let mut reserved = BTreeMap::new();
     for (&node, seen) in view.nodes.iter().filter(|(node, _)| view.is_up(**node)) {
-        for room in &seen.reserved {
+        for room in seen.all_reserved() {
             let Some(spec) = shared_spec(view, room.job.group) else { continue };
             reserved.extend(room.gpus.iter().map(|gpu| ((node, gpu.clone()), (room.job, spec.clone()))));
         }

@@ -12,7 +12,7 @@ use super::{Basis, HeldRoom, Moment, PlannedRun, QueueInputs, QueuePlace, QueueS
 use crate::capacity::{Requirement, UnmetRequirement};
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{GroupSpec, JobState};
-use crate::people::{Holder, Ledger, QuotaReached, Resource};
+use crate::people::Ledger;
 use crate::round::NodeKind;
 use crate::verdict::visible_state;
 use crate::view::View;
@@ -43,8 +43,6 @@ struct Planner<'a> {
     preemptible: Vec<&'a HeldRoom>,
     limits: PlannedLimits,
     able: BTreeMap<(&'a str, &'a Requirement, bool), Rc<AbleNodes<'a>>>,
-    /// The first group that waits for each quota.
-    blockers: Vec<(QuotaReached, GroupId)>,
     /// Users with jobs that were not played forward, and whether these need GPUs. Their later jobs get no time.
     crowded: BTreeSet<(&'a str, bool)>,
     /// The ends of single jobs, for those that depend on them.
@@ -74,7 +72,7 @@ pub(super) fn plan(
             continue;
         }
         let is_ready = is_ready(view, live, spec) && !inputs.paused_sweeps.contains(&turn.group);
-        let place = if is_ready && planner.able_nodes(spec).has_any { QueuePlace::Later } else { QueuePlace::Aside };
+        let place = if is_ready && planner.can_run(spec) { QueuePlace::Later } else { QueuePlace::Aside };
         let mut ends = spec.after.iter().filter(|it| !view.has_outcome(it.on)).map(|it| planner.ends.get(&it.on.group));
         let after = ends.try_fold(Moment::NOW, |all, end| Some(all.and(*end?)));
         if planner.enter(turn.group, place)
@@ -101,7 +99,6 @@ impl<'a> Planner<'a> {
             preemptible: Vec::new(),
             limits: PlannedLimits::default(),
             able: BTreeMap::new(),
-            blockers: Vec::new(),
             crowded: BTreeSet::new(),
             ends: BTreeMap::new(),
             planned: 0,
@@ -113,7 +110,7 @@ impl<'a> Planner<'a> {
         for held in running {
             let job = held.attempt.job;
             if held.attempt.node_rank() == 0 {
-                planner.limits.take(view, job.group, &held.spec, held.end.unwrap_or(Moment::NEVER));
+                planner.limits.take(view, job.group, &held.spec, 0, held.end.unwrap_or(Moment::NEVER));
                 planner.ledger.change(&held.spec, held.since_unix_ms.is_none().into(), 0);
                 planner.ends.extend(held.end.filter(|_| job.member == Member::Only).map(|end| (job.group, end)));
             }
@@ -143,7 +140,7 @@ impl<'a> Planner<'a> {
             Some(((position, view.turn_of(self.now_unix_ms, &self.ledger, group, spec)), (group, spec, nodes)))
         });
         for (group, spec, nodes) in BTreeMap::from_iter(ordered).into_values() {
-            if !self.enter_with_turn(group, spec) {
+            if !self.enter_with_turn(group) {
                 continue;
             }
             let size = spec.node_count().min as usize;
@@ -171,8 +168,7 @@ impl<'a> Planner<'a> {
         let mut ranked = BTreeSet::from_iter(of_users.iter().enumerate().filter_map(|(at, it)| rank(self, at, it)));
         while let Some((_, user)) = ranked.pop_first().filter(|_| (self.turns as usize) < scan.front_len()) {
             let Some(&(group, spec)) = of_users[user].front() else { continue };
-            let is_entered = self.progress.contains_key(&group)
-                || (self.able_nodes(spec).has_any && self.enter_with_turn(group, spec));
+            let is_entered = self.progress.contains_key(&group) || (self.can_run(spec) && self.enter_with_turn(group));
             if !is_entered || !self.take_turn(group, spec, None) {
                 of_users[user].pop_front();
             }
@@ -199,7 +195,6 @@ impl<'a> Planner<'a> {
                 count,
                 place,
                 reserved_on: BTreeSet::new(),
-                behind: None,
                 start: None,
                 is_bound: false,
                 runs: Vec::new(),
@@ -208,19 +203,15 @@ impl<'a> Planner<'a> {
         count > 0
     }
 
-    fn enter_with_turn(&mut self, group: GroupId, spec: &GroupSpec) -> bool {
-        if !self.enter(group, QueuePlace::Turn(self.turns + 1)) {
-            return false;
-        }
-        self.turns += 1;
-        let view = self.view;
-        if let Err(reached) = view.policy.room(&view.ledger, &spec.user, &spec.project, &spec.whole_requirement()) {
-            self.blockers.push((reached, group));
-        } else if let Some((reached, blocker)) = self.blockers.iter().find(|(reached, _)| is_under(reached, spec)) {
-            let behind = shared_spec(view, *blocker).map(|spec| (*blocker, spec.clone(), reached.holder.clone()));
-            self.groups[self.progress[&group].0].behind = behind;
-        }
-        true
+    fn enter_with_turn(&mut self, group: GroupId) -> bool {
+        let is_entered = self.enter(group, QueuePlace::Turn(self.turns + 1));
+        self.turns += u32::from(is_entered);
+        is_entered
+    }
+
+    /// Whether a node and the quotas would have room for such a job if nothing else ran.
+    fn can_run(&mut self, spec: &'a GroupSpec) -> bool {
+        self.able_nodes(spec).has_any && self.view.policy.check_size(spec).is_ok()
     }
 
     /// Gives the next job of a group its turn, on the nodes `only` if it has reserved them. Returns whether the group
@@ -258,19 +249,25 @@ impl<'a> Planner<'a> {
         }
         self.planned += 1;
         let at = self.progress[&group].0;
-        let from = after.and(self.limits.open_from(self.view, group, spec));
         let previous = self.groups[at].runs.last().filter(|_| only.is_none()).map_or(0, |run| run.start_ms);
+        let mut from = self.limits.open_from(self.view, group, spec, after);
         let able = self.able_nodes(spec);
-        let gaps = able.kinds.values().filter_map(|nodes| {
-            let nodes = Vec::from_iter(nodes.iter().filter(|it| only.is_none_or(|only| only.contains(&it.0))));
-            self.common_gap(spec, &nodes, from.in_ms.max(previous))
-        });
-        let Some((start_ms, places)) = gaps.min_by_key(|(start_ms, _)| *start_ms) else { return false };
+        let (start_ms, places) = loop {
+            let gaps = able.kinds.values().filter_map(|nodes| {
+                let nodes = Vec::from_iter(nodes.iter().filter(|it| only.is_none_or(|only| only.contains(&it.0))));
+                self.common_gap(spec, &nodes, from.in_ms.max(previous))
+            });
+            let Some((start_ms, places)) = gaps.min_by_key(|(start_ms, _)| *start_ms) else { return false };
+            from = self.limits.open_from(self.view, group, spec, Moment { in_ms: start_ms, ..from });
+            if from.in_ms == start_ms {
+                break (start_ms, places);
+            }
+        };
         let bases = places.iter().map(|(node, need, _)| self.timelines[node].basis(need, start_ms));
         let start = Moment { in_ms: start_ms, basis: bases.fold(from.basis, Basis::max) };
         let duration = self.duration(group, spec);
         let end = Moment { in_ms: start_ms.saturating_add(duration.in_ms), basis: start.basis.max(duration.basis) };
-        self.limits.take(self.view, group, spec, end);
+        self.limits.take(self.view, group, spec, start_ms, end);
         self.ends.extend((spec.array.is_empty() && end.in_ms < u64::MAX).then_some((group, end)));
         let entry = &mut self.groups[at];
         if entry.start.is_none_or(|known| start < known) {
@@ -376,13 +373,4 @@ fn is_busy(unmet: &UnmetRequirement) -> bool {
 /// The expected time from the start of a running job to its end.
 fn duration_ms(held: &HeldRoom, now_unix_ms: u64) -> Option<u64> {
     Some(now_unix_ms.saturating_sub(held.since_unix_ms?).saturating_add(held.end?.in_ms))
-}
-
-/// Whether the jobs of `spec` count in a quota.
-fn is_under(quota: &QuotaReached, spec: &GroupSpec) -> bool {
-    let is_holder = match &quota.holder {
-        Holder::User(name) => *name == spec.user,
-        Holder::Project(name) => *name == spec.project,
-    };
-    is_holder && !spec.requirement.is_preemptible() && (quota.resource != Resource::Gpus || spec.requirement.gpus > 0)
 }

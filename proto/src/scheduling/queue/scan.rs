@@ -26,7 +26,7 @@ pub struct QueueScan {
     pub(super) fronts: BTreeMap<String, UserFront>,
     /// The first groups that match the filter. Those with `true` are not ready.
     pub(super) matching: BTreeSet<(bool, QueueTurn)>,
-    pub(super) matching_groups: u64,
+    pub matching_groups: u64,
     /// The running jobs without GPUs, and those with GPUs.
     running: [Vec<(JobId, Arc<GroupSpec>)>; 2],
     /// The sweeps with waiting trials.

@@ -145,16 +145,52 @@ fn users_take_turns_and_an_array_is_one_entry() {
 }
 
 #[test]
-fn a_job_that_waits_for_a_quota_blocks_later_ones() {
+fn a_job_that_waits_for_a_quota_blocks_later_ones_unless_they_end_in_time() {
     let mut lab = QueueLab::new(&[ME, TWO]);
     lab.view.policy.apply("quota/vision", Some(r#"{"gpus":4}"#));
     lab.runs(1, wants("eve", 2, 6), ME, &[0, 1], 1);
     lab.waits(2, wants("ada", 4, 2));
-    lab.waits(3, wants("bob", 1, 1));
+    lab.waits(3, wants("bob", 1, 6));
     lab.waits(4, wants("cy", 0, 1));
-    assert_eq!(lab.starts(), [(2, Some(5), false), (3, Some(7), false), (4, Some(0), false)]);
-    let behind = lab.queue().waiting.into_iter().map(|it| it.behind.map(|(group, ..)| group));
-    assert_eq!(Vec::from_iter(behind), [None, Some(group(2)), None]);
+    lab.waits(5, wants("dan", 1, 4));
+    lab.waits(6, wants("fay", 1, 0));
+    let starts = [(2, 5), (3, 7), (4, 0), (5, 0), (6, 7)];
+    assert_eq!(lab.starts(), starts.map(|(number, hours)| (number, Some(hours), false)));
+}
+
+#[test]
+fn a_job_that_waits_for_a_node_leaves_the_quota_that_it_will_not_need() {
+    let mut lab = QueueLab::new(&[ME, TWO]);
+    lab.view.policy.apply("quota/vision", Some(r#"{"gpus":6}"#));
+    lab.runs(1, wants("eve", 2, 6), ME, &[0, 1], 1);
+    lab.waits(2, wants("ada", 4, 2));
+    lab.reserves(2, ME, &[2, 3]);
+    lab.waits(3, wants("bob", 2, 0));
+    lab.waits(4, wants("cy", 1, 0));
+    assert_eq!(lab.starts(), [(2, Some(5), true), (3, Some(0), false), (4, Some(6), false)]);
+}
+
+#[test]
+fn an_elastic_job_counts_with_all_its_nodes_and_a_job_beyond_the_quota_blocks_nothing() {
+    let mut lab = QueueLab::new(&[ME, TWO]);
+    lab.view.policy.apply("quota/vision", Some(r#"{"gpus":3}"#));
+    let mut elastic = wants("eve", 1, 6);
+    elastic.options.nodes = Some(NodeCount { min: 1, max: 3 });
+    lab.runs(1, elastic, ME, &[0], 1);
+    lab.waits(2, wants("ada", 4, 2));
+    lab.waits(3, wants("bob", 1, 1));
+    assert_eq!(lab.starts(), [(3, Some(5), false), (2, None, false)]);
+    assert_eq!(lab.queue().waiting[1].place, QueuePlace::Aside);
+}
+
+#[test]
+fn gpus_are_reserved_before_they_have_kept_a_job_out() {
+    let mut lab = QueueLab::new(&[ME]);
+    lab.runs(1, wants("eve", 2, 6), ME, &[0, 1], 1);
+    lab.waits(2, wants("ada", 4, 2));
+    lab.view.nodes.get_mut(&ME).unwrap().notes.yielding.push(ReservedRoom { job: job(2), gpus: uuids(&[2, 3]) });
+    assert_eq!(Vec::from_iter(lab.queue().reserved.values().map(|(job, _)| *job)), [job(2); 2]);
+    assert_eq!(lab.starts(), [(2, Some(5), false)], "a user with a lower share can still pass it");
 }
 
 #[test]

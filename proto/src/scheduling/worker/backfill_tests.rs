@@ -70,9 +70,10 @@ fn a_claim_keeps_its_turn_once_gpus_idle_for_it_until_its_job_starts() {
     let mut machine = Machine::new();
     assert!(machine.starts(0, 1, of("eve", 2, 0)));
     machine.claim(0, 9, of("bob", 4, 0));
+    let room = crate::reserved::ReservedRoom { job: job(9), gpus: ["2", "3"].map(str::to_owned).into() };
+    assert_eq!(machine.worker.reserved(at(1_000)), (vec![], vec![room.clone()]), "it has kept no job out yet");
     assert!(!machine.starts(1_000, 2, of("ada", 1, 0)));
-    let [room] = machine.worker.reserved(at(1_000)).try_into().unwrap();
-    assert_eq!((room.job, room.gpus.len()), (job(9), 2));
+    assert_eq!(machine.worker.reserved(at(1_000)), (vec![room], vec![]));
     machine.view.ledger.change(&of("bob", 1, 0), 5, 0);
     machine.claim(1_500, 9, of("bob", 4, 0));
     assert!(!machine.starts(2_000, 2, of("ada", 1, 0)), "although bob now has the higher share");
@@ -81,7 +82,7 @@ fn a_claim_keeps_its_turn_once_gpus_idle_for_it_until_its_job_starts() {
     assert!(!machine.starts(2_000, 2, of("ada", 1, 0)));
     assert!(machine.starts(2_000, 9, of("bob", 4, 0)));
     machine.end(9);
-    assert!(machine.worker.reserved(at(2_000)).is_empty() && machine.starts(2_000, 2, of("ada", 1, 0)));
+    assert!(machine.worker.reserved(at(2_000)).0.is_empty() && machine.starts(2_000, 2, of("ada", 1, 0)));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use super::resources::stays;
 use super::{Phase, WaitingJob, Worker, of_job};
 use crate::capacity::{Capacity, Requirement, Reservation};
 use crate::core_io::Now;
+use crate::gpus::card_of;
 use crate::id::{AttemptId, JobId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
@@ -175,19 +176,23 @@ impl Worker {
         self.outlook_without_time(now, at, view).is_some_and(Outlook::is_ready) && self.kept.remove(at).claim.job == job
     }
 
-    /// The claims that keep their turn, each with the free GPUs that it will get.
-    pub(crate) fn reserved(&self, now: Now) -> Vec<ReservedRoom> {
-        let mut taken = self.used.cards();
-        let holding = self.kept.iter().filter(|kept| kept.is_holding && kept.began_at + SETTLED_AFTER <= now.at);
-        let rooms = holding.map(|KeptRoom { claim, .. }| {
+    /// The claims that keep their turn, and the others for which GPUs are idle. Each has the free GPUs that it will get.
+    pub(crate) fn reserved(&self, now: Now) -> (Vec<ReservedRoom>, Vec<ReservedRoom>) {
+        let settled = self.kept.iter().filter(|kept| kept.began_at + SETTLED_AFTER <= now.at);
+        let mut taken: BTreeSet<&str> = BTreeSet::new();
+        let mut room_of = |KeptRoom { claim, .. }: &KeptRoom| {
             let usable = self.capacity.gpus.iter().filter(|gpu| claim.requirement.accepts(gpu));
-            let free = usable.filter(|gpu| self.capacity.is_gpu_available(gpu) && !taken.contains(&gpu.uuid));
-            let gpus: BTreeSet<String> =
-                free.take(claim.requirement.gpus as usize).map(|gpu| gpu.uuid.clone()).collect();
-            taken.extend(gpus.iter().cloned());
-            ReservedRoom { job: claim.job, gpus }
-        });
-        rooms.collect()
+            let is_used = |uuid: &str| self.used.gpus.iter().any(|entry| card_of(entry) == uuid);
+            let available = usable.filter(|gpu| self.capacity.is_gpu_available(gpu)).map(|gpu| gpu.uuid.as_str());
+            let free = available.filter(|uuid| !is_used(uuid) && taken.insert(*uuid));
+            ReservedRoom {
+                job: claim.job,
+                gpus: free.take(claim.requirement.gpus as usize).map(str::to_owned).collect(),
+            }
+        };
+        let holding = settled.clone().filter(|kept| kept.is_holding).map(&mut room_of).collect();
+        let yielding = settled.filter(|kept| !kept.is_holding && !kept.claim.requirement.is_preemptible());
+        (holding, yielding.map(room_of).filter(|room| !room.gpus.is_empty()).collect())
     }
 
     /// Removes the claims that have ended, and tells coordinators whose room has become ready or was taken.

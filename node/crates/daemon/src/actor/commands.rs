@@ -43,7 +43,7 @@ impl LoopActor {
             }
             LoopCommand::View(reply) => drop(reply.send(self.snapshot())),
             LoopCommand::Explain { job, reply } => {
-                drop(reply.send(self.core.explain(job).map(|it| it.with_bookings(self.core.view(), unix_ms()))));
+                drop(reply.send(self.core.explain(job).map(|it| it.at_time(self.core.view(), unix_ms()))));
             }
             LoopCommand::Read(read) => read(&self.core),
             LoopCommand::Unfit(groups_max, reply) => drop(reply.send(self.core.unfit(groups_max))),

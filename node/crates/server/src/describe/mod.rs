@@ -191,7 +191,7 @@ fn gpu_info(position: u32, gpu: &proto::Gpu, seen: &NodeView, used: &proto::capa
         gflops: gpu.gflops,
         gbytes_per_s: gpu.gbytes_per_s,
         is_leased,
-        is_reserved: !is_leased && seen.reserved.iter().any(|room| room.gpus.contains(&gpu.uuid)),
+        is_reserved: !is_leased && seen.all_reserved().any(|room| room.gpus.contains(&gpu.uuid)),
         jobs: Vec::new(),
         shared_bytes: used.promised(&gpu.uuid),
     }

@@ -167,6 +167,13 @@ async fn as_project_admin<'a>(node: &'a NodeHandle, rights: &Rights, project: &s
     Ok(edit)
 }
 
+/// The number of waiting groups of `project` whose jobs need more than the whole `quota`.
+async fn count_too_large(node: &NodeHandle, project: &str, quota: Quota) -> Result<u64, ApiError> {
+    let policy = proto::people::Policy { quotas: [(project.to_owned(), quota)].into(), ..Default::default() };
+    let scan = proto::queue::QueueScan::new(0, Box::new(move |spec| policy.check_size(spec).is_err()));
+    Ok(node.jobs().scan_queue(scan).await?.matching_groups)
+}
+
 pub(crate) async fn set_quota(
     node: NodeHandle,
     rights: Arc<Rights>,
@@ -182,7 +189,13 @@ pub(crate) async fn set_quota(
         check_count(edit.rights.policy.quotas.len(), PROJECTS_MAX, "projects with a quota")?;
     }
     let events = vec![set(Key::Quota(&project), &quota)];
-    let done = edit.finish(events, "set", format!("project {project} has a new quota")).await?;
+    let warning = match count_too_large(&node, &project, quota).await? {
+        0 => String::new(),
+        count => {
+            format!("; it is too small for {count} of the waiting submissions, see fnode queue --project {project}")
+        }
+    };
+    let done = edit.finish(events, "set", format!("project {project} has a new quota{warning}")).await?;
     note_target(to_text(&quota));
     Ok(done)
 }
