@@ -32,7 +32,7 @@ def other_python():
 
 @tiers.slow
 class Mixed(ProjectCase):
-    def start_with(self, node, python=None, has_uv=True):
+    def start_with(self, node, python=None, has_uv=True, index="main"):
         """Starts a node that has only this Python."""
         tools = self.lab.disk(node) / "tools"
         tools.mkdir()
@@ -42,7 +42,7 @@ class Mixed(ProjectCase):
         if has_uv:
             (tools / "uv").symlink_to(TOOLS["uv"] or self.skipTest("uv is not installed"))
         variables = {"PATH": str(tools), "PYENV_ROOT": "/none", "UV_PYTHON_INSTALL_DIR": "/none"}
-        self.lab.start(node, "--cpus", "1", "--gpus", "0", variables={**variables, "PIP_INDEX_URL": f"{self.url}/main/"})
+        self.lab.start(node, "--cpus", "1", "--gpus", "0", variables={**variables, "PIP_INDEX_URL": f"{self.url}/{index}/"})
         self.lab.meet()
 
     def start_unequal(self):
@@ -120,10 +120,36 @@ class Mixed(ProjectCase):
     def test_an_array_in_the_pythons_of_its_nodes_names_the_difference(self):
         self.start_unequal()
         waits = f"import os, time\nwhile not os.path.exists('{self.lab.shared}/go'): time.sleep(0.05)"
-        array = self.submit("--no-env", "--array", "1-2", "--", "python3", "-c", waits)
+        self.write({"waits.py": waits, "run.sh": "python3 waits.py"})
+        array = self.submit("--no-env", "--array", "1-2", "--", "sh", "run.sh")
         until(lambda: self.job(array)["array"]["running"] == 2)
         (self.lab.shared / "go").touch()
         self.assertEqual(sum("first job: python was" in self.log(f"{array}/{index}") for index in (1, 2)), 1)
+        self.assertRegex(self.fnode("job", "show", array), "job [12], and maybe others: .* python was")
+
+    def test_an_equal_node_with_a_stale_index_passes_the_job_on(self):
+        self.start_with("b", index="stale")
+        self.start_with("a")
+        self.add_wheel("stale", "tinya", "0.5")
+        self.write({"requirements.txt": "tinya==1.0\n"})
+        busy = self.occupy("a")
+        job = self.submit("--", "python", "-c", SHOW)
+        until(lambda: "whose build has failed" in self.fnode("job", "explain", job))
+        self.fnode("stop", busy)
+        self.assertIn("got 1.0 from main", self.log(job))
+
+    def test_the_rerun_of_an_array_keeps_its_versions_if_its_first_job_never_ran(self):
+        self.start_with("b")
+        self.write({"requirements.txt": "tinya\n"})
+        self.lab.run("b", "node", "drain", "b")
+        array = self.submit("--array", "1-2", "--", "python", "-c", SHOW + "; sys.exit(1)")
+        self.fnode("stop", f"{array}/1")
+        self.lab.run("b", "node", "undrain", "b")
+        self.assertIn("got 1.0", self.log(f"{array}/2"))
+        self.add_wheel("main", "tinya", "2.0")
+        self.write({"requirements.txt": "tinya>0\n"})
+        again = json.loads(self.lab.run("b", "job", "rerun", array, "--failed", "--fresh", "--json", cwd=self.project))["id"]
+        self.assertIn("got 1.0", self.log(f"{again}/2"))
 
     def test_ranks_run_although_only_one_node_has_the_python_of_the_first(self):
         self.start_unequal()

@@ -31,6 +31,8 @@ const NAME: &str = "fnode=name";
 const MEMBERS: &str = "fnode=members";
 /// A warning of the worker, after the id of the attempt and a space. It is no edit.
 const WARNING: &str = "fnode=warning";
+/// Why the result of one job of an array may be wrong, after its index and a space. It is no edit, either.
+const DOUBT: &str = "fnode=doubt";
 /// The ids of the nodes on which the jobs of an array keep failing, separated by spaces. It is no edit, either.
 const SET_ASIDE: &str = "fnode=set-aside";
 
@@ -103,6 +105,13 @@ pub fn warning_event(attempt: AttemptId, text: Option<&str>) -> Event {
     Event::Marked { job: attempt.job, mark }
 }
 
+/// The event with which a worker tells those who only look at an array that the result of one job may be wrong.
+#[must_use]
+pub fn doubt_event(group: GroupId, index: u32, text: &str) -> Event {
+    let mark = Mark::Tagged { key: DOUBT.to_owned(), value: format!("{index} {text}") };
+    Event::Marked { job: JobId::only(group), mark }
+}
+
 /// The event with which a coordinator shows the nodes that get no jobs of `group`.
 pub(crate) fn set_aside_event(group: GroupId, nodes: &[NodeId]) -> Event {
     let value = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
@@ -156,6 +165,12 @@ impl GroupRecord {
     pub fn warning<'a>(&'a self, job: &'a JobRecord, attempt: AttemptId) -> Option<&'a str> {
         let (_, text) = job.marks.tags.get(WARNING).or_else(|| self.marks.tags.get(WARNING))?;
         text.as_ref()?.strip_prefix(&format!("{attempt} "))
+    }
+
+    /// The index and the text of a [`doubt_event`]. Other jobs of the array may have warnings, too.
+    #[must_use]
+    pub fn doubt(&self) -> Option<(&str, &str)> {
+        self.marks.tags.get(DOUBT)?.1.as_ref()?.split_once(' ')
     }
 
     /// Whether the group, or its job with the record `job`, must not start.

@@ -27,6 +27,7 @@ const NAMED_BY_CUDA: [&str; 3] = ["nvidia-cuda-runtime-cu", "cupy-cuda", "jax-cu
 pub struct EnvironmentVersions {
     /// With two or three numbers.
     pub python: String,
+    /// The versions by name, and the entries of [`build_key`].
     pub packages: BTreeMap<String, String>,
 }
 
@@ -56,6 +57,18 @@ pub fn minor_version(python: &str) -> &str {
     python.match_indices('.').nth(1).map_or(python, |(at, _)| &python[..at])
 }
 
+/// The name of an entry that tells builds of one version apart, such as the commit of a package from git. No installer
+/// takes it as a pin, so a difference is only named.
+#[must_use]
+pub fn build_key(package: &str, what: &str) -> String {
+    format!("{package} ({what})")
+}
+
+/// The package of a [`build_key`].
+fn package_of_build(key: &str) -> Option<&str> {
+    key.split_once(" (").map(|(package, _)| package)
+}
+
 /// The group whose tags say which environment the jobs of `group` get. All rounds of a sweep share one.
 #[must_use]
 pub fn recording_group(group: GroupId, spec: &GroupSpec) -> GroupId {
@@ -79,7 +92,12 @@ impl EnvironmentVersions {
     /// Whether the packages that both have are of the same versions.
     #[must_use]
     pub fn agrees_with(&self, other: &Self) -> bool {
-        other.packages.iter().all(|(name, version)| self.packages.get(name).is_none_or(|own| own == version))
+        other.versions().all(|(name, version)| self.packages.get(name).is_none_or(|own| own == version))
+    }
+
+    /// The packages without their builds.
+    pub fn versions(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.packages.iter().filter(|(name, _)| package_of_build(name).is_none())
     }
 
     /// Names what has changed from these versions to `now`. If that `is_partial`, it may have further packages.
@@ -91,7 +109,11 @@ impl EnvironmentVersions {
         names.extend(self.packages.keys().filter(|_| !is_partial));
         let describe = |name: &String| {
             let [before, after] = [self, now].map(|it| it.packages.get(name).map_or("absent", String::as_str));
-            (before != after && name != "python").then(|| format!("{name} was {before} and is {after}"))
+            // Another version has another build anyway, and the record of a rerun has no builds.
+            let is_news = package_of_build(name).is_none_or(|package| {
+                self.packages.get(package) == now.packages.get(package) && before != "absent" && after != "absent"
+            });
+            (before != after && is_news && name != "python").then(|| format!("{name} was {before} and is {after}"))
         };
         let all: Vec<String> = python.into_iter().chain(names.into_iter().filter_map(describe)).collect();
         (!all.is_empty()).then(|| all.join(", "))
@@ -209,6 +231,20 @@ mod tests {
             Some("python was 3.11 and is 3.13.0, a was 1 and is 3, b was 2 and is absent, c was absent and is 1")
         );
         assert!(versions("3.11.2", "").differences(&versions("3.11.9", ""), false).is_some());
+    }
+
+    #[test]
+    fn another_build_of_one_version_is_named_but_is_no_pin() {
+        let built = |version: &str, commit: &str| {
+            let mut all = versions("3.11", &format!("a={version}"));
+            all.packages.insert(build_key("a", "commit"), commit.to_owned());
+            all
+        };
+        let first = built("1", "one");
+        assert_eq!(first.differences(&built("1", "two"), false).as_deref(), Some("a (commit) was one and is two"));
+        assert_eq!(first.differences(&built("2", "two"), false).as_deref(), Some("a was 1 and is 2"));
+        assert_eq!(versions("3.11", "a=1").differences(&first, false), None);
+        assert!(first.agrees_with(&built("1", "two")) && first.versions().count() == 1);
     }
 
     #[test]

@@ -160,7 +160,7 @@ fn text(ending: &Ending, signal: &str) -> String {
         Ending::Untold => "the process ended without an exit code; it was probably killed".to_owned(),
         Ending::Lost(lost) => match lost {
             LostReason::NodeDown => "its node went down",
-            LostReason::RunnerDown => "the process that supervised it has ended",
+            LostReason::RunnerDown => "its node was shut down, or the process that supervised it has ended",
             LostReason::NotFound => "its node restarted, and its process had ended",
             LostReason::CrashLimit => "crash limit: it was lost five times and is not retried",
         }

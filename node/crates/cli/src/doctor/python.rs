@@ -65,11 +65,12 @@ pub(super) fn uv(context: &Context) -> CheckResult {
 
 /// Where the running node looks for programs. Without one, or if it has another user, this process stands for it.
 fn search(context: &Context) -> PythonSearch {
-    let own = PythonSearch::of_this_process(None);
-    let variables = context.daemon_pid.and_then(|pid| std::fs::read(format!("/proc/{pid}/environ")).ok());
-    let path = variables.iter().flat_map(|all| all.split(|&byte| byte == 0)).find_map(|it| it.strip_prefix(b"PATH="));
-    match path {
-        Some(path) => PythonSearch { path: OsStr::from_bytes(path).to_owned(), ..own },
-        None => own,
-    }
+    let Some(all) = context.daemon_pid.and_then(|pid| std::fs::read(format!("/proc/{pid}/environ")).ok()) else {
+        return PythonSearch::of_this_process(None);
+    };
+    let variable = |name: &str| {
+        let value = all.split(|&byte| byte == 0).find_map(|it| it.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
+        value.map(|value| OsStr::from_bytes(value).to_owned())
+    };
+    PythonSearch::of_variables(variable, None)
 }

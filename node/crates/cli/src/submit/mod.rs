@@ -13,6 +13,7 @@ pub(crate) mod files;
 pub(crate) mod forecast;
 mod gpu_hints;
 mod launchers;
+mod own_installs;
 pub(crate) mod path_hints;
 pub(crate) mod sbatch;
 pub(crate) mod slips;
@@ -132,6 +133,7 @@ pub(crate) async fn prepare_job(
     let Some(dir) = args.files() else { return Ok((request, None)) };
     let sent = files::send(client, dir, &mut request, is_quiet).await?;
     slips::warn(dir, &request);
+    own_installs::warn(dir, &request);
     gpu_hints::warn(client, dir, &request).await;
     path_hints::warn(client, dir, &sent.files, &request).await;
     directories::remember(&request.id, dir);

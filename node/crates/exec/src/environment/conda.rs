@@ -36,10 +36,16 @@ pub(super) fn variables(root: &Path) -> BTreeMap<String, OsString> {
 
 /// The names and versions of the packages that conda has installed.
 pub(super) fn packages(root: &Path) -> impl Iterator<Item = (String, String)> {
+    records(root).map(|[name, version, _]| (name, version))
+}
+
+/// The same with their builds.
+pub(super) fn records(root: &Path) -> impl Iterator<Item = [String; 3]> {
     fs::read_dir(root.join("conda-meta")).into_iter().flatten().flatten().filter_map(|entry| {
         let file = entry.file_name().into_string().ok()?;
-        let (name, version) = file.strip_suffix(".json")?.rsplit_once('-')?.0.rsplit_once('-')?;
-        Some((name.to_owned(), version.to_owned()))
+        let (rest, build) = file.strip_suffix(".json")?.rsplit_once('-')?;
+        let (name, version) = rest.rsplit_once('-')?;
+        Some([name, version, build].map(str::to_owned))
     })
 }
 

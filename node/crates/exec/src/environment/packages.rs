@@ -3,10 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufReader, Read as _};
 use std::path::Path;
+
+use job_files::JobDirectory;
+use proto::environments::build_key;
+
+use super::wishes::normal_name;
 
 /// Maximum number of packages in the list. No real environment has more.
 const PACKAGES_MAX: usize = 5_000;
+/// The build of a Python without the global lock. They exist from this minor version on.
+pub const FREE_THREADED: &str = "free-threaded";
+const FIRST_FREE_THREADED: u32 = 13;
 
 /// Returns `name==version` of all packages in the virtual environment `root`, sorted. The list is empty if there are
 /// none or the directory is not readable.
@@ -21,6 +30,36 @@ pub fn packages(root: &Path) -> Vec<String> {
         }
     }
     found.into_iter().take(PACKAGES_MAX).map(|(name, version)| format!("{name}=={version}")).collect()
+}
+
+/// What tells builds of equal versions apart, by [`build_key`]: the commits of packages from a repository, the builds of
+/// conda, and whether Python has its global lock.
+#[must_use]
+pub fn builds(root: &Path) -> BTreeMap<String, String> {
+    let of_conda = super::conda::records(root).filter(|[name, ..]| name != "python");
+    let mut found: BTreeMap<_, _> =
+        of_conda.map(|[name, _, build]| (build_key(&normal_name(&name), "build"), build)).collect();
+    let Ok(directory) = JobDirectory::open(root) else { return found };
+    for python in directory.names(Path::new("lib")).unwrap_or_default() {
+        let Some(minor) = python.to_str().and_then(|name| name.strip_prefix("python3.")) else { continue };
+        if minor.ends_with('t') {
+            found.insert(build_key("python", "build"), FREE_THREADED.to_owned());
+        } else if minor.parse().is_ok_and(|minor: u32| minor >= FIRST_FREE_THREADED) {
+            found.entry(build_key("python", "build")).or_insert_with(|| "with the GIL".to_owned());
+        }
+        let site = Path::new("lib").join(&python).join("site-packages");
+        for entry in directory.names(&site).unwrap_or_default() {
+            let commit = || {
+                let (name, _) = package(entry.to_str()?)?;
+                let file = directory.read(&site.join(&entry).join("direct_url.json")).ok()?;
+                let origin: serde_json::Value = serde_json::from_reader(BufReader::new(file.take(1 << 16))).ok()?;
+                let commit = origin["vcs_info"]["commit_id"].as_str()?.chars().take(12).collect();
+                Some((build_key(&normal_name(&name), "commit"), commit))
+            };
+            found.extend(commit());
+        }
+    }
+    found
 }
 
 /// Returns the full Python version from the environment's `pyvenv.cfg`, for example `3.11.7`. Empty if the file does
@@ -60,5 +99,17 @@ mod tests {
         assert_eq!(packages(&dir.path().join("none")), [""; 0]);
         fs::write(dir.path().join("pyvenv.cfg"), "home = /usr/bin\nversion_info = 3.11.7\n").unwrap();
         assert_eq!(python_version(dir.path()), "3.11.7");
+    }
+
+    #[test]
+    fn commits_and_builds_tell_equal_versions_apart() {
+        let dir = tempfile::tempdir().unwrap();
+        let package = dir.path().join("lib/python3.14t/site-packages/lab_lib-0.1.dist-info");
+        for made in [&package, &dir.path().join("conda-meta/solver-1.0-cuda118_0.json")] {
+            fs::create_dir_all(made).unwrap();
+        }
+        fs::write(package.join("direct_url.json"), r#"{"vcs_info": {"commit_id": "abc"}}"#).unwrap();
+        let found = Vec::from_iter(builds(dir.path()).into_iter().map(|(key, build)| format!("{key} {build}")));
+        assert_eq!(found, ["lab-lib (commit) abc", "python (build) free-threaded", "solver (build) cuda118_0"]);
     }
 }

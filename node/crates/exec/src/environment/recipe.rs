@@ -206,6 +206,15 @@ impl EnvironmentRequest {
         text.map(|text| pinned_python(&text)).filter(is_allowed).unwrap_or_default()
     }
 
+    /// Whether that file names a free-threaded Python, as `3.14t` does.
+    #[must_use]
+    pub fn pins_free_threads(&self) -> bool {
+        let read = |path: &Path| read_project_file(self, path).ok();
+        let text = pin_files(Path::new(&self.file_name)).iter().find_map(|path| project::text_in(&read, path));
+        let is_free = |word: &str| word.contains("freethreaded") || (word.starts_with("3.") && word.ends_with('t'));
+        self.python.is_empty() && text.is_some_and(|text| text.split_whitespace().any(is_free))
+    }
+
     /// The files of the project on which its environment depends. A trace does not see them, because the build is
     /// no part of the job. Blocks.
     ///

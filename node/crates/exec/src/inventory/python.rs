@@ -60,16 +60,22 @@ impl PythonSearch {
     /// Uses the environment variables of this process. `cache` is a file in the data directory.
     #[must_use]
     pub fn of_this_process(cache: Option<PathBuf>) -> Self {
-        let home = env::var_os("HOME").map(PathBuf::from);
+        Self::of_variables(|name| env::var_os(name), cache)
+    }
+
+    /// The same for the variables of another process.
+    #[must_use]
+    pub fn of_variables(variable: impl Fn(&str) -> Option<OsString>, cache: Option<PathBuf>) -> Self {
+        let home = variable("HOME").map(PathBuf::from);
         let below_home = |rest: &str| home.as_ref().map(|home| home.join(rest));
-        let data_home = env::var_os("XDG_DATA_HOME").map(PathBuf::from).or_else(|| below_home(".local/share"));
-        let path = env::var_os("PATH").unwrap_or_default();
+        let data_home = variable("XDG_DATA_HOME").map(PathBuf::from).or_else(|| below_home(".local/share"));
+        let path = variable("PATH").unwrap_or_default();
         let shims_root = root_of_shims(&path);
         Self {
             path,
-            pyenv_root: env::var_os("PYENV_ROOT").map(PathBuf::from).or(shims_root).or_else(|| below_home(".pyenv")),
-            pyenv_version: env::var("PYENV_VERSION").ok(),
-            uv_root: env::var_os("UV_PYTHON_INSTALL_DIR")
+            pyenv_root: variable("PYENV_ROOT").map(PathBuf::from).or(shims_root).or_else(|| below_home(".pyenv")),
+            pyenv_version: variable("PYENV_VERSION").and_then(|version| version.into_string().ok()),
+            uv_root: variable("UV_PYTHON_INSTALL_DIR")
                 .map(PathBuf::from)
                 .or_else(|| data_home.map(|data| data.join("uv/python"))),
             cache,
@@ -176,7 +182,7 @@ pub fn environment_problem(search: &PythonSearch) -> Option<String> {
     let lacks_pip = library.join("os.py").exists() && !library.join("ensurepip/__init__.py").exists();
     (lacks_pip && command::on_path(&search.path, "uv").is_none()).then(|| {
         let cause = format!("{} has no ensurepip, and the node's PATH has no uv", path.display());
-        format!("{cause}; run sudo apt-get install python{version}-venv")
+        format!("{cause}; run sudo apt-get install python{version}-venv, and restart the node")
     })
 }
 

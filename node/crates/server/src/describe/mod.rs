@@ -287,6 +287,8 @@ pub(crate) fn bare_line(
         if !aside.is_empty() {
             line.warning =
                 format!("set aside {}, because the jobs fail there and complete elsewhere", aside.join(", "));
+        } else if let Some((index, text)) = group.doubt() {
+            line.warning = format!("job {index}, and maybe others: {text}");
         }
         return Some(line);
     }

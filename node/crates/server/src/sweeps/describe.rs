@@ -214,7 +214,12 @@ impl<'a> Described<'a> {
             };
             format!("trial {number}{others} had to start again from zero; {FROM_ZERO_HINT}")
         });
-        let all = from_zero.into_iter().chain(Some(self.objective_warning(line)).filter(|text| !text.is_empty()));
+        let doubt = self.sweep.rounds.iter().find_map(|round| round.group.doubt());
+        let doubt = doubt.map(|(number, text)| format!("trial {number}, and maybe others: {text}"));
+        let all = from_zero
+            .into_iter()
+            .chain(doubt)
+            .chain(Some(self.objective_warning(line)).filter(|text| !text.is_empty()));
         all.collect::<Vec<_>>().join("; ")
     }
 

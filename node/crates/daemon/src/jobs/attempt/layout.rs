@@ -203,12 +203,19 @@ pub(crate) fn note_in_log(run: &LocalAttempt, text: &str) {
     }
 }
 
-/// Says why the result of the attempt may be wrong. Its log gets each warning, and its record one of them.
+/// Says why the result of the attempt may be wrong. Its log gets each warning, and its record one of them. An
+/// array gets the first of all its jobs.
 pub(crate) async fn warn_of_result(run: &LocalAttempt, text: String) {
     note_in_log(run, &format!("warning: {text}"));
     let fields = proto::fields::TaggedFields::of(&proto::fields::JOB_WARNING, &text);
     // The log has the text in any case.
     let _ = run.context.event_loop.write(proto::event::Event::JobFields { job: run.attempt.job, fields }).await;
+    let group = run.attempt.job.group;
+    if let proto::Member::Index(index) = run.attempt.job.member
+        && run.context.group(group).is_ok_and(|record| record.is_some_and(|it| it.doubt().is_none()))
+    {
+        let _ = run.context.event_loop.write(proto::edits::doubt_event(group, index, &text)).await;
+    }
 }
 
 /// Names the files that have no content or belong to another user in the job's log.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use exec::environment::{
     Environment, EnvironmentError, EnvironmentRequest, OPTIONAL_FAILURE_KEPT, packages, versions_in,
 };
-use proto::environments::{EnvironmentVersions, FirstEnvironment, minor_version};
+use proto::environments::{EnvironmentVersions, FirstEnvironment, build_key, minor_version};
 use proto::gpus::GpuVendor;
 use proto::job::{EnvironmentRule, EnvironmentSpec, StartFailure};
 
@@ -55,6 +55,11 @@ pub(super) async fn build(
         note_in_log(run, &format!("warning: the packages differ from those of the first run: {list}"));
     }
     warn_of_driver(jobs, run, &versions).await;
+    let build = versions.packages.get(&build_key("python", "build"));
+    if build.is_some_and(|it| it != packages::FREE_THREADED) && choice.request.pins_free_threads() {
+        let cause = ".python-version names a free-threaded Python, but that of this node has the GIL";
+        warn_of_result(run, format!("{cause}; choose a node that has one with --node")).await;
+    }
     first::note(run, UsedEnvironment { versions, is_partial, first }).await;
     Ok(Some(environment))
 }
@@ -120,7 +125,7 @@ impl EnvironmentChoice<'_> {
             note_in_log(self.run, "looking for the versions that the first run had");
             self.forbid_reuse().await;
         }
-        request.wishes.pins = earlier.packages.iter().map(|(name, version)| format!("{name}=={version}")).collect();
+        request.wishes.pins = earlier.versions().map(|(name, version)| format!("{name}=={version}")).collect();
         self.ensure(&request, failure_kept).await.or(usual)
     }
 
@@ -131,8 +136,9 @@ impl EnvironmentChoice<'_> {
         let built = jobs.environments.ensure_shared(request, &log, failure_kept, sharing).await?;
         Ok(built.map(|built| {
             let python = packages::python_version(&built.root);
-            let versions = EnvironmentVersions { python, packages: versions_in(&packages::packages(&built.root)) };
-            (built, versions)
+            let mut packages = versions_in(&packages::packages(&built.root));
+            packages.extend(packages::builds(&built.root));
+            (built, EnvironmentVersions { python, packages })
         }))
     }
 

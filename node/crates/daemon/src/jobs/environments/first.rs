@@ -98,10 +98,14 @@ async fn warn_of_differences(run: &LocalAttempt, first: &FirstEnvironment, used:
 /// For a job that runs in the node's own Python. Nothing is built for it, so a difference is only named.
 pub(crate) async fn compare_python(jobs: &Jobs, run: &LocalAttempt) {
     let spec = &run.spec;
-    let is_python = |program: &String| ["python", "python3", "torchrun"].contains(&program.as_str());
+    let uses_python = || {
+        let files = || crate::bundle::read_manifest(&run.context.blobs, spec.bundle?.manifest).ok();
+        spec.command.iter().any(|word| ["python", "torchrun", ".py"].iter().any(|part| word.contains(part)))
+            || files().is_some_and(|it| it.files.iter().any(|file| file.path.ends_with(".py")))
+    };
     let may_repeat = spec.retries > 0 || spec.options.checkpoint.is_some() || run.checkpoint.is_some();
     let is_open = spec.image.is_none() && spec.external_process.is_none() && spec.requirement.python.is_empty();
-    if !(is_open && spec.command.first().is_some_and(is_python) && (may_repeat || has_siblings(run))) {
+    if !(is_open && (may_repeat || has_siblings(run)) && uses_python()) {
         return;
     }
     let python = jobs.machine.python(jobs.accounts.is_other(&spec.user));

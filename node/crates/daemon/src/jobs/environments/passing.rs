@@ -19,7 +19,7 @@ use crate::jobs::attempt::layout::note_in_log;
 use crate::jobs::{Jobs, LocalAttempt};
 use crate::peer_messages::environments::BuildOrder;
 
-/// Maximum number of unequal nodes that try a build which has failed here.
+/// Maximum number of other nodes that try a build which has failed here.
 const TRIES_MAX: usize = 3;
 /// Maximum length of an installer's error in the reason of a waiting job, in characters.
 const REASON_MAX: usize = 200;
@@ -109,7 +109,8 @@ fn has_python_elsewhere(view: &ViewSnapshot, allowed: &str) -> bool {
     versions.any(|version| [0, 99].iter().any(|patch| allows_python(allowed, &format!("{version}.{patch}"))))
 }
 
-/// Asks one node of each other kind to build the environment. Among equal nodes, a wrong requirement fails at once.
+/// Asks one node of each kind to build the environment. That includes the kind of this node, because nodes also differ in
+/// what they do not announce: their index, their uv and their headers.
 async fn builds_elsewhere(
     jobs: &Arc<Jobs>,
     run: &LocalAttempt,
@@ -126,8 +127,9 @@ async fn builds_elsewhere(
         return false;
     }
     let kind = |node: &Capacity| (node.pythons.clone(), node.facts.get("os").cloned());
-    let mut tried = BTreeSet::from_iter((!is_own_fault).then(|| kind(&own)));
+    let mut tried = BTreeSet::new();
     nodes.retain(|(_, node)| tried.insert(kind(node)));
+    nodes.sort_by_key(|(_, node)| kind(node) == kind(&own));
     let others = OtherNodes { jobs: jobs.clone(), order, meter: FetchMeter::current() };
     for (node, capacity) in nodes.into_iter().take(TRIES_MAX) {
         let has_wish = capacity.pythons.contains(&wishes.python);

@@ -21,6 +21,9 @@ use api::error::{ErrorBody, ErrorCode};
 use api::part::PartRequest;
 use api::submit::{Choices, RerunRequest, SubmitRequest, SubmitResponse};
 
+/// Maximum number of the jobs of an array among which a rerun looks for an environment.
+const SEARCHED_JOBS_MAX: usize = 1_000;
+
 pub(crate) async fn submit(
     node: NodeHandle,
     caller: Caller,
@@ -68,13 +71,25 @@ async fn warn_about_saves(node: &NodeHandle, given: &[&str], response: &mut Subm
     response.warning = warnings.join(". Also, ");
 }
 
-/// The runtime information of the last attempt that had an environment. An array has that of its first job.
-async fn first_run(node: &NodeHandle, mut id: proto::JobId, spec: &proto::GroupSpec) -> Option<proto::ContentId> {
-    if id.member == proto::Member::Only
-        && let Some(index) = spec.array.iter().next()
-    {
-        id.member = proto::Member::Index(index);
+/// The environment of the job that is repeated. An array has that of the first of its jobs that has one.
+async fn first_run(node: &NodeHandle, id: proto::JobId, spec: &proto::GroupSpec) -> Option<proto::ContentId> {
+    if id.member != proto::Member::Only || spec.array.is_empty() {
+        return environment_of(node, id).await;
     }
+    let jobs = node.clone();
+    let group = id.group;
+    let begun =
+        crate::auth::blocking::blocking(move || jobs.jobs().jobs_of(group, None, SEARCHED_JOBS_MAX)).await.ok()?;
+    for (member, _) in begun.into_iter().filter(|(_, record)| !record.attempts.is_empty()) {
+        if let Some(found) = environment_of(node, proto::JobId { group, member }).await {
+            return Some(found);
+        }
+    }
+    None
+}
+
+/// The runtime information of the last attempt that had an environment.
+async fn environment_of(node: &NodeHandle, id: proto::JobId) -> Option<proto::ContentId> {
     let job = job_records(node, id).await.ok()?.1?;
     let read = |content| serde_json::from_slice::<api::runtime_info::RuntimeInfo>(&node.inline(content).ok()??).ok();
     let mut all = job.rounds().filter_map(|(_, attempt)| attempt.finished.as_ref()?.runtime_info);

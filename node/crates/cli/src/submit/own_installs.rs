@@ -1,0 +1,66 @@
+//! Warns about a command that installs packages itself. The node keeps only the declared ones equal between attempts.
+
+use std::path::Path;
+
+use api::submit::SubmitRequest;
+
+use super::desk::scripts;
+use crate::output::say;
+
+/// `dir` is the submitted directory.
+pub(super) fn warn(dir: &Path, job: &SubmitRequest) {
+    let has_ranks = job.node_count.is_some_and(|count| count.max > 1);
+    let may_move = job.checkpoint.is_some() || job.retries > 0 || job.preemptible;
+    if (has_ranks || may_move || !job.array.is_empty())
+        && let Some(package) = scripts(dir, job).split(['\n', ';', '&', '|']).find_map(unpinned)
+    {
+        say(&format!(
+            "fnode: warning: the command installs {package} itself, so its version can differ between nodes and \
+             attempts; declare it in requirements.txt or pyproject.toml"
+        ));
+    }
+}
+
+/// The first package that one command of a shell installs without a version.
+fn unpinned(line: &str) -> Option<&str> {
+    let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
+    if words.first().is_some_and(|word| word.starts_with(['#', '`']) || ["echo", "raise"].contains(word)) {
+        return None;
+    }
+    let is_open = |word: &&str| {
+        word.starts_with(|it: char| it.is_ascii_alphabetic()) && !word.contains("==") && !word.contains(['/', '@'])
+    };
+    let pairs = || words.windows(2).map(|pair| (pair[0], pair[1]));
+    if words.contains(&"uv") && words.contains(&"run") {
+        let joined = words.iter().filter_map(|word| word.strip_prefix("--with="));
+        return pairs().filter(|(option, _)| *option == "--with").map(|(_, value)| value).chain(joined).find(is_open);
+    }
+    let at = pairs().position(|(program, verb)| ["pip", "pip3"].contains(&program) && verb == "install")?;
+    let is_command =
+        words[..at].iter().all(|word| word.starts_with("python") || ["sh", "bash", "-c", "-m", "uv"].contains(word));
+    let has_value = |option: &str| option.starts_with('-') && !["-q", "-U", "--quiet", "--upgrade"].contains(&option);
+    let packages = pairs().skip(at + 1).filter(|(before, _)| !has_value(before)).map(|(_, word)| word);
+    packages.filter(|_| is_command).find(is_open)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_packages_without_a_version_are_found() {
+        for (line, package) in [
+            ("uv run --with timm train.py", Some("timm")),
+            ("uv run --with a==1 --with 'b>2' train.py", Some("b>2")),
+            ("sh -c pip install -q einops", Some("einops")),
+            ("python3 -m pip install a==1 b", Some("b")),
+            ("uv pip install --upgrade b", Some("b")),
+            ("pip install -r requirements.txt -e . git+https://host/a@1234", None),
+            ("# pip install torch", None),
+            ("print(\"first run pip install torch\")", None),
+            ("python train.py --with dropout", None),
+        ] {
+            assert_eq!(unpinned(line), package, "{line}");
+        }
+    }
+}
