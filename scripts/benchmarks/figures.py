@@ -1,4 +1,4 @@
-"""The results of scripts/bench as Markdown tables, and their places in docs/performance.md and README.md."""
+"""The results of scripts/bench as Markdown tables, and their places in the manual and the README."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import NamedTuple
 from lab import ROOT, Failed
 
 PAGE = ROOT / "docs/performance.md"
+LONG_PAGE = ROOT / "docs/reference/benchmarks.md"
 README = ROOT / "README.md"
 # The README shows the first row of each of these benchmarks, whoever is faster in it.
 HEADLINES = ("jobs", "run", "sweeps", "files", "pipeline", "serving")
@@ -62,9 +63,9 @@ def replace_block(path: Path, name: str, text: str) -> None:
     path.write_text(f"{found.string[: found.start(1)]}\n{text}\n\n{found.string[found.end(1) :]}", "utf-8")
 
 
-def publish(name: str, text: str, commit: str) -> None:
-    """Replaces one table of the page. The README gets its rows from the page, so the two always agree."""
-    replace_block(PAGE, name, f"{text}\n\nMeasured at commit `{commit}`. Command: `scripts/bench {name}`.")
+def publish(page: Path, name: str, text: str, commit: str) -> None:
+    """Replaces one table of a page. The README gets its rows from the main page, so the two always agree."""
+    replace_block(page, name, f"{text}\n\nMeasured at commit `{commit}`. Command: `scripts/bench {name}`.")
     tables = [find_block(PAGE, headline)[1].strip().splitlines() for headline in HEADLINES]
     rows = [Figure(*lines[2][2:-2].split(" | ")) for lines in tables if len(lines) > 2]
     replace_block(README, "headlines", table(rows))
