@@ -14,7 +14,7 @@ const HEAD_START_MAX: u64 = 6;
 pub(crate) struct Seniority {
     pub(crate) share: u64,
     since_unix_ms: u64,
-    is_overdue: bool,
+    pub(crate) is_overdue: bool,
 }
 
 impl Seniority {

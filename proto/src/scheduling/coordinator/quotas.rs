@@ -27,7 +27,7 @@ pub(super) struct QuotaHead {
     pub(super) group: GroupId,
     pub(super) class: Arc<Class>,
     since: Timestamp,
-    /// Until a job of it starts, it stays before smaller jobs, whatever the shares become.
+    /// Until a job of it starts, it stays first while smaller jobs wait, whatever the shares become.
     keeps_turn: bool,
     pub(super) has_room: bool,
     /// Whether later jobs have got its quota while it waits for the nodes that it claims.
@@ -190,7 +190,8 @@ impl Coordinator {
         for (at, &(group, spec, class)) in order.iter().enumerate() {
             let quotas = view.policy.quotas_of(&spec.user, &spec.project).into_iter();
             let quotas = Vec::from_iter(quotas.map(|(holder, _)| (holder, spec.requirement.gpus > 0)));
-            if quotas.iter().all(|it| served.contains(it))
+            // A job that an urgent one has passed comes next.
+            if (quotas.iter().all(|it| served.contains(it)) && !self.holds_turn(group, &order, view))
                 || view.policy.check_size(spec).is_err()
                 || !self.has_fit_node(now, group, view)
             {
@@ -229,12 +230,7 @@ impl Coordinator {
     }
 
     /// The oldest group of each class under a quota, in the order of their turn.
-    fn waiting_under_quotas<'a>(
-        &'a self,
-        now: Now,
-        ledger: &Ledger,
-        view: &'a View,
-    ) -> Vec<(GroupId, &'a GroupSpec, &'a Arc<Class>)> {
+    fn waiting_under_quotas<'a>(&'a self, now: Now, ledger: &Ledger, view: &'a View) -> Vec<WaitingClass<'a>> {
         let oldest = self.backlog.classes().chain(self.spanning.classes()).filter_map(|(class, queue)| {
             let group = *queue.groups.first_key_value()?.0;
             Some((group, view.spec(group).filter(|spec| view.policy.limits(spec))?, class))
@@ -246,22 +242,41 @@ impl Coordinator {
             (turn.is_first, turn.share, self.quota_turns.get(&spec.user).copied(), turn)
         });
         let seniority = |group: GroupId, spec: &GroupSpec| Seniority::new(now, &spec.user, group.unix_ms(), view);
+        let holds_turn = Vec::from_iter(order.iter().map(|it| it.0).filter(|&it| self.holds_turn(it, &order, view)));
         for at in 1..order.len() {
             let (group, spec, class) = order[at];
-            let keeps_turn = self.quota_heads.iter().any(|head| head.group == group && head.keeps_turn);
-            let stays_before = |&(other_group, other, other_class): &(GroupId, &GroupSpec, &Arc<Class>)| {
-                let is_smaller = cost(&other.whole_requirement()) < cost(&spec.whole_requirement());
+            let has_turn = holds_turn.contains(&group);
+            let own = seniority(group, spec);
+            if !has_turn && !(own.is_overdue && is_large(spec, &order, view)) {
+                continue;
+            }
+            let stays_before = |&(other_group, other, other_class): &WaitingClass| {
                 let is_urgent = (other_class.is_first && !class.is_first)
                     || (other.user == spec.user && other.priority > spec.priority);
                 is_urgent
-                    || !is_smaller
-                    || !(keeps_turn || seniority(group, spec).passes(seniority(other_group, other)))
+                    || holds_turn.contains(&other_group)
+                    || !(has_turn || own.passes(seniority(other_group, other)))
             };
             let to = order[..at].iter().rposition(stays_before).map_or(0, |before| before + 1);
             order[to..=at].rotate_right(1);
         }
         order
     }
+
+    /// Whether `group` was the first under its quota, and smaller jobs wait there. Among equal jobs, the shares decide.
+    fn holds_turn(&self, group: GroupId, waiting: &[WaitingClass], view: &View) -> bool {
+        self.quota_heads.iter().any(|head| head.group == group && head.keeps_turn)
+            && view.spec(group).is_some_and(|spec| is_large(spec, waiting, view))
+    }
+}
+
+/// The oldest group of a class, and its specification.
+type WaitingClass<'a> = (GroupId, &'a GroupSpec, &'a Arc<Class>);
+
+/// Whether a `waiting` job could take the quota of `spec` in smaller pieces.
+fn is_large(spec: &GroupSpec, waiting: &[WaitingClass], view: &View) -> bool {
+    let size = |spec: &GroupSpec| cost(&spec.requirement).saturating_mul(spec.node_count().min.into());
+    waiting.iter().any(|(_, other, _)| size(other) < size(spec) && view.policy.shared_quota(spec, other).is_some())
 }
 
 /// The group and the specification of a first job, and the gap before it.
@@ -321,6 +336,24 @@ mod tests {
         assert_eq!(placed(&mut coordinator, &view), [0, 0], "although ada now has the lower share");
         view.ledger.change(&GroupSpec { user: "eve".to_owned(), ..spec(1_000) }, -1, 0);
         assert_eq!(placed(&mut coordinator, &view), [1, 0]);
+    }
+
+    #[test]
+    fn it_keeps_its_turn_when_an_equal_or_an_urgent_job_arrives() {
+        let equal = GroupSpec { user: "ada".to_owned(), ..spec(4_000) };
+        let urgent = GroupSpec { user: "bob".to_owned(), priority: 1, ..spec(1_000) };
+        for (later, of_bob, runs) in [(equal, 9, 0), (urgent, 0, 1)] {
+            let (mut coordinator, mut view) = lab(0);
+            assert_eq!(placed(&mut coordinator, &view), [0, 0]);
+            let elsewhere = GroupSpec { user: "bob".to_owned(), project: "other".to_owned(), ..spec(1_000) };
+            view.ledger.change(&elsewhere, of_bob, 0);
+            submitted(&mut view, group(3), later, 1, ME);
+            did(|out| coordinator.on_group(at(0), group(3), true, &view, out));
+            for _ in 0..3 {
+                assert_eq!(placed(&mut coordinator, &view), [0, 0], "the array of ada has the lower share");
+            }
+            assert_eq!(coordinator.groups[&group(3)].jobs.assignments().len(), runs);
+        }
     }
 
     #[test]
