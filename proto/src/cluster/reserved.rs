@@ -1,10 +1,14 @@
 //! The room that a node keeps for waiting jobs, as all nodes see it, and when running jobs are expected to end.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{GroupId, JobId};
+
+/// Jobs may backfill this part of a wait that is only guessed.
+const GUESS_DIVISOR: u64 = 4;
 
 /// A time in the future, and how sure it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +28,12 @@ impl Expected {
     pub fn end_of(elapsed_s: u64, longest_s: Option<u64>) -> Self {
         let seconds = longest_s.map_or(elapsed_s, |longest_s| longest_s.saturating_sub(elapsed_s));
         Self { seconds, is_bound: longest_s.is_some() }
+    }
+
+    /// The seconds within which a job must end to backfill this wait. A wrong guess costs at most `delay_max`, and
+    /// only once, because jobs that backfill have timeouts.
+    pub(crate) fn gap_s(self, delay_max: Duration) -> u64 {
+        if self.is_bound { self.seconds } else { (self.seconds / GUESS_DIVISOR).min(delay_max.as_secs()) }
     }
 
     /// When both have happened.

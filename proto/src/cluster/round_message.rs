@@ -41,7 +41,7 @@ pub struct RoomClaim {
     pub requirement: Requirement,
     /// The longest time for which it will hold the room, in seconds.
     pub longest_s: Option<u64>,
-    /// The time until all its nodes have room at the latest, in seconds. 0 if nobody knows.
+    /// The seconds that other jobs may backfill before all its nodes have room. 0 if nobody knows.
     pub starts_in_s: u64,
 }
 

@@ -14,6 +14,7 @@ use crate::core_io::Now;
 use crate::id::{GroupId, JobId, NodeId};
 use crate::outbox::Out;
 use crate::pull::SmallestDemand;
+use crate::reserved::Expected;
 use crate::round::{NodeCount, NodeKind};
 use crate::round_message::{Outlook, RoomClaim, RoundMessage};
 use crate::scheduling::seniority::claim_time;
@@ -61,6 +62,8 @@ struct ClaimScope {
     may_wait: bool,
     /// False while later jobs use its quota.
     may_start: bool,
+    /// By which jobs that backfill a guess may delay it.
+    delay_max: Duration,
 }
 
 impl Gatherings {
@@ -149,7 +152,7 @@ impl Gathering {
         now: Now,
         claim: &RoomClaim,
         able: &[AbleNode],
-        ClaimScope { size, may_wait, may_start }: ClaimScope,
+        ClaimScope { size, may_wait, may_start, delay_max }: ClaimScope,
         out: &mut Out,
     ) -> Option<Vec<NodeId>> {
         let (min, max) = (size.min as usize, size.max as usize);
@@ -175,7 +178,13 @@ impl Gathering {
                 _ => outlook.is_ready().then_some(0),
             };
             let latest = |nodes: &[_]| nodes.iter().try_fold(0, |latest, it| Some(bound(it)?.max(latest))).unwrap_or(0);
-            self.starts_in_s = latest(kept);
+            let gap_s = |it: &(Outlook, NodeId)| match *it {
+                (Outlook::After(_, seconds), _) => {
+                    Some(Expected { seconds: seconds.into(), is_bound: false }.gap_s(delay_max))
+                }
+                _ => bound(it),
+            };
+            self.starts_in_s = kept.iter().try_fold(0, |latest, it| Some(gap_s(it)?.max(latest))).unwrap_or(0);
             let next = &kept[..if self.class.is_some() { kept.len().min(1) } else { kept.len() }];
             let until_unix_ms = match latest(next).saturating_sub(2 * RENEW_EVERY.as_secs()) {
                 0 => 0,
@@ -255,7 +264,8 @@ impl Coordinator {
                 gathering.renew_at = now.at;
             }
             let Some(claim) = self.claim_of(now, &claimant, &mut gathering, may_wait, view) else { continue };
-            match gathering.step(now, &claim, &able, ClaimScope { size, may_wait, may_start: !has_lent }, out) {
+            let scope = ClaimScope { size, may_wait, may_start: !has_lent, delay_max: view.overdue_after };
+            match gathering.step(now, &claim, &able, scope, out) {
                 Some(nodes) => {
                     self.groups
                         .entry(job.group)

@@ -9,6 +9,7 @@ use crate::id::GroupId;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::message::Demand;
+use crate::people::cost;
 use crate::scheduling::seniority::Seniority;
 use crate::view::View;
 
@@ -94,7 +95,9 @@ fn comes_first(now: Now, kept: &KeptRoom, job: WaitingJob, view: &View) -> bool 
     if claim.user == job.user && kept.priority != job.priority {
         return kept.priority > job.priority;
     }
-    let own = Seniority::new(now, job.user, job.submitted_unix_ms, view);
+    // By its age, a smaller job would get room that a younger job of its user with a higher priority does not get.
+    let is_smaller = cost(job.requirement) < cost(&claim.requirement);
+    let own = Seniority::new(now, job.user, if is_smaller { now.unix_ms } else { job.submitted_unix_ms }, view);
     let theirs = Seniority::new(now, &claim.user, kept.since_unix_ms(), view);
     // Without the shares, a user with many large jobs would get every node that becomes free.
     kept.is_holding

@@ -97,13 +97,51 @@ fn a_claim_yields_to_a_lower_share_and_to_a_higher_priority_of_its_user() {
 }
 
 #[test]
-fn small_jobs_backfill_only_before_a_bound() {
-    for (in_the_way_s, timeout_s, starts) in [(600, 500, true), (600, 700, false), (600, 0, false), (0, 1, false)] {
+fn a_higher_priority_takes_the_place_of_its_users_claim_once() {
+    let mut machine = Machine::new();
+    assert!(machine.starts(0, 1, of("eve", 2, 0)));
+    machine.claim(0, 8, of("ada", 1, 0));
+    machine.claim(0, 9, of("bob", 4, 0));
+    let urgent = GroupSpec { priority: 1, ..of("ada", 1, 0) };
+    assert!(machine.starts(1_000, 2, urgent.clone()));
+    machine.view.ledger.change(&urgent, 1, 0);
+    assert!(!machine.starts(1_000, 3, urgent), "the claim has had its turn");
+}
+
+#[test]
+fn small_jobs_backfill_before_a_bound_or_in_a_part_of_a_guess() {
+    const HOUR: u64 = 3_600;
+    for (in_the_way_s, now_s, timeout_s, starts) in [
+        (600, 50, 500, true),
+        (600, 50, 700, false),
+        (600, 50, 0, false),
+        (0, 50, 5, false),
+        (0, 12 * HOUR, 2 * HOUR, true),
+        (0, 12 * HOUR, 3 * HOUR, false),
+        (0, 12 * HOUR, 0, false),
+        (0, 200 * HOUR, 9 * HOUR, false),
+    ] {
         let mut machine = Machine::new();
         assert!(machine.starts(0, 1, of("eve", 1, in_the_way_s)) && machine.starts(0, 2, of("eve", 0, 0)));
-        machine.claim(50_000, 9, of("bob", 4, 0));
-        assert_eq!(machine.starts(50_000, 3, of("ada", 1, timeout_s)), starts, "{in_the_way_s} s, {timeout_s} s");
+        machine.claim(now_s * 1_000, 9, of("bob", 4, 0));
+        assert_eq!(
+            machine.starts(now_s * 1_000, 3, of("ada", 1, timeout_s)),
+            starts,
+            "{in_the_way_s} s, {timeout_s} s"
+        );
     }
+}
+
+#[test]
+fn an_overdue_claim_passes_smaller_jobs_that_are_even_older() {
+    let mut machine = Machine::new();
+    assert!(machine.starts(0, 1, of("eve", 1, 0)));
+    machine.view.ledger.change(&of("bob", 1, 0), 5, 0);
+    machine.view.ledger.change(&of("ada", 1, 0), 1, 0);
+    let (now_ms, old) = (9 * 3_600_000, of("ada", 1, 0));
+    machine.claim(now_ms, 9, of("bob", 4, 0));
+    let waiting = WaitingJob { submitted_unix_ms: 0, ..WaitingJob::offered(group(2), &old, &machine.view) };
+    assert!(machine.worker.time_limit_for(at(now_ms), waiting, &machine.view).is_some());
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub(super) struct KeptRoom {
     project: Option<String>,
     /// When a job of that class last started here, in milliseconds since 1970.
     served_unix_ms: u64,
-    /// The seconds for which its job will wait in any case, according to the timeouts, and when that was so.
+    /// The seconds that other jobs may backfill, and when that was so.
     wait: (u64, Timestamp),
     /// What was reserved then, if this worker has worked that time out.
     wait_beside: Option<Reservation>,
@@ -81,10 +81,13 @@ impl KeptRoom {
         self.wait.0.saturating_sub((now.at - self.wait.1).as_secs() + 1)
     }
 
-    /// Whether `job` may use this room.
+    /// Whether `job` may use this room. An equal job with a higher priority of the same user may, or it would be passed.
     pub(super) fn is_for(&self, job: WaitingJob) -> bool {
-        self.project.as_deref() == Some(job.project)
-            && (self.claim.user.as_str(), self.priority, self.is_first) == (job.user, job.priority, job.is_first)
+        let is_in_turn = |project: &String| {
+            self.priority < job.priority || (self.priority == job.priority && project == job.project)
+        };
+        self.project.as_ref().is_some_and(is_in_turn)
+            && (self.claim.user.as_str(), self.is_first) == (job.user, job.is_first)
             && self.claim.requirement == *job.requirement
     }
 
@@ -117,7 +120,7 @@ impl Worker {
         let mut others = view.nodes.values().filter(|seen| seen.connected).flat_map(|seen| &seen.reserved);
         new.is_holding |= new.project.is_none() && others.any(|room| room.job == new.claim.job);
         self.kept.push(new);
-        self.renew_waits(now);
+        self.renew_waits(now, view);
         self.sort_kept(view);
     }
 
@@ -205,7 +208,7 @@ impl Worker {
             }
             now.at < kept.heard_at + KEPT_FOR && (kept.coordinator.is_some() || !view.has_outcome(job))
         });
-        self.renew_waits(now);
+        self.renew_waits(now, view);
         for at in 0..self.kept.len() {
             // A job on one node is not offered because of this message, so one reply for each claim is enough.
             if self.kept[at].project.is_some() && self.kept[at].was_ready.is_some() {
@@ -277,12 +280,12 @@ impl Worker {
     }
 
     /// Works out the waits of the claims for one node that are new, or whose node has started or ended a job.
-    fn renew_waits(&mut self, now: Now) {
+    fn renew_waits(&mut self, now: Now, view: &View) {
         for at in 0..self.kept.len() {
             let kept = &self.kept[at];
             if kept.project.is_some() && kept.wait_beside.as_ref() != Some(&self.used) {
                 let room = self.time_until_room(now, &kept.needs);
-                self.kept[at].wait = (if room.is_bound { room.seconds } else { 0 }, now.at);
+                self.kept[at].wait = (room.gap_s(view.overdue_after), now.at);
                 self.kept[at].wait_beside = Some(self.used.clone());
             }
         }
