@@ -126,19 +126,25 @@ fn ranked(group: GroupId, worker: NodeId, view: &View) -> Vec<NodeId> {
 /// disk do not count.
 fn should_keep_copy(artifacts: &JobArtifacts, view: &View) -> bool {
     let keepers = if view.is_up(artifacts.worker) && !view.is_temporary(artifacts.worker) { 1 } else { 2 };
-    let is_able = artifacts.worker != view.me && takes_copies(view.me, view);
+    let is_able = artifacts.worker != view.me && takes_copies(view.me, artifacts, view);
     is_able && better_ranked(artifacts, view).take(keepers).count() < keepers
 }
 
-fn takes_copies(node: NodeId, view: &View) -> bool {
-    view.has_room(node) && !view.nodes.get(&node).is_some_and(|seen| seen.record.is_drained())
+/// A drained node takes only the checkpoints that would otherwise have no second copy.
+fn takes_copies(node: NodeId, artifacts: &JobArtifacts, view: &View) -> bool {
+    let is_drained = |node| view.nodes.get(&node).is_some_and(|seen| seen.record.is_drained());
+    let is_needed = || {
+        let mut others = view.peers().chain([view.me]).filter(|&other| other != artifacts.worker);
+        !view.has_outcome(artifacts.job) && others.all(|other| is_drained(other) || !view.has_room(other))
+    };
+    view.has_room(node) && (!is_drained(node) || is_needed())
 }
 
 /// Nodes that should have a copy rather than this one, because their rank is higher.
-fn better_ranked<'a>(artifacts: &JobArtifacts, view: &'a View) -> impl Iterator<Item = NodeId> + 'a {
+fn better_ranked<'a>(artifacts: &'a JobArtifacts, view: &'a View) -> impl Iterator<Item = NodeId> + 'a {
     let (group, worker) = (artifacts.job.group, artifacts.worker);
     let mine = rank(group, view.me);
-    view.peers().filter(move |&node| node != worker && rank(group, node) > mine && takes_copies(node, view))
+    view.peers().filter(move |&node| node != worker && rank(group, node) > mine && takes_copies(node, artifacts, view))
 }
 
 /// Other nodes that may have a copy, the most likely one first.

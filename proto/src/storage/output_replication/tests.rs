@@ -249,3 +249,17 @@ fn small_results_of_one_worker_share_a_copy_until_it_fails() {
     replication.on_kept(at(0), &batch, false, &view, &mut Out::default());
     assert_eq!(tick(&mut replication, at(1_000), &view), [kept(&first, &[worker], true), kept(&last, &[worker], true)]);
 }
+
+#[test]
+fn a_drained_node_copies_only_checkpoints_that_no_other_node_takes() {
+    use crate::test_support::{ME, THREE, TWO, spec, stamp_at, submitted};
+    for (peers, is_running, copies) in [(&[TWO][..], true, true), (&[TWO], false, false), (&[TWO, THREE], true, false)]
+    {
+        let mut view = crate::test_support::view(peers);
+        view.nodes.get_mut(&ME).unwrap().record.drained = Some((stamp_at(1), true));
+        if is_running {
+            submitted(&mut view, job(1).group, spec(1_000), 1, TWO);
+        }
+        assert_eq!(should_keep_copy(&artifacts(job(1), TWO), &view), copies, "{peers:?}, {is_running}");
+    }
+}
