@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::ending::EndingInfo;
 use api::node::{NodeStatus, SetAsideInfo};
 use daemon::{NodeError, NodeHandle, ViewSnapshot};
 use proto::duty::Nodes;
 use proto::failures::{SetAside, SuspectedNode};
-use proto::job::{LostReason, OnLost};
+use proto::job::{Ending, LostReason, OnLost};
 use proto::minority::Side;
 use proto::record::{AttemptKey, JobRecord};
 use proto::time::millis;
@@ -76,9 +77,18 @@ fn next((job, key): (JobId, AttemptKey), spec: &GroupSpec, record: &JobRecord, v
         "the job waits for it, because --node allows no other".to_owned()
     } else if daemon::unix_ms() < deadline || would_fail {
         format!("if it does not return by {}, {action}", clock_time(deadline))
+    } else if let Some(cause) = failed_start(record, key) {
+        format!("the job waits for it or for another node, because its replacement could not start: {cause}")
     } else {
         "the job starts again as soon as another node can run it, unless that one returns first".to_owned()
     }
+}
+
+/// Why the last attempt after `running` has not started.
+fn failed_start(record: &JobRecord, running: AttemptKey) -> Option<String> {
+    let last = record.last_finished().filter(|last| *last > running)?;
+    let ending = &record.attempts[&last].finished.as_ref()?.ending;
+    matches!(ending, Ending::NotStarted(_)).then(|| EndingInfo::from(ending).text)
 }
 
 /// How many jobs of an array are on unreachable nodes. `None` if there are none.

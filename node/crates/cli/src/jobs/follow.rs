@@ -171,7 +171,8 @@ async fn print_earlier_logs(
     output: Printer,
 ) -> Result<(), CliError> {
     let last = || job.attempts.iter().rposition(|attempt| !attempt.is_superseded);
-    let main = job.attempts.iter().position(|attempt| attempt.counts).or_else(last).unwrap_or(0);
+    let running = || job.attempts.iter().rposition(|it| it.started_unix_ms.is_some() && it.ending.is_none());
+    let main = job.attempts.iter().position(|attempt| attempt.counts).or_else(running).or_else(last).unwrap_or(0);
     let earlier = if is_lost_and_waits(job) { job.attempts.len() } else { main };
     for attempt in
         job.attempts[..earlier].iter().filter(|attempt| attempt.started_unix_ms.is_some() && !attempt.is_superseded)
