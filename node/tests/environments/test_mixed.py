@@ -127,6 +127,15 @@ class Mixed(ProjectCase):
         self.assertEqual(sum("first job: python was" in self.log(f"{array}/{index}") for index in (1, 2)), 1)
         self.assertRegex(self.fnode("job", "show", array), "job [12], and maybe others: .* python was")
 
+    def test_a_resumed_rerun_in_the_python_of_its_node_names_the_difference(self):
+        self.start_unequal()
+        saves = "import os, pathlib; pathlib.Path(os.environ['FNODE_CHECKPOINT_DIR'], 'step').write_text('1'); exit(1)"
+        job = self.submit("--no-env", "--node", "a", "--checkpoint", "out", "--", "python3", "-c", saves)
+        self.log(job)
+        again = self.lab.json("b", "job", "rerun", job, "--resume", "--node", "b")["id"]
+        self.assertIn(f"first run: python was {OWN} and is {self.other}", self.log(again))
+        self.assertIn(f"python was {OWN}", self.job(again)["warning"])
+
     def test_an_equal_node_with_a_stale_index_passes_the_job_on(self):
         self.start_with("b", index="stale")
         self.start_with("a")
@@ -155,7 +164,7 @@ class Mixed(ProjectCase):
         self.start_unequal()
         job = self.submit("--nodes", "2", "--", "python", "-c", SHOW)
         self.lab.run("b", "job", "wait", job)
-        self.assertIn("first rank: python was", self.job(job)["warning"])
+        self.assertIn("another rank: python was", self.job(job)["warning"])
 
     @tiers.gate
     def test_a_job_waits_for_the_python_of_its_project_only_if_a_node_has_it(self):

@@ -64,6 +64,11 @@ pub fn build_key(package: &str, what: &str) -> String {
     format!("{package} ({what})")
 }
 
+#[must_use]
+pub fn is_build_key(name: &str) -> bool {
+    package_of_build(name).is_some()
+}
+
 /// The package of a [`build_key`].
 fn package_of_build(key: &str) -> Option<&str> {
     key.split_once(" (").map(|(package, _)| package)
@@ -97,7 +102,7 @@ impl EnvironmentVersions {
 
     /// The packages without their builds.
     pub fn versions(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.packages.iter().filter(|(name, _)| package_of_build(name).is_none())
+        self.packages.iter().filter(|(name, _)| !is_build_key(name))
     }
 
     /// Names what has changed from these versions to `now`. If that `is_partial`, it may have further packages.

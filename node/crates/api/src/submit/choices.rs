@@ -42,6 +42,9 @@ pub struct Choices {
     /// In a rerun: the content id of the runtime information whose versions of packages it wants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_run: Option<String>,
+    /// In a rerun: the Python and the name of the list of packages that the repeated job has recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_environment: Option<(String, String)>,
     /// What the headers of a batch script ask for and the job does not get.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,

@@ -12,13 +12,19 @@ pub(super) fn warn(dir: &Path, job: &SubmitRequest) {
     let has_ranks = job.node_count.is_some_and(|count| count.max > 1);
     let may_move = job.checkpoint.is_some() || job.retries > 0 || job.preemptible;
     if (has_ranks || may_move || !job.array.is_empty())
-        && let Some(package) = scripts(dir, job).split(['\n', ';', '&', '|']).find_map(unpinned)
+        && let Some(package) = find(&scripts(dir, job))
     {
         say(&format!(
             "fnode: warning: the command installs {package} itself, so its version can differ between nodes and \
              attempts; declare it in requirements.txt or pyproject.toml"
         ));
     }
+}
+
+fn find(scripts: &str) -> Option<&str> {
+    let has_inline_list = scripts.contains("uv run") && scripts.contains("# /// script");
+    let listed = scripts.split(['\n', ';', '&', '|']).find_map(unpinned);
+    listed.or(has_inline_list.then_some("a package of its script"))
 }
 
 /// The first package that one command of a shell installs without a version.
@@ -28,9 +34,16 @@ fn unpinned(line: &str) -> Option<&str> {
         return None;
     }
     let is_open = |word: &&str| {
+        let is_commit = |end: &str| end.len() >= 7 && end.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if word.starts_with("git+") {
+            return !word.rsplit('@').next().is_some_and(is_commit);
+        }
         word.starts_with(|it: char| it.is_ascii_alphabetic()) && !word.contains("==") && !word.contains(['/', '@'])
     };
     let pairs = || words.windows(2).map(|pair| (pair[0], pair[1]));
+    if let Some((_, tool)) = pairs().find(|(program, _)| *program == "uvx") {
+        return Some(tool).filter(is_open);
+    }
     if words.contains(&"uv") && words.contains(&"run") {
         let joined = words.iter().filter_map(|word| word.strip_prefix("--with="));
         return pairs().filter(|(option, _)| *option == "--with").map(|(_, value)| value).chain(joined).find(is_open);
@@ -55,12 +68,15 @@ mod tests {
             ("sh -c pip install -q einops", Some("einops")),
             ("python3 -m pip install a==1 b", Some("b")),
             ("uv pip install --upgrade b", Some("b")),
-            ("pip install -r requirements.txt -e . git+https://host/a@1234", None),
+            ("pip install -r requirements.txt -e . git+https://host/a@1234abc", None),
+            ("pip install git+https://host/a@main", Some("git+https://host/a@main")),
+            ("uvx tool", Some("tool")),
+            ("# /// script\nuv run s.py", Some("a package of its script")),
             ("# pip install torch", None),
             ("print(\"first run pip install torch\")", None),
             ("python train.py --with dropout", None),
         ] {
-            assert_eq!(unpinned(line), package, "{line}");
+            assert_eq!(find(line), package, "{line}");
         }
     }
 }

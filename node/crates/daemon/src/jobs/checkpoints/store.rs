@@ -65,6 +65,9 @@ pub(crate) async fn keep_storing(
             {
                 continue;
             }
+            if uncopied.is_none() && run.spec.environment.is_none() {
+                crate::jobs::environments::first::compare_python(&jobs, &run, true).await;
+            }
             let (run, storing, on_saved) = (run.clone(), storing.clone(), on_saved.clone());
             let work = move || {
                 let mut saving = lock(&storing.saving);

@@ -51,9 +51,7 @@ pub(super) async fn build(
         built = choice.build_like(first.as_ref()).await?;
     }
     let Some((environment, versions)) = built else { return Ok(None) };
-    if let Some(list) = choice.of_rerun.as_ref().and_then(|it| it.differences(&versions, is_partial)) {
-        note_in_log(run, &format!("warning: the packages differ from those of the first run: {list}"));
-    }
+    rerun::warn_of_differences(run, choice.of_rerun.as_ref(), &versions, is_partial).await;
     warn_of_driver(jobs, run, &versions).await;
     let build = versions.packages.get(&build_key("python", "build"));
     if build.is_some_and(|it| it != packages::FREE_THREADED) && choice.request.pins_free_threads() {

@@ -1,12 +1,14 @@
 //! Records the first environment of a job, an array or a sweep, and warns the attempts that have another one. The
 //! rules are in `proto::environments`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::JobRole;
 use proto::environments::{EnvironmentVersions, FirstEnvironment, PACKAGE_LISTS, recording_group};
 
+use super::rerun;
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::attempt::layout::warn_of_result;
@@ -24,9 +26,14 @@ pub(super) fn read(run: &LocalAttempt) -> Option<FirstEnvironment> {
 
 /// Blocks.
 pub(super) fn versions(run: &LocalAttempt, first: &FirstEnvironment) -> EnvironmentVersions {
-    let packages = PACKAGE_LISTS.get(&run.context.store, &first.list);
+    EnvironmentVersions { python: first.python.clone(), packages: packages(run, &first.list) }
+}
+
+/// Blocks.
+pub(super) fn packages(run: &LocalAttempt, list: &str) -> BTreeMap<String, String> {
+    let packages = PACKAGE_LISTS.get(&run.context.store, list);
     let packages = packages.inspect_err(|error| tracing::warn!(%error, "cannot read a list of packages"));
-    EnvironmentVersions { python: first.python.clone(), packages: packages.ok().flatten().unwrap_or_default() }
+    packages.ok().flatten().unwrap_or_default()
 }
 
 /// Whether other attempts may begin at the same time.
@@ -86,7 +93,7 @@ async fn warn_of_differences(run: &LocalAttempt, first: &FirstEnvironment, used:
         let other = if run.spec.len() > 1 || matches!(run.spec.role, JobRole::Trial(_)) {
             "the first job"
         } else if run.spec.round().len() > 1 {
-            "the first rank"
+            "another rank"
         } else {
             "the first attempt"
         };
@@ -95,21 +102,25 @@ async fn warn_of_differences(run: &LocalAttempt, first: &FirstEnvironment, used:
     }
 }
 
-/// For a job that runs in the node's own Python. Nothing is built for it, so a difference is only named.
-pub(crate) async fn compare_python(jobs: &Jobs, run: &LocalAttempt) {
+/// For a job that runs in the node's own Python. Nothing is built for it, so a difference is only named. An ordinary
+/// job records nothing until it `has_saved` a checkpoint.
+pub(crate) async fn compare_python(jobs: &Jobs, run: &LocalAttempt, has_saved: bool) {
     let spec = &run.spec;
     let uses_python = || {
         let files = || crate::bundle::read_manifest(&run.context.blobs, spec.bundle?.manifest).ok();
         spec.command.iter().any(|word| ["python", "torchrun", ".py"].iter().any(|part| word.contains(part)))
             || files().is_some_and(|it| it.files.iter().any(|file| file.path.ends_with(".py")))
     };
+    let of_rerun = rerun::first_python(run);
     let may_repeat = spec.retries > 0 || spec.options.checkpoint.is_some() || run.checkpoint.is_some();
+    let is_compared = has_saved || may_repeat || of_rerun.is_some() || has_siblings(run);
     let is_open = spec.image.is_none() && spec.external_process.is_none() && spec.requirement.python.is_empty();
-    if !(is_open && (may_repeat || has_siblings(run)) && uses_python()) {
+    if !(is_open && is_compared && run.state.environment.get().is_none() && uses_python()) {
         return;
     }
     let python = jobs.machine.python(jobs.accounts.is_other(&spec.user));
     let versions = EnvironmentVersions { python, ..EnvironmentVersions::default() };
+    rerun::warn_of_differences(run, of_rerun.as_ref(), &versions, true).await;
     let first = propose(jobs, run, &versions).await;
     note(run, UsedEnvironment { versions, is_partial: true, first }).await;
 }

@@ -99,6 +99,10 @@ pub(super) async fn failure(
         let why: String = api::ending::installer_error(&text).chars().take(REASON_MAX).collect();
         return StartFailure::DataMissing(format!("Python environment for this job, whose build has failed: {why}"));
     }
+    let is_unasked = |(&node, seen): (&NodeId, &NodeView)| may_return(node) && !seen.connected && !seen.is_temporary();
+    if view.nodes.iter().any(is_unasked) {
+        note_in_log(run, "nodes that are down were not asked whether they can build it; see fnode status");
+    }
     StartFailure::Environment(text)
 }
 

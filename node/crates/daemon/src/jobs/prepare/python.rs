@@ -31,7 +31,7 @@ pub(crate) async fn python(jobs: &Arc<Jobs>, run: &LocalAttempt) -> Result<JobVa
         None => JobVariables::new(),
     };
     if environment.is_none() {
-        environments::first::compare_python(jobs, run).await;
+        environments::first::compare_python(jobs, run, false).await;
     }
     runtime_info::note(jobs, run, environment.as_deref());
     environments::installed::record(jobs, run, environment).await;

@@ -71,6 +71,23 @@ async fn warn_about_saves(node: &NodeHandle, given: &[&str], response: &mut Subm
     response.warning = warnings.join(". Also, ");
 }
 
+/// Tells the workers of the rerun `spec` which Python and packages the job `id` had.
+async fn note_first_run(
+    node: &NodeHandle,
+    id: proto::JobId,
+    repeated: &proto::GroupSpec,
+    spec: &mut proto::GroupSpec,
+) -> Result<(), ApiError> {
+    let info = if spec.environment.is_some() { first_run(node, id, repeated).await } else { None };
+    let record = node.group(proto::environments::recording_group(id.group, repeated))?;
+    let first = record.and_then(|record| record.first_environment());
+    Choices::edit(&mut spec.env, |choices| {
+        choices.first_run = info.map(|info| info.to_string()).or(choices.first_run.take());
+        choices.first_environment = first.map(|first| (first.python, first.list));
+    });
+    Ok(())
+}
+
 /// The environment of the job that is repeated. An array has that of the first of its jobs that has one.
 async fn first_run(node: &NodeHandle, id: proto::JobId, spec: &proto::GroupSpec) -> Option<proto::ContentId> {
     if id.member != proto::Member::Only || spec.array.is_empty() {
@@ -143,11 +160,8 @@ pub(crate) async fn rerun(
     // A rerun really runs, unless it is given --cache anew.
     let may_reuse = options.value("cache").is_some();
     spec.edit_options(|options| options.cache = options.cache.and(Some(may_reuse)));
-    if spec.environment.is_some()
-        && !may_reuse
-        && let Some(info) = first_run(&node, id, &submitted.spec).await
-    {
-        Choices::edit(&mut spec.env, |choices| choices.first_run = Some(info.to_string()));
+    if !may_reuse {
+        note_first_run(&node, id, &submitted.spec, &mut spec).await?;
     }
     check_secrets(&spec.secrets, &node, &caller)?;
     versions::check_inputs(&node, &mut spec).await?;
