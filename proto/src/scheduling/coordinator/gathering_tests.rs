@@ -186,7 +186,7 @@ fn a_job_on_one_node_claims_it_where_room_is_expected_first_and_moves_only_for_a
     let replies = [(2, Outlook::Within(7 * 86_400)), (3, Outlook::After(0, 400)), (4, Outlook::Never)];
     assert_eq!(cluster.step(begin + 1, &replies), [Release(2), Release(4)]);
     for (after_ms, seconds, released) in [(10_000, 101, 2), (20_000, 99, 3)] {
-        assert_eq!(cluster.step(begin + after_ms, &[]), claims(2..=4));
+        assert_eq!(cluster.step(begin + after_ms, &[]), [2, 3, 4].map(|node| Keep(node, 400 / 4 - 2)));
         let replies = [(2, Outlook::After(0, seconds)), (4, Outlook::Never)];
         assert_eq!(cluster.step(begin + after_ms + 1, &replies), [Release(released), Release(4)]);
     }

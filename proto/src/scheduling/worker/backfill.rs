@@ -9,7 +9,6 @@ use crate::id::GroupId;
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::message::Demand;
-use crate::people::cost;
 use crate::scheduling::seniority::Seniority;
 use crate::view::View;
 
@@ -21,14 +20,13 @@ pub(crate) struct WaitingJob<'a> {
     pub(crate) priority: i32,
     pub(crate) requirement: &'a Requirement,
     pub(crate) is_first: bool,
-    pub(crate) submitted_unix_ms: u64,
 }
 
 impl<'a> WaitingJob<'a> {
     pub(crate) fn announced(demand: &'a Demand, view: &View) -> Self {
-        let Demand { group, user, project, priority, requirement, submitted_unix_ms, .. } = demand;
+        let Demand { group, user, project, priority, requirement, .. } = demand;
         let is_first = view.is_first(*group);
-        Self { user, project, priority: *priority, requirement, is_first, submitted_unix_ms: *submitted_unix_ms }
+        Self { user, project, priority: *priority, requirement, is_first }
     }
 
     /// Whether an administrator or its user has put it before `other`.
@@ -41,7 +39,7 @@ impl<'a> WaitingJob<'a> {
     pub(crate) fn offered(group: GroupId, spec: &'a GroupSpec, view: &View) -> Self {
         let GroupSpec { user, project, priority, requirement, .. } = spec;
         let is_first = view.is_first(group);
-        Self { user, project, priority: *priority, requirement, is_first, submitted_unix_ms: group.unix_ms() }
+        Self { user, project, priority: *priority, requirement, is_first }
     }
 }
 
@@ -95,9 +93,8 @@ fn comes_first(now: Now, kept: &KeptRoom, job: WaitingJob, view: &View) -> bool 
     if claim.user == job.user && kept.priority != job.priority {
         return kept.priority > job.priority;
     }
-    // By its age, a smaller job would get room that a younger job of its user with a higher priority does not get.
-    let is_smaller = cost(job.requirement) < cost(&claim.requirement);
-    let own = Seniority::new(now, job.user, if is_smaller { now.unix_ms } else { job.submitted_unix_ms }, view);
+    // Only claims have an age. Otherwise an old job would get room that its user's higher priorities do not get.
+    let own = Seniority::new(now, job.user, now.unix_ms, view);
     let theirs = Seniority::new(now, &claim.user, kept.since_unix_ms(), view);
     // Without the shares, a user with many large jobs would get every node that becomes free.
     kept.is_holding

@@ -133,15 +133,15 @@ fn small_jobs_backfill_before_a_bound_or_in_a_part_of_a_guess() {
 }
 
 #[test]
-fn an_overdue_claim_passes_smaller_jobs_that_are_even_older() {
+fn an_overdue_claim_passes_jobs_without_a_claim_whatever_their_age() {
     let mut machine = Machine::new();
     assert!(machine.starts(0, 1, of("eve", 1, 0)));
     machine.view.ledger.change(&of("bob", 1, 0), 5, 0);
     machine.view.ledger.change(&of("ada", 1, 0), 1, 0);
-    let (now_ms, old) = (9 * 3_600_000, of("ada", 1, 0));
+    let now_ms = 9 * 3_600_000;
     machine.claim(now_ms, 9, of("bob", 4, 0));
-    let waiting = WaitingJob { submitted_unix_ms: 0, ..WaitingJob::offered(group(2), &old, &machine.view) };
-    assert!(machine.worker.time_limit_for(at(now_ms), waiting, &machine.view).is_some());
+    assert!(group(0).unix_ms() < at(0).unix_ms, "the other job is older");
+    assert!(!machine.starts(now_ms, 0, of("ada", 1, 0)));
 }
 
 #[test]

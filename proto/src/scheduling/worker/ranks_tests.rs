@@ -174,7 +174,7 @@ impl Machine {
     }
 
     fn time_limit(&self, ms: u64, spec: &GroupSpec) -> Option<u64> {
-        let job = WaitingJob { submitted_unix_ms: at(ms).unix_ms, ..WaitingJob::offered(group(1), spec, &self.view) };
+        let job = WaitingJob::offered(group(1), spec, &self.view);
         self.worker.time_limit_for(at(ms), job, &self.view)
     }
 }
