@@ -9,7 +9,7 @@ use crate::backlog::Class;
 use crate::capacity::{Requirement, Reservation, UnmetRequirement};
 use crate::core_io::Now;
 use crate::feature::Feature;
-use crate::id::{JobId, NodeId};
+use crate::id::{GroupId, JobId, NodeId};
 use crate::job::GroupSpec;
 use crate::pull::{SmallestDemand, is_busy};
 use crate::record::rank;
@@ -42,17 +42,22 @@ pub(super) struct AbleNode<'a> {
     pub(super) guesses_times: bool,
 }
 
-/// The nodes for which the jobs of each user wait with a claim.
+/// The nodes for which the jobs of each user wait with a claim, and whether only for one GPU.
 #[derive(Default)]
-pub(super) struct ClaimedNodes<'a>(BTreeMap<&'a str, BTreeSet<NodeId>>);
+pub(super) struct ClaimedNodes<'a>(BTreeMap<(&'a str, bool), BTreeSet<NodeId>>);
 
 impl<'a> ClaimedNodes<'a> {
-    /// Returns false if an earlier job of the user waits for all these nodes already.
-    pub(super) fn add(&mut self, user: &'a str, able: &[AbleNode]) -> bool {
-        let nodes = self.0.entry(user).or_default();
-        let before = nodes.len();
-        nodes.extend(able.iter().map(|it| it.node));
-        nodes.len() > before
+    /// Returns false if an earlier job of the user waits for all these nodes already. A claim for one GPU gathers none,
+    /// so it does not count for a larger job, which would otherwise wait for the whole of an older array.
+    pub(super) fn add(&mut self, spec: &'a GroupSpec, able: &[AbleNode]) -> bool {
+        let mut add = |for_one_gpu: bool| {
+            let nodes = self.0.entry((&spec.user, for_one_gpu)).or_default();
+            let before = nodes.len();
+            nodes.extend(able.iter().map(|it| it.node));
+            nodes.len() > before
+        };
+        let is_first = add(true);
+        if spec.requirement.gpus == 1 && spec.options.nodes.is_none() { is_first } else { add(false) }
     }
 }
 
@@ -84,7 +89,9 @@ impl Coordinator {
             let oldest = oldest.filter(|_| !class.requirement.is_preemptible());
             groups.extend(oldest.map(|&group| (order(class), group, Some(class))));
         }
-        groups.sort_unstable_by_key(|&(order, group, _)| (order, group));
+        // A quota idles for its first job, so that must not wait for its user's other jobs.
+        let is_head = |group: GroupId| self.quota_heads.iter().any(|head| head.group == group);
+        groups.sort_unstable_by_key(|&(order, group, _)| (order, !is_head(group), group));
         let mut of_user = BTreeMap::new();
         let claimants = groups.into_iter().filter_map(|(_, group, class)| {
             let spec = view.spec(group)?;
@@ -161,5 +168,28 @@ impl Coordinator {
         let kinds: Vec<NodeKind> = able.iter().map(|(_, it)| it.kind).collect();
         let are_enough = |kind| kinds.iter().filter(|other| **other == kind).count() >= spec.node_count().min as usize;
         able.into_iter().map(|(_, it)| it).filter(|it| are_enough(it.kind)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::{TWO, spec};
+
+    #[test]
+    fn only_the_first_job_of_a_user_claims_the_same_nodes_but_one_gpu_hides_no_larger_job() {
+        let able = [AbleNode {
+            node: TWO,
+            kind: NodeKind::default(),
+            is_free: false,
+            can_be_passed: true,
+            guesses_times: true,
+        }];
+        for (gpus, may_wait) in [([1, 1, 4], [true, false, true]), ([4, 1, 8], [true, false, false])] {
+            let specs =
+                gpus.map(|gpus| GroupSpec { requirement: Requirement { gpus, ..spec(1).requirement }, ..spec(1) });
+            let mut claimed = ClaimedNodes::default();
+            assert_eq!(specs.each_ref().map(|spec| claimed.add(spec, &able)), may_wait, "{gpus:?}");
+        }
     }
 }

@@ -255,7 +255,7 @@ impl Coordinator {
             let Some(size) = size.filter(|_| is_needed && !(has_lent && (able.len() as u64) < needed)) else {
                 continue;
             };
-            let may_wait = !spec.requirement.is_preemptible() && claimed.add(&spec.user, &able);
+            let may_wait = !spec.requirement.is_preemptible() && claimed.add(spec, &able);
             if class.is_some() && !may_wait {
                 continue;
             }

@@ -247,7 +247,7 @@ impl Coordinator {
             let (group, spec, class) = order[at];
             let has_turn = holds_turn.contains(&group);
             let own = seniority(group, spec);
-            if !has_turn && !(own.is_overdue && is_large(spec, &order, view)) {
+            if !(has_turn || (own.is_overdue && is_large(spec, &order, view))) {
                 continue;
             }
             let stays_before = |&(other_group, other, other_class): &WaitingClass| {
@@ -275,7 +275,7 @@ type WaitingClass<'a> = (GroupId, &'a GroupSpec, &'a Arc<Class>);
 
 /// Whether a `waiting` job could take the quota of `spec` in smaller pieces.
 fn is_large(spec: &GroupSpec, waiting: &[WaitingClass], view: &View) -> bool {
-    let size = |spec: &GroupSpec| cost(&spec.requirement).saturating_mul(spec.node_count().min.into());
+    let size = |spec: &GroupSpec| cost(&spec.requirement).saturating_mul(spec.node_count().min);
     waiting.iter().any(|(_, other, _)| size(other) < size(spec) && view.policy.shared_quota(spec, other).is_some())
 }
 
