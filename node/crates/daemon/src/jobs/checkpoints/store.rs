@@ -39,10 +39,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 const COPY_PATIENCE: Duration = Duration::from_secs(20);
 const COPY_BYTES_PER_S: u64 = 5 << 20;
 
-/// Stores checkpoints until the task is aborted.
+/// Stores checkpoints until the task is aborted. `before_first` runs when the job has saved for the first time.
 pub(crate) async fn keep_storing(
     jobs: Arc<Jobs>,
     run: LocalAttempt,
+    before_first: impl Future<Output = ()>,
     on_saved: impl Fn(Checkpoint) + Clone + Send + 'static,
 ) {
     if run.attempt.node_rank() > 0 && has_parts(&run) {
@@ -51,6 +52,7 @@ pub(crate) async fn keep_storing(
     let (storing, mut pause) = (run.state.clone(), LOOK_EVERY);
     let mut uncopied: Option<(BundleRef, Instant)> = None;
     let mut failure: Option<String> = None;
+    let mut before_first = Some(before_first);
     while has_checkpoints(&run) && run.attempt.node_rank() == 0 {
         tokio::time::sleep(pause).await;
         let (shared, began) = ((jobs.clone(), run.clone(), storing.clone()), Instant::now());
@@ -65,8 +67,8 @@ pub(crate) async fn keep_storing(
             {
                 continue;
             }
-            if uncopied.is_none() && run.spec.environment.is_none() {
-                crate::jobs::environments::first::compare_python(&jobs, &run, true).await;
+            if let Some(before_first) = before_first.take() {
+                before_first.await;
             }
             let (run, storing, on_saved) = (run.clone(), storing.clone(), on_saved.clone());
             let work = move || {

@@ -28,7 +28,14 @@ pub(crate) async fn watch(
     runner: RunnerHandle,
 ) {
     let _workspace = jobs.workspaces.on_running(&run);
-    let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), on_saved));
+    let own_jobs = jobs.clone();
+    let own_run = run.clone();
+    let record_python = async move {
+        if own_run.spec.environment.is_none() {
+            crate::jobs::environments::first::compare_python(&own_jobs, &own_run, true).await;
+        }
+    };
+    let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), record_python, on_saved));
     let round = Box::pin(crate::jobs::rounds::watch::watch(jobs.clone(), run.clone(), runner));
     let directory = Box::pin(crate::jobs::rounds::sharing::keep_connected(jobs.clone(), run.clone()));
     let warning = warn_before_timeout(jobs.clone(), run.clone());
