@@ -139,6 +139,8 @@ class QueueList(cases.Nodes):
         small = "submit", "--no-bundle", "--project", "paper", "--name", "small", "--gpus", "1", "--array", "1-5000"
         self.lab.run("one", *small, "--", "sleep", "0.5", variables={"FNODE_USER": "cy"})
         until(lambda: [gpu["state"] for gpu in self.queue()["gpus"]].count("reserved") == 3)
+        # The start is a guess until the reservation has kept a job out.
+        until(lambda: self.queue()["waiting"][0]["start"]["is_bound"])
         large, small = self.queue()["waiting"]
         self.assertEqual((large["job"]["name"], large["start"]["is_bound"], small["start"]["is_bound"]), ("whole-node", True, False))
         self.assertEqual(round(large["start"]["in_ms"] / HOUR_MS), 7 * 24)
