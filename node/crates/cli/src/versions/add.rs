@@ -84,16 +84,15 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     print(kind, &name, &second_copy(client, kind, &name, added, is_quiet).await?, output)
 }
 
-/// Adds a version. It waits for files that come from other nodes.
+/// Adds a version. It waits until the node has fetched and checked all files.
 pub(super) async fn register(
     client: &mut Client,
     of_name: &str,
     request: &AddVersionRequest,
 ) -> Result<AddVersionResponse, CliError> {
-    let may_be_elsewhere = request.bundle.is_empty() || request.source.starts_with(SCHEME);
     loop {
         match client.post(&format!("{of_name}/versions"), request).await {
-            Err(error) if error.has_code(ErrorCode::Timeout) && may_be_elsewhere => {}
+            Err(error) if error.has_code(ErrorCode::Timeout) => {}
             response => return response,
         }
     }

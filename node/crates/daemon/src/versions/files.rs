@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
 use proto::blob::FileKind;
@@ -25,6 +25,8 @@ const REPAIRS_MAX: usize = 3;
 const BASES_MAX: usize = 16;
 /// Interval in which a task passes on the progress of another one.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+/// Within this time, a call of [`Versions::confirm`] continues one that has not seen the end of its check.
+const REPEATED_WITHIN: Duration = Duration::from_secs(60);
 
 impl Versions {
     /// The manifests that are known to be complete here. The removal of any blob ends that knowledge.
@@ -96,8 +98,18 @@ impl Versions {
         manifest: ContentId,
         wait: Duration,
     ) -> Result<Polled<()>, NodeError> {
-        self.held().1.remove(&manifest);
-        self.hold_with(self.context.blob_link.for_copies(), series, manifest, wait).await
+        // A long check can end between two calls, and would then begin again each time.
+        let is_recent = |at: &Instant| at.elapsed() < REPEATED_WITHIN;
+        if !lock(&self.unconfirmed).remove(&manifest).as_ref().is_some_and(is_recent) {
+            self.held().1.remove(&manifest);
+        }
+        let polled = self.hold_with(self.context.blob_link.for_copies(), series, manifest, wait).await?;
+        if polled != Polled::Done(()) {
+            let mut unconfirmed = lock(&self.unconfirmed);
+            unconfirmed.retain(|_, at| is_recent(at));
+            unconfirmed.insert(manifest, Instant::now());
+        }
+        Ok(polled)
     }
 
     pub(crate) async fn hold_with(

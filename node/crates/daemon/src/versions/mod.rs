@@ -11,8 +11,9 @@ mod peers;
 mod tasks;
 mod workspaces;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use proto::ContentId;
 use proto::version::{
@@ -33,6 +34,8 @@ pub struct Versions {
     pub(crate) replication: Arc<Replication>,
     /// Manifests whose files are all here and durable, and the number of removed blobs at the time when that was true.
     held: Mutex<(u64, BTreeSet<ContentId>)>,
+    /// When a caller of [`Self::confirm`] was last told that the check of a manifest still runs.
+    unconfirmed: Mutex<BTreeMap<ContentId, Instant>>,
     fetches: Tasks<ContentId, ()>,
     links: Tasks<(ContentId, String), std::path::PathBuf>,
     imports: Tasks<(std::path::PathBuf, String), ContentId>,
@@ -44,6 +47,7 @@ impl Versions {
             context,
             replication,
             held: Mutex::default(),
+            unconfirmed: Mutex::default(),
             fetches: Tasks::default(),
             links: Tasks::default(),
             imports: Tasks::default(),

@@ -42,7 +42,7 @@ const ALIASES_MAX: usize = 1_000;
 /// Maximum size of the description with the tags, and of the metadata of a version, as JSON.
 const TEXT_MAX: usize = 16 << 10;
 const SOURCE_MAX: usize = 2 << 10;
-/// Maximum time for which a request waits for files from other nodes.
+/// Maximum time for which a request waits until the files are fetched and checked.
 const FETCH_WAIT: Duration = Duration::from_secs(30);
 /// Number of removals in one write.
 const BATCH: usize = 200;
@@ -171,7 +171,7 @@ pub(crate) async fn add(
     node.replication().catch_up().await?;
     let (mut version, is_of_job) = content(node, &caller, &request).await?;
     if let Polled::Running(_) = node.versions().confirm(series.name(), version.manifest, FETCH_WAIT).await? {
-        let message = "the files are still on their way to this node";
+        let message = "this node still fetches or checks the files";
         return Err(ErrorBody::new(ErrorCode::Timeout, message, "repeat the request").into());
     }
     version.user = acting_user::user(&caller, &request.user).await?;
