@@ -7,6 +7,10 @@ use api::submit::SubmitRequest;
 use super::desk::scripts;
 use crate::output::say;
 
+/// The usual options of pip and uv that take no value.
+const SWITCHES: [&str; 9] =
+    ["-q", "--quiet", "-U", "--upgrade", "--user", "--pre", "--no-deps", "--no-cache-dir", "--isolated"];
+
 /// `dir` is the submitted directory.
 pub(super) fn warn(dir: &Path, job: &SubmitRequest) {
     let has_ranks = job.node_count.is_some_and(|count| count.max > 1);
@@ -41,8 +45,11 @@ fn unpinned(line: &str) -> Option<&str> {
         word.starts_with(|it: char| it.is_ascii_alphabetic()) && !word.contains("==") && !word.contains(['/', '@'])
     };
     let pairs = || words.windows(2).map(|pair| (pair[0], pair[1]));
-    if let Some((_, tool)) = pairs().find(|(program, _)| *program == "uvx") {
-        return Some(tool).filter(is_open);
+    let has_value = |option: &str| option.starts_with('-') && !option.contains('=') && !SWITCHES.contains(&option);
+    if let Some(at) = words.iter().position(|word| *word == "uvx") {
+        let is_tool =
+            |&(before, word): &(&str, &str)| before == "--from" || !(has_value(before) || word.starts_with('-'));
+        return pairs().skip(at).find(is_tool).map(|(_, tool)| tool).filter(is_open);
     }
     if words.contains(&"uv") && words.contains(&"run") {
         let joined = words.iter().filter_map(|word| word.strip_prefix("--with="));
@@ -51,7 +58,6 @@ fn unpinned(line: &str) -> Option<&str> {
     let at = pairs().position(|(program, verb)| ["pip", "pip3"].contains(&program) && verb == "install")?;
     let is_command =
         words[..at].iter().all(|word| word.starts_with("python") || ["sh", "bash", "-c", "-m", "uv"].contains(word));
-    let has_value = |option: &str| option.starts_with('-') && !["-q", "-U", "--quiet", "--upgrade"].contains(&option);
     let packages = pairs().skip(at + 1).filter(|(before, _)| !has_value(before)).map(|(_, word)| word);
     packages.filter(|_| is_command).find(is_open)
 }
@@ -71,6 +77,9 @@ mod tests {
             ("pip install -r requirements.txt -e . git+https://host/a@1234abc", None),
             ("pip install git+https://host/a@main", Some("git+https://host/a@main")),
             ("uvx tool", Some("tool")),
+            ("uvx -q --python 3.12 tool --fast", Some("tool")),
+            ("uvx --from package==1 tool", None),
+            ("pip install --no-cache-dir b", Some("b")),
             ("# /// script\nuv run s.py", Some("a package of its script")),
             ("# pip install torch", None),
             ("print(\"first run pip install torch\")", None),
