@@ -75,6 +75,11 @@ impl ClassQueue {
     pub(crate) fn is_useless(&self, node: NodeId, now: Timestamp) -> bool {
         self.useless.get(&node).is_some_and(|&until| now < until)
     }
+
+    /// Whether the last announcement to `node` may have lacked this class.
+    pub(crate) fn may_be_unknown_to(&self, node: NodeId, now: Timestamp) -> bool {
+        !self.is_announced || self.is_useless(node, now)
+    }
 }
 
 impl Backlog {
@@ -121,6 +126,13 @@ impl Backlog {
     /// Whether there are classes that were not announced yet.
     pub(crate) fn has_news(&self) -> bool {
         self.unannounced > 0
+    }
+
+    /// The equal jobs of the same user that wait with a higher priority.
+    pub(crate) fn more_urgent_than<'a>(&'a self, class: &'a Class) -> impl Iterator<Item = &'a ClassQueue> {
+        let urgent = self.classes.iter().take_while(|(other, _)| other.priority < class.priority && !class.is_first);
+        let equal = urgent.filter(|(other, _)| other.user == class.user && other.requirement == class.requirement);
+        equal.map(|(_, queue)| queue)
     }
 
     /// Which classes may be announced has changed.

@@ -8,6 +8,8 @@ use crate::view::View;
 const SHARE_DIVISOR: u64 = 8;
 /// A job gains at most this multiple of [`View::overdue_after`] on the claims of others.
 const HEAD_START_MAX: u64 = 6;
+/// No large job passes a small one that has waited this many times as long, so small jobs do not starve either.
+const SMALL_WAIT_DIVISOR: u64 = 16;
 
 /// The share of a job's user, and since when the job waits.
 #[derive(Clone, Copy)]
@@ -21,6 +23,13 @@ impl Seniority {
     pub(crate) fn new(now: Now, user: &str, since_unix_ms: u64, view: &View) -> Self {
         let share = view.share_of(now.unix_ms, &view.ledger, user, false);
         Self { share, since_unix_ms, is_overdue: is_overdue(now, since_unix_ms, view) }
+    }
+
+    /// The wait of a small job counts less beside a large one under its quota. It can use the gaps that the large job
+    /// leaves, and would otherwise keep that out until all older arrays have run.
+    pub(crate) fn of_small_job(self, now: Now) -> Self {
+        let waited_ms = now.unix_ms.saturating_sub(self.since_unix_ms);
+        Self { since_unix_ms: self.since_unix_ms + waited_ms - waited_ms / SMALL_WAIT_DIVISOR, ..self }
     }
 
     /// Whether this large job comes before `other` because of its age.
@@ -61,6 +70,13 @@ mod tests {
             let of = |user, ms| Seniority::new(at(hours * HOUR), user, at(ms).unix_ms, &view);
             assert_eq!(of("ada", 1).passes(of("bob", other_ms)), passes, "{case}");
         }
+    }
+
+    #[test]
+    fn it_passes_an_older_small_job_unless_that_has_waited_sixteen_times_as_long() {
+        let (now, view) = (at(200 * HOUR), view(&[]));
+        let waiting = |hours: u64| Seniority::new(now, "ada", now.unix_ms - hours * HOUR, &view);
+        assert_eq!([143, 145].map(|hours| waiting(9).passes(waiting(hours).of_small_job(now))), [true, false]);
     }
 
     #[test]

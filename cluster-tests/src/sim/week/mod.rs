@@ -46,16 +46,17 @@ pub struct WeekResult {
     pub mean_wait_hours: f64,
 }
 
-/// Plays minutes until all jobs that were submitted before the minute `end` have started.
+/// Plays minutes until all jobs that were submitted before the minute `end` have started, or for `wait_max` after it.
 fn play(
     trace: &[WeekGroup],
     end: u64,
+    wait_max: u64,
     mut minute: impl FnMut(u64, &mut JobStarts) -> Result<(), Violation>,
 ) -> Result<JobStarts, Violation> {
     let measured = trace.partition_point(|group| group.at < end);
     let jobs: usize = trace[..measured].iter().map(|group| group.jobs as usize).sum();
     let mut starts = JobStarts::new();
-    for now in 0..end + i26_queue::WAIT_MAX_MINUTES {
+    for now in 0..end + wait_max {
         minute(now, &mut starts)?;
         if now >= end && starts.range(..(measured, 0)).count() == jobs {
             break;
@@ -126,10 +127,10 @@ fn start_lab(seed: u64) -> Result<World, Violation> {
 }
 
 /// Each user submits on another node. The starts are read from the processes.
-fn play_with_cores(seed: u64, trace: &[WeekGroup], end: u64) -> Result<JobStarts, Violation> {
+fn play_with_cores(seed: u64, trace: &[WeekGroup], end: u64, wait_max: u64) -> Result<JobStarts, Violation> {
     let mut world = start_lab(seed)?;
     let mut numbers = BTreeMap::<GroupId, usize>::new();
-    play(trace, end, |now, starts| {
+    play(trace, end, wait_max, |now, starts| {
         world.run_until(BEGIN_US + now * 1_000_000)?;
         while let Some(group) = trace.get(numbers.len()).filter(|group| group.at <= now) {
             let id = GroupId::v7(world.hosts[group.user].now(world.now_us).unix_ms, world.rng.random());
@@ -157,12 +158,13 @@ pub fn week(seed: u64, days: u64) -> Result<[WeekResult; 2], Violation> {
     let end = days * DAY_MINUTES;
     let trace = lab::trace(seed, end + i26_queue::WAIT_MAX_MINUTES);
     let mut scheduler = CentralScheduler::new(&trace);
-    let central = play(&trace, end, |now, starts| {
+    let central = play(&trace, end, i26_queue::WAIT_MAX_MINUTES, |now, starts| {
         starts.extend(scheduler.minute(now).into_iter().map(|job| (job, now)));
         Ok(())
     })?;
-    let own = play_with_cores(seed, &trace, end)?;
+    let wait_max = i26_queue::starving_after(&trace, end, &central);
+    let own = play_with_cores(seed, &trace, end, wait_max)?;
     i26_queue::check_order(&trace, &own)?;
-    i26_queue::check_starvation(&trace, end, &own)?;
+    i26_queue::check_starvation(&trace, end, wait_max, &own)?;
     Ok([measure(&trace, end, &own), measure(&trace, end, &central)])
 }

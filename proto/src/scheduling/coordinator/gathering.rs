@@ -255,7 +255,8 @@ impl Coordinator {
             let Some(size) = size.filter(|_| is_needed && !(has_lent && (able.len() as u64) < needed)) else {
                 continue;
             };
-            let may_wait = !spec.requirement.is_preemptible() && claimed.add(spec, &able);
+            let may_wait = !spec.requirement.is_preemptible()
+                && (claimed.add(spec, &able) || self.head_of(&claimant).is_some_and(|head| head.is_stand_in));
             if class.is_some() && !may_wait {
                 continue;
             }

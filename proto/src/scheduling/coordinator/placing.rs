@@ -88,6 +88,10 @@ impl Coordinator {
         let mut ledger = if is_shared { self.ledger(view) } else { Ledger::default() };
         while let Some((group, class, turn_max)) = turns.next(now, &ledger, view) {
             let (Some(queue), Some(spec)) = (self.backlog.queue(&class), view.spec(group)) else { continue };
+            // A node that has just refused the urgent jobs could have room now. If they do not suit it, it asks for these.
+            if self.backlog.more_urgent_than(&class).next().is_some() {
+                continue;
+            }
             let allowed = self.allowed(now, &ledger, group, view);
             if allowed == 0 {
                 let shorter = self.first_allowed(now, &ledger, queue.groups.range(group..).map(|(&it, _)| it), view);
@@ -211,10 +215,19 @@ impl Coordinator {
         view: &View,
         out: &mut Out,
     ) {
-        let queue = self.backlog.class_of(group).and_then(|class| self.backlog.queue(class));
+        let mut ledger = self.ledger_for_quotas(view);
+        // The worker would have asked for these jobs if it knew of them.
+        let is_overlooked = |urgent: &ClassQueue| {
+            let mut first = urgent.groups.keys().take(CHECKED_GROUPS_MAX);
+            urgent.may_be_unknown_to(from, now.at)
+                && first
+                    .find(|&&it| self.suits(now, (from, limit_s), it, view))
+                    .is_some_and(|&it| self.allowed(now, &ledger, it, view) > 0)
+        };
+        let class = self.backlog.class_of(group).filter(|it| !self.backlog.more_urgent_than(it).any(is_overlooked));
+        let queue = class.and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
             queue.into_iter().flat_map(|queue| queue.groups.keys().take(CHECKED_GROUPS_MAX)).copied().collect();
-        let mut ledger = self.ledger_for_quotas(view);
         let first = self.first_allowed(now, &ledger, looked_at.iter().copied(), view);
         let mut left = (count as usize).min(OFFER_MAX);
         let mut offered_groups = Vec::new();
@@ -222,14 +235,10 @@ impl Coordinator {
             if left == 0 || offered_groups.len() == OFFERED_GROUPS_MAX {
                 break;
             }
-            let state = &self.groups[&waiting];
-            let is_welcome = view.spec(waiting).is_some_and(|spec| self.may_get(now, from, (waiting, spec), view));
-            let is_elsewhere = self.home_of(now, waiting, view).is_some_and(|home| home != from);
-            let longest_s = || view.spec(waiting).and_then(GroupSpec::longest_s).unwrap_or(u64::MAX);
-            let is_too_long = limit_s.is_some_and(|limit_s| longest_s() > limit_s);
-            if !is_welcome || is_elsewhere || is_too_long {
+            if !self.suits(now, (from, limit_s), waiting, view) {
                 continue;
             }
+            let state = &self.groups[&waiting];
             let offerable = state.offerable().min(self.allowed(now, &ledger, waiting, view));
             let offerable = usize::try_from(offerable).unwrap_or(usize::MAX);
             let members: Vec<Member> = state.queued_for(now, (waiting, from), view).take(left.min(offerable)).collect();
@@ -251,6 +260,15 @@ impl Coordinator {
         }
         // This message ends the reply, and it updates what the worker knows about waiting jobs.
         out.send(from, Message::Demands(self.demands(now, from, view)));
+    }
+
+    /// Whether a job of `group` answers the request of `worker` for jobs that end within `limit_s`.
+    fn suits(&self, now: Now, (worker, limit_s): (NodeId, Option<u64>), group: GroupId, view: &View) -> bool {
+        view.spec(group).is_some_and(|spec| {
+            self.may_get(now, worker, (group, spec), view)
+                && self.home_of(now, group, view).is_none_or(|home| home == worker)
+                && limit_s.is_none_or(|limit_s| spec.longest_s().unwrap_or(u64::MAX) <= limit_s)
+        })
     }
 
     pub(super) fn assign(

@@ -95,6 +95,19 @@ fn a_worker_with_a_gap_gets_as_many_jobs_as_it_asks_for_that_end_in_time() {
 }
 
 #[test]
+fn a_worker_that_has_not_heard_of_an_urgent_job_gets_no_equal_job_with_a_lower_priority() {
+    let mut queue = Queue::new([spec(8_000)]);
+    queue.work(0);
+    queue.submit(2, GroupSpec { priority: 1, ..spec(8_000) });
+    let pull = |queue: &mut Queue, ms| {
+        offered(did(|out| queue.coordinator.on_pull(at(ms), TWO, group(1), (1, None), &queue.view, out)))
+    };
+    assert_eq!(pull(&mut queue, 1), []);
+    queue.work(50);
+    assert_eq!(pull(&mut queue, 51), [job(1)], "it knows both now, so the urgent one does not suit it");
+}
+
+#[test]
 fn waiting_jobs_are_announced_every_two_seconds_and_new_ones_after_a_short_pause() {
     let mut queue = Queue::new([spec(8_000)]);
     assert_eq!([0, 1_999, 2_000].map(|ms| queue.work(ms).sends.len()), [3, 0, 3]);

@@ -134,6 +134,21 @@ fn while_the_first_job_waits_for_a_node_others_use_the_quota_that_it_will_not_ne
 }
 
 #[test]
+fn while_the_first_job_waits_long_for_a_node_small_jobs_do_not_starve_the_next_large_one() {
+    for (overdue_s, started) in [(5, 1), (50, 2)] {
+        let mut lab = QuotaLab::new(6, 600);
+        lab.view.overdue_after = Duration::from_secs(overdue_s);
+        lab.submit(3, of("dee", 400, array(2)));
+        lab.work(0, 3);
+        lab.coordinator.on_outlook(now(1), ME, job(2), Outlook::Within(600));
+        assert_eq!(lab.work(1, 3), 2);
+        lab.submit(4, of("ada", 100, spec(3_000)));
+        lab.submit(5, of("bob", 550, array(9)));
+        assert_eq!(lab.work(10, 5), started, "a job is overdue after {overdue_s} s");
+    }
+}
+
+#[test]
 fn a_job_on_several_nodes_does_not_start_while_others_still_use_its_quota() {
     let mut wide = spec(2_000);
     wide.options.nodes = Some(NodeCount { min: 2, max: 2 });

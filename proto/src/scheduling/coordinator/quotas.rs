@@ -29,6 +29,8 @@ pub(super) struct QuotaHead {
     since: Timestamp,
     /// Until a job of it starts, it stays first while smaller jobs wait, whatever the shares become.
     keeps_turn: bool,
+    /// Whether it is only the first among those that can start while the real first job waits for its nodes.
+    pub(super) is_stand_in: bool,
     pub(super) has_room: bool,
     /// Whether later jobs have got its quota while it waits for the nodes that it claims.
     pub(super) has_lent: bool,
@@ -39,6 +41,25 @@ impl QuotaHead {
     fn is_of(&self, group: GroupId, class: Option<&Arc<Class>>, spec: &GroupSpec) -> bool {
         Some(&self.class) == class && (spec.options.nodes.is_none() || self.group == group)
     }
+}
+
+/// Whether a large job can start without delaying the `heads` before it, which have long waited for their nodes.
+/// Small jobs would otherwise take all the quota that these leave, for as long as their nodes are busy.
+fn may_stand_in(now: Now, spec: &GroupSpec, heads: &[QuotaHead], view: &View) -> bool {
+    let leaves_room = |(head, first): (&QuotaHead, &GroupSpec)| {
+        let fits_beside = || {
+            let mut alone = Ledger::default();
+            alone.change(first, 1, 0);
+            view.policy.room(&alone, &spec.user, &spec.project, &spec.whole_requirement()).is_ok()
+        };
+        let gap = head.gap.as_ref().filter(|gap| gap.is_before_claim && may_pass(spec, first));
+        !head.is_stand_in
+            && head.since + view.overdue_after <= now.at
+            && gap.is_some_and(|gap| spec.ends_before(now.unix_ms, gap.until_unix_ms) || fits_beside())
+    };
+    let before = heads.iter().filter_map(|head| Some((head, view.spec(head.group)?)));
+    let mut before = before.filter(|(_, first)| view.policy.shared_quota(first, spec).is_some()).peekable();
+    before.peek().is_some() && before.all(leaves_room)
 }
 
 /// Equal jobs wait for the same room, so they only take turns.
@@ -89,7 +110,8 @@ impl Coordinator {
         let before = self.quota_heads.iter().take_while(|head| !head.is_of(group, own, spec));
         let before = before.filter(|head| head.keeps_turn).filter_map(|head| {
             let first = view.spec(head.group).filter(|first| view.policy.shared_quota(first, spec).is_some())?;
-            Some((head.group, first, head.gap.as_ref().filter(|_| may_pass(spec, first))))
+            let is_outranked = head.is_stand_in && first.user == spec.user && first.priority < spec.priority;
+            (!is_outranked).then(|| (head.group, first, head.gap.as_ref().filter(|_| may_pass(spec, first))))
         });
         before.collect()
     }
@@ -191,7 +213,8 @@ impl Coordinator {
             let quotas = view.policy.quotas_of(&spec.user, &spec.project).into_iter();
             let quotas = Vec::from_iter(quotas.map(|(holder, _)| (holder, spec.requirement.gpus > 0)));
             // A job that an urgent one has passed comes next.
-            if (quotas.iter().all(|it| served.contains(it)) && !self.holds_turn(group, &order, view))
+            let is_stand_in = quotas.iter().all(|it| served.contains(it)) && !self.holds_turn(group, &order, view);
+            if (is_stand_in && !(may_stand_in(now, spec, &heads, view) && is_large(spec, &order, view)))
                 || view.policy.check_size(spec).is_err()
                 || !self.has_fit_node(now, group, view)
             {
@@ -205,6 +228,7 @@ impl Coordinator {
                 class: class.clone(),
                 since: before.map_or(now.at, |head| head.since),
                 keeps_turn: true,
+                is_stand_in,
                 has_room,
                 has_lent: !has_room && before.is_some_and(|head| head.has_lent),
                 gap: None,
@@ -253,9 +277,10 @@ impl Coordinator {
             let stays_before = |&(other_group, other, other_class): &WaitingClass| {
                 let is_urgent = (other_class.is_first && !class.is_first)
                     || (other.user == spec.user && other.priority > spec.priority);
-                is_urgent
-                    || holds_turn.contains(&other_group)
-                    || !(has_turn || own.passes(seniority(other_group, other)))
+                let is_small = size(other) <= size(spec) / 2 && other.whole_requirement().gpus <= 1;
+                let theirs = seniority(other_group, other);
+                let theirs = if is_small { theirs.of_small_job(now) } else { theirs };
+                is_urgent || holds_turn.contains(&other_group) || !(has_turn || own.passes(theirs))
             };
             let to = order[..at].iter().rposition(stays_before).map_or(0, |before| before + 1);
             order[to..=at].rotate_right(1);
@@ -265,7 +290,7 @@ impl Coordinator {
 
     /// Whether `group` was the first under its quota, and smaller jobs wait there. Among equal jobs, the shares decide.
     fn holds_turn(&self, group: GroupId, waiting: &[WaitingClass], view: &View) -> bool {
-        self.quota_heads.iter().any(|head| head.group == group && head.keeps_turn)
+        self.quota_heads.iter().any(|head| head.group == group && head.keeps_turn && !head.is_stand_in)
             && view.spec(group).is_some_and(|spec| is_large(spec, waiting, view))
     }
 }
@@ -273,9 +298,12 @@ impl Coordinator {
 /// The oldest group of a class, and its specification.
 type WaitingClass<'a> = (GroupId, &'a GroupSpec, &'a Arc<Class>);
 
+fn size(spec: &GroupSpec) -> u32 {
+    cost(&spec.requirement).saturating_mul(spec.node_count().min)
+}
+
 /// Whether a `waiting` job could take the quota of `spec` in smaller pieces.
 fn is_large(spec: &GroupSpec, waiting: &[WaitingClass], view: &View) -> bool {
-    let size = |spec: &GroupSpec| cost(&spec.requirement).saturating_mul(spec.node_count().min);
     waiting.iter().any(|(_, other, _)| size(other) < size(spec) && view.policy.shared_quota(spec, other).is_some())
 }
 

@@ -275,7 +275,9 @@ impl Worker {
             return Outlook::Within(own.seconds);
         }
         let run_s = |it: &&KeptRoom| it.claim.longest_s.unwrap_or(view.overdue_after.as_secs());
-        let seconds = older.iter().map(run_s).fold(own.seconds, u64::saturating_add);
+        // The older claims may wait far longer for their own room.
+        let first_s = older.iter().map(|it| self.time_until_room(now, &it.needs).seconds).fold(own.seconds, u64::max);
+        let seconds = older.iter().map(run_s).fold(first_s, u64::saturating_add);
         Outlook::After(u32::try_from(older.len()).unwrap_or(u32::MAX), u32::try_from(seconds).unwrap_or(u32::MAX))
     }
 
@@ -399,7 +401,7 @@ mod tests {
         let view = view(&[TWO, THREE]);
         let mut worker = busy(90, &view);
         assert_eq!(keep(&mut worker, (7, 20), 2_000, &view), [(job(7), Outlook::Free)]);
-        let replies = [(job(8), Outlook::Within(100)), (job(7), Outlook::After(1, 8 * 3_600))];
+        let replies = [(job(8), Outlook::Within(100)), (job(7), Outlook::After(1, 100 + 8 * 3_600))];
         assert_eq!(keep(&mut worker, (8, 10), 4_000, &view), replies);
         assert_eq!(keep(&mut busy(0, &view), (8, 10), 4_000, &view), [(job(8), Outlook::After(0, 0))]);
         assert_eq!(keep(&mut worker, (9, 30), 5_000, &view), [(job(9), Outlook::Never)]);
