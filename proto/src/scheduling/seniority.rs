@@ -8,8 +8,6 @@ use crate::view::View;
 const SHARE_DIVISOR: u64 = 8;
 /// A job gains at most this multiple of [`View::overdue_after`] on the claims of others.
 const HEAD_START_MAX: u64 = 6;
-/// No large job passes a small one that has waited this many times as long, so small jobs do not starve either.
-const SMALL_WAIT_DIVISOR: u64 = 16;
 
 /// The share of a job's user, and since when the job waits.
 #[derive(Clone, Copy)]
@@ -25,11 +23,10 @@ impl Seniority {
         Self { share, since_unix_ms, is_overdue: is_overdue(now, since_unix_ms, view) }
     }
 
-    /// The wait of a small job counts less beside a large one under its quota. It can use the gaps that the large job
-    /// leaves, and would otherwise keep that out until all older arrays have run.
-    pub(crate) fn of_small_job(self, now: Now) -> Self {
-        let waited_ms = now.unix_ms.saturating_sub(self.since_unix_ms);
-        Self { since_unix_ms: self.since_unix_ms + waited_ms - waited_ms / SMALL_WAIT_DIVISOR, ..self }
+    /// A small job counts as younger beside a large one under its quota, which would otherwise wait until all older
+    /// arrays have run. The head start has a limit, or a steady supply of large jobs would starve it.
+    pub(crate) fn of_small_job(self, view: &View) -> Self {
+        Self { since_unix_ms: self.since_unix_ms.saturating_add(head_start_ms(view)), ..self }
     }
 
     /// Whether this large job comes before `other` because of its age.
@@ -38,13 +35,17 @@ impl Seniority {
     }
 }
 
+fn head_start_ms(view: &View) -> u64 {
+    HEAD_START_MAX * view.overdue_after.as_secs() * 1_000
+}
+
 fn is_overdue(now: Now, since_unix_ms: u64, view: &View) -> bool {
     now.unix_ms.saturating_sub(since_unix_ms) / 1_000 >= view.overdue_after.as_secs()
 }
 
 /// The time that orders claims. An overdue job counts from its submission.
 pub(crate) fn claim_time(now: Now, claiming_unix_ms: u64, submitted_unix_ms: u64, view: &View) -> u64 {
-    let earliest = claiming_unix_ms.saturating_sub(HEAD_START_MAX * view.overdue_after.as_secs() * 1_000);
+    let earliest = claiming_unix_ms.saturating_sub(head_start_ms(view));
     if is_overdue(now, submitted_unix_ms, view) { submitted_unix_ms.max(earliest) } else { claiming_unix_ms }
 }
 
@@ -73,10 +74,10 @@ mod tests {
     }
 
     #[test]
-    fn it_passes_an_older_small_job_unless_that_has_waited_sixteen_times_as_long() {
+    fn it_passes_a_small_job_that_is_up_to_two_days_older() {
         let (now, view) = (at(200 * HOUR), view(&[]));
         let waiting = |hours: u64| Seniority::new(now, "ada", now.unix_ms - hours * HOUR, &view);
-        assert_eq!([143, 145].map(|hours| waiting(9).passes(waiting(hours).of_small_job(now))), [true, false]);
+        assert_eq!([56, 58].map(|hours| waiting(9).passes(waiting(hours).of_small_job(&view))), [true, false]);
     }
 
     #[test]

@@ -279,7 +279,7 @@ impl Coordinator {
                     || (other.user == spec.user && other.priority > spec.priority);
                 let is_small = size(other) <= size(spec) / 2 && other.whole_requirement().gpus <= 1;
                 let theirs = seniority(other_group, other);
-                let theirs = if is_small { theirs.of_small_job(now) } else { theirs };
+                let theirs = if is_small { theirs.of_small_job(view) } else { theirs };
                 is_urgent || holds_turn.contains(&other_group) || !(has_turn || own.passes(theirs))
             };
             let to = order[..at].iter().rposition(stays_before).map_or(0, |before| before + 1);
