@@ -11,6 +11,7 @@ pub(super) const WAIT_MAX_MINUTES: u64 = 14 * DAY_MINUTES;
 /// In this time, all nodes have heard of a submission.
 const NEWS_MINUTES: u64 = 2;
 /// A job may see this many later ones of its user start under its quota, while it waits for the quota or for a node.
+/// Those with a timeout do not count, because any number of them can backfill a long wait for a node.
 const PASSED_MAX: usize = 200;
 
 pub(super) fn check_quota(now: u64, gpus: usize) -> Result<(), Violation> {
@@ -55,7 +56,8 @@ pub(super) fn check_starvation(
         let start = starts.get(&(number, 0)).copied().unwrap_or(u64::MAX);
         let is_passing = |(job, other_start): &(&(usize, u32), &u64)| {
             let other = &trace[job.0];
-            other.user == group.user && other.gpus > 0 && other.priority <= group.priority && **other_start < start
+            let is_rival = other.user == group.user && other.gpus > 0 && other.priority <= group.priority;
+            is_rival && other.timeout == 0 && **other_start < start
         };
         let passed = if group.has_quota() { starts.range((number + 1, 0)..).filter(is_passing).count() } else { 0 };
         if start > group.at + wait_max || passed > PASSED_MAX {
