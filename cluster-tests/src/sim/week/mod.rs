@@ -46,17 +46,16 @@ pub struct WeekResult {
     pub mean_wait_hours: f64,
 }
 
-/// Plays minutes until all jobs that were submitted before the minute `end` have started, or for `wait_max` after it.
+/// Plays minutes until all jobs that were submitted before the minute `end` have started.
 fn play(
     trace: &[WeekGroup],
     end: u64,
-    wait_max: u64,
     mut minute: impl FnMut(u64, &mut JobStarts) -> Result<(), Violation>,
 ) -> Result<JobStarts, Violation> {
     let measured = trace.partition_point(|group| group.at < end);
     let jobs: usize = trace[..measured].iter().map(|group| group.jobs as usize).sum();
     let mut starts = JobStarts::new();
-    for now in 0..end + wait_max {
+    for now in 0..end + i26_queue::WAIT_MAX_MINUTES {
         minute(now, &mut starts)?;
         if now >= end && starts.range(..(measured, 0)).count() == jobs {
             break;
@@ -127,10 +126,10 @@ fn start_lab(seed: u64) -> Result<World, Violation> {
 }
 
 /// Each user submits on another node. The starts are read from the processes.
-fn play_with_cores(seed: u64, trace: &[WeekGroup], end: u64, wait_max: u64) -> Result<JobStarts, Violation> {
+fn play_with_cores(seed: u64, trace: &[WeekGroup], end: u64) -> Result<JobStarts, Violation> {
     let mut world = start_lab(seed)?;
     let mut numbers = BTreeMap::<GroupId, usize>::new();
-    play(trace, end, wait_max, |now, starts| {
+    play(trace, end, |now, starts| {
         world.run_until(BEGIN_US + now * 1_000_000)?;
         while let Some(group) = trace.get(numbers.len()).filter(|group| group.at <= now) {
             let id = GroupId::v7(world.hosts[group.user].now(world.now_us).unix_ms, world.rng.random());
@@ -158,13 +157,12 @@ pub fn week(seed: u64, days: u64) -> Result<[WeekResult; 2], Violation> {
     let end = days * DAY_MINUTES;
     let trace = lab::trace(seed, end + i26_queue::WAIT_MAX_MINUTES);
     let mut scheduler = CentralScheduler::new(&trace);
-    let central = play(&trace, end, i26_queue::WAIT_MAX_MINUTES, |now, starts| {
+    let central = play(&trace, end, |now, starts| {
         starts.extend(scheduler.minute(now).into_iter().map(|job| (job, now)));
         Ok(())
     })?;
-    let wait_max = i26_queue::starving_after(&trace, end, &central);
-    let own = play_with_cores(seed, &trace, end, wait_max)?;
+    let own = play_with_cores(seed, &trace, end)?;
     i26_queue::check_order(&trace, &own)?;
-    i26_queue::check_starvation(&trace, end, wait_max, &own)?;
+    i26_queue::check_starvation(&trace, end, &own)?;
     Ok([measure(&trace, end, &own), measure(&trace, end, &central)])
 }
