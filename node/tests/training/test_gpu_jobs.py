@@ -76,6 +76,20 @@ class GpuJobs(NodesCase):
         self.assertRegex(last, "never seen using its GPU: .*CUDA cannot start")
         self.assertIn("CUDA cannot start", self.ok("node", "show"))
 
+    def test_a_gpu_that_is_passed_on_early_has_one_job_at_a_time_also_after_a_restart(self):
+        self.start_with_gpus(1)
+        # Without systemd, the end of a job with a handler stays in doubt for a while.
+        self.machine.program("systemctl", "echo offline")
+        card = self.lab.shared / "card"
+        script = f"trap 'exit 1' TERM; mkdir {card} || exit 9; sleep 0.5; echo ran >> {card}.log; rmdir {card}"
+        array = self.submit(script, "--cpus", "0.1", "--gpus", "1", "--array", "1-12")
+        log = card.with_suffix(".log")
+        until(lambda: log.exists() and log.read_text().count("ran") >= 3)
+        self.lab.stop("a")
+        self.lab.start("a", "--cpus", "2", desk=True, prefix=self.machine.command())
+        self.ok("wait", array)
+        self.assertEqual(log.read_text().count("ran"), 12)
+
     def test_packages_for_a_newer_cuda_are_named_with_both_versions(self):
         self.start_with_gpus(1, PIP_NO_INDEX="1", PIP_FIND_LINKS="/none")
         self.write("requirements.txt", "--no-index\n./nvidia_cuda_runtime-13.0.96-py3-none-any.whl\n")

@@ -463,6 +463,7 @@ impl Core {
                 self.worker.on_restored(now, attempt, saved_unix_ms, &self.view, out)
             }
             Input::RankPrepared(attempt) => self.worker.on_rank_prepared(attempt),
+            Input::Vacated(attempt) => self.worker.on_vacated(attempt),
             Input::MemoryUsed(measured) => self.worker.on_memory_used(measured),
             Input::RankExited { attempt, has_succeeded } => self.worker.on_rank_exited(attempt, has_succeeded),
             Input::Checkpoint { attempt, bundle, saved_unix_ms } => {

@@ -128,6 +128,8 @@ pub enum Input {
     Restored { attempt: AttemptId, saved_unix_ms: u64 },
     /// An attempt that is a rank of a round is prepared. Its process waits for [`Effect::StartRank`].
     RankPrepared(AttemptId),
+    /// The processes of an attempt have exited with success, and its GPUs were checked. Its results are not stored yet.
+    Vacated(AttemptId),
     /// The memory that these running attempts use now.
     MemoryUsed(Vec<(AttemptId, crate::size::ByteSize)>),
     /// The processes of a rank have ended. Rank 0 then waits for [`Effect::EndRound`] before it stores its files.

@@ -21,7 +21,7 @@ use crate::job::{Ending, GroupSpec, LostReason, OnLost};
 pub const SIGINT: u8 = 2;
 pub const SIGKILL: u8 = 9;
 pub const SIGTERM: u8 = 15;
-const SUCCESS: Ending = Ending::Exited { code: 0 };
+pub const SUCCESS: Ending = Ending::Exited { code: 0 };
 /// The signals of a shutdown reach all processes within this time.
 const SHUTDOWN_SPREAD: Duration = Duration::from_secs(1);
 /// A job waits for such a signal for at most its run time divided by this.

@@ -25,7 +25,7 @@ pub const HANDSHAKE: u16 = 0;
 /// Oldest version of all other messages that this build supports.
 pub const VERSION_MIN: u16 = 1;
 /// Newest version of all other messages that this build supports.
-pub const VERSION_MAX: u16 = 5;
+pub const VERSION_MAX: u16 = 6;
 /// First version in which the runner can start jobs as other users ([`ToRunner::StartAs`]).
 pub const VERSION_WITH_RIGHTS: u16 = 2;
 /// First version in which the runner can pause jobs ([`ToRunner::Pause`]).
@@ -34,6 +34,8 @@ pub const VERSION_WITH_PAUSES: u16 = 3;
 pub const VERSION_WITH_TIMEOUTS: u16 = 5;
 /// First version in which the runner can start a further process in an attempt ([`ToRunner::Enter`]).
 pub const VERSION_WITH_SESSIONS: u16 = 5;
+/// First version in which the runner reports an exit before it knows the ending ([`Event::ExitedInDoubt`]).
+pub const VERSION_WITH_DOUBTS: u16 = 6;
 /// Maximum size of a frame in bytes, without its length field. Three commands with the largest environment that Linux
 /// allows fit in it.
 pub const FRAME_MAX: usize = 8 << 20;
@@ -261,6 +263,9 @@ pub enum Event {
     Ended(Ended),
     /// The daemon asked to stop an attempt that this runner does not know.
     Unknown(AttemptId),
+    /// All processes have exited, the main one with code 0, but perhaps because of a shutdown. [`Event::Ended`] follows.
+    /// Available since version 6, which has no other changes.
+    ExitedInDoubt(AttemptId),
 }
 
 /// A running attempt.

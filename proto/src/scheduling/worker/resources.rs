@@ -1,5 +1,5 @@
 //! What counts as taken on a worker beside the reservations of its jobs: memory that they use without having asked for
-//! it, and what is kept for free GPUs. Also what each user holds here.
+//! it, and what is kept for free GPUs. Also what a job gives back early, and what each user holds here.
 
 use super::{Phase, Slot, Worker};
 use crate::capacity::{Requirement, Reservation, UnmetRequirement};
@@ -20,12 +20,31 @@ pub(super) fn stays(spec: &GroupSpec) -> bool {
     matches!(spec.role, JobRole::Replica { .. } | JobRole::Workspace(_))
 }
 
+impl Slot {
+    /// Whether its resources were passed on, and only its results are still to be stored.
+    fn is_vacated(&self) -> bool {
+        self.spec.requirement.gpus > 0
+            && matches!(&self.phase, Phase::Running { reservation, .. } if reservation.gpus.is_empty())
+    }
+}
+
 impl Worker {
+    /// Frees the resources of a job with GPUs before its results are stored. If storing is slower than the jobs, it
+    /// still slows them down, because each GPU lets only one job do so.
+    pub(crate) fn on_vacated(&mut self, attempt: AttemptId) {
+        if self.slots.values().filter(|slot| slot.is_vacated()).count() < self.capacity.gpus.len()
+            && let Some(Slot { phase: Phase::Running { reservation, .. }, .. }) = self.slots.get_mut(&attempt)
+            && !reservation.gpus.is_empty()
+        {
+            self.used.remove(&std::mem::take(reservation));
+        }
+    }
+
     /// Takes in new measurements. Each running job then holds the larger of its reserved and its used memory.
     pub(crate) fn on_memory_used(&mut self, measured: Vec<(AttemptId, ByteSize)>) {
         self.memory_used.extend(measured);
-        self.memory_used
-            .retain(|attempt, _| self.slots.get(attempt).is_some_and(|it| it.spec.external_process.is_none()));
+        let counts = |slot: &Slot| slot.spec.external_process.is_none() && !slot.is_vacated();
+        self.memory_used.retain(|attempt, _| self.slots.get(attempt).is_some_and(counts));
         let all = self.capacity.memory.0;
         let step = (all / STEP_DIVISOR).max(1);
         let mut jobs = Vec::new();

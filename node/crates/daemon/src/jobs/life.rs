@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use exec::protocol::{Ended, JobOrder};
 use futures::FutureExt as _;
 use proto::AttemptId;
+use proto::ending::{SUCCESS, conclude};
 use proto::job::StartFailure;
 use proto::record::Checkpoint;
 use tokio::sync::{mpsc, oneshot};
@@ -26,6 +27,8 @@ use crate::jobs::{Jobs, LocalAttempt, prepare};
 /// What an attempt tells the event loop.
 pub(crate) enum AttemptUpdate {
     Prepared(AttemptId, Result<Box<JobOrder>, StartFailure>),
+    /// The next job may have its resources.
+    Vacated(AttemptId),
     /// A checkpoint has been stored.
     Saved(AttemptId, Checkpoint),
     /// The times are missing if an earlier daemon has prepared it.
@@ -63,11 +66,13 @@ pub(super) async fn live(
         }
         updates.send(AttemptUpdate::Prepared(run.attempt, order.map(Box::new)))
     };
+    let vacating = run.state.exited_in_doubt.notified().map(|()| vacate(jobs, run, updates));
     // Without the event loop, the attempt is left to the next daemon.
     let end = tokio::select! {
         biased;
         end = end => end.ok()?,
         Err(_) = preparing, if !is_adopted => return None,
+        None = vacating, if !proto::image::has_image(&run.spec) => return None,
     };
     let AttemptEnd::Ended { ended, round_end } = end else {
         layout::discard(run);
@@ -105,6 +110,9 @@ async fn collect(
 ) -> Option<Collected> {
     checkpoints::put_aside(&run.context.home, run);
     let mut seen = observe::processes(jobs, run, ended, round_end).await?;
+    if conclude(&run.spec, &seen).of_processes == SUCCESS {
+        vacate(jobs, run, updates)?;
+    }
     first::compare_again(run).await;
     seen.is_untraceable = recording::was_ended_by_tracer(run, ended).await;
     let ObservedEnd { mut result, cause, last_save } =
@@ -123,6 +131,18 @@ async fn collect(
     let mut all = until_stored(run, ended, || collect::store_records(jobs, run, result.clone(), &left.artifacts)).await;
     recording::store(jobs, run, &mut all, !left.outputs.files.is_empty()).await;
     Some(all)
+}
+
+/// Passes the GPUs of a successful job on. A failure is judged first, because it may show that the node is broken.
+/// Blocks. `None` if the node shuts down.
+fn vacate(jobs: &Jobs, run: &LocalAttempt, updates: &Updates) -> Option<()> {
+    if run.reservation.gpus.is_empty()
+        || run.spec.round().len() > 1
+        || observe::gpu_fault(jobs, run, &SUCCESS).is_some()
+    {
+        return Some(());
+    }
+    updates.send(AttemptUpdate::Vacated(run.attempt)).ok()
 }
 
 /// Adds the duration of a step to `sum`.

@@ -9,7 +9,7 @@ use exec::protocol::Ended;
 use proto::Ending;
 use proto::checkpoint::saves::ProcessEnd;
 use proto::ending::{
-    ContainerEnd, EndFact, EndRequest, EndingCause, Observations, SIGTERM, StopCause, conclude, may_blame_gpu,
+    ContainerEnd, EndFact, EndRequest, EndingCause, Observations, SIGTERM, SUCCESS, StopCause, conclude, may_blame_gpu,
 };
 use proto::event::{AttemptFinished, Event};
 use proto::fields::{INTERRUPTION_CAUSE, TaggedFields};
@@ -94,21 +94,28 @@ async fn repair_log(jobs: &Arc<Jobs>, run: &LocalAttempt) {
     }
 }
 
-/// Reads the GPUs of an attempt before the next job gets them.
+/// Reads the GPUs of an attempt once, before the next job gets them. Returns why one does not work. Blocks.
+pub(super) fn gpu_fault(jobs: &Jobs, run: &LocalAttempt, ending: &Ending) -> Option<String> {
+    let own = &run.reservation;
+    let read = || {
+        if may_blame_gpu(ending) {
+            jobs.machine.try_cuda(&own.cards());
+        } else if *ending == SUCCESS {
+            // Most programs choose the CPU if CUDA cannot start.
+            jobs.machine.try_cuda(&gpu_use::unused(run));
+        }
+        jobs.machine.check_gpus(&own.gpus).fault(&own.cards())
+    };
+    run.state.gpu_fault.get_or_init(read).clone()
+}
+
 async fn check_gpus(jobs: &Jobs, run: &LocalAttempt, seen: &mut Observations) {
     if run.reservation.gpus.is_empty() {
         return;
     }
-    let own = &run.reservation;
     let ending = conclude(&run.spec, seen).of_processes;
-    let has_completed = ending == Ending::Exited { code: 0 };
-    if may_blame_gpu(&ending) {
-        jobs.machine.try_cuda(&own.cards());
-    } else if has_completed {
-        // Most programs choose the CPU if CUDA cannot start.
-        jobs.machine.try_cuda(&gpu_use::unused(run));
-    }
-    let fault = jobs.machine.check_gpus(&own.gpus).fault(&own.cards());
+    let has_completed = ending == SUCCESS;
+    let fault = gpu_fault(jobs, run, &ending);
     seen.has_gpu_failed |= fault.is_some();
     if let Some(text) = has_completed.then(|| gpu_use::warning(jobs, run, fault.as_deref())).flatten() {
         warn_of_result(run, text).await;

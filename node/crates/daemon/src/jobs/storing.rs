@@ -41,6 +41,10 @@ pub(crate) struct Storing {
     pub(crate) environment: OnceLock<Arc<UsedEnvironment>>,
     /// `None` if its GPUs may idle, or if this daemon has not seen its start.
     pub(crate) gpu_use: Mutex<Option<proto::gpus::unused::GpuUseWatch>>,
+    /// Notified when its processes have exited with success, while the runner still doubts that.
+    pub(crate) exited_in_doubt: tokio::sync::Notify,
+    /// What was wrong with its GPUs after its processes had exited.
+    pub(crate) gpu_fault: OnceLock<Option<String>>,
 }
 
 /// The versions with which an attempt runs, and the record with which they were compared.

@@ -7,12 +7,13 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use proto::AttemptId;
-use proto::ending::{EndFact, SIGTERM, StopCause, shutdown_wait};
+use proto::ending::{EndFact, SIGTERM, SUCCESS, StopCause, shutdown_wait};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::AttemptTable;
 use crate::end_facts;
 use crate::process::read_row;
+use crate::protocol::Event;
 use crate::runner::attempt::{Attempt, Phase};
 use crate::runner::log::{note, unix_ms};
 
@@ -91,6 +92,10 @@ impl AttemptTable {
         let Some(wait) = wait.filter(|_| attempt.request.is_none()) else { return self.finish(id, now) };
         attempt.phase = Phase::Exited { unix_ms: unix_ms() };
         self.draining.remove(&id);
+        if exit == SUCCESS {
+            self.is_urgent = true;
+            self.events.push(Event::ExitedInDoubt(id));
+        }
         self.set_timer(id, Some(now + wait));
     }
 

@@ -17,7 +17,7 @@ use super::respawn::DaemonCommand;
 use super::sys::Signals;
 use crate::protocol::{
     Event, HANDSHAKE, Hello, ITEMS_MAX, ProtocolError, ShutdownWhen, ToDaemon, ToRunner, VERSION_MAX, VERSION_MIN,
-    Welcome, decode_handshake, decode_to_runner,
+    VERSION_WITH_DOUBTS, Welcome, decode_handshake, decode_to_runner,
 };
 
 /// Maximum number of connections without a handshake. When there are more, the oldest is closed.
@@ -323,6 +323,7 @@ impl RunnerServer {
         self.events_due = None;
         let version = connection.version.unwrap_or(VERSION_MAX);
         let mut events = std::mem::take(&mut self.events);
+        events.retain(|event| version >= VERSION_WITH_DOUBTS || !matches!(event, Event::ExitedInDoubt(_)));
         let mut result = Ok(());
         while !events.is_empty() && result.is_ok() {
             let rest = events.split_off(events.len().min(ITEMS_MAX));

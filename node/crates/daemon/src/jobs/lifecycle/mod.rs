@@ -1,6 +1,7 @@
 //! The table of attempts that the event loop keeps. It passes messages between the core, the runner and the task of each
 //! attempt (`life.rs`).
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -245,6 +246,7 @@ impl LocalAttempts {
                     reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
                 }
             }
+            AttemptUpdate::Vacated(attempt) => reports.push(TaskReport::Input(Input::Vacated(attempt))),
             AttemptUpdate::Collected(collected, times) => {
                 let attempt = collected.finished.attempt;
                 self.table.remove(&attempt);
@@ -272,6 +274,7 @@ impl LocalAttempts {
                         restored.map(|saved_unix_ms| TaskReport::Input(Input::Restored { attempt, saved_unix_ms })),
                     );
                 }
+                Event::ExitedInDoubt(attempt) => self.jobs.storing.of(attempt).exited_in_doubt.notify_one(),
                 Event::Ended(ended) => self.on_ended(ended, reports),
                 // The process ended before the order to stop arrived. The runner reports that end separately.
                 Event::Unknown(_) => {}
@@ -334,7 +337,14 @@ impl LocalAttempts {
         let mut adopted = Vec::new();
         self.jobs.workspaces.note_held(attempts.iter().map(AttemptStatus::attempt).collect());
         let leftovers = crate::jobs::running::leftovers::find(&self.jobs, &attempts);
-        for status in attempts.into_iter().chain(leftovers) {
+        let mut attempts = Vec::from_iter(attempts.into_iter().chain(leftovers));
+        // A job whose processes have exited may have passed its GPUs on. They belong to the youngest attempt.
+        attempts.sort_by_key(|status| match status {
+            AttemptStatus::Waiting(_) => Reverse(u64::MAX),
+            AttemptStatus::Running(started) => Reverse(started.started_unix_ms),
+            AttemptStatus::Ended(_) => Reverse(0),
+        });
+        for status in attempts {
             let mut runs = None;
             let (attempt, started_unix_ms, ended) = match status {
                 // It waits for the server of a warm start.
@@ -351,12 +361,16 @@ impl LocalAttempts {
                 self.ended.push(attempt);
                 continue;
             }
-            let Some(run) = layout::recall(&self.jobs, attempt) else {
+            let Some(mut run) = layout::recall(&self.jobs, attempt) else {
                 // Without its specification, the attempt is useless. The coordinator starts another one.
                 tracing::warn!(%attempt, "the runner holds an unknown attempt; its files are removed");
                 self.ended.push(attempt);
                 continue;
             };
+            let gpus = &run.reservation.gpus;
+            if !gpus.is_empty() && adopted.iter().any(|it: &Adopted| !it.reservation.gpus.is_disjoint(gpus)) {
+                run.reservation = Default::default();
+            }
             adopted.push(Adopted {
                 attempt,
                 spec: Box::new(run.spec.clone()),
