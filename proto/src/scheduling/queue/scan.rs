@@ -11,6 +11,8 @@ use crate::view::{LiveGroup, View};
 
 /// Number of groups in one slice, which takes about a millisecond.
 const SLICE: usize = 5_000;
+/// Number of groups that fit into the cache of a CPU.
+const BATCH: usize = 128;
 /// Number of groups whose order is worked out, unless more are listed.
 const FRONT_MIN: usize = 200;
 /// Maximum numbers of running jobs that are kept: with GPUs, and without.
@@ -39,9 +41,11 @@ pub struct QueueScan {
 pub(super) struct UserFront {
     /// The first groups of the user that are ready.
     pub(super) first: BTreeSet<QueueTurn>,
-    /// The turn of a group by whether it is preemptible and put first, and by its priority.
-    known: BTreeMap<(bool, bool, i32), QueueTurn>,
+    known: BTreeMap<TurnClass, QueueTurn>,
 }
+
+/// Whether a group is preemptible and put first, and its priority.
+type TurnClass = (bool, bool, i32);
 
 impl QueueScan {
     #[must_use]
@@ -62,15 +66,39 @@ impl QueueScan {
 
     /// Reads the next slice. Returns whether the scan is complete.
     pub fn step(&mut self, view: &View, now_unix_ms: u64) -> bool {
-        let mut seen = 0;
-        for (&group, live) in view.groups.range((self.next, Bound::Unbounded)).take(SLICE) {
-            seen += 1;
-            self.next = Bound::Excluded(group);
-            let Some(submitted) = &live.record.submitted else { continue };
-            self.add_running(group, live, &submitted.spec);
-            self.add_waiting(view, now_unix_ms, group, live, &submitted.spec);
+        let slice = view.groups.range((self.next, Bound::Unbounded)).take(SLICE);
+        let slice = Vec::from_iter(slice.map(|(group, live)| (group, &**live)));
+        self.next = slice.last().map_or(self.next, |&(&last, _)| Bound::Excluded(last));
+        slice.chunks(BATCH).for_each(|batch| self.add_batch(view, now_unix_ms, batch));
+        slice.len() < SLICE
+    }
+
+    /// The time goes into cache misses. In a short loop over one property, those of many groups overlap.
+    fn add_batch(&mut self, view: &View, now_unix_ms: u64, batch: &[(&GroupId, &LiveGroup)]) {
+        let groups =
+            batch.iter().filter_map(|&(&group, live)| Some((group, live, &live.record.submitted.as_ref()?.spec)));
+        let groups = Vec::from_iter(groups);
+        let counts = Vec::from_iter(groups.iter().map(|(_, live, spec)| not_begun(live, spec)));
+        let ready = Vec::from_iter(groups.iter().map(|(_, live, spec)| is_ready(view, live, spec)));
+        let classes = groups
+            .iter()
+            .map(|(_, live, spec)| (spec.requirement.is_preemptible(), live.record.is_first(), spec.priority));
+        let classes = Vec::from_iter(classes);
+        let sweeps =
+            groups.iter().zip(&counts).filter(|((.., spec), count)| crate::sweep::is_sweep(spec) && **count > 0);
+        self.sweeps.extend(sweeps.map(|((group, ..), _)| *group));
+        self.waiting_jobs += counts.iter().sum::<u64>();
+        for (_, _, spec) in &groups {
+            if !self.fronts.contains_key(&spec.user) {
+                self.fronts.insert(spec.user.clone(), UserFront::default());
+            }
         }
-        seen < SLICE
+        for (at, &(group, live, spec)) in groups.iter().enumerate() {
+            self.add_running(group, live, spec);
+            if counts[at] > 0 {
+                self.add_waiting(view, now_unix_ms, (group, spec), classes[at], ready[at]);
+            }
+        }
     }
 
     pub fn running(&self) -> impl Iterator<Item = &(JobId, Arc<GroupSpec>)> {
@@ -91,24 +119,18 @@ impl QueueScan {
         kept.extend(running.take(RUNNING_MAX - kept.len()).map(|(&member, _)| (JobId { group, member }, spec.clone())));
     }
 
-    fn add_waiting(&mut self, view: &View, now_unix_ms: u64, group: GroupId, live: &LiveGroup, spec: &GroupSpec) {
-        let count = not_begun(live, spec);
-        if count == 0 {
-            return;
-        }
-        self.waiting_jobs += count;
-        if crate::sweep::is_sweep(spec) {
-            self.sweeps.push(group);
-        }
+    fn add_waiting(
+        &mut self,
+        view: &View,
+        now_unix_ms: u64,
+        (group, spec): (GroupId, &GroupSpec),
+        class: TurnClass,
+        is_ready: bool,
+    ) {
         let front_len = self.front_len();
-        let front = match self.fronts.get_mut(&spec.user) {
-            Some(front) => front,
-            None => self.fronts.entry(spec.user.clone()).or_default(),
-        };
-        let class = (spec.requirement.is_preemptible(), live.record.is_first(), spec.priority);
+        let front = self.fronts.get_mut(&spec.user).expect("each user of the batch has a front");
         let known = front.known.entry(class).or_insert_with(|| view.turn_of(now_unix_ms, &view.ledger, group, spec));
         let turn = QueueTurn { group, ..*known };
-        let is_ready = is_ready(view, live, spec);
         if is_ready {
             keep_smallest(&mut front.first, turn, front_len);
         }
