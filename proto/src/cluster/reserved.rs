@@ -9,6 +9,9 @@ use crate::id::{GroupId, JobId};
 
 /// Jobs may backfill this part of a wait that is only guessed.
 const GUESS_DIVISOR: u64 = 4;
+/// Timeouts are often far too long. So a job that backfills a bound may run for at most this many times as long as
+/// one that backfills a guess.
+const BOUND_FACTOR: u64 = 3;
 
 /// A time in the future, and how sure it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +36,8 @@ impl Expected {
     /// The seconds within which a job must end to backfill this wait. A wrong guess costs at most `delay_max`, and
     /// only once, because jobs that backfill have timeouts.
     pub(crate) fn gap_s(self, delay_max: Duration) -> u64 {
-        if self.is_bound { self.seconds } else { (self.seconds / GUESS_DIVISOR).min(delay_max.as_secs()) }
+        let most_s = delay_max.as_secs();
+        if self.is_bound { self.seconds.min(BOUND_FACTOR * most_s) } else { (self.seconds / GUESS_DIVISOR).min(most_s) }
     }
 
     /// When both have happened.

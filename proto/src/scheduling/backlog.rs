@@ -59,6 +59,13 @@ impl Class {
         }
     }
 
+    /// Whether these are equal jobs of the same user, with a higher priority.
+    pub(crate) fn is_more_urgent_than(&self, other: &Self) -> bool {
+        self.priority < other.priority
+            && !other.is_first
+            && (&self.user, &self.requirement) == (&other.user, &other.requirement)
+    }
+
     fn is_of(&self, spec: &GroupSpec) -> bool {
         self.priority.0 == spec.priority
             && self.user == spec.user
@@ -130,9 +137,8 @@ impl Backlog {
 
     /// The equal jobs of the same user that wait with a higher priority.
     pub(crate) fn more_urgent_than<'a>(&'a self, class: &'a Class) -> impl Iterator<Item = &'a ClassQueue> {
-        let urgent = self.classes.iter().take_while(|(other, _)| other.priority < class.priority && !class.is_first);
-        let equal = urgent.filter(|(other, _)| other.user == class.user && other.requirement == class.requirement);
-        equal.map(|(_, queue)| queue)
+        let urgent = self.classes.iter().take_while(|(other, _)| other.priority < class.priority);
+        urgent.filter(|(other, _)| other.is_more_urgent_than(class)).map(|(_, queue)| queue)
     }
 
     /// Which classes may be announced has changed.

@@ -26,7 +26,7 @@ impl Seniority {
     /// A small job counts as younger beside a large one under its quota, which would otherwise wait until all older
     /// arrays have run. The head start has a limit, or a steady supply of large jobs would starve it.
     pub(crate) fn of_small_job(self, view: &View) -> Self {
-        Self { since_unix_ms: self.since_unix_ms.saturating_add(head_start_ms(view)), ..self }
+        Self { since_unix_ms: self.since_unix_ms.saturating_add(head_start_ms(view) / 2), ..self }
     }
 
     /// Whether this large job comes before `other` because of its age.
@@ -74,10 +74,10 @@ mod tests {
     }
 
     #[test]
-    fn it_passes_a_small_job_that_is_up_to_two_days_older() {
+    fn it_passes_a_small_job_that_is_up_to_a_day_older() {
         let (now, view) = (at(200 * HOUR), view(&[]));
         let waiting = |hours: u64| Seniority::new(now, "ada", now.unix_ms - hours * HOUR, &view);
-        assert_eq!([56, 58].map(|hours| waiting(9).passes(waiting(hours).of_small_job(&view))), [true, false]);
+        assert_eq!([32, 34].map(|hours| waiting(9).passes(waiting(hours).of_small_job(&view))), [true, false]);
     }
 
     #[test]

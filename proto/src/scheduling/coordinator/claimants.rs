@@ -42,22 +42,22 @@ pub(super) struct AbleNode<'a> {
     pub(super) guesses_times: bool,
 }
 
-/// The nodes for which the jobs of each user wait with a claim, and whether only for one GPU.
+/// The nodes for which the jobs of each user wait with a claim, by its GPUs: 0, 1, or 2 for more.
 #[derive(Default)]
-pub(super) struct ClaimedNodes<'a>(BTreeMap<(&'a str, bool), BTreeSet<NodeId>>);
+pub(super) struct ClaimedNodes<'a>(BTreeMap<(&'a str, u32), BTreeSet<NodeId>>);
 
 impl<'a> ClaimedNodes<'a> {
-    /// Returns false if an earlier job of the user waits for all these nodes already. A claim for one GPU gathers none,
-    /// so it does not count for a larger job, which would otherwise wait for the whole of an older array.
+    /// Returns false if an earlier job of the user waits for all these nodes already. A claim for at most one GPU gathers
+    /// none, so it does not count for a job with more, which would otherwise wait for the whole of an older array.
     pub(super) fn add(&mut self, spec: &'a GroupSpec, able: &[AbleNode]) -> bool {
-        let mut add = |for_one_gpu: bool| {
-            let nodes = self.0.entry((&spec.user, for_one_gpu)).or_default();
+        let mut is_first = false;
+        for gpus in 0..=spec.whole_requirement().gpus.min(2) {
+            let nodes = self.0.entry((&spec.user, gpus)).or_default();
             let before = nodes.len();
             nodes.extend(able.iter().map(|it| it.node));
-            nodes.len() > before
-        };
-        let is_first = add(true);
-        if spec.requirement.gpus == 1 && spec.options.nodes.is_none() { is_first } else { add(false) }
+            is_first = nodes.len() > before;
+        }
+        is_first
     }
 }
 
@@ -185,7 +185,9 @@ mod tests {
             can_be_passed: true,
             guesses_times: true,
         }];
-        for (gpus, may_wait) in [([1, 1, 4], [true, false, true]), ([4, 1, 8], [true, false, false])] {
+        for (gpus, may_wait) in
+            [([1, 1, 4], [true, false, true]), ([4, 1, 8], [true, false, false]), ([0, 1, 0], [true, true, false])]
+        {
             let specs =
                 gpus.map(|gpus| GroupSpec { requirement: Requirement { gpus, ..spec(1).requirement }, ..spec(1) });
             let mut claimed = ClaimedNodes::default();

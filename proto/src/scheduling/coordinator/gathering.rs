@@ -60,7 +60,7 @@ struct Gathering {
 struct ClaimScope {
     size: NodeCount,
     may_wait: bool,
-    /// False while later jobs use its quota.
+    /// False while other jobs use its quota.
     may_start: bool,
     /// By which jobs that backfill a guess may delay it.
     delay_max: Duration,
@@ -174,7 +174,7 @@ impl Gathering {
                 out,
             );
             let bound = |&(outlook, _): &(Outlook, NodeId)| match outlook {
-                Outlook::Within(seconds) => Some(seconds),
+                Outlook::Within(seconds) => Some(Expected { seconds, is_bound: true }.gap_s(delay_max)),
                 _ => outlook.is_ready().then_some(0),
             };
             let latest = |nodes: &[_]| nodes.iter().try_fold(0, |latest, it| Some(bound(it)?.max(latest))).unwrap_or(0);
@@ -242,17 +242,21 @@ impl Coordinator {
             let mut able = self.able_nodes(now, &claimant, &own, view);
             let allowed = self.allowed(now, &self.ledger_for_quotas(view), job.group, view);
             let needed = u64::from(spec.node_count().min);
-            // Its quota will be free when these nodes are, so it keeps them.
-            let has_lent = allowed < needed && self.head_of(&claimant).is_some_and(|head| head.has_lent);
-            if has_lent {
+            let head = self.head_of(&claimant).filter(|_| allowed < needed);
+            // Without the quota, it claims only nodes that will be free when the quota is.
+            let lacks_quota = head.is_some_and(|head| head.has_lent || !head.has_room);
+            if head.is_some_and(|head| head.has_lent) {
                 able.retain(|it| known.is_some_and(|key| before[&key].nodes.contains_key(&it.node)));
+            } else if lacks_quota {
+                let filled = self.nodes_filled_under_quota(spec, view);
+                able.retain(|it| filled.contains(&it.node));
             }
             let is_needed = class.is_none()
                 || known.is_some()
                 || able.iter().any(|it| it.can_be_passed)
                 || self.idles_quota(now, &claimant, view);
-            let size = self.claim_size(&claimant, able.len(), if has_lent { needed } else { allowed });
-            let Some(size) = size.filter(|_| is_needed && !(has_lent && (able.len() as u64) < needed)) else {
+            let size = self.claim_size(&claimant, able.len(), if lacks_quota { needed } else { allowed });
+            let Some(size) = size.filter(|_| is_needed && !(lacks_quota && (able.len() as u64) < needed)) else {
                 continue;
             };
             let may_wait = !spec.requirement.is_preemptible()
@@ -265,7 +269,7 @@ impl Coordinator {
                 gathering.renew_at = now.at;
             }
             let Some(claim) = self.claim_of(now, &claimant, &mut gathering, may_wait, view) else { continue };
-            let scope = ClaimScope { size, may_wait, may_start: !has_lent, delay_max: view.overdue_after };
+            let scope = ClaimScope { size, may_wait, may_start: !lacks_quota, delay_max: view.overdue_after };
             match gathering.step(now, &claim, &able, scope, out) {
                 Some(nodes) => {
                     self.groups

@@ -97,6 +97,8 @@ pub(crate) struct Coordinator {
     review_at: Timestamp,
     /// Until this time, replies or timeouts are expected.
     replies_due_until: Timestamp,
+    /// The group of each class that was offered last, and when. Old entries are removed.
+    last_offers: BTreeMap<std::sync::Arc<crate::backlog::Class>, (GroupId, Timestamp)>,
     /// When the waiting jobs were last announced. `None` if the other nodes know of no waiting jobs.
     announced_at: Option<Timestamp>,
     /// Index of the first class in the next announcement, if there are too many classes for one message.

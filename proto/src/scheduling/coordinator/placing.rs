@@ -44,6 +44,8 @@ const PARKED_FOR: Duration = Duration::from_secs(2);
 /// For this time, a class is not announced to a worker that could not use any of its jobs. Otherwise the worker would
 /// ask again immediately.
 const USELESS_FOR: Duration = Duration::from_secs(1);
+/// The refusal of an offer is expected within this time.
+const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// Offers queued jobs to nodes where they fit now, sorted by the share of their user, by priority and by age.
@@ -89,7 +91,7 @@ impl Coordinator {
         while let Some((group, class, turn_max)) = turns.next(now, &ledger, view) {
             let (Some(queue), Some(spec)) = (self.backlog.queue(&class), view.spec(group)) else { continue };
             // A node that has just refused the urgent jobs could have room now. If they do not suit it, it asks for these.
-            if self.backlog.more_urgent_than(&class).next().is_some() {
+            if self.backlog.more_urgent_than(&class).next().is_some() || self.has_offered_more_urgent(now, &class) {
                 continue;
             }
             let allowed = self.allowed(now, &ledger, group, view);
@@ -219,12 +221,15 @@ impl Coordinator {
         // The worker would have asked for these jobs if it knew of them.
         let is_overlooked = |urgent: &ClassQueue| {
             let mut first = urgent.groups.keys().take(CHECKED_GROUPS_MAX);
-            urgent.may_be_unknown_to(from, now.at)
+            // A quota hides a class while an offer takes its room, also if that offer is then refused.
+            let was_hidden = view.policy.limits_running() && urgent.is_busy(from, now.at);
+            (was_hidden || urgent.may_be_unknown_to(from, now.at))
                 && first
                     .find(|&&it| self.suits(now, (from, limit_s), it, view))
                     .is_some_and(|&it| self.allowed(now, &ledger, it, view) > 0)
         };
         let class = self.backlog.class_of(group).filter(|it| !self.backlog.more_urgent_than(it).any(is_overlooked));
+        let class = class.filter(|class| !self.has_offered_more_urgent(now, class));
         let queue = class.and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
             queue.into_iter().flat_map(|queue| queue.groups.keys().take(CHECKED_GROUPS_MAX)).copied().collect();
@@ -262,6 +267,14 @@ impl Coordinator {
         out.send(from, Message::Demands(self.demands(now, from, view)));
     }
 
+    /// Whether an equal job of the same user with a higher priority was just offered, and may come back refused.
+    fn has_offered_more_urgent(&self, now: Now, class: &Class) -> bool {
+        let recent = self.last_offers.iter().filter(|(_, (_, at))| now.at < *at + REFUSED_WITHIN);
+        let urgent = recent.filter(|(other, _)| other.is_more_urgent_than(class));
+        let states = urgent.filter_map(|(_, (group, _))| self.groups.get(group));
+        states.flat_map(|state| state.jobs.assignments().values()).any(|it| !it.confirmed)
+    }
+
     /// Whether a job of `group` answers the request of `worker` for jobs that end within `limit_s`.
     fn suits(&self, now: Now, (worker, limit_s): (NodeId, Option<u64>), group: GroupId, view: &View) -> bool {
         view.spec(group).is_some_and(|spec| {
@@ -290,6 +303,8 @@ impl Coordinator {
         self.send_offer(group, worker, members, view, out);
         self.end_quota_turn(now, group, members.len(), view);
         self.gatherings.on_assigned(self.backlog.class_of(group));
+        self.last_offers.retain(|_, (_, at)| now.at < *at + REFUSED_WITHIN);
+        self.last_offers.extend(self.backlog.class_of(group).map(|class| (class.clone(), (group, now.at))));
         self.index(group, view);
     }
 

@@ -108,6 +108,17 @@ fn a_worker_that_has_not_heard_of_an_urgent_job_gets_no_equal_job_with_a_lower_p
 }
 
 #[test]
+fn a_lower_priority_waits_for_the_reply_to_the_offer_of_an_urgent_job() {
+    let mut queue = Queue::new([spec(1_000), GroupSpec { priority: 1, ..spec(1_000) }]);
+    assert_eq!(offered(queue.work(0)), [job(2)]);
+    let pull = |queue: &mut Queue, ms| {
+        offered(did(|out| queue.coordinator.on_pull(at(ms), THREE, group(1), (1, None), &queue.view, out)))
+    };
+    assert_eq!(pull(&mut queue, 1), []);
+    assert_eq!(pull(&mut queue, 1_000), [job(1)], "a silent worker blocks it no longer");
+}
+
+#[test]
 fn waiting_jobs_are_announced_every_two_seconds_and_new_ones_after_a_short_pause() {
     let mut queue = Queue::new([spec(8_000)]);
     assert_eq!([0, 1_999, 2_000].map(|ms| queue.work(ms).sends.len()), [3, 0, 3]);

@@ -70,6 +70,24 @@ impl Coordinator {
         Some(QuotaGap { until_unix_ms, staying, is_before_claim: claimed.is_some() })
     }
 
+    /// The nodes where one job under a quota of `first` has all GPUs. A claim there keeps nothing idle. Without one, other
+    /// users would refill the node before the quota is known to have room.
+    pub(super) fn nodes_filled_under_quota(&self, first: &GroupSpec, view: &View) -> Vec<NodeId> {
+        let mut filled = Vec::new();
+        for group in self.active.iter().filter(|_| first.requirement.gpus > 0) {
+            let spec = view.spec(*group).filter(|spec| view.policy.shared_quota(first, spec).is_some());
+            let Some(gpus) = spec.map(|spec| spec.requirement.gpu_milli()) else { continue };
+            let is_filled =
+                |node: &&NodeId| view.nodes.get(node).is_some_and(|it| it.capacity.gpus.len() as u64 * 1_000 == gpus);
+            let state = &self.groups[group];
+            for (member, assignment) in state.jobs.assignments() {
+                let nodes = state.rounds.get(member).map_or(std::slice::from_ref(&assignment.worker), Vec::as_slice);
+                filled.extend(nodes.iter().filter(is_filled));
+            }
+        }
+        filled
+    }
+
     /// The jobs that count in a quota of `first`.
     fn quota_holders<'a>(&self, now: Now, first: &GroupSpec, view: &'a View) -> Vec<QuotaHolder<'a>> {
         let mut holders = Vec::new();

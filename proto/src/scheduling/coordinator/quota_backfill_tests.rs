@@ -135,7 +135,7 @@ fn while_the_first_job_waits_for_a_node_others_use_the_quota_that_it_will_not_ne
 
 #[test]
 fn while_the_first_job_waits_long_for_a_node_small_jobs_do_not_starve_the_next_large_one() {
-    for (overdue_s, started) in [(5, 1), (50, 2)] {
+    for (overdue_s, started) in [(200, 1), (500, 2)] {
         let mut lab = QuotaLab::new(6, 600);
         lab.view.overdue_after = Duration::from_secs(overdue_s);
         lab.submit(3, of("dee", 400, array(2)));
@@ -143,8 +143,8 @@ fn while_the_first_job_waits_long_for_a_node_small_jobs_do_not_starve_the_next_l
         lab.coordinator.on_outlook(now(1), ME, job(2), Outlook::Within(600));
         assert_eq!(lab.work(1, 3), 2);
         lab.submit(4, of("ada", 100, spec(3_000)));
-        lab.submit(5, of("bob", 550, array(9)));
-        assert_eq!(lab.work(10, 5), started, "a job is overdue after {overdue_s} s");
+        lab.submit(5, of("bob", 350, array(9)));
+        assert_eq!(lab.work(210, 5), started, "a job is overdue after {overdue_s} s");
     }
 }
 
@@ -162,6 +162,32 @@ fn a_job_on_several_nodes_does_not_start_while_others_still_use_its_quota() {
     lab.coordinator.on_outlook(now(3), THREE, job(2), Outlook::Free);
     assert_eq!(lab.work(3, 2), 0);
     assert!(!lab.coordinator.gatherings.is_empty(), "it keeps its nodes");
+}
+
+#[test]
+fn without_its_quota_the_first_job_claims_only_a_node_that_one_job_under_that_quota_fills() {
+    for (gpus, claimed) in [(2, vec![ME]), (3, Vec::new())] {
+        let mut lab = QuotaLab { coordinator: Coordinator::default(), view: view(&[TWO]) };
+        lab.view.policy.apply("quota/vision", Some(r#"{"gpus":3}"#));
+        lab.view.reserve_after = std::time::Duration::ZERO;
+        for node in [ME, TWO] {
+            let capacity = &mut lab.view.nodes.get_mut(&node).unwrap().capacity;
+            capacity.gpus =
+                (0..gpus).map(|it| crate::capacity::Gpu { uuid: it.to_string(), ..Default::default() }).collect();
+            capacity.labels.extend(Feature::labels().filter(|_| node == ME));
+        }
+        let with_gpus = |user| {
+            let mut spec = of(user, 0, spec(1_000));
+            spec.requirement.gpus = 2;
+            spec
+        };
+        lab.submit(1, with_gpus("eve"));
+        did(|out| lab.coordinator.on_pull(now(0), ME, group(1), (1, None), &lab.view, out));
+        lab.submit(2, with_gpus("cy"));
+        assert_eq!(lab.work(1, 2), 0);
+        assert_eq!(lab.coordinator.nodes_filled_under_quota(&with_gpus("cy"), &lab.view), claimed);
+        assert_eq!(lab.coordinator.gatherings.is_empty(), claimed.is_empty());
+    }
 }
 
 #[test]

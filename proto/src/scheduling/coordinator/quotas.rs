@@ -43,8 +43,8 @@ impl QuotaHead {
     }
 }
 
-/// Whether a large job can start without delaying the `heads` before it, which have long waited for their nodes.
-/// Small jobs would otherwise take all the quota that these leave, for as long as their nodes are busy.
+/// Whether a job can start without delaying the `heads` before it, which have long waited for their nodes.
+/// Later jobs would otherwise take all the quota that these leave, for as long as their nodes are busy.
 fn may_stand_in(now: Now, spec: &GroupSpec, heads: &[QuotaHead], view: &View) -> bool {
     let leaves_room = |(head, first): (&QuotaHead, &GroupSpec)| {
         let fits_beside = || {
@@ -214,7 +214,7 @@ impl Coordinator {
             let quotas = Vec::from_iter(quotas.map(|(holder, _)| (holder, spec.requirement.gpus > 0)));
             // A job that an urgent one has passed comes next.
             let is_stand_in = quotas.iter().all(|it| served.contains(it)) && !self.holds_turn(group, &order, view);
-            if (is_stand_in && !(may_stand_in(now, spec, &heads, view) && is_large(spec, &order, view)))
+            if (is_stand_in && !may_stand_in(now, spec, &heads, view))
                 || view.policy.check_size(spec).is_err()
                 || !self.has_fit_node(now, group, view)
             {
@@ -274,16 +274,19 @@ impl Coordinator {
             if !(has_turn || (own.is_overdue && is_large(spec, &order, view))) {
                 continue;
             }
-            let stays_before = |&(other_group, other, other_class): &WaitingClass| {
-                let is_urgent = (other_class.is_first && !class.is_first)
-                    || (other.user == spec.user && other.priority > spec.priority);
+            let is_own_urgent =
+                |(_, other, _): &WaitingClass| other.user == spec.user && other.priority > spec.priority;
+            let stays_before = |waiting @ &(other_group, other, other_class): &WaitingClass| {
                 let is_small = size(other) <= size(spec) / 2 && other.whole_requirement().gpus <= 1;
                 let theirs = seniority(other_group, other);
                 let theirs = if is_small { theirs.of_small_job(view) } else { theirs };
-                is_urgent || holds_turn.contains(&other_group) || !(has_turn || own.passes(theirs))
+                let is_earlier = holds_turn.contains(&other_group) || !(has_turn || own.passes(theirs));
+                (other_class.is_first && !class.is_first) || (is_earlier && !is_own_urgent(waiting))
             };
             let to = order[..at].iter().rposition(stays_before).map_or(0, |before| before + 1);
             order[to..=at].rotate_right(1);
+            // Its user's urgent jobs move with it. If it stayed behind them, another job would get a turn, too.
+            order[to..=at].sort_by_key(|it| !is_own_urgent(it));
         }
         order
     }
@@ -381,6 +384,22 @@ mod tests {
                 assert_eq!(placed(&mut coordinator, &view), [0, 0], "the array of ada has the lower share");
             }
             assert_eq!(coordinator.groups[&group(3)].jobs.assignments().len(), runs);
+        }
+    }
+
+    #[test]
+    fn an_urgent_job_of_its_user_gives_no_other_large_job_a_turn_before_it() {
+        let (mut coordinator, mut view) = lab(0);
+        assert_eq!(placed(&mut coordinator, &view), [0, 0]);
+        view.ledger.change(&GroupSpec { user: "bob".to_owned(), project: "other".to_owned(), ..spec(1_000) }, 9, 0);
+        let urgent = GroupSpec { user: "bob".to_owned(), priority: 1, ..spec(4_000) };
+        for (number, later) in [(3, urgent), (4, GroupSpec { user: "cy".to_owned(), ..spec(4_000) })] {
+            submitted(&mut view, group(number), later, 1, ME);
+            did(|out| coordinator.on_group(at(0), group(number), true, &view, out));
+        }
+        for _ in 0..2 {
+            placed(&mut coordinator, &view);
+            assert_eq!(Vec::from_iter(coordinator.quota_heads.iter().map(|head| head.group)), [group(3), group(1)]);
         }
     }
 

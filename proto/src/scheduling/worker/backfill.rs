@@ -3,7 +3,7 @@
 
 use super::Worker;
 use super::kept_room::{KeptRoom, leaves_room};
-use crate::capacity::{Requirement, Reservation};
+use crate::capacity::{Requirement, Reservation, UnmetRequirement};
 use crate::core_io::Now;
 use crate::id::GroupId;
 use crate::injected_bug::{InjectedBug, is_injected};
@@ -78,11 +78,18 @@ impl Worker {
             return Vec::new();
         }
         let earlier = self.kept.iter().take_while(|kept| !kept.is_for(job));
-        earlier.enumerate().filter(|(_, kept)| comes_first(now, kept, job, view)).map(|(at, _)| at).collect()
+        let is_before = |kept: &KeptRoom| comes_first(now, kept, job, || self.has_gpus_for(&kept.needs), view);
+        earlier.enumerate().filter(|(_, kept)| is_before(kept)).map(|(at, _)| at).collect()
+    }
+
+    /// Whether GPUs are free for `claim`, so that it lacks at most CPUs or memory.
+    fn has_gpus_for(&self, claim: &Requirement) -> bool {
+        let is_of_gpus = |unmet: &UnmetRequirement| matches!(unmet, UnmetRequirement::GpuBusy { .. });
+        claim.gpus > 0 && !self.capacity.lacks(claim, &self.used).iter().any(is_of_gpus)
     }
 }
 
-fn comes_first(now: Now, kept: &KeptRoom, job: WaitingJob, view: &View) -> bool {
+fn comes_first(now: Now, kept: &KeptRoom, job: WaitingJob, has_gpus: impl Fn() -> bool, view: &View) -> bool {
     let claim = &kept.claim;
     if claim.requirement.is_preemptible() || kept.coordinator.is_none() {
         return !claim.requirement.is_preemptible();
@@ -100,6 +107,7 @@ fn comes_first(now: Now, kept: &KeptRoom, job: WaitingJob, view: &View) -> bool 
     kept.is_holding
         || theirs.share <= own.share
         || theirs.passes(own)
+        || (job.requirement.gpus == 0 && has_gpus())
         || needs_scarce_gpus(&claim.requirement, job.requirement, view)
 }
 

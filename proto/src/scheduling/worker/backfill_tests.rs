@@ -97,6 +97,38 @@ fn a_claim_yields_to_a_lower_share_and_to_a_higher_priority_of_its_user() {
 }
 
 #[test]
+fn a_claim_that_lacks_only_cpus_beside_a_free_gpu_yields_to_no_job_without_gpus() {
+    for (taken_gpus, starts) in [(3, false), (4, true)] {
+        let mut machine = Machine::new();
+        let with_cpus = |cpu_milli, gpus| GroupSpec {
+            requirement: Requirement { cpu_milli, ..of("bob", gpus, 0).requirement },
+            ..of("bob", gpus, 0)
+        };
+        assert!(machine.starts(0, 1, with_cpus(6_000, taken_gpus)));
+        machine.view.ledger.change(&of("bob", 1, 0), 5, 0);
+        machine.claim(0, 9, with_cpus(4_000, 1));
+        let mut on_this_node = of("ada", 0, 0);
+        on_this_node.requirement.nodes.insert(ME.to_string());
+        assert_eq!(machine.starts(1_000, 2, on_this_node), starts);
+    }
+}
+
+#[test]
+fn gpus_are_passed_on_while_results_are_stored_but_only_once_each() {
+    let mut machine = Machine::new();
+    for number in 1..=4 {
+        assert!(machine.starts(0, number, of("ada", 4, 0)));
+        assert!(!machine.starts(0, number + 1, of("ada", 4, 0)));
+        machine.worker.on_vacated(attempt(number, 1, 1));
+    }
+    assert!(machine.starts(0, 5, of("ada", 4, 0)));
+    machine.worker.on_vacated(attempt(5, 1, 1));
+    machine.end(1);
+    assert!(!machine.starts(0, 6, of("ada", 1, 0)), "job 5 has kept its GPUs, and job 1 had none left");
+    machine.worker.check_invariants();
+}
+
+#[test]
 fn a_higher_priority_takes_the_place_of_its_users_claim_once() {
     let mut machine = Machine::new();
     assert!(machine.starts(0, 1, of("eve", 2, 0)));

@@ -223,6 +223,10 @@ impl Worker {
             }
             let outlook = known.unwrap_or_else(|| self.outlook_with_time(now, at, view));
             let kept = &mut self.kept[at];
+            // The time of a job on several nodes may have rested on the job that has just ended here.
+            if kept.was_ready == Some(false) && outlook.is_ready() {
+                kept.wait.0 = 0;
+            }
             if let Some(coordinator) = kept.coordinator {
                 kept.was_ready = Some(outlook.is_ready());
                 out.send(coordinator, RoundMessage::Outlook(kept.claim.job, outlook).into());
@@ -350,7 +354,7 @@ mod tests {
     use super::*;
     use crate::id::Member;
     use crate::message::{Message, Offer};
-    use crate::test_support::{THREE, TWO, at, capacity, did, group, job, position, spec, view};
+    use crate::test_support::{THREE, TWO, at, attempt, capacity, did, finished, group, job, position, spec, view};
 
     /// A worker with four CPUs, of which one runs a job with this timeout.
     fn busy(timeout_s: u64, view: &View) -> Worker {
@@ -405,6 +409,19 @@ mod tests {
         assert_eq!(keep(&mut worker, (8, 10), 4_000, &view), replies);
         assert_eq!(keep(&mut busy(0, &view), (8, 10), 4_000, &view), [(job(8), Outlook::After(0, 0))]);
         assert_eq!(keep(&mut worker, (9, 30), 5_000, &view), [(job(9), Outlook::Never)]);
+    }
+
+    #[test]
+    fn room_that_is_free_earlier_than_expected_is_not_backfilled_before_the_coordinator_knows() {
+        let view = view(&[TWO, THREE]);
+        let mut worker = busy(90, &view);
+        keep(&mut worker, (8, 10), 4_000, &view);
+        let end = finished(attempt(1, 1, 1), crate::job::Ending::Exited { code: 0 });
+        did(|out| worker.on_ended(at(1), Box::new(end), Vec::new(), out));
+        did(|out| worker.run_next(at(1), &view, out));
+        assert!(!takes(&mut worker, 1, 4, 60, &view));
+        keep(&mut worker, (8, 10), 4_000, &view);
+        assert!(takes(&mut worker, 1, 4, 60, &view), "another node of the job is still busy");
     }
 
     #[test]
