@@ -194,10 +194,11 @@ fn measure_churn(nodes: usize, json: bool) -> ExitCode {
 fn measure_weeks(args: &Args) -> ExitCode {
     let mut is_right = args.expect_violation.is_none();
     for seed in args.seeds.clone().unwrap_or(args.seed..args.seed + 1) {
-        match cluster_tests::sim::week::week(seed, args.days) {
-            Ok([fnode, central]) => {
-                println!("{}", serde_json::json!({ "seed": seed, "fnode": fnode, "central": central }));
-            }
+        let print = |[fnode, central]: &[_; 2]| {
+            println!("{}", serde_json::json!({ "seed": seed, "fnode": fnode, "central": central }));
+        };
+        match cluster_tests::sim::week::week_with_report(seed, args.days, print) {
+            Ok(_) => {}
             Err(violation) if args.expect_violation.as_deref() == Some(violation.invariant) => {
                 println!("seed {seed} found the violation: {violation}");
                 return ExitCode::SUCCESS;

@@ -22,12 +22,12 @@ ROWS = (
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """A week fails if a quota is exceeded, a priority is passed or a job starves. WEEK_SIM can name the simulator."""
+    """It fails if a quota is exceeded or a priority is passed, and counts starvation. WEEK_SIM can name the simulator."""
     simulator = os.environ.get("WEEK_SIM") or build_simulator()
 
     def play(seed: int) -> dict[str, dict[str, float]]:
         argv = [simulator, "--week", "--days", str(bench.size(7, 1)), "--seed", str(seed)]
-        week: dict[str, dict[str, float]] = json.loads(subprocess.run(argv, check=True, stdout=subprocess.PIPE).stdout)
+        week: dict[str, dict[str, float]] = json.loads(output(argv))
         return week
 
     with ThreadPoolExecutor(SLOTS) as pool:
@@ -35,6 +35,16 @@ def measure(bench: Bench) -> Iterator[Figure]:
     for task, key, factor, unit in ROWS:
         ours, central = (factor * statistics.fmean(week[name][key] for week in weeks) for name in ("fnode", "central"))
         yield Figure(f"{task}, mean of {len(weeks)} weeks", f"{ours:.1f} {unit}, or {ours / central:.2f} × the central scheduler's {central:.1f} {unit}")
+    ours, central = (sum(week[name]["has_starved"] for week in weeks) for name in ("fnode", "central"))
+    yield Figure("weeks in which a job waits for over 7 days, or 200 later ones pass it", f"{ours}, and {central} with the central scheduler")
+
+
+def output(argv: list[str]) -> str:
+    """After starvation, the simulator fails, but has printed its figures."""
+    played = subprocess.run(argv, check=False, stdout=subprocess.PIPE, text=True)
+    if not played.stdout:
+        played.check_returncode()
+    return played.stdout
 
 
 def build_simulator() -> str:

@@ -44,6 +44,8 @@ pub struct WeekResult {
     /// Of the large jobs.
     pub longest_wait_hours: f64,
     pub mean_wait_hours: f64,
+    /// Whether it breaks I28.
+    pub has_starved: bool,
 }
 
 /// Plays minutes until all jobs that were submitted before the minute `end` have started.
@@ -76,6 +78,7 @@ fn measure(trace: &[WeekGroup], end: u64, starts: &JobStarts) -> WeekResult {
         gpu_utilisation: starts.iter().map(gpu_minutes).sum::<u64>() as f64 / offered as f64,
         longest_wait_hours: waits.iter().copied().fold(0.0, f64::max),
         mean_wait_hours: waits.iter().sum::<f64>() / waits.len().max(1) as f64,
+        has_starved: i26_queue::check_starvation(trace, end, starts).is_err(),
     }
 }
 
@@ -154,6 +157,14 @@ fn play_with_cores(seed: u64, trace: &[WeekGroup], end: u64) -> Result<JobStarts
 /// # Errors
 /// The first violation of an invariant.
 pub fn week(seed: u64, days: u64) -> Result<[WeekResult; 2], Violation> {
+    week_with_report(seed, days, |_| {})
+}
+
+/// Like [`week`]. `report` also gets the results of a week in which a job has starved, so that no mean leaves it out.
+///
+/// # Errors
+/// The first violation of an invariant.
+pub fn week_with_report(seed: u64, days: u64, report: impl Fn(&[WeekResult; 2])) -> Result<[WeekResult; 2], Violation> {
     let end = days * DAY_MINUTES;
     let trace = lab::trace(seed, end + i26_queue::WAIT_MAX_MINUTES);
     let mut scheduler = CentralScheduler::new(&trace);
@@ -163,6 +174,8 @@ pub fn week(seed: u64, days: u64) -> Result<[WeekResult; 2], Violation> {
     })?;
     let own = play_with_cores(seed, &trace, end)?;
     i26_queue::check_order(&trace, &own)?;
+    let results = [measure(&trace, end, &own), measure(&trace, end, &central)];
+    report(&results);
     i26_queue::check_starvation(&trace, end, &own)?;
-    Ok([measure(&trace, end, &own), measure(&trace, end, &central)])
+    Ok(results)
 }
