@@ -22,7 +22,7 @@ ROWS = (
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """It fails if a quota is exceeded or a priority is passed, and counts starvation. WEEK_SIM can name the simulator."""
+    """A week fails if a quota is exceeded, a priority is passed or a job starves. WEEK_SIM can name the simulator."""
     simulator = os.environ.get("WEEK_SIM") or build_simulator()
 
     def play(seed: int) -> dict[str, dict[str, float]]:
@@ -37,6 +37,8 @@ def measure(bench: Bench) -> Iterator[Figure]:
         yield Figure(f"{task}, mean of {len(weeks)} weeks", f"{ours:.1f} {unit}, or {ours / central:.2f} × the central scheduler's {central:.1f} {unit}")
     ours, central = (sum(week[name]["has_starved"] for week in weeks) for name in ("fnode", "central"))
     yield Figure("weeks in which a job waits for over 7 days, or 200 later ones pass it", f"{ours}, and {central} with the central scheduler")
+    if starved := [seed for seed, week in enumerate(weeks) if week["fnode"]["has_starved"]]:
+        raise RuntimeError(f"jobs have starved in the weeks {starved}; reproduce one with: sim --week --seed N")
 
 
 def output(argv: list[str]) -> str:
