@@ -649,6 +649,7 @@ mod tests {
             unreachable!("made so above")
         };
         check("runner.Event", &sections(&events, framed));
+        check("runner.Event.ExitedInDoubt", &sections(&[Event::ExitedInDoubt(attempt())], framed));
         check("runner.AttemptStatus", &sections(&attempts, framed));
         let (hello, welcome) = handshake();
         let mut bytes = Vec::new();
