@@ -13,6 +13,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use futures::future::BoxFuture;
 use proto::chain::{Advice, Report};
 use proto::event::INLINE_MAX;
 use proto::{ByteSize, ContentId, Manifest, NodeId};
@@ -182,14 +183,24 @@ impl BlobLink {
     }
 
     pub(crate) async fn fetch_wanted(&self, wanted: Vec<Wanted>, providers: &[NodeId]) -> Result<(), NodeError> {
-        self.fetch_with_progress(wanted, providers, |_| {}).await
+        self.fetch_with_progress(wanted, providers, &|_| {}).await
     }
 
-    pub(crate) async fn fetch_with_progress(
+    /// Boxed and not generic, or the whole transfer would be compiled again for each caller.
+    pub(crate) fn fetch_with_progress<'a>(
+        &'a self,
+        wanted: Vec<Wanted>,
+        providers: &'a [NodeId],
+        progress: &'a (dyn Fn(FetchProgress) + Sync),
+    ) -> BoxFuture<'a, Result<(), NodeError>> {
+        Box::pin(self.fetch_missing(wanted, providers, progress))
+    }
+
+    async fn fetch_missing(
         &self,
         wanted: Vec<Wanted>,
         providers: &[NodeId],
-        progress: impl Fn(FetchProgress) + Send + Sync,
+        progress: &(dyn Fn(FetchProgress) + Sync),
     ) -> Result<(), NodeError> {
         let missing = self.missing(wanted, JOURNAL_FIRST_MAX).await?;
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
@@ -271,7 +282,7 @@ impl BlobLink {
         let files = self.fetch_manifest(manifest, providers).await?;
         if !self.blobs.is_whole(manifest) {
             let wanted = files.contents().map(|(id, size)| Wanted { id, size: Some(size) }).collect();
-            self.fetch_with_progress(wanted, providers, progress).await?;
+            self.fetch_with_progress(wanted, providers, &progress).await?;
         }
         Ok(files)
     }

@@ -271,13 +271,13 @@ async fn fetch(cache: &Cache, key: CacheKey, maker: NodeId, entry: &CacheEntry) 
         cache.transfers().insert(key, progress);
     };
     let Ok(others) = cache.context.event_loop.providers().await else { return false };
-    if others.contains(&maker) && link.fetch_with_progress(vec![wanted], &[maker], report).await.is_ok() {
+    if others.contains(&maker) && link.fetch_with_progress(vec![wanted], &[maker], &report).await.is_ok() {
         return true;
     }
     let mut holders =
         cache.jobs.versions.replication.holders(&[proto::keeping::Root::blob(entry.content)]).await.unwrap_or_default();
     holders.retain(|&other| other != maker && other != cache.context.me);
-    !holders.is_empty() && link.fetch_with_progress(vec![wanted], &holders, report).await.is_ok()
+    !holders.is_empty() && link.fetch_with_progress(vec![wanted], &holders, &report).await.is_ok()
 }
 
 /// The metadata of the blob that contains a result. `None` if the blob is not on this machine.

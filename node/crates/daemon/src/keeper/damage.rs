@@ -73,7 +73,7 @@ impl FileKeeper {
         for (id, NamedDamage { size, shown }) in blocking(move || this.name_damage()).await? {
             let (link, providers) =
                 (self.context.blob_link.in_background(), self.context.event_loop.providers().await?);
-            match link.fetch_with_progress(vec![blobs::Wanted { id, size }], &providers, |_| {}).await {
+            match link.fetch_with_progress(vec![blobs::Wanted { id, size }], &providers, &|_| {}).await {
                 Ok(()) => tracing::info!(blob = %id, "replaced a damaged file by a good copy"),
                 // The disk may have no room for both. The next repair makes the copy.
                 Err(_) if size.is_some() && self.is_intact_on_any(id, &providers).await => {

@@ -156,7 +156,7 @@ impl FileKeeper {
             }
         }
         // One missing file must not cost the other items their copies, so the disk tells what has arrived.
-        let _ = link.fetch_with_progress(manifests, &sources, |_| {}).await;
+        let _ = link.fetch_with_progress(manifests, &sources, &|_| {}).await;
         let MissingFiles { files, items, unread: mut failed } = blocking(move || this.missing_files(batch)).await?;
         for (Repair { named: NamedItem { item, owner, .. }, .. }, _) in &items {
             self.versions.note_if_save(&owner.series, item.root.id);
@@ -172,7 +172,7 @@ impl FileKeeper {
         let (wanted, progress) =
             (files.iter().map(|(&id, &size)| Wanted { id, size: Some(size) }).collect(), self.progress());
         let (is_whole, this) =
-            (link.fetch_with_progress(wanted, &sources, |it| progress(it.bytes_done)).await.is_ok(), self.clone());
+            (link.fetch_with_progress(wanted, &sources, &|it| progress(it.bytes_done)).await.is_ok(), self.clone());
         blocking(move || {
             let (blobs, mut made, mut arrived) = (&this.context.blobs, 0, Vec::new());
             for (repair, missing) in items {

@@ -72,7 +72,7 @@ impl Replication {
     ) -> Result<(), NodeError> {
         let providers = self.context.event_loop.providers().await?;
         let wanted = contents.iter().map(|&(id, size)| Wanted { id, size: Some(size) }).collect();
-        self.context.blob_link.fetch_with_progress(wanted, &providers, progress).await
+        self.context.blob_link.fetch_with_progress(wanted, &providers, &progress).await
     }
 
     /// Fetches one blob to this node.

@@ -170,7 +170,7 @@ impl Versions {
                 let left = so_far.bytes_total.saturating_sub(so_far.bytes_done);
                 report(Progress { bytes_done: bytes_total.saturating_sub(left), bytes_total });
             };
-            link.fetch_with_progress(wanted, &providers, progress).await?;
+            link.fetch_with_progress(wanted, &providers, &progress).await?;
         }
         let blobs = self.context.blobs.clone();
         blocking(move || Ok(blobs.sync(&files.contents().map(|(id, _)| id).chain([manifest]).collect::<Vec<_>>())?))
