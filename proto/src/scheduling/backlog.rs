@@ -5,13 +5,16 @@
 //! job. Owned by [`crate::coordinator`].
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::capacity::Requirement;
+use crate::core_io::Now;
 use crate::id::{GroupId, NodeId};
 use crate::job::GroupSpec;
+use crate::scheduling::seniority::waiting_since;
 use crate::time::Timestamp;
+use crate::view::View;
 
 /// The common properties of waiting jobs. Classes with a higher priority come first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +32,8 @@ pub(crate) struct Class {
 pub(crate) struct ClassQueue {
     /// Number of waiting jobs in each group, the oldest group first.
     pub(crate) groups: BTreeMap<GroupId, u64>,
+    /// Those of which a job has started.
+    begun: BTreeSet<GroupId>,
     pub(crate) jobs: u64,
     /// Nodes that recently refused a job of this class. They get no offers before the given time.
     busy: BTreeMap<NodeId, Timestamp>,
@@ -75,6 +80,18 @@ impl Class {
 }
 
 impl ClassQueue {
+    /// The groups in the order of their turn.
+    pub(crate) fn in_turn(&self, now: Now, view: &View) -> impl Iterator<Item = GroupId> {
+        let turn = move |group: GroupId, has_begun| (waiting_since(now.unix_ms, group, has_begun, view), group);
+        let mut begun = self.begun.iter().map(move |&group| turn(group, true)).peekable();
+        let others = self.groups.keys().filter(|group| !self.begun.contains(group));
+        let mut others = others.map(move |&group| turn(group, false)).peekable();
+        let turns = std::iter::from_fn(move || {
+            begun.next_if(|begun| others.peek().is_none_or(|other| begun < other)).or_else(|| others.next())
+        });
+        turns.map(|(_, group)| group)
+    }
+
     pub(crate) fn is_busy(&self, node: NodeId, now: Timestamp) -> bool {
         self.busy.get(&node).is_some_and(|&until| now < until)
     }
@@ -115,11 +132,22 @@ impl Backlog {
         queue.jobs = queue.jobs + waiting - before;
     }
 
+    /// Remembers whether a job of `group` has started, if others of it wait.
+    pub(crate) fn note_begun(&mut self, group: GroupId, has_begun: bool) {
+        let Some(queue) = self.class_of.get(&group).and_then(|class| self.classes.get_mut(class)) else { return };
+        if has_begun {
+            queue.begun.insert(group);
+        } else {
+            queue.begun.remove(&group);
+        }
+    }
+
     /// Removes `group` from the backlog.
     pub(crate) fn remove(&mut self, group: GroupId) {
         let Some(class) = self.class_of.remove(&group) else { return };
         let Some(queue) = self.classes.get_mut(&class) else { return };
         queue.jobs -= queue.groups.remove(&group).unwrap_or(0);
+        queue.begun.remove(&group);
         if queue.groups.is_empty() {
             self.unannounced -= usize::from(!queue.is_announced);
             self.classes.remove(&class);
@@ -197,6 +225,7 @@ impl Backlog {
                 queue.groups.keys().all(|group| self.class_of.get(group) == Some(class)),
                 "each group must refer to its class"
             );
+            assert!(queue.begun.iter().all(|it| queue.groups.contains_key(it)), "a group that has begun must wait");
             groups += queue.groups.len();
         }
         assert_eq!(groups, self.class_of.len(), "each waiting group must have one class");

@@ -7,7 +7,8 @@ use crate::core_io::Now;
 use crate::id::GroupId;
 use crate::job::GroupSpec;
 use crate::people::Ledger;
-use crate::view::View;
+use crate::scheduling::seniority::waiting_since;
+use crate::view::{LiveGroup, View};
 
 /// Past usage counts at most this multiple of what a user runs now. So a heavy user still gets a shell at once, and
 /// a quarter of what a newcomer gets.
@@ -23,8 +24,16 @@ pub struct QueueTurn {
     pub is_first: Reverse<bool>,
     pub share: u64,
     pub priority: Reverse<i32>,
-    /// Ids begin with the time of the submission.
+    /// The time of the submission. It is later for an array that has long begun.
+    pub since_unix_ms: u64,
     pub group: GroupId,
+}
+
+impl LiveGroup {
+    /// Whether a job runs or has ended.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.record.tally.running > 0 || self.record.tally.ended() > 0
+    }
 }
 
 impl View {
@@ -52,6 +61,10 @@ impl View {
         self.groups.get(&group).is_some_and(|live| live.record.is_first())
     }
 
+    pub(crate) fn has_begun(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|live| live.has_begun())
+    }
+
     /// The place of the next job of `group`, if `ledger` has the running jobs.
     #[must_use]
     pub fn turn_of(&self, now_unix_ms: u64, ledger: &Ledger, group: GroupId, spec: &GroupSpec) -> QueueTurn {
@@ -61,6 +74,7 @@ impl View {
             is_first: Reverse(self.is_first(group)),
             share: self.share_of(now_unix_ms, ledger, &spec.user, is_preemptible),
             priority: Reverse(spec.priority),
+            since_unix_ms: waiting_since(now_unix_ms, group, self.has_begun(group), self),
             group,
         }
     }

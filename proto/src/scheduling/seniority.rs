@@ -1,6 +1,8 @@
-//! Lets waiting raise the claim of a large job. Fair share alone lets the small jobs of other users pass it for days.
+//! Lets waiting raise the claim of a job. Fair share alone lets the small jobs of other users pass a large one for
+//! days, and age alone lets every job wait for all older arrays.
 
 use crate::core_io::Now;
+use crate::id::GroupId;
 use crate::view::View;
 
 /// An overdue job passes no user who has less than this part of what its own user has. So a long queue of large jobs
@@ -8,6 +10,8 @@ use crate::view::View;
 const SHARE_DIVISOR: u64 = 8;
 /// A job gains at most this multiple of [`View::overdue_after`] on the claims of others.
 const HEAD_START_MAX: u64 = 6;
+/// An array that has begun yields to the overdue jobs that were submitted within this multiple of that time after it.
+const YIELD_MAX: u64 = 21;
 
 /// The share of a job's user, and since when the job waits.
 #[derive(Clone, Copy)]
@@ -41,6 +45,14 @@ fn head_start_ms(view: &View) -> u64 {
 
 fn is_overdue(now: Now, since_unix_ms: u64, view: &View) -> bool {
     now.unix_ms.saturating_sub(since_unix_ms) / 1_000 >= view.overdue_after.as_secs()
+}
+
+/// The time that orders the waiting groups of a user. An array that has begun counts as no older than a job that has
+/// just become overdue. That has a limit, or a steady supply of overdue jobs would starve the rest of it.
+pub(crate) fn waiting_since(now_unix_ms: u64, group: GroupId, has_begun: bool, view: &View) -> u64 {
+    let overdue_ms = view.overdue_after.as_secs() * 1_000;
+    let yields_ms = if has_begun { YIELD_MAX * overdue_ms } else { 0 };
+    now_unix_ms.saturating_sub(overdue_ms).clamp(group.unix_ms(), group.unix_ms() + yields_ms)
 }
 
 /// The time that orders claims. An overdue job counts from its submission.
@@ -78,6 +90,13 @@ mod tests {
         let (now, view) = (at(200 * HOUR), view(&[]));
         let waiting = |hours: u64| Seniority::new(now, "ada", now.unix_ms - hours * HOUR, &view);
         assert_eq!([32, 34].map(|hours| waiting(9).passes(waiting(hours).of_small_job(&view))), [true, false]);
+    }
+
+    #[test]
+    fn an_array_that_has_begun_yields_to_overdue_jobs_of_the_next_week() {
+        let (array, view) = (GroupId::v7(0, [0; 10]), view(&[]));
+        let since = |has_begun| [7, 9, 100, 400].map(|now| waiting_since(now * HOUR, array, has_begun, &view) / HOUR);
+        assert_eq!([false, true].map(since), [[0; 4], [0, 1, 92, 168]]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::job::GroupSpec;
 use crate::pull::{SmallestDemand, is_busy};
 use crate::record::rank;
 use crate::round::{NodeCount, NodeKind};
+use crate::scheduling::seniority::waiting_since;
 use crate::view::View;
 
 /// Maximum numbers of waiting groups that are checked: of one class, and in all.
@@ -23,7 +24,7 @@ const CHECKED_MAX: usize = 64;
 /// its jobs start, so it would otherwise empty the whole cluster at once.
 const CLAIMED_DIVISOR: usize = 4;
 
-/// A job on several nodes, or the oldest group of a class of jobs on one node.
+/// A job on several nodes, or the first group of a class of jobs on one node.
 pub(super) struct Claimant<'a> {
     pub(super) job: JobId,
     pub(super) spec: &'a GroupSpec,
@@ -82,16 +83,17 @@ impl Coordinator {
         let order = |class: &Class| (class.requirement.is_preemptible(), !class.is_first, class.priority);
         let mut groups = Vec::new();
         for (class, queue) in self.spanning.classes() {
-            groups.extend(queue.groups.keys().take(OF_CLASS_MAX).map(|&group| (order(class), group, None)));
+            groups.extend(queue.in_turn(now, view).take(OF_CLASS_MAX).map(|group| (order(class), group, None)));
         }
         for (class, queue) in self.backlog.classes() {
-            let oldest = queue.groups.keys().next().filter(|it| class.is_first || view.may_reserve(now, it.unix_ms()));
-            let oldest = oldest.filter(|_| !class.requirement.is_preemptible());
-            groups.extend(oldest.map(|&group| (order(class), group, Some(class))));
+            let first = queue.in_turn(now, view).next().filter(|_| !class.requirement.is_preemptible());
+            let first = first.filter(|it| class.is_first || view.may_reserve(now, it.unix_ms()));
+            groups.extend(first.map(|group| (order(class), group, Some(class))));
         }
         // A quota idles for its first job, so that must not wait for its user's other jobs.
         let is_head = |group: GroupId| self.quota_heads.iter().any(|head| head.group == group);
-        groups.sort_unstable_by_key(|&(order, group, _)| (order, !is_head(group), group));
+        let since = |group: GroupId| waiting_since(now.unix_ms, group, view.has_begun(group), view);
+        groups.sort_by_cached_key(|&(order, group, _)| (order, !is_head(group), since(group), group));
         let mut of_user = BTreeMap::new();
         let claimants = groups.into_iter().filter_map(|(_, group, class)| {
             let spec = view.spec(group)?;

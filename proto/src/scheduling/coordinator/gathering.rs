@@ -236,7 +236,7 @@ impl Coordinator {
         let own = own();
         for claimant in self.claimants(now, view) {
             let Claimant { job, spec, class } = &claimant;
-            // The claims of a class go on when its oldest group has started.
+            // The claims of a class go on when its first group has started.
             let known = before.iter().find(|(key, it)| class.as_ref().map_or(*key == job, |class| it.is_of(class)));
             let known = known.map(|(&key, _)| key);
             let mut able = self.able_nodes(now, &claimant, &own, view);
@@ -302,8 +302,7 @@ impl Coordinator {
             since_unix_ms
         };
         // An array has had its turn when its first job has started.
-        let tally = &view.groups[&job.group].record.tally;
-        if may_wait && tally.running == 0 && tally.ended() == 0 {
+        if may_wait && !view.has_begun(job.group) {
             since_unix_ms = claim_time(now, since_unix_ms, job.group.unix_ms(), view);
         }
         Some(RoomClaim {

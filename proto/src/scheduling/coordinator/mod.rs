@@ -246,8 +246,12 @@ impl Coordinator {
                     self.gatherings.look_now();
                 }
                 self.spanning.set(group, spec, view.is_first(group), waiting);
+                self.spanning.note_begun(group, view.has_begun(group));
             }
-            Some((spec, waiting)) => self.backlog.set(group, spec, view.is_first(group), waiting),
+            Some((spec, waiting)) => {
+                self.backlog.set(group, spec, view.is_first(group), waiting);
+                self.backlog.note_begun(group, view.has_begun(group));
+            }
             None => {
                 self.backlog.remove(group);
                 self.spanning.remove(group);

@@ -2,7 +2,6 @@
 //! nodes, which ask for jobs when they have room.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,7 +78,7 @@ impl Coordinator {
         let of_kind = self.backlog.classes().filter(|(class, _)| class.is_first == are_first);
         let of_kind = of_kind.filter(|(class, _)| class.requirement.is_preemptible() == are_preemptible);
         for (class, queue) in of_kind.filter(|(class, _)| rooms.may_fit(&class.requirement)) {
-            queue.groups.keys().take(1).for_each(|&first| turns.add(first, class.clone()));
+            queue.in_turn(now, view).take(1).for_each(|first| turns.add(first, class.clone()));
         }
         if turns.is_empty() {
             return;
@@ -95,13 +94,13 @@ impl Coordinator {
                 continue;
             }
             let allowed = self.allowed(now, &ledger, group, view);
+            let from_this = || queue.in_turn(now, view).skip_while(|&it| it != group);
             if allowed == 0 {
-                let shorter = self.first_allowed(now, &ledger, queue.groups.range(group..).map(|(&it, _)| it), view);
+                let shorter = self.first_allowed(now, &ledger, from_this(), view);
                 shorter.into_iter().for_each(|shorter| turns.add(shorter, class.clone()));
                 continue;
             }
-            let after = (Bound::Excluded(group), Bound::Unbounded);
-            let next = queue.groups.range(after).next().map(|(&next, _)| next);
+            let next = from_this().nth(1);
             let state = &self.groups[&group];
             let is_busy = |node| queue.is_busy(node, now.at) || wants_no_offer(node, spec, view);
             let home = self.home_of(now, group, view);
@@ -206,8 +205,8 @@ impl Coordinator {
         }
     }
 
-    /// Handles the request of a worker with free resources for jobs like those of `group`. The oldest jobs are offered
-    /// first. With `limit_s`, only those that end within this many seconds.
+    /// Handles the request of a worker with free resources for jobs like those of `group`. They are offered in their
+    /// turn. With `limit_s`, only those that end within this many seconds.
     pub(crate) fn on_pull(
         &mut self,
         now: Now,
@@ -232,7 +231,7 @@ impl Coordinator {
         let class = class.filter(|class| !self.has_offered_more_urgent(now, class));
         let queue = class.and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
-            queue.into_iter().flat_map(|queue| queue.groups.keys().take(CHECKED_GROUPS_MAX)).copied().collect();
+            queue.into_iter().flat_map(|queue| queue.in_turn(now, view).take(CHECKED_GROUPS_MAX)).collect();
         let first = self.first_allowed(now, &ledger, looked_at.iter().copied(), view);
         let mut left = (count as usize).min(OFFER_MAX);
         let mut offered_groups = Vec::new();
@@ -386,7 +385,7 @@ impl Coordinator {
         let from = if classes > DEMANDS_MAX { self.announced_from % classes } else { 0 };
         let useful = |(_, queue): &(&Arc<Class>, &ClassQueue)| {
             !self.is_useless(now, node, queue)
-                && self.first_allowed(now, ledger, queue.groups.keys().copied(), view).is_some()
+                && self.first_allowed(now, ledger, queue.in_turn(now, view), view).is_some()
         };
         let demands = self.backlog.classes().cycle().skip(from).take(classes).filter(useful).filter_map(demand);
         let mut bytes = 0;

@@ -6,8 +6,8 @@ use crate::job::GroupSpec;
 use crate::sweep::history::SweepHistory;
 use crate::sweep::{Definition, EndReason, Search, SweepRecord, TrialPlan, TrialRecord};
 use crate::test_support::{
-    Did, ME, THREE, TWO, array, at, changed, did, group, job, learned, member, record, running, spec, stamp_at,
-    submitted, view, with_outcome,
+    Did, ME, THREE, TWO, array, at, changed, did, edit_group, group, job, learned, member, record, running, spec,
+    stamp_at, submitted, view, with_outcome,
 };
 
 /// [`TWO`] has four free CPUs, and the other nodes have none.
@@ -92,6 +92,33 @@ fn a_worker_with_a_gap_gets_as_many_jobs_as_it_asks_for_that_end_in_time() {
         offered(did(|out| queue.coordinator.on_pull(at(0), TWO, group(5), (2, Some(60)), &queue.view, out))),
         [job(3), job(4)]
     );
+}
+
+#[test]
+fn an_overdue_job_passes_the_rest_of_an_array_that_has_begun_also_in_the_listed_order() {
+    const HOUR: u64 = 3_600_000;
+    // The hours of the job's submission and of the request, whether the array has begun, and whether the job is next.
+    let cases = [
+        (1, 8, true, false),
+        (1, 10, true, true),
+        (1, 10, false, false),
+        (167, 400, true, true),
+        (169, 400, true, false),
+    ];
+    for (submitted_h, now_h, has_begun, passes) in cases {
+        let [older, later] = [0, submitted_h].map(|hours| GroupId::v7(at(hours * HOUR).unix_ms, [0; 10]));
+        let mut queue = Queue::new([]);
+        submitted(&mut queue.view, older, array(9), 1, ME);
+        submitted(&mut queue.view, later, GroupSpec { array: Default::default(), ..array(9) }, 1, ME);
+        edit_group(&mut queue.view, older, |record| record.tally.running = u32::from(has_begun));
+        let now = at(now_h * HOUR);
+        for group in [older, later] {
+            did(|out| queue.coordinator.on_group(now, group, true, &queue.view, out));
+        }
+        let next = offered(did(|out| queue.coordinator.on_pull(now, TWO, older, (1, None), &queue.view, out)));
+        let turn = |group| queue.view.turn_of(now.unix_ms, &queue.view.ledger, group, queue.view.spec(group).unwrap());
+        assert_eq!([next[0].group == later, turn(later) < turn(older)], [passes; 2], "{submitted_h} h, {now_h} h");
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::injected_bug::{InjectedBug, is_injected};
 use crate::job::GroupSpec;
 use crate::people::{Ledger, QuotaReached, cost};
 use crate::reserved::KeptQuota;
-use crate::scheduling::seniority::Seniority;
+use crate::scheduling::seniority::{Seniority, waiting_since};
 use crate::time::Timestamp;
 use crate::view::View;
 
@@ -253,19 +253,21 @@ impl Coordinator {
         self.quota_heads = heads;
     }
 
-    /// The oldest group of each class under a quota, in the order of their turn.
+    /// The first group of each class under a quota, in the order of their turn.
     fn waiting_under_quotas<'a>(&'a self, now: Now, ledger: &Ledger, view: &'a View) -> Vec<WaitingClass<'a>> {
-        let oldest = self.backlog.classes().chain(self.spanning.classes()).filter_map(|(class, queue)| {
-            let group = *queue.groups.first_key_value()?.0;
+        let first = self.backlog.classes().chain(self.spanning.classes()).filter_map(|(class, queue)| {
+            let group = queue.in_turn(now, view).next()?;
             Some((group, view.spec(group).filter(|spec| view.policy.limits(spec))?, class))
         });
-        let mut order = Vec::from_iter(oldest);
+        let mut order = Vec::from_iter(first);
         // A quota frees room when a job ends, and its user then often has the same share as those who had no turn yet.
         order.sort_by_cached_key(|&(group, spec, _)| {
             let turn = view.turn_of(now.unix_ms, ledger, group, spec);
             (turn.is_first, turn.share, self.quota_turns.get(&spec.user).copied(), turn)
         });
-        let seniority = |group: GroupId, spec: &GroupSpec| Seniority::new(now, &spec.user, group.unix_ms(), view);
+        let seniority = |group: GroupId, spec: &GroupSpec| {
+            Seniority::new(now, &spec.user, waiting_since(now.unix_ms, group, view.has_begun(group), view), view)
+        };
         let holds_turn = Vec::from_iter(order.iter().map(|it| it.0).filter(|&it| self.holds_turn(it, &order, view)));
         for at in 1..order.len() {
             let (group, spec, class) = order[at];
@@ -298,7 +300,7 @@ impl Coordinator {
     }
 }
 
-/// The oldest group of a class, and its specification.
+/// The first group of a class, and its specification.
 type WaitingClass<'a> = (GroupId, &'a GroupSpec, &'a Arc<Class>);
 
 fn size(spec: &GroupSpec) -> u32 {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::id::{GroupId, JobId};
 use crate::job::{GroupSpec, JobState};
 use crate::order::QueueTurn;
+use crate::scheduling::seniority::waiting_since;
 use crate::view::{LiveGroup, View};
 
 /// Number of groups in one slice, which takes about a millisecond.
@@ -96,7 +97,7 @@ impl QueueScan {
         for (at, &(group, live, spec)) in groups.iter().enumerate() {
             self.add_running(group, live, spec);
             if counts[at] > 0 {
-                self.add_waiting(view, now_unix_ms, (group, spec), classes[at], ready[at]);
+                self.add_waiting(view, now_unix_ms, (group, live, spec), classes[at], ready[at]);
             }
         }
     }
@@ -123,14 +124,15 @@ impl QueueScan {
         &mut self,
         view: &View,
         now_unix_ms: u64,
-        (group, spec): (GroupId, &GroupSpec),
+        (group, live, spec): (GroupId, &LiveGroup, &GroupSpec),
         class: TurnClass,
         is_ready: bool,
     ) {
         let front_len = self.front_len();
         let front = self.fronts.get_mut(&spec.user).expect("each user of the batch has a front");
         let known = front.known.entry(class).or_insert_with(|| view.turn_of(now_unix_ms, &view.ledger, group, spec));
-        let turn = QueueTurn { group, ..*known };
+        let since_unix_ms = waiting_since(now_unix_ms, group, live.has_begun(), view);
+        let turn = QueueTurn { since_unix_ms, group, ..*known };
         if is_ready {
             keep_smallest(&mut front.first, turn, front_len);
         }
