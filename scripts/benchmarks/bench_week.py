@@ -18,6 +18,8 @@ ROWS = (
     ("GPU utilisation", "gpu_utilisation", 100, "%"),
     ("longest wait of a job with 4 GPUs or more", "longest_wait_hours", 1, "h"),
     ("mean wait of such a job", "mean_wait_hours", 1, "h"),
+    ("longest wait of any submission for its first job", "longest_first_wait_hours", 1, "h"),
+    ("longest wait of an array for its last job", "longest_last_wait_hours", 1, "h"),
 )
 
 
@@ -36,7 +38,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
         ours, central = (factor * statistics.fmean(week[name][key] for week in weeks) for name in ("fnode", "central"))
         yield Figure(f"{task}, mean of {len(weeks)} weeks", f"{ours:.1f} {unit}, or {ours / central:.2f} × the central scheduler's {central:.1f} {unit}")
     ours, central = (sum(week[name]["has_starved"] for week in weeks) for name in ("fnode", "central"))
-    yield Figure("weeks in which a job waits for over 7 days, or 200 later ones pass it", f"{ours}, and {central} with the central scheduler")
+    yield Figure("weeks in which a submission starts no job for 7 days, or 200 later jobs pass its first", f"{ours}, and {central} with the central scheduler")
     if starved := [seed for seed, week in enumerate(weeks) if week["fnode"]["has_starved"]]:
         raise RuntimeError(f"jobs have starved in the weeks {starved}; reproduce one with: sim --week --seed N")
 

@@ -5,7 +5,7 @@ use super::JobStarts;
 use super::lab::{QUOTA_GPUS, WeekGroup};
 use crate::sim::invariants::Violation;
 
-/// No job waits for longer than this. The longest job runs for four days.
+/// No job waits for longer than this, counted in an array from the start before. The longest job runs for four days.
 pub(super) const WAIT_MAX_MINUTES: u64 = 7 * 24 * 60;
 /// In this time, all nodes have heard of a submission.
 const NEWS_MINUTES: u64 = 2;
@@ -48,6 +48,16 @@ pub(super) fn check_starvation(trace: &[WeekGroup], end: u64, starts: &JobStarts
             let what = format!("{group:?} started in minute {start}, after {passed} later jobs under its quota");
             return Err(Violation::new("I28", what));
         }
+        let mut minutes = Vec::from_iter((0..group.jobs).map(|index| start_of(starts, (number, index), end)));
+        minutes.sort_unstable();
+        if let Some(pause) = minutes.windows(2).find(|pair| pair[1] > pair[0] + WAIT_MAX_MINUTES) {
+            return Err(Violation::new("I28", format!("no job of {group:?} started between the minutes {pause:?}")));
+        }
     }
     Ok(())
+}
+
+/// A job that has not started counts with the last minute that is played.
+pub(super) fn start_of(starts: &JobStarts, job: (usize, u32), end: u64) -> u64 {
+    starts.get(&job).copied().unwrap_or(end + WAIT_MAX_MINUTES)
 }

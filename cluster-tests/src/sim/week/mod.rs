@@ -44,6 +44,9 @@ pub struct WeekResult {
     /// Of the large jobs.
     pub longest_wait_hours: f64,
     pub mean_wait_hours: f64,
+    /// Of all submissions, until their first job starts and until their last one does.
+    pub longest_first_wait_hours: f64,
+    pub longest_last_wait_hours: f64,
     /// Whether it breaks I28.
     pub has_starved: bool,
 }
@@ -71,13 +74,17 @@ fn measure(trace: &[WeekGroup], end: u64, starts: &JobStarts) -> WeekResult {
         u64::from(trace[group].all_gpus()) * minutes_of_job(trace[group].minutes, index).min(end.saturating_sub(start))
     };
     let offered = end * u64::from(MACHINES.iter().map(|it| it.gpus).sum::<u32>());
-    let large = trace.iter().enumerate().filter(|(_, group)| group.at < end && group.all_gpus() >= LARGE_GPUS);
-    let start = |number| starts.get(&(number, 0)).copied().unwrap_or(end + i26_queue::WAIT_MAX_MINUTES);
-    let waits: Vec<f64> = large.map(|(number, group)| (start(number) - group.at) as f64 / 60.0).collect();
+    let measured = || trace.iter().enumerate().filter(|(_, group)| group.at < end);
+    let wait = |job: (usize, u32)| (i26_queue::start_of(starts, job, end) - trace[job.0].at) as f64 / 60.0;
+    let large = measured().filter(|(_, group)| group.all_gpus() >= LARGE_GPUS);
+    let waits: Vec<f64> = large.map(|(number, _)| wait((number, 0))).collect();
+    let jobs = measured().flat_map(|(number, group)| (0..group.jobs).map(move |index| (number, index)));
     WeekResult {
         gpu_utilisation: starts.iter().map(gpu_minutes).sum::<u64>() as f64 / offered as f64,
         longest_wait_hours: waits.iter().copied().fold(0.0, f64::max),
         mean_wait_hours: waits.iter().sum::<f64>() / waits.len().max(1) as f64,
+        longest_first_wait_hours: measured().map(|(number, _)| wait((number, 0))).fold(0.0, f64::max),
+        longest_last_wait_hours: jobs.map(wait).fold(0.0, f64::max),
         has_starved: i26_queue::check_starvation(trace, end, starts).is_err(),
     }
 }
