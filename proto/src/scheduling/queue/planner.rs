@@ -1,5 +1,5 @@
-//! Plays the front of the queue forward. Jobs with reserved room come first, then the others in the order of their turn.
-//! Each takes the first gap on any node, and counts in its user's share from then on.
+//! Plays the front of the queue forward: the jobs that were put first, those with reserved room, and then the others in
+//! the order of their turn. Each takes the first gap on any node, and counts in its user's share from then on.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -12,6 +12,7 @@ use super::{Basis, HeldRoom, Moment, PlannedRun, QueueInputs, QueuePlace, QueueS
 use crate::capacity::{Requirement, UnmetRequirement};
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{GroupSpec, JobState};
+use crate::order::QueueTurn;
 use crate::people::Ledger;
 use crate::round::NodeKind;
 use crate::verdict::visible_state;
@@ -64,8 +65,10 @@ pub(super) fn plan(
     running: &[HeldRoom],
 ) -> Vec<QueuedGroup> {
     let mut planner = Planner::new(view, now_unix_ms, running);
-    planner.plan_reserved();
-    planner.plan_turns(scan, inputs);
+    for are_first in [true, false] {
+        planner.plan_reserved(are_first);
+        planner.plan_turns(scan, inputs, are_first);
+    }
     for (_, turn) in &scan.matching {
         let Some((live, spec)) = view.groups.get(&turn.group).zip(view.spec(turn.group)) else { continue };
         if planner.progress.contains_key(&turn.group) {
@@ -125,7 +128,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn plan_reserved(&mut self) {
+    fn plan_reserved(&mut self, are_first: bool) {
         let view = self.view;
         let mut rooms: BTreeMap<GroupId, (usize, BTreeSet<NodeId>)> = BTreeMap::new();
         for (&node, seen) in view.nodes.iter().filter(|(node, _)| view.is_up(**node)) {
@@ -137,7 +140,8 @@ impl<'a> Planner<'a> {
         }
         let ordered = rooms.into_iter().filter_map(|(group, (position, nodes))| {
             let spec = view.spec(group)?;
-            Some(((position, view.turn_of(self.now_unix_ms, &self.ledger, group, spec)), (group, spec, nodes)))
+            let turn = view.turn_of(self.now_unix_ms, &self.ledger, group, spec);
+            (passes_reservations(&turn) == are_first).then_some(((position, turn), (group, spec, nodes)))
         });
         for (group, spec, nodes) in BTreeMap::from_iter(ordered).into_values() {
             if !self.enter_with_turn(group) {
@@ -155,10 +159,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn plan_turns(&mut self, scan: &QueueScan, inputs: &QueueInputs) {
+    fn plan_turns(&mut self, scan: &QueueScan, inputs: &QueueInputs, are_first: bool) {
         let view = self.view;
         let of_users = scan.fronts.values().map(|front| {
-            let groups = front.first.iter().filter(|turn| !inputs.paused_sweeps.contains(&turn.group));
+            let groups = front.first.iter().filter(|turn| passes_reservations(turn) == are_first);
+            let groups = groups.filter(|turn| !inputs.paused_sweeps.contains(&turn.group));
             VecDeque::from_iter(groups.filter_map(|turn| Some((turn.group, view.spec(turn.group)?))))
         });
         let mut of_users = Vec::from_iter(of_users);
@@ -252,20 +257,21 @@ impl<'a> Planner<'a> {
         let previous = self.groups[at].runs.last().filter(|_| only.is_none()).map_or(0, |run| run.start_ms);
         let mut from = self.limits.open_from(self.view, group, spec, after);
         let able = self.able_nodes(spec);
-        let (start_ms, places) = loop {
+        let duration = self.duration(group, spec);
+        let (start_ms, places, waits_for_room) = loop {
             let gaps = able.kinds.values().filter_map(|nodes| {
                 let nodes = Vec::from_iter(nodes.iter().filter(|it| only.is_none_or(|only| only.contains(&it.0))));
-                self.common_gap(spec, &nodes, from.in_ms.max(previous))
+                self.common_gap(spec, &nodes, from.in_ms.max(previous), duration.in_ms)
             });
             let Some((start_ms, places)) = gaps.min_by_key(|(start_ms, _)| *start_ms) else { return false };
+            let waits_for_room = only.is_some() || from.in_ms < start_ms;
             from = self.limits.open_from(self.view, group, spec, Moment { in_ms: start_ms, ..from });
             if from.in_ms == start_ms {
-                break (start_ms, places);
+                break (start_ms, places, waits_for_room);
             }
         };
         let bases = places.iter().map(|(node, need, _)| self.timelines[node].basis(need, start_ms));
         let start = Moment { in_ms: start_ms, basis: bases.fold(from.basis, Basis::max) };
-        let duration = self.duration(group, spec);
         let end = Moment { in_ms: start_ms.saturating_add(duration.in_ms), basis: start.basis.max(duration.basis) };
         self.limits.take(self.view, group, spec, start_ms, end);
         self.ends.extend((spec.array.is_empty() && end.in_ms < u64::MAX).then_some((group, end)));
@@ -276,6 +282,9 @@ impl<'a> Planner<'a> {
         }
         for (node, _, gpus) in places {
             self.timelines.entry(node).and_modify(|it| it.add(&spec.requirement, &gpus, start_ms, end));
+            if waits_for_room {
+                self.timelines.entry(node).and_modify(|it| it.keep_room_until(start_ms));
+            }
             entry.runs.push(PlannedRun { node, gpus, start_ms, end_ms: Some(end.in_ms).filter(|&ms| ms < u64::MAX) });
         }
         true
@@ -287,12 +296,13 @@ impl<'a> Planner<'a> {
         spec: &GroupSpec,
         nodes: &[&'n (NodeId, NodeNeed, bool)],
         mut from_ms: u64,
+        duration_ms: u64,
     ) -> Option<(u64, Vec<PlannedPlace<'n>>)> {
         let size = spec.node_count().min.max(1) as usize;
         while from_ms < u64::MAX {
             let gaps = nodes.iter().filter_map(|&(node, need, has_room)| {
                 let from_ms = if *has_room || from_ms > 0 { from_ms } else { self.timelines[node].next_change_ms()? };
-                let (start_ms, gpus) = self.gap(spec, *node, need, from_ms)?;
+                let (start_ms, gpus) = self.gap(spec, *node, need, from_ms, duration_ms)?;
                 Some((start_ms, (*node, need, gpus)))
             });
             let mut gaps = Vec::from_iter(gaps);
@@ -306,17 +316,18 @@ impl<'a> Planner<'a> {
         None
     }
 
-    /// The first gap on one node, outside of the bookings of others. A job without a timeout does not backfill.
+    /// The first gap on one node, outside of the bookings of others.
     fn gap(
         &self,
         spec: &GroupSpec,
         node: NodeId,
         need: &NodeNeed,
         mut from_ms: u64,
+        duration_ms: u64,
     ) -> Option<(u64, BTreeSet<String>)> {
-        let longest_ms = spec.longest_s().map_or(u64::MAX, |seconds| seconds.saturating_mul(1_000));
+        let may_backfill = spec.longest_s().is_some();
         loop {
-            let (start_ms, gpus) = self.timelines[&node].first_gap(need, from_ms, longest_ms)?;
+            let (start_ms, gpus) = self.timelines[&node].first_gap(need, from_ms, duration_ms, may_backfill)?;
             let then = self.now_unix_ms.saturating_add(start_ms);
             match self.view.policy.booking_of_others(then, node, (&spec.user, &spec.project)) {
                 Some((_, booking)) if self.view.is_booked_against(then, node, spec) => {
@@ -365,6 +376,10 @@ impl<'a> Planner<'a> {
 
 /// A node of a planned job, with the UUIDs of its GPUs there.
 type PlannedPlace<'a> = (NodeId, &'a NodeNeed, BTreeSet<String>);
+
+fn passes_reservations(turn: &QueueTurn) -> bool {
+    turn.is_first.0 && !turn.is_preemptible
+}
 
 fn is_busy(unmet: &UnmetRequirement) -> bool {
     *unmet < UnmetRequirement::NotAccepting

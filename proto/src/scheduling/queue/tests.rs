@@ -171,6 +171,31 @@ fn a_job_that_waits_for_a_node_leaves_the_quota_that_it_will_not_need() {
 }
 
 #[test]
+fn a_job_that_waits_for_a_quota_keeps_no_gpus_from_other_projects() {
+    let mut lab = QueueLab::new(&[ME]);
+    let of_others = |gpus, timeout_h| GroupSpec { project: "speech".to_owned(), ..wants("cy", gpus, timeout_h) };
+    lab.view.policy.apply("quota/vision", Some(r#"{"gpus":3}"#));
+    lab.runs(1, wants("eve", 1, 100), ME, &[0], 1);
+    lab.runs(2, of_others(3, 2), ME, &[1, 2, 3], 1);
+    lab.runs(3, of_others(0, 2), ME, &[], 1);
+    lab.waits(4, wants("ada", 3, 2));
+    lab.waits(5, of_others(2, 0));
+    assert_eq!(lab.starts(), [(4, Some(99), false), (5, Some(1), false)]);
+}
+
+#[test]
+fn a_job_that_was_put_first_passes_a_reservation() {
+    let mut lab = QueueLab::new(&[ME]);
+    lab.runs(1, wants("eve", 1, 11), ME, &[0], 1);
+    lab.waits(2, wants("bob", 4, 10));
+    lab.reserves(2, ME, &[1, 2, 3]);
+    lab.waits(3, wants("ada", 1, 12));
+    assert_eq!(lab.starts(), [(2, Some(10), true), (3, Some(20), false)]);
+    edit(&mut lab.view, job(3), JobEdit::First(true), 5);
+    assert_eq!(lab.starts(), [(3, Some(0), false), (2, Some(12), true)]);
+}
+
+#[test]
 fn an_elastic_job_counts_with_all_its_nodes_and_a_job_beyond_the_quota_blocks_nothing() {
     let mut lab = QueueLab::new(&[ME, TWO]);
     lab.view.policy.apply("quota/vision", Some(r#"{"gpus":3}"#));

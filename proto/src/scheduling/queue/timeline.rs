@@ -54,12 +54,18 @@ pub(super) struct NodeTimeline<'a> {
     steps: Vec<(u64, NodeLoad)>,
     /// The end and the load of each job.
     jobs: Vec<(Moment, NodeLoad)>,
+    /// The last start of a job that waits for room. One that waits for a quota or for other jobs keeps none.
+    kept_until_ms: u64,
 }
 
 impl<'a> NodeTimeline<'a> {
     pub(super) fn new(capacity: &'a Capacity) -> Self {
         let idle = NodeLoad { gpus: vec![0; capacity.gpus.len()], ..NodeLoad::default() };
-        Self { capacity, steps: vec![(0, idle)], jobs: Vec::new() }
+        Self { capacity, steps: vec![(0, idle)], jobs: Vec::new(), kept_until_ms: 0 }
+    }
+
+    pub(super) fn keep_room_until(&mut self, start_ms: u64) {
+        self.kept_until_ms = self.kept_until_ms.max(start_ms);
     }
 
     /// Adds a job on the GPUs with these UUIDs.
@@ -76,14 +82,21 @@ impl<'a> NodeTimeline<'a> {
         self.jobs.push((end, load));
     }
 
-    /// The first time from `from_ms` on at which the job has room for `longest_ms`, and its GPUs then.
-    pub(super) fn first_gap(&self, need: &NodeNeed, from_ms: u64, longest_ms: u64) -> Option<(u64, BTreeSet<String>)> {
+    /// The first time from `from_ms` on at which the job has room for `duration_ms`, and its GPUs then.
+    pub(super) fn first_gap(
+        &self,
+        need: &NodeNeed,
+        from_ms: u64,
+        duration_ms: u64,
+        may_backfill: bool,
+    ) -> Option<(u64, BTreeSet<String>)> {
         let mut first = self.step_at(from_ms);
         'gaps: while let Some((at, load)) = self.steps.get(first) {
             let start_ms = from_ms.max(*at);
             let mut peak = load.clone();
-            let steps = self.steps.iter().enumerate().skip(first);
-            for (step, (_, load)) in steps.take_while(|(_, (at, _))| at.saturating_sub(start_ms) < longest_ms) {
+            let counts =
+                |at: u64| at.saturating_sub(start_ms) < duration_ms || (!may_backfill && at <= self.kept_until_ms);
+            for (step, (_, load)) in self.steps.iter().enumerate().skip(first).take_while(|(_, (at, _))| counts(*at)) {
                 peak.combine(load, u64::max);
                 if self.free_gpus(need, &peak).is_none() {
                     first = if self.free_gpus(need, load).is_none() { step + 1 } else { first + 1 };
