@@ -113,6 +113,8 @@ pub struct LiveGroup {
     pub jobs: BTreeMap<Member, JobRecord>,
     /// The results of finished jobs. A job with an outcome stays in `jobs` as long as one of its attempts is running.
     pub ended: Sparse<EndedMembers>,
+    /// When a job of this array or sweep has last started. 0 if none has, and for a single job.
+    pub last_start_unix_ms: u64,
 }
 
 shared_default!(EndedMembers);
@@ -452,6 +454,10 @@ impl NodeView {
 impl LiveGroup {
     /// Updates the state of a job. For a finished job, only the result is kept.
     pub fn on_job(&mut self, member: Member, record: JobRecord) {
+        if member != Member::Only {
+            let starts = record.attempts.values().filter_map(|attempt| attempt.began_unix_ms());
+            self.last_start_unix_ms = starts.fold(self.last_start_unix_ms, u64::max);
+        }
         match &record.outcome {
             Some(outcome) if record.running().next().is_none() => {
                 self.ended.insert(member, outcome.ending.state());

@@ -5,7 +5,7 @@
 //! job. Owned by [`crate::coordinator`].
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::capacity::Requirement;
@@ -32,8 +32,8 @@ pub(crate) struct Class {
 pub(crate) struct ClassQueue {
     /// Number of waiting jobs in each group, the oldest group first.
     pub(crate) groups: BTreeMap<GroupId, u64>,
-    /// Those of which a job has started.
-    begun: BTreeSet<GroupId>,
+    /// The arrays among them that have begun, and when a job of each has last started.
+    begun: BTreeMap<GroupId, u64>,
     pub(crate) jobs: u64,
     /// Nodes that recently refused a job of this class. They get no offers before the given time.
     busy: BTreeMap<NodeId, Timestamp>,
@@ -82,10 +82,12 @@ impl Class {
 impl ClassQueue {
     /// The groups in the order of their turn.
     pub(crate) fn in_turn(&self, now: Now, view: &View) -> impl Iterator<Item = GroupId> {
-        let turn = move |group: GroupId, has_begun| (waiting_since(now.unix_ms, group, has_begun, view), group);
-        let mut begun = self.begun.iter().map(move |&group| turn(group, true)).peekable();
-        let others = self.groups.keys().filter(|group| !self.begun.contains(group));
-        let mut others = others.map(move |&group| turn(group, false)).peekable();
+        let turn = move |group: GroupId, last_start| (waiting_since(now.unix_ms, group, last_start, view), group);
+        let mut begun = Vec::from_iter(self.begun.iter().map(|(&group, &last_start)| turn(group, last_start)));
+        begun.sort_unstable();
+        let mut begun = begun.into_iter().peekable();
+        let others = self.groups.keys().filter(|group| !self.begun.contains_key(group));
+        let mut others = others.map(move |&group| turn(group, 0)).peekable();
         let turns = std::iter::from_fn(move || {
             begun.next_if(|begun| others.peek().is_none_or(|other| begun < other)).or_else(|| others.next())
         });
@@ -132,13 +134,11 @@ impl Backlog {
         queue.jobs = queue.jobs + waiting - before;
     }
 
-    /// Remembers whether a job of `group` has started, if others of it wait.
-    pub(crate) fn note_begun(&mut self, group: GroupId, has_begun: bool) {
-        let Some(queue) = self.class_of.get(&group).and_then(|class| self.classes.get_mut(class)) else { return };
-        if has_begun {
-            queue.begun.insert(group);
-        } else {
-            queue.begun.remove(&group);
+    /// Remembers when a job of `group` has last started, if one has and others wait.
+    pub(crate) fn note_start(&mut self, group: GroupId, last_start_unix_ms: u64) {
+        let class = self.class_of.get(&group).filter(|_| last_start_unix_ms > 0);
+        if let Some(queue) = class.and_then(|class| self.classes.get_mut(class)) {
+            queue.begun.insert(group, last_start_unix_ms);
         }
     }
 
@@ -225,7 +225,7 @@ impl Backlog {
                 queue.groups.keys().all(|group| self.class_of.get(group) == Some(class)),
                 "each group must refer to its class"
             );
-            assert!(queue.begun.iter().all(|it| queue.groups.contains_key(it)), "a group that has begun must wait");
+            assert!(queue.begun.keys().all(|it| queue.groups.contains_key(it)), "a group that has begun must wait");
             groups += queue.groups.len();
         }
         assert_eq!(groups, self.class_of.len(), "each waiting group must have one class");

@@ -8,7 +8,7 @@ use crate::id::GroupId;
 use crate::job::GroupSpec;
 use crate::people::Ledger;
 use crate::scheduling::seniority::waiting_since;
-use crate::view::{LiveGroup, View};
+use crate::view::View;
 
 /// Past usage counts at most this multiple of what a user runs now. So a heavy user still gets a shell at once, and
 /// a quarter of what a newcomer gets.
@@ -24,16 +24,9 @@ pub struct QueueTurn {
     pub is_first: Reverse<bool>,
     pub share: u64,
     pub priority: Reverse<i32>,
-    /// The time of the submission. It is later for an array that has long begun.
+    /// The time of the submission. It is later for an array that has begun.
     pub since_unix_ms: u64,
     pub group: GroupId,
-}
-
-impl LiveGroup {
-    /// Whether a job runs or has ended.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.record.tally.running > 0 || self.record.tally.ended() > 0
-    }
 }
 
 impl View {
@@ -61,8 +54,8 @@ impl View {
         self.groups.get(&group).is_some_and(|live| live.record.is_first())
     }
 
-    pub(crate) fn has_begun(&self, group: GroupId) -> bool {
-        self.groups.get(&group).is_some_and(|live| live.has_begun())
+    pub(crate) fn last_start_unix_ms(&self, group: GroupId) -> u64 {
+        self.groups.get(&group).map_or(0, |live| live.last_start_unix_ms)
     }
 
     /// The place of the next job of `group`, if `ledger` has the running jobs.
@@ -74,7 +67,7 @@ impl View {
             is_first: Reverse(self.is_first(group)),
             share: self.share_of(now_unix_ms, ledger, &spec.user, is_preemptible),
             priority: Reverse(spec.priority),
-            since_unix_ms: waiting_since(now_unix_ms, group, self.has_begun(group), self),
+            since_unix_ms: waiting_since(now_unix_ms, group, self.last_start_unix_ms(group), self),
             group,
         }
     }

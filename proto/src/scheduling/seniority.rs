@@ -47,12 +47,12 @@ fn is_overdue(now: Now, since_unix_ms: u64, view: &View) -> bool {
     now.unix_ms.saturating_sub(since_unix_ms) / 1_000 >= view.overdue_after.as_secs()
 }
 
-/// The time that orders the waiting groups of a user. An array that has begun counts as no older than a job that has
-/// just become overdue. That has a limit, or a steady supply of overdue jobs would starve the rest of it.
-pub(crate) fn waiting_since(now_unix_ms: u64, group: GroupId, has_begun: bool, view: &View) -> u64 {
+/// The time that orders the waiting groups of a user. An array counts from its last start, so it takes turns with later
+/// jobs, but only with those that are overdue. That has a limit, or a steady supply of them would never let it end.
+pub(crate) fn waiting_since(now_unix_ms: u64, group: GroupId, last_start_unix_ms: u64, view: &View) -> u64 {
     let overdue_ms = view.overdue_after.as_secs() * 1_000;
-    let yields_ms = if has_begun { YIELD_MAX * overdue_ms } else { 0 };
-    now_unix_ms.saturating_sub(overdue_ms).clamp(group.unix_ms(), group.unix_ms() + yields_ms)
+    let since_unix_ms = last_start_unix_ms.min(now_unix_ms.saturating_sub(overdue_ms));
+    since_unix_ms.clamp(group.unix_ms(), group.unix_ms() + YIELD_MAX * overdue_ms)
 }
 
 /// The time that orders claims. An overdue job counts from its submission.
@@ -93,10 +93,10 @@ mod tests {
     }
 
     #[test]
-    fn an_array_that_has_begun_yields_to_overdue_jobs_of_the_next_week() {
-        let (array, view) = (GroupId::v7(0, [0; 10]), view(&[]));
-        let since = |has_begun| [7, 9, 100, 400].map(|now| waiting_since(now * HOUR, array, has_begun, &view) / HOUR);
-        assert_eq!([false, true].map(since), [[0; 4], [0, 1, 92, 168]]);
+    fn an_array_takes_turns_with_the_overdue_jobs_of_the_next_week() {
+        let array = GroupId::v7(0, [0; 10]);
+        let since = |(now, last_start)| waiting_since(now * HOUR, array, last_start * HOUR, &view(&[])) / HOUR;
+        assert_eq!([(100, 0), (7, 6), (9, 9), (100, 99), (100, 20), (400, 390)].map(since), [0, 0, 1, 92, 20, 168]);
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl Coordinator {
         }
         // A quota idles for its first job, so that must not wait for its user's other jobs.
         let is_head = |group: GroupId| self.quota_heads.iter().any(|head| head.group == group);
-        let since = |group: GroupId| waiting_since(now.unix_ms, group, view.has_begun(group), view);
+        let since = |group: GroupId| waiting_since(now.unix_ms, group, view.last_start_unix_ms(group), view);
         groups.sort_by_cached_key(|&(order, group, _)| (order, !is_head(group), since(group), group));
         let mut of_user = BTreeMap::new();
         let claimants = groups.into_iter().filter_map(|(_, group, class)| {

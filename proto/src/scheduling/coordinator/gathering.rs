@@ -302,7 +302,8 @@ impl Coordinator {
             since_unix_ms
         };
         // An array has had its turn when its first job has started.
-        if may_wait && !view.has_begun(job.group) {
+        let tally = &view.groups[&job.group].record.tally;
+        if may_wait && tally.running == 0 && tally.ended() == 0 {
             since_unix_ms = claim_time(now, since_unix_ms, job.group.unix_ms(), view);
         }
         Some(RoomClaim {

@@ -246,11 +246,11 @@ impl Coordinator {
                     self.gatherings.look_now();
                 }
                 self.spanning.set(group, spec, view.is_first(group), waiting);
-                self.spanning.note_begun(group, view.has_begun(group));
+                self.spanning.note_start(group, view.last_start_unix_ms(group));
             }
             Some((spec, waiting)) => {
                 self.backlog.set(group, spec, view.is_first(group), waiting);
-                self.backlog.note_begun(group, view.has_begun(group));
+                self.backlog.note_start(group, view.last_start_unix_ms(group));
             }
             None => {
                 self.backlog.remove(group);

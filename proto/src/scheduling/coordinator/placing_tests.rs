@@ -3,11 +3,12 @@
 use super::*;
 use crate::event::Event;
 use crate::job::GroupSpec;
+use crate::record::AttemptRecord;
 use crate::sweep::history::SweepHistory;
 use crate::sweep::{Definition, EndReason, Search, SweepRecord, TrialPlan, TrialRecord};
 use crate::test_support::{
-    Did, ME, THREE, TWO, array, at, changed, did, edit_group, group, job, learned, member, record, running, spec,
-    stamp_at, submitted, view, with_outcome,
+    Did, ME, THREE, TWO, array, at, changed, did, group, job, learned, member, record, running, spec, stamp_at,
+    submitted, view, with_outcome,
 };
 
 /// [`TWO`] has four free CPUs, and the other nodes have none.
@@ -95,22 +96,30 @@ fn a_worker_with_a_gap_gets_as_many_jobs_as_it_asks_for_that_end_in_time() {
 }
 
 #[test]
-fn an_overdue_job_passes_the_rest_of_an_array_that_has_begun_also_in_the_listed_order() {
+fn an_overdue_job_passes_an_array_that_has_started_a_job_since_also_in_the_listed_order() {
     const HOUR: u64 = 3_600_000;
-    // The hours of the job's submission and of the request, whether the array has begun, and whether the job is next.
+    // The hours of the job's submission, of the array's last start and of the request, and whether the job is next.
     let cases = [
-        (1, 8, true, false),
-        (1, 10, true, true),
-        (1, 10, false, false),
-        (167, 400, true, true),
-        (169, 400, true, false),
+        (1, Some(2), 8, false),
+        (1, Some(2), 10, true),
+        (1, None, 10, false),
+        (3, Some(2), 100, false),
+        (167, Some(399), 400, true),
+        (169, Some(399), 400, false),
     ];
-    for (submitted_h, now_h, has_begun, passes) in cases {
+    for (submitted_h, started_h, now_h, passes) in cases {
         let [older, later] = [0, submitted_h].map(|hours| GroupId::v7(at(hours * HOUR).unix_ms, [0; 10]));
         let mut queue = Queue::new([]);
         submitted(&mut queue.view, older, array(9), 1, ME);
         submitted(&mut queue.view, later, GroupSpec { array: Default::default(), ..array(9) }, 1, ME);
-        edit_group(&mut queue.view, older, |record| record.tally.running = u32::from(has_begun));
+        if let Some(hours) = started_h {
+            let started = AttemptRecord { started_unix_ms: Some(at(hours * HOUR).unix_ms), ..AttemptRecord::default() };
+            learned(
+                &mut queue.view,
+                JobId { group: older, member: Member::Index(1) },
+                &record([(1, 1, THREE, started)]),
+            );
+        }
         let now = at(now_h * HOUR);
         for group in [older, later] {
             did(|out| queue.coordinator.on_group(now, group, true, &queue.view, out));

@@ -266,7 +266,12 @@ impl Coordinator {
             (turn.is_first, turn.share, self.quota_turns.get(&spec.user).copied(), turn)
         });
         let seniority = |group: GroupId, spec: &GroupSpec| {
-            Seniority::new(now, &spec.user, waiting_since(now.unix_ms, group, view.has_begun(group), view), view)
+            Seniority::new(
+                now,
+                &spec.user,
+                waiting_since(now.unix_ms, group, view.last_start_unix_ms(group), view),
+                view,
+            )
         };
         let holds_turn = Vec::from_iter(order.iter().map(|it| it.0).filter(|&it| self.holds_turn(it, &order, view)));
         for at in 1..order.len() {

@@ -131,7 +131,7 @@ impl QueueScan {
         let front_len = self.front_len();
         let front = self.fronts.get_mut(&spec.user).expect("each user of the batch has a front");
         let known = front.known.entry(class).or_insert_with(|| view.turn_of(now_unix_ms, &view.ledger, group, spec));
-        let since_unix_ms = waiting_since(now_unix_ms, group, live.has_begun(), view);
+        let since_unix_ms = waiting_since(now_unix_ms, group, live.last_start_unix_ms, view);
         let turn = QueueTurn { since_unix_ms, group, ..*known };
         if is_ready {
             keep_smallest(&mut front.first, turn, front_len);
