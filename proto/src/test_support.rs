@@ -133,7 +133,9 @@ pub(crate) fn submitted(view: &mut View, group: GroupId, spec: GroupSpec, epoch:
 
 /// Changes the record of a group.
 pub(crate) fn edit_group(view: &mut View, group: GroupId, edit: impl FnOnce(&mut GroupRecord)) {
-    edit(&mut view.groups.get_mut(&group).expect("submitted before").record);
+    let live = view.groups.get_mut(&group).expect("submitted before");
+    edit(&mut live.record);
+    live.kind = crate::queue::GroupKind::of(&live.record);
 }
 
 /// Updates the view with an edit that a user has made at the time `unix_ms`.

@@ -18,6 +18,7 @@ use crate::message::{Accepting, Advert};
 use crate::minority::{Absence, Side};
 use crate::patience::OutageWaits;
 use crate::people::{Ledger, PEOPLE, Policy};
+use crate::queue::GroupKind;
 use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use crate::reserved::{QueueNotes, ReservedRoom};
 use crate::sparse::{Sparse, shared_default};
@@ -115,6 +116,8 @@ pub struct LiveGroup {
     pub ended: Sparse<EndedMembers>,
     /// When a job of this array or sweep has last started. 0 if none has, and for a single job.
     pub last_start_unix_ms: u64,
+    /// It follows from the record.
+    pub kind: GroupKind,
 }
 
 shared_default!(EndedMembers);
@@ -220,7 +223,9 @@ impl View {
                     self.groups.remove(group);
                 } else {
                     self.ledger.count(&record, 1);
-                    self.groups.entry(*group).or_default().record = record;
+                    let live = self.groups.entry(*group).or_default();
+                    live.kind = GroupKind::of(&record);
+                    live.record = record;
                 }
             }
             (RecordKey::Job(job), Record::Job(record)) => {

@@ -173,8 +173,11 @@ impl Core {
         let durable = VersionVector(boot.heads.iter().map(|(&log, head)| (log, head.seq)).collect());
         let mut view = View::new(me);
         view.groups = boot.groups;
-        view.groups.values_mut().for_each(|live| live.record.apply_edits());
-        view.groups.values().for_each(|live| view.ledger.count(&live.record, 1));
+        for live in view.groups.values_mut() {
+            live.record.apply_edits();
+            live.kind = crate::queue::GroupKind::of(&live.record);
+            view.ledger.count(&live.record, 1);
+        }
         let mut records = boot.records;
         // Groups come first, because the view ignores jobs of unknown groups.
         records.sort_by(|(one, _), (other, _)| one.cmp(other));

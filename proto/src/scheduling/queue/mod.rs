@@ -5,6 +5,7 @@
 //! the running attempts, and `planner.rs` plays the front forward on the nodes of `timeline.rs`, within `limits.rs`.
 
 mod holders;
+mod kind;
 mod limits;
 mod planner;
 mod scan;
@@ -21,6 +22,7 @@ use crate::job::GroupSpec;
 use crate::people::Booking;
 use crate::view::View;
 
+pub use kind::GroupKind;
 pub use scan::{QueueFilter, QueueScan};
 
 /// The attempts for which a node has set resources aside. The log does not say which GPUs an attempt has.

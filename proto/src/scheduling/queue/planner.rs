@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::holders::stays;
+use super::kind::not_begun;
 use super::limits::PlannedLimits;
-use super::scan::{is_ready, not_begun};
+use super::scan::is_ready;
 use super::timeline::{NodeNeed, NodeTimeline};
 use super::{Basis, HeldRoom, Moment, PlannedRun, QueueInputs, QueuePlace, QueueScan, QueuedGroup, shared_spec};
 use crate::capacity::{Requirement, UnmetRequirement};
@@ -191,7 +192,7 @@ impl<'a> Planner<'a> {
         let preparing = self.running.iter().filter(|held| {
             held.attempt.job.group == group && held.attempt.node_rank() == 0 && held.since_unix_ms.is_none()
         });
-        let count = not_begun(live, spec).saturating_sub((ending.count() + preparing.count()) as u64);
+        let count = not_begun(&live.record, spec).saturating_sub((ending.count() + preparing.count()) as u64);
         if count > 0 {
             self.progress.insert(group, (self.groups.len(), 0));
             self.groups.push(QueuedGroup {

@@ -1,31 +1,34 @@
 //! Walks through all unfinished groups, and keeps the running jobs and the front of the queue.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::kind::{GroupKind, SharedByKind};
 use crate::id::{GroupId, JobId};
 use crate::job::{GroupSpec, JobState};
 use crate::order::QueueTurn;
+use crate::record::Submitted;
 use crate::scheduling::seniority::waiting_since;
 use crate::view::{LiveGroup, View};
 
 /// Number of groups in one slice, which takes about a millisecond.
 const SLICE: usize = 5_000;
-/// Number of groups that fit into the cache of a CPU.
-const BATCH: usize = 128;
 /// Number of groups whose order is worked out, unless more are listed.
 const FRONT_MIN: usize = 200;
 /// Maximum numbers of running jobs that are kept: with GPUs, and without.
 const RUNNING_MAX: usize = 1_000;
 
 /// Chooses the groups that are listed. The others count for the order and the times all the same.
+/// It is asked once for each [`GroupKind`], so it may only read the user, the project, and what counts in a quota.
 pub type QueueFilter = Box<dyn Fn(&GroupSpec) -> bool + Send>;
 
 pub struct QueueScan {
     pub(super) filter: QueueFilter,
     pub(super) limit: usize,
     next: Bound<GroupId>,
+    kinds: BTreeMap<GroupKind, SharedByKind>,
     pub(super) fronts: BTreeMap<String, UserFront>,
     /// The first groups that match the filter. Those with `true` are not ready.
     pub(super) matching: BTreeSet<(bool, QueueTurn)>,
@@ -42,11 +45,9 @@ pub struct QueueScan {
 pub(super) struct UserFront {
     /// The first groups of the user that are ready.
     pub(super) first: BTreeSet<QueueTurn>,
-    known: BTreeMap<TurnClass, QueueTurn>,
+    /// For ordinary and for preemptible jobs. They are read once, because they can change between two slices.
+    shares: [Option<u64>; 2],
 }
-
-/// Whether a group is preemptible and put first, and its priority.
-type TurnClass = (bool, bool, i32);
 
 impl QueueScan {
     #[must_use]
@@ -55,6 +56,7 @@ impl QueueScan {
             filter,
             limit,
             next: Bound::Unbounded,
+            kinds: BTreeMap::new(),
             fronts: BTreeMap::new(),
             matching: BTreeSet::new(),
             matching_groups: 0,
@@ -67,39 +69,13 @@ impl QueueScan {
 
     /// Reads the next slice. Returns whether the scan is complete.
     pub fn step(&mut self, view: &View, now_unix_ms: u64) -> bool {
-        let slice = view.groups.range((self.next, Bound::Unbounded)).take(SLICE);
-        let slice = Vec::from_iter(slice.map(|(group, live)| (group, &**live)));
-        self.next = slice.last().map_or(self.next, |&(&last, _)| Bound::Excluded(last));
-        slice.chunks(BATCH).for_each(|batch| self.add_batch(view, now_unix_ms, batch));
-        slice.len() < SLICE
-    }
-
-    /// The time goes into cache misses. In a short loop over one property, those of many groups overlap.
-    fn add_batch(&mut self, view: &View, now_unix_ms: u64, batch: &[(&GroupId, &LiveGroup)]) {
-        let groups =
-            batch.iter().filter_map(|&(&group, live)| Some((group, live, &live.record.submitted.as_ref()?.spec)));
-        let groups = Vec::from_iter(groups);
-        let counts = Vec::from_iter(groups.iter().map(|(_, live, spec)| not_begun(live, spec)));
-        let ready = Vec::from_iter(groups.iter().map(|(_, live, spec)| is_ready(view, live, spec)));
-        let classes = groups
-            .iter()
-            .map(|(_, live, spec)| (spec.requirement.is_preemptible(), live.record.is_first(), spec.priority));
-        let classes = Vec::from_iter(classes);
-        let sweeps =
-            groups.iter().zip(&counts).filter(|((.., spec), count)| crate::sweep::is_sweep(spec) && **count > 0);
-        self.sweeps.extend(sweeps.map(|((group, ..), _)| *group));
-        self.waiting_jobs += counts.iter().sum::<u64>();
-        for (_, _, spec) in &groups {
-            if !self.fronts.contains_key(&spec.user) {
-                self.fronts.insert(spec.user.clone(), UserFront::default());
-            }
+        let mut count = 0;
+        for (&group, live) in view.groups.range((self.next, Bound::Unbounded)).take(SLICE) {
+            self.next = Bound::Excluded(group);
+            self.add(view, now_unix_ms, group, live);
+            count += 1;
         }
-        for (at, &(group, live, spec)) in groups.iter().enumerate() {
-            self.add_running(group, live, spec);
-            if counts[at] > 0 {
-                self.add_waiting(view, now_unix_ms, (group, live, spec), classes[at], ready[at]);
-            }
-        }
+        count < SLICE
     }
 
     pub fn running(&self) -> impl Iterator<Item = &(JobId, Arc<GroupSpec>)> {
@@ -110,44 +86,46 @@ impl QueueScan {
         self.limit.max(FRONT_MIN)
     }
 
-    fn add_running(&mut self, group: GroupId, live: &LiveGroup, spec: &Arc<GroupSpec>) {
-        if live.record.tally.running == 0 {
-            return;
+    fn add(&mut self, view: &View, now_unix_ms: u64, group: GroupId, live: &LiveGroup) {
+        debug_assert_eq!(live.kind, GroupKind::of(&live.record));
+        let spec = || live.record.submitted.as_ref().map(|submitted| &*submitted.spec);
+        let shared = match self.kinds.entry(live.kind) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let Some(spec) = spec() else { return };
+                let front = self.fronts.entry(spec.user.clone()).or_default();
+                let turn = view.turn_of(now_unix_ms, &view.ledger, group, spec);
+                let share = *front.shares[usize::from(turn.is_preemptible)].get_or_insert(turn.share);
+                new.insert(SharedByKind::new(&live.record, spec, QueueTurn { share, ..turn }, (self.filter)(spec)))
+            }
+        };
+        if shared.waiting > 0 {
+            self.waiting_jobs += shared.waiting;
+            self.sweeps.extend(shared.is_sweep.then_some(group));
+            let since_unix_ms = waiting_since(now_unix_ms, group, live.last_start_unix_ms, view);
+            let turn = QueueTurn { since_unix_ms, group, ..shared.turn };
+            let is_ready = shared.is_plainly_ready || spec().is_some_and(|spec| is_ready(view, live, spec));
+            if is_ready {
+                let front = self.fronts.get_mut(&shared.user).expect("it was added with the kind");
+                keep_smallest(&mut front.first, turn, self.limit.max(FRONT_MIN));
+            }
+            if shared.is_listed {
+                self.matching_groups += 1;
+                keep_smallest(&mut self.matching, (!is_ready, turn), self.limit);
+            }
         }
+        if shared.has_running {
+            self.add_running(group, live);
+        }
+    }
+
+    fn add_running(&mut self, group: GroupId, live: &LiveGroup) {
+        let Some(Submitted { spec, .. }) = &live.record.submitted else { return };
         self.running_jobs += u64::from(live.record.tally.running);
         let kept = &mut self.running[usize::from(spec.requirement.gpus > 0)];
         let running = live.jobs.iter().filter(|(_, job)| job.state() == JobState::Running);
         kept.extend(running.take(RUNNING_MAX - kept.len()).map(|(&member, _)| (JobId { group, member }, spec.clone())));
     }
-
-    fn add_waiting(
-        &mut self,
-        view: &View,
-        now_unix_ms: u64,
-        (group, live, spec): (GroupId, &LiveGroup, &GroupSpec),
-        class: TurnClass,
-        is_ready: bool,
-    ) {
-        let front_len = self.front_len();
-        let front = self.fronts.get_mut(&spec.user).expect("each user of the batch has a front");
-        let known = front.known.entry(class).or_insert_with(|| view.turn_of(now_unix_ms, &view.ledger, group, spec));
-        let since_unix_ms = waiting_since(now_unix_ms, group, live.last_start_unix_ms, view);
-        let turn = QueueTurn { since_unix_ms, group, ..*known };
-        if is_ready {
-            keep_smallest(&mut front.first, turn, front_len);
-        }
-        if (self.filter)(spec) {
-            self.matching_groups += 1;
-            keep_smallest(&mut self.matching, (!is_ready, turn), self.limit);
-        }
-    }
-}
-
-/// The number of jobs that neither run nor have ended. A stopped group starts none of them.
-pub(super) fn not_begun(live: &LiveGroup, spec: &GroupSpec) -> u64 {
-    let tally = live.record.tally;
-    let begun = u64::from(tally.running) + u64::from(tally.ended());
-    if live.record.stop.is_some() { 0 } else { spec.len().saturating_sub(begun) }
 }
 
 /// Whether the group is neither on hold nor waits for other jobs.

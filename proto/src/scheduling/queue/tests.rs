@@ -1,8 +1,12 @@
 //! Tests of the queue: small labs whose order and times are worked out by hand.
 
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
 use super::*;
 use crate::capacity::{Capacity, Gpu};
 use crate::edits::JobEdit;
+use crate::feature::Feature;
 use crate::job::{Dependency, IndexRanges, Trigger};
 use crate::message::{Accepting, Advert};
 use crate::people::BookedFor;
@@ -289,4 +293,58 @@ fn a_filter_finds_a_job_behind_the_front_of_a_long_queue() {
     assert_eq!(all.waiting[49].start.map(|start| start.in_ms), Some(12 * HOUR));
     let rare = lab.listed(50, Box::new(|spec| spec.project == "rare"));
     assert_eq!(Vec::from_iter(rare.waiting.iter().map(|it| (it.place, it.start))), [(QueuePlace::Later, None)]);
+}
+
+/// A group that differs from most others in few properties.
+fn add_random_group(view: &mut View, group: GroupId, rng: &mut StdRng) {
+    let mut chance = || rng.random_ratio(1, 6);
+    let mut spec = wants(if chance() { "bob" } else { "ada" }, 1 + u32::from(chance()), 1);
+    spec.project = if chance() { "rare" } else { "vision" }.to_owned();
+    spec.requirement.cpu_milli += u32::from(chance());
+    spec.options.nodes = chance().then_some(NodeCount { min: 2, max: 2 });
+    Feature::Preemption.require(&mut spec.requirement, chance());
+    spec.array = if chance() { "1-3".parse().unwrap() } else { IndexRanges::default() };
+    let on = JobId::only(GroupId::v7(u64::from(chance()) * 1_000_000, [0; 10]));
+    spec.after.extend(chance().then_some(Dependency { on, trigger: Trigger::AllSucceeded }));
+    submitted(view, group, spec, 1, ME);
+    for change in [JobEdit::Hold(true), JobEdit::First(true), JobEdit::Priority(1)] {
+        if chance() {
+            edit(view, JobId::only(group), change, 5);
+        }
+    }
+    let mut record = view.groups[&group].record.clone();
+    record.tally.running = chance().into();
+    record.stop = chance().then(Default::default);
+    view.on_record(&RecordKey::Group(group), Record::Group(record));
+}
+
+#[test]
+fn a_scan_by_kinds_finds_what_reading_each_group_finds() {
+    let mut view = view(&[]);
+    let mut rng = StdRng::seed_from_u64(1);
+    (0..1_500).for_each(|number| add_random_group(&mut view, GroupId::v7(number, [0; 10]), &mut rng));
+    let filters: [fn(&GroupSpec) -> bool; 3] = [
+        |spec| spec.project == "rare",
+        |spec| spec.whole_requirement().gpu_milli() > 1_000,
+        |spec| spec.requirement.cpu_milli > 100,
+    ];
+    let groups = Vec::from_iter(view.groups.iter().map(|(&group, live)| (group, live, view.spec(group).unwrap())));
+    let counts = Vec::from_iter(groups.iter().map(|(_, live, spec)| kind::not_begun(&live.record, spec)));
+    let running: u64 = groups.iter().map(|(_, live, _)| u64::from(live.record.tally.running)).sum();
+    for filter in filters {
+        let mut scan = QueueScan::new(groups.len(), Box::new(filter));
+        while !scan.step(&view, NOW) {}
+        let mut matching = BTreeSet::new();
+        let mut ready = BTreeSet::new();
+        for (&(group, live, spec), _) in groups.iter().zip(&counts).filter(|(_, count)| **count > 0) {
+            let turn = view.turn_of(NOW, &view.ledger, group, spec);
+            let is_ready = scan::is_ready(&view, live, spec);
+            matching.extend(filter(spec).then_some((!is_ready, turn)));
+            ready.extend(is_ready.then_some((&spec.user, turn)));
+        }
+        let fronts = scan.fronts.iter().flat_map(|(user, front)| front.first.iter().map(move |turn| (user, *turn)));
+        assert_eq!(BTreeSet::from_iter(fronts), ready);
+        assert!(!matching.is_empty() && scan.matching == matching);
+        assert_eq!((scan.waiting_jobs, scan.running_jobs), (counts.iter().sum::<u64>(), running));
+    }
 }
