@@ -58,6 +58,7 @@ class QueueList(cases.Nodes):
 
         self.assertEqual([it["turn"] for it in self.queue("--user", "eve")["waiting"]], [2])
         self.assertEqual(self.queue("--limit", "1")["more"], 2)
+        self.assertIn("no running or waiting job matches", self.fnode("queue", "--user", "nobody"))
         text = self.fnode("queue")
         self.assertRegex(text, r"eve +train +3 GPUs on rig:[-,\d]+ +\d+[sm] +at most 7d0\dh")
         self.assertRegex(text, r"2 +\S+ +eve +ablation \(5000 jobs\) +1 GPU +\d+[sm] +in about 5h +waits for rig: 0 GPUs free")
