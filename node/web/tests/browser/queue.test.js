@@ -25,7 +25,7 @@ scenario('a cluster without GPUs has a queue, but no timeline', async () => {
 async function drawsHoldersAndTurns() {
   await lab.start('rig', { prefix });
   const train = await submit('eve', 'train', 1, 4);
-  const gpu = await eventually(async () => Number((await node.run('logs', train)).match(/GPU-rig-(\d)/)[1]));
+  const gpu = await eventually(async () => Number((await node.run('logs', train)).match(/^(\d)$/m)[1]));
   await submit('bob', 'whole-node', 4, 1);
   await open('/queue');
   await see('4 GPUs: 1 held, 3 reserved, 0 free.');

@@ -10,7 +10,8 @@ const suite = await startSuite({ config: 'page = "127.0.0.1:0"' });
 const { lab, node, browser, scenario, page, role, field, open, press, follow, see, texts, keys, confirm } = suite;
 
 const NAME = '<b>paper<b> & <img src=x>';
-const SIZE = 300 * 1024;
+// Too large for a pack, so each node has a file of this size.
+const SIZE = 3 * 2 ** 20;
 const job = await node.ended(node.submit(NAME, `head -c ${SIZE} /dev/urandom > model.bin`));
 const beta = await lab.start('beta');
 
@@ -30,12 +31,12 @@ scenario('a safe cluster shows who uses the space, and what a deletion would fre
   await press('Job');
   await texts('td.owner', ['alpha', 'beta', NAME]);
   await follow('Estimate');
-  await see('would free 600 KiB');
+  await see('would free 6 MiB');
   await field('What to delete').selectOption('project');
   await see('This deletes nothing');
   await field('Name or id').fill('demo');
   await keys('Enter');
-  await see('would free 600 KiB');
+  await see('would free 6 MiB');
   await node.run('backup', join(lab.directory, 'saved'));
   await press('Count again');
   await inSection('Check and backup', '/saved').waitFor();

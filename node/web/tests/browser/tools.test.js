@@ -135,5 +135,5 @@ test('the link of one node opens on another one, and as an invitation', async ()
     assert.equal(await field('Filter jobs').inputValue(), 'a "b"');
     await page.close();
   }
-  await assert.rejects(plain.run('page', 'sweeps'), /copy the whole link/);
+  await assert.rejects(plain.run('page', 'https://lab.localhost:4682/sweeps'), /copy the whole link/);
 });
