@@ -114,8 +114,7 @@ class Downloads(HubCase):
         for address, text in mistakes.items():
             with self.subTest(address), mock.patch.object(self.hub, "alter", lambda data: data[::-1]):
                 lines = self.ada.refused("submit", "--no-bundle", "--model", address, "--", "true").splitlines()
-                (line,) = [line for line in lines if "fetching" not in line]
-                self.assertIn(text, line)
+                self.assertEqual([text in line for line in lines if "fetching" not in line], [True], lines)
         self.assertIn("has no copy", self.ada.refused("model", "show", self.address))
         self.assertEqual(load(self.ada, self.repository), self.loaded)
 
