@@ -135,7 +135,7 @@ pub(crate) fn submitted(view: &mut View, group: GroupId, spec: GroupSpec, epoch:
 pub(crate) fn edit_group(view: &mut View, group: GroupId, edit: impl FnOnce(&mut GroupRecord)) {
     let live = view.groups.get_mut(&group).expect("submitted before");
     edit(&mut live.record);
-    live.kind = crate::queue::GroupKind::of(&live.record);
+    live.kind = crate::cluster::group_kind::GroupKind::of(&live.record);
 }
 
 /// Updates the view with an edit that a user has made at the time `unix_ms`.

@@ -9,6 +9,7 @@ pub mod duty;
 pub mod edits;
 pub mod environments;
 pub mod failures;
+pub(crate) mod group_kind;
 pub mod headroom;
 pub mod hold_message;
 pub mod keyring;

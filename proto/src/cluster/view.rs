@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
+use crate::cluster::group_kind::GroupKind;
 use crate::duty::{Duty, Nodes};
 use crate::entry::Position;
 use crate::failures::NodeFailures;
@@ -18,7 +19,6 @@ use crate::message::{Accepting, Advert};
 use crate::minority::{Absence, Side};
 use crate::patience::OutageWaits;
 use crate::people::{Ledger, PEOPLE, Policy};
-use crate::queue::GroupKind;
 use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use crate::reserved::{QueueNotes, ReservedRoom};
 use crate::sparse::{Sparse, shared_default};

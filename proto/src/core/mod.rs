@@ -30,6 +30,7 @@ use crate::advert::OwnAdvert;
 use crate::capacity::{Capacity, Reservation};
 use crate::checkpoint::Checkpoints;
 use crate::cluster::doubts::{Doubts, LifeSign};
+use crate::cluster::group_kind::GroupKind;
 use crate::congestion::Congestion;
 use crate::coordinator::Coordinator;
 use crate::core_io::{Effect, Input, Now, RequestId, StoreTicket};
@@ -175,7 +176,7 @@ impl Core {
         view.groups = boot.groups;
         for live in view.groups.values_mut() {
             live.record.apply_edits();
-            live.kind = crate::queue::GroupKind::of(&live.record);
+            live.kind = GroupKind::of(&live.record);
             view.ledger.count(&live.record, 1);
         }
         let mut records = boot.records;

@@ -5,7 +5,6 @@
 //! the running attempts, and `planner.rs` plays the front forward on the nodes of `timeline.rs`, within `limits.rs`.
 
 mod holders;
-mod kind;
 mod limits;
 mod planner;
 mod scan;
@@ -22,7 +21,6 @@ use crate::job::GroupSpec;
 use crate::people::Booking;
 use crate::view::View;
 
-pub use kind::GroupKind;
 pub use scan::{QueueFilter, QueueScan};
 
 /// The attempts for which a node has set resources aside. The log does not say which GPUs an attempt has.

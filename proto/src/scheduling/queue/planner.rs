@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::holders::stays;
-use super::kind::not_begun;
 use super::limits::PlannedLimits;
 use super::scan::is_ready;
 use super::timeline::{NodeNeed, NodeTimeline};
 use super::{Basis, HeldRoom, Moment, PlannedRun, QueueInputs, QueuePlace, QueueScan, QueuedGroup, shared_spec};
 use crate::capacity::{Requirement, UnmetRequirement};
+use crate::cluster::group_kind::not_begun;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{GroupSpec, JobState};
 use crate::order::QueueTurn;

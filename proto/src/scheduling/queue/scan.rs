@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::kind::{GroupKind, SharedByKind};
+use crate::cluster::group_kind::{GroupKind, is_plainly_ready, not_begun};
 use crate::id::{GroupId, JobId};
 use crate::job::{GroupSpec, JobState};
 use crate::order::QueueTurn;
-use crate::record::Submitted;
+use crate::record::{GroupRecord, Submitted};
 use crate::scheduling::seniority::waiting_since;
+use crate::sweep::is_sweep;
 use crate::view::{LiveGroup, View};
 
 /// Number of groups in one slice, which takes about a millisecond.
@@ -47,6 +48,33 @@ pub(super) struct UserFront {
     pub(super) first: BTreeSet<QueueTurn>,
     /// For ordinary and for preemptible jobs. They are read once, because they can change between two slices.
     shares: [Option<u64>; 2],
+}
+
+/// What holds for all groups of a kind. [`GroupKind`] must cover all that this is read from.
+struct SharedByKind {
+    user: String,
+    /// The turn of one of them. The others differ in their ids and times.
+    turn: QueueTurn,
+    /// The number of waiting jobs in each.
+    waiting: u64,
+    has_running: bool,
+    is_sweep: bool,
+    is_plainly_ready: bool,
+    is_listed: bool,
+}
+
+impl SharedByKind {
+    fn new(record: &GroupRecord, spec: &GroupSpec, turn: QueueTurn, is_listed: bool) -> Self {
+        Self {
+            user: spec.user.clone(),
+            turn,
+            waiting: not_begun(record, spec),
+            has_running: record.tally.running > 0,
+            is_sweep: is_sweep(spec),
+            is_plainly_ready: is_plainly_ready(record, spec),
+            is_listed,
+        }
+    }
 }
 
 impl QueueScan {
