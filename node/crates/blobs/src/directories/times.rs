@@ -23,7 +23,7 @@ use job_files::{Stamp, now_ns};
 const SECOND_NS: i64 = 1_000_000_000;
 /// The times of unpacked files are multiples of this. That tells them from files which the job has written.
 pub(super) const STEP_NS: i64 = 10_000;
-/// A time is this far in the past when its job starts, so that each write changes it. That is one tick of the kernel.
+/// A job starts when its times are this far in the past, so that each write is newer. That is one tick of the kernel.
 const PAST_NS: i64 = 11_000_000;
 /// Maximum wait for a second that a path has not had. After a burst, or if the clock was set back, the hash decides.
 const WAIT_MAX_NS: i64 = 3 * SECOND_NS;
@@ -156,12 +156,14 @@ impl BlobStore {
         if given.file.is_none() || given.records > RECORDS_MAX {
             *given = GivenTimes::load(self.dir());
         }
-        let now = now_ns() - given.past_ns;
+        // No earlier time will do: another job may have ended just now.
+        let now = now_ns();
         let times = choose(&mut given, now);
         given.save();
+        let past_ns = given.past_ns;
         drop(given);
-        let waits = times.iter().map(|time| time.saturating_sub(now));
-        if let Some(wait) = waits.filter(|wait| (1..=WAIT_MAX_NS).contains(wait)).max() {
+        if let Some(last) = times.iter().filter(|time| time.saturating_sub(now) <= WAIT_MAX_NS).max() {
+            let wait = (last + past_ns - now_ns()).clamp(0, WAIT_MAX_NS + past_ns);
             std::thread::sleep(Duration::from_nanos(wait.cast_unsigned()));
         }
         times
@@ -306,5 +308,26 @@ mod tests {
         };
         assert_eq!(next("model"), now);
         assert_eq!(next("data") / SECOND_NS, now / SECOND_NS + 1);
+    }
+
+    #[test]
+    fn a_new_file_is_newer_than_the_last_write_of_an_earlier_job_and_older_than_the_first_of_its_own() {
+        let base = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(&base.path().join("store")).unwrap();
+        let kind = FileKind::File { content: store.put_bytes(&[1]).unwrap(), size: 1, executable: false };
+        let submission = fixtures::samples::group();
+        let checkout =
+            Checkout { user: String::new(), project: String::new(), submission, owner: None, inputs: Vec::new() };
+        let write = || {
+            fs::write(base.path().join("made"), [1]).unwrap();
+            base.path().join("made").metadata().unwrap().modified().unwrap()
+        };
+        for turn in 0..20 {
+            let files = vec![proto::ManifestFile { path: format!("source{turn}"), kind: kind.clone() }];
+            let earlier = write();
+            let given = store.times_in(&checkout, &Manifest { files, removed: Vec::new() })[0];
+            assert!(earlier < given + Duration::from_nanos(STEP_NS.cast_unsigned()), "turn {turn}");
+            assert!(given < write(), "turn {turn}");
+        }
     }
 }
