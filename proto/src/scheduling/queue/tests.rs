@@ -5,6 +5,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::capacity::{Capacity, Gpu};
+use crate::cluster::group_kind::not_begun;
 use crate::edits::JobEdit;
 use crate::feature::Feature;
 use crate::job::{Dependency, IndexRanges, Trigger};
@@ -329,7 +330,7 @@ fn a_scan_by_kinds_finds_what_reading_each_group_finds() {
         |spec| spec.requirement.cpu_milli > 100,
     ];
     let groups = Vec::from_iter(view.groups.iter().map(|(&group, live)| (group, live, view.spec(group).unwrap())));
-    let counts = Vec::from_iter(groups.iter().map(|(_, live, spec)| kind::not_begun(&live.record, spec)));
+    let counts = Vec::from_iter(groups.iter().map(|(_, live, spec)| not_begun(&live.record, spec)));
     let running: u64 = groups.iter().map(|(_, live, _)| u64::from(live.record.tally.running)).sum();
     for filter in filters {
         let mut scan = QueueScan::new(groups.len(), Box::new(filter));
