@@ -14,9 +14,12 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts/te
 from lab import Lab, until  # noqa: E402
 
 # Its results depend on all that it gets. The files `hold` and `fail` of the test make it wait, and fail once.
+# It looks for `hold` three times before the test can remove that, because only then does a trace take it for waiting.
 WORK = """
 import hashlib, os, pathlib, sys, time, foundations
 control = pathlib.Path({control!r})
+for _ in range(3):
+    (control / "hold").exists()
 with open(control / "runs", "a") as runs:
     runs.write(" ".join(sys.argv[1:]) + "\\n")
 while (control / "hold").exists():
