@@ -73,8 +73,8 @@ class OnThreeNodes(Parallel):
         text += textwrap.dedent(self.MEETING).replace("stages.", "") + "last.run()\n"
         self.write("project/driver.py", text)
         with self.printed():
-            job = foundations.deploy("default", env="local", entrypoint="driver.py")
-        self.assertEqual(job.get_job_status(), "completed", job.get_job_logs())
+            job = foundations.deploy("default", env="scheduler", entrypoint="driver.py")
+        self.assertEqual(self.wait(job.job_name()), "completed", job.get_job_logs())
         self.assertEqual({stage["node"] for stage in self.stages(job.job_name(), "meet")}, {"one", "two", "three"})
         contexts = job.fetch_job_results()["stage_contexts"].values()
         self.assertEqual([stage["stage_output"] for stage in contexts if stage["stage_name"] == "total"], [18])
