@@ -65,6 +65,31 @@ fn the_last_save_counts_according_to_its_files_and_the_end_of_the_process() {
 }
 
 #[test]
+fn a_save_whose_writer_has_died_does_not_count_although_other_ranks_go_on() {
+    let before = listing(&[("model", LARGE, 1)], &[]);
+    // The size of the file, the seconds of listings that have found it closed, and the end a minute later.
+    let cases = [
+        (LARGE, 1, Killed, false),
+        (LARGE, 2, Killed, true),
+        (LARGE / 2, 2, Killed, false),
+        (LARGE / 2, 1, Interrupted(12_000), false),
+        (LARGE, 1, Interrupted(12_000), true),
+        (LARGE / 2, 8, Killed, true),
+    ];
+    for (index, (size, seconds, end, expected)) in cases.into_iter().enumerate() {
+        let mut watch = SaveWatch::restored(before.clone(), [].into());
+        watch.look(Duration::from_secs(10), &listing(&[("model", size, 10)], &["model"]));
+        let closed = listing(&[("model", size, 10)], &[]);
+        (1..=seconds).for_each(|second| watch.look(Duration::from_secs(10 + second), &closed));
+        assert_eq!(
+            watch.look_at_end(Duration::from_secs(10 + seconds), &closed, end, 70_000),
+            expected,
+            "case {index}"
+        );
+    }
+}
+
+#[test]
 fn a_first_save_is_in_doubt_until_it_has_rested() {
     let files = listing(&[("model", LARGE, 10)], &[]);
     let mut watch = after_look(&files);

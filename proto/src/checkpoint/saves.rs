@@ -65,6 +65,8 @@ pub struct SaveWatch {
     finder: LogFinder,
     seen: DirectoryListing,
     open: BTreeSet<String>,
+    /// The files that were open until the last listing. The death of their writer may have closed them.
+    just_closed: BTreeSet<String>,
     /// The paths of the save in progress, by their [`role`].
     current: BTreeMap<String, String>,
     /// The role of the file that has changed last.
@@ -142,6 +144,7 @@ impl SaveWatch {
     fn find_logs(&mut self, now: Duration, listing: &PartListing, open: &BTreeSet<String>) {
         for log in self.finder.look(now, &listing.files, open, &listing.writing) {
             self.open.remove(&log);
+            self.just_closed.remove(&log);
             self.current.remove(&role(&log));
             if self.usual.remove(&role(&log)).is_some() && self.usual.is_empty() {
                 (self.saves, self.restored_bytes) = (0, None);
@@ -189,6 +192,7 @@ impl SaveWatch {
         }
         let is_restless = self.unusual_at.is_some_and(|at| now < at + QUIET);
         self.unusual_writes.retain(|role, _| is_restless && !self.usual.contains_key(role));
+        self.just_closed = self.open.difference(open).cloned().collect();
         self.open.extend(changed.iter().map(|(path, _)| (*path).clone()));
         self.open.retain(|path| files.contains_key(path) && open.contains(path));
         if was_open || !self.is_same_save(&before) {
@@ -335,13 +339,16 @@ impl SaveWatch {
     pub fn look_at_end(&mut self, now: Duration, listing: &PartListing, end: ProcessEnd, ended_unix_ms: u64) -> bool {
         self.find_logs(now, listing, &self.open.clone());
         let files = &listing.files;
-        let was_writing = self.open.iter().any(|path| files.contains_key(path));
+        let cut_off = self.just_closed.iter().filter(|_| end == ProcessEnd::Killed);
+        let was_writing = self.open.iter().chain(cut_off).any(|path| files.contains_key(path));
+        // The clock of the watch stops when a rank has failed, while the others may go on until they are killed.
+        let has_not_rested = self.unsaved.is_some_and(|(_, last)| now < last + QUIET);
         // Nobody has seen whether the job has closed these files, or has died while it wrote them.
         let is_unseen = !self.is_same_save(files);
         self.follow_save(now, files, &BTreeSet::new());
         let Some(saved_unix_ms) = self.saved_unix_ms() else { return end != ProcessEnd::Vanished };
         let rest = Duration::from_millis(ended_unix_ms.saturating_sub(saved_unix_ms));
-        let is_recent = rest < QUIET;
+        let is_recent = rest < QUIET || has_not_rested;
         // The number of files also counts if their names change with each save.
         let is_short = (1..self.usual.len()).contains(&self.current.len());
         let looks_complete = !self.lacks_files() && !is_short && !self.has_cut_file(is_unseen || was_writing);
