@@ -7,14 +7,14 @@ mod directory;
 pub(crate) mod serve;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use net::BulkStream;
 use proto::record::JobRecord;
 use proto::{AttemptId, JobId, JobState, NodeId};
 use tokio::io::{AsyncReadExt as _, DuplexStream};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 
 use crate::error::NodeError;
@@ -29,6 +29,9 @@ use serve::CHUNK_BYTES;
 
 /// Maximum time to wait for the next reply. A node that is busy with a large file or directory sends empty replies.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Time that the report of a start gets to arrive. Users can see the output of a job before that.
+const START_REPORT_MAX: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// An attempt whose files are in its directory, and its node.
 #[derive(Clone, Copy, Debug)]
@@ -65,14 +68,21 @@ impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn live_attempt(&self, job: JobId) -> Result<Option<LiveAttempt>, NodeError> {
-        let record = self.job(job)?;
-        if let Some((key, attempt)) = record.as_ref().and_then(JobRecord::counted) {
-            let is_live = attempt.is_running() && key.epoch != client_runs::EPOCH;
-            return Ok(is_live.then(|| LiveAttempt { attempt: key.id(job), worker: key.worker }));
+        let began = Instant::now();
+        loop {
+            let record = self.job(job)?;
+            if let Some((key, attempt)) = record.as_ref().and_then(JobRecord::counted) {
+                let is_live = attempt.is_running() && key.epoch != client_runs::EPOCH;
+                return Ok(is_live.then(|| LiveAttempt { attempt: key.id(job), worker: key.worker }));
+            }
+            let Some(explanation) = self.explain(job).await? else { return Ok(None) };
+            match (explanation.state, explanation.attempt.zip(explanation.worker)) {
+                // The coordinator knows of a start before the log has it.
+                (JobState::Running, Some((attempt, worker))) => return Ok(Some(LiveAttempt { attempt, worker })),
+                (JobState::Preparing, _) if began.elapsed() < START_REPORT_MAX => sleep(LOOK_EVERY).await,
+                _ => return Ok(None),
+            }
         }
-        // The coordinator knows of a start before the log has it.
-        let running = self.explain(job).await?.filter(|explanation| explanation.state == JobState::Running);
-        Ok(running.and_then(|running| Some(LiveAttempt { attempt: running.attempt?, worker: running.worker? })))
     }
 
     /// Lists files of a running attempt, sorted by path.
