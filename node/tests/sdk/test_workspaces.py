@@ -200,6 +200,10 @@ class Workspaces(cases.Nodes):
 
     def test_it_starts_elsewhere_when_its_node_is_lost_whose_files_become_a_second_version(self):
         self.join("beta")
+        # Only a majority gives up a workspace.
+        self.join("gamma")
+        self.lab.run("gamma", "pause")
+        self.lab.meet()
         browser = self.start("--node", "beta", "--save-every", "1s")
         before = self.workspace("save")["last_save"]["id"]
         old = browser.run("echo saved > a.txt; pwd")
