@@ -198,3 +198,7 @@ class TwoNodes(ResultsCase):
             self.assertEqual(done.returncode, 0, done.stderr)
         jobs = [self.answer("job", "show", line["id"], node="b") for line in self.answer("jobs", node="b")["jobs"]]
         self.assertEqual([(job["node"]["name"], job["nodes"]) for job in jobs], [("b", [jobs[0]["node"]["id"]])] * 2)
+        self.lab.run("b", "pause")
+        done = self.lab.execute([str(program), "deploy"], {"FNODE_HOME": self.lab.home("b")}, cwd=self.project)
+        self.assertIn("the node of this machine takes no jobs", done.stdout + done.stderr)
+        self.assertEqual((done.returncode, self.answer("jobs", node="b")["jobs"][0]["node"]["name"]), (0, "a"))

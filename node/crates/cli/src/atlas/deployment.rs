@@ -7,8 +7,13 @@ use super::console::Console;
 use super::error::AtlasError;
 use crate::client::Client;
 use crate::hosts::HOST_LABEL;
-use api::node::{NodeInfo, NodeStatus, Nodes};
+use api::node::{AcceptingState, NodeStatus, Nodes};
+use api::options::Options;
+use api::submit::SubmitRequest;
 use yaml::{Map, read_map};
+
+/// The options with which a caller describes the machines for a job.
+const OF_MACHINES: &str = "label data nodes gpu-memory gpu-model gpu-share gpu-vendor";
 
 /// The configuration that a submission names.
 #[derive(Clone, Copy)]
@@ -29,12 +34,20 @@ impl ChosenConfig<'_> {
 pub(super) async fn option(
     client: &mut Client,
     config: ChosenConfig<'_>,
-    options: &[String],
+    options: &Options,
     console: Console,
 ) -> Result<Option<String>, AtlasError> {
-    let Some(settings) = settings(config, options)? else { return Ok(None) };
+    let Some(settings) = settings(config, &options.words())? else { return Ok(None) };
     let (missing, command) = match config.deployment(&settings) {
-        Some("local") => return Ok(Some(format!("--node={}", client.get::<NodeInfo>("/node").await?.id))),
+        Some("local") if !options.has(OF_MACHINES) => {
+            let nodes: Nodes = client.get("/nodes").await?;
+            let Some(node) = nodes.nodes.iter().find(|node| node.is_me) else { return Ok(None) };
+            let Some(obstacle) = obstacle(node, &options.request()) else {
+                return Ok(Some(format!("--node={}", node.id)));
+            };
+            console.warning(&format!("the node of this machine {obstacle}, so the job runs on this cluster"));
+            return Ok(None);
+        }
         Some("ssh") => {
             let ssh = |key| settings.text(&["ssh_config", key]);
             let host = ssh("host").unwrap_or("HOST");
@@ -61,6 +74,17 @@ pub(super) async fn option(
     };
     console.warning(&format!("{missing}, so the job runs on this cluster; add it with: {command}"));
     Ok(None)
+}
+
+/// Why a job would wait for `node` although other jobs end there.
+fn obstacle(node: &NodeStatus, job: &SubmitRequest) -> Option<&'static str> {
+    let obstacles = [
+        (matches!(node.accepting, AcceptingState::Paused | AcceptingState::Draining), "takes no jobs"),
+        (node.gpus.len() < job.gpus as usize, "has too few GPUs"),
+        (node.cpu_milli < job.cpu_milli, "has too few CPUs"),
+        (node.memory_bytes < job.memory_bytes, "has too little memory"),
+    ];
+    obstacles.into_iter().find_map(|(applies, text)| applies.then_some(text))
 }
 
 /// A laptop's submission is read without the cluster, so its place is not looked up.

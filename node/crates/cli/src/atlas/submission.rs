@@ -105,6 +105,18 @@ struct JobRequest {
 }
 
 impl JobRequest {
+    /// Adds the option for the place that the configuration names.
+    async fn place(
+        &mut self,
+        client: &mut Client,
+        config: ChosenConfig<'_>,
+        console: Console,
+    ) -> Result<(), AtlasError> {
+        let option = super::deployment::option(client, config, &arguments(self)?.options, console).await?;
+        self.options.extend(option);
+        Ok(())
+    }
+
     /// Adds the options for the configured image, unless the caller has chosen one.
     async fn with_image(self, client: &mut Client, console: Console) -> Result<Self, CliError> {
         let has_engine = self.image.is_some() && super::worker_image::has_engine(client).await?;
@@ -136,7 +148,7 @@ impl Submission {
 
     /// Sends `directory`, and returns the request that would submit it. The trials of a sweep are made from it.
     pub(crate) async fn prepare(
-        mut self,
+        self,
         client: &mut Client,
         directory: &Path,
         console: Console,
@@ -144,10 +156,11 @@ impl Submission {
         let places = ConfigDirs::of_process();
         let config = self.task.config_file(&places)?;
         let stores = self.stores(&places, config.as_deref(), console)?;
-        self.place(client, config.as_deref(), console).await?;
+        let task = self.task.clone();
         // Each trial has its own parameters.
         let request = JobRequest { params: None, ..self.into_request(directory, stores, console)? };
-        let request = request.with_image(client, console).await?;
+        let mut request = request.with_image(client, console).await?;
+        request.place(client, task.chosen(config.as_deref()), console).await?;
         let (prepared, sent) = prepare_job(client, &arguments(&request)?, false).await?;
         warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
         Ok(prepared)
@@ -155,7 +168,7 @@ impl Submission {
 
     /// Submits `directory`.
     pub(crate) async fn submit(
-        mut self,
+        self,
         client: &mut Client,
         directory: &Path,
         console: Console,
@@ -164,11 +177,10 @@ impl Submission {
         let config = self.task.config_file(&places)?;
         let is_local = self.task.is_local(config.as_deref())?;
         let stores = self.stores(&places, config.as_deref(), console)?;
-        let placed = self.place(client, config.as_deref(), console).await;
         let task = self.task.clone();
-        let request = self.into_request(directory, stores, console)?.with_image(client, console).await?;
+        let mut request = self.into_request(directory, stores, console)?.with_image(client, console).await?;
         // Foundations checks the files and prints this line before it finds that no server runs.
-        placed.inspect_err(|_| console.info(STARTED))?;
+        request.place(client, task.chosen(config.as_deref()), console).await.inspect_err(|_| console.info(STARTED))?;
         let id = launch(client, &request, console).await?.answer.id;
         let project = request.project;
         console.info(&match task {
@@ -199,12 +211,6 @@ impl Submission {
             write_parameters(&request.directory, params)?;
         }
         Ok((arguments(&request)?, is_local))
-    }
-
-    async fn place(&mut self, client: &mut Client, config: Option<&Path>, console: Console) -> Result<(), AtlasError> {
-        let option = super::deployment::option(client, self.task.chosen(config), &self.options, console).await?;
-        self.options.extend(option);
-        Ok(())
     }
 
     /// The object stores for the job. A configuration that was chosen for it replaces those of the process.
