@@ -128,7 +128,7 @@ impl FileKeeper {
         Ok(found)
     }
 
-    /// Answers [`KeeperRequest::Damaged`]. Sectors that cannot be read become zeros.
+    /// Answers `KeeperRequest::Damaged`. Sectors that cannot be read become zeros.
     pub(super) async fn damaged_bytes(&self, id: ContentId, offset: u64) -> Option<Vec<u8>> {
         let path = self.context.blobs.damaged_path(id);
         let read = move || {
