@@ -61,7 +61,7 @@ impl Capacity {
 
 impl View {
     /// What such a job must leave free on `node` while `used` is reserved. That is nothing if it needs a GPU, is
-    /// preemptible, names its nodes, or would otherwise fit on no node.
+    /// preemptible, names its nodes, or would otherwise fit only on nodes on which such jobs fail, or on none.
     #[must_use]
     pub fn kept_for_gpus(&self, node: NodeId, requirement: &Requirement, used: &Reservation) -> Reservation {
         let is_exempt = requirement.gpus > 0 || requirement.cpu_milli == 0 || !requirement.nodes.is_empty();
@@ -69,7 +69,10 @@ impl View {
             return Reservation::default();
         };
         let has_room = |(&other, seen): (&NodeId, &NodeView)| {
-            self.is_up(other) && seen.accepting() == Accepting::Yes && seen.has_idle_room_for(requirement)
+            self.is_up(other)
+                && seen.accepting() == Accepting::Yes
+                && seen.has_idle_room_for(requirement)
+                && !self.failures.is_suspect_for(other, requirement)
         };
         // One other node is not enough for a job on several.
         let can_run = seen.has_idle_room_for(requirement)

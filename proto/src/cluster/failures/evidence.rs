@@ -4,11 +4,13 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use super::{AttemptResult, FORGOTTEN_AFTER, NodeFailures, PROJECTS_MAX, ProjectResults};
+use crate::capacity::Requirement;
 use crate::event::AttemptFinished;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{Ending, GroupSpec, JobState, StartFailure, is_node_specific};
 use crate::record::JobRecord;
 use crate::role::JobRole;
+use crate::size::ByteSize;
 use crate::time::Now;
 use crate::view::View;
 
@@ -18,18 +20,22 @@ const TOGETHER_MS: u64 = 5_000;
 const RECENT_MS: u64 = 600_000;
 /// A running job counts as a success when it has outlived the failed ones twice over, and by this time.
 pub(super) const SURVIVED_MS: u64 = 60_000;
+/// Time that a node gets after a success to start the next such job. The log does not show jobs that it prepares.
+const PREPARATION_MAX: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) type IsAlike = fn(Likeness, Likeness) -> bool;
 /// Each is a reason to try another node. The wider one alone would hold a script's old mistakes against all nodes.
 pub(super) const COMPARISONS: [IsAlike; 2] = [Likeness::resembles, Likeness::repeats];
 
-/// What a job runs, as hashes.
+/// What a job runs, as hashes, and its size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Likeness {
     code: u64,
     arguments: u64,
     submitted_unix_ms: u64,
+    cpu_milli: u32,
+    memory: ByteSize,
 }
 
 impl Likeness {
@@ -49,7 +55,13 @@ impl Likeness {
             code: hasher.hash_one((&spec.user, files, spec.command.first(), words, limits, setting)),
             arguments: hasher.hash_one((&spec.command, &spec.params_json, &spec.env, inputs)),
             submitted_unix_ms: group.unix_ms(),
+            cpu_milli: spec.requirement.cpu_milli,
+            memory: spec.requirement.memory,
         }
+    }
+
+    pub(super) fn has_size_of(self, requirement: &Requirement) -> bool {
+        (self.cpu_milli, self.memory) == (requirement.cpu_milli, requirement.memory)
     }
 
     /// Whether both are right or both are wrong, most probably.
@@ -101,8 +113,8 @@ impl NodeFailures {
             AttemptResult { attempt, likeness: Likeness::of(attempt.job.group, spec), started_unix_ms, ended_unix_ms };
         if is_failure(&end.ending) {
             project.on_failure(now, node, result);
-        } else if end.ending.state() == JobState::Completed {
-            project.on_success(node, result);
+        } else if end.ending.state() == JobState::Completed && project.on_success(node, result) {
+            project.on_try(now.at + PREPARATION_MAX, node, result.likeness);
         }
         project.judge();
     }

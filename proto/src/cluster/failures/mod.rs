@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use crate::capacity::Requirement;
 use crate::id::{AttemptId, JobId, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::time::{Now, Timestamp, millis};
@@ -81,7 +82,7 @@ struct AttemptResult {
 struct Suspicion {
     since: Now,
     length: Duration,
-    /// When another node was last seen with a similar job.
+    /// Until when another node is taken to work on a similar job.
     tried_at: Timestamp,
     is_proven: bool,
 }
@@ -143,18 +144,19 @@ impl ProjectResults {
         }
     }
 
-    fn on_success(&mut self, node: NodeId, result: AttemptResult) {
+    /// Returns false if the result is known.
+    fn on_success(&mut self, node: NodeId, result: AttemptResult) -> bool {
         let results = self.nodes.entry(node).or_default();
-        remember(&mut results.successes, result);
         // A job from before the failures says nothing about what has broken since.
         results.clear(result.started_unix_ms);
+        remember(&mut results.successes, result)
     }
 
-    /// Notes that `node` works on such a job. Its result will say more about the suspects.
-    fn on_try(&mut self, now: Timestamp, node: NodeId, likeness: Likeness) {
+    /// Notes that `node` works on such a job until `until`. Its result will say more about the suspects.
+    fn on_try(&mut self, until: Timestamp, node: NodeId, likeness: Likeness) {
         if !self.has_failed(node, likeness) {
             let suspects = self.nodes.values_mut().filter(|it| it.suspicion.is_some() && it.has_failed(likeness));
-            suspects.flat_map(|it| &mut it.suspicion).for_each(|it| it.tried_at = now);
+            suspects.flat_map(|it| &mut it.suspicion).for_each(|it| it.tried_at = it.tried_at.max(until));
         }
     }
 
@@ -210,6 +212,14 @@ impl NodeFailures {
                 let suspect = || SuspectedNode { node, project: project.clone(), failed_job: last.attempt.job };
                 (all.similar_successes(last.likeness).count() >= SUCCESSES_MIN).then(suspect)
             })
+        })
+    }
+
+    /// Whether `node` is suspected or set aside because of jobs with these CPUs and this memory.
+    pub(crate) fn is_suspect_for(&self, node: NodeId, requirement: &Requirement) -> bool {
+        self.projects.values().filter_map(|it| it.nodes.get(&node)).any(|results| {
+            results.suspicion.is_some_and(|it| it.is_current(self.looked_at))
+                && results.in_a_row().any(|it| it.likeness.has_size_of(requirement))
         })
     }
 

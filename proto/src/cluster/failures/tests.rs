@@ -59,6 +59,26 @@ fn similar_jobs_avoid_a_suspect_while_another_node_has_room_or_tries_one() {
 }
 
 #[test]
+fn a_node_that_has_succeeded_gets_time_to_prepare_the_next_job() {
+    let mut view = suspected();
+    view.nodes.get_mut(&TWO).unwrap().advert.as_mut().unwrap().used.cpu_milli = 4_000;
+    end(&mut view, 10_000, TWO, "a", 0);
+    assert!(avoids(&view, 42_999, "a") && !avoids(&view, 43_000, "a"));
+}
+
+#[test]
+fn jobs_that_fail_on_the_only_node_without_gpus_may_use_the_cpus_of_free_gpus() {
+    let mut view = suspected();
+    let other = &mut view.nodes.get_mut(&TWO).unwrap().capacity;
+    other.cpu_milli = 1_000;
+    other.gpus = vec![crate::capacity::Gpu::default()];
+    other.labels.extend(crate::feature::Feature::labels());
+    let kept = |cpu_milli| view.kept_for_gpus(TWO, &spec(cpu_milli).requirement, &Default::default()).cpu_milli;
+    assert_eq!([1_000, 900].map(kept), [0, 500]);
+    assert!(avoids(&view, 4, "a"));
+}
+
+#[test]
 fn a_wrong_script_sets_no_node_aside_also_when_it_is_corrected() {
     let mut view = suspected();
     (9_000..9_005).for_each(|ms| end(&mut view, ms, TWO, "corrected", 0));
