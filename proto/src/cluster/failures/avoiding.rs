@@ -45,7 +45,7 @@ impl View {
             return others.next().is_some();
         }
         let likeness = Likeness::of(group, spec);
-        let is_tried = now.at < suspicion.tried_at + HEAD_START;
+        let is_tried = now.at < suspicion.tried_until + HEAD_START;
         let has_room = |other| self.lacks(other, &spec.requirement, &self.nodes[&other].used()).is_empty();
         let is_better = |other, is_like: IsAlike| {
             let is_similar = |it: &AttemptResult| is_like(it.likeness, likeness);

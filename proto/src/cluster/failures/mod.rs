@@ -82,8 +82,8 @@ struct AttemptResult {
 struct Suspicion {
     since: Now,
     length: Duration,
-    /// Until when another node is taken to work on a similar job.
-    tried_at: Timestamp,
+    /// The last time at which another node is known or expected to work on a similar job.
+    tried_until: Timestamp,
     is_proven: bool,
 }
 
@@ -140,7 +140,7 @@ impl ProjectResults {
         };
         if is_suspected {
             let length = before.filter(|it| it.is_proven).map_or(ASIDE_MIN, |it| ASIDE_MAX.min(it.length * 2));
-            results.suspicion = Some(Suspicion { since: now, length, tried_at: now.at, is_proven: false });
+            results.suspicion = Some(Suspicion { since: now, length, tried_until: now.at, is_proven: false });
         }
     }
 
@@ -156,7 +156,7 @@ impl ProjectResults {
     fn on_try(&mut self, until: Timestamp, node: NodeId, likeness: Likeness) {
         if !self.has_failed(node, likeness) {
             let suspects = self.nodes.values_mut().filter(|it| it.suspicion.is_some() && it.has_failed(likeness));
-            suspects.flat_map(|it| &mut it.suspicion).for_each(|it| it.tried_at = it.tried_at.max(until));
+            suspects.flat_map(|it| &mut it.suspicion).for_each(|it| it.tried_until = it.tried_until.max(until));
         }
     }
 
