@@ -1,6 +1,8 @@
 """A job's results are what it wrote, also in a directory that has the results of earlier runs."""
 
 import json
+import re
+from pathlib import Path
 
 from nodes import NodesCase
 from lab import until
@@ -202,3 +204,25 @@ class TwoNodes(ResultsCase):
         done = self.lab.execute([str(program), "deploy"], {"FNODE_HOME": self.lab.home("b")}, cwd=self.project)
         self.assertIn("the node of this machine takes no jobs", done.stdout + done.stderr)
         self.assertEqual((done.returncode, self.answer("jobs", node="b")["jobs"][0]["node"]["name"]), (0, "a"))
+
+    def test_a_local_job_of_foundations_leaves_only_a_node_that_is_too_small(self):
+        self.lab.start("small", "--cpus", "1", "--memory", "400MiB", "--gpus", "0")
+        self.lab.meet()
+        self.write("main.py", "")
+        sdk = Path(__file__).resolve().parents[2] / "sdk"
+        variables = {"FNODE_HOME": self.lab.home("small"), "FNODE_BIN": self.lab.program, "PYTHONPATH": sdk}
+        cases = {"cpus=1, ram=0.3": None, "cpus=2": "too few CPUs", "ram=0.5": "too little memory", "num_gpus=1": "too few GPUs"}
+        for needs, lack in cases.items():
+            with self.subTest(needs):
+                call = f"foundations.submit(scheduler_config='local', stream_job_logs=False, {needs})"
+                code = f"import foundations; print({call}.job_name())"
+                done = self.lab.execute(["python3", "-B", "-c", code], variables, cwd=self.project)
+                self.assertEqual(done.returncode, 0, done.stderr)
+                warnings = re.findall("the node of this machine has (.*), so", done.stdout + done.stderr)
+                self.assertEqual(warnings, [lack] if lack else [])
+                job = self.answer("job", "show", done.stdout.split()[-1], node="small")
+                self.assertEqual(len(job["nodes"]), 0 if lack else 1)
+                if "gpus" not in needs:
+                    self.lab.run("small", "job", "wait", job["id"])
+                    node = self.answer("job", "show", job["id"], node="small")["node"]["name"]
+                    self.assertIn(node, ("a", "b") if lack else ("small",))
