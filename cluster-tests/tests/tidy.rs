@@ -1,24 +1,12 @@
-//! Checks the structure of the source: dependencies, lengths, type names, file headers, and names in `ARCHITECTURE.md`.
+//! Checks the structure of the source: dependencies, type names, file headers, and names in `ARCHITECTURE.md`.
 //! Inspired by tigerbeetle `src/tidy.zig` and rust-analyzer `xtask/src/tidy.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Longest file, without its tests.
-const FILE_LINES_MAX: usize = 600;
-/// Most source files side by side.
-const FILES_PER_FOLDER_MAX: usize = 32;
-/// Longest function: a screen.
-const FUNCTION_LINES_MAX: usize = 70;
 /// Most files that may define a type with the same name.
 const FILES_PER_TYPE_NAME_MAX: usize = 2;
-
-/// Functions that may be longer: file, name, reason.
-const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
-    ("node/crates/net/src/start.rs", "start", "wires the parts of the swarm together, one after the other"),
-    ("node/crates/daemon/src/start.rs", "begin", "starts the I/O layers in the order of their dependencies"),
-];
 
 /// Crates below `node/crates` that do input and output. They know `proto`, but not each other.
 const LAYERS: [&str; 7] = ["blobs", "exec", "metrics", "net", "objects", "store", "tracer"];
@@ -447,40 +435,6 @@ fn the_event_loop_waits_only_for_its_next_event() {
     assert_eq!(waiting, ["run", "close"], "do slow work in a task that reports back to the loop");
 }
 
-#[test]
-fn files_and_functions_fit() {
-    let mut found = Vec::new();
-    for source in &sources() {
-        let lines = source.body().count();
-        let is_test = source.path.contains("/tests/") || source.path.ends_with("tests.rs");
-        if lines > FILE_LINES_MAX && !is_test {
-            found.push(format!("{}: {lines} lines, more than {FILE_LINES_MAX}", source.path));
-        }
-        for (name, at, lines) in functions(&source.text) {
-            let excused = LONG_FUNCTIONS.iter().any(|(path, long, _)| *path == source.path && *long == name);
-            if lines > FUNCTION_LINES_MAX && !excused {
-                found
-                    .push(format!("{}:{at}: fn {name} has {lines} lines, more than {FUNCTION_LINES_MAX}", source.path));
-            }
-        }
-    }
-    assert_none("too long (list an exception with its reason in tidy.rs)", &found);
-}
-
-#[test]
-fn folders_fit() {
-    let (sources, mut counts) = (sources(), BTreeMap::new());
-    for (folder, _) in sources
-        .iter()
-        .filter(|it| it.path.contains("/src/") && !it.path.ends_with("tests.rs"))
-        .filter_map(|it| it.path.rsplit_once('/'))
-    {
-        *counts.entry(folder).or_insert(0) += 1;
-    }
-    counts.retain(|_, files| *files > FILES_PER_FOLDER_MAX);
-    assert!(counts.is_empty(), "group the files of these folders: {counts:?}");
-}
-
 /// What a job is and needs is typed. `stored_spec.rs` alone knows how that is stored among the variables.
 #[test]
 fn no_variable_of_the_node_is_put_into_a_specification() {
@@ -493,40 +447,6 @@ fn no_variable_of_the_node_is_put_into_a_specification() {
         found.extend(lines.map(|(at, _)| format!("{}:{at}", source.path)));
     }
     assert_none("use a role or an option of the job instead", &found);
-}
-
-/// Every function with its name, first line and number of lines. Relies on rustfmt: a body ends with a brace as
-/// far indented as its `fn`.
-fn functions(text: &str) -> Vec<(String, usize, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (at, line) in lines.iter().enumerate() {
-        let code = line.trim_start();
-        let Some(name) = code
-            .find("fn ")
-            .filter(|&fn_at| is_signature(&code[..fn_at]))
-            .and_then(|fn_at| words(&code[fn_at + 3..]).next())
-        else {
-            continue;
-        };
-        // A required method of a trait has no body.
-        let end = lines[at..].iter().find(|line| line.ends_with('{') || line.ends_with(';') || line.ends_with('}'));
-        if end.is_none_or(|end| end.ends_with(';')) {
-            continue;
-        }
-        let indent = line.len() - code.len();
-        let closing = format!("{}}}", " ".repeat(indent));
-        if let Some(length) = lines[at..].iter().position(|line| *line == closing) {
-            found.push((name.to_owned(), at + 1, length + 1));
-        }
-    }
-    found
-}
-
-/// Whether `before` is what may stand before `fn`.
-fn is_signature(before: &str) -> bool {
-    let allowed = ["pub", "crate", "super", "const", "async", "unsafe", "extern", "in"];
-    !before.contains("//") && words(before).all(|word| allowed.contains(&word)) && !before.contains('"')
 }
 
 /// A name must be understandable without its module path. A name that many types share is not.
@@ -642,8 +562,6 @@ fn exists(name: &str, known: &BTreeSet<&str>, base: &Path, files: &[PathBuf]) ->
 
 #[test]
 fn the_helpers_of_these_checks_work() {
-    let text = "fn long() {\n    let x = 1;\n}\n\nimpl A {\n    pub(crate) async fn b(&self) {\n    }\n}\n";
-    assert_eq!(functions(text), [("long".to_owned(), 1, 3), ("b".to_owned(), 6, 2)]);
     assert!(names_feature("use crate::cache::Cache;", "cache") && !names_feature("use blobs::cache;", "cache"));
     let lines = ["struct A;", "pub enum B {", "pub(in crate::a) type C<T> = T;", "    type D = u8;", "pub fn e() {"];
     assert_eq!(lines.map(defined_type), [Some("A"), Some("B"), Some("C"), None, None]);

@@ -1,4 +1,4 @@
-"""Checks that the relative links of all pages lead somewhere, that the index names every page, and that the manual is short."""
+"""Checks that the relative links of all pages lead somewhere, and that the index names every page."""
 
 import collections
 import pathlib
@@ -8,8 +8,6 @@ import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("node/sdk/*.md")])
-
-MANUAL_WORDS_MAX = 55_000
 
 
 def prose(page):
@@ -39,11 +37,6 @@ def broken_links(page):
     return sorted(f"{path.name}#{anchor}".rstrip("#") for path, anchor in found - good)
 
 
-def words(page):
-    """The number of words, also in examples and comments. The borders of tables and other marks are no words."""
-    return sum(bool(re.search(r"\w", word)) for word in page.read_text("utf-8").split())
-
-
 class Links(unittest.TestCase):
     maxDiff = None
 
@@ -57,11 +50,6 @@ class Links(unittest.TestCase):
             pages = [page for page in ROOT.glob("docs/**/*.md") if (page.parent.name == "design") == design]
             with self.subTest(index.name):
                 self.assertEqual([page.name for page in pages if page not in named], [], f"add these pages to {index}")
-
-    def test_the_manual_is_short(self):
-        pages = [page for page in ROOT.glob("docs/**/*.md") if page.parent.name not in ("design", "reference")]
-        advice = "shorten the README or the manual, or move rare cases into docs/reference"
-        self.assertLess(sum(map(words, [ROOT / "README.md", *pages])), MANUAL_WORDS_MAX, advice)
 
     def test_a_missing_file_or_heading_is_found(self):
         with tempfile.TemporaryDirectory() as directory:

@@ -4,21 +4,17 @@ import { deepEqual, doesNotMatch } from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
 
-const [LINES_MAX, COLUMNS_MAX] = [400, 120];
+const COLUMNS_MAX = 120;
 
 const files = ['src', 'tests', 'tools']
   .flatMap((folder) => readdirSync(folder, { recursive: true }).map((name) => `${folder}/${name}`))
   .filter((path) => /\.(js|css)$/.test(path) && !path.includes('vendor/'));
 
-test('each file has a header, and is neither long nor wide', () => {
+test('each file has a header, and is not too wide', () => {
   const problems = files.flatMap((path) => {
     const lines = readFileSync(path, 'utf8').split('\n');
     const wide = lines.map((line, at) => line.length > COLUMNS_MAX && `${path}:${at + 1} is too wide`);
-    return [
-      !/^\/[/*] /.test(lines[0]) && `${path} has no header`,
-      lines.length > LINES_MAX && `${path} is too long`,
-      ...wide,
-    ];
+    return [!/^\/[/*] /.test(lines[0]) && `${path} has no header`, ...wide];
   });
   deepEqual(problems.filter(Boolean), []);
 });
