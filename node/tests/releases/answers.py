@@ -7,7 +7,7 @@ import hashlib
 import json
 from urllib.parse import quote
 
-from nodes import API, FIRST, FOURTH, SECOND, THIRD, lab
+from nodes import API, FIFTH, FIRST, FOURTH, SECOND, THIRD, lab
 
 ALL_JOBS = "/jobs?all=true&parts=true&record=1"
 MLFLOW = "/api/2.0/mlflow"
@@ -51,6 +51,8 @@ def record(nodes, release):
         read_files(get)
     if release not in (FIRST, SECOND, THIRD, FOURTH):
         get("/pipelines/declared")
+    if release not in (FIRST, SECOND, THIRD, FOURTH, FIFTH):
+        get("/queue-policy")
     return recorded
 
 

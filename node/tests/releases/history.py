@@ -7,7 +7,7 @@ paused, the service and the workspace are stopped, and the webhook belongs to a 
 import json
 import subprocess
 
-from nodes import API, FIRST, FOURTH, SECOND, THIRD, until
+from nodes import API, FIFTH, FIRST, FOURTH, SECOND, THIRD, until
 
 TRAIN = """
 import os
@@ -116,6 +116,9 @@ def before_snapshot(nodes, release):
             feature(nodes)
     if release not in (FIRST, SECOND, THIRD, FOURTH):
         for feature in (run_here, declared_steps):
+            feature(nodes)
+    if release not in (FIRST, SECOND, THIRD, FOURTH, FIFTH):
+        for feature in (traced, levers):
             feature(nodes)
 
 
@@ -327,6 +330,22 @@ def declared_steps(nodes):
     nodes.write("params.yaml", "split: {rows: 3}\nfit: {rate: 0.1}\n")
     nodes.write("declared.yaml", DECLARED)
     nodes.run("a", "pipeline", "run", "declared.yaml", "--name", "declared", "--wait")
+
+
+def traced(nodes):
+    """The second job has a further file, which the first one has not read."""
+    for name in ("traced", "reused-by-trace"):
+        nodes.write(f"{name}.txt", name)
+        nodes.submit("a", "cat model.py > copy.py", "--name", name, "--cache", "--wait")
+
+
+def levers(nodes):
+    """There is no booking, because it would expire and change the answers."""
+    waiting = nodes.submit("a", "echo resized", "--name", "too-large", "--cpus", "64")
+    nodes.run("a", "job", "edit", waiting, "--cpus", "1")
+    nodes.run("a", "job", "edit", waiting, "--name", "resized")
+    nodes.reached("a", waiting, "completed")
+    nodes.run("a", "policy", "set", "--max-timeout", "30d")
 
 
 def erasure(nodes):

@@ -8,7 +8,7 @@ import unittest
 from urllib.parse import quote
 
 import answers
-from nodes import FIFTH, FIRST, FOURTH, HERE, SECOND, THIRD, Nodes, current_program, lab, until
+from nodes import FIFTH, FIRST, FOURTH, HERE, SECOND, SIXTH, THIRD, Nodes, current_program, lab, until
 
 # The patterns match places in answers, as `answers.differences` prints them.
 NOT_STORED = [
@@ -173,6 +173,10 @@ class FifthRelease(ThirdRelease):
     release = FIFTH
 
 
+class SixthRelease(ThirdRelease):
+    release = SIXTH
+
+
 class BackupOfRelease:
     """Node `a` is restored from the backup that the release has made of its data directory."""
 
@@ -204,4 +208,8 @@ class BackupOfFourthRelease(BackupOfRelease, FourthRelease):
 
 
 class BackupOfFifthRelease(BackupOfRelease, FifthRelease):
+    pass
+
+
+class BackupOfSixthRelease(BackupOfRelease, SixthRelease):
     pass

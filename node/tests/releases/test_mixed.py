@@ -5,7 +5,7 @@ import subprocess
 import unittest
 
 from history import PIPELINE, SWEEP
-from nodes import FIFTH, FIRST, FOURTH, ROOT, SECOND, THIRD, Nodes, current_program, until
+from nodes import FIFTH, FIRST, FOURTH, ROOT, SECOND, SIXTH, THIRD, Nodes, current_program, until
 
 
 class MixedCluster(unittest.TestCase):
@@ -91,13 +91,13 @@ class MixedCluster(unittest.TestCase):
 
 class NewestRelease(MixedCluster):
     def test_the_newest_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
-        self.check_pipelines_and_sweeps_with(FIFTH)
+        self.check_pipelines_and_sweeps_with(SIXTH)
 
     def test_files_travel_to_and_from_the_newest_release(self):
-        self.check_files_travel_with(FIFTH)
+        self.check_files_travel_with(SIXTH)
 
     def test_a_job_runs_on_while_a_cluster_of_the_newest_release_is_upgraded(self):
-        self.check_upgrade_from(FIFTH)
+        self.check_upgrade_from(SIXTH)
 
 
 class EarlierReleases(MixedCluster):
@@ -155,3 +155,12 @@ class EarlierReleases(MixedCluster):
 
     def test_a_job_runs_on_while_a_cluster_of_the_fourth_release_is_upgraded(self):
         self.check_upgrade_from(FOURTH)
+
+    def test_the_fifth_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
+        self.check_pipelines_and_sweeps_with(FIFTH)
+
+    def test_files_travel_to_and_from_the_fifth_release(self):
+        self.check_files_travel_with(FIFTH)
+
+    def test_a_job_runs_on_while_a_cluster_of_the_fifth_release_is_upgraded(self):
+        self.check_upgrade_from(FIFTH)
