@@ -45,6 +45,9 @@ struct Args {
     /// Saturate processors, disks and links in place of all faults
     #[arg(long, conflicts_with = "large")]
     overload: bool,
+    /// Set clocks wrong and correct them, restart daemons, and let users change named things
+    #[arg(long, conflicts_with = "large")]
+    clocks: bool,
     /// Run endless jobs under pulled cables, slow upgrades and reboots
     #[arg(long, conflicts_with = "large")]
     long_work: bool,
@@ -60,7 +63,7 @@ struct Args {
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I28`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I29`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -137,6 +140,7 @@ fn main() -> ExitCode {
             None if args.rounds => Plan::rounds(seed),
             None if args.temporary => Plan::temporary(seed),
             None if args.overload => Plan::overload(seed),
+            None if args.clocks => Plan::clocks(seed),
             None if args.long_work => Plan::long_work(seed),
             None => Plan::of(seed),
         };

@@ -49,6 +49,16 @@ fn an_outage_costs_no_long_work() {
 }
 
 #[test]
+fn no_acknowledged_change_is_lost_after_a_clock_was_wrong() {
+    for seed in 0..seeds().end * 2 / 5 {
+        if let Err(failure) = run(&Plan::clocks(seed), 0) {
+            let command = format!("cargo run --bin sim -- --clocks --seed {seed}");
+            panic!("seed {seed} broke {}\nreproduce: {command}", failure.violation);
+        }
+    }
+}
+
+#[test]
 fn overload_causes_no_death_and_no_second_run() {
     for seed in 0..seeds().end / 5 {
         if let Err(failure) = run(&Plan::overload(seed), 0) {
@@ -309,6 +319,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I20" | "once" => &["--overload", "--seeds", SEEDS_TO_FIND],
         "I21" | "I22" | "I23" | "I24" | "I25" => &["--long-work", "--seeds", SEEDS_TO_FIND],
         "I26" | "I27" | "I28" => &["--week", "--days", "1", "--seeds", "0..5"],
+        "I29" => &["--clocks", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ if invariant == "I17" || name == "own-claim-order" => &["--rounds", "--seeds", SEEDS_TO_FIND],
         _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],

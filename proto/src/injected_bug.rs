@@ -117,10 +117,16 @@ pub enum InjectedBug {
     IgnorePriority = 55,
     /// I28: small jobs pass a large one that waits for their quota.
     NoQuotaTurn = 56,
+    /// I29: after a restart, the clock of the log begins at the time of the node's own last entry.
+    RestartForgetsTime = 70,
+    /// I29: takes the last entries of a snapshot's logs for its latest ones.
+    SnapshotHidesTime = 71,
+    /// I29: orders submissions by the wall clock alone.
+    ClockOrdersJobs = 72,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 53] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 56] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -174,6 +180,9 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 53] = [
     (InjectedBug::QuotaPerCoordinator, "quota-per-coordinator", "I26"),
     (InjectedBug::IgnorePriority, "ignore-priority", "I27"),
     (InjectedBug::NoQuotaTurn, "no-quota-turn", "I28"),
+    (InjectedBug::RestartForgetsTime, "restart-forgets-time", "I29"),
+    (InjectedBug::SnapshotHidesTime, "snapshot-hides-time", "I29"),
+    (InjectedBug::ClockOrdersJobs, "clock-orders-jobs", "I29"),
 ];
 
 #[cfg(debug_assertions)]

@@ -45,8 +45,8 @@ pub use cluster::{
 };
 pub use effects::core_io;
 use effects::outbox;
-pub use history::{cache_entry, collection, document, entry, erasure, event, log, project, record, snapshot};
-use history::{congestion, pace, sweep_record, vector_digests};
+pub use history::{cache_entry, collection, document, entry, erasure, event, log, newest, project, record, snapshot};
+use history::{clock, congestion, pace, sweep_record, vector_digests};
 pub use model::{
     batch, blob, capacity, codec, feature, fields, gpus, id, job, job_options, members, ranking, role, round, sharing,
     size, sparse, statistic, stored_spec, time, track,

@@ -9,7 +9,7 @@ use crate::entry::Position;
 use crate::id::{JobId, NodeId};
 use crate::job::{Dependency, Trigger};
 use crate::pipeline::{Condition, Step};
-use crate::time::{HLC_AHEAD_MAX, Hlc};
+use crate::time::Hlc;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -44,51 +44,33 @@ pub struct NamedWork {
     pub id: JobId,
     pub user: String,
     pub project: String,
-    /// The entry of the log with which it began, if that is known.
+    /// The entry of the log with which it began and [when it was accepted](crate::record::GroupRecord::accepted_at), if
+    /// that is known.
     pub submitted: Option<(Position, Hlc)>,
-}
-
-/// The time of this node, and by how many milliseconds other nodes are ahead of it.
-#[derive(Clone, Debug, Default)]
-pub struct Clocks {
-    pub now_unix_ms: u64,
-    pub ahead_ms: BTreeMap<NodeId, i64>,
 }
 
 impl NamedWork {
     /// The node that accepted it.
-    #[must_use]
-    pub fn author(&self) -> Option<NodeId> {
+    fn author(&self) -> Option<NodeId> {
         self.submitted.map(|(position, _)| position.log.author)
     }
 
-    /// When it began, by the clock of this node. `None` if all its times are in the future. The hybrid clock stays
-    /// ahead after a wall clock was set back, so the time in the id is the second choice.
-    fn began(&self, clocks: &Clocks) -> Option<Hlc> {
-        // The hybrid clock makes up for smaller differences.
-        let is_large = |ms: u64| u128::from(ms) > HLC_AHEAD_MAX.as_millis();
-        let ahead = self.author().and_then(|node| clocks.ahead_ms.get(&node).copied());
-        // A wrong clock also moves the hybrid clocks of the other nodes.
-        let is_one_wrong = clocks.ahead_ms.values().any(|ms| is_large(ms.unsigned_abs()));
-        let ahead = ahead.filter(|_| is_one_wrong).unwrap_or(0);
-        let of_id = Hlc { unix_ms: self.id.group.unix_ms(), counter: 0 };
-        let times = self.submitted.filter(|_| !is_one_wrong).map(|(_, hlc)| hlc).into_iter().chain([of_id]);
-        let mut times = times.map(|it| Hlc { unix_ms: it.unix_ms.saturating_add_signed(ahead.saturating_neg()), ..it });
-        times.find(|time| !is_large(time.unix_ms.saturating_sub(clocks.now_unix_ms)))
+    fn began(&self) -> Hlc {
+        self.submitted.map_or(Hlc::at(self.id.group.unix_ms()), |(_, accepted_at)| accepted_at)
     }
 }
 
 /// The work that `user` means in `project`. Their own comes first, then that of the project, then what ends by itself,
-/// and then the newest. The log orders the work of one node, so clocks only compare the last work of different nodes.
+/// and then [the newest](crate::newest). The log itself orders the work of one node, also of a release before 0.6.0.
 #[must_use]
-pub fn choose<'a>(named: &'a [NamedWork], user: &str, project: &str, clocks: &Clocks) -> Option<&'a NamedWork> {
+pub fn choose<'a>(named: &'a [NamedWork], user: &str, project: &str) -> Option<&'a NamedWork> {
     let nearness = |work: &NamedWork| (work.user == user, work.project == project, !work.kind.has_unique_name());
     let best = named.iter().map(nearness).max()?;
     let mut nearest: Vec<&NamedWork> = named.iter().filter(|work| nearness(work) == best).collect();
-    nearest.sort_by_key(|work| (work.submitted, work.began(clocks), work.id));
+    nearest.sort_by_key(|work| (work.submitted, work.id));
     let last_of_node: BTreeMap<_, _> = nearest.into_iter().map(|work| (work.author(), work)).collect();
 
-    last_of_node.into_values().max_by_key(|work| (work.began(clocks), work.id))
+    last_of_node.into_values().max_by_key(|work| (work.began(), work.id))
 }
 
 /// The dependencies of a job that comes after a pipeline. A dependency takes a skipped step for a failed one. So the
@@ -135,9 +117,8 @@ mod tests {
         }
     }
 
-    fn chosen(named: &[NamedWork], ahead: &[i64]) -> Option<NamedWork> {
-        let ahead_ms = (0..).map(|node| NodeId([node; 32])).zip(ahead.iter().copied()).collect();
-        choose(named, "ada", "p", &Clocks { now_unix_ms: NOW, ahead_ms }).cloned()
+    fn chosen(named: &[NamedWork]) -> Option<NamedWork> {
+        choose(named, "ada", "p").cloned()
     }
 
     #[test]
@@ -147,30 +128,22 @@ mod tests {
         let service = NamedWork { kind: WorkKind::Service, ..job(3, 0, 0) };
         let all = [job(2, 0, 0), job(1, 0, 0), service, of(4, "ada", "q"), of(5, "bob", "p"), of(6, "bob", "q")];
         for first in 0..=all.len() {
-            assert_eq!(chosen(&all[first..], &[]).as_ref(), all.get(first));
+            assert_eq!(chosen(&all[first..]).as_ref(), all.get(first));
         }
     }
 
     #[test]
-    fn the_later_job_is_chosen_whatever_the_clocks_show() {
+    fn the_later_job_of_a_node_is_chosen_whatever_its_clock_showed() {
         for first in [-DAY, 0, DAY] {
             for second in [-DAY, 0, DAY] {
-                assert_eq!(chosen(&[job(1, 0, first), job(2, 0, second)], &[]), Some(job(2, 0, second)));
-                assert_eq!(chosen(&[job(1, 0, first), job(2, 1, second)], &[first, second]), Some(job(2, 1, second)));
+                assert_eq!(chosen(&[job(1, 0, first), job(2, 0, second)]), Some(job(2, 0, second)));
             }
         }
     }
 
     #[test]
-    fn a_clock_that_was_set_back_hides_no_job() {
-        assert_eq!(chosen(&[job(1, 0, DAY), job(2, 1, 0)], &[]), Some(job(2, 1, 0)));
-        let after_it = NamedWork { id: job(3, 0, 0).id, ..job(3, 0, DAY) };
-        assert_eq!(chosen(&[job(2, 1, 0), after_it.clone()], &[]), Some(after_it));
-    }
-
-    #[test]
-    fn a_hybrid_clock_that_a_wrong_one_has_moved_does_not_count() {
-        let dragged = NamedWork { id: job(1, 0, 0).id, ..job(1, 0, 5_000) };
-        assert_eq!(chosen(&[dragged, job(2, 1, DAY)], &[0, DAY]), Some(job(2, 1, DAY)));
+    fn the_time_in_the_log_orders_the_jobs_of_two_nodes_and_not_that_in_their_ids() {
+        let after_it = NamedWork { id: job(2, 1, 0).id, ..job(2, 1, DAY) };
+        assert_eq!(chosen(&[job(1, 0, DAY), after_it.clone()]), Some(after_it));
     }
 }

@@ -55,7 +55,7 @@ MODULE_TIERS = {
     "test_packaging": PACKAGING,
     **dict.fromkeys(["test_image_ids", "test_jupyter_server"], THOROUGH),
 }
-NEWEST_RELEASE = "7c58d3c"
+NEWEST_RELEASE = "2df1418"
 WEB = "node/web/"
 UNITTEST = [sys.executable, "-B", "-m", "unittest", "-v"]
 
@@ -467,7 +467,9 @@ def random_faults(is_thorough: bool) -> Iterator[Step]:
 
 def power_cuts() -> Iterator[Step]:
     for step in modules_of("node/tests/power", "power cuts", ["disks", "endings", "seeded"]):
-        step.needs += ("newest release",) * step.name.endswith("known_bugs")
+        if step.name.endswith("known_bugs"):
+            step.needs += ("earlier releases",)
+            step.tier = PACKAGING
         yield step
     command = ["scripts/torture", "--power-cuts", "100", "--seed", "1"]
     yield with_nodes("power cuts, a hundred", command, tier=THOROUGH, cpus=2, timeout_s=3600)
@@ -506,8 +508,8 @@ def release_tests() -> Iterator[Step]:
     yield with_nodes("releases, new work on their data", [*UNITTEST, "test_data", "-k", "*.test_[!e]*"], **more)
     newest, earlier = [*UNITTEST, "test_mixed.NewestRelease"], [*UNITTEST, "test_mixed.EarlierReleases"]
     yield with_nodes("releases, beside the newest one", newest, ["newest release"], tier=THOROUGH, **more)
-    yield with_nodes("releases, levers beside the newest one", [*UNITTEST, "test_levers"], ["newest release"], tier=THOROUGH, **more)
     more.update(needs=["earlier releases"], tier=PACKAGING)
+    yield with_nodes("releases, levers beside 0.4.0", [*UNITTEST, "test_levers"], **more)
     yield with_nodes("releases, beside earlier ones", earlier, **more)
     more.update(directory="node/tests/training")
     yield with_nodes("releases, the runner of 0.2.1", [*UNITTEST, "test_place.Upgrade"], **more)
@@ -535,7 +537,7 @@ def all_steps(tier: Tier) -> list[Step]:
         *rust_suites.simulations(),
         *release_tests(),
         *random_faults(tier >= THOROUGH),
-        *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead"]),
+        *modules_of("node/tests/outages", "outages", ["cables", "machines", "absence", "broken_node", "names", "lead", "clocks"]),
         *power_cuts(),
         *modules_of("node/tests/here", "fnode run", ["by_hand", "days", "habits", "run", "packages", "steps", "inputs"]),
         *system_tests(),

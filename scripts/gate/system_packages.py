@@ -18,7 +18,7 @@ NEEDS = [
     ("npm", "nodejs npm", "^install (web|azurite)", Tier.QUICK),
     ("chromium", "chromium", "^web page", Tier.GATE),
     ("curl", "curl", "gateway|MLflow|test_services|test_terminal|documentation|^web page", Tier.GATE),
-    ("faketime", "faketime", "data, |the lab|test_combined|test_names|a year", Tier.GATE),
+    ("faketime", "faketime", "data, |the lab|test_combined|test_names|outages, clocks|a year", Tier.GATE),
     ("ip", "iproute2", f"{NETWORKS}|outages|power cuts|test_changed_files|test_containers|test_jupyter_server", Tier.GATE),
     ("nft", "nftables", "outside|the lab|power cuts", Tier.GATE),
     ("mkfs.ext4", "e2fsprogs", "power cuts|random faults", Tier.GATE),

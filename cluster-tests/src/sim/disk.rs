@@ -11,7 +11,7 @@ use proto::record::{Outcome, Record, RecordKey, Records, apply, merge};
 use proto::snapshot::{
     Installed, Reading, SignedSnapshot, SnapshotError, SnapshotHead, SnapshotLog, SnapshotName, SnapshotPart, Writing,
 };
-use proto::{ContentId, Hlc};
+use proto::{ContentId, Hlc, NodeId};
 
 /// The content of one machine's disk.
 #[derive(Debug, Default)]
@@ -28,7 +28,6 @@ pub(crate) struct Disk {
     /// Whether this sum is calculated. Measurements do not need it.
     is_compared: bool,
     pub(crate) incarnation: u64,
-    hlc: Hlc,
     pending: VecDeque<(StoreTicket, Vec<VerifiedEntry>)>,
     /// The number of pending batches that are part of the current sync.
     syncing: usize,
@@ -143,7 +142,6 @@ impl Disk {
         }
         let before = batch.before;
         for entry in entries {
-            self.hlc = self.hlc.max(entry.hlc());
             self.logs.entry(entry.position().log).or_default().entries.push_back(entry.clone());
         }
         self.note_changes(before)
@@ -207,7 +205,6 @@ impl Disk {
         let before = batch.before;
         for (&id, state) in &head.logs {
             let log = self.logs.entry(id).or_default();
-            self.hlc = self.hlc.max(state.hlc);
             if log.last().head.seq < state.head.seq {
                 *log = DiskLog { before: *state, entries: VecDeque::new() };
             }
@@ -215,7 +212,7 @@ impl Disk {
         let (changed, _) = self.note_changes(before);
         self.bases.retain(|base| !base.signed.name.vector.beyond(&signed.name.vector).is_empty());
         self.bases.push(Base { signed: signed.clone(), bytes });
-        Ok(Installed { signed, logs: head.logs, changed, floors: self.floors() })
+        Ok(Installed { signed, logs: head.logs, changed, floors: self.floors(), latest: self.latest_time() })
     }
 
     /// Removes entries that the newest base covers and that were written before `before_unix_ms`. Returns their number.
@@ -272,8 +269,14 @@ impl Disk {
         self.state
     }
 
-    pub(crate) fn hlc(&self) -> Hlc {
-        self.hlc
+    /// The time of the last entry of `author`.
+    pub(crate) fn last_time_of(&self, author: NodeId) -> Hlc {
+        let own = self.logs.iter().filter(|(id, _)| id.author == author);
+        own.map(|(_, log)| log.last().hlc).max().unwrap_or_default()
+    }
+
+    pub(crate) fn latest_time(&self) -> Hlc {
+        self.records.values().map(Record::latest_time).max().unwrap_or_default()
     }
 
     /// Returns the hash of an entry. For the position before the first entry, it is zero. Returns `None` if the entry

@@ -241,6 +241,7 @@ fn node(index: usize, cpus: u32) -> Node {
         software: "load".to_owned(),
         heads: BTreeMap::new(),
         hlc: Hlc::default(),
+        latest: Hlc::default(),
         snapshots: Vec::new(),
         floors: VersionVector::default(),
         snapshot_rules: SnapshotRules::default(),

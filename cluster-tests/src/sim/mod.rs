@@ -8,6 +8,7 @@
 //!
 //! Sockets, files and processes are not simulated. The crates that use them have their own tests.
 
+mod clocks;
 mod contention;
 pub mod coverage;
 mod disk;

@@ -98,6 +98,8 @@ pub struct Plan {
     pub overload: bool,
     /// Number of permanent hosts, if the others are temporary.
     pub permanent: Option<usize>,
+    /// Whether users change named things, such as tokens and aliases.
+    pub changes: bool,
     /// Whether endless jobs and outages replace the random submissions and faults.
     pub long_work: bool,
     pub patience: OutageWaits,
@@ -180,6 +182,7 @@ impl Plan {
             week: false,
             overload: false,
             permanent: None,
+            changes: false,
             long_work: false,
             patience: SHORT_PATIENCE,
         }

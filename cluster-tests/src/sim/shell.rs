@@ -10,7 +10,7 @@ use proto::{ContentId, JobState, NodeId, codec};
 use rand::RngExt as _;
 
 use super::invariants::i14_features;
-use super::invariants::{Violation, i18_temporary, limits};
+use super::invariants::{Violation, i18_temporary, i29_changes, limits};
 use super::runner::Phase;
 use super::trace::brief_message;
 use super::world::{SimEvent, SimMessage, World};
@@ -88,8 +88,12 @@ impl World {
         self.trace.mix(&[request.0]);
         self.services.on_reply(request);
         self.schedules.iter_mut().for_each(|schedules| schedules.on_reply(request));
+        if answer == Reply::Written {
+            self.checks.changes.on_written(request, host, &self.hosts[host])?;
+        }
         let Reply::Accepted { held_by } = answer else { return Ok(()) };
         let group = self.requests[&request];
+        self.checks.changes.on_accepted(group, host, &self.hosts[host])?;
         let holders: Vec<usize> = held_by.iter().map(|node| self.index[node]).collect();
         self.trace(|| format!("{host} -> accepts {group}, which is stored on {holders:?}"));
         self.coverage.count(if holders.len() > 1 { "accepted, held by two" } else { "accepted, held by one" });
@@ -370,6 +374,7 @@ impl World {
         for entry in entries.iter().filter(|entry| entry.position().log == own) {
             self.trace.mix_bytes(&entry.hash().0);
             limits::check_entry(host, entry)?;
+            i29_changes::check_time(host, entry, self.hosts[host].now(self.now_us).unix_ms)?;
             self.checks.log.on_written(entry);
             self.verified.insert(entry.hash(), entry.clone());
             for event in entry.events() {

@@ -91,6 +91,9 @@ impl World {
         if self.plan.contention {
             self.plan_edits();
         }
+        if self.plan.changes {
+            self.plan_changes();
+        }
         for _ in 0..self.plan.groups {
             let until_us = if self.plan.churn { self.plan.phase_one_us } else { self.plan.phase_one_us * 3 / 4 };
             let at = self.rng.random_range(self.plan.quiet_us..until_us);
@@ -107,6 +110,9 @@ impl World {
         let Some(&host) = up.choose(&mut self.rng) else { return Ok(()) };
         let now = self.hosts[host].now(self.now_us);
         let group = GroupId::v7(now.unix_ms, self.rng.random());
+        if self.plan.changes {
+            self.checks.changes.on_submitted(group, &self.hosts[host]);
+        }
         let mut spec = if self.plan.churn { churn_spec(self.submissions.len()) } else { self.any_spec(host) };
         if self.plan.sweeps && self.hosts[host].software != super::upgrades::OLDEST_RELEASE && self.rng.random_bool(0.8)
         {

@@ -72,7 +72,7 @@ pub fn is_reserved_tag(key: &str) -> bool {
 /// its user has replaced them.
 #[must_use]
 pub fn is_inherited_tag(key: &str) -> bool {
-    ![PRIORITY, TIMEOUT, ARRAY_LIMIT, FIRST, RESOURCES].contains(&key)
+    ![PRIORITY, TIMEOUT, ARRAY_LIMIT, FIRST, RESOURCES, crate::newest::ORDER_TAG].contains(&key)
 }
 
 /// The events that end these `attempts` of `job`, so that it waits again.

@@ -9,12 +9,15 @@ use crate::core_io::{Effect, News, Now, Reply, RequestId, StoreTicket};
 use crate::entry::{SignedEntry, VerifiedEntry};
 use crate::event::{Event, FramedEvent};
 use crate::id::{GroupId, JobId, NodeId};
+use crate::injected_bug::{InjectedBug, is_injected};
 use crate::log::{EntryRange, Offered};
+use crate::newest;
 use crate::outbox::{Dropped, Out, PendingRequest};
 use crate::output_replication::{JobArtifacts, is_fresh, is_recent};
 use crate::people::PEOPLE;
 use crate::record::{JobRecord, Record, RecordKey};
 use crate::snapshot::{Installed, SnapshotInput};
+use crate::time::Hlc;
 
 /// While a node catches up, the next part of the log arrives within this time.
 const NEXT_PART_WITHIN: Duration = Duration::from_secs(3);
@@ -26,6 +29,12 @@ impl Core {
             self.behind_until = now.at + NEXT_PART_WITHIN;
         }
         now.at < self.behind_until
+    }
+
+    /// Whether parts of the log are on their way that other nodes have written in this node's absence.
+    #[must_use]
+    pub fn awaits_entries(&self) -> bool {
+        self.more_from.is_some() || self.snapshotting.is_fetching() || self.ticked_at < self.behind_until
     }
 
     pub(super) fn on_signed(
@@ -147,7 +156,10 @@ impl Core {
         match input {
             SnapshotInput::Made(made) => self.snapshotting.on_made(now, made, self.log.identity(), out),
             SnapshotInput::Installed(installed) => {
-                let Installed { signed, logs, changed, floors } = *installed;
+                let Installed { signed, logs, changed, floors, latest } = *installed;
+                if !is_injected(InjectedBug::SnapshotHidesTime) {
+                    self.log.hear(latest);
+                }
                 for author in self.log.raise(&logs) {
                     out.effects.push(Effect::News(News::Quarantined(author)));
                 }
@@ -312,8 +324,21 @@ impl Core {
         self.own_in_flight = true;
         self.collecting_since = None;
         self.pace.on_written(now.at);
+        self.order_submissions(now);
         let (mut events, waiting) = self.outbox.take();
         self.append(now, &mut events, waiting, out);
+    }
+
+    /// Makes the waiting submissions the newest ones, if their own times would not. The time in an id comes from the
+    /// clock of the client.
+    fn order_submissions(&mut self, now: Now) {
+        let is_log_ahead = self.log.is_ahead_of(now.unix_ms) && !is_injected(InjectedBug::ClockOrdersJobs);
+        for group in self.outbox.submissions() {
+            if is_log_ahead || Hlc::at(group.unix_ms()).is_in_future(now.unix_ms) {
+                let dropped = self.outbox.push(newest::ordering(group));
+                debug_assert_eq!(dropped, None, "a tag without a value is small");
+            }
+        }
     }
 
     /// Whether new events should wait for more events. They never wait if a user waits for one of them, or if the node leaves.

@@ -38,6 +38,7 @@ use crate::entry::{Identity, LogId, VerifiedEntry};
 use crate::event::Event;
 use crate::explain::{Explanation, explain};
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
+use crate::injected_bug::{InjectedBug, is_injected};
 use crate::log::{Head, Log, VersionVector};
 use crate::membership::{Liveness, Membership};
 use crate::message::{Accepting, BUNDLES_MAX};
@@ -85,8 +86,10 @@ pub struct Boot {
     pub software: String,
     /// The last stored entry of each log.
     pub heads: BTreeMap<LogId, Head>,
-    /// The latest time of the hybrid clock in any stored entry.
+    /// The time of this node's own last entry. It was alive until then.
     pub hlc: Hlc,
+    /// The latest time in all stored records.
+    pub latest: Hlc,
     /// The snapshots that are in use.
     pub snapshots: Vec<SignedSnapshot>,
     /// For each log, the last entry that may be missing from the store because a snapshot covers it.
@@ -190,8 +193,9 @@ impl Core {
             seen.liveness = Some(Liveness::Suspect);
             seen.silent_since_start = true;
         }
+        let latest = if is_injected(InjectedBug::RestartForgetsTime) { boot.hlc } else { boot.latest };
         let mut core = Self {
-            log: Log::new(boot.identity, boot.incarnation, boot.heads, boot.hlc),
+            log: Log::new(boot.identity, boot.incarnation, boot.heads, latest),
             membership: Membership::new(me, boot.incarnation, boot.seed),
             doubts: Doubts::default(),
             replication: Replication::new(durable),
@@ -356,6 +360,7 @@ impl Core {
     /// Processes one input at the time `now`. Returns the effects that the daemon must execute, in this order.
     pub fn step(&mut self, now: Now, mut input: Input) -> Vec<Effect> {
         self.started_at.get_or_insert(now.at);
+        self.log.run_clock(now);
         self.worker.discount_standstill(now, now.at - self.tick_at.min(now.at));
         if let Input::Write { event, .. } = &input {
             self.worker.on_unstored(now, event);

@@ -59,6 +59,7 @@ pub(super) fn boot() -> Boot {
         software: "0.1.0".to_owned(),
         heads: BTreeMap::new(),
         hlc: Hlc::default(),
+        latest: Hlc::default(),
         groups: BTreeMap::new(),
         records: Vec::new(),
         capacity: capacity(4_000),

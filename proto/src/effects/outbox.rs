@@ -110,6 +110,15 @@ impl Outbox {
         self.waiting.push_back(waiting);
     }
 
+    /// The groups whose submissions wait.
+    pub(crate) fn submissions(&self) -> Vec<GroupId> {
+        let group_of = |waiting: &FramedEvent| match waiting.event {
+            Event::GroupSubmitted { group, .. } => Some(group),
+            _ => None,
+        };
+        self.events.iter().filter_map(group_of).collect()
+    }
+
     /// Removes and returns all events, each with its request.
     pub(crate) fn take(&mut self) -> (VecDeque<FramedEvent>, VecDeque<Option<PendingRequest>>) {
         let Self { events, waiting, .. } = std::mem::take(self);

@@ -339,12 +339,14 @@ impl Event {
     /// Whether the event needs a later timestamp than all events that its author has seen.
     ///
     /// This is true if the last writer wins. Purges and cached results also need it: a purge affects only earlier
-    /// results. A note must be sorted after the notes that its writer saw.
+    /// results. A note must be sorted after the notes that its writer saw, and a stop after its reason.
     #[must_use]
     pub fn overwrites(&self) -> bool {
         matches!(
             self,
             Self::Marked { .. }
+                | Self::StopRequested { .. }
+                | Self::MemberJoined { .. }
                 | Self::ProjectDescribed { .. }
                 | Self::ProjectNoted { .. }
                 | Self::MemberLabelled { .. }

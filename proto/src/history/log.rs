@@ -8,22 +8,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::blob::ContentId;
+use crate::clock::LogClock;
 use crate::codec::encode_body;
 use crate::entry::{ENTRY_TARGET, Entry, Identity, LogId, Position, VerifiedEntry};
 use crate::event::{Event, FramedEvent};
 use crate::id::NodeId;
 use crate::injected_bug::{self, InjectedBug};
 use crate::snapshot::SnapshotLog;
-use crate::time::Hlc;
+use crate::time::{Hlc, Now};
 
 /// The last entry of each known log, and the state for writing this node's own log.
 #[derive(Debug)]
 pub struct Log {
     identity: Identity,
     own: LogId,
-    hlc: Hlc,
-    /// The latest time in any entry, even if its author's clock is far ahead.
-    heard: Hlc,
+    clock: LogClock,
     heads: BTreeMap<LogId, Head>,
     quarantined: BTreeSet<NodeId>,
 }
@@ -65,15 +64,16 @@ pub enum Offered {
 }
 
 impl Log {
-    /// Creates the state of a node that has `heads` and writes a new log with the number `incarnation`.
+    /// Creates the state of a node that has `heads` and writes a new log with the number `incarnation`. `latest`
+    /// is the latest time in its entries and records.
     ///
     /// # Panics
     /// If `incarnation` was used before. The caller must save a greater number to disk first.
     #[must_use]
-    pub fn new(identity: Identity, incarnation: u64, heads: BTreeMap<LogId, Head>, hlc: Hlc) -> Self {
+    pub fn new(identity: Identity, incarnation: u64, heads: BTreeMap<LogId, Head>, latest: Hlc) -> Self {
         let own = LogId { author: identity.node(), incarnation };
         assert!(!heads.contains_key(&own), "incarnation {incarnation} was used before");
-        Self { identity, own, hlc: Hlc::default(), heard: hlc, heads, quarantined: BTreeSet::new() }
+        Self { identity, own, clock: LogClock::new(latest), heads, quarantined: BTreeSet::new() }
     }
 
     /// The key pair that signs this node's entries.
@@ -94,10 +94,25 @@ impl Log {
         self.own.author
     }
 
-    /// The latest time of the hybrid clock in any entry. The next run of the daemon must start from it.
+    /// A time that no entry has exceeded which this node has seen.
     #[must_use]
     pub fn heard(&self) -> Hlc {
-        self.heard
+        self.clock.latest()
+    }
+
+    /// Notes the latest time in the records of a snapshot.
+    pub(crate) fn hear(&mut self, latest: Hlc) {
+        self.clock.hear(latest);
+    }
+
+    /// Lets the clock of the log run until `now`.
+    pub(crate) fn run_clock(&mut self, now: Now) {
+        self.clock.run(now);
+    }
+
+    /// Whether the wall clock cannot show that a new entry is later than all others.
+    pub(crate) fn is_ahead_of(&self, unix_ms: u64) -> bool {
+        self.clock.is_ahead(unix_ms)
     }
 
     /// Like [`Self::append_framed`], for events that are not encoded yet.
@@ -111,23 +126,20 @@ impl Log {
     /// Creates an entry from the first events in `queue`, as many as fit. At least one event is taken if there is one.
     /// The caller must refuse events that do not [fit](crate::event::Frame::fits).
     pub fn append_framed(&mut self, unix_ms: u64, queue: &mut VecDeque<FramedEvent>) -> Option<VerifiedEntry> {
+        let overwrites = queue.front()?.event.overwrites();
+        // An entry has one time. If changes need one in the future, the other events get entries of their own.
+        let is_split = self.clock.is_ahead(unix_ms);
         let (mut frames, mut events) = (Vec::new(), Vec::new());
         let mut size = 0;
-        let mut overwrites = false;
-        while let Some(next) = queue.pop_front_if(|next| size + next.len() <= ENTRY_TARGET || frames.is_empty()) {
+        while let Some(next) = queue.pop_front_if(|next| {
+            let has_room = size + next.len() <= ENTRY_TARGET || frames.is_empty();
+            has_room && (!is_split || next.event.overwrites() == overwrites)
+        }) {
             size += next.len();
-            overwrites |= next.event.overwrites();
             frames.push(next.frame);
             events.push(next.event);
         }
-        if frames.is_empty() {
-            return None;
-        }
-        self.hlc = self.hlc.after_hearing(self.heard, unix_ms).next(unix_ms);
-        // An event that overwrites others needs a greater time than all of them, even if their author's clock was far
-        // ahead. Only this entry gets such a time; the node's own clock does not change.
-        let hlc = if overwrites { self.hlc.max(self.heard.next(unix_ms)) } else { self.hlc };
-        self.heard = self.heard.max(hlc);
+        let hlc = self.clock.next(unix_ms, overwrites);
         let head = self.heads.get(&self.own).copied().unwrap_or(Head::NONE);
         let position = Position { log: self.own, seq: head.seq + 1 };
         let entry = self.identity.sign_events(Entry { position, hlc, prev: head.hash, frames }, events);
@@ -158,7 +170,7 @@ impl Log {
             self.quarantined.insert(log.author);
             return Offered::Forked;
         }
-        self.heard = self.heard.max(entry.hlc());
+        self.clock.hear(entry.hlc());
         self.heads.insert(log, Head { seq, hash: entry.hash() });
         Offered::Taken
     }
@@ -174,7 +186,7 @@ impl Log {
                 self.quarantined.insert(log.author);
                 forked.push(log.author);
             } else if state.head.seq > head.seq {
-                self.heard = self.heard.max(state.hlc);
+                self.clock.hear(state.hlc);
                 self.heads.insert(log, state.head);
             }
         }
@@ -390,7 +402,20 @@ mod tests {
         let second = behind.append(10, &mut drained(false)).expect("one event");
         assert!(second.hlc() > first.hlc());
         assert_eq!(behind.heard(), second.hlc());
-        assert_eq!(write(&mut behind, 1).hlc().unix_ms, 5_010, "its own clock is no more than 5 s ahead");
+        assert_eq!(write(&mut behind, 1).hlc().unix_ms, 10, "other events have the time of its own clock");
+    }
+
+    #[test]
+    fn changes_have_entries_of_their_own_only_while_the_log_is_ahead() {
+        let change = || Event::MemberDrained { node: NodeId([1; 32]), drained: true };
+        let entries = |latest| {
+            let mut author = Log::new(Identity::from_seed([1; 32]), 1, BTreeMap::new(), Hlc::at(latest));
+            let mut events = VecDeque::from([change(), change(), Event::SecretRotated { number: 1 }, change()]);
+            let entries = std::iter::from_fn(|| author.append(10, &mut events));
+            entries.map(|entry| (entry.events().len(), entry.hlc().unix_ms)).collect::<Vec<_>>()
+        };
+        assert_eq!(entries(0), [(4, 10)]);
+        assert_eq!(entries(90_000), [(2, 90_000), (1, 10), (1, 90_000)]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! nodes.
 
 pub mod cache_entry;
+pub(crate) mod clock;
 pub mod collection;
 pub(crate) mod congestion;
 pub mod document;
@@ -9,6 +10,7 @@ pub mod entry;
 pub mod erasure;
 pub mod event;
 pub mod log;
+pub mod newest;
 pub(crate) mod pace;
 pub mod project;
 pub mod record;

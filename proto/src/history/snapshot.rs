@@ -186,6 +186,9 @@ pub struct Installed {
     pub changed: Vec<(RecordKey, Record)>,
     /// For each log, the last entry that may be missing from the store.
     pub floors: VersionVector,
+    /// The latest time in all records, which may be later than those of `logs`. Zero if this node has created the
+    /// snapshot.
+    pub latest: Hlc,
 }
 
 /// Why a snapshot is invalid.

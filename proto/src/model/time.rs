@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum time by which other nodes can move a node's hybrid clock ahead of its own wall clock. So one wrong clock
-/// cannot move the clocks of the whole cluster.
+/// Clocks that differ by up to this time are all taken to be right.
 pub const HLC_AHEAD_MAX: Duration = Duration::from_secs(5);
 
 /// Milliseconds on this node's monotonic clock. It has no meaning on other nodes and is never sent.
@@ -33,8 +32,8 @@ impl Sub for Timestamp {
     }
 }
 
-/// A hybrid logical clock (Kulkarni et al. 2014): milliseconds since 1970 and a counter. An event is always greater
-/// than all events that its node knew before. Only for display and for merges where the last writer wins.
+/// A hybrid logical clock (Kulkarni et al. 2014): milliseconds since 1970 and a counter. Only for display and for
+/// merges where the last writer wins. `history/clock.rs` chooses the value for each entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Hlc {
     /// Milliseconds since 1970.
@@ -44,6 +43,12 @@ pub struct Hlc {
 }
 
 impl Hlc {
+    /// The first value in a millisecond.
+    #[must_use]
+    pub fn at(unix_ms: u64) -> Self {
+        Self { unix_ms, counter: 0 }
+    }
+
     /// The next value. It is greater than `self` and not before `wall_unix_ms`.
     #[must_use]
     pub fn next(self, wall_unix_ms: u64) -> Self {
@@ -52,18 +57,14 @@ impl Hlc {
         }
         match self.counter.checked_add(1) {
             Some(counter) => Self { unix_ms: self.unix_ms, counter },
-            None => Self { unix_ms: self.unix_ms + 1, counter: 0 },
+            None => Self::at(self.unix_ms.saturating_add(1)),
         }
     }
 
-    /// The clock after receiving an entry with the time `heard`. If this is more than [`HLC_AHEAD_MAX`] after the wall
-    /// clock, the clock moves only up to this limit. So an entry is never refused because of its time, and cannot move
-    /// other clocks too far.
+    /// Whether this time is more than [`HLC_AHEAD_MAX`] after the wall clock.
     #[must_use]
-    pub fn after_hearing(self, heard: Self, wall_unix_ms: u64) -> Self {
-        let ahead_max_ms = u64::try_from(HLC_AHEAD_MAX.as_millis()).expect("five seconds fit");
-        let ceiling = Self { unix_ms: wall_unix_ms.saturating_add(ahead_max_ms), counter: 0 };
-        self.max(heard.min(ceiling))
+    pub fn is_in_future(self, wall_unix_ms: u64) -> bool {
+        self.unix_ms.saturating_sub(wall_unix_ms) > millis(HLC_AHEAD_MAX)
     }
 }
 
@@ -97,12 +98,6 @@ mod tests {
         let second = first.next(400);
         assert!(second > first);
         assert_eq!(second, Hlc { unix_ms: 1_000, counter: 1 });
-    }
-
-    #[test]
-    fn a_clock_that_is_far_ahead_moves_others_only_up_to_the_limit() {
-        let heard = Hlc { unix_ms: 9_999_999_999, counter: 3 };
-        assert_eq!(Hlc::default().after_hearing(heard, 1_000), Hlc { unix_ms: 6_000, counter: 0 });
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(crate) mod i16_preemption;
 mod i17_rounds;
 pub(crate) mod i18_temporary;
 mod i1_accepted;
+pub(crate) mod i29_changes;
 mod i2_outcome;
 mod i3_capacity;
 mod i4_merge;
@@ -36,7 +37,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I23`, `once`, `checkpoints`, `endings`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I29`, `once`, `checkpoints`, `endings`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,
@@ -56,6 +57,7 @@ pub(crate) struct Checks {
     pub(crate) sweeps: i10_sweeps::Sweeps,
     pub(crate) holds: i15_holds::Holds,
     pub(crate) rounds: i17_rounds::Rounds,
+    pub(crate) changes: i29_changes::Changes,
     pub(crate) once: once::Once,
     pub(crate) checkpoints: checkpoints::Checkpoints,
 }
@@ -74,6 +76,7 @@ impl Checks {
             sweeps: i10_sweeps::Sweeps::new(plan.calm),
             holds: i15_holds::Holds::new(plan.calm),
             rounds: i17_rounds::Rounds::default(),
+            changes: i29_changes::Changes::default(),
             once: once::Once::new(plan.calm),
             checkpoints: checkpoints::Checkpoints::default(),
         }
@@ -90,6 +93,7 @@ impl Checks {
     pub(crate) fn at_end(&self, hosts: &[Host]) -> Result<(), Violation> {
         self.accepted.check(hosts)?;
         self.merge.check_agreement(hosts)?;
+        self.changes.check_final(hosts)?;
         self.outcome.check_final(hosts)
     }
 

@@ -28,6 +28,9 @@ pub enum NodeError {
     /// The core refused to write the change into the cluster's log.
     #[error(transparent)]
     Refused(#[from] RequestError),
+    /// The change was written, but a concurrent one of this other node counts.
+    #[error("node {0} has changed the same thing at the same time, and its change counts; repeat yours to replace it")]
+    Overtaken(String),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),

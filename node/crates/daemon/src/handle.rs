@@ -171,8 +171,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn write(&self, event: Event) -> Result<(), NodeError> {
-        self.check_room(std::slice::from_ref(&event))?;
-        self.context.event_loop.write(event).await
+        self.write_all(vec![event]).await
     }
 
     /// Appends several events in their order. All but the first usually share one log entry.
@@ -181,7 +180,29 @@ impl NodeHandle {
     /// [`NodeError`].
     pub async fn write_all(&self, events: Vec<Event>) -> Result<(), NodeError> {
         self.check_room(&events)?;
-        self.context.event_loop.write_all(events).await
+        let changes: Vec<Event> = events.iter().filter(|event| event.changed_record().is_some()).cloned().collect();
+        // A change must see what it replaces. If that takes too long, the check below is all that can be done.
+        if !changes.is_empty()
+            && let Err(error) = self.replication.await_missed_entries().await
+        {
+            tracing::debug!(%error, "a change is written before this node has caught up");
+        }
+        self.context.event_loop.write_all(events).await?;
+        self.check_effect(&changes).await
+    }
+
+    /// Fails if one of the written `changes` has lost against a change that another node has made at the same time.
+    async fn check_effect(&self, changes: &[Event]) -> Result<(), NodeError> {
+        for change in changes {
+            if let Some(key) = change.changed_record()
+                && let Some(record) = self.context.store.record(&key)?
+                && let Some(winner) = change.lost_to(self.context.me, &record)
+            {
+                let (name, _) = self.context.event_loop.name_of(winner).await?;
+                return Err(NodeError::Overtaken(name));
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a write that would wait for room on a full disk. Stops and deletions of jobs may wait, because they must
@@ -272,6 +293,14 @@ impl NodeHandle {
     /// [`NodeError::Store`].
     pub fn deleted_members(&self, group: GroupId) -> Result<Vec<Member>, NodeError> {
         Ok(self.context.store.deleted_members(group)?)
+    }
+
+    /// The place of a group in lists, which have the newest first.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn list_place(&self, group: GroupId) -> Result<proto::newest::ListPlace, NodeError> {
+        Ok(self.context.store.list_place(group)?)
     }
 
     /// Up to `limit` groups that match `filter`, newest first.

@@ -79,7 +79,7 @@ pub(crate) enum PeerRequest {
     Tracked(AttemptId),
     /// Number of second copies that the receiving node still has to make.
     CopiesPending,
-    /// The entries of its own logs that the receiving node has on disk.
+    /// The entries of its own logs, and since 0.6.0 of the sender's, that the receiving node has on disk.
     Written,
     /// Like `Tracked`, but includes the latest lines of the attempt. With `files`, its artifacts are stored first.
     TrackedNow {

@@ -104,11 +104,17 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
     spawn::blocking(work).await.unwrap_or_default()
 }
 
+/// `None` if this node cannot tell which of its secrets count. An empty answer would mean that they were removed.
+async fn own_secrets(node: &NodeHandle) -> Option<crate::secrets::Secrets> {
+    let secrets = node.replication.own_secrets().await;
+    secrets.inspect_err(|error| tracing::info!(%error, "cannot give secrets to a peer")).ok()
+}
+
 /// `None` if the node shuts down, and for a request with a series of replies.
 async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
     let (jobs, cache) = (node.jobs.clone(), node.cache.clone());
     Some(match question {
-        PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
+        PeerRequest::Secrets(names) => PeerResponse::Secrets(own_secrets(node).await?.known(&names)),
         PeerRequest::Series { attempt, metric, cut } => {
             PeerResponse::Series(blocking(move || jobs.local_page(attempt, &metric, reported::bounded(cut))).await)
         }
@@ -159,7 +165,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Version(request) => PeerResponse::Version(node.versions().respond(request).await),
         PeerRequest::Environment(question) => PeerResponse::Environment(environments::respond(&jobs, question).await),
         PeerRequest::Erase => PeerResponse::Erased(erase_now(&node.cleanup).await.map(|freed| freed.is_some())),
-        PeerRequest::SecretNames => PeerResponse::SecretNames(node.jobs.secrets().list()),
+        PeerRequest::SecretNames => PeerResponse::SecretNames(own_secrets(node).await?.list()),
         PeerRequest::Files(_) | PeerRequest::Rank { .. } => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Fetching => PeerResponse::Fetching(node.context.blob_link.waiting.list()),
@@ -167,7 +173,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Leases => PeerResponse::Leases(node.jobs.own_leases().await.ok()?),
         PeerRequest::Placement(job) => PeerResponse::Placement(jobs.placement(job, false).await.ok()?),
         PeerRequest::CheckOutside(check) => PeerResponse::ChangedOutside(outside::check_here(&jobs, check).await?),
-        PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
+        PeerRequest::Written => PeerResponse::Written(node.replication.entries_written(from)),
         PeerRequest::TrackedNow { attempt, files } => {
             let tracked = blocking(move || jobs.local_summary(attempt, files)).await;
             PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))

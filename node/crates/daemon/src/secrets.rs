@@ -88,12 +88,15 @@ impl Secrets {
         write_private(&self.copies().join(id.to_string()), &[&ContentId::of(value).0, value].concat())
     }
 
+    pub(crate) fn copy_ids(&self) -> Vec<ContentId> {
+        let files = std::fs::read_dir(self.copies()).into_iter().flatten().flatten();
+        files.filter_map(|file| file.file_name().to_string_lossy().parse().ok()).collect()
+    }
+
     /// Removes the other copies. If that fails, the next call tries it again.
     pub(crate) fn retain_copies(&self, is_named: impl Fn(ContentId) -> bool) {
-        for file in std::fs::read_dir(self.copies()).into_iter().flatten().flatten() {
-            if file.file_name().to_string_lossy().parse().is_ok_and(|id| !is_named(id)) {
-                let _ = std::fs::remove_file(file.path());
-            }
+        for id in self.copy_ids().into_iter().filter(|&id| !is_named(id)) {
+            let _ = std::fs::remove_file(self.copies().join(id.to_string()));
         }
     }
 

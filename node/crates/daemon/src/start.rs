@@ -324,6 +324,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         name: config.name.clone(),
         software: env!("CARGO_PKG_VERSION").to_owned(),
         hlc: recovered.hlc(me),
+        latest: recovered.latest,
         heads: recovered.heads,
         snapshots: recovered.snapshots,
         floors: recovered.floors,

@@ -60,7 +60,7 @@ impl From<NodeError> for ApiError {
                 ErrorCode::ShuttingDown
             }
             NodeError::Timeout => ErrorCode::Timeout,
-            NodeError::Removed(_) => ErrorCode::Conflict,
+            NodeError::Removed(_) | NodeError::Overtaken(_) => ErrorCode::Conflict,
             NodeError::Invalid(_) => ErrorCode::BadInput,
             NodeError::Unknown(_) => ErrorCode::NotFound,
             NodeError::Unreachable(_)

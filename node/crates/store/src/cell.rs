@@ -22,7 +22,7 @@ use super::keys::{self, TableKey};
 use super::table::{Batch, Table};
 
 /// Version of the layout of keys and values, and of the records in `proto`. If either changes, the index is rebuilt.
-pub(crate) const LAYOUT: (u32, u16) = (9, Record::KIND);
+pub(crate) const LAYOUT: (u32, u16) = (10, Record::KIND);
 /// Maximum size of a piece in bytes. sled works best with small values, so longer ones are split.
 const PIECE: usize = 16 << 10;
 /// The first byte of a cell.

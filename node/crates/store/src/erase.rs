@@ -105,7 +105,10 @@ impl TaskWorker {
         base::commit(medium, number, &signed)?;
         build_index(medium, self.on_writer(|writer| Ok(writer.source.open_next()?))?.as_ref(), number)?;
         self.extents.clear();
-        Ok((number, Installed { signed, logs, changed: Vec::new(), floors: Default::default() }))
+        Ok((
+            number,
+            Installed { signed, logs, changed: Vec::new(), floors: Default::default(), latest: Default::default() },
+        ))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Applies entries to records. A cache collects the changes, which are written once per batch. Also maintains the
-//! indexes for unfinished groups, groups by project, and the usage of projects.
+//! indexes for unfinished groups, groups by project, the usage of projects, and the latest time.
 //!
 //! The rules for merging events into records are in `proto::record::apply`. Used by the writer for each batch, and by
 //! the recovery.
@@ -11,13 +11,15 @@ use proto::erasure::{after_change, of_deleted_job};
 use proto::event::{Event, Frame};
 use proto::record::{GroupRecord, JobRecord, Record, RecordKey, Records, Stamp, apply, apply_event, merge, stamped};
 use proto::snapshot::SnapshotPart;
-use proto::{CacheRecord, ContentId, GroupId, JobId};
+use proto::{CacheRecord, ContentId, GroupId, Hlc, JobId};
 
 use super::cache_entries;
 use super::cell::{self, InlineAt, Pieces, ProjectUse};
 use super::error::TableError;
+use super::group_lists::corrected_keys;
 use super::inline;
-use super::keys;
+use super::keys::{self, TableKey};
+use super::query;
 use super::table::{Batch, Table};
 
 /// The records as they are after a batch of entries.
@@ -42,6 +44,8 @@ struct FoldSlot {
     stored: Option<Accepted>,
     /// The record of a cached result as it is in the index.
     stored_value: Option<CacheRecord>,
+    /// The [`corrected_keys`] of a group as they are in the index.
+    stored_places: Vec<TableKey>,
 }
 
 /// The properties of a group that its indexes depend on.
@@ -113,8 +117,10 @@ impl<'a> Fold<'a> {
     /// Adds all changes to `batch`.
     pub(crate) fn finish(self, batch: &mut Batch) -> Result<(), TableError> {
         let mut uses = Uses { table: self.table, known: BTreeMap::new() };
+        let mut latest = Hlc::default();
         for (key, cell) in &self.cells {
             let Some(record) = cell.record.as_ref().filter(|_| cell.dirty) else { continue };
+            latest = latest.max(record.latest_time());
             cell::store(batch, keys::record(key), &cell::encode_record(key, record), cell.pieces.record);
             match (key, record) {
                 (RecordKey::Group(group), Record::Group(record)) => {
@@ -128,6 +134,9 @@ impl<'a> Fold<'a> {
             }
         }
         uses.finish(batch);
+        if latest > query::latest_time(self.table)? {
+            batch.insert(keys::LATEST_TIME.to_vec(), Some(cell::encode(&latest)));
+        }
         batch.extend(self.beside);
         Ok(())
     }
@@ -159,7 +168,11 @@ impl<'a> Fold<'a> {
             Ok(Some((record, pieces))) => {
                 let stored = if let Record::Group(group) = &record { accepted(group) } else { None };
                 let stored_value = if let Record::CacheEntry(value) = &record { Some(value.clone()) } else { None };
-                FoldSlot { record: Some(record), dirty: false, pieces, stored, stored_value }
+                let stored_places = match (key, &record) {
+                    (RecordKey::Group(id), Record::Group(group)) => corrected_keys(*id, group),
+                    _ => Vec::new(),
+                };
+                FoldSlot { record: Some(record), dirty: false, pieces, stored, stored_value, stored_places }
             }
             Err(error) => {
                 self.failure.get_or_insert(error);
@@ -211,6 +224,12 @@ fn finish_group(
 ) -> Result<(), TableError> {
     let unfinished = (!record.is_finished()).then(Vec::new);
     batch.insert(keys::group_key(keys::UNFINISHED, group), unfinished);
+    for key in &cell.stored_places {
+        batch.insert(key.clone(), None);
+    }
+    for key in corrected_keys(group, record) {
+        batch.insert(key, Some(Vec::new()));
+    }
     let now = accepted(record);
     if now == cell.stored {
         return Ok(());

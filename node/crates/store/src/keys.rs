@@ -13,6 +13,8 @@
 //! | `n` node, `p` hash(name), `c` | node, project, cluster records |
 //! | `u` group | the group is unfinished, or only its jobs are known |
 //! | `q` hash(name), `i` hash(name) group | usage of a project, and its groups by age |
+//! | `o` list time group | a group of the list `g`, `u` or `i` whose id does not show its age |
+//! | `t` | the latest time in all records |
 //! | `w` author incarnation seq event | an event whose kind this version does not know |
 //! | `v` key | record of a cached result |
 //! | `f` hash(function) time key | a cached result, by its function and creation time |
@@ -24,6 +26,7 @@
 
 use proto::entry::LogId;
 use proto::erasure::Erasable;
+use proto::newest::ListPlace;
 use proto::record::{RecordKey, Stamp};
 use proto::{CacheKey, ContentId, GroupId, JobId, Member};
 
@@ -31,6 +34,8 @@ pub(crate) type TableKey = Vec<u8>;
 
 /// The metadata of the index.
 pub(crate) const INDEX_METADATA: &[u8] = b"m";
+/// The latest time in all records.
+pub(crate) const LATEST_TIME: &[u8] = b"t";
 /// Groups, oldest first.
 pub(crate) const GROUPS: &[u8] = b"g";
 /// Unfinished groups.
@@ -99,6 +104,21 @@ pub(crate) fn record(key: &RecordKey) -> TableKey {
 /// The key of the data of kind `kind` that belongs to a group.
 pub(crate) fn group_key(kind: &[u8], group: GroupId) -> TableKey {
     [kind, &group.0].concat()
+}
+
+/// The common prefix of the keys in a `list` of groups whose ids have this time. An id has six bytes for it.
+pub(crate) fn millisecond(list: &[u8], unix_ms: u64) -> TableKey {
+    [list, &unix_ms.min((1 << 48) - 1).to_be_bytes()[2..]].concat()
+}
+
+/// The common prefix of the keys of those groups in `list` that have a corrected time.
+pub(crate) fn corrected_list(list: &[u8]) -> TableKey {
+    [b"o", list].concat()
+}
+
+/// The key of one such group.
+pub(crate) fn corrected_place(list: &[u8], ListPlace { time, group }: ListPlace) -> TableKey {
+    [&corrected_list(list)[..], &time.unix_ms.to_be_bytes(), &time.counter.to_be_bytes(), &group.0].concat()
 }
 
 /// The key of a group's specification.

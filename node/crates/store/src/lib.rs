@@ -23,6 +23,7 @@ mod digest;
 mod error;
 mod fold;
 mod frozen;
+mod group_lists;
 mod home;
 mod inline;
 mod journal;
@@ -89,6 +90,8 @@ pub struct Recovered {
     pub heads: BTreeMap<LogId, Head>,
     /// The hybrid clock of each author's last entry.
     pub clocks: BTreeMap<NodeId, Hlc>,
+    /// The latest time in all records. New changes must have a later one.
+    pub latest: Hlc,
     /// The snapshots that this node starts from.
     pub snapshots: Vec<SignedSnapshot>,
     /// For each log, the last entry that a snapshot covers. Entries up to it may be missing in the journal.
@@ -182,8 +185,9 @@ impl Store {
         let sound = recover::recover(&medium, source.as_mut(), &damage, recover::Occasion::Start)?;
         let RecoveredStore { table, journal, ledger, metadata, bases, live, groups, notices } = sound;
         let snapshots = bases.iter().map(|(_, signed)| signed.clone()).collect();
+        let latest = query::latest_time(table.as_ref())?;
         let mut recovered =
-            Recovered { live, groups, notices, snapshots, floors: ledger.floors(), ..Recovered::default() };
+            Recovered { live, groups, notices, snapshots, latest, floors: ledger.floors(), ..Recovered::default() };
         for (&log, state) in ledger.logs() {
             recovered.heads.insert(log, state.head);
             let clock = recovered.clocks.entry(log.author).or_default();
@@ -413,7 +417,15 @@ impl Store {
     /// # Errors
     /// [`StoreError::Index`].
     pub fn groups(&self, filter: &GroupFilter, limit: usize) -> Result<Vec<(GroupId, GroupRecord)>, StoreError> {
-        self.query(|table| query::groups(table, filter, limit))
+        self.query(|table| group_lists::groups(table, filter, limit))
+    }
+
+    /// Returns the place of a group in such a list.
+    ///
+    /// # Errors
+    /// [`StoreError::Index`].
+    pub fn list_place(&self, group: GroupId) -> Result<proto::newest::ListPlace, StoreError> {
+        self.query(|table| group_lists::place(table, group))
     }
 
     /// Returns up to `limit` job records of `group` in the order of their indices, starting after `after`. A job
@@ -553,7 +565,7 @@ impl std::fmt::Debug for Store {
 }
 
 impl Recovered {
-    /// The hybrid clock of the last entry of `node`. New entries of this node must have a later time.
+    /// The hybrid clock of the last entry of `node`.
     #[must_use]
     pub fn hlc(&self, node: NodeId) -> Hlc {
         self.clocks.get(&node).copied().unwrap_or_default()

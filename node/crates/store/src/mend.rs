@@ -180,7 +180,7 @@ impl TaskWorker {
             damage.closed_gaps.retain(|log, _| !closed.contains_key(log));
             damage.is_rewrite_due = !damage.closed_gaps.is_empty();
         });
-        Ok(Installed { signed, logs, changed: Vec::new(), floors })
+        Ok(Installed { signed, logs, changed: Vec::new(), floors, latest: Default::default() })
     }
 }
 

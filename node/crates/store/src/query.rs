@@ -10,7 +10,7 @@ use proto::erasure::{erase_notes, note_removals};
 use proto::log::EntryRange;
 use proto::record::{ClusterRecord, GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use proto::view::LiveGroup;
-use proto::{DocumentKey, DocumentRecord, GroupId, JobId, Member, NodeId, ProjectRecord};
+use proto::{DocumentKey, DocumentRecord, GroupId, Hlc, JobId, Member, NodeId, ProjectRecord};
 
 use super::cell::{self, LogState, ProjectUse};
 use super::error::{StoreError, TableError};
@@ -151,26 +151,9 @@ pub(crate) fn record(table: &dyn Table, key: &RecordKey) -> Result<Option<Record
     Ok(cell::load_record(table, key)?.map(|(record, _)| record))
 }
 
-/// Returns up to `limit` groups that match `filter`, newest first.
-pub(crate) fn groups(
-    table: &dyn Table,
-    filter: &GroupFilter,
-    limit: usize,
-) -> Result<Vec<(GroupId, GroupRecord)>, TableError> {
-    let prefix = match &filter.project {
-        Some(project) => keys::project_groups(project),
-        None if filter.unfinished => keys::UNFINISHED.to_vec(),
-        None => keys::GROUPS.to_vec(),
-    };
-    let to = filter.before.map_or_else(|| keys::after(&prefix), |group| [&prefix[..], &group.0].concat());
-    table.select(&prefix, &to, ScanOrder::Descending, limit, |key, cell| {
-        let Some(group) = keys::group_of(key) else { return Ok(None) };
-        let key = RecordKey::Group(group);
-        let record =
-            if prefix == keys::GROUPS { Some(cell::open_record(table, &key, cell)?.0) } else { record(table, &key)? };
-        let Some(Record::Group(record)) = record else { return Ok(None) };
-        Ok(filter.admits(&record).then_some((group, record)))
-    })
+/// Returns the latest time in all records.
+pub(crate) fn latest_time(table: &dyn Table) -> Result<Hlc, TableError> {
+    table.get(keys::LATEST_TIME)?.map_or(Ok(Hlc::default()), |bytes| cell::decode(&bytes))
 }
 
 impl GroupFilter {

@@ -195,7 +195,13 @@ impl TaskWorker {
             Ok((number, logs, bases)) => self.finish(reply, move |writer| {
                 writer.begin_at(number)?;
                 writer.shared.set_bases(bases);
-                Ok(Installed { signed, logs, changed: Vec::new(), floors: writer.ledger.floors() })
+                Ok(Installed {
+                    signed,
+                    logs,
+                    changed: Vec::new(),
+                    floors: writer.ledger.floors(),
+                    latest: Default::default(),
+                })
             }),
             Err(error) => reply(Err(error)),
         }
@@ -361,7 +367,8 @@ impl Writer {
         }
         let changed = changed(self.open_table()?.as_ref(), &before)?;
         let logs = base::head(medium.as_ref(), number)?.logs;
-        Ok(Installed { signed: signed.clone(), logs, changed, floors: self.ledger.floors() })
+        let latest = query::latest_time(self.open_table()?.as_ref())?;
+        Ok(Installed { signed: signed.clone(), logs, changed, floors: self.ledger.floors(), latest })
     }
 
     /// Records that entries up to `floors` are no longer available to other nodes.

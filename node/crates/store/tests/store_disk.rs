@@ -1,5 +1,7 @@
 //! Tests of the store on disk. Acknowledged commits survive crashes, and the sled index matches the in-memory model.
 
+#[path = "store_disk/group_lists.rs"]
+mod group_lists;
 #[path = "store_disk/model.rs"]
 mod model;
 

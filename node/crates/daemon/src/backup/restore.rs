@@ -208,11 +208,9 @@ async fn make_node(backup: &OpenBackup<'_>, home: &Home, is_paused: bool) -> Res
     let invalid = |error: &dyn std::error::Error| NodeError::Invalid(error.to_string());
     let OpenBackup { store, installed, info, .. } = backup;
     let keys = net::load_or_create_identity(&home.identity()).map_err(|error| invalid(&error))?;
-    let (heads, hlc) =
-        (installed.logs.iter().map(|(&log, it)| (log, it.head)), installed.logs.values().map(|it| it.hlc).max());
+    let heads = installed.logs.iter().map(|(&log, it)| (log, it.head));
     let incarnation = store.bump_incarnation(unix_ms())?;
-    let mut log =
-        Log::new(Identity::from_seed(keys.secret_key()), incarnation, heads.collect(), hlc.unwrap_or_default());
+    let mut log = Log::new(Identity::from_seed(keys.secret_key()), incarnation, heads.collect(), installed.latest);
     let mut events = VecDeque::new();
     for (node, record) in store.nodes()? {
         // With this label, jobs that name the node wait until its machine has joined again.

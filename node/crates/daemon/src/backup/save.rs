@@ -26,7 +26,6 @@ use crate::error::{NodeError, blocking};
 use crate::inventory::{Inventory, STORAGE_NOTES, is_inline_blob};
 use crate::peer_requests::PeerCall;
 use crate::replication::secret_copies::named_secrets;
-use crate::secrets::Secrets;
 
 /// A running job can replace its checkpoint before that is saved. The backup then takes another snapshot, up to this number.
 const ROUNDS_MAX: usize = 3;
@@ -361,7 +360,7 @@ impl BackupRun<'_> {
 
     /// The secrets of all nodes. If two have the same name, this node's value comes first.
     async fn secrets(&self, backups: &Backups, skip_missing: bool) -> Result<BTreeMap<String, String>, NodeError> {
-        let own = Secrets::new(self.context.home.secrets());
+        let own = backups.versions.replication.own_secrets().await?;
         let mut all = own.known(&own.list());
         for &node in &self.providers {
             let names = match PeerCall::secret_names().send(self.context, node).await {

@@ -48,7 +48,6 @@ use crate::jobs::attempt::processes::JobProcesses;
 use crate::jobs::tracks::tracking::Tracks;
 use crate::machine::Machine;
 use crate::replication::Replication;
-use crate::secrets::Secrets;
 use crate::versions::Versions;
 use crate::workspaces::Workspaces;
 use clients::client_runs::OpenRuns;
@@ -66,7 +65,6 @@ pub struct Jobs {
     pub(crate) machine: Machine,
     environments: Environments,
     transfers: environments::Transfers,
-    secrets: Secrets,
     accounts: Arc<Accounts>,
     pub(crate) processes: JobProcesses,
     tracks: Arc<Tracks>,
@@ -149,7 +147,6 @@ impl Jobs {
         Self {
             short_paths: prepare::short_paths::ShortPaths::new(context.home.clone()),
             own_home: attempt::homes::of_node(&context.home),
-            secrets: Secrets::new(context.home.secrets()),
             workspaces: Arc::new(Workspaces::new(context.clone(), replication.clone(), versions.clone())),
             versions,
             context,
@@ -214,12 +211,6 @@ impl Jobs {
     pub(crate) fn remove_unused_short_paths(&self) {
         self.short_paths.remove_unused();
         rounds::sharing::remove_unused(&self.context.home);
-    }
-
-    /// Secrets that users stored on this node.
-    #[must_use]
-    pub fn secrets(&self) -> &Secrets {
-        &self.secrets
     }
 
     /// The user accounts of this machine under which jobs run.

@@ -1,7 +1,6 @@
 //! The permanent members at the start of a pass. Each reports its room, its clock and its problems. Its rules are in the
 //! log, because they also count while it is away.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,7 +22,6 @@ use crate::spawn::lock;
 
 /// The collection with the [`NodeRules`] that differ from the defaults, by the id of the node.
 const RULES: Collection<NodeRules> = Collection::json("storage/rules");
-const CLOCK_MAX: Duration = Duration::from_secs(2);
 const STATUS_MAX: Duration = Duration::from_secs(10);
 /// Time for which other nodes come first after repairs have failed here.
 const FAILING_FOR: Duration = Duration::from_secs(600);
@@ -146,18 +144,6 @@ impl FileKeeper {
         }
         let me = roster.iter().position(|entry| entry.node == self.context.me);
         Ok(Members { roster, statuses, disks: Disks::new(all, copies, millis(self.config.repair_after), now), me })
-    }
-
-    /// How far the clocks of `nodes` are ahead of this one. A user waits for it, so slow nodes are left out.
-    pub async fn clocks_ahead_ms(
-        self: &Arc<Self>,
-        nodes: &BTreeSet<NodeId>,
-    ) -> Result<BTreeMap<NodeId, i64>, NodeError> {
-        let asked =
-            self.roster().await?.into_iter().filter(|entry| nodes.contains(&entry.node)).map(|entry| async move {
-                Some((entry.node, tokio::time::timeout(CLOCK_MAX, self.status_of(&entry)).await.ok()??.1))
-            });
-        Ok(join_all(asked).await.into_iter().flatten().collect())
     }
 
     /// With how far its clock is ahead.

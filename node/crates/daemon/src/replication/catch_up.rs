@@ -2,6 +2,7 @@
 //! within milliseconds, but there is no guarantee. Requests for `current` data therefore wait until this node has all
 //! entries that the other nodes have on disk at that moment.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -20,6 +21,23 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(5);
 const ASKED_AT_ONCE: usize = 64;
 
 impl Replication {
+    /// Catches up with the first peer that this daemon meets. Fails while what it has missed is still on its way.
+    pub(crate) async fn await_missed_entries(&self) -> Result<(), NodeError> {
+        if self.has_met_peer.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let peers = self.context.event_loop.providers().await?;
+        let behind = self.catch_up().await?;
+        if behind.contains(&self.context.me) || self.context.event_loop.read(proto::Core::awaits_entries).await? {
+            let why = "this node still fetches what the cluster has written in its absence; try again in a moment";
+            return Err(NodeError::Unavailable(why.to_owned()));
+        }
+        if peers.iter().any(|peer| !behind.contains(peer)) {
+            self.has_met_peer.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     /// Waits until this node has everything that the connected nodes had written when this was called. Returns the
     /// nodes that did not respond, or whose entries did not arrive in time.
     ///
@@ -36,7 +54,7 @@ impl Replication {
         let mut wanted = VersionVector::default();
         for (node, answer) in answers {
             match answer {
-                Ok(written) => wanted.0.extend(written.0),
+                Ok(written) => wanted.join(&written),
                 Err(_) => behind.push(node),
             }
         }

@@ -6,10 +6,11 @@ mod copies;
 mod fetch;
 pub(crate) mod holdings;
 pub(crate) mod mending;
+mod own_secrets;
 pub(crate) mod secret_copies;
 pub(crate) mod snapshots;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use proto::log::VersionVector;
@@ -26,6 +27,8 @@ pub struct Replication {
     own: Mutex<holdings::OwnFiles>,
     /// Held while the names of secrets change.
     publishing: tokio::sync::Mutex<()>,
+    /// Whether this daemon has caught up with a peer since its start.
+    has_met_peer: AtomicBool,
     /// The log entries that are on this node's disk.
     written: watch::Sender<VersionVector>,
     /// The answers of peers to requests for small blobs.
@@ -39,6 +42,7 @@ impl Replication {
             blobs_max,
             own: Mutex::default(),
             publishing: Default::default(),
+            has_met_peer: AtomicBool::new(false),
             context,
             written: watch::Sender::new(VersionVector::default()),
             small_blobs: tokio::sync::broadcast::Sender::new(1),
@@ -52,9 +56,10 @@ impl Replication {
         }
     }
 
-    /// The entries of this node's own logs that are on its disk.
-    pub(crate) fn own_entries_written(&self) -> VersionVector {
-        VersionVector(self.written.borrow().of(self.context.me).map(|head| (head.log, head.seq)).collect())
+    /// The entries on this node's disk that this node or `asker` has written. The asker may have lost some of its own.
+    pub(crate) fn entries_written(&self, asker: proto::NodeId) -> VersionVector {
+        let written = self.written.borrow();
+        VersionVector(written.of(self.context.me).chain(written.of(asker)).map(|head| (head.log, head.seq)).collect())
     }
 
     /// Number of second copies that this node still has to make.

@@ -43,6 +43,12 @@ pub(crate) fn named_secrets(store: &store::Store) -> Result<Vec<NamedSecret>, No
     Ok(documents.into_iter().filter_map(parse).collect())
 }
 
+/// Whether the log names this secret of `node`, or says that it was removed.
+pub(super) fn was_named(store: &store::Store, node: NodeId, name: &str) -> Result<bool, NodeError> {
+    let Some(key) = naming(node, name, None).changed_record() else { return Ok(false) };
+    Ok(store.record(&key)?.is_some())
+}
+
 impl Replication {
     pub(crate) fn secrets(&self) -> Secrets {
         Secrets::new(self.context.home.secrets())
@@ -61,6 +67,7 @@ impl Replication {
     /// Names the new and changed secrets of this node in the log, and removes copies that the log no longer names.
     pub(crate) async fn publish_secrets(&self) -> Result<(), NodeError> {
         let _turn = self.publishing.lock().await;
+        self.replace_outdated_secrets().await?;
         let (secrets, named, me) = (self.secrets(), named_secrets(&self.context.store)?, self.context.me);
         let (is_log_whole, is_permanent) = (self.journal_damage().is_none(), !self.context.is_temporary);
         let events = blocking(move || {
@@ -101,11 +108,16 @@ impl Replication {
     pub async fn set_secret(&self, name: &str, value: Vec<u8>) -> Result<(), NodeError> {
         let (_turn, me) = (self.publishing.lock().await, self.context.me);
         let (secrets, (variable, user)) = (self.secrets(), proto::job_options::secret_parts(name));
-        let (variable, copy) = (variable.to_owned(), user.map(|_| ContentId(rand::random())));
+        let (variable, is_personal) = (variable.to_owned(), user.is_some());
+        // The secrets of a temporary node end with it.
+        let copy = (is_personal || !self.context.is_temporary).then(|| ContentId(rand::random()));
+        self.context.store.check_room()?;
         let store = move || {
-            let Some(id) = copy else { return secrets.set(&variable, &value) };
             Secrets::check(&variable, &value)?;
-            secrets.store_copy(id, &value).map_err(|source| SecretError::Io { name: variable, source })
+            if let Some(id) = copy {
+                secrets.store_copy(id, &value).map_err(|source| SecretError::Io { name: variable.clone(), source })?;
+            }
+            if is_personal { Ok(()) } else { secrets.set(&variable, &value) }
         };
         blocking(move || store().map_err(|error| NodeError::Invalid(error.to_string()))).await?;
         let mut replaced = named_secrets(&self.context.store)?;

@@ -34,6 +34,7 @@ fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<(String, String
 
 pub(crate) async fn list(node: NodeHandle, caller: Caller) -> ApiResult<SecretNames> {
     check_caller(&caller)?;
+    node.replication().own_secrets().await?;
     let all = blocking(move || node.replication().secret_names()).await?;
     Ok(Json(SecretNames { names: all.into_iter().filter(|name| may_use_secret(name, &caller).is_ok()).collect() }))
 }

@@ -1,18 +1,19 @@
 //! The one way from a text to work of any kind. It collects what has a name, and `proto::names` chooses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use api::error::{ErrorBody, ErrorCode};
 use api::job::names::NameQuery;
-use daemon::{NodeError, NodeHandle, unix_ms};
-use proto::names::{Clocks, NamedWork, WorkKind, choose};
+use daemon::{NodeError, NodeHandle};
+use proto::entry::Position;
+use proto::names::{NamedWork, WorkKind, choose};
 use proto::pipeline::{PIPELINES, Pipeline};
-use proto::record::Submitted;
+use proto::record::{GroupRecord, Submitted};
 use proto::schedule::{SCHEDULES, TickHistory};
 use proto::service::SERVICES;
 use proto::sweep::Definition;
 use proto::sweep::history::best_trial;
-use proto::{GroupId, JobId, JobRole, Member};
+use proto::{GroupId, Hlc, JobId, JobRole, Member};
 use store::{GroupFilter, Parts};
 
 use super::parts::rounds;
@@ -48,9 +49,7 @@ pub(crate) async fn resolve(node: &NodeHandle, text: &str, query: &NameQuery) ->
         found = search.clone().run().await?;
     }
     let (all, is_name, is_best) = found;
-    let authors: BTreeSet<_> = all.iter().filter_map(NamedWork::author).collect();
-    let ahead_ms = if authors.len() > 1 { node.keeper().clocks_ahead_ms(&authors).await? } else { BTreeMap::new() };
-    let chosen = choose(&all, &context.user, &context.project, &Clocks { now_unix_ms: unix_ms(), ahead_ms });
+    let chosen = choose(&all, &context.user, &context.project);
     let work = chosen.ok_or_else(|| missing(text, query.kind))?.clone();
     rights::require(&work.project, Level::Read)?;
     if let Some(caller) = caller.filter(|_| is_name && (all.len() > 1 || work.user != context.user)) {
@@ -77,6 +76,11 @@ pub(crate) fn missing(text: &str, kind: Option<WorkKind>) -> ApiError {
 
 fn of_document(kind: WorkKind, id: GroupId, user: String, project: String) -> NamedWork {
     NamedWork { kind, id: JobId::only(id), user, project, submitted: None }
+}
+
+/// See [`NamedWork::submitted`].
+fn beginning(record: &GroupRecord) -> Option<(Position, Hlc)> {
+    record.submitted.as_ref().map(|submitted| submitted.position).zip(record.accepted_at())
 }
 
 /// All its methods but `run` block.
@@ -122,12 +126,13 @@ impl Search {
     }
 
     /// The work of a submission, and whether that is a later round of a sweep.
-    fn of_group(&self, id: GroupId, Submitted { position, hlc, spec }: &Submitted) -> (NamedWork, bool) {
+    fn of_group(&self, id: GroupId, record: &GroupRecord) -> Option<(NamedWork, bool)> {
+        let spec = &record.submitted.as_ref()?.spec;
         let sweep = Definition::of(spec).map(|definition| definition.sweep(id));
         let whole = sweep.filter(|&sweep| sweep == id || self.kind == Some(WorkKind::Sweep));
         let (kind, group) = whole.map_or((WorkKind::Job, id), |sweep| (WorkKind::Sweep, sweep));
         let work = of_document(kind, group, spec.user.clone(), spec.project.clone());
-        (NamedWork { submitted: Some((*position, *hlc)), ..work }, sweep.is_some_and(|sweep| sweep != id))
+        Some((NamedWork { submitted: beginning(record), ..work }, sweep.is_some_and(|sweep| sweep != id)))
     }
 
     fn pipelines(&self, fits: impl Fn(&str, &Pipeline) -> bool) -> Result<Vec<NamedWork>, NodeError> {
@@ -149,7 +154,7 @@ impl Search {
             if self.wants(WorkKind::Sweep) { self.node.groups_with_prefix(start, PREFIXED_MAX)? } else { Vec::new() };
         let mut found = BTreeMap::new();
         for &id in &groups {
-            let work = self.node.group(id)?.and_then(|group| group.submitted).map(|it| self.of_group(id, &it).0);
+            let work = self.node.group(id)?.and_then(|group| self.of_group(id, &group)).map(|(work, _)| work);
             found.extend(work.filter(fits).map(|work| (work.id, work)));
         }
         let mut found: Vec<NamedWork> = found.into_values().collect();
@@ -191,16 +196,19 @@ impl Search {
         let filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
         for read in node.all_groups(filter).take(if is_unique { 0 } else { NAMED_MAX }) {
             let (id, group) = &read?;
-            let Some(submitted @ Submitted { spec, .. }) = &group.submitted else { continue };
+            let Some(Submitted { spec, .. }) = &group.submitted else { continue };
             let is_run = has_schedule && spec.origin.schedule.as_ref().is_some_and(|(of, _)| of == name);
             if let JobRole::Step { pipeline, .. } = spec.role
                 && let Some(work) = pipelines.remove(&pipeline).filter(|_| !is_run)
             {
-                pipelines.insert(pipeline, NamedWork { submitted: Some((submitted.position, submitted.hlc)), ..work });
+                pipelines.insert(pipeline, NamedWork { submitted: beginning(group), ..work });
             }
             let renamed = group.marks.tags.get("mlflow.runName").and_then(|(_, name)| name.as_deref());
-            if (spec.name == name || renamed == Some(name)) && !group.marks.deleted && !is_run {
-                let (work, is_later_round) = self.of_group(*id, submitted);
+            if (spec.name == name || renamed == Some(name))
+                && !group.marks.deleted
+                && !is_run
+                && let Some((work, is_later_round)) = self.of_group(*id, group)
+            {
                 found.extend((!is_later_round).then_some(work));
             }
         }
@@ -235,7 +243,7 @@ impl Search {
             let run = Self { text: schedule.run_id(row).to_string(), kind: None, ..self.clone() };
             runs.extend(run.by_id(&run.text)?);
         }
-        let newest = choose(&runs, "", "", &Clocks { now_unix_ms: unix_ms(), ..Clocks::default() }).cloned();
+        let newest = choose(&runs, "", "").cloned();
         let hint = format!("use fnode schedule run {name}, or fnode schedule pause {name}");
         Ok(newest
             .ok_or_else(|| ErrorBody::new(ErrorCode::Conflict, format!("schedule {name} has not run yet"), hint))?)

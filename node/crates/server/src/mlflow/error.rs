@@ -65,7 +65,11 @@ impl From<ApiError> for Error {
 
 impl From<NodeError> for Error {
     fn from(error: NodeError) -> Self {
-        ApiError::from(error).into()
+        match error {
+            // Clients repeat the request after this code, and it then builds on the other change.
+            NodeError::Overtaken(_) => Self(Code::Unavailable, error.to_string()),
+            error => ApiError::from(error).into(),
+        }
     }
 }
 

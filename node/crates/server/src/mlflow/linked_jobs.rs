@@ -76,13 +76,19 @@ pub(crate) fn batch(
         return Ok(groups);
     };
     let enough = groups.len() + limit;
-    for (id, _) in links(node, project)?.into_iter().filter(|(id, _)| filter.before.is_none_or(|before| *id < before)) {
+    let before = filter.before.map(|group| node.list_place(group)).transpose()?;
+    for (id, _) in links(node, project)? {
+        if let Some(before) = before
+            && node.list_place(id)? >= before
+        {
+            continue;
+        }
         groups.extend(node.group(id)?.filter(|group| matches(group, filter)).map(|group| (id, group)));
         if groups.len() >= enough {
             break;
         }
     }
-    groups.sort_by_key(|(id, _)| Reverse(*id));
+    groups.sort_by_key(|(id, group)| Reverse(group.list_place(*id)));
     groups.truncate(limit);
     Ok(groups)
 }

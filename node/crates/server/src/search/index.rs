@@ -10,6 +10,7 @@ use daemon::jobs::results::reported;
 use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use futures::StreamExt as _;
+use proto::newest::ListPlace;
 use proto::record::{GroupRecord, JobRecord, Marks};
 use proto::track::Summary;
 use proto::{GroupId, JobId, Member};
@@ -48,6 +49,8 @@ pub(super) struct Table {
     pub(super) is_partial: bool,
     bytes: usize,
     running: BTreeSet<JobId>,
+    /// The places of the groups whose ids do not show their age.
+    corrected: BTreeMap<GroupId, ListPlace>,
     /// The marks of each array. They apply to all its jobs, whose rows must be read again when they change.
     arrays: BTreeMap<GroupId, Marks>,
     latest_read_at: Option<Instant>,
@@ -104,6 +107,16 @@ impl JobIndex {
 }
 
 impl Table {
+    /// The rows that are wanted, the newest first.
+    pub(super) fn newest_first(&self, is_wanted: impl FnMut(&&SearchRow) -> bool) -> Vec<&SearchRow> {
+        let mut rows: Vec<&SearchRow> = self.rows.values().rev().map(Box::as_ref).filter(is_wanted).collect();
+        if !self.corrected.is_empty() {
+            let place = |group| self.corrected.get(&group).copied().unwrap_or(ListPlace::of_id(group));
+            rows.sort_by_cached_key(|row| std::cmp::Reverse(place(row.id.group)));
+        }
+        rows
+    }
+
     fn load(node: &NodeHandle, names: &Names) -> Result<Self, NodeError> {
         let mut table = Self::default();
         for found in node.all_groups(GroupFilter { hidden: true, ..GroupFilter::default() }) {
@@ -162,6 +175,9 @@ impl Table {
         if row.state == JobStatus::Running {
             self.running.insert(id);
             row.run.latest = job.cloned().map(Box::new);
+        }
+        if group.corrected_time().is_some() {
+            self.corrected.insert(id.group, group.list_place(id.group));
         }
         self.bytes += row.size();
         self.rows.insert(id, Box::new(row));

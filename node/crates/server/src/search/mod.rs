@@ -38,12 +38,12 @@ pub(crate) async fn runs(
 ) -> Result<Vec<Arc<MlflowRun>>, ApiError> {
     let read = move |table: &index::Table| {
         let experiment = table.keys.column(&format!("tag:{EXPERIMENT_TAG}"))?;
-        let rows = table.rows.values().rev().filter(|row| match row.get(experiment) {
+        let rows = table.newest_first(|row| match row.get(experiment) {
             Some(crate::columns::cell::Cell::Text(project)) => projects.contains(&*project),
             _ => projects.contains(&*row.project),
         });
         let visible = crate::auth::rights::visible();
-        let rows = rows.filter(|row| visible.allows(&row.project));
+        let rows = rows.into_iter().filter(|row| visible.allows(&row.project));
         Ok(rows.filter_map(|row| row.run.get(&node, row.id, read_run).transpose()).collect::<Result<_, _>>()?)
     };
     index.read(read).await

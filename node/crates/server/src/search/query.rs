@@ -79,7 +79,7 @@ pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Ve
             && (request.project.is_empty() || *row.project == request.project || row.get(experiment) == project)
             && filter.matches(row, &table.keys)
     };
-    Ok(table.rows.values().rev().map(Box::as_ref).filter(is_wanted).collect())
+    Ok(table.newest_first(is_wanted))
 }
 
 fn sorted<'a>(rows: &[&'a SearchRow], order: &[SortKey]) -> Vec<&'a SearchRow> {

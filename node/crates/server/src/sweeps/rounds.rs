@@ -88,9 +88,11 @@ impl Sweep {
     /// The newest sweeps of a project and a user. An empty text means all. Archived ones are left out.
     pub(super) fn newest(node: &NodeHandle, project: &str, user: &str, limit: usize) -> Result<Vec<Self>, NodeError> {
         let visible = crate::auth::rights::visible();
-        let listed = SWEEP_DOCUMENTS.all(node)?.into_iter().rev().filter(|(_, of)| visible.allows(of));
+        let listed = SWEEP_DOCUMENTS.all(node)?.into_iter().filter(|(_, of)| visible.allows(of));
         let ids = listed.filter(|(_, of)| project.is_empty() || of == project).filter_map(|(id, _)| id.parse().ok());
-        let sweeps = ids.filter_map(|id| Self::read(node, id).transpose());
+        let mut places = ids.map(|id| node.list_place(id)).collect::<Result<Vec<_>, _>>()?;
+        places.sort();
+        let sweeps = places.into_iter().rev().filter_map(|place| Self::read(node, place.group).transpose());
         sweeps
             .filter(|sweep| !sweep.as_ref().is_ok_and(|sweep| sweep.first().group.marks.is_hidden()))
             .filter(|sweep| user.is_empty() || !sweep.as_ref().is_ok_and(|sweep| sweep.first().spec.user != user))

@@ -93,8 +93,7 @@ async fn record(
             rights::require_owner(&format!("the {kind} {}", copy.name), &asset.owner, &asset.project)?;
         }
     }
-    // The clocks of nodes differ.
-    copy.unix_ms = known.iter().map(|it| it.unix_ms.saturating_add(1)).fold(unix_ms(), u64::max);
+    copy.unix_ms = proto::newest::time_after(known.iter().map(|it| it.unix_ms), unix_ms());
     node.write_all(vec![hub_event(kind, &copy)]).await?;
     Ok(Json(copy))
 }

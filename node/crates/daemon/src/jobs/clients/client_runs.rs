@@ -131,10 +131,12 @@ pub(crate) fn add_open(
         }
     }
     let ids = lock(&open.groups).clone();
-    for id in ids.into_iter().filter(|&id| filter.before.is_none_or(|before| id < before)) {
+    let before = filter.before.map(|group| jobs.context.store.list_place(group)).transpose()?;
+    for id in ids {
         let Some(group) = jobs.group(id)?.filter(|group| !group.is_finished()) else { continue };
         let Some(spec) = group.submitted.as_ref().map(|submitted| &submitted.spec) else { continue };
-        if filter.project.as_ref().is_none_or(|project| *project == spec.project)
+        if before.is_none_or(|before| group.list_place(id) < before)
+            && filter.project.as_ref().is_none_or(|project| *project == spec.project)
             && filter.user.as_ref().is_none_or(|user| *user == spec.user)
             && (filter.hidden || !group.marks.is_hidden())
             && !matches!(filter.parts, Parts::Of(_))
@@ -142,7 +144,7 @@ pub(crate) fn add_open(
             groups.push((id, group));
         }
     }
-    groups.sort_by_key(|(id, _)| Reverse(*id));
+    groups.sort_by_key(|(id, group)| Reverse(group.list_place(*id)));
     groups.truncate(limit);
     Ok(())
 }

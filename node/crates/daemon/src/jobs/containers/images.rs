@@ -94,7 +94,7 @@ impl Jobs {
             let text = format!("the cluster has {IMAGES_MAX} images; remove some with: fnode image remove NAME --old");
             return Err(NodeError::Invalid(text));
         }
-        let added_unix_ms = unix_ms().max(current.map_or(0, |current| current.added_unix_ms.saturating_add(1)));
+        let added_unix_ms = proto::newest::time_after(current.map(|current| current.added_unix_ms), unix_ms());
         let NewImage { reference, project, user, .. } = new;
         let image = StoredImage { name: reference.name, project, user, added_unix_ms, ..image };
         self.hold_image(&image.manifest).await?;

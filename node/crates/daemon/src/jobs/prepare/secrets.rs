@@ -14,7 +14,12 @@ use crate::peer_requests::PeerCall;
 /// other node that has them. A copy stands in for a node that is gone.
 pub(crate) async fn secrets(jobs: &Jobs, run: &LocalAttempt) -> Result<BTreeMap<String, String>, StartFailure> {
     let wanted = &run.spec.secrets;
-    let mut values = jobs.secrets.known(wanted);
+    let Some(any) = wanted.first() else { return Ok(BTreeMap::new()) };
+    let own = jobs.replication.own_secrets().await.map_err(|error| {
+        tracing::info!(attempt = %run.attempt, %error, "cannot read the secrets of this node");
+        StartFailure::SecretMissing(any.clone())
+    })?;
+    let mut values = own.known(wanted);
     let submitter = run.position.log.author;
     // If a job submits another job, the secrets are usually on the node where the first one was submitted.
     let above = run.spec.parent.and_then(|parent| submitter_of(jobs, parent.group));

@@ -144,17 +144,29 @@ impl<'a> ResultSearch<'a> {
         self.keys.answers.agree(self.jobs, &self.keys.files, &trace).await == Some(false)
     }
 
+    /// The jobs that may be equal to one with `key`, the newest first.
+    fn listed(&self, key: &JobKey) -> Result<Vec<JobId>, NodeError> {
+        let store = &self.jobs.context.store;
+        let mut listed = JOBS.of(key.shelf()).by_id::<JobId, _>(store)?;
+        listed.extend(JOBS.of(key.base().shelf()).by_id::<JobId, _>(store)?);
+        let jobs: Vec<JobId> = listed.into_keys().collect();
+        let mut groups = Vec::new();
+        for members in jobs.chunk_by(|one, other| one.group == other.group) {
+            groups.push((store.list_place(members[0].group)?, members));
+        }
+        groups.sort();
+        Ok(groups.into_iter().flat_map(|(_, members)| members).rev().copied().collect())
+    }
+
     /// The newest result counts, so a rerun replaces an earlier one.
     pub(super) async fn find(&mut self, job: JobId, key: &JobKey) -> Result<Finding, NodeError> {
         let (mut twins, mut why, mut is_futile) = (Vec::new(), None, false);
         if self.spec.options.cache == Some(false) {
             return Ok(Finding::Nothing { twins, why: "it was asked to run again".to_owned() });
         }
-        let mut listed = JOBS.of(key.shelf()).by_id::<JobId, _>(&self.jobs.context.store)?;
-        listed.extend(JOBS.of(key.base().shelf()).by_id::<JobId, _>(&self.jobs.context.store)?);
         let mut near = Vec::new();
         self.outside.begin_job();
-        for other in listed.into_keys().rev().filter(|&other| other != job) {
+        for other in self.listed(key)?.into_iter().filter(|&other| other != job) {
             if near.len() >= NEAR_MAX && self.is_known_to_differ(other).await {
                 continue;
             }

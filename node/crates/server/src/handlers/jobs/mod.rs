@@ -218,7 +218,7 @@ fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobP
     let mut scanned = 0;
     for found in linked_jobs::groups(node, &wanted.filter) {
         let (group, record) = found?;
-        if group.unix_ms() < wanted.oldest_unix_ms {
+        if record.list_place(group).time.unix_ms < wanted.oldest_unix_ms {
             return Ok(page);
         }
         scanned += 1;
@@ -244,7 +244,10 @@ pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &W
         Some(_) => wanted.states.contains(&seen.line.state),
         None => matches(&seen.line, &wanted.states),
     };
+    // A group with a corrected time stands in the list above its own time.
+    let is_recent = group.unix_ms() >= wanted.oldest_unix_ms || matches!(wanted.filter.parts, Parts::Of(_));
     (wanted.states.is_empty() || has_state)
+        && is_recent
         && (wanted.name.is_empty() || seen.line.name == wanted.name || submitted_name == Some(&wanted.name))
         && describe::is_listed(record, seen.job.as_ref(), wanted.filter.hidden)
         && crate::auth::rights::visible().allows_group(record)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use proto::newest::ListPlace;
 use proto::record::{GroupRecord, JobRecord};
 use proto::track::Summary;
 use proto::{GroupId, JobId, Member};
@@ -29,13 +30,14 @@ pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> 
     let mut scanned = 0;
     for found in groups(node, wanted) {
         let (group, record) = found?;
-        if group.unix_ms() < wanted.oldest_unix_ms {
+        let place = record.list_place(group);
+        if place.time.unix_ms < wanted.oldest_unix_ms {
             break;
         }
         let mut push = |id: JobId, seen: Option<Seen>| {
             scanned = counted(scanned)?;
             if let Some(seen) = seen.filter(|seen| fits(seen, group, &record, wanted, seeing)) {
-                page.push(&row(&seen.line, &record, seen.job.as_ref(), newest_first(id)), id);
+                page.push(&row(&seen.line, &record, seen.job.as_ref(), newest_first(place, id.member)), id);
             }
             Ok::<_, ApiError>(())
         };
@@ -92,11 +94,12 @@ pub(super) fn is_array(record: &GroupRecord) -> bool {
     record.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty())
 }
 
-/// Orders equal jobs: the newest submission first, and the jobs of an array by index. Ids begin with the time of the
-/// submission and end with random bits, of which 32 are enough here.
-fn newest_first(id: JobId) -> u128 {
-    let group = u128::MAX - u128::from_be_bytes(id.group.0);
-    match id.member {
+/// Orders equal jobs: the newest submission first, and the jobs of an array by index. Ids begin with 48 bits for the
+/// time of the submission and end with random bits, of which 32 are enough here.
+fn newest_first(place: ListPlace, member: Member) -> u128 {
+    let rest_of_id = u128::from_be_bytes(place.group.0) & (u128::MAX >> 48);
+    let group = u128::MAX - ((u128::from(place.time.unix_ms) << 80) | rest_of_id);
+    match member {
         Member::Only => group,
         Member::Index(index) => (group & !u128::from(u32::MAX)) | u128::from(index),
     }
