@@ -124,6 +124,12 @@ fn submitted(number: u8) -> Event {
     Event::GroupSubmitted { group: group(number), spec: Box::new(spec(1_000)), inline: Vec::new() }
 }
 
+/// The ids of these groups have times in the future, so the node also puts them in order.
+fn stores_submissions(numbers: &[u8]) -> Done {
+    let orderings = numbers.iter().map(|&number| crate::newest::ordering(group(number)));
+    Done::Stores(numbers.iter().map(|&number| submitted(number)).chain(orderings).collect())
+}
+
 fn accepted(request: u64) -> Done {
     let answer = Reply::Accepted { held_by: vec![identity(1).node()] };
     other(Effect::Reply { request: RequestId(request), answer })
@@ -140,7 +146,7 @@ fn foreign(seq: u64, prev: ContentId, number: u32) -> VerifiedEntry {
 fn a_single_node_runs_a_job_from_submission_to_outcome() {
     let mut host = Host::new();
     let me = identity(1).node();
-    assert_eq!(host.step(10, submit(3, 7)), [Done::Stores(vec![submitted(7)])]);
+    assert_eq!(host.step(10, submit(3, 7)), [stores_submissions(&[7])]);
     let stored = host.sync(11);
     let [answer, Done::Other(Effect::Run(run))] = stored.as_slice() else { panic!("{stored:?}") };
     assert_eq!(answer, &accepted(3));
@@ -174,12 +180,12 @@ fn a_single_node_runs_a_job_from_submission_to_outcome() {
 #[test]
 fn events_that_arrive_during_a_write_share_the_next_entry() {
     let mut host = Host::new();
-    assert_eq!(host.step(10, submit(3, 7)), [Done::Stores(vec![submitted(7)])]);
+    assert_eq!(host.step(10, submit(3, 7)), [stores_submissions(&[7])]);
     assert_eq!(host.step(10, submit(4, 8)), []);
     assert_eq!(host.step(10, submit(5, 9)), []);
     let stored = host.sync(11);
     assert_eq!(stored[0], accepted(3));
-    assert!(stored.contains(&Done::Stores(vec![submitted(8), submitted(9)])), "{stored:?}");
+    assert!(stored.contains(&stores_submissions(&[8, 9])), "{stored:?}");
     let stored = host.sync(12);
     assert_eq!(stored[..2], [accepted(4), accepted(5)]);
 }
