@@ -35,6 +35,8 @@ def show(function, *arguments):
     print("hit" if outcome.hit else "ran", outcome.value)
 """
 
+WITHOUT_MEMORY_FILES = "from foundations._cache.tracing import memory_file; memory_file.creator = lambda: None"
+
 
 class Files(unittest.TestCase):
     def setUp(self):
@@ -304,17 +306,32 @@ class Files(unittest.TestCase):
 
     def test_only_plain_python_is_stored_where_the_kernel_reports_nothing(self):
         self.write("a", "a")
-        code = "del os.memfd_create; show(lambda: open('a').read()); show(lambda: subprocess.getoutput('cat a'))"
+        code = WITHOUT_MEMORY_FILES + "; show(lambda: open('a').read()); show(lambda: subprocess.getoutput('cat a'))"
         self.run_code(code)
         self.assertRegex(self.run_code(code), "^hit a\n.*cannot be seen: only Linux reports them\nran a$")
 
-    def test_forks_and_temporary_directories_as_on_macos(self):
+    def test_programs_and_forks_are_seen_by_a_python_that_was_built_as_that_of_conda(self):
         code = """
+            vars(os).pop("memfd_create", None)
+
+            def forked():
+                with multiprocessing.get_context("fork").Pool(1) as pool:
+                    return pool.apply(Path("a").read_text)
+
+            show(forked), show(lambda: subprocess.getoutput("cat a"))
+            """
+        for text, expected in [("old", "ran"), ("old", "hit"), ("newer", "ran")]:
+            if expected == "ran":
+                self.write("a", text)
+            self.assertEqual(self.run_code(code).splitlines(), [f"{expected} {text}"] * 2)
+
+    def test_forks_and_temporary_directories_as_on_macos(self):
+        code = f"""
             import fcntl, tempfile
-            del os.memfd_create
+            {WITHOUT_MEMORY_FILES}
             readlink = os.readlink
             os.readlink = lambda path, **more: readlink(str(path).replace("/proc/", "/missing/"), **more)
-            fcntl.fcntl = lambda file, call, room: os.fsencode(readlink(f"/proc/self/fd/{file}")) + room
+            fcntl.fcntl = lambda file, call, room: os.fsencode(readlink("/proc/self/fd/" + str(file))) + room
 
             def forked():
                 with multiprocessing.get_context("fork").Pool(1) as pool:

@@ -11,6 +11,8 @@ import struct
 from collections.abc import Hashable, Iterator
 from typing import Any, NamedTuple
 
+from . import memory_file
+
 # Both interfaces use the same bits.
 READ, MODIFIED, CLOSED_WRITABLE, OPENED = 0x1, 0x2, 0x8, 0x20
 MOVED_AWAY, MOVED_HERE, CREATED, REMOVED = 0x40, 0x80, 0x100, 0x200
@@ -53,7 +55,7 @@ class FileEvents:
             raise OSError("this Python lacks the module ctypes") from None
         self._ctypes = ctypes
         self._libc: Any = ctypes.CDLL(None, use_errno=True)
-        if not hasattr(self._libc, "inotify_init1") or not hasattr(os, "memfd_create"):
+        if not hasattr(self._libc, "inotify_init1") or not memory_file.creator():
             raise OSError("only Linux reports them")
         self._fanotify: int = self._libc.fanotify_init(_FANOTIFY_FLAGS, os.O_RDONLY)
         self._inotify = -1

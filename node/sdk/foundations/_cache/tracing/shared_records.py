@@ -18,10 +18,10 @@ _LENGTH_BYTES = 4
 class SharedFile:
     """The records of all processes, in the order in which they were made."""
 
-    def __init__(self) -> None:
+    def __init__(self, descriptor: int) -> None:
         import fcntl
 
-        self._descriptor = os.memfd_create("foundations-trace")
+        self._descriptor = descriptor
         # Without this flag, processes that write at the same time overwrite each other's records.
         fcntl.fcntl(self._descriptor, fcntl.F_SETFL, os.O_APPEND)
         self._read_bytes = 0

@@ -11,7 +11,7 @@ import threading
 from contextlib import suppress
 
 from ..._system import register_at_fork
-from . import untraced
+from . import memory_file, untraced
 from .pause import pause_tracing, paused_threads
 from .shared_records import SharedDict, SharedFile, SharedSet
 
@@ -289,8 +289,8 @@ class Trace:
         for generator in self.random_states.keys() - {"random"}:
             if not self.seeded_generators.setdefault(generator, False):
                 self.used_generators.add(generator)
-        if self._shared_file is None and hasattr(os, "memfd_create"):
-            self._shared_file = SharedFile()
+        if self._shared_file is None and (create_file := memory_file.creator()):
+            self._shared_file = SharedFile(create_file("foundations-trace"))
             for field, records in list(vars(self).items()):
                 if type(records) in (set, dict) and field not in _UNSHARED_FIELDS:
                     shared_class = SharedSet if type(records) is set else SharedDict
