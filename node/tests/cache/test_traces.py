@@ -191,14 +191,22 @@ class Outside(TracedCase):
                 self.run_in(root, "python3", "-c", code)
                 self.assertEqual("has used the network" in self.hits(root, "python3", "-c", code).stderr, is_named)
 
+    def test_a_job_without_io_uring_keeps_its_trace_and_one_that_needs_it_is_told_the_way(self):
+        code = "import ctypes, os; ctypes.CDLL(None, use_errno=True).syscall(425, 0, 0); why = os.strerror(ctypes.get_errno())"
+        root = self.project({"notes": "one"})
+        self.assertEqual(self.run_in(root, "python3", "-c", f"{code}; print(why)").stdout, "Function not implemented\n")
+        self.hits(self.project({"notes": "two"}), "python3", "-c", f"{code}; print(why)")
+        failed = self.run_in(root, "python3", "-c", f"{code}; exit(why)", code=1)
+        self.assertIn("use --no-trace", failed.stdout + failed.stderr)
+
     def test_without_a_complete_trace_all_files_count(self):
-        ring = ["python3", "-c", "import ctypes; ctypes.CDLL(None).syscall(425, 0, 0)"]
+        mount = ["python3", "-c", "import ctypes; ctypes.CDLL(None).mount(0, 0, 0, 0, 0)"]
         root = self.project({"a": "one"})
-        self.assertIn("because it has used io_uring", self.run_in(root, *ring).stderr)
-        self.assertIn("data outside of its directory may have changed", self.hits(root, *ring).stderr)
-        self.misses(r"the files \(a\).*io_uring", self.project({"a": "two"}, root), *ring)
-        self.run_in(root, *ring, self.data)
-        self.misses("no complete trace", root, *ring, self.data)
+        self.assertIn("because it has changed its view", self.run_in(root, *mount).stderr)
+        self.assertIn("data outside of its directory may have changed", self.hits(root, *mount).stderr)
+        self.misses(r"the files \(a\).*its view", self.project({"a": "two"}, root), *mount)
+        self.run_in(root, *mount, self.data)
+        self.misses("no complete trace", root, *mount, self.data)
         self.run_in(root, "true")
         self.misses("because it has --no-trace", self.project({"a": "two"}, root), "true", options=["--no-trace"])
 

@@ -11,7 +11,7 @@ const OF_SYSTEM: &str = "/bin /boot /dev /etc /lib /lib32 /lib64 /nix /proc /run
     /var/log /opt/rocm /opt/nvidia /opt/intel";
 /// The sockets of services that read no files for their clients.
 const OF_SERVICES: &str = "/dev/log /run/dbus /run/fnode /run/munge /run/nscd /run/nslcd /run/nvidia-persistenced \
-    /run/samba /run/systemd /tmp/.X11-unix /tmp/nvidia-mps /var/lib/sss";
+    /run/nvidia-fabricmanager /run/samba /run/systemd /tmp/.X11-unix /tmp/nvidia-mps /var/lib/sss";
 const TEMPORARY: &str = "/dev/shm /tmp /var/tmp";
 /// What libraries and tools keep in a home directory.
 const IN_HOME: &str = ".aws .bashrc .cache .cargo .ccache .conda .condarc .config/git .config/matplotlib .config/pip \

@@ -132,7 +132,6 @@ const CALLS: &[(c_long, Call)] = {
         (libc::SYS_clone3, Call::Clone3),
         (libc::SYS_seccomp, Call::Seccomp),
         (libc::SYS_ptrace, Call::Ptrace),
-        (libc::SYS_io_uring_setup, Call::Unobserved("has used io_uring")),
         (libc::SYS_open_by_handle_at, Call::Unobserved("has opened a file by its handle")),
         (libc::SYS_chroot, MOUNTS),
         (libc::SYS_pivot_root, MOUNTS),
@@ -211,7 +210,8 @@ pub(crate) fn of_open(flags: i32) -> (FileAccess, bool) {
     (access, access != FileAccess::Create && !has(libc::O_NOFOLLOW))
 }
 
-/// The program for seccomp. It only ever asks the tracer, so no call fails because of it.
+/// The program for seccomp. It asks the tracer, and lets only `io_uring_setup` fail: the files that a ring opens
+/// cannot be seen. Docker refuses that call too, so libraries such as libuv work without it.
 pub(crate) fn filter() -> Vec<sock_filter> {
     // Offsets in `struct seccomp_data`.
     const NUMBER: u32 = 0;
@@ -226,6 +226,8 @@ pub(crate) fn filter() -> Vec<sock_filter> {
     for &(number, _) in CALLS.iter().chain(OLD_CALLS) {
         rules.extend([skip(libc::BPF_JEQ, number as u32, 0, 1), trace]);
     }
+    let not_implemented = rule(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32);
+    rules.extend([skip(libc::BPF_JEQ, libc::SYS_io_uring_setup as u32, 0, 1), not_implemented]);
     rules.extend([skip(libc::BPF_JEQ, libc::SYS_clone as u32, 0, 3), load(FIRST_ARGUMENT)]);
     rules.extend([skip(libc::BPF_JSET, libc::CLONE_UNTRACED as u32, 0, 1), trace]);
     rules.push(rule(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW));

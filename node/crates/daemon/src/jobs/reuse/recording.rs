@@ -43,6 +43,11 @@ fn trace_path(run: &LocalAttempt) -> PathBuf {
     attempt_dir(&run.context.home, run.attempt).join(".fnode-trace")
 }
 
+/// Whether the runner was asked to trace the attempt. Blocks.
+pub(crate) fn is_traced(run: &LocalAttempt) -> bool {
+    trace_path(run).exists()
+}
+
 /// Asks the runner to trace the attempt, unless something speaks against it. Blocks.
 pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
     let env = &mut order.start.env;
