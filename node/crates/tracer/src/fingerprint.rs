@@ -1,13 +1,15 @@
 //! The fingerprints of paths outside of a job. The tracer takes them, and a node compares them before a hit.
 
+use std::collections::HashSet;
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use proto::blob::path_text;
 use proto::reuse::trace::Fingerprint;
+use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 /// The fingerprint of `path` itself, also if it is a link.
 #[must_use]
@@ -21,9 +23,35 @@ pub fn fingerprint(path: &Path) -> Fingerprint {
     }
 }
 
-/// Whether `path` still has the `earlier` fingerprint.
-#[must_use]
-pub fn holds(path: &Path, earlier: &Fingerprint) -> bool {
+/// Compares paths with their earlier fingerprints. NFS answers `stat` from its cache for up to a minute, although it
+/// asks its server when a job opens the file. So this check asks the server, too.
+#[derive(Default)]
+pub struct FingerprintCheck {
+    /// The directories whose entries are known to be current.
+    refreshed: HashSet<PathBuf>,
+}
+
+impl FingerprintCheck {
+    /// Whether `path` still has the `earlier` fingerprint.
+    pub fn holds(&mut self, path: &Path, earlier: &Fingerprint) -> bool {
+        let stale: Vec<&Path> = path.ancestors().skip(1).take_while(|it| !self.refreshed.contains(*it)).collect();
+        // A client forgets the names in a directory when it learns that the directory has changed.
+        for directory in stale.into_iter().rev() {
+            ask_server(directory);
+            self.refreshed.insert(directory.to_owned());
+        }
+        ask_server(path);
+        is_unchanged(path, earlier)
+    }
+}
+
+/// Renews what a network file system has cached about `path`. The next look at the path meets any error again.
+fn ask_server(path: &Path) {
+    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_FORCE_SYNC;
+    let _ = rustix::fs::statx(CWD, path, flags, StatxFlags::BASIC_STATS);
+}
+
+fn is_unchanged(path: &Path, earlier: &Fingerprint) -> bool {
     match earlier {
         Fingerprint::Unknown => false,
         Fingerprint::Listing(_) => listing(path) == *earlier,

@@ -14,6 +14,6 @@ mod sockets;
 mod start;
 mod sys;
 
-pub use fingerprint::{fingerprint, holds};
+pub use fingerprint::{FingerprintCheck, fingerprint};
 pub use follow::follow_main;
 pub use start::{FOLLOW_COMMAND, start_main};

@@ -97,11 +97,12 @@ pub(crate) async fn check_here(jobs: &Arc<Jobs>, check: OutsideCheck) -> Option<
 
 /// A path in the origin's home may have come from `~`, so the new job's home must have the same. Blocks.
 fn first_change(check: &OutsideCheck, home: &str, list: &[u8]) -> std::io::Result<Option<String>> {
+    let mut disks = tracer::FingerprintCheck::default();
     for fact in records::read::<OutsideFact>(list) {
         let OutsideFact { path, fingerprint } = fact?;
         let rest = path.strip_prefix(&check.home).filter(|rest| rest.is_empty() || rest.starts_with('/'));
         let own = rest.filter(|_| !check.home.is_empty() && home != check.home).map(|rest| format!("{home}{rest}"));
-        if let Some(path) = own.into_iter().chain([path]).find(|path| !tracer::holds(&os_path(path), &fingerprint)) {
+        if let Some(path) = own.into_iter().chain([path]).find(|path| !disks.holds(&os_path(path), &fingerprint)) {
             return Ok(Some(path));
         }
     }
