@@ -62,7 +62,7 @@ class Files(TracedCase):
     def test_a_program_that_looks_for_its_output_depends_on_it(self):
         root = self.project({"main.sh": "mkdir -p logs; touch logs/version_$(ls logs | wc -l)"})
         self.run_in(root, "sh", "main.sh")
-        self.misses("logs/version_0 .*--writes logs\n", root, "sh", "main.sh")
+        self.misses("logs/version_0 .*has this result already\n", root, "sh", "main.sh")
         self.assertEqual(len(os.listdir(root / "logs")), 2)
 
     def test_a_file_that_was_overwritten_with_equal_bytes_comes_back(self):

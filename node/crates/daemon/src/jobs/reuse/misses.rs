@@ -8,10 +8,9 @@ use proto::event::Event;
 use proto::people::{Actor, Level, PEOPLE, Policy};
 use proto::record::JobRecord;
 use proto::reuse::JobKey;
-use proto::reuse::observation::{Aspect, DifferenceKind, FileDifference};
+use proto::reuse::observation::{DifferenceKind, FileDifference};
 use proto::reuse::trace::{TraceSummary, observations};
 use proto::reuse::untraced::{doubt, obstacle_to_tracing};
-use proto::version::is_within;
 use proto::{Collection, ContentId, GroupSpec, JobId};
 
 use super::keys::{GroupKeys, code, manifest, submitted};
@@ -93,8 +92,6 @@ struct NearResult {
     job: JobId,
     record: JobRecord,
     differences: Vec<FileDifference>,
-    /// The submitted files that it has read, and those such as `.gitkeep`, which show that a directory must exist.
-    needed: Vec<String>,
 }
 
 impl NearResult {
@@ -109,30 +106,16 @@ impl NearResult {
         for (list, _) in TraceSummary::of(&record).iter().flat_map(|trace| trace.inside) {
             lists.extend(read_list(jobs, list).await?);
         }
-        let read = observations(&lists).filter(|it| it.aspect == Aspect::Content && theirs.contains(&it.path));
         let differences = keys.files.differences(&theirs, observations(&lists));
-        let kept =
-            keys.files.manifest.files.iter().filter(|it| it.path.contains("/.git") || it.path.ends_with("/.keep"));
-        let needed = read.map(|it| it.path).chain(kept.map(|it| it.path.clone())).collect();
-        Ok(Self { job, record, differences, needed })
+        Ok(Self { job, record, differences })
     }
 
     async fn describe(&self, jobs: &Jobs) -> String {
-        // Without its outputs, only the advice is missing.
+        // Without its outputs, only the last remark is missing.
         let made = manifest(jobs, outputs(&self.record)).await.unwrap_or_default();
         let is_made = |path: &str| made.get(path).is_some() || !made.below(path).is_empty();
-        // The highest directory that has results and no inputs, or else the result itself.
-        let output_around = |path: &str| {
-            let directories = path.match_indices('/').map(|(at, _)| &path[..at]);
-            let has_no_input = |place: &&str| self.needed.iter().all(|needed| !is_within(needed, place));
-            directories.chain([path]).filter(has_no_input).find(|it| is_made(it)).map(str::to_owned)
-        };
         // A real edit says more than an earlier result does.
-        let first = self
-            .differences
-            .iter()
-            .take(EXAMINED_MAX)
-            .min_by_key(|it| is_made(&it.path) || output_around(&it.path).is_some());
+        let first = self.differences.iter().take(EXAMINED_MAX).min_by_key(|it| is_made(&it.path));
         let Some(FileDifference { kind, path }) = first else { return String::new() };
         let how = match kind {
             DifferenceKind::Content => "",
@@ -143,9 +126,8 @@ impl NearResult {
         };
         let others = self.differences.len() - 1;
         let more = if others > 0 { format!(" (and {others} more)") } else { String::new() };
-        let advice =
-            output_around(path).map(|it| format!("; if it need not see its earlier output, always use --writes {it}"));
-        format!("{path}{more} differs from job {}{how}{}", self.job, advice.unwrap_or_default())
+        let remark = if is_made(path) { "; that job has written it, and has this result already" } else { "" };
+        format!("{path}{more} differs from job {}{how}{remark}", self.job)
     }
 }
 
