@@ -391,6 +391,7 @@ def cache_tests() -> Iterator[Step]:
     yield with_nodes("cache, sharing", [sys.executable, *test, "test_sharing"], ["install jupyter"], jupyter, **more)
     yield with_nodes("cache, commands", [sys.executable, *test, "test_commands"], **more)
     yield with_nodes("cache, traces", [sys.executable, *test, "test_traces"], **more)
+    yield with_nodes("cache, network disk", [sys.executable, *test, "test_network_disk"], **more)
     yield with_nodes("cache, generated programs", [sys.executable, *test, "test_generated"], **more)
     yield with_nodes("cache, network", [TARGET / "hub/bin/python", *test, "test_network"], ["install hub"], **more)
     yield with_nodes("demonstration of a shared pipeline", ["scripts/demo", "--share"])

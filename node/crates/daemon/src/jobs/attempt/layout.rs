@@ -176,6 +176,11 @@ pub(crate) fn log_path(home: &Home, attempt: AttemptId) -> PathBuf {
     home.jobs().join(attempt.file_name()).join("log")
 }
 
+/// The file with the events of the tracer. Only a traced attempt has it.
+pub(crate) fn trace_path(run: &LocalAttempt) -> PathBuf {
+    attempt_dir(&run.context.home, run.attempt).join(".fnode-trace")
+}
+
 /// Length of the log at `path` in bytes, or 0 if it does not exist.
 pub(crate) fn log_len(path: &Path) -> u64 {
     let log = job_files::open(path, OFlags::RDONLY, 0);

@@ -45,7 +45,7 @@ pub(crate) fn note_remedy(jobs: &Jobs, run: &crate::jobs::LocalAttempt, ending: 
     let lacks_git = run.spec.checkout.is_some() && !layout::work_dir(&run.context.home, run).join(".git").is_dir();
     if lacks_git && has(&["git repo", "gitrepository", "command '['git'", "command 'git "]) {
         layout::note_in_log(run, "the job has no .git; submit the top of a clone with --git");
-    } else if has(&["io_uring", "function not implemented"]) && crate::jobs::reuse::recording::is_traced(run) {
+    } else if has(&["io_uring", "function not implemented"]) && layout::trace_path(run).exists() {
         layout::note_in_log(
             run,
             "a job that is traced for the cache has no io_uring; if it needs that, use --no-trace",

@@ -126,7 +126,8 @@ impl NearResult {
         };
         let others = self.differences.len() - 1;
         let more = if others > 0 { format!(" (and {others} more)") } else { String::new() };
-        let remark = if is_made(path) { "; that job has written it, and has this result already" } else { "" };
+        let is_its_result = is_made(path) && matches!(kind, DifferenceKind::New | DifferenceKind::Listed);
+        let remark = if is_its_result { "; that job has made it, and has this result already" } else { "" };
         format!("{path}{more} differs from job {}{how}{remark}", self.job)
     }
 }

@@ -1,7 +1,7 @@
 //! The worker's part of tracing: it tells the tracer which paths count, and stores the trace with the job's result.
 
 use std::io::{self, BufReader, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use api::submit::Choices;
 use exec::place::ROOT;
@@ -23,7 +23,7 @@ use super::keys::{circumstances, manifest, submitted};
 use super::outside::resolved_home;
 use crate::error::NodeError;
 use crate::jobs::accounts::with_rights_of;
-use crate::jobs::attempt::layout::{attempt_dir, note_in_log, work_dir};
+use crate::jobs::attempt::layout::{attempt_dir, note_in_log, trace_path, work_dir};
 use crate::jobs::checkpoints::restore::RESTORED_VARIABLE;
 use crate::jobs::collect::Collected;
 use crate::jobs::environments::{installed, request_of};
@@ -38,15 +38,6 @@ const NOTICEABLE_MS: u64 = 2_000;
 const NOTICEABLE_SHARE: u64 = 10;
 const NO_END: &str = "has no complete trace";
 const CONTINUES: &str = "has continued an earlier attempt";
-
-fn trace_path(run: &LocalAttempt) -> PathBuf {
-    attempt_dir(&run.context.home, run.attempt).join(".fnode-trace")
-}
-
-/// Whether the runner was asked to trace the attempt. Blocks.
-pub(crate) fn is_traced(run: &LocalAttempt) -> bool {
-    trace_path(run).exists()
-}
 
 /// Asks the runner to trace the attempt, unless something speaks against it. Blocks.
 pub(crate) fn begin(jobs: &Jobs, run: &LocalAttempt, order: &mut JobOrder) {
